@@ -80,17 +80,23 @@ class Pool:
             for follower in self._followers if tell else ():
                 follower.write(notification(told))
 
+    def _content(self, show):
+        content = {"pending": {}, "queued": {}}
+        for name, which in (("pending", self.pending), ("queued", self.queued)):
+            for told, _ in which.values():
+                content[name].setdefault(told["from"], {})[told["nonce"]] = show(told)
+        return content
+
     def answer(self, method: str, params: list[Any]) -> Any:
         self.asked.add(method)
         if method == "txpool_status":
             return {"pending": hex(len(self.pending)), "queued": hex(len(self.queued))}
         if method == "txpool_content":
-            return {
-                name: {"someone": {told["nonce"]: told for told, _ in which.values()}}
-                for name, which in (("pending", self.pending), ("queued", self.queued))
-            }
-        if method.startswith("admin_stop"):
-            return True
+            return self._content(dict)
+        if method == "txpool_contentFrom":
+            return {name: accounts.get(params[0], {}) for name, accounts in self._content(dict).items()}
+        if method == "txpool_inspect":
+            return self._content(lambda told: f"{told['to']}: 7 wei + {int(told['gas'], 16)} gas \u00d7 0 wei")
         if method == "eth_syncing":
             return self.fetches and {"currentBlock": "0x1", "highestBlock": "0x2"}
         if method == "eth_blockNumber":

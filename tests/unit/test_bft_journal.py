@@ -18,7 +18,7 @@ from quorumkit.engines.bft.bridge.transaction_journal import (
     Journal,
     PoolTransaction,
     TransactionKeeper,
-    stop_accepting_transactions,
+    store_pool,
 )
 from support.geth_pool import ALICE, BOB, TO, Pool, beside_pool, notification, signed
 from support.waiting import until
@@ -212,6 +212,23 @@ def test_a_geth_that_lost_its_pool_is_given_what_is_in_no_block(tmp_path: Path) 
     assert any("that it had lost: 3" in line for line in said)
 
 
+def test_queued_transactions_of_a_large_pool_are_stored_unless_their_account_may_have_too_much(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(transaction_journal, "_MAX_QUERIED_POOL", 2)
+    small = [signed(nonce) for nonce in range(1, 6)]
+    large = [signed(nonce, BOB, gas=1_000_000) for nonce in range(1, 4)]
+
+    async def test() -> None:
+        async with kept(tmp_path, []) as pool:
+            pool.queued = {one[0]["hash"]: one for one in large + small}
+            await until(lambda: all(written(tmp_path, one) for one in small))
+            assert not any(written(tmp_path, one) for one in large)
+            assert "txpool_content" not in pool.asked
+
+    asyncio.run(test())
+
+
 def test_a_geth_that_fetches_a_state_is_not_asked_for_nonces(tmp_path: Path) -> None:
     """It has none then, and logs a warning for each."""
 
@@ -241,9 +258,7 @@ def test_what_geth_tells_last_is_written_down_too(tmp_path: Path) -> None:
     asyncio.run(test())
 
 
-def test_a_geth_that_is_to_end_takes_no_more_until_what_it_took_is_written_down(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_the_pool_is_stored_before_geth_stops(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     untold, told = signed(0), signed(1)
 
     async def test() -> None:
@@ -251,15 +266,14 @@ def test_a_geth_that_is_to_end_takes_no_more_until_what_it_took_is_written_down(
             await pool.followed.wait()
             await until(lambda: "txpool_status" in pool.asked)
             pool.take(untold, tell=False)
-            await stop_accepting_transactions(tmp_path)
-            assert {"admin_stopHTTP", "admin_stopWS"} <= pool.asked
+            await store_pool(tmp_path)
             assert written(tmp_path, untold)
             monkeypatch.setattr(transaction_journal, "_MAX_QUERIED_POOL", 1)
             pool.take(told)
-            await stop_accepting_transactions(tmp_path)
+            await store_pool(tmp_path)
             assert written(tmp_path, told)
             await pool.end()
-            await stop_accepting_transactions(tmp_path)  # there is nobody to be asked
+            await store_pool(tmp_path)  # there is nobody to be asked
             await pool.start()
 
     asyncio.run(test())

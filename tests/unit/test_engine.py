@@ -550,6 +550,7 @@ def test_the_journal_of_transactions_outlives_the_client_that_acknowledges_them(
     parts = in_order(engine_profile("geth", "bft").processes(binary, record_of(network, network.node(1))))
     names = [part.name for part in parts]
     assert names.index("journal") < names.index("geth") < names.index("bridge") < names.index("cometbft")
+    assert names.index("geth") < names.index("pool") < names.index("rpc"), "the pool is copied once nothing is accepted"
 
 
 class FakeClient:

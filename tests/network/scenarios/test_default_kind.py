@@ -19,6 +19,7 @@ from private_contracts import all_parties_agree, private_to, read
 
 from quorumkit.engines.base import Binary
 from quorumkit.errors import RpcError
+from quorumkit.ethereum.accounts import TRANSFER_GAS, AccountKey, Transaction, sign
 from quorumkit.util.files import sha256_of
 
 pytestmark = pytest.mark.network
@@ -96,11 +97,28 @@ def test_blocks_go_on_after_all_disks_were_full_at_once(network: RunningNetwork,
 
 
 def test_what_is_acknowledged_while_all_nodes_stop_is_in_blocks_later(network: RunningNetwork, tmp_path: Path) -> None:
-    """The journal of transactions ended before geth did, and nobody else was left who had them."""
+    """The journal of transactions ended before geth did, and nobody else was left who had them. Transactions
+    that wait for an earlier nonce were not stored if the pool had more than 250."""
+    key = AccountKey.fresh()
+
+    def send(nonce: int) -> str:
+        transfer = Transaction(1337, nonce, TRANSFER_GAS, key.address, 0, b"", gas_price=0)
+        return str(network.ask_http(1, "eth_sendRawTransaction", sign(transfer, key).raw))
+
+    def reach(nonce: int) -> None:
+        what = f"{nonce} transactions of the account are in blocks"
+        eventually(lambda: network.ask(1, "eth_getTransactionCount", key.account, "latest") == hex(nonce), what)
+
+    send(0)
+    reach(1)
     with sending(network, tmp_path / "sent.txt"):
         goes_on(network, 1, 2, 3, 4)
+        for nonce in range(2, 300):
+            send(nonce)
         network.down()
     network.up()
+    send(1)
+    reach(300)
     network.all_holds("--transactions", tmp_path / "sent.txt")
 
 

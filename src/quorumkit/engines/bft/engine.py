@@ -320,6 +320,12 @@ def node_processes(
         TaskSpec(name="caught-up", run=_task(".bridge.recovery"), title="search for the last committed block"),
         # Starts before geth, so that it stops after geth, which confirms transactions until it stops.
         TaskSpec(name="journal", run=_task(".bridge.transaction_journal", listeners), title="transaction journal"),
+        TaskSpec(
+            name="pool",
+            run=_task(".bridge.transaction_journal", function="store_pool_at_stop"),
+            title="last copy of pending transactions",
+            after=(record.engine.kind,),
+        ),
         TaskSpec(name="bridge", run=_task(".bridge.service", listeners), title="bridge", after=(record.engine.kind,)),
         ProcessSpec(
             name=COMETBFT,
@@ -337,12 +343,12 @@ def node_processes(
     ]
 
 
-def _task(module: str, *arguments: Any) -> Callable[[TaskContext], Coroutine[Any, Any, None]]:
-    """Returns a coroutine function that runs `serve` of a module. Imports the module only at run time, as only the node
-    program needs it."""
+def _task(module: str, *arguments: Any, function: str = "serve") -> Callable[[TaskContext], Coroutine[Any, Any, None]]:
+    """Returns a coroutine function that runs a function of a module. Imports the module only at run time, as only the
+    node program needs it."""
 
     async def run(context: TaskContext) -> None:
-        await import_module(module, __package__).serve(context, *arguments)
+        await getattr(import_module(module, __package__), function)(context, *arguments)
 
     return run
 

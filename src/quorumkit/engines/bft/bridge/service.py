@@ -189,7 +189,6 @@ async def serve(context: TaskContext, listeners: list[Callable[[bytes], None]]) 
     Raises:
         QuorumkitError: the node cannot continue; its processes must be restarted.
     """
-    from quorumkit.engines.bft.bridge.transaction_journal import stop_accepting_transactions
     from quorumkit.engines.bft.cometbft_files import peer_names_of
     from quorumkit.engines.bft.light_client import newer_blocks
 
@@ -205,7 +204,4 @@ async def serve(context: TaskContext, listeners: list[Callable[[bytes], None]]) 
         free_gas=record.free_gas,
         newer=newer_blocks(context.directory, record),
     )
-    try:
-        await run_bridge(settings, listeners, log=context.log, ready=context.ready, publish=context.publish)
-    finally:
-        await stop_accepting_transactions(context.directory)  # geth is stopped next
+    await run_bridge(settings, listeners, log=context.log, ready=context.ready, publish=context.publish)

@@ -26,6 +26,7 @@ import orjson
 from quorumkit.engines.bft.bridge.engine_api import GETH_RETRY, geth_rpc
 from quorumkit.engines.bft.cometbft_files import GETH_IPC
 from quorumkit.errors import RpcError
+from quorumkit.ethereum.accounts import TRANSFER_GAS
 from quorumkit.ethereum.hashing import RlpItem, keccak256_hex, rlp_encode
 from quorumkit.ethereum.rpc import IpcRpc, expecting
 from quorumkit.util.files import SECRET_MODE, private_directory, remove_leftovers, write_atomic
@@ -42,8 +43,11 @@ T = TypeVar("T")
 _BUSY_INTERVAL, _IDLE_INTERVAL = 0.5, 5.0
 """Seconds between queries for transactions that wait for others: while there are new transactions, and otherwise."""
 _MAX_QUERIED_POOL = 250
-"""Maximum size of a pool that is queried for such transactions. geth returns the whole pool at once, and if each
-transaction has the maximum size (128 KiB), the response reaches the size limit."""
+"""Maximum number of transactions of unknown size in one query. If each has the maximum size, the response reaches the
+size limit."""
+_MAX_TRANSACTION_BYTES = 128 * 2**10
+_TRANSFER_BYTES, _GAS_PER_BYTE = 400, 4
+"""Size that a transaction without data counts as in a query, and the lowest cost of data."""
 _MAX_TIME_SHARE = 0.05
 """Maximum share of time for these queries, and for processing a journal that is full again at once. Both are expensive
 if somebody fills the pool with large transactions, and consensus uses the same processor."""
@@ -147,7 +151,7 @@ class TransactionKeeper:
             journal.rotate()
 
     async def _keep(self, geth: IpcRpc, journal: Journal, subscription: _PoolSubscription) -> None:
-        noted = await pool_of(geth) or {}
+        noted = await _pool_of(geth) or {}
         self._note(noted.values())  # transactions from before the subscription
         next_query = next_processing = 0.0
         pause = _SHORT_DELAY
@@ -173,12 +177,11 @@ class TransactionKeeper:
                         await self._changes.wait()
             began = time.monotonic()
             if began >= next_query:
-                waits = await pool_of(geth, waiting_only=True)
-                if waits is not None:
-                    if new := waits.keys() - noted.keys():
-                        self._note([waits[name] for name in new])
-                        self._changes.set()
-                    noted = waits
+                queued = await _queued_in(geth)
+                if new := queued.keys() - noted.keys():
+                    self._note([queued[name] for name in new])
+                    self._changes.set()
+                noted = queued
                 next_query = time.monotonic() + (time.monotonic() - began) / _MAX_TIME_SHARE
 
     def _note(self, several: Collection[PoolTransaction]) -> None:
@@ -243,19 +246,48 @@ async def _offer(geth: IpcRpc, waiting: Sequence[PoolTransaction]) -> tuple[list
     return kept, taken
 
 
-async def pool_of(geth: IpcRpc, *, waiting_only: bool = False) -> dict[str, PoolTransaction] | None:
-    """Returns the transactions in geth's pool by hash, or only those that wait for others; None if there are too many
-    to query."""
-    status = await geth.call("txpool_status")
-    with expecting("geth: txpool_status"):
-        pending, queued = int(status["pending"], 16), int(status["queued"], 16)
-        if not (queued if waiting_only else pending + queued):
-            return {}
-        if pending + queued > _MAX_QUERIED_POOL:
+async def _pool_of(geth: IpcRpc) -> dict[str, PoolTransaction] | None:
+    """Returns the transactions in geth's pool by hash; None if there are too many to query."""
+    with expecting("geth: the transaction pool"):
+        status = await geth.call("txpool_status")
+        if int(status["pending"], 16) + int(status["queued"], 16) > _MAX_QUERIED_POOL:
             return None
         content: dict[str, dict[str, dict[str, Any]]] = await geth.call("txpool_content")
-        accounts = [*content["queued"].values(), *(() if waiting_only else content["pending"].values())]
+        accounts = [*content["queued"].values(), *content["pending"].values()]
         return {one["hash"]: PoolTransaction.of(one) for of_account in accounts for one in of_account.values()}
+
+
+async def _queued_in(geth: IpcRpc) -> dict[str, PoolTransaction]:
+    """Returns the transactions that wait for an earlier nonce, by hash, from a pool of any size.
+
+    geth returns all transactions of an account at once, so an account is left out if they may exceed one response.
+    Accounts with the least data come first, until the journal could keep no more.
+    """
+    found: dict[str, PoolTransaction] = {}
+    with expecting("geth: the transaction pool"):
+        if not int((await geth.call("txpool_status"))["queued"], 16):
+            return found
+        summaries = await geth.call("txpool_inspect")
+        sizes = {
+            account: sum(map(_max_size, [*queued.values(), *summaries["pending"].get(account, {}).values()]))
+            for account, queued in summaries["queued"].items()
+        }
+        accounts = [account for account, size in sizes.items() if size <= _MAX_QUERIED_POOL * _MAX_TRANSACTION_BYTES]
+        room = MAX_KEPT_BYTES
+        for some in _batches(sorted(accounts, key=sizes.__getitem__), sizes.__getitem__):
+            for content in await geth.call_each("txpool_contentFrom", [(account,) for account in some]):
+                found |= {one["hash"]: PoolTransaction.of(one) for one in content["queued"].values()}
+                room -= len(orjson.dumps(content))
+            if room < 0:
+                break
+    return found
+
+
+def _max_size(summary: str) -> int:
+    """Returns the size in bytes that a transaction can have with its gas limit. `summary` is a line of
+    `txpool_inspect`, which contains `0 wei + 21000 gas`."""
+    gas = int(summary.partition(" + ")[2].partition(" gas")[0])
+    return min(_TRANSFER_BYTES + max(gas - TRANSFER_GAS, 0) // _GAS_PER_BYTE, _MAX_TRANSACTION_BYTES)
 
 
 def _batches(items: Sequence[T], size: Callable[[T], int]) -> Iterator[Sequence[T]]:
@@ -277,26 +309,29 @@ def _batches(items: Sequence[T], size: Callable[[T], int]) -> Iterator[Sequence[
 # second. If all nodes stop together, no other node has its last transactions.
 
 
-_ANSWERED_TIMEOUT = 1.0
-"""Time for requests that are in progress, in seconds. New requests are rejected at once."""
 _NOTIFIED_TIMEOUT = 0.4
 """Time in which geth reports its last transactions to the journal, in seconds, if its pool is too large to be
 queried."""
 
 
-async def stop_accepting_transactions(directory: Path) -> None:
-    """Makes the node's geth reject requests over HTTP and WebSocket, and waits until all of its transactions are in the
-    journal. Does nothing if geth has stopped already."""
+async def store_pool_at_stop(context: TaskContext) -> None:
+    """Stores geth's pool when it is cancelled. Cancel it after the JSON-RPC server has stopped, and before geth."""
+    context.ready()
+    try:
+        await asyncio.Event().wait()
+    finally:
+        await store_pool(context.directory)
+
+
+async def store_pool(directory: Path) -> None:
+    """Returns once the transactions of the node's geth are in the journal. Does nothing if geth has stopped already."""
     with contextlib.suppress(RpcError, OSError):
         async with await geth_rpc(directory / GETH_IPC) as geth:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(_ANSWERED_TIMEOUT):
-                    await asyncio.gather(geth.call("admin_stopHTTP"), geth.call("admin_stopWS"))
-            pool = await pool_of(geth)
+            pool = await _pool_of(geth)
             if pool is None:
+                pool = await _queued_in(geth)
                 await asyncio.sleep(_NOTIFIED_TIMEOUT)
-            else:
-                note(directory / JOURNAL, pool.values())
+            note(directory / JOURNAL, pool.values())
 
 
 # The journal on disk: acknowledged transactions that are not in a block yet.
