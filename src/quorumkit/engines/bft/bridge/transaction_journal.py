@@ -1,11 +1,12 @@
 """Stores acknowledged transactions on disk until they are in a block.
 
-No acknowledged transaction is lost: geth's notifications about its pool are written to disk as they arrive, and
-transactions that are in no block after some time are sent to geth again, which accepts them if it lost them.
+geth's notifications about its pool are written to disk as they arrive, and transactions that are in no block after
+some time are sent to geth again, which accepts them if it lost them.
 
 The sender of a transaction gets its hash once the transaction is in geth's pool, and a moment later it is in this
-journal. Only in that moment (a millisecond or less on an idle machine) can `kill -9` of both processes lose it. geth
-does not send a notification for a transaction that waits for an earlier one of its account, so these are queried.
+journal. In that moment (a millisecond or less on an idle machine) it can be lost to `kill -9` of both processes, or to
+an overflow of geth's queue. geth does not send a notification for a transaction that waits for an earlier one of its
+account, so these are queried.
 """
 
 from __future__ import annotations
