@@ -66,6 +66,8 @@ def _settings(file: Path) -> dict[str, Any]:
     settings = tomllib.loads(file.read_text(encoding="utf-8"))
     node = {key: value for key, value in settings["Node"].items() if key not in PAGES}
     node["P2P"].pop("MaxPendingPeers", None)  # those from before have geth's own
+    # The peers are the trusted nodes. geth dials some of them only after its start.
+    assert set(node["P2P"].pop("StaticNodes")) <= set(node["P2P"]["TrustedNodes"])
     return {"Node": node}  # the rest is how geth fetches blocks and suggests prices, which may change
 
 

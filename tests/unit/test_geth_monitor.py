@@ -57,6 +57,8 @@ class Reported:
 class Client:
     """A client with a list of static peers, some of them connected."""
 
+    dials_in_two_steps = False
+
     def __init__(self, *, knows_peers: bool = True) -> None:
         self.is_open = True
         self.knows_peers = knows_peers
@@ -121,6 +123,23 @@ def test_a_client_that_must_seal_first_gets_its_peers_after_that_and_however_slo
             await until(lambda: len(client.done) == 2)
             assert client.done == ["+127.0.0.1:20002", "+127.0.0.1:20003"]
             assert said == []  # they are its first
+
+    asyncio.run(play())
+
+
+def test_geth_dials_the_rest_of_its_peers_later_but_not_a_peer_that_left(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(driver, "RETRY_DELAY", 0.01)
+    client, may_have, before = Client(), asyncio.Event(), record()
+    client.dials_in_two_steps, client.fails = True, 1
+    may_have.set()
+
+    async def play() -> None:
+        keeping, began = PeerUpdater(cast("Any", client), before, lambda *_: None), time.monotonic()
+        async with maintain(client, keeping, may_have):
+            keeping.update_record(before.model_copy(update={"peers": before.peers[1:]}))
+            await until(lambda: len(client.done) == 2)
+            assert client.done == ["-127.0.0.1:20002", "+127.0.0.1:20003"]
+            assert time.monotonic() - began >= driver.SECOND_DIAL_DELAY
 
     asyncio.run(play())
 

@@ -104,7 +104,8 @@ def test_client_files_hold_static_and_trusted_peers_and_no_open_slot() -> None:
     network = planned(spec_of(4))
     config = tomllib.loads(render_node(network, network.node(2))["geth.toml"].decode())["Node"]
     peers = [str(network.node(ordinal).enode) for ordinal in (1, 3, 4)]
-    assert config["P2P"]["StaticNodes"] == config["P2P"]["TrustedNodes"] == peers
+    assert config["P2P"]["TrustedNodes"] == peers
+    assert config["P2P"]["StaticNodes"] == peers[:1], "of two nodes that start together, only one dials"
     assert config["P2P"]["NoDiscovery"] is True
     assert config["P2P"]["DialRatio"] == 1
     assert config["P2P"]["ListenAddr"] == "127.0.0.1:20002"
@@ -161,4 +162,4 @@ def test_a_client_may_dial_all_its_peers(validators: int) -> None:
     network = planned(spec_of(validators))
     for node in network.nodes:
         config = tomllib.loads(render_node(network, node)["geth.toml"].decode())["Node"]["P2P"]
-        assert config["MaxPeers"] // config["DialRatio"] >= max(1, len(config["StaticNodes"]))
+        assert config["MaxPeers"] // config["DialRatio"] >= max(1, len(config["TrustedNodes"]))

@@ -32,6 +32,7 @@ from quorumkit.engines.geth.engine import (
     RESERVED_FLAGS,
     SPEC_FIELD_OF_FLAG,
     GethEngine,
+    dialled_first,
     exit_reason,
     is_hang_message,
     json_rpc_server,
@@ -136,7 +137,7 @@ class BftEngine(GethEngine):
 
         known = [str(peer.enode) for peer in network.peers_of(node)]
         tables = {"Eth.GPO": price_suggestions(free=network.spec.gas_is_free, min_price=network.spec.genesis.gas_price)}
-        geth = self._config(network, node, static=known, trusted=known, extra_tables=tables)
+        geth = self._config(network, node, static=dialled_first(network, node), trusted=known, extra_tables=tables)
         return {"geth.toml": geth, **consensus_files(network, node)}
 
     def _sync_settings(self, max_peers: int) -> dict[str, dict[str, Any]]:

@@ -439,6 +439,9 @@ class Sealing:
 class PeeringClient(Protocol):
     """Operations on the peers of a running client."""
 
+    dials_in_two_steps: bool
+    """Whether the client's configuration trusts all peers, but lists only some to dial (`engine.dialled_first`)."""
+
     def seals_before_peers(self, record: NodeRecord) -> bool:
         """Returns whether the client starts without peers and gets them (`add_peer`) only after it started sealing.
         Otherwise it has its peers from the start, and seals once it is connected."""

@@ -35,6 +35,8 @@ if TYPE_CHECKING:
 class GethPeers:
     """Queries and changes geth's peers. See `clique.PeeringClient`."""
 
+    dials_in_two_steps = True
+
     async def connected_keys(self, rpc: Rpc) -> frozenset[str]:
         peers = await rpc.call("admin_peers")
         return frozenset(Enode.key_in(peer["enode"]) for peer in peers)
@@ -341,6 +343,10 @@ async def _listen_for_peers(rpc: IpcRpc, changes: asyncio.Event) -> None:
 RETRY_DELAY = 1.0
 """Delay before the next attempt if the client did not answer, in seconds."""
 
+SECOND_DIAL_DELAY = 0.5
+"""Delay before a client dials the rest of its peers, in seconds. Clients that are started together on one machine open
+their ports within 0.3 s of each other."""
+
 OLD_ADDRESS_INTERVAL = 3.0
 """Interval for checking a connected peer whose address in the client is outdated, in seconds."""
 
@@ -366,6 +372,8 @@ class PeerUpdater:
         """Adds peers to the client once `may_have` is set, and then keeps them up to date until the connection is
         closed."""
         await may_have.wait()
+        if dials_rest := self._client.dials_in_two_steps:
+            await asyncio.sleep(SECOND_DIAL_DELAY)
         while rpc.is_open:
             try:
                 is_update = bool(self._known_peers)
@@ -373,6 +381,10 @@ class PeerUpdater:
                     self._reloaded.clear()
                     configured = {peer.enode.key: peer.enode for peer in self._record.peers}
                     await self._update_peers(rpc, configured, is_update=is_update)
+                    if dials_rest:
+                        for enode in self._known_peers.values():  # geth ignores the peers that it dials already
+                            await self._client.add_peer(rpc, str(enode))
+                        dials_rest = False
                     # If a peer is connected but has an outdated address in the client, check again, as it needs the new
                     # address once it disconnects.
                     pause = None if self._known_peers == configured else OLD_ADDRESS_INTERVAL

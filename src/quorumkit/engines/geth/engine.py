@@ -97,6 +97,16 @@ def alloc_of(content: GenesisContent) -> dict[str, dict[str, Any]]:
     }
 
 
+def dialled_first(network: Network, node: Node) -> list[str]:
+    """Returns the enode URLs that a node's geth dials as it starts: the peers with lower ordinals. The node program
+    adds the other peers a moment later (`driver.PeerUpdater`).
+
+    If two geths dial each other at once, each can reject the connection that the other keeps (p2p/server.go,
+    postHandshakeChecks). Neither dials again for 35 s.
+    """
+    return [str(peer.enode) for peer in network.peers_of(node) if peer.ordinal < node.ordinal]
+
+
 class GethEngine:
     """Runs one geth per node. Implements all methods of `Engine`."""
 
@@ -172,7 +182,8 @@ class GethEngine:
         """
         known = [str(peer.enode) for peer in network.peers_of(node)]
         prices = {"Eth.GPO": suggestions(free=network.spec.gas_is_free)}
-        return {"geth.toml": self._config(network, node, static=known, trusted=known, extra_tables=prices)}
+        static = dialled_first(network, node)
+        return {"geth.toml": self._config(network, node, static=static, trusted=known, extra_tables=prices)}
 
     def _config(
         self,

@@ -40,6 +40,8 @@ _FETCH_TIMEOUT = 12.0
 class GoQuorumDriver(GethDriver):
     """Communicates with GoQuorum. Inherits geth's admin API, and adds the consensus kinds."""
 
+    dials_in_two_steps = False
+
     async def consensus_status(self, rpc: Rpc, record: NodeRecord) -> ConsensusStatus:
         kind = record.consensus.kind
         if kind == "raft":
