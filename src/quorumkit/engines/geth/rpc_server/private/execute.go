@@ -117,8 +117,8 @@ func (m *machine) transaction(ctx context.Context, found *results, t *privateTra
 		if t.To == nil {
 			created := crypto.CreateAddress(t.From, t.Nonce)
 			receipt.Contract = &created
-			found.parties[parties] = t.Parties
 		}
+		found.parties[parties] = t.Parties // a call can create contracts, too
 		return receipt, state.keep()
 	}
 	return receipt, nil

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/sha512"
+	"slices"
 	"strings"
 	"testing"
 
@@ -236,5 +237,26 @@ func TestATransactionThatItsSenderHasSigned(t *testing.T) {
 		if parties, _ := x.Contract(contract); len(parties) != 3 {
 			t.Error(parties)
 		}
+	}
+}
+
+// A call creates the contract, in a block without another creation.
+func TestAContractOfAFactoryIsPrivateAtOnce(t *testing.T) {
+	n := newNetwork(t, "A", "B")
+	a, b := n.running("A"), n.running("B")
+	_, factory := n.private(a, 0, nil, creationOf(opcodes(program.New().Create2(box, 7).Bytes())...), "B")
+	n.commit(a, b)
+	n.private(a, 0, &factory, nil, "B")
+	n.commit(a, b)
+	made := crypto.CreateAddress2(factory, [32]byte(word(7)), crypto.Keccak256(box))
+	for _, x := range []*Executor{a, b} {
+		if parties, _ := x.Contract(made); !slices.Equal(parties, []string{"A", "B"}) {
+			t.Fatal(parties)
+		}
+	}
+	n.set(b, 1, made, 1, 2, "A")
+	n.commit(a, b)
+	if value := n.value(a, made, 1); value != common.BytesToHash(word(2)) {
+		t.Error(value)
 	}
 }
