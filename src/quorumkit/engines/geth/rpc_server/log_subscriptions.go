@@ -31,20 +31,7 @@ func (s *logSubscriptions) take(ctx context.Context, call *request) bool {
 		if call.arguments(&kind, &query) != nil || kind != "logs" {
 			return false // geth also says what is wrong with a query
 		}
-		ctx, end := context.WithCancel(ctx)
-		name := rpc.NewID()
-		s.Lock()
-		if s.ends == nil {
-			s.ends = map[rpc.ID]context.CancelFunc{}
-		}
-		s.ends[name] = end
-		s.Unlock()
-		blocks := s.own.Blocks(ctx)
-		s.client.write(writing(answer(call.id(), "result", name)))
-		go func() {
-			defer end()
-			s.own.follow(ctx, blocks, &query, func(log any) error { return s.client.write(writing(notification(name, log))) })
-		}()
+		s.subscribe(ctx, call, &query)
 		return true
 	case "eth_unsubscribe":
 		var name rpc.ID
@@ -65,6 +52,37 @@ func (s *logSubscriptions) take(ctx context.Context, call *request) bool {
 	return false
 }
 
+// subscribe answers a request for the logs after geth's present block, and sends them until the client leaves.
+func (s *logSubscriptions) subscribe(ctx context.Context, call *request, query *filters.FilterCriteria) {
+	ctx, end := context.WithCancel(ctx)
+	ran, blocks := s.own.Status().Block, s.own.Blocks(ctx)
+	head, err := s.own.head(ctx)
+	if err != nil {
+		end()
+		s.client.write(writing(answerOf(call, nil, err)))
+		return
+	}
+	name := rpc.NewID()
+	s.Lock()
+	if s.ends == nil {
+		s.ends = map[rpc.ID]context.CancelFunc{}
+	}
+	s.ends[name] = end
+	s.Unlock()
+	s.client.write(writing(answer(call.id(), "result", name)))
+	go func() {
+		defer end()
+		position := logPosition{own: s.own, query: query, ran: ran, told: head}
+		for block := range blocks {
+			for _, log := range position.advance(ctx, block) {
+				if s.client.write(writing(notification(name, log))) != nil {
+					return
+				}
+			}
+		}
+	}()
+}
+
 func notification(subscription rpc.ID, log any) []byte {
 	text, _ := json.Marshal(map[string]any{
 		"jsonrpc": "2.0", "method": "eth_subscription", "params": map[string]any{"subscription": subscription, "result": log},
@@ -72,35 +90,31 @@ func notification(subscription rpc.ID, log any) []byte {
 	return append(text, '\n')
 }
 
-// follow tells the logs of blocks once their private transactions have run, until the client leaves.
-func (o *ownAnswers) follow(
-	ctx context.Context, blocks <-chan private.Block, query *filters.FilterCriteria, tell func(log any) error,
-) {
-	var last uint64 // the last block whose public logs were told
-	for block := range blocks {
-		var logs []any
-		if last != 0 && block.Number <= last {
-			// It was undone, or runs again as a payload came late: its public logs stay as they are.
-			for _, each := range block.Logs {
-				if matches(query, each) {
-					logs = append(logs, each)
-				}
-			}
-		} else {
-			from := block.Number
-			if last != 0 {
-				from = last + 1
-			}
-			var err error
-			if logs, err = o.logsBetween(ctx, from, block.Number, query); err != nil {
-				continue // the next block tries again
-			}
-			last = block.Number
+// logPosition is the progress of one subscription.
+type logPosition struct {
+	own   *ownAnswers
+	query *filters.FilterCriteria
+	ran   uint64 // the highest block that has run; lower than `told` while the executor catches up
+	told  uint64 // the client has, or does not want, the logs up to this block
+}
+
+// advance returns the logs to send after a block has run, or was undone.
+func (p *logPosition) advance(ctx context.Context, block private.Block) (logs []any) {
+	ranBefore := block.Number <= p.ran
+	p.ran = max(p.ran, block.Number)
+	switch {
+	case block.Number > p.told && !block.Removed:
+		var err error
+		if logs, err = p.own.logsBetween(ctx, p.told+1, block.Number, p.query); err == nil { // or the next block tries again
+			p.told = block.Number
 		}
-		for _, log := range logs {
-			if tell(log) != nil {
-				return
+	case block.Number <= p.told && ranBefore:
+		// The block was undone, or runs again as a payload came late: its public logs stay as they are.
+		for _, each := range block.Logs {
+			if private.Matches(each, p.query.Addresses, p.query.Topics) {
+				logs = append(logs, each)
 			}
 		}
 	}
+	return logs
 }

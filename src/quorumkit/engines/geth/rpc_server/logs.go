@@ -107,16 +107,3 @@ func (o *ownAnswers) withPublic(
 	}
 	return logs, nil
 }
-
-// matches tells whether a query asks for a log, whatever its block.
-func matches(query *filters.FilterCriteria, log *types.Log) bool {
-	if len(query.Addresses) > 0 && !slices.Contains(query.Addresses, log.Address) || len(query.Topics) > len(log.Topics) {
-		return false
-	}
-	for i, any := range query.Topics {
-		if len(any) > 0 && !slices.Contains(any, log.Topics[i]) {
-			return false
-		}
-	}
-	return true
-}

@@ -575,6 +575,15 @@ func TestPublicAndPrivateLogsAreOne(t *testing.T) {
 func TestSubscriptionsTellPrivateLogs(t *testing.T) {
 	geth, x, server := servingPrivate(t)
 	withLogs(geth, x)
+	// The executor is at block 3 of 7: it still has to run block 4, whose logs are older than the subscription.
+	x.block = 3
+	others := geth.results
+	geth.results = func(method, params string) string {
+		if method == "eth_blockNumber" {
+			return `"result":"0x7"`
+		}
+		return others(method, params)
+	}
 	connection, _, err := websocket.DefaultDialer.Dial("ws"+strings.TrimPrefix(server.URL, "http"), nil)
 	if err != nil {
 		t.Fatal(err)
@@ -593,10 +602,12 @@ func TestSubscriptionsTellPrivateLogs(t *testing.T) {
 	json.Unmarshal([]byte(read()), &answer)
 	undone := logAt(8, 1<<20, contract)
 	undone.Removed = true
+	x.blocks <- private.Block{Number: 4, Logs: x.logs[:1]}
 	x.blocks <- private.Block{Number: 8, Logs: x.logs[1:]}
 	x.blocks <- private.Block{Number: 8, Logs: []*types.Log{undone}, Removed: true}
-	x.blocks <- private.Block{Number: 9}
-	for _, part := range []string{`"removed":false`, `"removed":true`, `"blockNumber":"0x9"`} {
+	x.blocks <- private.Block{Number: 8, Logs: x.logs[1:]}
+	x.blocks <- private.Block{Number: 10}
+	for _, part := range []string{`"blockNumber":"0x8"`, `"removed":true`, `"removed":false`, `"blockNumber":"0x9"`} {
 		if text := read(); !strings.Contains(text, part) || !strings.Contains(text, answer.Result) || !strings.Contains(text, "eth_subscription") {
 			t.Errorf("no %s in %s", part, text)
 		}

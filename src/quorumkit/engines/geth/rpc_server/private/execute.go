@@ -23,6 +23,7 @@ func (x *Executor) runBlock(ctx context.Context, b *block, isLatest bool) error 
 	if len(b.private) == 0 && len(b.missing) == 0 {
 		x.lock.Lock()
 		x.move(to, b.header)
+		x.publish(Block{Number: to.Number, Hash: to.Hash}) // subscribers also wait for its public logs
 		x.lock.Unlock()
 		return x.saveSometimes()
 	}

@@ -260,3 +260,14 @@ func TestAContractOfAFactoryIsPrivateAtOnce(t *testing.T) {
 		t.Error(value)
 	}
 }
+
+func TestSubscribersHearOfBlocksWithoutPrivateTransactions(t *testing.T) {
+	n := newNetwork(t, "A")
+	a := n.running("A")
+	n.commit(a)
+	blocks := a.Blocks(t.Context())
+	n.public(0, nil, box)
+	if block := n.commit(a); len(blocks) != 1 || (<-blocks).Number != block {
+		t.Error("the public logs of the block are not sent")
+	}
+}

@@ -249,7 +249,7 @@ func (x *Executor) Logs(ctx context.Context, from, to uint64, addresses []common
 			return false, err
 		}
 		for _, log := range found.block(number, false).Logs {
-			if matches(log, addresses, topics) {
+			if Matches(log, addresses, topics) {
 				logs = append(logs, log)
 			}
 		}
@@ -258,8 +258,8 @@ func (x *Executor) Logs(ctx context.Context, from, to uint64, addresses []common
 	return logs, err
 }
 
-// matches tells whether eth_getLogs would return a log. An empty list of topics takes any.
-func matches(log *types.Log, addresses []common.Address, topics [][]common.Hash) bool {
+// Matches tells whether eth_getLogs would return a log. An empty list of topics takes any.
+func Matches(log *types.Log, addresses []common.Address, topics [][]common.Hash) bool {
 	if len(addresses) > 0 && !slices.Contains(addresses, log.Address) || len(topics) > len(log.Topics) {
 		return false
 	}
