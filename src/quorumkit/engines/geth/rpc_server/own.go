@@ -17,6 +17,7 @@ type executor interface {
 	Status() private.Status
 	Wait(ctx context.Context, block uint64) error
 	Seal(ctx context.Context, t *private.Transaction, from string, to []string) ([]byte, error)
+	PartiesOfNew(ctx context.Context, from string, to []string) ([]string, error)
 	SealSigned(ctx context.Context, signed *types.Transaction, to []string) error
 	Payload(ctx context.Context, hash []byte) (*private.Transaction, error)
 	Contract(a common.Address) (parties []string, isPrivate bool)

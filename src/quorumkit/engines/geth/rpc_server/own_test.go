@@ -96,6 +96,10 @@ func (x *fakeExecutor) Seal(_ context.Context, t *private.Transaction, from stri
 	return payloadHash(t.Nonce), nil
 }
 
+func (x *fakeExecutor) PartiesOfNew(_ context.Context, _ string, to []string) ([]string, error) {
+	return append([]string{keys[0]}, to...), nil
+}
+
 func (x *fakeExecutor) SealSigned(_ context.Context, signed *types.Transaction, to []string) error {
 	x.signed = signed
 	return nil
@@ -394,7 +398,7 @@ func TestGasOfPrivateCallsSuffices(t *testing.T) {
 	}
 	// Clients also ask for the gas of a contract that they are going to create.
 	answer := ask(t, server, "eth_estimateGas", transaction(`,"privateFor":["`+keys[1]+`"]`))
-	if last := x.calls[len(x.calls)-1]; answer != `"result":"0x101d0"` || last.Nonce != 5 || !slices.Equal(last.Parties, keys[1:2]) {
+	if last := x.calls[len(x.calls)-1]; answer != `"result":"0x101d0"` || last.Nonce != 5 || !slices.Equal(last.Parties, keys[:2]) {
 		t.Error(answer, last)
 	}
 }

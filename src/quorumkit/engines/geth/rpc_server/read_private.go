@@ -86,8 +86,11 @@ func (o *ownAnswers) try(ctx context.Context, s *sending, block *rpc.BlockNumber
 	}
 	transaction := s.Transaction
 	if s.To == nil {
+		// The constructor sees only private contracts with the same parties, the sender included.
 		if s.parties != nil {
-			transaction.Parties = s.parties.to
+			if transaction.Parties, err = o.PartiesOfNew(ctx, s.parties.from, s.parties.to); err != nil {
+				return nil, err
+			}
 		}
 		// The nonce gives the new contract its address, which must be free.
 		if s.nonce != nil {

@@ -85,7 +85,10 @@ func (x *Executor) Call(ctx context.Context, t *Transaction, block uint64) (*Res
 	defer done()
 	call := *t
 	if len(call.Parties) == 0 && call.To != nil {
-		call.Parties, _ = x.Contract(*call.To)
+		var isPrivate bool
+		if call.Parties, isPrivate = x.Contract(*call.To); !isPrivate {
+			return nil, notPrivate(*call.To)
+		}
 	}
 	if len(call.Parties) == 0 {
 		return nil, errors.New("a private call needs a private contract or parties")

@@ -41,7 +41,7 @@ func (x *Executor) Seal(ctx context.Context, t *Transaction, from string, to []s
 func (x *Executor) partiesAfter(ctx context.Context, asked *extension, from string) (string, []string, error) {
 	contract, isPrivate := x.Contract(asked.Contract)
 	if !isPrivate {
-		return "", nil, fmt.Errorf("%v is no private contract of this node's", asked.Contract)
+		return "", nil, notPrivate(asked.Contract)
 	}
 	if slices.Contains(contract, asked.Party) {
 		return "", nil, fmt.Errorf("%s is a party of %v already", asked.Party, asked.Contract)
@@ -79,6 +79,12 @@ func (x *Executor) SealSigned(ctx context.Context, tx *types.Transaction, to []s
 	return x.manager.sendSigned(ctx, tx.Data(), tx.Hash(), without(parties, from))
 }
 
+// PartiesOfNew returns all parties that a contract would have if `from` created it for these recipients.
+func (x *Executor) PartiesOfNew(ctx context.Context, from string, to []string) ([]string, error) {
+	_, parties, err := x.partiesFor(ctx, nil, from, to)
+	return parties, err
+}
+
 // partiesFor returns the sender's key and all parties of a transaction to a contract, or of one that creates a contract.
 func (x *Executor) partiesFor(ctx context.Context, address *common.Address, from string, to []string) (string, []string, error) {
 	identity, err := x.manager.identity(ctx)
@@ -90,7 +96,7 @@ func (x *Executor) partiesFor(ctx context.Context, address *common.Address, from
 	if address != nil {
 		var isPrivate bool
 		if contract, isPrivate = x.Contract(*address); !isPrivate {
-			return "", nil, fmt.Errorf("%v is no private contract of this node's", *address)
+			return "", nil, notPrivate(*address)
 		}
 		if err = x.check(*address); err != nil {
 			return "", nil, err
@@ -114,6 +120,10 @@ func (x *Executor) partiesFor(ctx context.Context, address *common.Address, from
 	}
 	return "", nil, fmt.Errorf("the parties of a contract cannot change: send the transaction to all of %v's, %s",
 		*address, strings.Join(without(contract, from), ", "))
+}
+
+func notPrivate(a common.Address) error {
+	return fmt.Errorf("%v is no private contract of this node's", a)
 }
 
 func without(keys []string, key string) []string {
