@@ -260,6 +260,7 @@ func TestPrivateDataIsNeverPublished(t *testing.T) {
 		`"method":"eth_sendTransactionAsync","params":[{DATA,KEY}]`,
 		`"method":"eea_sendRawTransaction","params":["0x5ec2e7"]`,
 		`"method":"eth_sendTransaction","params":[{DATA,"to":"` + contract.Hex() + `"}]`,
+		`"method":"eth_sendTransaction","params":[{DATA,"input":null,"TO":"` + contract.Hex() + `"}]`,
 	} {
 		text := strings.ReplaceAll(strings.ReplaceAll(each, "DATA", `"data":"0x605ec2e7"`), "KEY", ofKey)
 		message := `{"jsonrpc":"2.0","id":1,` + text + "}"
@@ -274,7 +275,7 @@ func TestPrivateDataIsNeverPublished(t *testing.T) {
 			t.Errorf("geth got %s %s", each.Method, each.Params)
 		}
 	}
-	if ask(t, server, "eth_sendTransaction", transaction("")); !strings.Contains(fmt.Sprint(geth.sentTo("eth_sendTransaction")), secret) {
+	if ask(t, server, "eth_sendTransaction", transaction(`,"input":null`)); !strings.Contains(fmt.Sprint(geth.sentTo("eth_sendTransaction")), secret) {
 		t.Error("a public transaction was not sent")
 	}
 }
@@ -337,6 +338,7 @@ func TestPrivateContractsAreRead(t *testing.T) {
 	}{
 		{"eth_call", "[" + toContract + "]", `"result":"0x2a"`, 9},
 		{"eth_call", "[" + toContract + `,"latest",null,{}]`, `"result":"0x2a"`, 9},
+		{"eth_call", fmt.Sprintf(`[{"from":null,"to":"%v","data":null,"input":"0x01"}]`, contract), `"result":"0x2a"`, 9},
 		{"eth_call", "[" + toContract + `,"0x4"]`, `"result":"0x2a"`, 4},
 		{"eth_getCode", fmt.Sprintf(`["%v","pending"]`, contract), `"result":"0x60"`, 9},
 		{"eth_getStorageAt", fmt.Sprintf(`["%v","0x3",{"blockNumber":"0x5"}]`, contract), fmt.Sprintf(`"result":"%v"`, common.HexToHash("0x3")), 5},
@@ -345,8 +347,16 @@ func TestPrivateContractsAreRead(t *testing.T) {
 			t.Errorf("%s %s: %s at block %d", each.method, each.params, answer, x.at)
 		}
 	}
-	if answer := ask(t, server, "eth_call", "["+toContract+`,"latest",{"0x01":{}}]`); !strings.Contains(answer, "error") {
-		t.Error(answer)
+	for _, each := range []struct{ method, params string }{
+		{"eth_call", "[" + toContract + `,"latest",{"0x01":{}}]`},
+		{"eth_call", fmt.Sprintf(`[{"to":"%v","value":"0x1"}]`, contract)},
+		{"eth_estimateGas", fmt.Sprintf(`[{"to":"%v","value":"0x1"}]`, contract)},
+		{"eth_getStorageAt", fmt.Sprintf(`["%v","0xzz"]`, contract)},
+		{"eth_getStorageAt", fmt.Sprintf(`["%v","0x%s"]`, contract, strings.Repeat("0", 65))},
+	} {
+		if answer := ask(t, server, each.method, each.params); !strings.Contains(answer, `"code":-32602`) {
+			t.Errorf("%s %s: %s", each.method, each.params, answer)
+		}
 	}
 	// Public contracts are geth's.
 	for _, method := range []string{"eth_call", "eth_estimateGas"} {
@@ -414,6 +424,10 @@ func TestRevertsHaveGethsWords(t *testing.T) {
 			t.Error(method, answer)
 		}
 	}
+	x.result = private.Result{Err: vm.ErrExecutionReverted}
+	if answer := ask(t, server, "eth_call", call); answer != `"error":{"code":3,"message":"execution reverted","data":"0x"}` {
+		t.Error(answer)
+	}
 	x.result = private.Result{Err: vm.ErrOutOfGas}
 	if answer := ask(t, server, "eth_call", call); answer != `"error":{"code":-32000,"message":"out of gas"}` {
 		t.Error(answer)
@@ -446,7 +460,7 @@ func TestAMarkersReceiptIsThatOfItsPrivateTransaction(t *testing.T) {
 	for method, params := range map[string]string{
 		"eth_getTransactionReceipt":        ofMarker,
 		"eth_getPrivateTransactionReceipt": ofMarker,
-		"eth_sendRawTransactionSync":       fmt.Sprintf(`["%v"]`, hexutil.Bytes(filled)),
+		"eth_sendRawTransactionSync":       fmt.Sprintf(`["%v",1234]`, hexutil.Bytes(filled)),
 	} {
 		answer := ask(t, server, method, params)
 		for _, part := range []string{`"status":"0x0"`, `"to":null`, strings.ToLower(contract.Hex()), `"type":"0x2"`, `"reason":"it may not"`, `"logIndex":"0x100000"`} {
@@ -454,6 +468,9 @@ func TestAMarkersReceiptIsThatOfItsPrivateTransaction(t *testing.T) {
 				t.Errorf("%s: no %s in %s", method, part, answer)
 			}
 		}
+	}
+	if sent := geth.sentTo("eth_sendRawTransactionSync"); !strings.HasSuffix(sent[0], ",1234]") {
+		t.Error("geth did not get the time limit:", sent)
 	}
 
 	ask(t, server, "eth_sendTransaction", transaction(privately))

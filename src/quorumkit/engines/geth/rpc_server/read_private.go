@@ -3,17 +3,23 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"regexp"
 
 	"github.com/ethereum/go-ethereum/accounts/abi"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
+	"github.com/ethereum/go-ethereum/core/vm"
 	"github.com/ethereum/go-ethereum/rpc"
 
 	"quorumkit.invalid/geth/private"
 )
 
 const codeReverted = 3 // geth's (internal/ethapi/errors.go)
+
+// slotFormat matches the slots that geth takes. Clients write them with and without zeros in front.
+var slotFormat = regexp.MustCompile(`^(0[xX])?[0-9a-fA-F]{0,64}$`)
 
 // call answers eth_call to a private contract.
 func (o *ownAnswers) call(call *request) (work, error) {
@@ -103,7 +109,7 @@ func (o *ownAnswers) try(ctx context.Context, s *sending, block *rpc.BlockNumber
 	if err != nil {
 		return nil, err
 	}
-	if len(result.Revert) > 0 {
+	if errors.Is(result.Err, vm.ErrExecutionReverted) {
 		return nil, reverted(result.Revert)
 	}
 	return result, result.Err
@@ -169,9 +175,8 @@ func (o *ownAnswers) storageAt(call *request) (work, error) {
 		if err := call.arguments(&address, &slot, &block); err != nil {
 			return nil, err
 		}
-		// Clients write slots with and without zeros in front.
-		if key := common.FromHex(slot); len(key) > common.HashLength {
-			return nil, errorf(codeParams, "the slot has more than 32 bytes")
+		if !slotFormat.MatchString(slot) {
+			return nil, errorf(codeParams, "the slot is not a number of at most 32 bytes in hex")
 		}
 		return func(ctx context.Context) (any, error) {
 			number, err := o.reach(ctx, block)

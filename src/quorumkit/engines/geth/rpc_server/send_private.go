@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"strings"
@@ -26,17 +27,17 @@ type sending struct {
 	given map[string]json.RawMessage
 }
 
-// readSending reads a transaction of eth_sendTransaction and methods like it. Its parties are nil if it is public.
+// readSending reads a private transaction or call. Its parties are nil if it has no private fields.
 func readSending(call *request) (*sending, error) {
 	s := &sending{}
 	var fields struct {
-		From  common.Address  `json:"from"`
+		From  *common.Address `json:"from"` // pointers, as clients write null for a missing field
 		To    *common.Address `json:"to"`
 		Nonce *hexutil.Uint64 `json:"nonce"`
 		Gas   *hexutil.Uint64 `json:"gas"`
 		Value *hexutil.Big    `json:"value"`
-		Data  hexutil.Bytes   `json:"data"`
-		Input hexutil.Bytes   `json:"input"`
+		Data  *hexutil.Bytes  `json:"data"`
+		Input *hexutil.Bytes  `json:"input"`
 	}
 	if err := call.arguments(&s.given); err != nil {
 		return nil, err
@@ -48,15 +49,10 @@ func readSending(call *request) (*sending, error) {
 	if err := call.arguments(&fields); err != nil {
 		return nil, err
 	}
-	s.From, s.To, s.nonce, s.gas = fields.From, fields.To, fields.Nonce, fields.Gas
-	if s.Data = fields.Input; s.Data == nil {
-		s.Data = fields.Data
-	}
-	if s.parties == nil {
-		return s, nil
-	}
+	s.From, s.To, s.nonce, s.gas = *cmp.Or(fields.From, new(common.Address)), fields.To, fields.Nonce, fields.Gas
+	s.Data = *cmp.Or(fields.Input, fields.Data, new(hexutil.Bytes))
 	switch {
-	case fields.Input != nil && fields.Data != nil && string(fields.Input) != string(fields.Data):
+	case s.parties != nil && fields.Data != nil && string(*fields.Data) != string(s.Data):
 		err = errorf(codeParams, "input and data differ; nothing was sent")
 	case fields.Value != nil && fields.Value.ToInt().Sign() != 0:
 		err = errorf(codeParams, "a private transaction cannot send ether: leave value out; nothing was sent")
@@ -68,12 +64,14 @@ func readSending(call *request) (*sending, error) {
 
 // privateSending reads a private transaction. It returns nil for a public one, which geth answers unless there is an error.
 func (o *ownAnswers) privateSending(call *request) (*sending, error) {
+	if call.private == "" {
+		var public struct{ To *common.Address }
+		call.arguments(&public) // geth says what is wrong with it
+		return nil, o.refuseToPublish(public.To)
+	}
 	s, err := readSending(call)
 	if err != nil {
 		return nil, err
-	}
-	if s.parties == nil {
-		return nil, o.refuseToPublish(s.To)
 	}
 	return s, nil
 }

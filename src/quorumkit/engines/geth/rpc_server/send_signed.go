@@ -31,8 +31,12 @@ func (o *ownAnswers) sendRaw(call *request) (work, error) {
 		return nil, o.refuseToPublish(to)
 	}
 	return func(ctx context.Context) (any, error) {
+		text, err := o.geth.answerTo(ctx, &request{ID: null, Method: call.Method, Params: call.Params}) // with its time limit
+		if err != nil {
+			return nil, failureOf(err)
+		}
 		var receipt json.RawMessage
-		if err := o.geth.call(ctx, &receipt, call.Method, raw); err != nil {
+		if err := resultOf(text, &receipt); err != nil {
 			return nil, err
 		}
 		return o.receiptOf(ctx, receipt, asItIs)
