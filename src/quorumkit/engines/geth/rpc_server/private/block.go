@@ -31,6 +31,12 @@ type privateTransaction struct {
 	sender string // key of the party that sealed it
 	marker common.Hash
 	index  int
+	isVoid bool // the payload does not belong to the marker: nothing runs
+}
+
+// receipt returns the receipt of the transaction before it has run: failed, without a reason.
+func (t *privateTransaction) receipt() *Receipt {
+	return &Receipt{Transaction: t.marker, Index: uint(t.index), From: t.From, To: t.To, Logs: []*types.Log{}}
 }
 
 // candidate is a transaction whose data may be the hash of a payload.
@@ -40,10 +46,15 @@ type candidate struct {
 	tx    *types.Transaction
 }
 
+func (c candidate) isMarker() bool {
+	to := c.tx.To()
+	return to != nil && *to == MarkerAddress
+}
+
 // name is what the transaction manager knows the payload by. If the client signed the private transaction itself, the parties
 // depend on the transaction, too.
 func (c candidate) name() []byte {
-	if to := c.tx.To(); to != nil && *to == MarkerAddress {
+	if c.isMarker() {
 		return c.tx.Data()
 	}
 	return append(slices.Clone(c.tx.Data()), c.tx.Hash().Bytes()...)
@@ -103,18 +114,25 @@ func (x *Executor) open(ctx context.Context, candidates []candidate) error {
 			return fmt.Errorf("transaction %v: %w", each.tx.Hash(), err)
 		}
 		each.block.size += len(payloads[i].Payload)
-		if t := transactionOf(each.tx, sender, payloads[i]); t != nil {
-			each.block.private = append(each.block.private, privateTransaction{*t, payloads[i].Sender, each.tx.Hash(), each.index})
+		found := privateTransaction{sender: payloads[i].Sender, marker: each.tx.Hash(), index: each.index}
+		if t := each.transaction(sender, payloads[i]); t != nil {
+			found.Transaction = *t
+		} else if each.isMarker() {
+			found.From, found.To, found.isVoid = sender, &MarkerAddress, true
+		} else {
+			continue // a public transaction
 		}
+		each.block.private = append(each.block.private, found)
 	}
 	return nil
 }
 
-// transactionOf returns the private transaction that a public one stands for, or nil if the payload does not belong to it, as
+// transaction returns the private transaction that a public one stands for, or nil if the payload does not belong to it, as
 // with copies of somebody else's marker. All parties decide this alike.
-func transactionOf(tx *types.Transaction, sender common.Address, found *sealed) *Transaction {
+func (c candidate) transaction(sender common.Address, found *sealed) *Transaction {
+	tx := c.tx
 	t := &Transaction{From: sender, Nonce: tx.Nonce(), To: tx.To(), Data: found.Payload, Gas: tx.Gas(), Parties: found.Parties}
-	if to := tx.To(); to != nil && *to == MarkerAddress {
+	if c.isMarker() {
 		if t = decode(found.Payload); t == nil || t.From != sender || t.Nonce != tx.Nonce() {
 			return nil
 		}

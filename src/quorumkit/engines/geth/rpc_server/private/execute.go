@@ -35,10 +35,7 @@ func (x *Executor) runBlock(ctx context.Context, b *block, isLatest bool) error 
 	}
 	machine := newMachine(ctx, x.geth, x.config, b.header)
 	for i := range b.private {
-		receipt, err := found.extend(&b.private[i])
-		if err == nil && receipt == nil {
-			receipt, err = machine.transaction(ctx, found, &b.private[i])
-		}
+		receipt, err := machine.transaction(ctx, found, &b.private[i])
 		if err != nil {
 			return err
 		}
@@ -83,7 +80,14 @@ func (x *Executor) runBlock(ctx context.Context, b *block, isLatest bool) error 
 
 // transaction runs a private transaction, and adds what it changes to the results.
 func (m *machine) transaction(ctx context.Context, found *results, t *privateTransaction) (*Receipt, error) {
-	receipt := &Receipt{Transaction: t.marker, Index: uint(t.index), From: t.From, To: t.To, Logs: []*types.Log{}}
+	receipt := t.receipt()
+	if t.isVoid {
+		receipt.Reason = "the payload is not valid for this sender and nonce: sign the transaction as eth_fillTransaction returns it"
+		return receipt, nil
+	}
+	if receipt, err := found.extend(t); receipt != nil || err != nil {
+		return receipt, err
+	}
 	parties := partiesHash(t.Parties)
 	if t.To != nil {
 		contract, err := found.state.account(*t.To)

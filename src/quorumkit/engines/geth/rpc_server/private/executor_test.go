@@ -185,7 +185,7 @@ func TestABlockHasOnlySoMuchPrivateGas(t *testing.T) {
 	}
 }
 
-// Whoever publishes a marker again, or another one's, changes nothing.
+// A marker with another sender or nonce than its payload changes nothing, and its receipt says so.
 func TestCopiedMarkersDoNothing(t *testing.T) {
 	n := newNetwork(t, "A")
 	a := n.running("A")
@@ -199,10 +199,12 @@ func TestCopiedMarkersDoNothing(t *testing.T) {
 	real := n.public(0, &MarkerAddress, sealed)
 	again := n.public(0, &MarkerAddress, sealed)
 	n.commit(a)
-	n.receipt(a, real.Hash())
+	if receipt := n.receipt(a, real.Hash()); receipt.Status != 1 || len(receipt.Logs) != 1 {
+		t.Errorf("%+v", receipt)
+	}
 	for _, tx := range []common.Hash{copied.Hash(), again.Hash()} {
-		if receipt, err := a.Receipt(tx); receipt != nil || err != nil {
-			t.Error(receipt, err)
+		if receipt := n.receipt(a, tx); receipt.Status != 0 || receipt.GasUsed != 0 || !strings.Contains(receipt.Reason, "sender and nonce") {
+			t.Errorf("%+v", receipt)
 		}
 	}
 }

@@ -105,9 +105,8 @@ func (x *Executor) isExtension(t *Transaction) bool {
 // extend runs a transaction that asks for an extension, or votes on one. It returns nil for any other transaction.
 func (r *results) extend(t *privateTransaction) (*Receipt, error) {
 	var refusal, err error
-	receipt := &Receipt{
-		Transaction: t.marker, Index: uint(t.index), From: t.From, To: t.To, GasUsed: extensionGas, Logs: []*types.Log{},
-	}
+	receipt := t.receipt()
+	receipt.GasUsed = extensionGas
 	if t.To == nil {
 		asked := decodeExtension(t.Data)
 		if asked == nil {
