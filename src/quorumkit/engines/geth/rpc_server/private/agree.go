@@ -9,10 +9,13 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 )
 
-const (
-	digestsAtOnce = 1000
-	// mostUnknown bounds the contracts that other members name and this node does not have.
+const digestsAtOnce = 1000
+
+var (
+	// mostUnknown bounds the contracts that one member names and this node does not have.
 	mostUnknown = 1000
+	// hearAgain is the time after which digests beyond that bound are read again: a node that catches up gets their contracts later.
+	hearAgain = time.Minute
 )
 
 // claim is the latest digest of a contract that a party has told.
@@ -27,18 +30,24 @@ type claim struct {
 // it here until the digests are equal again, as they are after a late payload has been run.
 type agreement struct {
 	claims  map[common.Address]map[string]*claim
-	next    uint64 // the first block that a claim waits for, or less
-	unknown int
-	untold  map[common.Address]bool // contracts whose latest digest the other parties do not know
+	next    uint64                             // the first block that a claim waits for, or less
+	unknown map[string]map[common.Address]bool // by party, contracts in its claims that this node does not have
+	untold  map[common.Address]bool            // contracts whose latest digest the other parties do not know
 	wake    chan struct{}
 }
 
 func newAgreement() *agreement {
-	return &agreement{claims: map[common.Address]map[string]*claim{}, untold: map[common.Address]bool{}, wake: make(chan struct{}, 1)}
+	return &agreement{
+		claims: map[common.Address]map[string]*claim{}, unknown: map[string]map[common.Address]bool{},
+		untold: map[common.Address]bool{}, wake: make(chan struct{}, 1),
+	}
 }
 
-// changed has the other parties told of a contract.
+// changed has the other parties told of a contract that this node has.
 func (a *agreement) changed(contract common.Address) {
+	for party := range a.claims[contract] {
+		delete(a.unknown[party], contract)
+	}
 	a.untold[contract] = true
 	wake(a.wake)
 }
@@ -113,8 +122,14 @@ func (x *Executor) untold() ([]digest, error) {
 
 // hearOthers takes the digests of other parties from the transaction manager.
 func (x *Executor) hearOthers(ctx context.Context) {
-	var cursor uint64
+	var cursor, skippedAfter uint64
+	var again <-chan time.Time // nil while no digest was skipped
 	for ctx.Err() == nil {
+		select {
+		case <-again:
+			cursor, again = skippedAfter, nil
+		default:
+		}
 		next, digests, err := x.manager.told(ctx, cursor)
 		if err != nil {
 			select {
@@ -123,35 +138,41 @@ func (x *Executor) hearOthers(ctx context.Context) {
 			}
 			continue
 		}
-		cursor = next
 		x.lock.Lock()
 		for _, each := range digests {
-			x.claim(each)
+			if !x.claim(each) && again == nil {
+				skippedAfter, again = cursor, time.After(hearAgain)
+			}
 		}
 		x.compare()
 		x.lock.Unlock()
+		cursor = next
 	}
 }
 
-// claim remembers a digest of another party. The caller holds the lock, also of the methods below.
-func (x *Executor) claim(told digest) {
+// claim remembers a digest of another party, and returns false if there is no room for it. The caller holds the lock, also of the
+// methods below.
+func (x *Executor) claim(told digest) bool {
 	parties, isKnown := x.contracts[told.Contract]
-	claims := x.agreement.claims[told.Contract]
 	if isKnown && !slices.Contains(parties, told.Party) {
-		return
+		return true
 	}
-	if claims == nil {
-		if !isKnown {
-			if x.agreement.unknown == mostUnknown {
-				return
-			}
-			x.agreement.unknown++
+	a := x.agreement
+	if !isKnown && !a.unknown[told.Party][told.Contract] {
+		if len(a.unknown[told.Party]) == mostUnknown {
+			return false
 		}
-		claims = map[string]*claim{}
-		x.agreement.claims[told.Contract] = claims
+		if a.unknown[told.Party] == nil {
+			a.unknown[told.Party] = map[common.Address]bool{}
+		}
+		a.unknown[told.Party][told.Contract] = true
 	}
-	claims[told.Party] = &claim{block: told.Block, digest: told.Digest, isOpen: true}
-	x.agreement.next = 0
+	if a.claims[told.Contract] == nil {
+		a.claims[told.Contract] = map[string]*claim{}
+	}
+	a.claims[told.Contract][told.Party] = &claim{block: told.Block, digest: told.Digest, isOpen: true}
+	a.next = 0
+	return true
 }
 
 // compare looks at the claims about blocks that have run.

@@ -28,7 +28,10 @@ import (
 	"github.com/ethereum/go-ethereum/version"
 )
 
-func init() { partSize, handAgain = 64, 50*time.Millisecond }
+func init() {
+	partSize, handAgain = 64, 50*time.Millisecond
+	mostUnknown, hearAgain = 5, 50*time.Millisecond
+}
 
 // network is a real chain with the transaction managers of some parties.
 type network struct {

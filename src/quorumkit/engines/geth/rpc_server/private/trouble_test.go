@@ -125,6 +125,45 @@ func TestAWithheldContractIsNoticed(t *testing.T) {
 	n.until("B has the contract", func() bool { _, isPrivate := b.Contract(contract); return isPrivate && len(b.Status().Stopped) == 0 })
 }
 
+// B hears of more contracts than it has room for before it has run their block. C names contracts that never come to be.
+func TestAWithheldContractIsNoticedAfterManyUnknownOnes(t *testing.T) {
+	n := newNetwork(t, "A", "B")
+	a := n.running("A")
+	for range 2 * mostUnknown {
+		n.private(a, 0, nil, box, "B")
+	}
+	n.commit(a)
+	manager := n.managers["B"]
+	told := func(count int) {
+		n.until("A has told its digests", func() bool {
+			n.Lock()
+			defer n.Unlock()
+			return len(manager.digests) >= count
+		})
+	}
+	told(2 * mostUnknown)
+	n.managers["A"].withheld = []string{"B"}
+	_, withheld := n.private(a, 0, nil, box, "B")
+	block := n.commit(a)
+	told(2*mostUnknown + 1)
+	n.Lock()
+	for i := range mostUnknown {
+		manager.digests = slices.Insert(manager.digests, 0, digest{Contract: common.Address{byte(i)}, Block: 1 << 60, Party: "C"})
+	}
+	manager.failure = "not yet"
+	n.Unlock()
+	b := n.running("B")
+	n.until("B has no room", func() bool {
+		b.lock.RLock()
+		defer b.lock.RUnlock()
+		return len(b.agreement.claims) == 2*mostUnknown
+	})
+	n.Lock()
+	manager.failure = ""
+	n.Unlock()
+	n.until("B notices it", func() bool { return slices.Equal(b.Status().Stopped, []Stopped{{withheld, block, "A"}}) })
+}
+
 // A transaction that a fork of the chain has in another block runs again there.
 func TestAForkOfTheChainIsFollowed(t *testing.T) {
 	n := newNetwork(t, "A")
