@@ -48,6 +48,11 @@ from quorumkit.util.tasks import Backoff
 _PAYLOADS_IN_A_ROW = 100
 """Payloads that are read and decrypted without a pause for other requests, in some 5 ms."""
 
+_FAILS_AS_CODE = 0x80
+"""Lowest first byte of the hash of a stored payload. If a signed transaction creates a private contract, geth runs the
+hash as public creation code. That must fail, or a public account takes the contract's address. All opcodes from this
+byte on fail on an empty stack."""
+
 
 class ReceivedPayload(NamedTuple):
     """A decrypted payload."""
@@ -122,6 +127,8 @@ class TransactionManager:
         _check_size(payload)
         sender = sender or self.enclave.default_key
         sealed = self.enclave.seal(payload, sender, [sender])
+        while sealed.hash[0] < _FAILS_AS_CODE:
+            sealed = self.enclave.seal(payload, sender, [sender])
         await self._store.put(sealed, awaits_parties=True)
         return sealed.hash
 

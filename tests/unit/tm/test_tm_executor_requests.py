@@ -343,6 +343,17 @@ async def store_raw(manager: Running, payload: bytes) -> str:
     return (await manager.call("POST", "/storeraw", {"payload": base64.b64encode(payload).decode()}))[1]["key"]
 
 
+def test_the_hash_of_a_stored_payload_creates_no_public_contract(tmp_path: Path) -> None:
+    """STOP, the PUSH opcodes and all others that need no stack are below DUP1."""
+
+    async def run() -> None:
+        async with network(tmp_path, 1) as (alone,):
+            keys = await asyncio.gather(*(store_raw(alone, b"creation") for _ in range(30)))
+            assert min(base64.b64decode(key)[0] for key in keys) >= 0x80
+
+    asyncio.run(run())
+
+
 def test_a_stored_payload_is_found_with_the_parties_of_its_transaction(tmp_path: Path) -> None:
     async def run() -> None:
         async with network(tmp_path, 3) as (first, second, third):
