@@ -4,6 +4,7 @@ web3js-quorum and ethers are fetched."""
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import re
@@ -13,11 +14,14 @@ import sys
 from collections.abc import Callable, Iterator
 from importlib.resources import files
 from pathlib import Path
+from typing import Any
 
+import aiohttp
 import pytest
 from networks import TIMEOUT, RunningNetwork, brought_up, eventually
 from private_requests import nothing_private_is_published
 
+from quorumkit.ethereum.contracts import storage_contract
 from quorumkit.model.node_record import read_record
 from support.goquorum import GOQUORUM, needs_goquorum
 from support.ports import free_ports
@@ -132,7 +136,7 @@ def test_a_contract_is_extended_to_a_party_that_can_lose_its_state(network: Runn
     address = console(network, 1, made).strip('"')
     account = console(network, 3, "eth.accounts[0]").strip('"')
 
-    def mined(number: int, request: str, field: str) -> str:
+    def outcome(number: int, request: str, field: str) -> str:
         """The field of the receipt of a request for an extension, or for a vote."""
         wait = "while (!(got = eth.getTransactionReceipt(sent))) admin.sleep(0.2);"
         return console(network, number, f"var sent = quorumExtension.{request}, got; {wait} got.{field}").strip('"')
@@ -141,12 +145,12 @@ def test_a_contract_is_extended_to_a_party_that_can_lose_its_state(network: Runn
         return f"{{from: eth.accounts[0], privateFor: ['{key_of(network, party)}']}}"  # GoQuorum needs a recipient
 
     request = f"extendContract('{address}', '{key_of(network, 3)}', '{account}', {by(3)})"
-    extension = mined(1, request, "contractAddress")
+    extension = outcome(1, request, "contractAddress")
     # With GoQuorum the party that asks and the new one decide alone.
     for number in (3,) if is_goquorum(network) else (2, 3):
         assert console(network, 1, f"quorumExtension.getExtensionStatus('{extension}')") == '"ACTIVE"'
         vote = f"approveExtension('{extension}', true, {by(1)})"
-        assert mined(number, vote, "status") == "0x1"
+        assert outcome(number, vote, "status") == "0x1"
     read = f"storage.at('{address}').get()"
     eventually(lambda: console(network, 3, read) == "8", "the value at the new party")
     if is_goquorum(network):
@@ -160,6 +164,55 @@ def test_a_contract_is_extended_to_a_party_that_can_lose_its_state(network: Runn
     for number in (1, 2, 3):
         eventually(lambda number=number: console(network, number, read) == "9", f"the value at node{number}")
     assert network.run("check", "--json").json["ok"]
+
+
+def mined(network: RunningNetwork, **transaction: Any) -> dict[str, Any]:
+    """Sends a transaction from the first node's account, and returns its receipt."""
+    sent = network.ask(1, "eth_sendTransaction", {"from": network.ask(1, "eth_accounts")[0], **transaction})
+    return eventually(lambda: network.ask(1, "eth_getTransactionReceipt", sent), "the receipt")
+
+
+def test_subscribers_get_public_events_and_at_parties_private_ones(network: RunningNetwork) -> None:
+    if is_goquorum(network):
+        pytest.skip("GoQuorum has its own subscriptions")
+    storage, parties = storage_contract(), {"privateFor": [key_of(network, 2)]}
+    public = mined(network, data=storage.deploy_data(0))["contractAddress"]
+    private = mined(network, data=storage.deploy_data(0), **parties)["contractAddress"]
+    query, status = {"address": [public, private]}, network.status()
+    filters = {number: network.ask(number, "eth_newFilter", query) for number in (2, 3)}
+
+    async def listen() -> None:
+        async with aiohttp.ClientSession() as session:
+            party, other = [await session.ws_connect(status[name]["rpc_url"]) for name in ("node2", "node3")]
+            for socket in (party, other):
+                await socket.send_json(
+                    {"jsonrpc": "2.0", "id": 1, "method": "eth_subscribe", "params": ["logs", query]}
+                )
+                assert "result" in await socket.receive_json(timeout=TIMEOUT)
+            for value, to, hearing in (
+                (1, public, (party, other)),
+                (2, private, (party,)),
+                (3, public, (party, other)),
+            ):
+                fields = parties if to == private else {}
+                receipt = await asyncio.to_thread(mined, network, to=to, data=storage.set_data(value), **fields)
+                for socket in hearing:
+                    assert [(await socket.receive_json(timeout=TIMEOUT))["params"]["result"]] == receipt["logs"]
+
+    asyncio.run(listen())
+    for number, values in ((2, [1, 2, 3]), (3, [1, 3])):
+        assert [int(log["data"], 16) for log in network.ask(number, "eth_getFilterChanges", filters[number])] == values
+
+
+def test_a_constructor_reads_a_private_contract_of_the_sender_alone(network: RunningNetwork) -> None:
+    if is_goquorum(network):
+        pytest.skip("GoQuorum does not try a transaction before it sends it")
+    storage = storage_contract()
+    first = mined(network, data=storage.deploy_data(7), privateFor=[])["contractAddress"]
+    # Calls get() of the first contract, reverts if the answer is not one word, and stores the answer in slot 0.
+    code = f"0x63{storage.get_data()[2:]}5f5260205f6004601c73{first[2:]}5afa3d602014602f575f5ffd5b5f515f55"
+    second = mined(network, data=code, privateFor=[])["contractAddress"]
+    assert int(network.ask(1, "eth_getStorageAt", second, "0x0", "latest"), 16) == 7
 
 
 def test_from_javascript(javascript: Run) -> None:
