@@ -242,6 +242,16 @@ def test_a_chain_id_that_javascript_rounds_is_refused_for_new_networks(
         assert ("warning: chain_id" in capsys.readouterr().err) is is_made
 
 
+@pytest.mark.parametrize(("party", "is_public"), [("node1", False), ("node2", True)])
+def test_a_public_party_of_all_private_contracts_is_warned_of(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], party: str, is_public: bool
+) -> None:
+    spec = "name: bank\nnodes: {validators: 1, observers: 1}\nrpc: {public: true}\n"
+    (tmp_path / "quorumkit.yaml").write_text(f"{spec}transaction_manager: {{always_for: [{party}]}}\n")
+    assert run(["init", str(tmp_path)]) == 0
+    assert (f"warning: {party} is public" in capsys.readouterr().err) is is_public
+
+
 @pytest.mark.parametrize(("chain_id", "name"), [("1", "Ethereum"), ("0x89", "Polygon"), ("1337", None)])
 def test_the_chain_id_of_a_public_network_is_warned_of(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], chain_id: str, name: str | None

@@ -185,6 +185,11 @@ def network_from_options(directory: NetworkDirectory, given: dict[str, Any]) -> 
         if is_new:
             raise SpecError(problem)
         warn(problem)
+    for name in spec.public_parties:
+        warn(
+            f"{name} is public (rpc.public) and a party of every private contract, so everybody who reaches it can read "
+            "them; name a validator in transaction_manager.always_for"
+        )
     return OpenNetwork(directory, add_developer_accounts(directory, spec, accounts), **programs)
 
 

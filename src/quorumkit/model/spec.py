@@ -171,6 +171,12 @@ class NetworkSpec(Part):
         """Whether the node's JSON-RPC is open to the public."""
         return self.rpc.public and ordinal > self.nodes.validators
 
+    @property
+    def public_parties(self) -> list[str]:
+        """Names of the public nodes that are parties of every private contract."""
+        names = self.transaction_manager.always_for if self.transaction_manager else ()
+        return [name for name in names if self.is_public(int(name.removeprefix("node")))]
+
     def rpc_address(self, ordinal: int) -> str:
         """The address on which the node's JSON-RPC listens on this machine."""
         return self.rpc.address if self.is_public(ordinal) else LOOPBACK
