@@ -229,15 +229,17 @@ func (x *Executor) Logs(ctx context.Context, from, to uint64, addresses []common
 	if to > last {
 		return nil, fmt.Errorf("the private transactions of block %d have not run yet", to)
 	}
-	// A contract that differs may lack logs here.
-	asked := addresses
+	// A contract that differs may lack logs here. Any member can claim a digest for a public address, which must not count.
+	asked := slices.Clone(addresses)
 	if len(asked) == 0 {
 		for _, each := range x.Status().Stopped {
-			if _, isPrivate := x.Contract(each.Contract); isPrivate {
-				asked = append(asked, each.Contract)
-			}
+			asked = append(asked, each.Contract)
 		}
 	}
+	asked = slices.DeleteFunc(asked, func(a common.Address) bool {
+		_, isPrivate := x.Contract(a)
+		return !isPrivate
+	})
 	if err := x.check(asked...); err != nil {
 		return nil, err
 	}

@@ -121,6 +121,9 @@ func TestAWithheldContractIsNoticed(t *testing.T) {
 	if _, isPrivate := b.Contract(contract); isPrivate {
 		t.Error("any member could make a public contract a private one")
 	}
+	if _, err := b.Logs(t.Context(), 0, block, []common.Address{contract}, nil); err != nil {
+		t.Error("any member could block the logs of a public contract:", err)
+	}
 	n.deliver("A", "B")
 	n.until("B has the contract", func() bool { _, isPrivate := b.Contract(contract); return isPrivate && len(b.Status().Stopped) == 0 })
 }
