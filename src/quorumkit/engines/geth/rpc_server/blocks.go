@@ -52,7 +52,7 @@ func (o *ownAnswers) number(ctx context.Context, block *rpc.BlockNumberOrHash) (
 			return o.head(ctx)
 		case number == rpc.EarliestBlockNumber:
 			return 0, nil
-		case number >= 0 && uint64(number) <= o.Status().Block:
+		case number >= 0 && uint64(number) <= o.Block():
 			return uint64(number), nil
 		default:
 			if err := o.geth.call(ctx, &header, "eth_getHeaderByNumber", number); err != nil {

@@ -55,7 +55,7 @@ func (s *logSubscriptions) take(ctx context.Context, call *request) bool {
 // subscribe answers a request for the logs after geth's present block, and sends them until the client leaves.
 func (s *logSubscriptions) subscribe(ctx context.Context, call *request, query *filters.FilterCriteria) {
 	ctx, end := context.WithCancel(ctx)
-	ran, blocks := s.own.Status().Block, s.own.Blocks(ctx)
+	ran, blocks := s.own.Block(), s.own.Blocks(ctx)
 	head, err := s.own.head(ctx)
 	if err != nil {
 		end()

@@ -15,6 +15,7 @@ import (
 // executor is what this program uses of the package `private`.
 type executor interface {
 	Status() private.Status
+	Block() uint64
 	Wait(ctx context.Context, block uint64) error
 	Seal(ctx context.Context, t *private.Transaction, from string, to []string) ([]byte, error)
 	PartiesOfNew(ctx context.Context, from string, to []string) ([]string, error)

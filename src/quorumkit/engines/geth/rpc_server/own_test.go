@@ -61,10 +61,10 @@ type fakeExecutor struct {
 }
 
 func (x *fakeExecutor) Status() private.Status {
-	return private.Status{Block: x.reached(), Contracts: 1}
+	return private.Status{Block: x.Block(), Contracts: 1}
 }
 
-func (x *fakeExecutor) reached() uint64 {
+func (x *fakeExecutor) Block() uint64 {
 	x.Lock()
 	defer x.Unlock()
 	return x.block
@@ -77,7 +77,7 @@ func (x *fakeExecutor) run(block uint64) {
 }
 
 func (x *fakeExecutor) Wait(ctx context.Context, block uint64) error {
-	for block > x.reached() && ctx.Err() == nil {
+	for block > x.Block() && ctx.Err() == nil {
 		time.Sleep(time.Millisecond)
 	}
 	return ctx.Err()
@@ -119,7 +119,7 @@ func (x *fakeExecutor) Payload(_ context.Context, hash []byte) (*private.Transac
 }
 
 func (x *fakeExecutor) Contract(a common.Address) ([]string, bool) {
-	return keys, a == contract && x.reached() >= x.born
+	return keys, a == contract && x.Block() >= x.born
 }
 
 func (x *fakeExecutor) Code(_ common.Address, block uint64) ([]byte, error) {
@@ -493,20 +493,18 @@ func TestAMarkersReceiptIsThatOfItsPrivateTransaction(t *testing.T) {
 	if answer := ask(t, server, "eth_getCode", fmt.Sprintf(`["%v","latest"]`, contract)); !strings.Contains(answer, "up to block 8 of 9") {
 		t.Error(answer)
 	}
-	to = public
-	if answer := ask(t, server, "eth_getTransactionReceipt", ofMarker); !strings.Contains(answer, `"status":"0x1"`) {
-		t.Error("public:", answer)
-	}
-	// A contract's creation is public, too, unless its data is the hash of a payload.
-	for input, expected := range map[string]string{"0x6001": `"status":"0x1"`, hexutil.Encode(payloadHash(5)): "null"} {
-		geth.results = func(method, params string) string {
-			if method == "eth_getTransactionByHash" {
-				return fmt.Sprintf(`"result":{"input":"%s"}`, input)
+	// Creations, and calls of addresses that the executor does not know yet, are public unless their data is the hash of a payload.
+	for _, to := range []string{"null", fmt.Sprintf(`"%v"`, public)} {
+		for input, expected := range map[string]string{"0x6001": `"status":"0x1"`, hexutil.Encode(payloadHash(5)): `"result":null`} {
+			geth.results = func(method, params string) string {
+				if method == "eth_getTransactionByHash" {
+					return fmt.Sprintf(`"result":{"input":"%s"}`, input)
+				}
+				return fmt.Sprintf(`"result":{"blockNumber":"0x9","to":%s,"status":"0x1"}`, to)
 			}
-			return `"result":{"blockNumber":"0x9","to":null,"status":"0x1"}`
-		}
-		if answer := ask(t, server, "eth_getTransactionReceipt", ofMarker); !strings.Contains(answer, expected) {
-			t.Error("a new contract:", answer)
+			if answer := ask(t, server, "eth_getTransactionReceipt", ofMarker); !strings.Contains(answer, expected) {
+				t.Error(to, input, answer)
+			}
 		}
 	}
 }

@@ -104,16 +104,19 @@ type publicReceipt struct {
 // markerOf decodes a receipt that can be that of a private transaction: of a marker, or of a signed private transaction, which
 // goes to a private contract or creates one. It returns nil for other receipts, which do not wait for private transactions.
 func (o *ownAnswers) markerOf(ctx context.Context, public json.RawMessage) (receipt *publicReceipt, err error) {
+	block, _ := blockNumber(gjson.GetBytes(public, "blockNumber").Str)
+	hasRun := block <= o.Block() // or the recipient can be a private contract that the executor does not know yet
 	to := gjson.GetBytes(public, "to").Str
-	if address := common.HexToAddress(to); to != "" && address != private.MarkerAddress && !o.isPrivate(address) {
+	isPrivate := common.HexToAddress(to) == private.MarkerAddress || to != "" && o.isPrivate(common.HexToAddress(to))
+	if to != "" && hasRun && !isPrivate {
 		return nil, nil
 	}
-	if err = json.Unmarshal(public, &receipt); err != nil || receipt == nil || to != "" {
+	if err = json.Unmarshal(public, &receipt); err != nil || receipt == nil || hasRun || isPrivate {
 		return receipt, err
 	}
-	var creation struct{ Input hexutil.Bytes }
-	err = o.geth.call(ctx, &creation, "eth_getTransactionByHash", receipt.TransactionHash)
-	if len(creation.Input) != payloadHashLength {
+	var transaction struct{ Input hexutil.Bytes }
+	err = o.geth.call(ctx, &transaction, "eth_getTransactionByHash", receipt.TransactionHash)
+	if len(transaction.Input) != payloadHashLength {
 		return nil, err
 	}
 	return receipt, err

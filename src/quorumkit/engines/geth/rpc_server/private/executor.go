@@ -88,6 +88,13 @@ func (x *Executor) Status() Status {
 	return status
 }
 
+// Block returns the last block that has run.
+func (x *Executor) Block() uint64 {
+	x.lock.RLock()
+	defer x.lock.RUnlock()
+	return x.head.Number
+}
+
 // report keeps the reason why no block runs.
 func (x *Executor) report(problem error) {
 	x.lock.Lock()

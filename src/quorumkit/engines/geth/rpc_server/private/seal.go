@@ -52,10 +52,7 @@ func (x *Executor) partiesAfter(ctx context.Context, asked *extension, from stri
 
 // refuse returns why a request for an extension, or a vote, would do nothing.
 func (x *Executor) refuse(t *Transaction, from string) error {
-	x.lock.RLock()
-	block := x.head.Number
-	x.lock.RUnlock()
-	now, done, err := x.at(block)
+	now, done, err := x.at(x.Block())
 	if err != nil {
 		return err
 	}
