@@ -187,7 +187,7 @@ def network_from_options(directory: NetworkDirectory, given: dict[str, Any]) -> 
         warn(problem)
     for name in spec.public_parties:
         warn(
-            f"{name} is public (rpc.public) and a party of every private contract, so everybody who reaches it can read "
+            f"{name} is public (rpc.public) and a party of every private contract, so all its callers can read "
             "them; name a validator in transaction_manager.always_for"
         )
     return OpenNetwork(directory, add_developer_accounts(directory, spec, accounts), **programs)
