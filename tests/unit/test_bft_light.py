@@ -34,7 +34,7 @@ from quorumkit.engines.bft.light_client import (
 from quorumkit.engines.bft.sync import find_state_sync, out_of_reach, state_sync_settings, trusted_height
 from quorumkit.errors import NodeError, RestartNeededError, RpcError
 from quorumkit.model.consensus import ConsensusSpec
-from quorumkit.model.node_record import PeerRecord
+from quorumkit.model.node_record import PeerRecord, TmRecord
 from quorumkit.model.spec_sections import EngineSpec
 from quorumkit.util.addresses import Enode
 from support.fake_geth import FakeGeth
@@ -329,6 +329,7 @@ class Record:
 
     consensus = ConsensusSpec()
     engine = EngineSpec(state="pruned")
+    tm = None
     peers = (
         PeerRecord(name="a", enode=Enode.parse(f"enode://{'ab' * 64}@a.example:30303?discport=0&light=7001")),
         PeerRecord(
@@ -354,11 +355,23 @@ def with_blocks(directory: Path) -> None:
     CommittedFile(directory / COMMITTED_FILE).commit(34, "0x" + "12" * 32)
 
 
-def prepare(directory: Path, members: Members) -> list[str]:
+def prepare(directory: Path, members: Members, **fields: Any) -> list[str]:
     said: list[str] = []
     record: Any = Record()
+    vars(record).update(fields)
     asyncio.run(sync.prepare(directory, record, lambda level, text: said.append(f"{level} {text}"), members.ask))
     return said
+
+
+@pytest.mark.usefixtures("near")
+@pytest.mark.parametrize(("manager", "mode"), [(None, "snap"), (TmRecord(kind="builtin"), "full")])
+def test_a_node_with_private_transactions_executes_even_a_long_chain(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, manager: TmRecord | None, mode: str
+) -> None:
+    monkeypatch.setattr(sync, "MAX_EXECUTED_BLOCKS", 10)
+    members = Members({"http://a.example:7001": (34, 1), "http://[::1]:7002": (34, 1)})
+    prepare(node(tmp_path), members, tm=manager, engine=EngineSpec(state="history"))
+    assert tomllib.loads((tmp_path / "geth.toml").read_text()) == {"Eth": {"SyncMode": mode}}
 
 
 @pytest.mark.usefixtures("near")

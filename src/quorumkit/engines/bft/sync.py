@@ -262,7 +262,7 @@ async def prepare(directory: Path, record: NodeRecord, log: LogFunction, ask: As
     elif height == 0 and (directory / NO_STATE_SYNC).exists():
         log("WARN", "state sync found no snapshot: fetching all blocks one by one")
     trusted_at = settings["trust_height"] if settings else 0
-    snap = trusted_at > 0 and height == 0 and not executes_all(record.engine.state, trusted_at)
+    snap = trusted_at > 0 and height == 0 and not executes_all(record, trusted_at)
     if snap and record.engine.state == "history":
         log("WARN", f"there are too many blocks to execute: the states before block {trusted_at} will be missing")
     config, client = directory / CONFIG, directory / "geth.toml"
@@ -273,10 +273,12 @@ async def prepare(directory: Path, record: NodeRecord, log: LogFunction, ask: As
         log("WARN", f"{error.filename}: {error.strerror}: fetching all blocks one by one")
 
 
-def executes_all(state: str, height: int) -> bool:
+def executes_all(record: NodeRecord, height: int) -> bool:
     """Returns whether geth executes all blocks of a chain with that height, and so has the state of each, rather than
-    fetching a recent state from its peers."""
-    return state == "archive" or (state == "history" and height <= MAX_EXECUTED_BLOCKS)
+    fetching a recent state from its peers. Private transactions run on the public state of their blocks, at a party that
+    lost its private state, and on the chain of any node in a backup."""
+    state = record.engine.state
+    return record.tm is not None or state == "archive" or (state == "history" and height <= MAX_EXECUTED_BLOCKS)
 
 
 def with_sync_mode(config: bytes, *, snap: bool) -> bytes:
