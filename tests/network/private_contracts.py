@@ -42,9 +42,12 @@ def all_parties_agree(network: RunningNetwork) -> int:
 
     def agree() -> bool:
         told.clear()
-        for node in network.path.glob("nodes/node*"):
-            for each in asyncio.run(_digests_told_to(node)):
-                told.setdefault(each["contract"], []).append((each["block"], each["digest"]))
+        try:
+            for node in network.path.glob("nodes/node*"):
+                for each in asyncio.run(_digests_told_to(node)):
+                    told.setdefault(each["contract"], []).append((each["block"], each["digest"]))
+        except aiohttp.ClientConnectionError:
+            return False  # a transaction manager is still starting
         return all(len(digests) > 1 and len(set(digests)) == 1 for digests in told.values())
 
     eventually(agree, "equal digests", pause=1)
