@@ -275,8 +275,8 @@ async def prepare(directory: Path, record: NodeRecord, log: LogFunction, ask: As
 
 def executes_all(record: NodeRecord, height: int) -> bool:
     """Returns whether geth executes all blocks of a chain with that height, and so has the state of each, rather than
-    fetching a recent state from its peers. Private transactions run on the public state of their blocks, at a party that
-    lost its private state, and on the chain of any node in a backup."""
+    fetching a recent state from its peers. Private transactions run on the public state of their blocks, at a party
+    that lost its private state, and on the chain of any node in a backup."""
     state = record.engine.state
     return record.tm is not None or state == "archive" or (state == "history" and height <= MAX_EXECUTED_BLOCKS)
 
