@@ -9,7 +9,7 @@ import pytest
 from hypothesis import settings
 
 # How long an example takes says more about what else the machine does than about the code.
-settings.register_profile("quorumkit", deadline=None)
+settings.register_profile("quorumkit", deadline=None, derandomize=True)
 settings.load_profile("quorumkit")
 
 # A shell has what it starts in the background ignore Ctrl-C, and all that is started from there too: tests of it would
