@@ -1,4 +1,4 @@
-"""Compares two runs of the same tests: lists tests that failed and then passed, and tests that failed twice.
+"""Compares two runs of the same tests: lists tests that failed and then passed, that failed twice, or that lacked time.
 
     python scripts/flaky.py FIRST.xml AGAIN.xml [FIRST.xml AGAIN.xml …]
 
@@ -10,12 +10,14 @@ it is listed by name.
 from __future__ import annotations
 
 import sys
+from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from xml.etree import ElementTree
 
 _MAX_LENGTH = 200  # characters of a failure's line
+_NO_TIME = "not run for lack of time"  # tests/support/deadline.py
 
 
 @dataclass(frozen=True)
@@ -28,11 +30,12 @@ class Failure:
 
 
 def report(pairs: Sequence[tuple[Path, Path]]) -> list[str]:
-    """Returns the lines of the summary; none if no test failed."""
+    """Returns the lines of the summary; none if all tests ran, and none failed."""
     lines = []
     for first, again in pairs:
-        outcomes = _outcomes(again) if again.exists() else {}
-        for test, failure in (_outcomes(first) if first.exists() else {}).items():
+        lines += [f"{_NO_TIME}: {count} of {file}" for file, count in _late(first).items()]
+        outcomes = _outcomes(again)
+        for test, failure in _outcomes(first).items():
             if failure is None:
                 continue
             if test not in outcomes:
@@ -44,10 +47,22 @@ def report(pairs: Sequence[tuple[Path, Path]]) -> list[str]:
     return sorted(lines)
 
 
+def _cases(report: Path) -> list[ElementTree.Element]:
+    """Returns the tests in a report; none if the report is missing."""
+    return list(ElementTree.parse(report).iter("testcase")) if report.exists() else []  # noqa: S314 - pytest wrote it
+
+
+def _late(report: Path) -> Counter[str]:
+    """Counts the tests that were skipped after the deadline, by file."""
+    return Counter(
+        case.get("file", "") for case in _cases(report) if case.find(f"skipped[@message='{_NO_TIME}']") is not None
+    )
+
+
 def _outcomes(report: Path) -> dict[str, Failure | None]:
     """Returns the failure of each test in a report; None if the test passed or was skipped."""
     found: dict[str, Failure | None] = {}
-    for case in ElementTree.parse(report).getroot().iter("testcase"):  # noqa: S314 - pytest wrote it here
+    for case in _cases(report):
         place = case.get("file") or case.get("classname", "").replace(".", "/")
         test = f"{place}::{case.get('name')}" if place else str(case.get("name"))
         said = next((each for each in case if each.tag in ("failure", "error")), None)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import pytest
@@ -26,10 +27,10 @@ def test_always():
 """
 
 
-def run(folder: Path, report: str, *more: str) -> int:
+def run(folder: Path, report: str, *more: str, **variables: str) -> int:
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:xdist", "-o", "junit_family=xunit1", "--rootdir=."]
     done = subprocess.run([*command, f"--junit-xml={report}", "test_them.py", *more], cwd=folder, capture_output=True,
-                          env={"PATH": "", "SEEN": str(folder / "seen")}, check=False)  # fmt: skip
+                          env={"PATH": "", "SEEN": str(folder / "seen"), **variables}, check=False)  # fmt: skip
     return done.returncode
 
 
@@ -48,6 +49,14 @@ def test_a_second_run_that_never_came_makes_nothing_flaky(tmp_path: Path) -> Non
     assert run(tmp_path, "first.xml") == 1
     lines = flaky.report([(tmp_path / "first.xml", tmp_path / "again.xml")])
     assert [line.partition(":")[0] for line in lines] == ["failed", "failed"]
+
+
+@pytest.mark.parametrize(("left", "lines"), [(-1, ["not run for lack of time: 1 of test_them.py"]), (3600, [])])
+def test_tests_after_the_deadline_are_listed(tmp_path: Path, left: int, lines: list[str]) -> None:
+    (tmp_path / "test_them.py").write_text(TESTS)
+    variables = {"PYTHONPATH": str(Path(__file__).parents[1]), "QUORUMKIT_TEST_DEADLINE": str(time.time() + left)}
+    assert run(tmp_path, "first.xml", "-p", "support.deadline", "-k", "always", **variables) == 0
+    assert flaky.report([(tmp_path / "first.xml", tmp_path / "again.xml")]) == lines
 
 
 def test_nothing_is_told_where_nothing_ran_or_all_passed(tmp_path: Path) -> None:
