@@ -153,6 +153,7 @@ def test_an_upgrade_under_load_loses_nothing(network: RunningNetwork, bft: Binar
 def test_a_private_load_waits_for_a_party_that_is_away(network: RunningNetwork) -> None:
     """The party is away for longer than a transaction manager retries."""
     load = ("load", "--kind", "private", "--rate", "10", "--seconds", "6", "--accounts", "4", "--timeout", "120")
+    before = all_parties_agree(network)
     with begin(*load, network.path) as private:
         assert private.stderr is not None
         assert any("sending private calls" in line for line in private.stderr), "the contracts are created"
@@ -162,7 +163,7 @@ def test_a_private_load_waits_for_a_party_that_is_away(network: RunningNetwork) 
         network.on_node("node start", "node4")
         told, failure = private.communicate(timeout=TIMEOUT)
     assert told.startswith("60 of 60 in final blocks"), told + failure
-    assert all_parties_agree(network) > 4
+    assert all_parties_agree(network) == before + 4
 
 
 def test_a_party_gets_back_what_it_missed_and_lost(network: RunningNetwork) -> None:
