@@ -17,6 +17,7 @@ nodes are three processes each.
 from __future__ import annotations
 
 import json
+import re
 import shutil
 import signal
 import socket
@@ -65,6 +66,10 @@ def bare(directory: Path, network: Network, *, mine: bool) -> float:
     installer = installer_of(profile.kind, network.spec.consensus.kind)
     binary = installer.install(network.spec.engine.version, progress=silent)
     records = {node.name: read_record(directory / "nodes" / node.name) for node in network.nodes}
+    for name, record in records.items():
+        # Nobody adds peers to these clients later, so they dial all from their start.
+        config, peers = directory / "nodes" / name / "geth.toml", json.dumps([str(peer.enode) for peer in record.peers])
+        config.write_text(re.sub(r"StaticNodes = \[[^]]*\]", f"StaticNodes = {peers}", config.read_text()))
     clients: list[subprocess.Popen[bytes]] = []
     began = time.monotonic()
     try:
@@ -89,8 +94,8 @@ def bare(directory: Path, network: Network, *, mine: bool) -> float:
             if mine:
                 list(pool.map(lambda url: _until(lambda: call(url, "eth_chainId")), urls))
             else:
-                peers = len(urls) - 1
-                list(pool.map(lambda url: _until(lambda: int(call(url, "net_peerCount"), 16) == peers), urls))
+                others = len(urls) - 1
+                list(pool.map(lambda url: _until(lambda: int(call(url, "net_peerCount"), 16) == others), urls))
                 sockets = [directory / "nodes" / name / engine.client_ipc for name in records]
                 list(pool.map(lambda socket: call_ipc(socket, "miner_start"), sockets))
             verify(urls, pool)
