@@ -247,7 +247,7 @@ def test_a_connection_during_shutdown_is_not_answered(
             comer = socket.create_connection(("127.0.0.1", port))
             for _ in range(turns):
                 await asyncio.sleep(0)
-        with comer, contextlib.suppress(ConnectionError, ssl.SSLEOFError):
+        with comer, contextlib.suppress(ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnError):
             assert await asyncio.to_thread(ask, comer) == b""
         assert not asked
 
