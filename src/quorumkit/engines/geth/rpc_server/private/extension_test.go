@@ -38,8 +38,9 @@ func (n *network) agree(contract common.Address, executors ...*Executor) common.
 
 func (n *network) has(x *Executor, contract common.Address) func() bool {
 	return func() bool {
+		// The contract comes first: all its payloads have arrived by then, and each can have its block run again.
 		_, isPrivate := x.Contract(contract)
-		return isPrivate && len(x.Status().Stopped) == 0 && x.Status().Block == x.Status().Head
+		return isPrivate && n.isComplete(x)
 	}
 }
 

@@ -152,7 +152,9 @@ func (w *world) check(party string, x *Executor) {
 func (n *network) digests(x *Executor) map[common.Address]common.Hash {
 	n.Helper()
 	found := map[common.Address]common.Hash{}
-	block := x.Status().Block
+	x.lock.RLock()
+	defer x.lock.RUnlock()
+	block := x.head.Number
 	for contract := range x.contracts {
 		value, err := readAt(x.store.db, key(digestKey, contract[:]), block)
 		total, failure := sumAt(x.store.db, contract, block)
@@ -167,17 +169,17 @@ func (n *network) digests(x *Executor) map[common.Address]common.Hash {
 }
 
 // isComplete tells whether a node has read all that arrived, has run all blocks, and agrees with the others.
-func (w *world) isComplete(x *Executor) bool {
+func (n *network) isComplete(x *Executor) bool {
+	cursor, err := x.store.cursor() // before the status: an arrival can undo blocks
 	status := x.Status()
-	if status.Block != status.Head || len(status.Stopped) > 0 {
+	if err != nil || cursor == nil || status.Block != status.Head || len(status.Stopped) > 0 {
 		return false
 	}
-	cursor, err := x.store.cursor()
-	w.Lock()
-	defer w.Unlock()
-	for _, manager := range w.managers {
+	n.Lock()
+	defer n.Unlock()
+	for _, manager := range n.managers {
 		if manager.socket == x.settings.Manager {
-			return err == nil && int(*cursor) == len(manager.arrivals)
+			return int(*cursor) == len(manager.arrivals)
 		}
 	}
 	return false
