@@ -57,11 +57,18 @@ def nothing_private_is_published(network: RunningNetwork) -> None:
     # The same without private fields is sent: so the others could have been.
     public = {"from": account, "gas": "0x30000", "data": "0x00"}
     sent = network.ask_http(1, "eth_sendTransaction", public)
-    receipt = eventually(lambda: network.ask(1, "eth_getTransactionReceipt", sent), "the public transaction")
-    assert int(network.ask(1, "eth_getTransactionCount", account, "latest"), 16) == int(before, 16) + 1
     assert SECRET not in json.dumps(network.ask(1, "txpool_content"))
-    for number in range(height, int(receipt["blockNumber"], 16) + 1):
-        assert SECRET not in json.dumps(network.ask(1, "eth_getBlockByNumber", hex(number), True)["transactions"])
+
+    def included() -> list[dict[str, Any]]:
+        """Returns the transactions since the first request, once the public one is among them. Clique can replace its
+        latest blocks between two calls."""
+        blocks = [network.ask(1, "eth_getBlockByNumber", hex(n), True) for n in range(height, network.height() + 1)]
+        found = [transaction for block in blocks if block for transaction in block["transactions"]]
+        return found if sent in [transaction["hash"] for transaction in found] else []
+
+    transactions = eventually(included, "the public transaction")
+    assert {transaction["nonce"] for transaction in transactions if transaction["hash"] == sent} == {before}
+    assert SECRET not in json.dumps(transactions)
 
 
 async def _answers(network: RunningNetwork, url: str, requests: list[str]) -> AsyncIterator[tuple[str, str]]:
