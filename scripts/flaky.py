@@ -26,14 +26,17 @@ class Failure:
 
     test: str
     line: str
-    """Returns the first informative line of a failure."""
+    """First informative line of the failure."""
 
 
 def report(pairs: Sequence[tuple[Path, Path]]) -> list[str]:
-    """Returns the lines of the summary; none if all tests ran, and none failed."""
-    lines = []
+    """Returns the lines of the summary; none if all tests ran, and none failed. Failures come last, as the end of a log
+    is read first."""
+    left_out, lines = [], []
     for first, again in pairs:
-        lines += [f"{_NO_TIME}: {count} of {file}" for file, count in _late(first).items()]
+        if late := _late(first):
+            files = ", ".join(f"{Path(file).name} ({count})" for file, count in sorted(late.items()))
+            left_out.append(f"{_NO_TIME}: {late.total()} of the {first.stem} tests: {files}")
         outcomes = _outcomes(again)
         for test, failure in _outcomes(first).items():
             if failure is None:
@@ -44,7 +47,7 @@ def report(pairs: Sequence[tuple[Path, Path]]) -> list[str]:
                 lines.append(f"flaky: {test}, first failure: {failure.line}")
             else:
                 lines.append(f"failed twice: {test}: {failure.line}")
-    return sorted(lines)
+    return [*left_out, *sorted(lines)]
 
 
 def _cases(report: Path) -> list[ElementTree.Element]:

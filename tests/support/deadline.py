@@ -8,6 +8,11 @@ import time
 import pytest
 
 
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Runs the tests of the default network first, so that a slow machine does not leave them out."""
+    items.sort(key=lambda item: not item.path.name.startswith("test_default"))
+
+
 def pytest_runtest_setup() -> None:
     if time.time() > float(os.environ["QUORUMKIT_TEST_DEADLINE"]):
         pytest.skip("not run for lack of time")  # scripts/flaky.py lists these tests

@@ -51,7 +51,9 @@ def test_a_second_run_that_never_came_makes_nothing_flaky(tmp_path: Path) -> Non
     assert [line.partition(":")[0] for line in lines] == ["failed", "failed"]
 
 
-@pytest.mark.parametrize(("left", "lines"), [(-1, ["not run for lack of time: 1 of test_them.py"]), (3600, [])])
+@pytest.mark.parametrize(
+    ("left", "lines"), [(-1, ["not run for lack of time: 1 of the first tests: test_them.py (1)"]), (3600, [])]
+)
 def test_tests_after_the_deadline_are_listed(tmp_path: Path, left: int, lines: list[str]) -> None:
     (tmp_path / "test_them.py").write_text(TESTS)
     variables = {"PYTHONPATH": str(Path(__file__).parents[1]), "QUORUMKIT_TEST_DEADLINE": str(time.time() + left)}
