@@ -57,7 +57,6 @@ def nothing_private_is_published(network: RunningNetwork) -> None:
     # The same without private fields is sent: so the others could have been.
     public = {"from": account, "gas": "0x30000", "data": "0x00"}
     sent = network.ask_http(1, "eth_sendTransaction", public)
-    assert SECRET not in json.dumps(network.ask(1, "txpool_content"))
 
     def included() -> list[dict[str, Any]]:
         """Returns the transactions since the first request, once the public one is among them. Clique can replace its
@@ -66,8 +65,14 @@ def nothing_private_is_published(network: RunningNetwork) -> None:
         found = [transaction for block in blocks if block for transaction in block["transactions"]]
         return found if sent in [transaction["hash"] for transaction in found] else []
 
+    def newly_counted() -> int:
+        """Returns how many transactions of the account the chain has gained; 0 while its latest block is replaced."""
+        return int(network.ask(1, "eth_getTransactionCount", account, "latest"), 16) - int(before, 16)
+
     transactions = eventually(included, "the public transaction")
     assert {transaction["nonce"] for transaction in transactions if transaction["hash"] == sent} == {before}
+    assert eventually(newly_counted, "the account's nonce") == 1
+    assert SECRET not in json.dumps(network.ask(1, "txpool_content"))
     assert SECRET not in json.dumps(transactions)
 
 
