@@ -43,7 +43,7 @@ PROGRAMS = {
     COMET: ("Apache-2.0", f"https://github.com/cometbft/cometbft/tree/v{COMET.version}, unmodified"),
     SERVER: (
         "MIT, with parts of go-ethereum: LGPL-3.0-or-later",
-        f"`quorumkit/engines/geth/rpc_server` in the package quorumkit {VERSION}",
+        f"`quorumkit/engines/rpc_module` in the package quorumkit {VERSION}",
     ),
 }
 """Each program's licence, and the place of its source code."""

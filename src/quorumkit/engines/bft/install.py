@@ -8,7 +8,7 @@ from pathlib import Path
 from quorumkit.engines.base import Binary, Installer
 from quorumkit.engines.bft.engine import COMETBFT
 from quorumkit.engines.binaries import GoInstaller, go_modules
-from quorumkit.engines.geth.install import PROFILE, SERVER, check_named, check_server
+from quorumkit.engines.geth.install import PROFILE, RPC_MODULE, SERVER, check_named, check_server
 from quorumkit.engines.go_build import GoProgram
 from quorumkit.errors import EngineError
 from quorumkit.util.files import sha256_of
@@ -18,7 +18,7 @@ GETH = GoProgram(
     title="geth",
     version="1.17.11",
     package="github.com/ethereum/go-ethereum/cmd/geth",
-    module=f"{__package__}.module_geth",
+    module=RPC_MODULE,
     packages=1027,
     room=1_700_000_000,
     oldest_go=(1, 25),

@@ -412,7 +412,7 @@ def suggestions(*, free: bool) -> dict[str, int]:
 
 RPC_SERVER = "quorumkit-rpc"
 """File name of the program that serves JSON-RPC in place of geth, because geth would publish transactions that are
-meant to be private. Its source is in the folder `rpc_server`."""
+meant to be private. Its source is in the folder `rpc` of the repository."""
 
 PRIVATE_STATE = Path("data/private")
 """The state of private contracts. The node builds it again from the chain and the payloads if it is missing."""

@@ -17,8 +17,9 @@ from quorumkit.util.files import sha256_of
 
 VERSION_LINE = re.compile(r"^Geth\nVersion: (?P<version>\d+\.\d+\.\d+)", re.MULTILINE)
 
-_PINS = "quorumkit.engines.bft.module_geth"
-PROFILE = GoProfile("github.com/ethereum/go-ethereum", "cmd/geth/default.pgo", pins=_PINS)
+RPC_MODULE = "quorumkit.engines.rpc_module"
+"""The Go module in the folder `rpc`: the JSON-RPC server's source, and the version of the current geth."""
+PROFILE = GoProfile("github.com/ethereum/go-ethereum", "cmd/geth/default.pgo", pins=RPC_MODULE)
 """The current geth's own."""
 
 GETH = GoProgram(
@@ -42,8 +43,8 @@ def _own_program() -> GoProgram:
         title="JSON-RPC server",
         version="",
         package=".",
-        module=_PINS,
-        source=f"{__package__}.rpc_server",
+        module=RPC_MODULE,
+        source=RPC_MODULE,
         packages=684,
         packages_after_client=19,
         faster_with_c=True,  # so that it shares geth's compiled packages
@@ -59,6 +60,8 @@ def _own_program() -> GoProgram:
 
 
 SERVER = _own_program()
+_SERVER_MODULES = ("quorumkit.invalid/rpc", "quorumkit.invalid/geth")
+"""Names of the server's Go module: the present name, and the name in earlier images."""
 
 
 def check_server(path: Path, program: GoProgram) -> Binary:
@@ -69,7 +72,7 @@ def check_server(path: Path, program: GoProgram) -> Binary:
     """
     if not os.access(path, os.X_OK):
         raise EngineError(f"{path}: not executable", hint=f"chmod +x {path}")
-    if [each.path for each in go_modules(path)[:1]] != ["quorumkit.invalid/geth"]:
+    if not any(each.path in _SERVER_MODULES for each in go_modules(path)[:1]):
         raise EngineError(
             f"{path}: not Quorumkit's {program.title}", hint="remove the file, and Quorumkit builds the program"
         )

@@ -7,7 +7,7 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 
-	"quorumkit.invalid/geth/private"
+	"quorumkit.invalid/rpc/internal/private"
 )
 
 // extendContract answers quorumExtension_extendContract, whose arguments are the contract, the new party's key, the account that

@@ -13,7 +13,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/vm"
 	"github.com/ethereum/go-ethereum/rpc"
 
-	"quorumkit.invalid/geth/private"
+	"quorumkit.invalid/rpc/internal/private"
 )
 
 const codeReverted = 3 // geth's (internal/ethapi/errors.go)

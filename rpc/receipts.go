@@ -11,7 +11,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/tidwall/gjson"
 
-	"quorumkit.invalid/geth/private"
+	"quorumkit.invalid/rpc/internal/private"
 )
 
 // payloadHashLength is that of the hash by which transaction managers know a payload.

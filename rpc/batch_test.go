@@ -12,7 +12,7 @@ import (
 	"github.com/gorilla/websocket"
 	"github.com/tidwall/gjson"
 
-	"quorumkit.invalid/geth/private"
+	"quorumkit.invalid/rpc/internal/private"
 )
 
 func callWith(id int, method, params string) string {

@@ -8,7 +8,7 @@ import (
 	"github.com/ethereum/go-ethereum/eth/filters"
 	"github.com/ethereum/go-ethereum/rpc"
 
-	"quorumkit.invalid/geth/private"
+	"quorumkit.invalid/rpc/internal/private"
 )
 
 // logSubscriptions are those of one client. geth's own would tell of public logs only.

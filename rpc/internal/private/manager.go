@@ -20,7 +20,7 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 
-	"quorumkit.invalid/geth/combine"
+	"quorumkit.invalid/rpc/internal/combine"
 )
 
 const (

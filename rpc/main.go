@@ -18,7 +18,7 @@ import (
 	"syscall"
 	"time"
 
-	"quorumkit.invalid/geth/private"
+	"quorumkit.invalid/rpc/internal/private"
 )
 
 const (

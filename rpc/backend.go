@@ -15,7 +15,7 @@ import (
 
 	"github.com/tidwall/gjson"
 
-	"quorumkit.invalid/geth/combine"
+	"quorumkit.invalid/rpc/internal/combine"
 )
 
 const (

@@ -1,7 +1,9 @@
-// The exact source of geth and of all it is built from; go.sum has their digests.
-module quorumkit.invalid/geth
+// This module is the source of quorumkit-rpc. Quorumkit builds geth from it too, so both programs have the same EVM.
+module quorumkit.invalid/rpc
 
 go 1.25.0
+
+tool github.com/ethereum/go-ethereum/cmd/geth
 
 require (
 	github.com/ethereum/go-ethereum v1.17.11
