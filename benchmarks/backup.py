@@ -97,18 +97,31 @@ def main() -> None:
     if missing := [program for program in ("tar", "zstd") if shutil.which(program) is None]:
         skip(f"{missing[0]} is not on PATH")
     table = Table(
-        "MB", "rounds", "load", "`tar \\| zstd`", "`backup`", "times as long", "`zstd -d \\| tar x`", "`restore`",
+        "MB",
+        "rounds",
+        "load",
+        "`tar \\| zstd`",
+        "`backup`",
         "times as long",
-    )  # fmt: skip
+        "`zstd -d \\| tar x`",
+        "`restore`",
+        "times as long",
+    )
     for size in [16] if arguments.quick else arguments.sizes:
         load = Load()
         with tempfile.TemporaryDirectory() as folder:
             there, ours_there, back, ours_back = measure(Path(folder), size, rounds_of(arguments), load)
         table.row(
-            size, len(there), load,
-            speed(size, there), speed(size, ours_there), ratios(ours_there, there),
-            speed(size, back), speed(size, ours_back), ratios(ours_back, back),
-        )  # fmt: skip
+            size,
+            len(there),
+            load,
+            speed(size, there),
+            speed(size, ours_there),
+            ratios(ours_there, there),
+            speed(size, back),
+            speed(size, ours_back),
+            ratios(ours_back, back),
+        )
 
 
 def speed(size: int, seconds: list[float]) -> str:

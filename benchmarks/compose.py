@@ -88,8 +88,9 @@ def main() -> None:
             load.note()
             print("  ".join(f"{kind} {values[-1]:.2f}" for kind, values in seconds.items()), file=sys.stderr)
     bare_seconds, our_seconds = seconds["bare"], seconds["ours"]
-    table.row(nodes, rounds, load, spread(bare_seconds, " s"), spread(our_seconds, " s"),
-              ratios(our_seconds, bare_seconds))  # fmt: skip
+    table.row(
+        nodes, rounds, load, spread(bare_seconds, " s"), spread(our_seconds, " s"), ratios(our_seconds, bare_seconds)
+    )
 
 
 if __name__ == "__main__":

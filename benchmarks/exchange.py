@@ -190,9 +190,15 @@ def main() -> None:
     sizes = [5] if arguments.quick else [int(each) for each in arguments.nodes.split(",")]
     rounds = rounds_of(arguments)
     table = Table(
-        "nodes", "rounds", "load", "seconds: median (min–max)", "processor time", "requests a node",
-        "that by log₂N", "/ reference",
-    )  # fmt: skip
+        "nodes",
+        "rounds",
+        "load",
+        "seconds: median (min–max)",
+        "processor time",
+        "requests a node",
+        "that by log₂N",
+        "/ reference",
+    )
     growth = []
     for nodes in sizes:
         load = Load()
@@ -200,10 +206,15 @@ def main() -> None:
         requests = median(each.requests for each in seen) / nodes
         growth.append(requests / math.log2(nodes))
         table.row(
-            nodes, rounds, load, spread([each.seconds for each in seen]),
-            spread([each.cpu_seconds for each in seen], " s"), f"{requests:.1f}", f"{growth[-1]:.1f}",
+            nodes,
+            rounds,
+            load,
+            spread([each.seconds for each in seen]),
+            spread([each.cpu_seconds for each in seen], " s"),
+            f"{requests:.1f}",
+            f"{growth[-1]:.1f}",
             spread([each.seconds / each.reference_seconds for each in seen]),
-        )  # fmt: skip
+        )
     if len(growth) > 1 and max(growth) > 3 * median(growth):
         raise SystemExit("requests do not grow as N·log N")
 

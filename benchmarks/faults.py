@@ -61,9 +61,14 @@ def main() -> None:
         places = {engine: stack.enter_context(running_network(engine)) for engine in engines}
         outcomes = asyncio.run(rehearse_all(places, seed, rounds, load))
         table = Table(
-            "engine", "seed", "rounds", "load", "acknowledged transactions, all in blocks",
-            "together again after: half, 95 %, all", f"times as long as `{engines[0]}`",
-        )  # fmt: skip
+            "engine",
+            "seed",
+            "rounds",
+            "load",
+            "acknowledged transactions, all in blocks",
+            "together again after: half, 95 %, all",
+            f"times as long as `{engines[0]}`",
+        )
         for engine, outcome in outcomes.items():
             if not outcome.ok:
                 continue
@@ -71,10 +76,14 @@ def main() -> None:
             part = quantiles(seconds, n=20, method="inclusive") if len(seconds) > 1 else seconds * 20
             first = outcomes[engines[0]]
             table.row(
-                engine, seed, len(outcome.rounds), load, outcome.rounds[-1].transactions,
+                engine,
+                seed,
+                len(outcome.rounds),
+                load,
+                outcome.rounds[-1].transactions,
                 f"{part[9]:.1f}, {part[-1]:.1f}, {max(seconds):.1f} s",
                 f"{median(seconds) / median(recoveries(first)):.2f}" if first.ok else "-",
-            )  # fmt: skip
+            )
         failures = [
             f"{engine}: round {outcome.rounds[-1].round}, {outcome.rounds[-1].fault}: "
             f"{outcome.rounds[-1].breaches[0].text}; kept in {places[engine].path}"

@@ -76,9 +76,15 @@ def main() -> None:
     arguments = parser.parse_args()
     sizes = [5] if arguments.quick else arguments.sizes
     table = Table(
-        "nodes", "rounds", "load", "ratio by the clock: median (min–max)", "best against best",
-        "ratio of processor time", "processor time of ours", "ours by the clock",
-    )  # fmt: skip
+        "nodes",
+        "rounds",
+        "load",
+        "ratio by the clock: median (min–max)",
+        "best against best",
+        "ratio of processor time",
+        "processor time of ours",
+        "ours by the clock",
+    )
     with tempfile.TemporaryDirectory(dir=arguments.place) as folder:
         os.environ["QUORUMKIT_CACHE"] = folder  # the register of ports is kept there
         place = Path(folder)
@@ -89,9 +95,15 @@ def main() -> None:
             measured = compare(nodes, rounds, place, load)
             bare_wall, bare_cpu, our_wall, our_cpu = (list(column) for column in zip(*measured, strict=True))
             table.row(
-                nodes, rounds, load, ratios(our_wall, bare_wall), f"{min(our_wall) / min(bare_wall):.2f}",
-                f"{median(our_cpu) / median(bare_cpu):.2f}", f"{median(our_cpu):.2f} s", spread(our_wall, " s"),
-            )  # fmt: skip
+                nodes,
+                rounds,
+                load,
+                ratios(our_wall, bare_wall),
+                f"{min(our_wall) / min(bare_wall):.2f}",
+                f"{median(our_cpu) / median(bare_cpu):.2f}",
+                f"{median(our_cpu):.2f} s",
+                spread(our_wall, " s"),
+            )
 
 
 def compare(nodes: int, rounds: int, place: Path, load: Load | None = None) -> list[tuple[float, float, float, float]]:

@@ -46,9 +46,12 @@ def wait_ready(namespace: str, nodes: int) -> None:
 def bare(namespace: str, image: str, nodes: int, *, claims: bool) -> None:
     labels = {"bench": "bare"}
     container: dict[str, Any] = {
-        "name": "bare", "image": image, "command": ["busybox", "sleep", "100000"],
-        "imagePullPolicy": "IfNotPresent", "resources": {"requests": REQUESTS},
-    }  # fmt: skip
+        "name": "bare",
+        "image": image,
+        "command": ["busybox", "sleep", "100000"],
+        "imagePullPolicy": "IfNotPresent",
+        "resources": {"requests": REQUESTS},
+    }
     claim = {
         "metadata": {"name": "data"},
         "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}},
@@ -56,9 +59,13 @@ def bare(namespace: str, image: str, nodes: int, *, claims: bool) -> None:
     if claims:
         container["volumeMounts"] = [{"name": "data", "mountPath": "/data"}]
     stateful_set = {
-        "apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "bare"},
+        "apiVersion": "apps/v1",
+        "kind": "StatefulSet",
+        "metadata": {"name": "bare"},
         "spec": {
-            "serviceName": "bare", "replicas": nodes, "podManagementPolicy": "Parallel",
+            "serviceName": "bare",
+            "replicas": nodes,
+            "podManagementPolicy": "Parallel",
             "selector": {"matchLabels": labels},
             "template": {
                 "metadata": {"labels": labels},
@@ -66,7 +73,7 @@ def bare(namespace: str, image: str, nodes: int, *, claims: bool) -> None:
             },
             "volumeClaimTemplates": [claim] if claims else [],
         },
-    }  # fmt: skip
+    }
     run("kubectl", "--namespace", namespace, "apply", "--filename=-", input=json.dumps(stateful_set))
     wait_ready(namespace, nodes)
 
@@ -93,9 +100,11 @@ def by_helm(namespace: str, image: str, nodes: int) -> None:
 def by_cli(namespace: str, image: str, nodes: int) -> None:
     with tempfile.TemporaryDirectory(prefix="qk") as folder:
         spec = {
-            "name": "bench", "runtime": "kubernetes", "nodes": {"validators": nodes},
+            "name": "bench",
+            "runtime": "kubernetes",
+            "nodes": {"validators": nodes},
             "kubernetes": {"namespace": namespace, "image": image},
-        }  # fmt: skip
+        }
         (Path(folder) / "quorumkit.yaml").write_text(json.dumps(on_clique(spec)))
         run(*QUORUMKIT, "up", folder, "--verify", "--timeout", "600")
 

@@ -31,19 +31,32 @@ def main() -> None:
     sizes, settle = ([1], 1.0) if arguments.quick else (arguments.sizes, arguments.settle)
     rounds = rounds_of(arguments)
     table = Table(
-        "nodes", "rounds", "load", "node program RSS", "PSS", "PSS a node", "its processor share",
-        "clients, PSS a node", "`up` to verified",
-    )  # fmt: skip
+        "nodes",
+        "rounds",
+        "load",
+        "node program RSS",
+        "PSS",
+        "PSS a node",
+        "its processor share",
+        "clients, PSS a node",
+        "`up` to verified",
+    )
     with tempfile.TemporaryDirectory(prefix="qk") as folder:
         for nodes in sizes:
             load = Load()
             seen = [measure(nodes, settle, Path(folder) / f"{nodes}-{number}") for number in range(rounds)]
             rss, pss, processor, clients, seconds = (list(column) for column in zip(*seen, strict=True))
             table.row(
-                nodes, rounds, load, spread(rss, " MiB"), spread(pss, " MiB"),
-                spread([each / nodes for each in pss], " MiB"), spread(processor, " %"),
-                spread([each / nodes for each in clients], " MiB"), spread(seconds, " s"),
-            )  # fmt: skip
+                nodes,
+                rounds,
+                load,
+                spread(rss, " MiB"),
+                spread(pss, " MiB"),
+                spread([each / nodes for each in pss], " MiB"),
+                spread(processor, " %"),
+                spread([each / nodes for each in clients], " MiB"),
+                spread(seconds, " s"),
+            )
 
 
 def measure(nodes: int, settle: float, directory: Path) -> tuple[float, float, float, float, float]:

@@ -54,8 +54,11 @@ def changes_since(commit: str, paths: tuple[str, ...]) -> int | None:
     """How many commits have changed that code since; None where that commit is not known, as in a shallow clone."""
     done = subprocess.run(
         ["git", "rev-list", "--count", "--no-merges", f"{commit}..HEAD", "--", *paths],
-        cwd=ROOT, capture_output=True, text=True, check=False,
-    )  # fmt: skip
+        cwd=ROOT,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     return int(done.stdout) if done.returncode == 0 else None
 
 

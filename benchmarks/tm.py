@@ -49,10 +49,17 @@ def main() -> None:
     transactions, concurrency = (50, [4]) if arguments.quick else (arguments.transactions, arguments.concurrency)
     rounds = rounds_of(arguments)
     table = Table(
-        "at a time", "rounds", "load", f"transactions a second; {PUBLISHED_TRANSACTIONS_PER_SECOND} is published",
-        "of the bare cryptography", "latency p50, p95, p99", "one at a time: p50, p95, p99",
-        "CPU a transaction: sender, parties, client", f"resident, loaded (aim: {TARGET_RSS_MB} MB)", "one disk sync",
-    )  # fmt: skip
+        "at a time",
+        "rounds",
+        "load",
+        f"transactions a second; {PUBLISHED_TRANSACTIONS_PER_SECOND} is published",
+        "of the bare cryptography",
+        "latency p50, p95, p99",
+        "one at a time: p50, p95, p99",
+        "CPU a transaction: sender, parties, client",
+        f"resident, loaded (aim: {TARGET_RSS_MB} MB)",
+        "one disk sync",
+    )
     for at_a_time in concurrency:
         load, seen = Load(), []
         for _ in range(rounds):
@@ -61,11 +68,17 @@ def main() -> None:
             load.note()
         middle = sorted(seen, key=lambda each: each.rate)[len(seen) // 2]
         table.row(
-            at_a_time, rounds, load, spread([each.rate for each in seen]), f"{middle.rate / middle.reference:.1%}",
-            percentiles(middle.latencies), percentiles(middle.alone),
+            at_a_time,
+            rounds,
+            load,
+            spread([each.rate for each in seen]),
+            f"{middle.rate / middle.reference:.1%}",
+            percentiles(middle.latencies),
+            percentiles(middle.alone),
             ", ".join(f"{seconds * 1000:.1f}" for seconds in middle.processor) + " ms",
-            f"{min(middle.rss):.0f}–{max(middle.rss):.0f} MB", f"{middle.sync * 1000:.2f} ms",
-        )  # fmt: skip
+            f"{min(middle.rss):.0f}–{max(middle.rss):.0f} MB",
+            f"{middle.sync * 1000:.2f} ms",
+        )
 
 
 @dataclass(frozen=True)

@@ -74,10 +74,14 @@ def bare(directory: Path, network: Network, *, mine: bool) -> float:
     began = time.monotonic()
     try:
         making = [
-            subprocess.Popen([binary.path, "init", "--datadir", "data", directory / "genesis.json"],
-                             cwd=directory / "nodes" / name, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+            subprocess.Popen(
+                [binary.path, "init", "--datadir", "data", directory / "genesis.json"],
+                cwd=directory / "nodes" / name,
+                stdout=subprocess.DEVNULL,
+                stderr=subprocess.DEVNULL,
+            )
             for name in records
-        ]  # fmt: skip
+        ]
         if any(process.wait() for process in making):
             sys.exit("geth init failed")
         for name, record in records.items():
@@ -86,9 +90,7 @@ def bare(directory: Path, network: Network, *, mine: bool) -> float:
             # Ours opens the account over the socket; a script has the client do it at its start.
             command += ["--unlock", record.identity.account, "--password", "password", *(["--mine"] if mine else [])]
             with (directory / "nodes" / name / "log").open("wb") as log:
-                clients.append(
-                    subprocess.Popen(command, cwd=directory / "nodes" / name, stdout=log, stderr=log)
-                )  # fmt: skip
+                clients.append(subprocess.Popen(command, cwd=directory / "nodes" / name, stdout=log, stderr=log))
         urls = [record.endpoints.rpc_url for record in records.values()]
         with ThreadPoolExecutor(len(urls)) as pool:
             if mine:
@@ -169,8 +171,10 @@ def main() -> None:
     arguments = parser.parse_args()
     nodes, rounds = 2 if arguments.quick else arguments.nodes, rounds_of(arguments)
     compared = {
-        "ours / `mine`": ("ours", "mine"), "ours / `connect`": ("ours", "connect"), "`bft` / ours": ("bft", "ours"),
-    }  # fmt: skip
+        "ours / `mine`": ("ours", "mine"),
+        "ours / `connect`": ("ours", "connect"),
+        "`bft` / ours": ("bft", "ours"),
+    }
     table = Table("nodes", "rounds", "load", "`mine`", "`connect`", "ours", "ours with `bft`", *compared)
     load = Load()
     with tempfile.TemporaryDirectory(prefix="qk") as folder:

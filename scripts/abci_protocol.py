@@ -19,9 +19,16 @@ def generate(into: Path) -> list[Path]:
         SystemExit: the description is wrong.
     """
     with as_file(files("grpc_tools") / "_proto") as common:
-        code = protoc.main([
-            "protoc", f"-I{BRIDGE}", f"-I{common}", f"--python_out={into}", f"--pyi_out={into}", f"{NAME}.proto",
-        ])  # fmt: skip
+        code = protoc.main(
+            [
+                "protoc",
+                f"-I{BRIDGE}",
+                f"-I{common}",
+                f"--python_out={into}",
+                f"--pyi_out={into}",
+                f"{NAME}.proto",
+            ]
+        )
     if code:
         sys.exit(code)
     return [into / f"{NAME}_pb2.py", into / f"{NAME}_pb2.pyi"]

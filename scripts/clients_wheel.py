@@ -238,9 +238,12 @@ def _readme(
         rows.append(f"| `{program.name}` | {program.version} | {licence} | {source} | `{binary.sha256}` |")
     go = {each.version for binary in binaries.values() for each in go_modules(binary.path) if each.path == "stdlib"}
     text = _README.format(
-        version=VERSION, machine=machine, programs="\n".join(rows), libc=platform.libc_ver()[1],
+        version=VERSION,
+        machine=machine,
+        programs="\n".join(rows),
+        libc=platform.libc_ver()[1],
         go=" and ".join(f"Go {version}" for version in sorted(go)) or "Go",
-    )  # fmt: skip
+    )
     for program, used in modules.items():
         lines = [f"    {module.name} {module.checksum}" for module in used]
         text += "\n".join(["", f"### {program.name} {program.version}", "", *lines, ""])

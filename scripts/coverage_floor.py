@@ -49,8 +49,11 @@ def _earlier() -> list[float]:
     """Nothing where there is no history, as in an unpacked source distribution."""
     done = subprocess.run(
         ["git", "log", "--format=", "--patch", "-G^fail_under", "--", "pyproject.toml"],
-        cwd=ROOT, capture_output=True, text=True, check=False,
-    )  # fmt: skip
+        cwd=ROOT,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     return floors_in(done.stdout)
 
 

@@ -22,9 +22,24 @@ VERSION = f"{sys.version_info.major}.{sys.version_info.minor}"
 STDLIB = Path(f"/usr/lib/python{VERSION}")
 SITE = Path(f"/usr/local/lib/python{VERSION}/dist-packages")
 # Parts of the standard library that a server does not need.
-NOT_OF_STDLIB = {"__pycache__", "curses", "dbm", "distutils", "doctest.py", "ensurepip", "idlelib", "lib2to3",
-                 "pydoc_data", "test", "tkinter", "turtle.py", "turtledemo", "unittest", "venv",
-                 "xmlrpc"}  # fmt: skip
+NOT_OF_STDLIB = {
+    "__pycache__",
+    "curses",
+    "dbm",
+    "distutils",
+    "doctest.py",
+    "ensurepip",
+    "idlelib",
+    "lib2to3",
+    "pydoc_data",
+    "test",
+    "tkinter",
+    "turtle.py",
+    "turtledemo",
+    "unittest",
+    "venv",
+    "xmlrpc",
+}
 NOT_LINKED = re.compile(r"(_(ctypes_test|curses.*|dbm|gdbm|test.*|tkinter|xx.*)|nis|readline)\.cpython-")
 # Math, PublicKey and Signature belong to pycryptodome, of which a node needs only a cipher and a hash.
 NOT_OF_SITE = {"Math", "PublicKey", "SelfTest", "Signature", "__pycache__", "bin", "test", "tests"}
@@ -102,8 +117,11 @@ def libraries(target: Path) -> None:
             library = Path(name)
             if not library.is_relative_to(target):
                 # /lib is a link to /usr/lib in Debian, and in the image.
-                copy(library, target, name=str(library).lstrip("/") if str(library).startswith("/usr")
-                     else f"usr{library}")  # fmt: skip
+                copy(
+                    library,
+                    target,
+                    name=str(library).lstrip("/") if str(library).startswith("/usr") else f"usr{library}",
+                )
 
 
 def bill_of_materials(context: Path, target: Path) -> None:
@@ -112,21 +130,35 @@ def bill_of_materials(context: Path, target: Path) -> None:
     present = {"/" + str(path.relative_to(target)) for path in target.rglob("*")}
     listed = subprocess.run(
         ["dpkg-query", "--show", "--showformat", "${Package}\t${Version}\t${Architecture}\n"],
-        capture_output=True, encoding="utf-8", errors="replace", check=True,
-    ).stdout  # fmt: skip
+        capture_output=True,
+        encoding="utf-8",
+        errors="replace",
+        check=True,
+    ).stdout
     for line in sorted(listed.splitlines()):
         name, version, architecture = line.split("\t")
         info = Path("/var/lib/dpkg/info")
         files = next((info / f for f in (f"{name}.list", f"{name}:{architecture}.list") if (info / f).exists()), None)
-        owned = {file if file.startswith("/usr") else f"/usr{file}" for file in files.read_text().split("\n")
-                 if file.rpartition("/")[2]} if files else set()  # fmt: skip
+        owned = (
+            {
+                file if file.startswith("/usr") else f"/usr{file}"
+                for file in files.read_text().split("\n")
+                if file.rpartition("/")[2]
+            }
+            if files
+            else set()
+        )
         # busybox's links have the names of the commands that they replace; no package owns the single file with
         # certificates.
         if name == "ca-certificates" or any(is_copied(target / file.lstrip("/")) for file in owned & present):
-            document["components"].append({
-                "type": "library", "name": name, "version": version,
-                "purl": f"pkg:deb/debian/{name}@{version}?arch={architecture}",
-            })  # fmt: skip
+            document["components"].append(
+                {
+                    "type": "library",
+                    "name": name,
+                    "version": version,
+                    "purl": f"pkg:deb/debian/{name}@{version}?arch={architecture}",
+                }
+            )
     (target / "usr/share/sbom/quorumkit-node.cdx.json").write_text(
         json.dumps(document, indent=1, sort_keys=True) + "\n"
     )
@@ -141,8 +173,13 @@ def compile_python(target: Path) -> None:
     times."""
     for path in sorted(target.rglob("*.py")):
         inside = "/" + str(path.relative_to(target))
-        py_compile.compile(str(path), dfile=inside, doraise=False, quiet=2,
-                           invalidation_mode=py_compile.PycInvalidationMode.UNCHECKED_HASH)  # fmt: skip
+        py_compile.compile(
+            str(path),
+            dfile=inside,
+            doraise=False,
+            quiet=2,
+            invalidation_mode=py_compile.PycInvalidationMode.UNCHECKED_HASH,
+        )
 
 
 def set_times(target: Path) -> None:

@@ -31,9 +31,15 @@ def run(
 ) -> Result:
     """Any command; it must end with that exit code, where one is given."""
     done = subprocess.run(
-        [*map(str, command)], capture_output=True, text=True, timeout=3 * TIMEOUT, check=False, cwd=cwd,
-        env=os.environ | (env or {}), stdin=subprocess.DEVNULL,
-    )  # fmt: skip
+        [*map(str, command)],
+        capture_output=True,
+        text=True,
+        timeout=3 * TIMEOUT,
+        check=False,
+        cwd=cwd,
+        env=os.environ | (env or {}),
+        stdin=subprocess.DEVNULL,
+    )
     assert code is None or done.returncode == code, f"{command}: {done.returncode}\n{done.stdout}{done.stderr}"
     return Result(done.returncode, done.stdout, done.stderr)
 
@@ -90,8 +96,9 @@ class Project:
     def until(self, check: Callable[[Statuses], bool], what: str) -> Statuses:
         """The nodes' statuses once they fulfil that, as `status --watch` tells it."""
         statuses: Statuses = {}
-        with subprocess.Popen([*COMMAND, "status", self.path, "--watch", "--json"],
-                              stdout=subprocess.PIPE, text=True) as watching:  # fmt: skip
+        with subprocess.Popen(
+            [*COMMAND, "status", self.path, "--watch", "--json"], stdout=subprocess.PIPE, text=True
+        ) as watching:
             late = threading.Timer(TIMEOUT, watching.kill)
             late.start()
             try:
@@ -125,7 +132,7 @@ class Project:
         body = json.dumps({"jsonrpc": "2.0", "id": 1, "method": method, "params": params}).encode()
         request = urllib.request.Request(
             self.record(number).endpoints.rpc_url, body, {"Content-Type": "application/json"}
-        )  # fmt: skip
+        )
         with urllib.request.urlopen(request, timeout=60) as response:
             return json.load(response)["result"]
 
@@ -142,8 +149,15 @@ class Project:
 
     def container(self, number: int) -> dict[str, Any]:
         """`docker inspect` of a node's container."""
-        found = docker("ps", "--all", "--quiet", "--filter", f"label=com.docker.compose.project={self.name}",
-                       "--filter", f"label=com.docker.compose.service=node{number}").split()  # fmt: skip
+        found = docker(
+            "ps",
+            "--all",
+            "--quiet",
+            "--filter",
+            f"label=com.docker.compose.project={self.name}",
+            "--filter",
+            f"label=com.docker.compose.service=node{number}",
+        ).split()
         inspected: dict[str, Any] = json.loads(docker("inspect", *found))[0]
         return inspected
 
@@ -158,8 +172,9 @@ class Project:
         starts = {other: self.container(other)["State"]["StartedAt"] for other in others}
         docker("stop", container["Id"])
         docker("network", "disconnect", network, container["Id"])
-        somebody = docker("run", "--detach", "--network", network, "--entrypoint", "sleep",
-                          container["Config"]["Image"], "600").strip()  # fmt: skip
+        somebody = docker(
+            "run", "--detach", "--network", network, "--entrypoint", "sleep", container["Config"]["Image"], "600"
+        ).strip()
         try:
             docker("network", "connect", "--alias", f"node{number}", network, container["Id"])
             docker("start", container["Id"])

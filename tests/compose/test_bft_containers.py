@@ -20,8 +20,15 @@ NODES = (1, 2, 3, 4)
 @pytest.fixture
 def project(new_project: Callable[[str], Project]) -> Project:
     project = new_project("bft")
-    spec = {"name": project.name, "runtime": "compose", "identities": "exchanged", "nodes": {"validators": 4},
-            "transaction_manager": {}, "dashboard": True, "ports": {"dashboard": free_ports(1)[0]}}  # fmt: skip
+    spec = {
+        "name": project.name,
+        "runtime": "compose",
+        "identities": "exchanged",
+        "nodes": {"validators": 4},
+        "transaction_manager": {},
+        "dashboard": True,
+        "ports": {"dashboard": free_ports(1)[0]},
+    }
     project.path.mkdir()
     (project.path / "quorumkit.yaml").write_text(json.dumps(spec))
     project.up("--verify")

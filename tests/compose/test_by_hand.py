@@ -104,8 +104,9 @@ def test_docker_compose_1_runs_it_by_hand_and_for_the_commands(
 def test_twenty_nodes_are_verified_then_stopped_then_gone(new_project: Callable[[str], Project]) -> None:
     project = new_project("twenty")
     waited = str(2 * TIMEOUT)
-    up = project.up(*CLIQUE, "-n", "20", "--runtime", "compose", "--name", project.name, "--verify", "--json",
-                    "--timeout", waited)  # fmt: skip
+    up = project.up(
+        *CLIQUE, "-n", "20", "--runtime", "compose", "--name", project.name, "--verify", "--json", "--timeout", waited
+    )
     answer = up.json
     assert {node["state"] for node in answer["nodes"]} == {"running"}
     assert {node["peers"] for node in answer["nodes"]} == {19}

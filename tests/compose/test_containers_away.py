@@ -43,9 +43,18 @@ def test_blocks_go_on_after_up_to_f_validators_were_restarted_or_created_again_a
     new_project: Callable[[str], Project], consensus: str
 ) -> None:
     project = new_project(f"away-{consensus}")
-    engine = list(CLIQUE) if consensus == "geth" else [
-        "--engine", "goquorum", "--consensus", consensus, "--engine-binary", str(GOQUORUM),
-    ]  # fmt: skip
+    engine = (
+        list(CLIQUE)
+        if consensus == "geth"
+        else [
+            "--engine",
+            "goquorum",
+            "--consensus",
+            consensus,
+            "--engine-binary",
+            str(GOQUORUM),
+        ]
+    )
     project.up("-n", "4", "--runtime", "compose", "--no-shared-data", "--name", project.name, *engine)
     for send_away, rounds in ((restart, UP_TO_F_AND_MORE), (create_again, UP_TO_F_AND_MORE[1::2])):
         for victims in rounds:

@@ -31,8 +31,15 @@ def test_nodes_have_their_private_contracts_from_it(
     assert project.verify()["private"]["ok"] is True
 
     def manager(what: str) -> str:
-        found = docker("ps", "--all", "--quiet", "--filter", f"label=com.docker.compose.project={project.name}",
-                       "--filter", "label=com.docker.compose.service=node2-tm").strip()  # fmt: skip
+        found = docker(
+            "ps",
+            "--all",
+            "--quiet",
+            "--filter",
+            f"label=com.docker.compose.project={project.name}",
+            "--filter",
+            "label=com.docker.compose.service=node2-tm",
+        ).strip()
         return docker("inspect", "--format", what, found).strip()
 
     eventually(lambda: manager("{{.State.Health.Status}}") == "healthy", "a healthy manager")

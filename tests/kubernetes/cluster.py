@@ -103,8 +103,9 @@ class Release:
 
     def node(self, index: int) -> dict[str, Any] | None:
         """What a node program tells of its node."""
-        answer = self.kubectl("exec", f"{self.name}-{index}", "--", "wget", "-q", "-O", "-",
-                              "http://127.0.0.1:9545/status", code=None)  # fmt: skip
+        answer = self.kubectl(
+            "exec", f"{self.name}-{index}", "--", "wget", "-q", "-O", "-", "http://127.0.0.1:9545/status", code=None
+        )
         return dict(json.loads(answer)[0]) if answer else None
 
     def console(self, index: int, script: str) -> str:

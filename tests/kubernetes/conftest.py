@@ -100,8 +100,14 @@ def new_namespace(cluster: None) -> Iterator[Callable[[], str]]:
         name = f"quorumkit-test-{uuid.uuid4().hex[:8]}"
         made.append(name)
         command("kubectl", "create", "namespace", name)
-        command("kubectl", "label", "namespace", name, "pod-security.kubernetes.io/enforce=restricted",
-                "pod-security.kubernetes.io/warn=restricted")  # fmt: skip
+        command(
+            "kubectl",
+            "label",
+            "namespace",
+            name,
+            "pod-security.kubernetes.io/enforce=restricted",
+            "pod-security.kubernetes.io/warn=restricted",
+        )
         return name
 
     yield make

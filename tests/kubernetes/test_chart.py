@@ -212,8 +212,15 @@ def test_json_rpc_answers_to_every_name_that_leads_to_it() -> None:
         "StatefulSet", "mynet"
     ]["spec"]["template"]["spec"]["containers"]
     names = next(each["value"] for each in container["env"] if each["name"] == "QUORUMKIT_RPC_NAMES").split(",")
-    expected = {"localhost", "mynet-rpc", "mynet-rpc.default.svc", "mynet-rpc.default.svc.cluster.local",
-                "$(POD_NAME).mynet-peers", "quorum.example", "more.example"}  # fmt: skip
+    expected = {
+        "localhost",
+        "mynet-rpc",
+        "mynet-rpc.default.svc",
+        "mynet-rpc.default.svc.cluster.local",
+        "$(POD_NAME).mynet-peers",
+        "quorum.example",
+        "more.example",
+    }
     assert expected <= set(names)
 
 

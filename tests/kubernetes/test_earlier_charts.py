@@ -13,9 +13,14 @@ from ruamel.yaml import YAML
 from support.earlier import unpack
 
 MAY_CHANGE = {
-    "replicas", "ordinals", "template", "updateStrategy", "revisionHistoryLimit",
-    "persistentVolumeClaimRetentionPolicy", "minReadySeconds",
-}  # fmt: skip
+    "replicas",
+    "ordinals",
+    "template",
+    "updateStrategy",
+    "revisionHistoryLimit",
+    "persistentVolumeClaimRetentionPolicy",
+    "minReadySeconds",
+}
 """The fields of a StatefulSet's spec that the cluster lets an update change."""
 
 
@@ -31,14 +36,16 @@ def fixed_fields(chart: Path, settings: str) -> dict[str, Any]:
     [
         ("0.1.0", "spread=soft", "network.consensus.kind=clique"),
         ("0.1.0", "network.engine.kind=goquorum", "network.engine.kind=goquorum"),
-        ("0.1.0", "network.engine.kind=goquorum,network.consensus.kind=raft",
-         "network.engine.kind=goquorum,network.consensus.kind=raft,persistence.consensusLabel=false"),
+        (
+            "0.1.0",
+            "network.engine.kind=goquorum,network.consensus.kind=raft",
+            "network.engine.kind=goquorum,network.consensus.kind=raft,persistence.consensusLabel=false",
+        ),
         ("0.2.0", "spread=soft", "spread=soft"),
         ("0.2.0", "spread=soft", "network.consensus.kind=bft"),
-        ("0.2.0", "network.consensus.kind=clique",
-         "network.consensus.kind=clique,persistence.consensusLabel=true"),
+        ("0.2.0", "network.consensus.kind=clique", "network.consensus.kind=clique,persistence.consensusLabel=true"),
     ],
-)  # fmt: skip
+)
 def test_what_a_cluster_lets_nobody_change_is_rendered_as_it_was(
     version: str, then: str, now: str, tmp_path: Path
 ) -> None:

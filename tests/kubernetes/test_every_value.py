@@ -138,19 +138,43 @@ def test_probes_that_are_null_are_left_out() -> None:
 
 
 WRONG = [
-    ("network.name", 123), ("network.name", 1e5), ("network.name", True), ("network.name", "1e5"),
-    ("fullnameOverride", True), ("nameOverride", 7), ("replicaCount", "4"), ("replicaCount", 4.5),
-    ("network.chainId", "1337"), ("network.genesis.nodeBalance", -1), ("network.genesis.nodeBalance", 1e21),
-    ("image.tag", 1.1), ("image.tag", True), ("image.repository", 5), ("ingress.enabled", "false"),
-    ("networkPolicy.enabled", "false"), ("serviceAccount.create", "yes"), ("rpc.ws.enabled", "true"),
-    ("rpc.port", "8545"), ("rpc.nodePort", "30000"), ("persistence.size", 10), ("persistence.storageClass", "--"),
-    ("podLabels.team", [1]), ("podAnnotations.note", {"a": 1}), ("podAnnotations.note", 1.5),
-    ("rpc.hostNames", "rpc.example"), ("tolerations", "none"), ("network.engine.verbosity", 2),
-    ("rpc.loadBalancerSourceRanges", ["10.0.0.1"]), ("ingress.hosts", ["rpc.example"]),
-    ("extraVolumes", [{"emptyDir": {}}]), ("secretEnv", {"A B": "x"}),
-    ("podDisruptionBudget.minAvailable", "half"), ("rpc.http.origins", ["https://app.example/"]),
-    ("rpc.http.modules", ["eht"]), ("rpc.http.modules", []),
-]  # fmt: skip
+    ("network.name", 123),
+    ("network.name", 1e5),
+    ("network.name", True),
+    ("network.name", "1e5"),
+    ("fullnameOverride", True),
+    ("nameOverride", 7),
+    ("replicaCount", "4"),
+    ("replicaCount", 4.5),
+    ("network.chainId", "1337"),
+    ("network.genesis.nodeBalance", -1),
+    ("network.genesis.nodeBalance", 1e21),
+    ("image.tag", 1.1),
+    ("image.tag", True),
+    ("image.repository", 5),
+    ("ingress.enabled", "false"),
+    ("networkPolicy.enabled", "false"),
+    ("serviceAccount.create", "yes"),
+    ("rpc.ws.enabled", "true"),
+    ("rpc.port", "8545"),
+    ("rpc.nodePort", "30000"),
+    ("persistence.size", 10),
+    ("persistence.storageClass", "--"),
+    ("podLabels.team", [1]),
+    ("podAnnotations.note", {"a": 1}),
+    ("podAnnotations.note", 1.5),
+    ("rpc.hostNames", "rpc.example"),
+    ("tolerations", "none"),
+    ("network.engine.verbosity", 2),
+    ("rpc.loadBalancerSourceRanges", ["10.0.0.1"]),
+    ("ingress.hosts", ["rpc.example"]),
+    ("extraVolumes", [{"emptyDir": {}}]),
+    ("secretEnv", {"A B": "x"}),
+    ("podDisruptionBudget.minAvailable", "half"),
+    ("rpc.http.origins", ["https://app.example/"]),
+    ("rpc.http.modules", ["eht"]),
+    ("rpc.http.modules", []),
+]
 
 
 def test_what_a_value_cannot_be_is_refused_by_its_path() -> None:
@@ -176,17 +200,21 @@ def test_a_name_that_looks_like_something_else_stays_a_name(name: str) -> None:
 
 def test_numbers_that_set_makes_of_texts_are_taken_as_they_were_written() -> None:
     account = checksum_address("00" * 19 + "aa")
-    settings = (f"image.tag=2,network.genesis.nodeBalance=1000,network.genesis.alloc.{account}=5,"
-                "podLabels.number=1000000,podLabels.yes=true,podAnnotations.big=20261124,commonLabels.n=0,"
-                "nodeSelector.gpu=true,rpc.annotations.internal=true,persistence.annotations.keep=7")  # fmt: skip
+    settings = (
+        f"image.tag=2,network.genesis.nodeBalance=1000,network.genesis.alloc.{account}=5,"
+        "podLabels.number=1000000,podLabels.yes=true,podAnnotations.big=20261124,commonLabels.n=0,"
+        "nodeSelector.gpu=true,rpc.annotations.internal=true,persistence.annotations.keep=7"
+    )
     documents = by_name(template("--set", settings).stdout)
     spec = spec_in(documents)
     assert (spec.genesis.node_balance, spec.genesis.alloc) == (1000, {account: AccountSpec(balance=5)})
     pods = documents["StatefulSet", "mynet"]["spec"]["template"]
     assert pods["spec"]["containers"][0]["image"] == "quorumkit/node:2"
     assert {name: pods["metadata"]["labels"][name] for name in ("number", "yes", "n")} == {
-        "number": "1000000", "yes": "true", "n": "0"
-    }  # fmt: skip
+        "number": "1000000",
+        "yes": "true",
+        "n": "0",
+    }
     assert pods["metadata"]["annotations"]["big"] == "20261124"
     assert pods["spec"]["nodeSelector"] == {"gpu": "true"}
     assert documents["Service", "mynet-rpc"]["metadata"]["annotations"] == {"internal": "true"}
@@ -231,9 +259,14 @@ def test_a_label_that_pods_are_found_by_is_refused(value: str, label: str) -> No
 
 
 def test_every_document_has_the_common_labels_and_no_key_twice() -> None:
-    values = {"commonLabels": {"team": "ledger"}, "podLabels": {"team": "pods"}, "serviceAccount": {"create": True},
-              "serviceMonitor": {"enabled": True}, "ingress": {"enabled": True, "host": "a.example"},
-              "secretEnv": {"A": "b"}}  # fmt: skip
+    values = {
+        "commonLabels": {"team": "ledger"},
+        "podLabels": {"team": "pods"},
+        "serviceAccount": {"create": True},
+        "serviceMonitor": {"enabled": True},
+        "ingress": {"enabled": True, "host": "a.example"},
+        "secretEnv": {"A": "b"},
+    }
     documents = rendered(values)  # a key that is there twice does not parse
     assert {document["metadata"]["labels"]["team"] for document in documents.values()} == {"ledger"}
     template_ = documents["StatefulSet", "mynet"]["spec"]["template"]
@@ -268,8 +301,11 @@ def test_the_charts_own_names_of_containers_and_volumes_are_not_anybodys() -> No
 
 
 def test_variables_take_the_place_of_the_charts_own_and_secrets_are_kept_in_a_secret() -> None:
-    values = {"extraEnv": [{"name": "QUORUMKIT_HEALTH", "value": "0.0.0.0:9545"}, {"name": "N", "value": 8}],
-              "secretEnv": {"TOKEN": "hush"}, "envFrom": [{"configMapRef": {"name": "more"}}]}  # fmt: skip
+    values = {
+        "extraEnv": [{"name": "QUORUMKIT_HEALTH", "value": "0.0.0.0:9545"}, {"name": "N", "value": 8}],
+        "secretEnv": {"TOKEN": "hush"},
+        "envFrom": [{"configMapRef": {"name": "more"}}],
+    }
     documents = rendered(values)
     [container] = documents["StatefulSet", "mynet"]["spec"]["template"]["spec"]["containers"]
     names = [each["name"] for each in container["env"]]
@@ -290,17 +326,23 @@ def test_a_claim_of_ones_own_is_one_nodes() -> None:
 
 
 def test_the_ingress_takes_hosts_and_one_host_and_json_rpc_answers_to_all() -> None:
-    ingress = {"enabled": True, "host": "a.example", "tlsSecret": "a-tls",
-               "hosts": [{"host": "b.example", "paths": ["/x", {"path": "/y", "pathType": "Exact"}]},
-                         {"host": "c.example"}],
-               "tls": [{"secretName": "bc-tls", "hosts": ["b.example", "c.example"]}]}  # fmt: skip
+    ingress = {
+        "enabled": True,
+        "host": "a.example",
+        "tlsSecret": "a-tls",
+        "hosts": [{"host": "b.example", "paths": ["/x", {"path": "/y", "pathType": "Exact"}]}, {"host": "c.example"}],
+        "tls": [{"secretName": "bc-tls", "hosts": ["b.example", "c.example"]}],
+    }
     documents = rendered({"ingress": ingress})
     spec = documents["Ingress", "mynet-rpc"]["spec"]
     paths = {
         rule["host"]: [(path["path"], path["pathType"]) for path in rule["http"]["paths"]] for rule in spec["rules"]
     }
-    assert paths == {"a.example": [("/", "Prefix")], "b.example": [("/x", "Prefix"), ("/y", "Exact")],
-                     "c.example": [("/", "Prefix")]}  # fmt: skip
+    assert paths == {
+        "a.example": [("/", "Prefix")],
+        "b.example": [("/x", "Prefix"), ("/y", "Exact")],
+        "c.example": [("/", "Prefix")],
+    }
     assert [each["secretName"] for each in spec["tls"]] == ["a-tls", "bc-tls"]
     [container] = documents["StatefulSet", "mynet"]["spec"]["template"]["spec"]["containers"]
     names = next(each["value"] for each in container["env"] if each["name"] == "QUORUMKIT_RPC_NAMES").split(",")
@@ -310,11 +352,17 @@ def test_the_ingress_takes_hosts_and_one_host_and_json_rpc_answers_to_all() -> N
 @pytest.mark.parametrize(
     ("asked", "kept"),
     [
-        ({}, 3), ({"minAvailable": 0}, 0), ({"minAvailable": 2}, 2), ({"minAvailable": "30%"}, 2),
-        ({"maxUnavailable": 0}, 4), ({"maxUnavailable": 1}, 3), ({"maxUnavailable": "25%"}, 3),
-        ({"maxUnavailable": "30%"}, 2), ({"maxUnavailable": 9}, 0),
+        ({}, 3),
+        ({"minAvailable": 0}, 0),
+        ({"minAvailable": 2}, 2),
+        ({"minAvailable": "30%"}, 2),
+        ({"maxUnavailable": 0}, 4),
+        ({"maxUnavailable": 1}, 3),
+        ({"maxUnavailable": "25%"}, 3),
+        ({"maxUnavailable": "30%"}, 2),
+        ({"maxUnavailable": 9}, 0),
     ],
-)  # fmt: skip
+)
 def test_the_budget_is_a_number_of_validators_whatever_is_asked_for(asked: dict[str, Any], kept: int) -> None:
     """Kubernetes would count the other two forms of all pods: with six observers no validator could ever go."""
     values = {"podDisruptionBudget": asked, "network": ON_CLIQUE, "validators": 4, "replicaCount": 10}
@@ -335,8 +383,13 @@ def test_a_monitor_in_another_namespace_looks_into_this_one() -> None:
 
 def test_pods_are_placed_alike_for_the_test() -> None:
     aliases = [{"ip": "10.0.0.1", "hostnames": ["a"]}]
-    values = {"runtimeClassName": "gvisor", "schedulerName": "mine", "hostAliases": aliases,
-              "priorityClassName": "high", "imagePullSecrets": [{"name": "r"}]}  # fmt: skip
+    values = {
+        "runtimeClassName": "gvisor",
+        "schedulerName": "mine",
+        "hostAliases": aliases,
+        "priorityClassName": "high",
+        "imagePullSecrets": [{"name": "r"}],
+    }
     documents = rendered(values)
     for pod in (
         documents["StatefulSet", "mynet"]["spec"]["template"]["spec"],
@@ -380,8 +433,11 @@ def test_the_dashboard_reaches_the_nodes_and_only_who_is_named_the_dashboard() -
 
 
 def test_what_json_rpc_serves_goes_into_the_spec() -> None:
-    rpc = {"http": {"modules": ["eth", "debug"], "origins": ["https://app.example"]},
-           "ws": {"enabled": True, "port": 8546}, "dangerousModules": ["debug", "admin"]}  # fmt: skip
+    rpc = {
+        "http": {"modules": ["eth", "debug"], "origins": ["https://app.example"]},
+        "ws": {"enabled": True, "port": 8546},
+        "dangerousModules": ["debug", "admin"],
+    }
     engine = {"verbosity": 5, "clientArguments": ["--snapshot=false"]}
     documents = rendered({"rpc": rpc, "network": {**ON_CLIQUE, "engine": engine}})
     spec = spec_in(documents)
@@ -438,8 +494,10 @@ def umbrella(tmp_path: Path) -> Path:
 
 
 def test_it_stands_in_a_chart_of_charts(umbrella: Path) -> None:
-    values: dict[str, Any] = {"quorumkit": {"enabled": True, "replicaCount": 4, "network": {"name": None}},
-                              "global": {"more": {"a": None}}}  # fmt: skip
+    values: dict[str, Any] = {
+        "quorumkit": {"enabled": True, "replicaCount": 4, "network": {"name": None}},
+        "global": {"more": {"a": None}},
+    }
     documents = rendered(values, umbrella)
     assert documents["StatefulSet", "mynet"]["spec"]["replicas"] == 4
     assert spec_in(documents).name == "mynet"

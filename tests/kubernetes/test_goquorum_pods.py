@@ -100,8 +100,11 @@ def test_the_command_line_verifies_a_private_contract(
 
 def quorumkit(*words: str | Path) -> Any:
     done = subprocess.run(
-        [sys.executable, "-P", "-m", "quorumkit", *map(str, words)], capture_output=True, text=True, check=False,
+        [sys.executable, "-P", "-m", "quorumkit", *map(str, words)],
+        capture_output=True,
+        text=True,
+        check=False,
         timeout=3 * TIMEOUT,
-    )  # fmt: skip
+    )
     assert done.returncode == 0, f"{words}: {done.returncode}\n{done.stdout}\n{done.stderr}"
     return done.stdout

@@ -29,8 +29,11 @@ def secret(release: Release) -> str:
 def evict(release: Release, index: int) -> str:
     """Asks for a pod to go as `kubectl drain` does; what the cluster says."""
     pod = f"{release.name}-{index}"
-    eviction = {"apiVersion": "policy/v1", "kind": "Eviction",
-                "metadata": {"name": pod, "namespace": release.namespace}}  # fmt: skip
+    eviction = {
+        "apiVersion": "policy/v1",
+        "kind": "Eviction",
+        "metadata": {"name": pod, "namespace": release.namespace},
+    }
     path = f"/api/v1/namespaces/{release.namespace}/pods/{pod}/eviction"
     done = command("kubectl", "create", "--raw", path, "--filename=-", input=json.dumps(eviction), code=None)
     return done.stdout + done.stderr
@@ -82,10 +85,12 @@ def test_an_evicted_pod_comes_back_elsewhere_as_who_it_was_and_a_second_may_not_
     assert "Success" in evict(release, 1)
     assert "would violate the pod's disruption budget" in evict(release, 2)
     eventually(
-        lambda: "mynet-1" in (now := release.pods()) and now["mynet-1"]["metadata"]["uid"]
-        != pods["mynet-1"]["metadata"]["uid"],
+        lambda: (
+            "mynet-1" in (now := release.pods())
+            and now["mynet-1"]["metadata"]["uid"] != pods["mynet-1"]["metadata"]["uid"]
+        ),
         "a new pod",
-    )  # fmt: skip
+    )
     after = release.whole(4)
     now = release.pods()
     assert now["mynet-1"]["status"]["podIP"] != pods["mynet-1"]["status"]["podIP"]
@@ -130,10 +135,11 @@ def test_on_delete_changes_a_pod_when_it_is_deleted_and_no_sooner(release: Relea
     four(release, f"image.tag={NEXT_TAG}")
     # The controller has seen the new template once it names another revision for the update.
     eventually(
-        lambda: (status := release.get("statefulset", "mynet")["status"])["updateRevision"]
-        != status["currentRevision"],
+        lambda: (
+            (status := release.get("statefulset", "mynet")["status"])["updateRevision"] != status["currentRevision"]
+        ),
         "a new revision",
-    )  # fmt: skip
+    )
     release.delete_pods(3)
     release.whole(4)
     images = {name: pod["spec"]["containers"][0]["image"] for name, pod in release.pods().items()}
@@ -143,13 +149,20 @@ def test_on_delete_changes_a_pod_when_it_is_deleted_and_no_sooner(release: Relea
 def test_a_rolling_update_stops_at_its_partition_and_the_chain_goes_on(release: Release) -> None:
     before = release.whole(4)
     uids = {name: pod["metadata"]["uid"] for name, pod in release.pods().items()}
-    four(release, f"image.tag={NEXT_TAG}", "updateStrategy.type=RollingUpdate,updateStrategy.partition=2",
-         "minReadySeconds=2")  # fmt: skip
+    four(
+        release,
+        f"image.tag={NEXT_TAG}",
+        "updateStrategy.type=RollingUpdate,updateStrategy.partition=2",
+        "minReadySeconds=2",
+    )
     eventually(
-        lambda: release.get("statefulset", "mynet")["status"].get("updatedReplicas") == 2
-        and len(pods := release.pods()) == 4 and all(map(is_ready, pods.values())),
+        lambda: (
+            release.get("statefulset", "mynet")["status"].get("updatedReplicas") == 2
+            and len(pods := release.pods()) == 4
+            and all(map(is_ready, pods.values()))
+        ),
         "pods 2 and 3 updated",
-    )  # fmt: skip
+    )
     now = release.pods()
     images = {name: pod["spec"]["containers"][0]["image"].rpartition(":")[2] for name, pod in now.items()}
     assert images == {"mynet-0": TAG, "mynet-1": TAG, "mynet-2": NEXT_TAG, "mynet-3": NEXT_TAG}
@@ -180,9 +193,17 @@ def test_scaling_down_is_refused_where_blocks_would_end(release: Release) -> Non
     said = release.install("--set", "replicaCount=2", code=1).stderr
     assert "node3 is not removed: with 2 validators none may fail; now 1 may" in said
     assert release.get("statefulset", "mynet")["spec"]["replicas"] == 5
-    forced = command("helm", "--namespace", release.namespace, "upgrade", release.name, CHART,
-                     "--set", "network.consensus.kind=clique,replicaCount=2,force.scaleDown=true",
-                     "--dry-run=server")  # fmt: skip
+    forced = command(
+        "helm",
+        "--namespace",
+        release.namespace,
+        "upgrade",
+        release.name,
+        CHART,
+        "--set",
+        "network.consensus.kind=clique,replicaCount=2,force.scaleDown=true",
+        "--dry-run=server",
+    )
     assert "CAUTION: 2 of the 4 validators in the genesis" in forced.stdout
 
 

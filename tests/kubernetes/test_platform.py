@@ -49,23 +49,41 @@ def test_in_a_chart_of_charts_with_all_that_may_stand_beside_a_node(release: Rel
         "nameOverride": "ledger",
         "commonLabels": {"team": "ledger", "audited": True},
         "image": {"repository": IMAGE, "tag": TAG},
-        "network": {"name": "true", "consensus": {"kind": "clique"},
-                    "engine": {"verbosity": 4, "clientArguments": ["--identity=a bank"]}},
+        "network": {
+            "name": "true",
+            "consensus": {"kind": "clique"},
+            "engine": {"verbosity": 4, "clientArguments": ["--identity=a bank"]},
+        },
         "serviceAccount": {"create": True},
         "persistence": {"size": "1Gi"},
         "secretEnv": {"API_TOKEN": "hush"},
         "envFrom": [{"configMapRef": {"name": "{{ .Release.Name }}-more"}}],
         "extraEnv": [{"name": "GOMEMLIMIT", "value": 900000000}],
-        "initContainers": [{"name": "first", "image": f"{IMAGE}:{TAG}", "command": ["sh", "-c", "echo > /shared/first"],
-                            "volumeMounts": [{"name": "shared", "mountPath": "/shared"}]}],
-        "extraContainers": [{"name": "beside", "image": f"{IMAGE}:{TAG}", "command": ["sh", "-c", BESIDE],
-                             "volumeMounts": [{"name": "shared", "mountPath": "/shared"}]}],
+        "initContainers": [
+            {
+                "name": "first",
+                "image": f"{IMAGE}:{TAG}",
+                "command": ["sh", "-c", "echo > /shared/first"],
+                "volumeMounts": [{"name": "shared", "mountPath": "/shared"}],
+            }
+        ],
+        "extraContainers": [
+            {
+                "name": "beside",
+                "image": f"{IMAGE}:{TAG}",
+                "command": ["sh", "-c", BESIDE],
+                "volumeMounts": [{"name": "shared", "mountPath": "/shared"}],
+            }
+        ],
         "extraVolumes": [{"name": "shared", "emptyDir": {}}],
         "extraVolumeMounts": [{"name": "shared", "mountPath": "/shared", "readOnly": True}],
-        "rpc": {"ws": {"enabled": True, "port": 8546}, "http": {"modules": ["eth", "web3", "debug"]},
-                "dangerousModules": ["debug"]},
+        "rpc": {
+            "ws": {"enabled": True, "port": 8546},
+            "http": {"modules": ["eth", "web3", "debug"]},
+            "dangerousModules": ["debug"],
+        },
         "terminationGracePeriodSeconds": 60,
-    }  # fmt: skip
+    }
     release.kubectl("create", "configmap", f"{release.name}-more", "--from-literal=FROM_THE_MAP=yes")
     install(release, umbrella, {"quorumkit": values})
     release.whole(3)
@@ -91,8 +109,12 @@ def test_in_a_chart_of_charts_with_all_that_may_stand_beside_a_node(release: Rel
 
 
 def test_on_a_claim_that_is_there_already_and_a_node_that_waits_says_for_whom(release: Release) -> None:
-    claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "mine"},
-             "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}}  # fmt: skip
+    claim = {
+        "apiVersion": "v1",
+        "kind": "PersistentVolumeClaim",
+        "metadata": {"name": "mine"},
+        "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}},
+    }
     release.kubectl("apply", "--filename=-", input=json.dumps(claim))
     settings = "replicaCount=1,persistence.existingClaim=mine"
     release.install("--set", settings)

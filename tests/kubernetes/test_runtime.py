@@ -85,8 +85,11 @@ def test_up_tells_every_node_and_writes_no_secret(network: Network) -> None:
     ]
     assert all(node["peers"] == node["expected_peers"] == 3 and node["block"] for node in nodes)
     assert {path.name for path in network.path.rglob("*") if path.is_file() and ".state" not in path.parts} == {
-        "quorumkit.yaml", "genesis.json", "node.json", "network-id"
-    }  # fmt: skip
+        "quorumkit.yaml",
+        "genesis.json",
+        "node.json",
+        "network-id",
+    }
 
 
 def test_the_genesis_written_down_is_the_one_that_pods_run(network: Network) -> None:

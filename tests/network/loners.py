@@ -64,8 +64,12 @@ class Loner:
         with self.log_path.open("ab") as log:
             self.process = subprocess.Popen(
                 [*self.timeout, *COMMAND, "node", "run", str(self.path), *arguments],
-                stdout=log, stderr=log, stdin=subprocess.DEVNULL, env=os.environ | environment, start_new_session=True,
-            )  # fmt: skip
+                stdout=log,
+                stderr=log,
+                stdin=subprocess.DEVNULL,
+                env=os.environ | environment,
+                start_new_session=True,
+            )
 
     def stop(self, *, kill: bool = False) -> None:
         if self.process is None:

@@ -34,9 +34,14 @@ def eventually(check: Callable[[], Any], what: str, *, timeout: float = TIMEOUT,
 
 def quorumkit(*arguments: str | Path, env: dict[str, str] | None = None, input: str | None = None) -> Result:
     done = subprocess.run(
-        [*COMMAND, *map(str, arguments)], capture_output=True, text=True, timeout=3 * TIMEOUT, check=False,
-        env=os.environ | (env or {}), input=input,
-    )  # fmt: skip
+        [*COMMAND, *map(str, arguments)],
+        capture_output=True,
+        text=True,
+        timeout=3 * TIMEOUT,
+        check=False,
+        env=os.environ | (env or {}),
+        input=input,
+    )
     assert "Traceback" not in done.stderr, done.stderr
     result = Result(done.returncode, done.stdout, done.stderr)
     check_fields(arguments, result)
@@ -46,9 +51,12 @@ def quorumkit(*arguments: str | Path, env: dict[str, str] | None = None, input: 
 def begin(*arguments: str | Path) -> subprocess.Popen[str]:
     """A command that is not waited for."""
     return subprocess.Popen(
-        [*COMMAND, *map(str, arguments)], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
+        [*COMMAND, *map(str, arguments)],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
         start_new_session=True,
-    )  # fmt: skip
+    )
 
 
 @dataclass

@@ -20,9 +20,12 @@ def private_to(network: RunningNetwork, sender: int, party: int) -> tuple[str, s
     account = network.ask(sender, "eth_accounts")[0]
     keys = [read_record(network.node(n)).identity.tm_key for n in (sender, party)]
     transaction = {
-        "from": account, "gas": hex(300_000), "data": storage_contract().deploy_data(42), "privateFrom": keys[0],
+        "from": account,
+        "gas": hex(300_000),
+        "data": storage_contract().deploy_data(42),
+        "privateFrom": keys[0],
         "privateFor": [keys[1]],
-    }  # fmt: skip
+    }
     sent = network.ask(sender, "eth_sendTransaction", transaction)
     receipt = eventually(lambda: network.ask(sender, "eth_getTransactionReceipt", sent), "the receipt")
     return receipt["contractAddress"], receipt["blockNumber"]

@@ -78,12 +78,15 @@ def test_corrupted_keys_are_told_apart_and_kept(network: RunningNetwork) -> None
     (keystore,) = (network.node(2) / "data/keystore").iterdir()
     cases = [
         (network.node(2) / "data/geth/nodekey", b"nonsense", "not a nodekey"),
-        (network.node(2) / "data/geth/nodekey", (network.node(1) / "data/geth/nodekey").read_bytes(),
-         "does not match the enode"),
+        (
+            network.node(2) / "data/geth/nodekey",
+            (network.node(1) / "data/geth/nodekey").read_bytes(),
+            "does not match the enode",
+        ),
         (keystore, b"{", "not a keystore"),
         (network.node(2) / "node.json", b"{", "not a valid node record"),
         (network.path / "genesis.json", b"{", "not a valid genesis"),
-    ]  # fmt: skip
+    ]
     for file, content, message in cases:
         with put_aside(file, content):
             error = refused(network)
@@ -116,9 +119,11 @@ def test_a_password_that_does_not_open_the_keystore_is_told(network: RunningNetw
 
 def test_a_spec_that_gives_another_genesis_is_refused_with_its_field(network: RunningNetwork) -> None:
     spec, genesis = network.path / "quorumkit.yaml", (network.path / "genesis.json").read_bytes()
-    for old, new, field in [("period: 1", "period: 2", "consensus.period: 2 "),
-                            ("chain_id: 1337", "chain_id: 1338", "chain_id: 1338 "),
-                            ("validators: 2", "validators: 3", "nodes.validators: 3 ")]:  # fmt: skip
+    for old, new, field in [
+        ("period: 1", "period: 2", "consensus.period: 2 "),
+        ("chain_id: 1337", "chain_id: 1338", "chain_id: 1338 "),
+        ("validators: 2", "validators: 3", "nodes.validators: 3 "),
+    ]:
         change(spec, old, new)
         error = refused(network)
         assert error["kind"] == "GenesisMismatchError"
@@ -256,9 +261,12 @@ def test_a_node_whose_client_is_on_another_chain_is_refused(network: RunningNetw
     chain.rename(chain.with_name("kept"))
     alone = ["--datadir", "data", "--nodiscover", "--maxpeers", "0", "--port", "0", "--authrpc.port", "0"]
     subprocess.run(
-        [geth.path, *alone, "--ipcdisable", "--exec", "0", "console"], cwd=network.node(2), check=True,
-        capture_output=True, timeout=TIMEOUT,
-    )  # fmt: skip
+        [geth.path, *alone, "--ipcdisable", "--exec", "0", "console"],
+        cwd=network.node(2),
+        check=True,
+        capture_output=True,
+        timeout=TIMEOUT,
+    )
     network.on_node("node start node2")
     status = eventually(
         lambda: next((node for node in network.status().values() if "another chain" in (node["error"] or "")), None),

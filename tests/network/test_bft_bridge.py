@@ -164,10 +164,16 @@ def test_on_demand_a_transaction_from_idle_is_final_at_once(binaries: dict[str, 
                 await until(lambda node=node: connected(node, 4), what="all are connected")  # type: ignore[misc]
             for nonce, node in enumerate((*network.nodes, *network.nodes[:2])):
                 await until(lambda: idle(network), what="nothing is to be done")
-                raw = account.sign_transaction({
-                    "nonce": nonce, "to": "0x" + "11" * 20, "value": 1, "gas": 21_000, "gasPrice": 0,
-                    "chainId": CHAIN_ID,
-                }).raw_transaction  # fmt: skip
+                raw = account.sign_transaction(
+                    {
+                        "nonce": nonce,
+                        "to": "0x" + "11" * 20,
+                        "value": 1,
+                        "gas": 21_000,
+                        "gasPrice": 0,
+                        "chainId": CHAIN_ID,
+                    }
+                ).raw_transaction
                 since = time.monotonic()
                 await node.call("eth_sendRawTransaction", "0x" + raw.hex().removeprefix("0x"))
                 await node.reached(nonce + 1)

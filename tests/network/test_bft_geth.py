@@ -38,9 +38,11 @@ class Node:
 
     def anew(self) -> Execution:
         self.execution = Execution(
-            self.geth.ipc, store=self, remembered=self.data / "committed.json",
+            self.geth.ipc,
+            store=self,
+            remembered=self.data / "committed.json",
             log=lambda _, text: self.said.append(text),
-        )  # fmt: skip
+        )
         return self.execution
 
     async def payloads(self, first: int, last: int) -> AsyncIterator[Payload]:

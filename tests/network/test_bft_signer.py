@@ -42,12 +42,19 @@ def node(bft_geth: str, tmp_path: Path) -> SigningNode:
     blocks = "homestead eip150 eip155 eip158 byzantium constantinople petersburg istanbul berlin london"
     genesis = {
         "config": {
-            "chainId": CHAIN, **{f"{name}Block": 0 for name in blocks.split()}, "terminalTotalDifficulty": 0,
-            "shanghaiTime": 0, "cancunTime": 0, "pragueTime": 0, "blobSchedule": {"cancun": BLOBS, "prague": BLOBS},
+            "chainId": CHAIN,
+            **{f"{name}Block": 0 for name in blocks.split()},
+            "terminalTotalDifficulty": 0,
+            "shanghaiTime": 0,
+            "cancunTime": 0,
+            "pragueTime": 0,
+            "blobSchedule": {"cancun": BLOBS, "prague": BLOBS},
         },
-        "difficulty": "0x0", "gasLimit": hex(60_000_000), "baseFeePerGas": "0x0",
+        "difficulty": "0x0",
+        "gasLimit": hex(60_000_000),
+        "baseFeePerGas": "0x0",
         "alloc": {node.account: {"balance": hex(10**18)}},
-    }  # fmt: skip
+    }
     (directory / "genesis.json").write_text(json.dumps(genesis))
     subprocess.run(
         [bft_geth, "init", "--datadir", "data", "genesis.json"], cwd=directory, check=True, capture_output=True
@@ -60,9 +67,15 @@ async def running(geth: str, node: SigningNode) -> AsyncIterator[IpcRpc]:
     """Its geth runs inside the block, and is asked over its own socket. The signer must be there already."""
     flags = "--datadir data --ipcpath data/geth.ipc --signer signer.ipc --nodiscover --port 0 --maxpeers 0"
     process = await asyncio.create_subprocess_exec(
-        geth, *flags.split(), "--authrpc.port", "0", "--nat", "none", cwd=node.directory,
+        geth,
+        *flags.split(),
+        "--authrpc.port",
+        "0",
+        "--nat",
+        "none",
+        cwd=node.directory,
         stderr=asyncio.subprocess.PIPE,
-    )  # fmt: skip
+    )
     assert process.stderr is not None
     log: list[str] = []
     while line := (await process.stderr.readline()).decode():
@@ -111,13 +124,20 @@ def test_accounts_sign_and_send_as_they_did(bft_geth: str, node: SigningNode) ->
             sent.append(await rpc.call("eth_sendTransaction", {"from": node.account, "data": "0x00", "gas": "0x186a0"}))
             found = [await rpc.call("eth_getTransactionByHash", hash_) for hash_ in sent]
             assert [(one["type"], one["nonce"], one["from"], one["to"]) for one in found] == [
-                ("0x2", "0x0", node.account, OTHER), ("0x0", "0x1", node.account, OTHER),
-                ("0x1", "0x2", node.account, OTHER), ("0x2", "0x3", node.account, None),
-            ]  # fmt: skip
+                ("0x2", "0x0", node.account, OTHER),
+                ("0x0", "0x1", node.account, OTHER),
+                ("0x1", "0x2", node.account, OTHER),
+                ("0x2", "0x3", node.account, None),
+            ]
             console = await asyncio.create_subprocess_exec(
-                bft_geth, "attach", "--exec", f"eth.sendTransaction({{from: eth.accounts[0], to: '{OTHER}'}})",
-                "data/geth.ipc", cwd=node.directory, stdout=asyncio.subprocess.PIPE,
-            )  # fmt: skip
+                bft_geth,
+                "attach",
+                "--exec",
+                f"eth.sendTransaction({{from: eth.accounts[0], to: '{OTHER}'}})",
+                "data/geth.ipc",
+                cwd=node.directory,
+                stdout=asyncio.subprocess.PIPE,
+            )
             output, _ = await console.communicate()
             found.append(await rpc.call("eth_getTransactionByHash", json.loads(output)))
             assert found[-1]["nonce"] == "0x4"

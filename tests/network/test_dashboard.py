@@ -33,9 +33,14 @@ from support.ports import free_ports
 pytestmark = pytest.mark.network
 
 FLAGS = [
-    "--disable-background-networking", "--disable-component-update", "--disable-gpu", "--disable-quic",
-    "--disable-sync", "--no-first-run", "--no-sandbox",
-]  # fmt: skip
+    "--disable-background-networking",
+    "--disable-component-update",
+    "--disable-gpu",
+    "--disable-quic",
+    "--disable-sync",
+    "--no-first-run",
+    "--no-sandbox",
+]
 
 expect.set_options(timeout=1000 * TIMEOUT)
 

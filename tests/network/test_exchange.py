@@ -206,9 +206,10 @@ def test_a_hostile_client_keeps_nobody_from_forming(party: Callable[[int], Party
     two.start()
     eventually(lambda: one.readyz()[0] == 503, "it serves")
     hostile = subprocess.Popen(
-        [sys.executable, "-c", HOSTILE, one.address, str(here.exchange)], stdout=subprocess.DEVNULL,
+        [sys.executable, "-c", HOSTILE, one.address, str(here.exchange)],
+        stdout=subprocess.DEVNULL,
         stderr=subprocess.DEVNULL,
-    )  # fmt: skip
+    )
     try:
         eventually(lambda: "refused [rubbish]" in one.log, "rubbish is named")
         three.start()
@@ -260,8 +261,11 @@ def test_a_changed_address_is_healed_without_a_restart(party: Callable[[int], Pa
     here.write_hosts(*here.nodes)
     two.start()
     for node in (one, three):
-        eventually(lambda node=node: f"@127.0.0.122:{two.p2p}" in (node.path / "geth.toml").read_text(),  # type: ignore[misc]
-                   "the file of the next start", pause=0.2)  # fmt: skip
+        eventually(
+            lambda node=node: f"@127.0.0.122:{two.p2p}" in (node.path / "geth.toml").read_text(),  # type: ignore[misc]
+            "the file of the next start",
+            pause=0.2,
+        )
         eventually(lambda node=node: key in node.peers(), "connected again", pause=0.2)  # type: ignore[misc]
     for node in here.nodes:
         eventually(node.runs, f"{node.path.name} runs", timeout=2 * TIMEOUT, pause=0.2)

@@ -195,9 +195,12 @@ def test_a_killed_transaction_manager_is_started_again(tmp_path: Path) -> None:
         assert len(managers) == 1
         managers[0].kill()
         eventually(
-            lambda: [p.pid for p in psutil.process_iter() if _is_manager_of(p, network.node(2))] not in
-            ([], [managers[0].pid]), "another one",
-        )  # fmt: skip
+            lambda: (
+                [p.pid for p in psutil.process_iter() if _is_manager_of(p, network.node(2))]
+                not in ([], [managers[0].pid])
+            ),
+            "another one",
+        )
         assert network.verify()["private"]["ok"] is True
 
 

@@ -229,17 +229,37 @@ def unknown(geth: Binary, network: RunningNetwork, folder: Path) -> Iterator[tup
         home.mkdir(parents=True)
         subprocess.run(
             [geth.path, "init", "--datadir", "data", str(network.path / "genesis.json")],
-            cwd=home, check=True, capture_output=True,
-        )  # fmt: skip
+            cwd=home,
+            check=True,
+            capture_output=True,
+        )
         members = [node["enode"] for node in network.status().values()]
         config = {"ListenAddr": "127.0.0.1:0", "NoDiscovery": True, "StaticNodes": members, "TrustedNodes": members}
         (home / "geth.toml").write_text(tomli_w.dumps({"Node": {"P2P": config}}))
     with (home / "log").open("ab") as log:
         process = subprocess.Popen(
-            [geth.path, "--config", "geth.toml", "--datadir", "data", "--networkid", "1337", "--nat", "none",
-             "--syncmode", "full", "--authrpc.port", "0", "--verbosity", "5"],
-            cwd=home, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
-        )  # fmt: skip
+            [
+                geth.path,
+                "--config",
+                "geth.toml",
+                "--datadir",
+                "data",
+                "--networkid",
+                "1337",
+                "--nat",
+                "none",
+                "--syncmode",
+                "full",
+                "--authrpc.port",
+                "0",
+                "--verbosity",
+                "5",
+            ],
+            cwd=home,
+            stdin=subprocess.DEVNULL,
+            stdout=log,
+            stderr=log,
+        )
     try:
         eventually((home / "data/geth.ipc").exists, "the stranger's socket")
         yield process, eventually(lambda: asked(unknown, "admin_nodeInfo"), "the stranger's enode")["enode"]

@@ -17,8 +17,9 @@ pytestmark = [pytest.mark.network, needs_goquorum]
 def roles(network: RunningNetwork) -> dict[int, str]:
     """By raft id, as the first node tells them."""
     members = eventually(lambda: network.ask(1, "raft_cluster"), "there is a leader")
-    return {member["raftId"]: "voter" if member["role"] in ("minter", "verifier") else member["role"]
-            for member in members}  # fmt: skip
+    return {
+        member["raftId"]: "voter" if member["role"] in ("minter", "verifier") else member["role"] for member in members
+    }
 
 
 def test_raft_members_come_and_go_by_the_same_commands_as_others(tmp_path: Path) -> None:

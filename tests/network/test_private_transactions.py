@@ -109,9 +109,15 @@ def javascript(tmp_path_factory: pytest.TempPathFactory, network: RunningNetwork
 def run_code(command: list[str], directory: Path, code: str, network: RunningNetwork) -> list[str]:
     shutil.copy(str(files("quorumkit.ethereum").joinpath("solidity", "Storage.json")), directory / "Storage.json")
     done = subprocess.run(
-        command, input=code, cwd=directory, env=os.environ | environment(network), capture_output=True, text=True,
-        timeout=TIMEOUT, check=False,
-    )  # fmt: skip
+        command,
+        input=code,
+        cwd=directory,
+        env=os.environ | environment(network),
+        capture_output=True,
+        text=True,
+        timeout=TIMEOUT,
+        check=False,
+    )
     assert done.returncode == 0, done.stderr
     return done.stdout.split()
 

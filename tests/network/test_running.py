@@ -225,8 +225,17 @@ def test_neither_the_log_nor_the_console_is_full_of_noise(network: RunningNetwor
 
 def test_http_serves_only_what_cannot_change_the_node(network: RunningNetwork) -> None:
     assert set(network.ask_http(1, "rpc_modules")) == {"eth", "net", "web3", "txpool", "rpc"}
-    refused = ["personal_listAccounts", "admin_peers", "admin_addPeer", "miner_stop", "clique_propose", "debug_setHead",
-               "clique_getSnapshot", "engine_exchangeCapabilities", "les_serverInfo"]  # fmt: skip
+    refused = [
+        "personal_listAccounts",
+        "admin_peers",
+        "admin_addPeer",
+        "miner_stop",
+        "clique_propose",
+        "debug_setHead",
+        "clique_getSnapshot",
+        "engine_exchangeCapabilities",
+        "les_serverInfo",
+    ]
     for method in refused:
         with pytest.raises(RpcError, match="does not exist/is not available"):
             network.ask_http(1, method)

@@ -66,9 +66,17 @@ def genesis(*, alloc: dict[str, Any] | None = None) -> dict[str, Any]:
     """All forks to osaka from block 0, gas free."""
     blobs = {"target": 3, "max": 6, "baseFeeUpdateFraction": 3338477}
     blocks = (
-        "homestead", "eip150", "eip155", "eip158", "byzantium", "constantinople", "petersburg", "istanbul", "berlin",
+        "homestead",
+        "eip150",
+        "eip155",
+        "eip158",
+        "byzantium",
+        "constantinople",
+        "petersburg",
+        "istanbul",
+        "berlin",
         "london",
-    )  # fmt: skip
+    )
     return {
         "config": {f"{name}Block": 0 for name in blocks}
         | {f"{name}Time": 0 for name in ("shanghai", "cancun", "prague", "osaka")}
@@ -78,23 +86,30 @@ def genesis(*, alloc: dict[str, Any] | None = None) -> dict[str, Any]:
             "blobSchedule": {"cancun": blobs, "prague": blobs},
             "depositContractAddress": "0x" + "00" * 20,
         },
-        "alloc": {address: {"balance": "0x0", "nonce": "0x1", "code": "0x" + code}
-                  for address, code in _SYSTEM_CONTRACTS.items()}
+        "alloc": {
+            address: {"balance": "0x0", "nonce": "0x1", "code": "0x" + code}
+            for address, code in _SYSTEM_CONTRACTS.items()
+        }
         | {address_of(FUNDED): {"balance": hex(10**24)}}
         | (alloc or {}),
         "difficulty": "0x0",
         "gasLimit": hex(10**9),
         "baseFeePerGas": "0x0",
-    }  # fmt: skip
+    }
 
 
 class RealGeth:
     """One process, and its data directory."""
 
     def __init__(
-        self, binary: Path, directory: Path, *, scheme: str = "path", flags: Sequence[str] = (),
+        self,
+        binary: Path,
+        directory: Path,
+        *,
+        scheme: str = "path",
+        flags: Sequence[str] = (),
         alloc: dict[str, Any] | None = None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         self.binary, self.directory = binary, directory
         self.ipc = directory / GETH_IPC.name
         self.log = directory / "geth.log"
@@ -110,8 +125,9 @@ class RealGeth:
         scheme_flag = ["--state.scheme", state[0]]
         subprocess.run(
             [binary, "init", "--datadir", directory, *scheme_flag, directory / "genesis.json"],
-            check=True, capture_output=True,
-        )  # fmt: skip
+            check=True,
+            capture_output=True,
+        )
 
     @property
     def enode(self) -> str:
@@ -124,16 +140,53 @@ class RealGeth:
         with self.log.open("ab") as log:
             self._process = subprocess.Popen(
                 [
-                    self.binary, "--config", self.directory / "geth.toml", "--datadir", self.directory,
-                    "--networkid", str(CHAIN_ID), "--syncmode", "full", "--nodiscover", "--nat", "none",
-                    "--port", str(self._ports[0]), "--authrpc.port", str(self._ports[1]), "--ipcpath", self.ipc,
-                    "--cache", "128", "--miner.gasprice", "1", "--miner.gaslimit", str(10**9), "--miner.recommit", "1s",
-                    "--txpool.pricelimit", "1", "--blobpool.datacap", "1", "--txpool.globalslots", "20000",
-                    "--txpool.accountslots", "20000", "--txpool.globalqueue", "20000", "--txpool.accountqueue", "20000",
-                    "--verbosity", "3", *self._flags,
+                    self.binary,
+                    "--config",
+                    self.directory / "geth.toml",
+                    "--datadir",
+                    self.directory,
+                    "--networkid",
+                    str(CHAIN_ID),
+                    "--syncmode",
+                    "full",
+                    "--nodiscover",
+                    "--nat",
+                    "none",
+                    "--port",
+                    str(self._ports[0]),
+                    "--authrpc.port",
+                    str(self._ports[1]),
+                    "--ipcpath",
+                    self.ipc,
+                    "--cache",
+                    "128",
+                    "--miner.gasprice",
+                    "1",
+                    "--miner.gaslimit",
+                    str(10**9),
+                    "--miner.recommit",
+                    "1s",
+                    "--txpool.pricelimit",
+                    "1",
+                    "--blobpool.datacap",
+                    "1",
+                    "--txpool.globalslots",
+                    "20000",
+                    "--txpool.accountslots",
+                    "20000",
+                    "--txpool.globalqueue",
+                    "20000",
+                    "--txpool.accountqueue",
+                    "20000",
+                    "--verbosity",
+                    "3",
+                    *self._flags,
                 ],
-                stdin=subprocess.DEVNULL, stdout=log, stderr=log, env=os.environ | {"GOMAXPROCS": "2"},
-            )  # fmt: skip
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+                env=os.environ | {"GOMAXPROCS": "2"},
+            )
 
     @property
     def runs(self) -> bool:

@@ -95,10 +95,18 @@ class BftNode:
         """Empties the disk, but for what it has signed last."""
         shutil.rmtree(self.directory / "data" / "geth" / "chaindata")
         subprocess.run(
-            [self.network.geth, "init", "--datadir", self.geth.directory, "--state.scheme", self.network.scheme,
-             self.geth.directory / "genesis.json"],
-            check=True, capture_output=True,
-        )  # fmt: skip
+            [
+                self.network.geth,
+                "init",
+                "--datadir",
+                self.geth.directory,
+                "--state.scheme",
+                self.network.scheme,
+                self.geth.directory / "genesis.json",
+            ],
+            check=True,
+            capture_output=True,
+        )
         for path in (self.directory / "cometbft" / "data").iterdir():
             if path.is_dir():
                 shutil.rmtree(path)
@@ -131,18 +139,25 @@ class BftNode:
 
         async with background_tasks(TransactionKeeper(self.directory, log, listeners).run()):
             await run_bridge(
-                self.settings, listeners, log=log, ready=ready.set, publish=self.figures.__setitem__,
+                self.settings,
+                listeners,
+                log=log,
+                ready=ready.set,
+                publish=self.figures.__setitem__,
                 application=self.application,
-            )  # fmt: skip
+            )
 
     def start_cometbft(self) -> None:
         (self.directory / RPC_SOCKET).unlink(missing_ok=True)
         with (self.directory / "cometbft.log").open("ab") as log:
             self._cometbft = subprocess.Popen(
                 [self.network.cometbft, "start", "--home", "cometbft"],
-                cwd=self.directory, stdin=subprocess.DEVNULL, stdout=log, stderr=log,
+                cwd=self.directory,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
                 env=os.environ | {"GOMAXPROCS": "2"},
-            )  # fmt: skip
+            )
 
     def kill_cometbft(self, how: signal.Signals = signal.SIGKILL) -> None:
         if self._cometbft is not None:
@@ -227,9 +242,19 @@ class BftNetwork:
     """Its nodes are `validators` ones that vote and then `observers` that do not."""
 
     def __init__(
-        self, directory: Path, *, geth: Path, cometbft: Path, validators: int = 4, observers: int = 0, period: int = 1,
-        empty_blocks: bool = True, scheme: str = "path", pruned: bool = True, alloc: dict[str, Any] | None = None,
-    ) -> None:  # fmt: skip
+        self,
+        directory: Path,
+        *,
+        geth: Path,
+        cometbft: Path,
+        validators: int = 4,
+        observers: int = 0,
+        period: int = 1,
+        empty_blocks: bool = True,
+        scheme: str = "path",
+        pruned: bool = True,
+        alloc: dict[str, Any] | None = None,
+    ) -> None:
         self.directory, self.geth, self.cometbft = directory, geth, cometbft
         self.period, self.empty_blocks, self.scheme, self.pruned = period, empty_blocks, scheme, pruned
         self.alloc = alloc or {}
@@ -266,25 +291,41 @@ class BftNetwork:
 
     def config_of(self, node: BftNode, peers: list[BftNode]) -> str:
         tables: dict[str, dict[str, Any]] = {
-            "": {"proxy_app": f"unix://{ABCI_SOCKET}", "abci": "socket", "moniker": node.name, "filter_peers": True,
-                 "log_level": "error", "log_format": "plain"},
+            "": {
+                "proxy_app": f"unix://{ABCI_SOCKET}",
+                "abci": "socket",
+                "moniker": node.name,
+                "filter_peers": True,
+                "log_level": "error",
+                "log_format": "plain",
+            },
             "rpc": {"laddr": f"unix://{RPC_SOCKET}", "unsafe": True, "max_body_bytes": 2 * MAX_BLOCK_SIZE},
             "p2p": {
-                "laddr": f"tcp://127.0.0.1:{node.port}", "pex": False, "addr_book_strict": False,
-                "allow_duplicate_ip": True, "persistent_peers": ",".join(peer.peer_address for peer in peers),
-                "persistent_peers_max_dial_period": "2s", "send_rate": 104857600, "recv_rate": 104857600,
+                "laddr": f"tcp://127.0.0.1:{node.port}",
+                "pex": False,
+                "addr_book_strict": False,
+                "allow_duplicate_ip": True,
+                "persistent_peers": ",".join(peer.peer_address for peer in peers),
+                "persistent_peers_max_dial_period": "2s",
+                "send_rate": 104857600,
+                "recv_rate": 104857600,
                 "max_packet_msg_payload_size": 65536,
             },
             "mempool": {"type": "flood", "broadcast": False},
             "consensus": {
-                "timeout_propose": f"{self.period * 1000 + 1500}ms", "timeout_propose_delta": "250ms",
-                "timeout_prevote": "300ms", "timeout_prevote_delta": "100ms", "timeout_precommit": "300ms",
-                "timeout_precommit_delta": "100ms", "timeout_commit": "0s", "create_empty_blocks": self.empty_blocks,
+                "timeout_propose": f"{self.period * 1000 + 1500}ms",
+                "timeout_propose_delta": "250ms",
+                "timeout_prevote": "300ms",
+                "timeout_prevote_delta": "100ms",
+                "timeout_precommit": "300ms",
+                "timeout_precommit_delta": "100ms",
+                "timeout_commit": "0s",
+                "create_empty_blocks": self.empty_blocks,
                 "peer_gossip_sleep_duration": "25ms",
             },
             "storage": {"discard_abci_responses": True},
             "tx_index": {"indexer": "null"},
-        }  # fmt: skip
+        }
         for name, further in self.config.items():
             tables[name] = tables.get(name, {}) | further
         return "\n".join(

@@ -13,9 +13,20 @@ def authority(folder: Path) -> Path:
     folder.mkdir()
     usage = ("-addext", "keyUsage=critical,keyCertSign,cRLSign")  # Python 3.13 refuses an authority without
     _openssl(
-        folder, "req", "-x509", *_KEY, "-days", "2", *usage,
-        "-subj", "/CN=authority", "-keyout", "ca.key", "-out", "ca.pem",
-    )  # fmt: skip
+        folder,
+        "req",
+        "-x509",
+        *_KEY,
+        "-days",
+        "2",
+        *usage,
+        "-subj",
+        "/CN=authority",
+        "-keyout",
+        "ca.key",
+        "-out",
+        "ca.pem",
+    )
     return folder
 
 

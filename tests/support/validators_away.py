@@ -9,9 +9,11 @@ UP_TO_F_AND_MORE = ((4,), (2, 3), (1, 2, 3), (1, 2, 3, 4))
 
 
 def goes_on(
-    height: Callable[[int], int], nodes: Iterable[int], eventually: Callable[[Callable[[], bool], str], object],
+    height: Callable[[int], int],
+    nodes: Iterable[int],
+    eventually: Callable[[Callable[[], bool], str], object],
     what: str,
-) -> None:  # fmt: skip
+) -> None:
     """Waits until all these nodes have two blocks more than any has now."""
     numbers = list(nodes)
     goal = max(map(height, numbers)) + 2

@@ -47,8 +47,12 @@ def test_a_network_of_it_is_planned_written_and_read_back(tmp_path: Path) -> Non
 def test_it_takes_one_folder_of_three_parts() -> None:
     """Nothing in the package knows it, and what its processes run is the client's own affair."""
     assert {path.name for path in FOLDER.glob("*.py")} == {
-        "__init__.py", "engine.py", "driver.py", "install.py", "process.py",
-    }  # fmt: skip
+        "__init__.py",
+        "engine.py",
+        "driver.py",
+        "install.py",
+        "process.py",
+    }
     package = ROOT / "src/quorumkit"
     assert not [path for path in package.rglob("*.py") if "fake_engine" in path.read_text()]
     page = (ROOT / "docs/explanation/architecture.md").read_text()

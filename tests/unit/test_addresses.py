@@ -74,11 +74,22 @@ def test_an_enode_url_is_read_and_written_alike(text: str) -> None:
 @pytest.mark.parametrize(
     "text",
     [
-        "", KEY, f"enode://{KEY}", f"enode://{KEY}@", f"enode://{KEY}@node1", f"enode://{KEY}@node1:0", f"http://{KEY}@a:1",
-        f"enode://{KEY[1:]}@node1:1", f"enode://{KEY.upper()}@node1:1", f"enode://{KEY}@a@b:1", f"enode://{KEY}@a:1 x",
-        f"enode://{KEY}@a:1/x", f"enode://{KEY}@a:1?x\ny", f"enode://{KEY}@a:1#x",
+        "",
+        KEY,
+        f"enode://{KEY}",
+        f"enode://{KEY}@",
+        f"enode://{KEY}@node1",
+        f"enode://{KEY}@node1:0",
+        f"http://{KEY}@a:1",
+        f"enode://{KEY[1:]}@node1:1",
+        f"enode://{KEY.upper()}@node1:1",
+        f"enode://{KEY}@a@b:1",
+        f"enode://{KEY}@a:1 x",
+        f"enode://{KEY}@a:1/x",
+        f"enode://{KEY}@a:1?x\ny",
+        f"enode://{KEY}@a:1#x",
     ],
-)  # fmt: skip
+)
 def test_what_is_no_enode_url_is_refused(text: str) -> None:
     with pytest.raises(ValueError):
         Enode.parse(text)
@@ -92,9 +103,13 @@ def test_the_key_is_found_whatever_the_client_says_of_the_place(text: str) -> No
 @pytest.mark.parametrize(
     ("query", "ports"),
     [
-        ("discport=0&raftport=50400", {"raft": 50400}), ("discport=0", {}), ("", {}), ("raftport=x", {}),
-        ("raftport=", {}), ("raftport=50400&other=1", {"raft": 50400}),
+        ("discport=0&raftport=50400", {"raft": 50400}),
+        ("discport=0", {}),
+        ("", {}),
+        ("raftport=x", {}),
+        ("raftport=", {}),
+        ("raftport=50400&other=1", {"raft": 50400}),
     ],
-)  # fmt: skip
+)
 def test_an_enode_url_tells_named_ports(query: str, ports: dict[str, int]) -> None:
     assert ports_in(Enode(KEY, Endpoint("node1", 1), query)) == ports

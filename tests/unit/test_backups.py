@@ -184,8 +184,11 @@ def test_nodes_with_chains_of_their_own_are_stopped_one_after_the_other(
     platform = FakeNetwork(generated.load(), running=True)
     made = backed_up(generated, platform, names=["node2", "node4"])
     assert platform.calls == [
-        ("stop", "node2"), ("start", "node2"), ("stop", "node4"), ("start", "node4"),
-    ]  # fmt: skip
+        ("stop", "node2"),
+        ("start", "node2"),
+        ("stop", "node4"),
+        ("start", "node4"),
+    ]
     with pytest.raises(UsageError, match="has only node2, node4 of bank, not node1"):
         restore_network(made.path, keys[1], NetworkDirectory(tmp_path / "copy"), silent)
     assert not (tmp_path / "copy").exists()
@@ -274,9 +277,14 @@ def test_raft_is_copied_as_one_or_not_at_all(
     tmp_path: Path, backed_up: Callable[..., BackupResult], keys: tuple[Lock, DecryptionKeys]
 ) -> None:
     directory = NetworkDirectory(tmp_path / "bank")
-    spec = parse_spec({
-        "name": "bank", "nodes": {"validators": 3}, "engine": {"kind": "goquorum"}, "consensus": {"kind": "raft"},
-    })  # fmt: skip
+    spec = parse_spec(
+        {
+            "name": "bank",
+            "nodes": {"validators": 3},
+            "engine": {"kind": "goquorum"},
+            "consensus": {"kind": "raft"},
+        }
+    )
 
     def addresses(present: list[NodeEndpoints | None]) -> list[NodeEndpoints]:
         return [

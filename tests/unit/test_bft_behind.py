@@ -46,9 +46,12 @@ def own(*, age: float = 900.0, fetches: bool = False) -> CometStatus:
     ],
 )
 def test_one_that_is_far_behind_is_started_again(
-    status: CometStatus | None, others: tuple[int | None, ...], gets: int, restarts: bool,
+    status: CometStatus | None,
+    others: tuple[int | None, ...],
+    gets: int,
+    restarts: bool,
     monkeypatch: pytest.MonkeyPatch,
-) -> None:  # fmt: skip
+) -> None:
     heights = {f"http://{name}.example:7001": height for name, height in zip("abc", others, strict=True)}
     looks = itertools.count(1)
 

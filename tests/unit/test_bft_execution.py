@@ -39,9 +39,11 @@ class Node:
     def anew(self) -> Execution:
         """As after a restart of the bridge."""
         self.execution = Execution(
-            self.geth.socket, store=self.store, remembered=self.directory / "committed.json",
+            self.geth.socket,
+            store=self.store,
+            remembered=self.directory / "committed.json",
             log=lambda _, text: self.said.append(text),
-        )  # fmt: skip
+        )
         return self.execution
 
     async def build(self) -> Payload:

@@ -49,9 +49,15 @@ def test_one_that_allows_code_too() -> None:
     asked = {"maxFeePerGas": 1, "maxPriorityFeePerGas": 0, "gas": 90000, "authorizationList": [allowed]}
     told, raw = signed(0, **asked)
     told["authorizationList"] = [
-        {"chainId": "0x539", "address": TO, "nonce": "0x0", "yParity": hex(allowed.y_parity), "r": hex(allowed.r),
-         "s": hex(allowed.s)}
-    ]  # fmt: skip
+        {
+            "chainId": "0x539",
+            "address": TO,
+            "nonce": "0x0",
+            "yParity": hex(allowed.y_parity),
+            "r": hex(allowed.r),
+            "s": hex(allowed.s),
+        }
+    ]
     one = PoolTransaction.of(told).with_raw()
     assert one is not None
     assert one.raw == raw

@@ -461,9 +461,13 @@ def test_one_whose_geth_was_interrupted_by_a_fetched_state_fetches_one_anew(tmp_
         geth.instead["debug_dbGet"] = lambda key: {"LastPivot": "0x820230"}[key]
         await geth.start()
         bridge = service.BridgeSettings(
-            directory=directory, period=1, empty_blocks=True, fee_recipient="0x" + "00" * 20, pruned=True,
+            directory=directory,
+            period=1,
+            empty_blocks=True,
+            fee_recipient="0x" + "00" * 20,
+            pruned=True,
             members=frozenset,
-        )  # fmt: skip
+        )
         try:
             await service.run_bridge(bridge, [], log=lambda *_: None, ready=lambda: pytest.fail("it is of no use"))
         finally:

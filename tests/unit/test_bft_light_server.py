@@ -26,10 +26,13 @@ from support.ports import free_ports
 STATUS = {
     "node_info": {"network": "quorumkit-1", "listen_addr": "tcp://10.0.0.1:26656", "moniker": "node1"},
     "sync_info": {
-        "latest_block_height": "34", "earliest_block_height": "1", "catching_up": False, "latest_app_hash": "AB",
+        "latest_block_height": "34",
+        "earliest_block_height": "1",
+        "catching_up": False,
+        "latest_app_hash": "AB",
     },
     "validator_info": {"address": "00"},
-}  # fmt: skip
+}
 
 
 class Comet:

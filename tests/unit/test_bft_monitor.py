@@ -51,8 +51,10 @@ def peer(number: int) -> str:
 
 def test_members_are_read_out_of_a_record() -> None:
     assert {each: str(place) for each, place in peers_of(record({3: "bank-2.bank"})).items()} == {
-        peer(2): "127.0.0.1:5002", peer(3): "bank-2.bank:5003", peer(4): "127.0.0.1:5004",
-    }  # fmt: skip
+        peer(2): "127.0.0.1:5002",
+        peer(3): "bank-2.bank:5003",
+        peer(4): "127.0.0.1:5004",
+    }
     assert names_of(record())[validator_address(key(12))] == "node2"
     assert validator_address(key(12)) == hashlib.sha256(bytes.fromhex(key(12))).hexdigest()[:40].upper()
 
@@ -278,8 +280,14 @@ def test_one_that_fetches_blocks_is_not_in_step(tmp_path: Path, comet: FakeComet
 
 
 def test_it_is_told_how_far_a_node_is_that_fetches() -> None:
-    state = {"currentBlock": "0x0", "highestBlock": "0x9", "syncedAccounts": "0x7d0", "syncedStorage": "0x3",
-             "syncedAccountBytes": "0x1e8480", "syncedStorageBytes": "0x0"}  # fmt: skip
+    state = {
+        "currentBlock": "0x0",
+        "highestBlock": "0x9",
+        "syncedAccounts": "0x7d0",
+        "syncedStorage": "0x3",
+        "syncedAccountBytes": "0x1e8480",
+        "syncedStorageBytes": "0x0",
+    }
     assert cometbft.fetching(state) == "fetching the state: 2,000 accounts and 3 storage slots so far, 2 MB"
     blocks = {"currentBlock": "0x7d0", "highestBlock": "0xbb8"}
     assert cometbft.fetching(blocks) == "fetching blocks from other nodes: 2,000 of 3,000"

@@ -36,10 +36,18 @@ def test_one_that_fits_into_no_parcel_is_left_out() -> None:
 @pytest.mark.parametrize(
     "data",
     [
-        b"", MARK, bytes(8), b"txs2" + b"\0\0\0\1a", MARK + b"\0\0\0", MARK + b"\0\0\0\2a", MARK + b"\0\0\0\0",
-        MARK + b"\xff\xff\xff\xffa", MARK + b"\0\0\0\1ab", (MARK + b"\0\0\0\1a").ljust(MAX_PACK_SIZE + 5, b"\0"),
+        b"",
+        MARK,
+        bytes(8),
+        b"txs2" + b"\0\0\0\1a",
+        MARK + b"\0\0\0",
+        MARK + b"\0\0\0\2a",
+        MARK + b"\0\0\0\0",
+        MARK + b"\xff\xff\xff\xffa",
+        MARK + b"\0\0\0\1ab",
+        (MARK + b"\0\0\0\1a").ljust(MAX_PACK_SIZE + 5, b"\0"),
     ],
-)  # fmt: skip
+)
 def test_what_is_no_parcel_holds_nothing(data: bytes) -> None:
     assert unpack_transactions(data, maximum=ALL) is None
 
@@ -208,9 +216,14 @@ def test_it_waits_for_a_geth_that_is_started_again(tmp_path: Path, monkeypatch: 
 
 def test_a_bridge_that_ended_hears_no_more_of_the_pool(tmp_path: Path) -> None:
     settings = BridgeSettings(
-        directory=tmp_path, period=1, empty_blocks=True, fee_recipient="0x" + "00" * 20, pruned=True,
-        members=frozenset, free_gas=True,
-    )  # fmt: skip
+        directory=tmp_path,
+        period=1,
+        empty_blocks=True,
+        fee_recipient="0x" + "00" * 20,
+        pruned=True,
+        members=frozenset,
+        free_gas=True,
+    )
 
     async def test() -> None:
         listeners: list[Callable[[bytes], None]] = []

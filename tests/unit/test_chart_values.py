@@ -54,8 +54,11 @@ def test_every_value_is_one_that_the_chart_knows() -> None:
 
 
 def test_what_json_rpc_serves_and_flags_go_on_to_the_chart() -> None:
-    rpc = {"http": {"modules": ["eth", "debug"], "origins": ["*"]}, "ws": {"enabled": True},
-           "dangerous_modules": ["debug"]}  # fmt: skip
+    rpc = {
+        "http": {"modules": ["eth", "debug"], "origins": ["*"]},
+        "ws": {"enabled": True},
+        "dangerous_modules": ["debug"],
+    }
     values = values_of(on_kubernetes(rpc=rpc, engine={"verbosity": 4, "client_arguments": ["--snapshot"]}))
     assert values["rpc"]["http"] == {"modules": ["eth", "debug"], "origins": ["*"]}
     assert values["rpc"]["ws"] == {"enabled": True, "modules": ["eth", "net", "web3", "txpool"], "origins": []}

@@ -98,9 +98,13 @@ def only(checked: Checked) -> tuple[str, str]:
 def test_all_holds(bank: Bank) -> None:
     checked = bank.check()
     assert checked.to_json() == {
-        "ok": True, "block": 21, "hash": "0xa21", "nodes": {"node1": 21, "node2": 22, "node3": 23},
-        "transactions": None, "breaches": [],
-    }  # fmt: skip
+        "ok": True,
+        "block": 21,
+        "hash": "0xa21",
+        "nodes": {"node1": 21, "node2": 22, "node3": 23},
+        "transactions": None,
+        "breaches": [],
+    }
 
 
 @pytest.mark.parametrize("fork_at", [0, 1, 13, 21])
@@ -110,8 +114,10 @@ def test_the_first_block_that_differs_is_found(bank: Bank, fork_at: int) -> None
     assert only(checked) == ("blocks", f"two final blocks at height {fork_at}")
     assert checked.is_broken
     assert checked.breaches[0].hashes == {
-        "node1": f"0xa{fork_at}", "node2": f"0xb{fork_at}", "node3": f"0xa{fork_at}",
-    }  # fmt: skip
+        "node1": f"0xa{fork_at}",
+        "node2": f"0xb{fork_at}",
+        "node3": f"0xa{fork_at}",
+    }
     assert sum(client.asked for client in bank.clients.values()) < 30
 
 
@@ -266,9 +272,11 @@ def test_whoever_watches_is_told_of_each_node(bank: Bank, capsys: pytest.Capture
     checker.watch = looks  # type: ignore[method-assign]
     asyncio.run(_watch(checker, as_json=False))
     assert [line.split("  ")[1] for line in capsys.readouterr().out.splitlines()] == [
-        "consistent at block 7", "peers: node2: ended", "peers: node2: ended; peers: node3: ended",
+        "consistent at block 7",
+        "peers: node2: ended",
+        "peers: node2: ended; peers: node3: ended",
         "peers: node3: ended",
-    ]  # fmt: skip
+    ]
 
 
 def test_watching_ends_with_what_is_broken(bank: Bank, monkeypatch: pytest.MonkeyPatch) -> None:

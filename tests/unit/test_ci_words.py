@@ -29,8 +29,13 @@ def test_always():
 
 def run(folder: Path, report: str, *more: str, **variables: str) -> int:
     command = [sys.executable, "-m", "pytest", "-q", "-p", "no:xdist", "-o", "junit_family=xunit1", "--rootdir=."]
-    done = subprocess.run([*command, f"--junit-xml={report}", "test_them.py", *more], cwd=folder, capture_output=True,
-                          env={"PATH": "", "SEEN": str(folder / "seen"), **variables}, check=False)  # fmt: skip
+    done = subprocess.run(
+        [*command, f"--junit-xml={report}", "test_them.py", *more],
+        cwd=folder,
+        capture_output=True,
+        env={"PATH": "", "SEEN": str(folder / "seen"), **variables},
+        check=False,
+    )
     return done.returncode
 
 

@@ -125,8 +125,16 @@ def test_a_dangerous_module_closes_what_it_is_served_by_to_pages_that_are_not_na
     node = config(spec_of(rpc={"developer": True, "http": debug, "dangerous_modules": ["debug"]}))
     assert "HTTPCors" not in node
     assert "http://localhost" in node["WSOrigins"]
-    node = config(spec_of(rpc={"http": debug | {"origins": ["http://localhost:*"]}, "ws": debug,
-                               "developer": True, "dangerous_modules": ["debug"]}))  # fmt: skip
+    node = config(
+        spec_of(
+            rpc={
+                "http": debug | {"origins": ["http://localhost:*"]},
+                "ws": debug,
+                "developer": True,
+                "dangerous_modules": ["debug"],
+            }
+        )
+    )
     assert node["HTTPCors"] == ["http://localhost", "http://localhost:*"]
     assert [origin.endswith(".invalid") for origin in node["WSOrigins"]] == [True]
 
@@ -173,8 +181,9 @@ def test_a_module_that_the_client_has_not_is_refused() -> None:
             SpecError, match=r"rpc\.\w+(\.modules)?: geth has no module (eht|istanbul) \(it has eth, net"
         ):
             spec_of(rpc=rpc)
-    spec_of(engine={"kind": "goquorum"}, rpc={"http": {"modules": ["eth", "istanbul"]},
-                                              "dangerous_modules": ["istanbul"]})  # fmt: skip
+    spec_of(
+        engine={"kind": "goquorum"}, rpc={"http": {"modules": ["eth", "istanbul"]}, "dangerous_modules": ["istanbul"]}
+    )
 
 
 @pytest.mark.parametrize(
@@ -195,16 +204,27 @@ def test_what_is_no_origin_is_refused(origin: str) -> None:
         spec_of(rpc={"http": {"origins": [origin]}})
 
 
-@pytest.mark.parametrize("wrong", [{"http": {"modules": [1]}}, {"http": {"modules": "eth"}}, {"http": {"modules": []}},
-                                   {"ws": {"enabled": "yes"}}, {"ws": {"port": 1}}])  # fmt: skip
+@pytest.mark.parametrize(
+    "wrong",
+    [
+        {"http": {"modules": [1]}},
+        {"http": {"modules": "eth"}},
+        {"http": {"modules": []}},
+        {"ws": {"enabled": "yes"}},
+        {"ws": {"port": 1}},
+    ],
+)
 def test_other_kinds_of_values_are_refused(wrong: dict[str, Any]) -> None:
     with pytest.raises(SpecError, match=r"rpc\."):
         spec_of(rpc=wrong)
 
 
 def test_they_are_a_nodes_own_affair_and_are_kept_in_the_file() -> None:
-    rpc = {"http": {"modules": ["eth", "debug"], "origins": ["http://localhost:3000"]}, "ws": {"enabled": True},
-           "dangerous_modules": ["debug"]}  # fmt: skip
+    rpc = {
+        "http": {"modules": ["eth", "debug"], "origins": ["http://localhost:3000"]},
+        "ws": {"enabled": True},
+        "dangerous_modules": ["debug"],
+    }
     spec = spec_of(engine={"client_arguments": ["--snapshot"], "verbosity": 5}, rpc=rpc)
     assert shared_settings(spec) == shared_settings(spec_of())
     written = spec_to_yaml(spec).decode()
@@ -220,8 +240,10 @@ PUBLIC: dict[str, Any] = {"name": "mynet", "nodes": {"validators": 1, "observers
 def test_public_observers_answer_everybody_and_sign_for_nobody() -> None:
     spec = parse_spec(PUBLIC)
     network = planned(spec)
-    validator, observer = (tomllib.loads(spec.engine_profile.node_files(network, node)["geth.toml"].decode())["Node"]
-                           for node in network.nodes)  # fmt: skip
+    validator, observer = (
+        tomllib.loads(spec.engine_profile.node_files(network, node)["geth.toml"].decode())["Node"]
+        for node in network.nodes
+    )
     assert not {"HTTPCors", "WSOrigins"} & set(validator)
     assert "*" not in validator["HTTPVirtualHosts"]
     assert observer["HTTPCors"] == observer["WSOrigins"] == observer["HTTPVirtualHosts"] == ["*"]

@@ -311,8 +311,10 @@ def test_without_an_answer_the_container_says_how_the_node_is(directory: Network
     engine.containers["node3"]["RestartCount"] = 1
     statuses = asyncio.run(network.look())
     assert [(status.state, status.error) for status in statuses] == [
-        ("failed", "no space left on the disk"), ("stopped", None), ("restarting", "no space left on the disk"),
-    ]  # fmt: skip
+        ("failed", "no space left on the disk"),
+        ("stopped", None),
+        ("restarting", "no space left on the disk"),
+    ]
     engine.containers["node3"]["RestartCount"] = 100
     assert asyncio.run(network.look())[2].state == "failed"
     engine.log = ""

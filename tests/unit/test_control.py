@@ -53,9 +53,11 @@ def run(path: Path, client: Callable[[Nodes], Awaitable[Any]]) -> Any:
     async def both() -> Any:
         nodes = Nodes()
         methods: Methods = {
-            "node_status": nodes.status, "node_start": nodes.start, "node_stop": nodes.stop,
+            "node_status": nodes.status,
+            "node_start": nodes.start,
+            "node_stop": nodes.stop,
             "supervisor_info": lambda: nodes.about["is"],
-        }  # fmt: skip
+        }
         server = ControlServer(path, methods, nodes.next_change)
         await server.listen()
         try:
@@ -99,9 +101,20 @@ def test_a_wrong_request_is_answered_with_an_error(call: tuple[Any, ...], tmp_pa
 
 @pytest.mark.parametrize(
     "line",
-    ["nonsense", "[]", "5", "null", "{}", '{"id": 1}', '{"method": "node_status"}', '{"id": 1, "method": ["x"]}',
-     '{"id": 1, "method": null}', '{"id": 1, "method": "node_stop", "params": {"names": 1}}', "\xff"],
-)  # fmt: skip
+    [
+        "nonsense",
+        "[]",
+        "5",
+        "null",
+        "{}",
+        '{"id": 1}',
+        '{"method": "node_status"}',
+        '{"id": 1, "method": ["x"]}',
+        '{"id": 1, "method": null}',
+        '{"id": 1, "method": "node_stop", "params": {"names": 1}}',
+        "\xff",
+    ],
+)
 def test_nonsense_harms_nobody_else(line: str, tmp_path: Path) -> None:
     path = tmp_path / "s"
     trouble: list[dict[str, Any]] = []

@@ -71,9 +71,12 @@ def test_it_knows_the_network_from_its_node_programs(monkeypatch: pytest.MonkeyP
                 stack.push_async_callback(server.close)
             await until(lambda: sum(status.ready for status in nodes.statuses) == 3)
             assert shown()["network"] == {
-                "name": SPEC.name, "chain_id": SPEC.chain_id, "engine": f"geth {SPEC.engine.version}",
-                "consensus": "clique", "period": 1,
-            }  # fmt: skip
+                "name": SPEC.name,
+                "chain_id": SPEC.chain_id,
+                "engine": f"geth {SPEC.engine.version}",
+                "consensus": "clique",
+                "period": 1,
+            }
             # The fourth never answered, and yet it is known that there is one.
             assert (shown()["validators"], shown()["validators_up"], shown()["needed"]) == (4, 3, 3)
             [((candidate, admits), voters)] = (await nodes.validator_overview()).pending_votes.items()
@@ -98,11 +101,18 @@ def test_a_status_is_read_as_it_was_told() -> None:
 @pytest.mark.parametrize(
     "told",
     [
-        {"ordinal": "first"}, {"block": {}}, {"peers": [1]}, {"account": 7}, {"consensus": "x"}, {"figures": []},
-        {"figures": {"validators": "x"}}, {"faults": {"loss": 1}}, {"faults": {"loss": {"percent": "x"}}},
+        {"ordinal": "first"},
+        {"block": {}},
+        {"peers": [1]},
+        {"account": 7},
+        {"consensus": "x"},
+        {"figures": []},
+        {"figures": {"validators": "x"}},
+        {"faults": {"loss": 1}},
+        {"faults": {"loss": {"percent": "x"}}},
         {"faults": {"loss": {"until": 1e300}}},
     ],
-)  # fmt: skip
+)
 def test_a_hostile_members_status_is_none(told: dict[str, Any]) -> None:
     """One was enough for the page of all others to end, or to stay as it was."""
     with pytest.raises(ValueError):

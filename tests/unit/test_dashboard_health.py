@@ -14,11 +14,16 @@ def nodes(*states: State, observers: int = 0, **more: Any) -> list[NodeStatus]:
     """Validators and then observers; `more` are fields of the last one."""
     statuses = [
         NodeStatus(
-            f"node{number}", number, "observer" if number > len(states) - observers else "validator", state=state,
-            block=None if state == "stopped" else 100, peers=len(states) - 1, expected_peers=len(states) - 1,
+            f"node{number}",
+            number,
+            "observer" if number > len(states) - observers else "validator",
+            state=state,
+            block=None if state == "stopped" else 100,
+            peers=len(states) - 1,
+            expected_peers=len(states) - 1,
         )
         for number, state in enumerate(states, 1)
-    ]  # fmt: skip
+    ]
     for name, value in more.items():
         setattr(statuses[-1], name, value)
     return statuses
@@ -37,21 +42,41 @@ UP: State = "running"
         ([UP] * 4, "good", "All 4 nodes are in sync", "New blocks are being created. One more validator may stop."),
         ([UP] * 7, "good", "All 7 nodes are in sync", "New blocks are being created. 2 more validators may stop."),
         ([UP], "good", "The node is in sync", "New blocks are being created. The network has one validator."),
-        ([UP, UP, UP, "stopped"], "fair", "node4 is stopped",
-         "New blocks are being created. If one more validator stops, blocks stop too."),
-        (["restarting", UP, UP, UP], "fair", "node1 crashed and will restart",
-         "New blocks are being created. If one more validator stops, blocks stop too."),
-        ([*[UP] * 5, "syncing", "failed"], "fair", "node6 and node7 are not in sync",
-         "New blocks are being created. One more validator may stop."),
-        (["stalled", "stalled", "stopped", "stopped"], "bad", "Blocks have stopped",
-         "2 of 4 validators are up, but blocks need 3."),
+        (
+            [UP, UP, UP, "stopped"],
+            "fair",
+            "node4 is stopped",
+            "New blocks are being created. If one more validator stops, blocks stop too.",
+        ),
+        (
+            ["restarting", UP, UP, UP],
+            "fair",
+            "node1 crashed and will restart",
+            "New blocks are being created. If one more validator stops, blocks stop too.",
+        ),
+        (
+            [*[UP] * 5, "syncing", "failed"],
+            "fair",
+            "node6 and node7 are not in sync",
+            "New blocks are being created. One more validator may stop.",
+        ),
+        (
+            ["stalled", "stalled", "stopped", "stopped"],
+            "bad",
+            "Blocks have stopped",
+            "2 of 4 validators are up, but blocks need 3.",
+        ),
         (["stalled"] * 4, "bad", "Blocks have stopped", "Enough validators are up, but do not agree."),
-        (["starting", "waiting", "syncing", "starting"], "fair", "The network is starting",
-         "2 of 4 validators are up."),
+        (
+            ["starting", "waiting", "syncing", "starting"],
+            "fair",
+            "The network is starting",
+            "2 of 4 validators are up.",
+        ),
         (["syncing"] * 4, "fair", "The network is starting", "4 of 4 validators are up."),
         (["stopped"] * 4, "off", "The network is stopped", "Its chain and keys are kept."),
     ],
-)  # fmt: skip
+)
 def test_the_first_thing_to_know(states: list[State], level: str, title: str, detail: str) -> None:
     found = summarize_health("bft", nodes(*states))
     assert (found.level, found.title, found.detail) == (level, title, detail)

@@ -27,9 +27,17 @@ STORED = "0x" + "%064x"
 
 def transaction(number: int, data: str = "0x", to: str | None = CONTRACT) -> dict[str, Any]:
     return {
-        "hash": hash_of(number, "d"), "from": SENDER, "to": to, "value": hex(10**18), "input": data, "nonce": "0x1",
-        "gas": hex(50_000), "gasPrice": "0x0", "blockNumber": "0x3", "type": "0x2",
-    }  # fmt: skip
+        "hash": hash_of(number, "d"),
+        "from": SENDER,
+        "to": to,
+        "value": hex(10**18),
+        "input": data,
+        "nonce": "0x1",
+        "gas": hex(50_000),
+        "gasPrice": "0x0",
+        "blockNumber": "0x3",
+        "type": "0x2",
+    }
 
 
 def receipt(number: int, **fields: Any) -> dict[str, Any]:
@@ -163,8 +171,10 @@ def test_the_newest_transactions_come_from_several_blocks_and_are_fetched_once(f
         first, second = await asyncio.gather(watching.lookup.newest(), watching.lookup.newest())
         assert first == second
         assert [(row["block"], row["hash"]) for row in first["rows"][:3]] == [
-            (3, hash_of(1, "d")), (2, hash_of(29, "d")), (2, hash_of(28, "d"))
-        ]  # fmt: skip
+            (3, hash_of(1, "d")),
+            (2, hash_of(29, "d")),
+            (2, hash_of(28, "d")),
+        ]
         assert [row["ok"] for row in first["rows"]] == [True, *[False] * 11]
         assert sum(each[0] == "eth_getTransactionReceipt" for each in fixture.chain.asked) == chain.NEWEST
 

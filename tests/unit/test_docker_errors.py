@@ -10,21 +10,42 @@ from quorumkit.errors import RuntimeUnavailableError
 from quorumkit.util.commands import compose_command, inspect_image, refusal, run
 
 SEEN = [
-    ("permission denied while trying to connect to the Docker daemon socket at unix:///var/run/docker.sock: Get "
-     '"http://%2Fvar%2Frun%2Fdocker.sock/v1.41/containers/json": dial unix /var/run/docker.sock: connect: permission '
-     "denied", "no permission", "`docker` group"),
-    ("Cannot connect to the Docker daemon at unix:///nowhere.sock. Is the docker daemon running?",
-     "daemon is not running", "systemctl start docker"),
-    ("failed to create network x_quorum: Error response from daemon: Pool overlaps with other one on this address "
-     "space", "subnet is in use", "compose.subnet"),
+    (
+        "permission denied while trying to connect to the Docker daemon socket at unix:///var/run/docker.sock: Get "
+        '"http://%2Fvar%2Frun%2Fdocker.sock/v1.41/containers/json": dial unix /var/run/docker.sock: connect: permission '
+        "denied",
+        "no permission",
+        "`docker` group",
+    ),
+    (
+        "Cannot connect to the Docker daemon at unix:///nowhere.sock. Is the docker daemon running?",
+        "daemon is not running",
+        "systemctl start docker",
+    ),
+    (
+        "failed to create network x_quorum: Error response from daemon: Pool overlaps with other one on this address "
+        "space",
+        "subnet is in use",
+        "compose.subnet",
+    ),
     ("Error response from daemon: No such image: quorumkit/node:1", "image is missing", "quorumkit image build"),
-    ("Error response from daemon: pull access denied for quorumkit/node, repository does not exist",
-     "image is missing", "quorumkit image build"),
-    ("Error response from daemon: driver failed programming external connectivity on endpoint x: Bind for "
-     "127.0.0.1:8545 failed: port is already allocated", "127.0.0.1:8545", "other ports"),
-    ("Error starting userland proxy: listen tcp4 127.0.0.1:8545: bind: address already in use",
-     "127.0.0.1:8545", "other ports"),
-]  # fmt: skip
+    (
+        "Error response from daemon: pull access denied for quorumkit/node, repository does not exist",
+        "image is missing",
+        "quorumkit image build",
+    ),
+    (
+        "Error response from daemon: driver failed programming external connectivity on endpoint x: Bind for "
+        "127.0.0.1:8545 failed: port is already allocated",
+        "127.0.0.1:8545",
+        "other ports",
+    ),
+    (
+        "Error starting userland proxy: listen tcp4 127.0.0.1:8545: bind: address already in use",
+        "127.0.0.1:8545",
+        "other ports",
+    ),
+]
 
 
 @pytest.mark.parametrize(("said", "message", "hint"), SEEN)

@@ -29,26 +29,29 @@ def drifted(before: dict[str, Any], after: dict[str, Any]) -> list[str]:
     return [drift.field for drift in drift_of(spec_of(3, **after), genesis, validators=3)]
 
 
-@pytest.mark.parametrize(("before", "after", "fields"), [
-    ({}, {"consensus": {"period": 5}}, ["consensus.period"]),
-    ({}, {"consensus": {"epoch": 7}}, ["consensus.epoch"]),
-    ({}, {"chain_id": 7}, ["chain_id"]),
-    ({}, {"genesis": {"gas_limit": 31_000_000}}, ["genesis.gas_limit"]),
-    ({}, {"genesis": {"node_balance": 10**21 + 1}}, ["genesis.node_balance"]),
-    ({}, {"genesis": {"node_balance": 0}}, ["genesis.node_balance"]),
-    ({"genesis": {"node_balance": 0}}, {}, ["genesis.node_balance"]),
-    (BFT, BFT | FORK_AT_7, ["genesis.fork_times"]),
-    (BFT | FORK_AT_7, BFT, ["genesis.fork_times"]),
-    (BFT | FORK_AT_7, BFT | {"genesis": {"fork_times": {"bpo1": 8}}}, ["genesis.fork_times"]),
-    ({}, {"genesis": {"alloc": {SOMEBODY: 1}}}, ["genesis.alloc"]),
-    ({"genesis": {"alloc": {SOMEBODY: 1}}}, {}, ["genesis.alloc"]),
-    ({"genesis": {"alloc": {SOMEBODY: 1}}}, {"genesis": {"alloc": {SOMEBODY: 2}}}, ["genesis.alloc"]),
-    ({}, {"chain_id": 7, "consensus": {"period": 2}}, ["chain_id", "consensus.period"]),
-    (GOQUORUM, {**GOQUORUM, "consensus": {"period": 5}}, ["consensus.period"]),
-    (GOQUORUM, {**GOQUORUM, "consensus": {"request_timeout": 5}}, ["consensus.request_timeout"]),
-    (GOQUORUM, {**GOQUORUM, "consensus": {"max_request_timeout": 60}}, ["consensus.max_request_timeout"]),
-    (GOQUORUM, {**GOQUORUM, "consensus": {"kind": "ibft"}}, ["consensus.kind"]),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("before", "after", "fields"),
+    [
+        ({}, {"consensus": {"period": 5}}, ["consensus.period"]),
+        ({}, {"consensus": {"epoch": 7}}, ["consensus.epoch"]),
+        ({}, {"chain_id": 7}, ["chain_id"]),
+        ({}, {"genesis": {"gas_limit": 31_000_000}}, ["genesis.gas_limit"]),
+        ({}, {"genesis": {"node_balance": 10**21 + 1}}, ["genesis.node_balance"]),
+        ({}, {"genesis": {"node_balance": 0}}, ["genesis.node_balance"]),
+        ({"genesis": {"node_balance": 0}}, {}, ["genesis.node_balance"]),
+        (BFT, BFT | FORK_AT_7, ["genesis.fork_times"]),
+        (BFT | FORK_AT_7, BFT, ["genesis.fork_times"]),
+        (BFT | FORK_AT_7, BFT | {"genesis": {"fork_times": {"bpo1": 8}}}, ["genesis.fork_times"]),
+        ({}, {"genesis": {"alloc": {SOMEBODY: 1}}}, ["genesis.alloc"]),
+        ({"genesis": {"alloc": {SOMEBODY: 1}}}, {}, ["genesis.alloc"]),
+        ({"genesis": {"alloc": {SOMEBODY: 1}}}, {"genesis": {"alloc": {SOMEBODY: 2}}}, ["genesis.alloc"]),
+        ({}, {"chain_id": 7, "consensus": {"period": 2}}, ["chain_id", "consensus.period"]),
+        (GOQUORUM, {**GOQUORUM, "consensus": {"period": 5}}, ["consensus.period"]),
+        (GOQUORUM, {**GOQUORUM, "consensus": {"request_timeout": 5}}, ["consensus.request_timeout"]),
+        (GOQUORUM, {**GOQUORUM, "consensus": {"max_request_timeout": 60}}, ["consensus.max_request_timeout"]),
+        (GOQUORUM, {**GOQUORUM, "consensus": {"kind": "ibft"}}, ["consensus.kind"]),
+    ],
+)
 def test_what_changed_is_named_by_the_specs_own_path(
     before: dict[str, Any], after: dict[str, Any], fields: list[str]
 ) -> None:
@@ -90,10 +93,13 @@ def formed(path: Path, **fields: Any) -> NetworkDirectory:
     return directory
 
 
-@pytest.mark.parametrize(("fields", "named"), [
-    ({"consensus": {"period": 5}}, r"^consensus\.period: 5 "),
-    ({"name": "other"}, "^name: this network was created as bank"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("fields", "named"),
+    [
+        ({"consensus": {"period": 5}}, r"^consensus\.period: 5 "),
+        ({"name": "other"}, "^name: this network was created as bank"),
+    ],
+)
 def test_nodes_that_made_their_own_keys_keep_what_they_agreed_on(
     tmp_path: Path, fields: dict[str, Any], named: str
 ) -> None:

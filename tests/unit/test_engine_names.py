@@ -63,8 +63,9 @@ def test_a_name_is_found(tmp_path: Path) -> None:
     path = tmp_path / "some.py"
     path.write_text('"""Of geth."""\n\nif kind == "geth":\n    pass\nfrom quorumkit.engines.goquorum import recipe\n')
     assert sorted(line.rpartition("/")[2] for line in named_in(path, set())) == [
-        "some.py:3: geth", "some.py:5: quorumkit.engines.goquorum",
-    ]  # fmt: skip
+        "some.py:3: geth",
+        "some.py:5: quorumkit.engines.goquorum",
+    ]
 
 
 def test_the_charts_templates_name_none_but_those_that_are_made_of_the_list() -> None:

@@ -64,9 +64,10 @@ def bank(tmp_path: Path) -> tuple[NetworkDirectory, FakeNetwork, dict[str, Bank]
     generate(directory, spec, fixed_addresses, silent)
     platform = FakeNetwork(directory.load(), running=True)
     platform.directory = directory
-    balances = {node.identity.account.lower(): wei for node, wei in zip(
-        platform.plan.nodes, [5 * ETHER, 50 * ETHER, 0], strict=True
-    )}  # fmt: skip
+    balances = {
+        node.identity.account.lower(): wei
+        for node, wei in zip(platform.plan.nodes, [5 * ETHER, 50 * ETHER, 0], strict=True)
+    }
     balances |= {one.address.lower(): 100 * ETHER for one in developer_accounts(directory)}
     balances[SOMEBODY.lower()] = 7 * ETHER
     clients = {node.name: Bank(balances, own=node.identity.account) for node in platform.plan.nodes}

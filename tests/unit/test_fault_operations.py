@@ -106,13 +106,17 @@ def test_a_fault_is_put_on_the_nodes_that_are_named(programs: NodePrograms) -> N
 def test_a_partition_keeps_the_connections_of_each_side(programs: NodePrograms) -> None:
     assert put(programs, Fault("partition", seconds=9.0), "node1") == ["node1"]
     assert {name: fault.kept for name, fault in programs.present.items()} == {
-        "node1": frozenset(), "node2": {("b:2", "c:2")}, "node3": {("c:2", "b:2")},
-    }  # fmt: skip
+        "node1": frozenset(),
+        "node2": {("b:2", "c:2")},
+        "node3": {("c:2", "b:2")},
+    }
     assert {fault.seconds for fault in programs.present.values()} == {9.0}
     assert [programs.present[name].apart for name in LINKS] == [("node2", "node3"), ("node1",), ("node1",)]
     assert connections_to_keep([["node1", "node2"], ["node3"]], LINKS) == {
-        "node1": {("a:1", "b:9")}, "node2": {("b:9", "a:1")}, "node3": frozenset(),
-    }  # fmt: skip
+        "node1": {("a:1", "b:9")},
+        "node2": {("b:9", "a:1")},
+        "node3": frozenset(),
+    }
     with pytest.raises(UsageError, match="these are all nodes"):
         put(programs, Fault("partition"), "1", "2", "3")
 
@@ -405,9 +409,12 @@ def test_what_check_prints(commanded: NodePrograms, capsys: pytest.CaptureFixtur
     clients = {"node1": Ledger(20), "node2": Ledger(20, fork_at=7), "node3": Ledger(20)}
     commanded.platform.clients = {name: lambda name=name: clients[name] for name in clients}  # type: ignore[misc]
     assert printed(capsys, "check", code=1).splitlines() == [
-        "bank: BROKEN", "  blocks: two final blocks at height 7",
-        "    node1 has 0xa7", "    node2 has 0xb7", "    node3 has 0xa7",
-    ]  # fmt: skip
+        "bank: BROKEN",
+        "  blocks: two final blocks at height 7",
+        "    node1 has 0xa7",
+        "    node2 has 0xb7",
+        "    node3 has 0xa7",
+    ]
     assert "BROKEN: blocks: two final blocks at height 7" in printed(capsys, "check", "--watch", code=1)
     line = printed(capsys, "check", "--watch", "--json", code=1)
     assert json.loads(line)["breaches"][0]["block"] == 7

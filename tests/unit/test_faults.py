@@ -63,11 +63,16 @@ class Node:
             self.begin(name)
         self.faults = Faults(
             FaultTarget(
-                self.status, lambda: [ports[0] for ports in self.ports.values()], stop=self.stop, start=self.start,
-                is_to_run=lambda: "stop" not in self.asked[-1:], directory=directory, database=lambda: Path("chain"),
+                self.status,
+                lambda: [ports[0] for ports in self.ports.values()],
+                stop=self.stop,
+                start=self.start,
+                is_to_run=lambda: "stop" not in self.asked[-1:],
+                directory=directory,
+                database=lambda: Path("chain"),
             ),
             changed=lambda: None,
-        )  # fmt: skip
+        )
 
     def begin(self, name: str) -> None:
         process = subprocess.Popen([sys.executable, "-c", ECHO], stdout=subprocess.PIPE, text=True)

@@ -156,8 +156,14 @@ def die_at(step: int) -> None:
 
         return wrapped
 
-    for owner, name in [(tempfile, "mkstemp"), (tempfile, "mkdtemp"), (os, "fchmod"), (Path, "replace"),
-                        (Path, "rename"), (Path, "mkdir")]:  # fmt: skip
+    for owner, name in [
+        (tempfile, "mkstemp"),
+        (tempfile, "mkdtemp"),
+        (os, "fchmod"),
+        (Path, "replace"),
+        (Path, "rename"),
+        (Path, "mkdir"),
+    ]:
         setattr(owner, name, dying(getattr(owner, name)))
 
 

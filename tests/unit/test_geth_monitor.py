@@ -274,9 +274,11 @@ def watching(search: Search, report: Reported) -> ForkDetector:
         search.did.append(what)
 
     return ForkDetector(
-        cast("ForkSearch", search), cast("ClientEvents", report),
-        stop_sealing=lambda: noted("stop"), seal=lambda: noted("seal"),
-    )  # fmt: skip
+        cast("ForkSearch", search),
+        cast("ClientEvents", report),
+        stop_sealing=lambda: noted("stop"),
+        seal=lambda: noted("seal"),
+    )
 
 
 @pytest.fixture

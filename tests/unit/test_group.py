@@ -371,8 +371,13 @@ def test_a_task_is_a_part_of_the_group(tmp_path: Path) -> None:
 
     running = run(tmp_path, with_task(), play)
     assert [event for event in running.events if "reload" not in event] == [
-        "start a", "start b", "start c", "end c", "end b", "end a",
-    ]  # fmt: skip
+        "start a",
+        "start b",
+        "start c",
+        "end c",
+        "end b",
+        "end a",
+    ]
     assert any(line.endswith("] quorumkit: b: hello") for line in running.log.lines)
     assert running.figures == {"answers": 42}
 

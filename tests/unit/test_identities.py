@@ -92,8 +92,11 @@ def test_nodes_that_agree_late_are_waited_for_and_what_for_is_told(case: Case) -
     assert case.form() == ACCOUNTS
     told = [*dict.fromkeys(case.said)]
     assert told == [
-        "starting fakes 0/3", "starting fakes: node2: no image 0/3", "exchanging identities 0/3", "starting fakes 1/3",
-    ]  # fmt: skip
+        "starting fakes 0/3",
+        "starting fakes: node2: no image 0/3",
+        "exchanging identities 0/3",
+        "starting fakes 1/3",
+    ]
 
 
 def test_who_never_agrees_is_told_with_what_it_waits_for(case: Case) -> None:

@@ -128,9 +128,16 @@ def test_a_call_after_the_loss_fails_at_once(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     "line",
-    [b"nonsense\n", b"\xff\xfe\n", b"{\n", b'{"id": [1], "result": 1}\n', b'{"id": {}, "result": 1}\n',
-     b'{"params": {"subscription": []}}\n', b'{"params": {"subscription": {}, "result": 1}}\n'],
-)  # fmt: skip
+    [
+        b"nonsense\n",
+        b"\xff\xfe\n",
+        b"{\n",
+        b'{"id": [1], "result": 1}\n',
+        b'{"id": {}, "result": 1}\n',
+        b'{"params": {"subscription": []}}\n',
+        b'{"params": {"subscription": {}, "result": 1}}\n',
+    ],
+)
 def test_nonsense_from_the_other_side_ends_the_connection_with_an_error(line: bytes, tmp_path: Path) -> None:
     async def babble(request: dict[str, Any], writer: asyncio.StreamWriter) -> None:
         writer.write(line)

@@ -57,9 +57,13 @@ def test_terms_of_the_bft_kinds() -> None:
     spec = ConsensusSpec(kind="ibft", period=3, epoch=100, request_timeout=7)
     assert consensus_of("ibft").genesis_fields(spec, [ONE])["config"] == {
         "ibft": {
-            "epochlength": 100, "blockperiodseconds": 3, "requesttimeoutseconds": 7, "policy": 0, "ceil2Nby3Block": 0,
+            "epochlength": 100,
+            "blockperiodseconds": 3,
+            "requesttimeoutseconds": 7,
+            "policy": 0,
+            "ceil2Nby3Block": 0,
         }
-    }  # fmt: skip
+    }
 
 
 def test_a_round_of_qbft_waits_no_longer_than_it_was_told() -> None:

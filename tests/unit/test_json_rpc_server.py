@@ -34,8 +34,12 @@ def test_the_programs_own_tests_pass(tmp_path: Path) -> None:
     flags, environment = flags_for(SERVER, go, tmp_path, c=links_c(tmp_path))
     done = subprocess.run(
         [go.command, "test", *flags, "-vet=off", "-timeout=120s", "./..."],
-        cwd=tmp_path, env=environment, capture_output=True, text=True, check=False,
-    )  # fmt: skip
+        cwd=tmp_path,
+        env=environment,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
     assert done.returncode == 0, done.stdout + done.stderr
 
 

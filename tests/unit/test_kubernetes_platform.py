@@ -118,12 +118,13 @@ class Cluster:
     def _pod(self, number: int) -> dict[str, Any]:
         return {
             "metadata": {
-                "name": f"bank-{number}", "uid": f"{number}-{self.restarted}",
+                "name": f"bank-{number}",
+                "uid": f"{number}-{self.restarted}",
                 "labels": {"controller-revision-hash": "one"},
             },
             "spec": {"containers": [{"name": "node", "image": self.image}]},
             "status": {"podIP": f"10.0.0.{number}", "containerStatuses": [{"name": "node", "state": {"running": {}}}]},
-        }  # fmt: skip
+        }
 
     def _status(self, number: int) -> NodeStatus:
         status = NodeStatus(f"node{number}", number, "validator", state="exchanging", error="waits for node2", pid=7)
@@ -192,8 +193,9 @@ def test_what_another_network_has_under_the_name_is_left_alone(directory: Networ
     for attempt in (platform.units, lambda: platform.stop(None, silent), lambda: platform.restart(["node1"])):
         with pytest.raises(RuntimeUnavailableError, match="another network is named bank here"):
             asyncio.run(attempt())
-    assert not any(command.startswith(("helm upgrade", "helm uninstall", "kubectl delete"))
-                   for command in cluster.commands)  # fmt: skip
+    assert not any(
+        command.startswith(("helm upgrade", "helm uninstall", "kubectl delete")) for command in cluster.commands
+    )
 
 
 def test_claims_without_a_mark_get_it_once_their_nodes_are_known(directory: NetworkDirectory, cluster: Cluster) -> None:
@@ -326,10 +328,15 @@ def test_a_pod_beside_a_claim_can_run_where_the_nodes_own_can_and_is_none_of_the
     labels = {"app.kubernetes.io/instance": "bank", "app.kubernetes.io/component": "node"}
     apart = {"podAntiAffinity": {"required": [{"labelSelector": {"matchLabels": labels}}]}}
     node = {"name": "node", "image": "node:1", "args": ["/node"], "securityContext": {"runAsNonRoot": True}}
-    template = {"metadata": {"labels": labels}, "spec": {
-        "containers": [{"name": "beside", "image": "else"}, node], "affinity": apart, "tolerations": ["some"],
-        "volumes": [{"name": "spec"}, {"name": "data", "persistentVolumeClaim": {"claimName": "mine"}}],
-    }}  # fmt: skip
+    template = {
+        "metadata": {"labels": labels},
+        "spec": {
+            "containers": [{"name": "beside", "image": "else"}, node],
+            "affinity": apart,
+            "tolerations": ["some"],
+            "volumes": [{"name": "spec"}, {"name": "data", "persistentVolumeClaim": {"claimName": "mine"}}],
+        },
+    }
     claims = {"metadata": {"name": "data", "labels": {"of": "bank"}}, "spec": {"accessModes": ["ReadWriteOnce"]}}
     made: dict[str, Any] = {
         "metadata": {"name": "bank"},

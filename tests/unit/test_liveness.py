@@ -312,10 +312,12 @@ def test_a_silent_process_that_is_started_again_by_itself_leaves_its_group_alone
     monkeypatch.setattr(silence, "ALONE_FIRST_RESTART_DELAY", 0.01)
     (tmp_path / "data").mkdir()
     spec = ProcessSpec(
-        "one", (sys.executable, "-c", CLIENT, "3"), ready=LogReadinessProbe("IPC endpoint opened".__eq__),
+        "one",
+        (sys.executable, "-c", CLIENT, "3"),
+        ready=LogReadinessProbe("IPC endpoint opened".__eq__),
         restarts_alone=True,
         liveness=LivenessProbe(Path("data/client.ipc"), "eth_blockNumber"),
-    )  # fmt: skip
+    )
     log = Log()
 
     async def play() -> None:

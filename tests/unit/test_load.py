@@ -48,9 +48,13 @@ def network() -> Network:
 
 
 def applied(
-    network: Network, chain: FakeChain, load: Load, *, stop_after: int | None = None,
+    network: Network,
+    chain: FakeChain,
+    load: Load,
+    *,
+    stop_after: int | None = None,
     before: Callable[[], None] = lambda: None,
-) -> LoadTestResult:  # fmt: skip
+) -> LoadTestResult:
     """What comes of the load; `before` is called once the accounts that send are known, and `stop_after` so many were
     sent it is stopped."""
 

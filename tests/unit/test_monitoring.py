@@ -81,8 +81,9 @@ def test_a_node_tells_what_the_alerts_need(tmp_path: Path) -> None:
     assert abs(metrics["quorumkit_block_seen_timestamp_seconds"][0] - time.time()) < 60
     assert metrics["quorumkit_build_info"][1]["client"] == f"geth {spec_of(4).engine.version}"
     assert metrics["quorumkit_missed_turns_total"] == (
-        3, {"network": "bank", "node": "node1", "role": "validator", "of": "node2"}
-    )  # fmt: skip
+        3,
+        {"network": "bank", "node": "node1", "role": "validator", "of": "node2"},
+    )
     assert metrics["quorumkit_disk_size_bytes"][0] == shutil.disk_usage(tmp_path).total
     assert 86_000 < metrics["quorumkit_certificate_expiry_timestamp_seconds"][0] - time.time() < 2 * 86_400 + 60
 
@@ -189,16 +190,30 @@ AT = "1h"
 CASES: dict[str, tuple[list[dict[str, str]], list[dict[str, str]]]] = {
     # By alert: what fires it, and what is like that and does not.
     "QuorumkitNoBlocks": (
-        [series("quorumkit_clock_seconds", "0+60x70"), node("block_seen_timestamp_seconds", "0+60x50 3000x20"),
-         node("block_period_seconds", "1x70")],
-        [series("quorumkit_clock_seconds", "2+60x70"), node("block_seen_timestamp_seconds", "0+60x70"),
-         node("block_period_seconds", "1x70")],
+        [
+            series("quorumkit_clock_seconds", "0+60x70"),
+            node("block_seen_timestamp_seconds", "0+60x50 3000x20"),
+            node("block_period_seconds", "1x70"),
+        ],
+        [
+            series("quorumkit_clock_seconds", "2+60x70"),
+            node("block_seen_timestamp_seconds", "0+60x70"),
+            node("block_period_seconds", "1x70"),
+        ],
     ),
     "QuorumkitFork": (
-        [node("checkpoint_hash", "7x70"), node("checkpoint_hash", "8x70", 2),
-         node("checkpoint_number", "100x70"), node("checkpoint_number", "100x70", 2)],
-        [node("checkpoint_hash", "7x70"), node("checkpoint_hash", "8x70", 2),
-         node("checkpoint_number", "100x70"), node("checkpoint_number", "200x70", 2)],
+        [
+            node("checkpoint_hash", "7x70"),
+            node("checkpoint_hash", "8x70", 2),
+            node("checkpoint_number", "100x70"),
+            node("checkpoint_number", "100x70", 2),
+        ],
+        [
+            node("checkpoint_hash", "7x70"),
+            node("checkpoint_hash", "8x70", 2),
+            node("checkpoint_number", "100x70"),
+            node("checkpoint_number", "200x70", 2),
+        ],
     ),
     "QuorumkitTooFewPeers": (
         [node("peers", "1x70"), node("quorum", "3x70")],
@@ -231,19 +246,24 @@ CASES: dict[str, tuple[list[dict[str, str]], list[dict[str, str]]]] = {
         [node("client_restarts_total", "0x55 1x15")],
     ),
     "QuorumkitDiskFills": (
-        [series("quorumkit_disk_free_bytes", "1000-5x70", node="node1"),
-         series("quorumkit_disk_size_bytes", "10000x70", node="node1")],
-        [series("quorumkit_disk_free_bytes", "9000-5x70", node="node1"),
-         series("quorumkit_disk_size_bytes", "10000x70", node="node1")],
+        [
+            series("quorumkit_disk_free_bytes", "1000-5x70", node="node1"),
+            series("quorumkit_disk_size_bytes", "10000x70", node="node1"),
+        ],
+        [
+            series("quorumkit_disk_free_bytes", "9000-5x70", node="node1"),
+            series("quorumkit_disk_size_bytes", "10000x70", node="node1"),
+        ],
     ),
     "QuorumkitClockOff": (
-        [series("quorumkit_clock_seconds", "9+60x70")], [series("quorumkit_clock_seconds", "1+60x70")],
+        [series("quorumkit_clock_seconds", "9+60x70")],
+        [series("quorumkit_clock_seconds", "1+60x70")],
     ),
     "QuorumkitCertificateEnds": (
         [series("quorumkit_certificate_expiry_timestamp_seconds", "1000000x70", node="node1")],
         [series("quorumkit_certificate_expiry_timestamp_seconds", "2000000x70", node="node1")],
     ),
-}  # fmt: skip
+}
 
 
 def test_each_alert_is_tried() -> None:

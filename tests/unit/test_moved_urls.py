@@ -46,8 +46,9 @@ def test_who_took_the_port_is_told(taken: int) -> None:
     before = {"node1": "http://127.0.0.1:1", "node2": f"http://127.0.0.1:{taken}"}
     found = changed_urls(before, at(9001, 9002), spec_of(2))
     assert [(move.node, move.after) for move in found] == [
-        ("node1", "http://127.0.0.1:9001"), ("node2", "http://127.0.0.1:9002"),
-    ]  # fmt: skip
+        ("node1", "http://127.0.0.1:9001"),
+        ("node2", "http://127.0.0.1:9002"),
+    ]
     [line] = describe_moves(found)
     assert line.startswith(
         "RPC URLs changed: node1 had http://127.0.0.1:1 and has http://127.0.0.1:9001 (and 1 more): "

@@ -294,9 +294,15 @@ def test_what_became_of_a_private_contract_is_told(capsys: Capture) -> None:
 
 def replacement(signed: list[str], *, replaced: bool) -> dict[str, Any]:
     return {
-        "name": "node3", "replaced": replaced, "signed": signed, "missing": ["node2", "node3"], "needed": 2,
-        "counts": True, "account": "0xab", "enode_key": "cd",
-    }  # fmt: skip
+        "name": "node3",
+        "replaced": replaced,
+        "signed": signed,
+        "missing": ["node2", "node3"],
+        "needed": 2,
+        "counts": True,
+        "account": "0xab",
+        "enode_key": "cd",
+    }
 
 
 @pytest.fixture

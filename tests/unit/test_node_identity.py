@@ -127,9 +127,21 @@ def test_a_corrupted_nodekey_is_told(node: Path, secrets: NodeSecrets, content: 
 
 @pytest.mark.parametrize(
     "content",
-    ["", "{", "[]", "null", "5", '"x"', "{}", '{"address": "12", "crypto": {}}', '{"address": "zz", "crypto": {}}',
-     '{"address": null, "crypto": {}}', '{"address": "%s"}' % ("12" * 20), "\x00\xff"],
-)  # fmt: skip
+    [
+        "",
+        "{",
+        "[]",
+        "null",
+        "5",
+        '"x"',
+        "{}",
+        '{"address": "12", "crypto": {}}',
+        '{"address": "zz", "crypto": {}}',
+        '{"address": null, "crypto": {}}',
+        '{"address": "%s"}' % ("12" * 20),
+        "\x00\xff",
+    ],
+)
 def test_a_corrupted_keystore_is_told(node: Path, content: str) -> None:
     keystore_of(node).write_text(content)
     with pytest.raises(CorruptFileError, match="not a keystore") as caught:

@@ -43,9 +43,12 @@ def on_a_terminal(*arguments: str | Path, **environment: str) -> str:
     ours, theirs = pty.openpty()
     environment = {key: value for key, value in os.environ.items() if key != "NO_COLOR"} | environment
     process = subprocess.Popen(
-        [sys.executable, "-P", "-m", "quorumkit", *map(str, arguments)], stdout=theirs, stderr=theirs, stdin=theirs,
+        [sys.executable, "-P", "-m", "quorumkit", *map(str, arguments)],
+        stdout=theirs,
+        stderr=theirs,
+        stdin=theirs,
         env=environment | {"COLUMNS": "60", "TERM": environment.get("TERM", "xterm")},
-    )  # fmt: skip
+    )
     os.close(theirs)
     seen = b""
     try:

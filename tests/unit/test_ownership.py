@@ -27,19 +27,30 @@ def resources(
     return ClusterResources("bank", chart, chart is not None, network_id, claims or {})
 
 
-@pytest.mark.parametrize(("found", "said"), [
-    (resources(chart="postgresql-15.2.1", network_id=None), "another release is named bank, of the chart "
-    "postgresql-15.2.1"),
-    (resources(network_id=OTHER), f"another network is named bank here: .*{OTHER}.*{MINE}"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("found", "said"),
+    [
+        (
+            resources(chart="postgresql-15.2.1", network_id=None),
+            "another release is named bank, of the chart postgresql-15.2.1",
+        ),
+        (resources(network_id=OTHER), f"another network is named bank here: .*{OTHER}.*{MINE}"),
+    ],
+)
 def test_a_release_of_somebody_else_is_refused(found: ClusterResources, said: str) -> None:
     with pytest.raises(RuntimeUnavailableError, match=said):
         check_release(found, MINE)
 
 
-@pytest.mark.parametrize("found", [
-    resources(), resources(network_id=None), resources(chart=None, network_id=None), resources(chart="quorumkit-0.2.0"),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    "found",
+    [
+        resources(),
+        resources(network_id=None),
+        resources(chart=None, network_id=None),
+        resources(chart="quorumkit-0.2.0"),
+    ],
+)
 def test_its_own_release_or_none_is_not(found: ClusterResources) -> None:
     check_release(found, MINE)
 

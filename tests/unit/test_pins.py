@@ -78,9 +78,12 @@ def test_images_whose_containers_are_run_are_pinned(tmp_path: Path, monkeypatch:
     monkeypatch.setattr("quorumkit.operations.up.docker", docker)
     monkeypatch.setattr("quorumkit.operations.up.installer_of", lambda kind, consensus: Installer())
     spec = spec_of(
-        1, runtime="compose", compose={"image": "some/node:1"}, engine={"kind": "goquorum"},
+        1,
+        runtime="compose",
+        compose={"image": "some/node:1"},
+        engine={"kind": "goquorum"},
         transaction_manager={"kind": "tessera", "image": "some/tessera:1"},
-    )  # fmt: skip
+    )
     assert check_programs(OpenNetwork(NetworkDirectory(tmp_path), spec)) == []
     pins = json.loads((tmp_path / PINS_NAME).read_bytes())["pins"]
     assert set(pins) == {"engine.image", "compose.image", "transaction_manager.image"}
@@ -125,9 +128,14 @@ def test_an_image_that_holds_another_client_than_the_first_time_is_refused_befor
 
     def take() -> Binary:
         return binaries.take_from_image(
-            "some:image", "/geth", engine_profile("goquorum"), "1.2.3",
-            name="GoQuorum", version_line=re.compile(r"Version: (?P<version>\S+)"), progress=silent,
-        )  # fmt: skip
+            "some:image",
+            "/geth",
+            engine_profile("goquorum"),
+            "1.2.3",
+            name="GoQuorum",
+            version_line=re.compile(r"Version: (?P<version>\S+)"),
+            progress=silent,
+        )
 
     monkeypatch.setattr("quorumkit.util.commands.docker", docker)
     client.write_text("#!/bin/sh\necho Version: 1.2.3\n")
@@ -157,12 +165,15 @@ def test_a_base_image_that_moved_is_refused_until_it_is_named(cache: Path, monke
     assert resolve_base_image("mirror.example/debian:12", silent, accept=False).id == "sha256:2"
 
 
-@pytest.mark.parametrize(("name", "digest"), [
-    ("debian:bookworm-slim", "sha256:aa"),
-    ("mirror.example:5000/debian:12", "sha256:bb"),
-    ("mirror.example:5000/debian", "sha256:bb"),
-    ("other.example/debian:12", None),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("name", "digest"),
+    [
+        ("debian:bookworm-slim", "sha256:aa"),
+        ("mirror.example:5000/debian:12", "sha256:bb"),
+        ("mirror.example:5000/debian", "sha256:bb"),
+        ("other.example/debian:12", None),
+    ],
+)
 def test_the_digest_is_that_of_the_registry_that_is_named(name: str, digest: str | None) -> None:
     inspected = {"RepoDigests": ["debian@sha256:aa", "mirror.example:5000/debian@sha256:bb"]}
     assert registry_digest(inspected, name) == digest

@@ -95,28 +95,54 @@ def test_an_evicted_pod() -> None:
 @pytest.mark.parametrize(
     ("said", "message", "hint"),
     [
-        ("The connection to the server 10.0.0.1:6443 was refused - did you specify the right host or port?",
-         "cluster cannot be reached", "KUBECONFIG"),
-        ('Error: Kubernetes cluster unreachable: Get "http://localhost:8080/version": dial tcp 127.0.0.1:8080: '
-         "connect: connection refused", "cluster cannot be reached", "KUBECONFIG"),
+        (
+            "The connection to the server 10.0.0.1:6443 was refused - did you specify the right host or port?",
+            "cluster cannot be reached",
+            "KUBECONFIG",
+        ),
+        (
+            'Error: Kubernetes cluster unreachable: Get "http://localhost:8080/version": dial tcp 127.0.0.1:8080: '
+            "connect: connection refused",
+            "cluster cannot be reached",
+            "KUBECONFIG",
+        ),
         ('error: context "prod" does not exist', 'context "prod" does not exist', "kubernetes.context"),
-        ('Error from server (Forbidden): pods is forbidden: User "me" cannot list resource "pods"',
-         'User "me" cannot list', "administrator"),
-        ("Error: UPGRADE FAILED: execution error at (quorumkit/templates/statefulset.yaml:1:4): x: error calling "
-         "include: error calling fail: replicaCount: blocks need 3 of the 4 validators", "replicaCount: blocks need 3",
-         "quorumkit.yaml"),
-        ("Error: execution error at (quorumkit/templates/statefulset.yaml:1:4): replicaCount: a network of 4 "
-         "validators begins with all of them\n\nUse --debug flag to render out invalid YAML\n",
-         "replicaCount: a network of 4", "quorumkit.yaml"),
-        ("Error: values don't meet the specifications of the schema(s) in the following chart(s):\nquorumkit:\n"
-         "- at '/spread': value must be one of 'soft', 'hard', 'none'\n", "at '/spread'", "kubernetes.values"),
-        ("Error: UPGRADE FAILED: another operation (install/upgrade/rollback) is in progress\n",
-         "another operation", "helm rollback"),
-        ("voting node6 out (0/3)\nerror: node4 is not removed: of 3 none may fail\n  try: keep more nodes\n"
-         "Error: UPGRADE FAILED: pre-upgrade hooks failed: 1 error occurred:\n\t* pod bank-vote-out failed\n\n",
-         "node4 is not removed", "keep more nodes"),
+        (
+            'Error from server (Forbidden): pods is forbidden: User "me" cannot list resource "pods"',
+            'User "me" cannot list',
+            "administrator",
+        ),
+        (
+            "Error: UPGRADE FAILED: execution error at (quorumkit/templates/statefulset.yaml:1:4): x: error calling "
+            "include: error calling fail: replicaCount: blocks need 3 of the 4 validators",
+            "replicaCount: blocks need 3",
+            "quorumkit.yaml",
+        ),
+        (
+            "Error: execution error at (quorumkit/templates/statefulset.yaml:1:4): replicaCount: a network of 4 "
+            "validators begins with all of them\n\nUse --debug flag to render out invalid YAML\n",
+            "replicaCount: a network of 4",
+            "quorumkit.yaml",
+        ),
+        (
+            "Error: values don't meet the specifications of the schema(s) in the following chart(s):\nquorumkit:\n"
+            "- at '/spread': value must be one of 'soft', 'hard', 'none'\n",
+            "at '/spread'",
+            "kubernetes.values",
+        ),
+        (
+            "Error: UPGRADE FAILED: another operation (install/upgrade/rollback) is in progress\n",
+            "another operation",
+            "helm rollback",
+        ),
+        (
+            "voting node6 out (0/3)\nerror: node4 is not removed: of 3 none may fail\n  try: keep more nodes\n"
+            "Error: UPGRADE FAILED: pre-upgrade hooks failed: 1 error occurred:\n\t* pod bank-vote-out failed\n\n",
+            "node4 is not removed",
+            "keep more nodes",
+        ),
     ],
-)  # fmt: skip
+)
 def test_a_refusal_is_told_with_a_way_out(said: str, message: str, hint: str) -> None:
     error = refusal(["helm"], said)
     assert message in error.message
@@ -131,9 +157,18 @@ def test_any_other_refusal_is_told_in_its_own_words() -> None:
 
 @pytest.mark.parametrize(
     ("state", "started"),
-    [("exchanging", False), ("starting", False), ("restarting", False), ("failed", False), ("stopped", False),
-     ("waiting", True), ("syncing", True), ("running", True), ("stalled", True)],
-)  # fmt: skip
+    [
+        ("exchanging", False),
+        ("starting", False),
+        ("restarting", False),
+        ("failed", False),
+        ("stopped", False),
+        ("waiting", True),
+        ("syncing", True),
+        ("running", True),
+        ("stalled", True),
+    ],
+)
 def test_a_node_has_started_once_its_client_answers(state: Any, started: bool) -> None:
     assert NodeStatus("node1", state=state).started is started
 

@@ -113,10 +113,14 @@ def test_json_rpc_answers_to_further_names(tmp_path: Path, monkeypatch: pytest.M
     monkeypatch.setattr("quorumkit.node.program.run", keep)
     (tmp_path / "secret").write_text("s" * 40)
     environment = {
-        "QUORUMKIT_PEER_PREFIX": "mynet-", "QUORUMKIT_PEER_SUFFIX": ".mynet-peers", "QUORUMKIT_FIRST_INDEX": "0",
-        "QUORUMKIT_NODE_NAME": "mynet-0", "QUORUMKIT_JOIN_SECRET_FILE": str(tmp_path / "secret"),
-        "QUORUMKIT_RPC_BIND": "0.0.0.0:8545", "QUORUMKIT_RPC_NAMES": "mynet-rpc,quorum.example,localhost",
-    }  # fmt: skip
+        "QUORUMKIT_PEER_PREFIX": "mynet-",
+        "QUORUMKIT_PEER_SUFFIX": ".mynet-peers",
+        "QUORUMKIT_FIRST_INDEX": "0",
+        "QUORUMKIT_NODE_NAME": "mynet-0",
+        "QUORUMKIT_JOIN_SECRET_FILE": str(tmp_path / "secret"),
+        "QUORUMKIT_RPC_BIND": "0.0.0.0:8545",
+        "QUORUMKIT_RPC_NAMES": "mynet-rpc,quorum.example,localhost",
+    }
     result = CliRunner().invoke(run_, [str(tmp_path), "--exchange"], env=environment)
     assert result.exit_code == 0, result.output
     assert given["names"] == ("localhost", "mynet-0.mynet-peers", "mynet-rpc", "quorum.example")

@@ -57,10 +57,12 @@ def node(number: int, state: State, peers: int | None = None) -> NodeStatus:
         ([node(1, "running", 4), node(2, "restarting"), node(3, "starting")], ("starting clients: node2, node3", 1)),
         ([node(1, "syncing", 4), node(2, "waiting", 0), node(3, "running", 3)], ("waiting for peers: node2, node3", 1)),
         ([node(1, "running", 4), node(2, "syncing", 4)], ("waiting for blocks: node2", 1)),
-        ([node(1, "running", 4), *(node(n, "waiting", 0) for n in range(2, 21))],
-         ("waiting for peers: node2, node3, node4, 16 more", 1)),
+        (
+            [node(1, "running", 4), *(node(n, "waiting", 0) for n in range(2, 21))],
+            ("waiting for peers: node2, node3, node4, 16 more", 1),
+        ),
         ([node(1, "running", 4)], ("waiting for blocks", 1)),
     ],
-)  # fmt: skip
+)
 def test_waiting_names_the_nodes_that_are_late(nodes: list[NodeStatus], told: tuple[str, int]) -> None:
     assert _stage(nodes) == told

@@ -48,11 +48,20 @@ FIRST_FORMAT: dict[str, Any] = {
     "ordinal": 1,
     "role": "validator",
     "engine": {
-        "kind": "goquorum", "version": "24.4.1", "image": None, "state": "archive", "cache": 128, "verbosity": None,
+        "kind": "goquorum",
+        "version": "24.4.1",
+        "image": None,
+        "state": "archive",
+        "cache": 128,
+        "verbosity": None,
         "client_arguments": ["--metrics"],
     },
     "consensus": {
-        "kind": "raft", "period": 1, "quorum": 2, "blocks_on_demand": True, "raft_block_time": 50,
+        "kind": "raft",
+        "period": 1,
+        "quorum": 2,
+        "blocks_on_demand": True,
+        "raft_block_time": 50,
     },
     "chain_id": 1337,
     "gas_limit": 30000000,
@@ -72,7 +81,7 @@ FIRST_FORMAT: dict[str, Any] = {
         {"name": f"node{n}", "enode": f"enode://{n:0128x}@127.0.0.1:{20000 + n}?discport=0&raftport={27000 + n}"}
         for n in (2, 3, 4)
     ],
-}  # fmt: skip
+}
 """What `record()` was written as before there was a second format."""
 
 
@@ -144,12 +153,30 @@ def test_the_first_format_without_raft_and_transaction_manager_is_read(tmp_path:
 @pytest.mark.parametrize(
     ("path", "value"),
     [
-        ("account", "0x12"), ("enode_key", "ab"), ("p2p.port", 0), ("p2p.port", "20001"), ("rpc_bind.host", ...),
-        ("rpc_names", "localhost"), ("raft_port", 65536), ("tm.url", "http://a:b/"), ("tm.url", 5), ("tm.kind", ...),
-        ("tm.public_key", 5), ("ordinal", 0), ("role", "king"), ("rpc_url", ...), ("other", 1), ("p2p.other", 1),
-        ("tm.other", 1), ("tm", 5), ("consensus.quorum", 0), ("peers", ...), ("engine", None), ("network", 3),
+        ("account", "0x12"),
+        ("enode_key", "ab"),
+        ("p2p.port", 0),
+        ("p2p.port", "20001"),
+        ("rpc_bind.host", ...),
+        ("rpc_names", "localhost"),
+        ("raft_port", 65536),
+        ("tm.url", "http://a:b/"),
+        ("tm.url", 5),
+        ("tm.kind", ...),
+        ("tm.public_key", 5),
+        ("ordinal", 0),
+        ("role", "king"),
+        ("rpc_url", ...),
+        ("other", 1),
+        ("p2p.other", 1),
+        ("tm.other", 1),
+        ("tm", 5),
+        ("consensus.quorum", 0),
+        ("peers", ...),
+        ("engine", None),
+        ("network", 3),
     ],
-)  # fmt: skip
+)
 def test_what_is_wrong_in_the_first_format_is_named_as_it_is_called_there(
     path: str, value: object, tmp_path: Path
 ) -> None:
@@ -161,12 +188,23 @@ def test_what_is_wrong_in_the_first_format_is_named_as_it_is_called_there(
 @pytest.mark.parametrize(
     ("path", "value"),
     [
-        ("node.identity.account", "0x12"), ("node.identity.enode_key", "ab"), ("node.endpoints.p2p.port", 0),
-        ("node.endpoints.p2p.port", "20001"), ("node.endpoints.ports.raft", 65536), ("node.endpoints.ports", [1]),
-        ("node.endpoints.rpc_names", "localhost"), ("node.ordinal", 0), ("node.role", "king"), ("other", 1),
-        ("node.endpoints.p2p.other", 1), ("node.other", 1), ("node", 5), ("format", "2"), ("peers", ...),
+        ("node.identity.account", "0x12"),
+        ("node.identity.enode_key", "ab"),
+        ("node.endpoints.p2p.port", 0),
+        ("node.endpoints.p2p.port", "20001"),
+        ("node.endpoints.ports.raft", 65536),
+        ("node.endpoints.ports", [1]),
+        ("node.endpoints.rpc_names", "localhost"),
+        ("node.ordinal", 0),
+        ("node.role", "king"),
+        ("other", 1),
+        ("node.endpoints.p2p.other", 1),
+        ("node.other", 1),
+        ("node", 5),
+        ("format", "2"),
+        ("peers", ...),
     ],
-)  # fmt: skip
+)
 def test_what_is_wrong_is_named(path: str, value: object, tmp_path: Path) -> None:
     with pytest.raises(CorruptFileError) as caught:
         read(tmp_path, changed(json.loads(json.dumps(record().model_dump())), path, value))

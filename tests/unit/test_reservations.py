@@ -24,9 +24,7 @@ def test_what_one_network_holds_the_others_see(tmp_path: Path) -> None:
         register.mine.ports["rpc"] = range(8545, 8550)
     with open_reservations(other) as register:
         assert register.mine.subnet is None
-        assert [(held.subnet, held.ports["rpc"]) for held in register.others] == [
-            ("172.28.0.0/24", range(8545, 8550))
-        ]  # fmt: skip
+        assert [(held.subnet, held.ports["rpc"]) for held in register.others] == [("172.28.0.0/24", range(8545, 8550))]
     with open_reservations(one) as register:
         assert register.mine.subnet == "172.28.0.0/24"
 

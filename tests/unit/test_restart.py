@@ -46,8 +46,11 @@ def test_nodes_that_run_since_before_an_edit_need_a_restart(tmp_path: Path) -> N
     statuses = [status("node1", before), status("node2", later), NodeStatus("node3", state="stopped")]
     needed = needed_restart(directory, spec, statuses)
     assert needed and needed.to_json(done=False) == {
-        "nodes": ["node1"], "reasons": ["engine.cache"], "at_once": False, "done": False,
-    }  # fmt: skip
+        "nodes": ["node1"],
+        "reasons": ["engine.cache"],
+        "at_once": False,
+        "done": False,
+    }
     assert str(needed) == "node1 needs a restart for engine.cache"
     assert needed_restart(directory, spec, [status("node1", later)]) is None
 
@@ -83,8 +86,9 @@ def test_a_node_program_of_another_build_ends_so_that_all_its_programs_are_new(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     directory, spec = edited(tmp_path)
-    statuses = [NodeStatus("node1", state="running", configured=time.time(), version=each)
-                for each in (__version__, "0.3.0")]  # fmt: skip
+    statuses = [
+        NodeStatus("node1", state="running", configured=time.time(), version=each) for each in (__version__, "0.3.0")
+    ]
     assert needed_restart(directory, spec, statuses[:1]) is None
     needed = needed_restart(directory, spec, statuses[1:])
     assert needed and needed.at_once and needed.reasons == [EARLIER]

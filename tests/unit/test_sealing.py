@@ -78,9 +78,13 @@ class Node:
         self.account_open = False
         driver = GethDriver() if record.engine.kind == "geth" else GoQuorumDriver()
         self.sealing = Sealing(
-            client, driver, record, directory, self.state,  # type: ignore[arg-type]
+            client,
+            driver,
+            record,
+            directory,
+            self.state,  # type: ignore[arg-type]
             open_account=self._open,
-        )  # fmt: skip
+        )
 
     def _set_state(self, state: Any, error: str | None) -> None:
         self.status.state, self.status.error = state, error
@@ -92,9 +96,14 @@ class Node:
 @pytest.fixture(autouse=True)
 def quickly(monkeypatch: pytest.MonkeyPatch) -> None:
     for name, value in {
-        "SEAL_ANYWAY_AFTER": 0.05, "SYNCED_FOR": 0.05, "STALL_TIMEOUT": 0.3, "POLL_INTERVAL": 0.01,
-        "LOST_CHAIN_TIMEOUT": 0.05, "MAX_POLL_INTERVAL": 0.02, "_SHORT_DELAY": 0.01,
-    }.items():  # fmt: skip
+        "SEAL_ANYWAY_AFTER": 0.05,
+        "SYNCED_FOR": 0.05,
+        "STALL_TIMEOUT": 0.3,
+        "POLL_INTERVAL": 0.01,
+        "LOST_CHAIN_TIMEOUT": 0.05,
+        "MAX_POLL_INTERVAL": 0.02,
+        "_SHORT_DELAY": 0.01,
+    }.items():
         monkeypatch.setattr(clique, name, value)
 
 

@@ -47,10 +47,19 @@ def ask(method: str, *params: Any, chain_id: int = CHAIN) -> Any:
 def arguments(**changes: Any) -> dict[str, Any]:
     """As geth sends those of a transaction with a base fee: what it does not have is null."""
     return {
-        "from": PERSON.address, "to": OTHER, "gas": "0x5208", "gasPrice": None, "maxFeePerGas": "0x0",
-        "maxPriorityFeePerGas": "0x0", "value": "0x0", "nonce": "0x0", "input": "0x", "accessList": [],
-        "chainId": hex(CHAIN), **changes,
-    }  # fmt: skip
+        "from": PERSON.address,
+        "to": OTHER,
+        "gas": "0x5208",
+        "gasPrice": None,
+        "maxFeePerGas": "0x0",
+        "maxPriorityFeePerGas": "0x0",
+        "value": "0x0",
+        "nonce": "0x0",
+        "input": "0x",
+        "accessList": [],
+        "chainId": hex(CHAIN),
+        **changes,
+    }
 
 
 LEGACY = {"maxFeePerGas": None, "maxPriorityFeePerGas": None, "gasPrice": "0x0"}
@@ -62,13 +71,29 @@ access_lists = st.lists(st.tuples(addresses, st.lists(st.binary(min_size=32, max
 
 
 @given(
-    kind=st.sampled_from([0, 1, 2]), chain_id=st.integers(1, 2**63 - 19), nonce=small, gas=small,
-    to=st.none() | addresses, value=word, data=st.binary(max_size=300), price=word, tip=word, access_list=access_lists,
-)  # fmt: skip
+    kind=st.sampled_from([0, 1, 2]),
+    chain_id=st.integers(1, 2**63 - 19),
+    nonce=small,
+    gas=small,
+    to=st.none() | addresses,
+    value=word,
+    data=st.binary(max_size=300),
+    price=word,
+    tip=word,
+    access_list=access_lists,
+)
 def test_transactions_are_signed_as_another_implementation_signs_them(
-    kind: int, chain_id: int, nonce: int, gas: int, to: bytes | None, value: int, data: bytes, price: int, tip: int,
+    kind: int,
+    chain_id: int,
+    nonce: int,
+    gas: int,
+    to: bytes | None,
+    value: int,
+    data: bytes,
+    price: int,
+    tip: int,
     access_list: list[tuple[bytes, list[bytes]]],
-) -> None:  # fmt: skip
+) -> None:
     listed = [
         {"address": "0x" + address.hex(), "storageKeys": ["0x" + key.hex() for key in keys]}
         for address, keys in access_list
@@ -78,17 +103,26 @@ def test_transactions_are_signed_as_another_implementation_signs_them(
     signed = ask(
         "account_signTransaction",
         {
-            **arguments(**LEGACY), **{name: hex(number) for name, number in (common | fees).items()},
-            "to": "0x" + to.hex() if to else None, "input": "0x" + data.hex(), "chainId": hex(chain_id),
+            **arguments(**LEGACY),
+            **{name: hex(number) for name, number in (common | fees).items()},
+            "to": "0x" + to.hex() if to else None,
+            "input": "0x" + data.hex(),
+            "chainId": hex(chain_id),
             **({"accessList": listed} if kind else {"accessList": None}),
             **({"gasPrice": None} if kind == 2 else {}),
         },
         chain_id=chain_id,
-    )  # fmt: skip
-    expected = PERSON.sign_transaction({
-        **common, **fees, "chainId": chain_id, "data": data, "to": to or b"",
-        **({"type": kind, "accessList": listed} if kind else {}),
-    })  # fmt: skip
+    )
+    expected = PERSON.sign_transaction(
+        {
+            **common,
+            **fees,
+            "chainId": chain_id,
+            "data": data,
+            "to": to or b"",
+            **({"type": kind, "accessList": listed} if kind else {}),
+        }
+    )
     assert signed["raw"] == "0x" + expected.raw_transaction.hex()
     tx = signed["tx"]
     assert tx["hash"] == "0x" + expected.hash.hex()
@@ -182,10 +216,13 @@ names = st.sampled_from(["id", "method", "params", "from", "to", "chainId", "acc
 def test_whatever_is_asked_is_answered(nonsense: Any) -> None:
     failures: list[Exception] = []
     requests = Requests(KEY, lambda: CHAIN, failures.append)
-    for request in (nonsense, {"id": 1, "method": "account_signTransaction", "params": nonsense},
-                    {"id": 1, "method": "account_signTransaction", "params": [nonsense]},
-                    {"id": 1, "method": "account_signTransaction", "params": [arguments(accessList=nonsense)]},
-                    {"id": 1, "method": "account_signData", "params": ["text/plain", nonsense, nonsense]}):  # fmt: skip
+    for request in (
+        nonsense,
+        {"id": 1, "method": "account_signTransaction", "params": nonsense},
+        {"id": 1, "method": "account_signTransaction", "params": [nonsense]},
+        {"id": 1, "method": "account_signTransaction", "params": [arguments(accessList=nonsense)]},
+        {"id": 1, "method": "account_signData", "params": ["text/plain", nonsense, nonsense]},
+    ):
         assert "id" in json.loads(requests.answer(json.dumps(request).encode()))
     assert failures == []
 
@@ -282,10 +319,12 @@ def test_its_socket_is_the_owners_and_goes_with_it(directory: Path) -> None:
 def test_many_ask_at_once(directory: Path) -> None:
     async def client(node: SigningNode) -> None:
         async with await IpcRpc.connect(directory / SOCKET) as rpc:
-            signed = await asyncio.gather(*(
-                rpc.call("account_signTransaction", arguments(**{"from": node.account, "nonce": hex(nonce)}))
-                for nonce in range(500)
-            ))  # fmt: skip
+            signed = await asyncio.gather(
+                *(
+                    rpc.call("account_signTransaction", arguments(**{"from": node.account, "nonce": hex(nonce)}))
+                    for nonce in range(500)
+                )
+            )
         assert [int(one["tx"]["nonce"], 16) for one in signed] == list(range(500))
         assert len({one["raw"] for one in signed}) == 500
 

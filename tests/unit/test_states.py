@@ -178,8 +178,12 @@ def test_the_accounts_of_a_state_can_begin_another_network(network: Network) -> 
 def test_a_new_network_is_made_with_them(network: Network, capsys: pytest.CaptureFixture[str]) -> None:
     """Twice does no harm; and a well-known contract that came along is not put there once more."""
     multicall = "0xcA11bde05977b3631167028862bE2a173976CA11"
-    exported(network, nodes_of(network, DebugApi(SOME | {multicall.lower(): Account(nonce=1, code=b"\1")})),
-             "old.json", form="alloc")  # fmt: skip
+    exported(
+        network,
+        nodes_of(network, DebugApi(SOME | {multicall.lower(): Account(nonce=1, code=b"\1")})),
+        "old.json",
+        form="alloc",
+    )
     for _ in range(2):
         assert run(["init", "new", "-n", "1", "--alloc", "old.json"]) == 0
     genesis = read_spec(Path("new/quorumkit.yaml")).genesis

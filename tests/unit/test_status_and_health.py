@@ -126,8 +126,11 @@ def test_metrics_are_prometheus_text() -> None:
 def test_figures_and_what_processes_take_are_metrics() -> None:
     node = status(1, processes={"geth": os.getpid(), "cometbft": 2**22 + 1})
     node.figures = {
-        "consensus_round": 2, "waits_for": "height 8", "layer_peers": {"geth": 3, "cometbft": 1}, "pruned": True,
-    }  # fmt: skip
+        "consensus_round": 2,
+        "waits_for": "height 8",
+        "layer_peers": {"geth": 3, "cometbft": 1},
+        "pruned": True,
+    }
     ((_, text),) = ask([node, status(2)], "/metrics")
     samples = {
         (

@@ -61,9 +61,13 @@ def _home(tmp_path: Path) -> Path:
 
 @contextlib.asynccontextmanager
 async def running(
-    node: Path, log: Log, unwanted: asyncio.Event | None = None, *, apart: bool = False,
+    node: Path,
+    log: Log,
+    unwanted: asyncio.Event | None = None,
+    *,
+    apart: bool = False,
     told: Callable[[str | None], None] = lambda _: None,
-) -> AsyncIterator[Process]:  # fmt: skip
+) -> AsyncIterator[Process]:
     """A group of the manager alone, once it is ready and until the block ends."""
     program = None if apart else TESSERA.find(override=node.parent / "tessera")
     group = Group([TESSERA.process(program, apart=apart)], node, log, ErrorReporter(log, told), main="client")

@@ -54,12 +54,15 @@ def test_podman_alone_is_told_by_doctor(tmp_path: Path, monkeypatch: pytest.Monk
     assert shutil.which("docker") and tested.podman() is None
 
 
-@pytest.mark.parametrize(("value", "found"), [
-    ("http://127.0.0.1:3128", "HTTPS_PROXY"),
-    ("localhost:3128", "HTTPS_PROXY"),
-    ("http://[::1]:3128", "HTTPS_PROXY"),
-    ("http://proxy.example:3128", None),
-    ("", None),
-])  # fmt: skip
+@pytest.mark.parametrize(
+    ("value", "found"),
+    [
+        ("http://127.0.0.1:3128", "HTTPS_PROXY"),
+        ("localhost:3128", "HTTPS_PROXY"),
+        ("http://[::1]:3128", "HTTPS_PROXY"),
+        ("http://proxy.example:3128", None),
+        ("", None),
+    ],
+)
 def test_a_proxy_that_a_build_cannot_reach_is_told(value: str, found: str | None) -> None:
     assert tested.unreachable_proxy({"HTTPS_PROXY": value}) == found

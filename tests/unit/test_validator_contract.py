@@ -517,9 +517,13 @@ def test_the_artifact_is_what_the_compiler_makes_of_the_source(tmp_path: Path) -
     compiler = artifact()["compiler"].partition("+")[0]
     made = subprocess.run(
         ["npx", "--yes", "--package", f"solc@{compiler}", "--", "node", "compile.mjs", str(tmp_path / "made.json")],
-        cwd=SOURCES, env=os.environ | {"npm_config_update_notifier": "false"}, capture_output=True, text=True,
-        timeout=120, check=False,
-    )  # fmt: skip
+        cwd=SOURCES,
+        env=os.environ | {"npm_config_update_notifier": "false"},
+        capture_output=True,
+        text=True,
+        timeout=120,
+        check=False,
+    )
     if made.returncode and "solc" in made.stderr and "npm error" in made.stderr:
         pytest.skip(f"solc {compiler} cannot be had: {made.stderr.strip().splitlines()[-1]}")
 

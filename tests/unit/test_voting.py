@@ -140,9 +140,11 @@ def test_votes_are_taken_back_when_it_is_given_up_or_interrupted() -> None:
         chain.when_block = lambda: chain.votes and task.cancel()  # type: ignore[assignment]
         with pytest.raises(asyncio.CancelledError):
             await change_validators(
-                platform, [candidate_of(network, "node5", admits=True)],
-                lambda text, *count: said.append(text), admits=True,
-            )  # fmt: skip
+                platform,
+                [candidate_of(network, "node5", admits=True)],
+                lambda text, *count: said.append(text),
+                admits=True,
+            )
         chain.when_block = lambda: None
         assert said[-1] == "interrupted: withdrawing the votes"
 

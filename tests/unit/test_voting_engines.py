@@ -68,9 +68,11 @@ class Geth(Client):
 
     def __init__(self, validators: int) -> None:
         super().__init__(
-            eth_call=self._call, eth_fillTransaction=self._fill, eth_sendRawTransaction=self._send,
+            eth_call=self._call,
+            eth_fillTransaction=self._fill,
+            eth_sendRawTransaction=self._send,
             eth_getLogs=self._logs,
-        )  # fmt: skip
+        )
         seats = [Seat(account(n), bytes.fromhex(f"{n:064x}")) for n in range(1, validators + 1)]
         self.evm = Evm({ADDRESS: genesis_account(seats)})
         self.logs: list[dict[str, Any]] = []
@@ -214,13 +216,17 @@ def test_clique_signers_cast_their_votes_in_the_blocks_that_they_seal() -> None:
     found = validators(client, nodes[0])
     assert (found.block, found.needed, found.blocks) == (7, 3, 0)
     assert set(found.votes) == {
-        Vote(account(2), account(5), True), Vote(account(1), account(5), True), Vote(account(1), account(3), False),
-    }  # fmt: skip
+        Vote(account(2), account(5), True),
+        Vote(account(1), account(5), True),
+        Vote(account(1), account(3), False),
+    }
     proposes(client, nodes[0], nodes[4], True)
     proposes(client, nodes[0], nodes[4], None)
     assert client.told[-3:] == [
-        ("clique_propose", account(5), True), ("clique_getSigners",), ("clique_discard", account(5)),
-    ]  # fmt: skip
+        ("clique_propose", account(5), True),
+        ("clique_getSigners",),
+        ("clique_discard", account(5)),
+    ]
     with pytest.raises(NodeError, match=r"node5.* is not a validator, so it has no vote"):
         proposes(client, nodes[4], nodes[0], False)
 
@@ -229,11 +235,22 @@ def sealed(number: int, key: bytes) -> dict[str, str]:
     """The header of a block that the account of that key sealed (EIP-225), as JSON-RPC has it."""
     vanity = bytes(32)
     fields = {
-        "parentHash": bytes(32), "sha3Uncles": bytes(32), "miner": bytes(20), "stateRoot": bytes(32),
-        "transactionsRoot": bytes(32), "receiptsRoot": bytes(32), "logsBloom": bytes(256), "difficulty": 2,
-        "number": number, "gasLimit": 30_000_000, "gasUsed": 0, "timestamp": number, "extraData": vanity,
-        "mixHash": bytes(32), "nonce": bytes(8),
-    }  # fmt: skip
+        "parentHash": bytes(32),
+        "sha3Uncles": bytes(32),
+        "miner": bytes(20),
+        "stateRoot": bytes(32),
+        "transactionsRoot": bytes(32),
+        "receiptsRoot": bytes(32),
+        "logsBloom": bytes(256),
+        "difficulty": 2,
+        "number": number,
+        "gasLimit": 30_000_000,
+        "gasUsed": 0,
+        "timestamp": number,
+        "extraData": vanity,
+        "mixHash": bytes(32),
+        "nonce": bytes(8),
+    }
     seal = PrivateKey(key).sign_msg_hash(keccak(rlp.encode(list(fields.values())))).to_bytes()
     texts = {name: hex(value) if isinstance(value, int) else to_hex(value) for name, value in fields.items()}
     return texts | {"extraData": to_hex(vanity + seal)}
@@ -276,8 +293,11 @@ def test_goquorums_qbft_votes_as_clique_does_and_its_blocks_tell_who_committed()
     proposes(client, nodes[0], nodes[4], False)
     assert client.told[-1] == ("istanbul_propose", addresses[4].lower(), False)
     nodes = records("clique", "goquorum")
-    client = Client(clique_getSnapshot={"number": 7, "signers": {}, "votes": None}, clique_proposals={},
-                    clique_getSigners=[account(1)])  # fmt: skip
+    client = Client(
+        clique_getSnapshot={"number": 7, "signers": {}, "votes": None},
+        clique_proposals={},
+        clique_getSigners=[account(1)],
+    )
     assert validators(client, nodes[0]).validators == ()
     proposes(client, nodes[0], nodes[4], True)
     assert client.told[-1][0] == "clique_propose"
@@ -286,8 +306,10 @@ def test_goquorums_qbft_votes_as_clique_does_and_its_blocks_tell_who_committed()
 def test_raft_promotes_a_learner_and_takes_off_its_list_who_is_to_vote_no_more() -> None:
     nodes = records("raft", "goquorum")
     roles = ["minter", "verifier", "verifier", "learner"]
-    members = [{"nodeId": node.identity.enode_key, "role": role, "raftId": str(number)}
-               for number, (node, role) in enumerate(zip(nodes, roles, strict=False), 1)]  # fmt: skip
+    members = [
+        {"nodeId": node.identity.enode_key, "role": role, "raftId": str(number)}
+        for number, (node, role) in enumerate(zip(nodes, roles, strict=False), 1)
+    ]
     client = Client(raft_cluster=members, eth_blockNumber="0x7")
     found = validators(client, nodes[0], blocks=100)
     assert (len(found.validators), found.needed, found.blocks) == (3, 1, 0)

@@ -107,9 +107,14 @@ def back_up(
         to_stop = [name for name in names if (stops_all or name == source) and name in pauses.running]
         stops_blocks = _check_pauses(network.plan, backup_rules, pauses, to_stop, online=online)
         backed_up = BackupSummary(
-            network=network.spec.name, mark=read_network_id(directory.path), genesis=genesis_digest(directory),
-            nodes=tuple(names), chain_of=source, made=made.isoformat(), version=__version__,
-        )  # fmt: skip
+            network=network.spec.name,
+            mark=read_network_id(directory.path),
+            genesis=genesis_digest(directory),
+            nodes=tuple(names),
+            chain_of=source,
+            made=made.isoformat(),
+            version=__version__,
+        )
         copied = _Copied(progress)
         with write_encrypted(path, lock, About(backed_up.network, backed_up.made), lambda: writer.size) as stream:
             writer = Writer(stream, copied.see)

@@ -163,8 +163,11 @@ class DocumentCollector:
                     unresolved = True
                     continue
                 agreement.resolve(ordinal, verified)
-                local.log("WARN", f"{node_name(ordinal)}: {verified.document.enode_key[:16]}… answers at that name, "
-                                  "so the other claim is refused")  # fmt: skip
+                local.log(
+                    "WARN",
+                    f"{node_name(ordinal)}: {verified.document.enode_key[:16]}… answers at that name, "
+                    "so the other claim is refused",
+                )
                 local.notify()
             if unresolved:
                 await asyncio.sleep(ASK_AGAIN_DELAY)

@@ -110,7 +110,7 @@ class Exchange:
         self.client = ExchangeClient(keys, resolver, tls=client_tls, clock=clock)
         self._local = LocalNode(
             settings, directory, self.client, log=log, set_waiting=set_waiting, reporter=reporter, clock=clock
-        )  # fmt: skip
+        )
         self._server = ExchangeServer(keys, self, clock=clock)
         self._file_updater = NodeFileUpdater(self._local, resolver, files_changed=files_changed)
         self._collector: DocumentCollector | None = None
@@ -452,9 +452,13 @@ async def replace(local: LocalNode, updater: MembershipUpdater | None, name: str
     if counts:
         last = max(members.admissions.revision_of(local.own.document.enode_key, ordinal), step.latest if step else 0)
         admission = Admission(
-            genesis=members.lock.genesis, ordinal=ordinal, old=old, enode_key=new.enode_key,
-            revision=max(local.now(), last + 1), by=local.own.document.enode_key,
-        )  # fmt: skip
+            genesis=members.lock.genesis,
+            ordinal=ordinal,
+            old=old,
+            enode_key=new.enode_key,
+            revision=max(local.now(), last + 1),
+            by=local.own.document.enode_key,
+        )
         if local.ordinal not in before.signed:
             members.admit(sign(admission, local.nodekey()), source=name, latest=local.latest)
     approvals = members.approvals(ordinal, old, new.enode_key)

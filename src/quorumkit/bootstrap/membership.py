@@ -158,9 +158,12 @@ class Membership:
             )
         check_revision(admission.revision, latest, source)
         return self.admissions.take(
-            admission, signed, existing=self.holder(admission.ordinal), others=self._others(admission.ordinal),
+            admission,
+            signed,
+            existing=self.holder(admission.ordinal),
+            others=self._others(admission.ordinal),
             source=source,
-        )  # fmt: skip
+        )
 
     def holder(self, ordinal: int) -> str | None:
         """The enode key of the node that has this ordinal, even if its document has not arrived yet."""
@@ -229,9 +232,13 @@ class Membership:
                 return endpoints
             p2p = Endpoint(addresses.get(document.ordinal, UNKNOWN_ADDRESS), document.p2p_port)
             return NodeEndpoints(
-                p2p=p2p, p2p_bind=p2p, rpc_bind=p2p, rpc_url="",
-                ports=document.ports, tm=managers.get(document.ordinal, document.tm),
-            )  # fmt: skip
+                p2p=p2p,
+                p2p_bind=p2p,
+                rpc_bind=p2p,
+                rpc_url="",
+                ports=document.ports,
+                tm=managers.get(document.ordinal, document.tm),
+            )
 
         current = [self.current[verified.document.ordinal].document for verified in lock]
         planned = plan(
@@ -439,9 +446,10 @@ class Replacements:
             if (step.ordinal, step.old, step.new) == (ordinal, old, new):
                 return self._approvals(step, index)
         signers = {
-            by for (by, at), (each, _) in self._pending.items()
+            by
+            for (by, at), (each, _) in self._pending.items()
             if at == ordinal and (each.old, each.enode_key) == (old, new)
-        }  # fmt: skip
+        }
         return _counted(self.current_validators, signers)
 
     def take(
@@ -493,9 +501,10 @@ class Replacements:
 
     def _apply(self, admission: Admission) -> None:
         agreeing = {
-            by: (each, signed) for (by, at), (each, signed) in self._pending.items()
+            by: (each, signed)
+            for (by, at), (each, signed) in self._pending.items()
             if at == admission.ordinal and (each.old, each.enode_key) == (admission.old, admission.enode_key)
-        }  # fmt: skip
+        }
         last = self.last(admission.ordinal)
         if last is not None:
             self.retired.add(last.new)

@@ -51,11 +51,14 @@ class ExchangeStore:
         self._denied_path = self._folder / "denied.json"
 
     def write_commitment(self, own: OwnCommitment) -> None:
-        self._write(self.commitment_path, {
-            "genesis": own.genesis,
-            "commitment": own.signed.model_dump(),
-            "documents": [verified.signed.model_dump() for verified in own.documents],
-        })  # fmt: skip
+        self._write(
+            self.commitment_path,
+            {
+                "genesis": own.genesis,
+                "commitment": own.signed.model_dump(),
+                "documents": [verified.signed.model_dump() for verified in own.documents],
+            },
+        )
 
     def read_commitment(self) -> OwnCommitment | None:
         """Raises:
@@ -71,11 +74,14 @@ class ExchangeStore:
             return OwnCommitment(str(value["genesis"]), Signed(**value["commitment"]), documents)
 
     def write_lock(self, lock: AgreedGenesis) -> None:
-        self._write(self.lock_path, {
-            "genesis": lock.genesis,
-            "documents": [verified.signed.model_dump() for verified in lock.documents],
-            "commitments": [signed.model_dump() for signed in lock.commitments],
-        })  # fmt: skip
+        self._write(
+            self.lock_path,
+            {
+                "genesis": lock.genesis,
+                "documents": [verified.signed.model_dump() for verified in lock.documents],
+                "commitments": [signed.model_dump() for signed in lock.commitments],
+            },
+        )
 
     def read_lock(self) -> AgreedGenesis | None:
         """Returns the lock; None before there is one.
@@ -130,21 +136,24 @@ class ExchangeStore:
         return dropped
 
     def write_members(self, membership: Membership) -> None:
-        self._write(self.members_path, {
-            "format": MEMBERS_FORMAT,
-            "steps": [
-                {
-                    "ordinal": step.ordinal,
-                    "old": step.old,
-                    "new": step.new,
-                    "own_word": step.by_operator,
-                    "signatures": [signed.model_dump() for _, signed in sorted(step.signatures.items())],
-                }
-                for step in membership.admissions.steps
-            ],
-            "pending": [signed.model_dump() for signed in membership.admissions.pending],
-            "documents": [signed.model_dump() for signed in membership.documents],
-        })  # fmt: skip
+        self._write(
+            self.members_path,
+            {
+                "format": MEMBERS_FORMAT,
+                "steps": [
+                    {
+                        "ordinal": step.ordinal,
+                        "old": step.old,
+                        "new": step.new,
+                        "own_word": step.by_operator,
+                        "signatures": [signed.model_dump() for _, signed in sorted(step.signatures.items())],
+                    }
+                    for step in membership.admissions.steps
+                ],
+                "pending": [signed.model_dump() for signed in membership.admissions.pending],
+                "documents": [signed.model_dump() for signed in membership.documents],
+            },
+        )
 
     def write_addresses(self, addresses: dict[int, str]) -> None:
         content = {"addresses": {str(key): value for key, value in addresses.items()}}

@@ -78,9 +78,17 @@ if TYPE_CHECKING:
 )
 @json_option
 def dashboard(
-    directory: NetworkDirectory, port: int | None, open_it: bool, abis: tuple[Path, ...], allow_actions: bool,
-    urls: tuple[str, ...], health_urls: tuple[str, ...], address: str, names: str, as_json: bool,
-) -> None:  # fmt: skip
+    directory: NetworkDirectory,
+    port: int | None,
+    open_it: bool,
+    abis: tuple[Path, ...],
+    allow_actions: bool,
+    urls: tuple[str, ...],
+    health_urls: tuple[str, ...],
+    address: str,
+    names: str,
+    as_json: bool,
+) -> None:
     """Show a network in the browser: its nodes, blocks and transactions, live.
 
     The page is read-only without --allow-actions, and served to this machine only. Ctrl-C stops the page, not the

@@ -127,9 +127,7 @@ def _explain_missing_accounts(directory: NetworkDirectory, spec: NetworkSpec) ->
 )
 @json_option
 @click.pass_obj
-def export(
-    directory: NetworkDirectory, folder: Path, form: str, password_file: Path | None, as_json: bool
-) -> None:  # fmt: skip
+def export(directory: NetworkDirectory, folder: Path, form: str, password_file: Path | None, as_json: bool) -> None:
     """Write the developer accounts' keys to DIR, encrypted. Existing keystore files get the new password.
 
     \b
@@ -171,8 +169,14 @@ def _password(file: Path | None) -> str:
 @click.argument("address")
 @click.argument("amount", nargs=-1, required=True)
 @directory_option
-@click.option("--timeout", type=click.FloatRange(min=1), default=TIMEOUT, show_default=True, metavar="SECONDS",
-              help="How long to wait for the block.")  # fmt: skip
+@click.option(
+    "--timeout",
+    type=click.FloatRange(min=1),
+    default=TIMEOUT,
+    show_default=True,
+    metavar="SECONDS",
+    help="How long to wait for the block.",
+)
 @json_option
 def faucet(address: str, amount: tuple[str, ...], directory: NetworkDirectory, timeout: float, as_json: bool) -> None:
     """Send ether to an account, and wait for the block.

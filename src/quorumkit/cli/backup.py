@@ -33,17 +33,23 @@ _HINT = f"--passphrase-file FILE, or {PASSPHRASE} in the environment"
 def passphrase_option(command: Callable[..., Any]) -> Callable[..., Any]:
     """Adds the option --passphrase-file."""
     return click.option(
-        "--passphrase-file", type=click.Path(path_type=Path, exists=True, dir_okay=False), metavar="FILE",
+        "--passphrase-file",
+        type=click.Path(path_type=Path, exists=True, dir_okay=False),
+        metavar="FILE",
         help=f"File whose first line is the passphrase.  [default: ${PASSPHRASE}, or you are asked]",
-    )(command)  # fmt: skip
+    )(command)
 
 
 def decryption_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Adds the options for decrypting a backup."""
     identity = click.option(
-        "--identity", "identities", type=click.Path(path_type=Path, exists=True, dir_okay=False), multiple=True,
-        metavar="FILE", help="A private key (age's or SSH's) that the backup is encrypted to.",
-    )  # fmt: skip
+        "--identity",
+        "identities",
+        type=click.Path(path_type=Path, exists=True, dir_okay=False),
+        multiple=True,
+        metavar="FILE",
+        help="A private key (age's or SSH's) that the backup is encrypted to.",
+    )
     return passphrase_option(identity(command))
 
 
@@ -116,18 +122,33 @@ class _Backup(click.Group):
 
 @click.group(cls=_Backup, invoke_without_command=True, subcommand_metavar="")
 @directory_argument
-@click.option("--to", type=click.Path(path_type=Path), metavar="FILE", required=True,
-              help="The new file, or a directory for a file named after the network and time.")  # fmt: skip
+@click.option(
+    "--to",
+    type=click.Path(path_type=Path),
+    metavar="FILE",
+    required=True,
+    help="The new file, or a directory for a file named after the network and time.",
+)
 @click.option("--node", "names", multiple=True, metavar="NODE", help="Back up only this node; can be repeated.")
 @click.option("--online", is_flag=True, help="Refuse if blocks would stop during the backup.")
-@click.option("--recipient", "recipients", multiple=True, metavar="KEY",
-              help="Encrypt to this public key (age1…, ssh-ed25519 …) instead of with a passphrase.")  # fmt: skip
+@click.option(
+    "--recipient",
+    "recipients",
+    multiple=True,
+    metavar="KEY",
+    help="Encrypt to this public key (age1…, ssh-ed25519 …) instead of with a passphrase.",
+)
 @passphrase_option
 @json_option
 def backup(
-    directory: NetworkDirectory, as_json: bool, to: Path, names: tuple[str, ...], online: bool,
-    recipients: tuple[str, ...], passphrase_file: Path | None,
-) -> None:  # fmt: skip
+    directory: NetworkDirectory,
+    as_json: bool,
+    to: Path,
+    names: tuple[str, ...],
+    online: bool,
+    recipients: tuple[str, ...],
+    passphrase_file: Path | None,
+) -> None:
     """Back up a network to one encrypted file: keys, chain and settings.
 
     The file contains keys, spec, genesis, chain and private payloads, with a digest of each file. The network may be
@@ -150,12 +171,20 @@ def backup(
     if made.late:
         warn(made.late)
     if as_json:
-        print_json({
-            "network": network.spec.name, "file": str(made.path.absolute()), "bytes": made.size,
-            "content_bytes": made.content, "seconds": round(made.seconds, 1), "nodes": made.backed_up.nodes,
-            "chain_of": made.backed_up.chain_of, "stopped": made.stopped, "stood_still": made.stood_still,
-            "warning": made.late,
-        })  # fmt: skip
+        print_json(
+            {
+                "network": network.spec.name,
+                "file": str(made.path.absolute()),
+                "bytes": made.size,
+                "content_bytes": made.content,
+                "seconds": round(made.seconds, 1),
+                "nodes": made.backed_up.nodes,
+                "chain_of": made.backed_up.chain_of,
+                "stopped": made.stopped,
+                "stood_still": made.stood_still,
+                "warning": made.late,
+            }
+        )
         return
     count = len(made.backed_up.nodes)
     print_done(
@@ -207,8 +236,13 @@ def verify(file: Path, identities: tuple[Path, ...], passphrase_file: Path | Non
 @click.command()
 @click.argument("file", type=click.Path(path_type=Path, exists=True, dir_okay=False))
 @directory_argument
-@click.option("--node", "names", multiple=True, metavar="NODE",
-              help="Restore only this lost node to the network in DIR; can be repeated.")  # fmt: skip
+@click.option(
+    "--node",
+    "names",
+    multiple=True,
+    metavar="NODE",
+    help="Restore only this lost node to the network in DIR; can be repeated.",
+)
 @click.option(
     "--runtime",
     type=click.Choice(["process", "compose", "kubernetes"]),
@@ -217,9 +251,14 @@ def verify(file: Path, identities: tuple[Path, ...], passphrase_file: Path | Non
 @decryption_options
 @json_option
 def restore(
-    directory: NetworkDirectory, file: Path, names: tuple[str, ...], runtime: str | None,
-    identities: tuple[Path, ...], passphrase_file: Path | None, as_json: bool,
-) -> None:  # fmt: skip
+    directory: NetworkDirectory,
+    file: Path,
+    names: tuple[str, ...],
+    runtime: str | None,
+    identities: tuple[Path, ...],
+    passphrase_file: Path | None,
+    as_json: bool,
+) -> None:
     """Restore a network from a backup to a new directory. Starts nothing.
 
     Every file is checked against its digest before the directory appears, and existing files are never overwritten. The
@@ -241,10 +280,15 @@ def restore(
             restored = restore_network(file, keys, directory, progress, runtime=runtime)
     backed_up = restored.checked.backed_up
     if as_json:
-        print_json({
-            "network": restored.spec.name, "directory": str(directory.path.absolute()), "nodes": restored.nodes,
-            "made": backed_up.made, "copies": [str(path) for path in restored.copies],
-        })  # fmt: skip
+        print_json(
+            {
+                "network": restored.spec.name,
+                "directory": str(directory.path.absolute()),
+                "nodes": restored.nodes,
+                "made": backed_up.made,
+                "copies": [str(path) for path in restored.copies],
+            }
+        )
         return
     print_done(
         f"{restored.spec.name}: {', '.join(restored.nodes)} restored to {directory.path}, as of {backed_up.made}"

@@ -27,11 +27,19 @@ if TYPE_CHECKING:
 @directory_argument
 @click.option("-w", "--watch", is_flag=True, help="Repeat the check until Ctrl-C or until the network is broken.")
 @click.option(
-    "--transactions", type=click.File("rb"), metavar="FILE",
+    "--transactions",
+    type=click.File("rb"),
+    metavar="FILE",
     help="File with hashes of acknowledged transactions, one per line: each must be in a block. `-` is standard input.",
-)  # fmt: skip
-@click.option("--timeout", type=click.FloatRange(min=0), default=10.0, show_default=True, metavar="SECONDS",
-              help="How long to wait for problems that may pass, such as a missing peer.")  # fmt: skip
+)
+@click.option(
+    "--timeout",
+    type=click.FloatRange(min=0),
+    default=10.0,
+    show_default=True,
+    metavar="SECONDS",
+    help="How long to wait for problems that may pass, such as a missing peer.",
+)
 @json_option
 def check(
     directory: NetworkDirectory, transactions: BinaryIO | None, timeout: float, *, watch: bool, as_json: bool
@@ -85,8 +93,10 @@ def show_checked(name: str, checked: Checked) -> None:
     """Prints the result of a check."""
     if checked.ok:
         found = f"; it contains all {checked.transactions} acknowledged transactions" if checked.transactions else ""
-        print_done(f"{name}: consistent: {len(checked.nodes)} nodes have the same chain up to block {checked.block} "
-             f"({checked.hash}){found}")  # fmt: skip
+        print_done(
+            f"{name}: consistent: {len(checked.nodes)} nodes have the same chain up to block {checked.block} "
+            f"({checked.hash}){found}"
+        )
         return
     print_line(f"{name}: BROKEN" if checked.is_broken else f"{name}: some checks failed")
     for line in _lines(checked):
@@ -174,8 +184,7 @@ def doctor(as_json: bool) -> None:
     multiple=True,
     help="With --rpc, in the same order: each node program's --health URL, for its transaction manager's key.",
 )
-@click.option("--timeout", type=click.FloatRange(min=1), default=TIMEOUT, show_default=True,
-              metavar="SECONDS")  # fmt: skip
+@click.option("--timeout", type=click.FloatRange(min=1), default=TIMEOUT, show_default=True, metavar="SECONDS")
 @json_option
 def verify(
     directory: NetworkDirectory, urls: tuple[str, ...], health_urls: tuple[str, ...], as_json: bool, timeout: float

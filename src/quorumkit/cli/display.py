@@ -127,11 +127,19 @@ def show_statuses(spec: NetworkSpec, statuses: Sequence[NodeStatus], *, as_json:
     print_table(
         ["NODE", "STATE", "ROLE", "BLOCK", "PEERS", "RPC", "PID", *(["VALIDATOR ADDRESS"] if votes else [])],
         [
-            [s.name, s.state, s.role, _or_dash(s.block), f"{_or_dash(s.peers)}/{s.expected_peers}", s.rpc_url,
-             _or_dash(s.pid), *([_or_dash(s.validator_address)] if votes else [])]
+            [
+                s.name,
+                s.state,
+                s.role,
+                _or_dash(s.block),
+                f"{_or_dash(s.peers)}/{s.expected_peers}",
+                s.rpc_url,
+                _or_dash(s.pid),
+                *([_or_dash(s.validator_address)] if votes else []),
+            ]
             for s in statuses
         ],
-    )  # fmt: skip
+    )
     show_beside(spec)
     for text, names in _by_text((each.name, text) for each in statuses for text in (each.error, each.trouble)).items():
         print_line(f"{', '.join(names)}: {text}")

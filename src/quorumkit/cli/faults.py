@@ -49,13 +49,19 @@ def fault() -> None:
 
 _names = click.argument("names", metavar="NODE...", nargs=-1, required=True)
 _for = click.option(
-    "--for", "seconds", type=click.FloatRange(min=0, min_open=True), metavar="SECONDS",
+    "--for",
+    "seconds",
+    type=click.FloatRange(min=0, min_open=True),
+    metavar="SECONDS",
     help="Heal the fault after this time; the command waits until then.",
-)  # fmt: skip
+)
 _processes = click.option(
-    "--process", "processes", metavar="NAME", multiple=True,
+    "--process",
+    "processes",
+    metavar="NAME",
+    multiple=True,
     help="Only this process of the node, such as `cometbft`; can be repeated.  [default: all]",
-)  # fmt: skip
+)
 
 
 def _fault_command(*options: _Decorator) -> Callable[[Callable[..., None]], click.Command]:
@@ -113,10 +119,15 @@ def partition(names: tuple[str, ...], seconds: float | None, **shared: Any) -> N
     _inject(Fault("partition", seconds=seconds), names, **shared)
 
 
-@_fault_command(click.option(
-    "--percent", type=click.FloatRange(0, 100, min_open=True), default=20.0, show_default=True,
-    help="Share of the time in which the node receives nothing.",
-))  # fmt: skip
+@_fault_command(
+    click.option(
+        "--percent",
+        type=click.FloatRange(0, 100, min_open=True),
+        default=20.0,
+        show_default=True,
+        help="Share of the time in which the node receives nothing.",
+    )
+)
 def loss(names: tuple[str, ...], percent: float, seconds: float | None, **shared: Any) -> None:
     """Add packet loss: nodes repeatedly lose all incoming peer traffic for a moment.
 
@@ -130,10 +141,17 @@ def loss(names: tuple[str, ...], percent: float, seconds: float | None, **shared
     _inject(Fault("loss", seconds=seconds, percent=percent), names, **shared)
 
 
-@_fault_command(click.option(
-    "--by", "late", type=WholeRange(10, 10_000), default=100, show_default=True, metavar="MS",
-    help="Milliseconds by which traffic from peers is delayed.",
-))  # fmt: skip
+@_fault_command(
+    click.option(
+        "--by",
+        "late",
+        type=WholeRange(10, 10_000),
+        default=100,
+        show_default=True,
+        metavar="MS",
+        help="Milliseconds by which traffic from peers is delayed.",
+    )
+)
 def delay(names: tuple[str, ...], late: int, seconds: float | None, **shared: Any) -> None:
     """Add latency: traffic from peers arrives late, as from another continent.
 
@@ -303,8 +321,15 @@ _SEEDS = 2**32
     metavar="S",
     help="Repeat the faults of this seed.  [default: random]",
 )
-@click.option("--load", "rate", type=click.FloatRange(0, 100, min_open=True), default=4.0, show_default=True,
-              metavar="RATE", help="Transactions per second to send meanwhile.")  # fmt: skip
+@click.option(
+    "--load",
+    "rate",
+    type=click.FloatRange(0, 100, min_open=True),
+    default=4.0,
+    show_default=True,
+    metavar="RATE",
+    help="Transactions per second to send meanwhile.",
+)
 @html_option
 @json_option
 def rehearse(
@@ -332,10 +357,14 @@ def rehearse(
     with ProgressLine(quiet=as_json) as progress:
         result = asyncio.run(
             rehearse_network(
-                network, progress, seed=chosen, rounds=rounds, rate=rate,
+                network,
+                progress,
+                seed=chosen,
+                rounds=rounds,
+                rate=rate,
                 report=(lambda each: None) if as_json else _show_round,
             )
-        )  # fmt: skip
+        )
     if html:
         from quorumkit.faults.rehearse import page_of
 

@@ -28,30 +28,68 @@ _MAX_ACCOUNTS = 500
 
 @click.command()
 @directory_argument
-@click.option("--rate", type=click.FloatRange(min=0, min_open=True, max=50_000), metavar="R",
-              help="Transactions per second.  [default: 100]")  # fmt: skip
+@click.option(
+    "--rate",
+    type=click.FloatRange(min=0, min_open=True, max=50_000),
+    metavar="R",
+    help="Transactions per second.  [default: 100]",
+)
 @click.option("--burst", type=WholeRange(1, 1_000_000), metavar="N", help="Instead of --rate: N transactions at once.")
 @click.option(
     "--seconds", type=click.FloatRange(min=0.1), metavar="S", help="How long to send, with --rate.  [default: 10]"
 )
-@click.option("--kind", type=click.Choice(["transfer", "storage", "erc20", "private"]), default="transfer",
-              show_default=True, help="Ether transfers, calls of a contract that stores a number, token transfers, or "
-              "calls of private contracts between two nodes.")  # fmt: skip
-@click.option("--accounts", type=WholeRange(1, _MAX_ACCOUNTS), default=100, show_default=True, metavar="A",
-              help="How many accounts send. They are created for the test.")  # fmt: skip
-@click.option("--to", "to", default="all", show_default=True, metavar="all|NODE",
-              help="The nodes to send to, separated by commas.")  # fmt: skip
-@click.option("--timeout", type=click.FloatRange(min=0, min_open=True), metavar="SECONDS",
-              help="How long to wait for a node, a party or a block before transactions count as lost.  "
-              "[default: 20]")  # fmt: skip
+@click.option(
+    "--kind",
+    type=click.Choice(["transfer", "storage", "erc20", "private"]),
+    default="transfer",
+    show_default=True,
+    help="Ether transfers, calls of a contract that stores a number, token transfers, or "
+    "calls of private contracts between two nodes.",
+)
+@click.option(
+    "--accounts",
+    type=WholeRange(1, _MAX_ACCOUNTS),
+    default=100,
+    show_default=True,
+    metavar="A",
+    help="How many accounts send. They are created for the test.",
+)
+@click.option(
+    "--to",
+    "to",
+    default="all",
+    show_default=True,
+    metavar="all|NODE",
+    help="The nodes to send to, separated by commas.",
+)
+@click.option(
+    "--timeout",
+    type=click.FloatRange(min=0, min_open=True),
+    metavar="SECONDS",
+    help="How long to wait for a node, a party or a block before transactions count as lost.  [default: 20]",
+)
 @html_option
-@click.option("--compare", nargs=2, type=click.Path(exists=True, dir_okay=False, path_type=Path),
-              metavar="A.json B.json", help="Compare two reports of --json; sends nothing.")  # fmt: skip
+@click.option(
+    "--compare",
+    nargs=2,
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    metavar="A.json B.json",
+    help="Compare two reports of --json; sends nothing.",
+)
 @json_option
 def load(
-    directory: NetworkDirectory, rate: float | None, burst: int | None, seconds: float | None, kind: str,
-    accounts: int, to: str, timeout: float | None, html: Path | None, compare: tuple[Path, Path] | None, as_json: bool,
-) -> None:  # fmt: skip
+    directory: NetworkDirectory,
+    rate: float | None,
+    burst: int | None,
+    seconds: float | None,
+    kind: str,
+    accounts: int,
+    to: str,
+    timeout: float | None,
+    html: Path | None,
+    compare: tuple[Path, Path] | None,
+    as_json: bool,
+) -> None:
     """Load-test a network: send transactions, and measure throughput and latency.
 
     Transactions are sent on schedule, even if nodes respond slowly. Latency is measured from the scheduled time
@@ -89,9 +127,14 @@ def load(
 
 
 def _load_from_options(
-    rate: float | None, burst: int | None, seconds: float | None, kind: str, accounts: int, to: str,
+    rate: float | None,
+    burst: int | None,
+    seconds: float | None,
+    kind: str,
+    accounts: int,
+    to: str,
     timeout: float | None,
-) -> Load:  # fmt: skip
+) -> Load:
     from quorumkit.loadtest.send import Load
 
     if burst is not None and (rate is not None or seconds is not None):
@@ -144,9 +187,11 @@ def _show(report: Report) -> None:
     )
     print_table(
         ["", "OFFERED", "SENT", "ACCEPTED", "INCLUDED", "FINAL"],
-        [[name, *(_number(value) for value in (c.offered, c.sent, c.accepted, c.included, c.finalized))]
-         for name, c in (("total", counts), ("per second", per_second))],
-    )  # fmt: skip
+        [
+            [name, *(_number(value) for value in (c.offered, c.sent, c.accepted, c.included, c.finalized))]
+            for name, c in (("total", counts), ("per second", per_second))
+        ],
+    )
     rows = [(f"to {what}", latency) for what, latency in (("a block", report.inclusion), ("final", report.finality))]
     rows += [(f"to a block, by {name}", node.inclusion) for name, node in report.nodes.items() if len(report.nodes) > 1]
     print_table(
@@ -179,6 +224,8 @@ def _show_comparison(before: Report, after: Report, *, as_json: bool) -> None:
         return
     print_table(
         ["", "A", "B", "B / A"],
-        [[row.what, _number(row.before), _number(row.after), "-" if row.ratio is None else f"{row.ratio:.2f}"]
-         for row in rows],
-    )  # fmt: skip
+        [
+            [row.what, _number(row.before), _number(row.after), "-" if row.ratio is None else f"{row.ratio:.2f}"]
+            for row in rows
+        ],
+    )

@@ -170,13 +170,21 @@ def _command(name: str, about: str, *, admits: bool) -> click.Command:
         is_flag=True,
         help="Continue even if blocks may stop, or fewer nodes may fail afterwards.",
     )
-    @click.option("--timeout", type=click.FloatRange(min=1), metavar="SECONDS",
-                  help="How long to wait for each node's votes.  [default: by period and number of nodes]")  # fmt: skip
+    @click.option(
+        "--timeout",
+        type=click.FloatRange(min=1),
+        metavar="SECONDS",
+        help="How long to wait for each node's votes.  [default: by period and number of nodes]",
+    )
     @json_option
     def command(
-        names: tuple[str, ...], directory: NetworkDirectory, dry_run: bool, force: bool, timeout: float | None,
+        names: tuple[str, ...],
+        directory: NetworkDirectory,
+        dry_run: bool,
+        force: bool,
+        timeout: float | None,
         as_json: bool,
-    ) -> None:  # fmt: skip
+    ) -> None:
         from quorumkit.operations.network import load_network
         from quorumkit.operations.validators import candidate_of, change_validators, preview_change
 

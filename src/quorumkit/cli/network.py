@@ -105,9 +105,15 @@ def build(
         directory = default_project()
     with ProgressLine(quiet=as_json) as progress:
         built = build_node_image(
-            progress, directory=directory, engine=engine, consensus=consensus, engine_binary=engine_binary, tag=tag,
-            base=base, again=again,
-        )  # fmt: skip
+            progress,
+            directory=directory,
+            engine=engine,
+            consensus=consensus,
+            engine_binary=engine_binary,
+            tag=tag,
+            base=base,
+            again=again,
+        )
     if as_json:
         print_json(built.to_json())
     else:
@@ -121,9 +127,12 @@ def build(
 @click.option("--consensus", type=CONSENSUS, required=True)
 @click.option("--name", required=True, help="The image's name, for messages.")
 @click.option(
-    "--engine-binary", type=click.Path(path_type=Path), envvar="QUORUMKIT_ENGINE_BINARY", required=True,
+    "--engine-binary",
+    type=click.Path(path_type=Path),
+    envvar="QUORUMKIT_ENGINE_BINARY",
+    required=True,
     help="The client in the image.",
-)  # fmt: skip
+)
 def check(engine: str, consensus: str, name: str, engine_binary: Path) -> None:
     """Check that the client in this image can run a network. The Helm chart does so before an upgrade.
 
@@ -306,7 +315,7 @@ def status(directory: NetworkDirectory, as_json: bool, watch: bool) -> None:
 @json_option
 def up(
     directory: NetworkDirectory, as_json: bool, verify: bool, timeout: float | None, restart: bool, **options: Any
-) -> None:  # fmt: skip
+) -> None:
     """Start a network, and create it first if it does not exist.
 
     Returns when every node is connected to all its peers and blocks advance. Safe to repeat on a running network.
@@ -374,19 +383,37 @@ def _advice(needed: NeededRestart, directory: NetworkDirectory) -> str:
 
 @click.command()
 @directory_argument
-@click.option("--engine-version", "version", metavar="VERSION",
-              help="The client's version.  [default: the version that this Quorumkit installs]")  # fmt: skip
-@click.option("--engine-binary", "binary", type=click.Path(path_type=Path), metavar="PATH",
-              help="The client binary to run from now on.")  # fmt: skip
+@click.option(
+    "--engine-version",
+    "version",
+    metavar="VERSION",
+    help="The client's version.  [default: the version that this Quorumkit installs]",
+)
+@click.option(
+    "--engine-binary",
+    "binary",
+    type=click.Path(path_type=Path),
+    metavar="PATH",
+    help="The client binary to run from now on.",
+)
 @click.option("--image", metavar="IMAGE", help="The image to run from now on, for nodes in containers.")
-@click.option("--timeout", type=click.FloatRange(min=1), metavar="SECONDS",
-              help="How long each node may take to be in sync again.  [default: 180]")  # fmt: skip
+@click.option(
+    "--timeout",
+    type=click.FloatRange(min=1),
+    metavar="SECONDS",
+    help="How long each node may take to be in sync again.  [default: 180]",
+)
 @dry_run_option
 @json_option
 def upgrade(
-    directory: NetworkDirectory, version: str | None, binary: Path | None, image: str | None, timeout: float | None,
-    dry_run: bool, as_json: bool,
-) -> None:  # fmt: skip
+    directory: NetworkDirectory,
+    version: str | None,
+    binary: Path | None,
+    image: str | None,
+    timeout: float | None,
+    dry_run: bool,
+    as_json: bool,
+) -> None:
     """Upgrade the nodes' client to another version or build, one node at a time.
 
     Blocks continue meanwhile. Nodes are upgraded from the last to the first, each only when the others are in sync. If

@@ -28,9 +28,11 @@ if TYPE_CHECKING:
 @click.argument("name", metavar="NODE")
 @directory_option
 @click.option(
-    "--through", type=click.Path(path_type=Path, file_okay=False), envvar="QUORUMKIT_NODE_DIR",
+    "--through",
+    type=click.Path(path_type=Path, file_okay=False),
+    envvar="QUORUMKIT_NODE_DIR",
     help="Sign as the node in this directory, in a network whose nodes exchange their identities.",
-)  # fmt: skip
+)
 @dry_run_option
 @json_option
 def replace(name: str, directory: NetworkDirectory, through: Path | None, dry_run: bool, as_json: bool) -> None:
@@ -111,8 +113,12 @@ def _replace_lost(directory: NetworkDirectory, name: str, *, dry_run: bool, as_j
 @click.option("--peer-prefix", required=True, help="Start of the nodes' host names, before a number from 0.")
 @click.option("--peer-suffix", default="", help="End of the host names, after the number.")
 @click.option("--spec", type=click.Path(exists=True, dir_okay=False, path_type=Path), required=True)
-@click.option("--keys", type=click.Path(exists=True, file_okay=False, path_type=Path), required=True,
-              help="Directory with each node's operator key.")  # fmt: skip
+@click.option(
+    "--keys",
+    type=click.Path(exists=True, file_okay=False, path_type=Path),
+    required=True,
+    help="Directory with each node's operator key.",
+)
 def vote_out(keep: int, total: int, peer_prefix: str, peer_suffix: str, spec: Path, keys: Path) -> None:
     """Vote out the validators among the last nodes, before a scale-down removes them.
 
@@ -205,9 +211,12 @@ def remove(name: str, directory: NetworkDirectory, force: bool, dry_run: bool, a
 
 @click.command("status")
 @click.argument(
-    "directory", metavar="[NODE_DIR]", required=False, type=click.Path(path_type=Path, file_okay=False),
+    "directory",
+    metavar="[NODE_DIR]",
+    required=False,
+    type=click.Path(path_type=Path, file_okay=False),
     envvar="QUORUMKIT_NODE_DIR",
-)  # fmt: skip
+)
 @json_option
 def node_status(directory: Path | None, as_json: bool) -> None:
     """Show what the node in this directory does and what it is waiting for. In a node's container, NODE_DIR is set.
@@ -249,10 +258,19 @@ def _key(text: str) -> tuple[str, str]:
 @click.command("vote")
 @click.argument("wish", metavar="add|remove|withdraw", type=click.Choice(["add", "remove", "withdraw"]))
 @click.argument("address")
-@click.option("--key", "keys", metavar="NAME=HEX", multiple=True,
-              help="A public key of the node to add; with `bft` its `validator` key is needed.")  # fmt: skip
-@click.option("--through", type=click.Path(path_type=Path, file_okay=False), envvar="QUORUMKIT_NODE_DIR",
-              help="The directory of the node that votes. In a node's container it is set.")  # fmt: skip
+@click.option(
+    "--key",
+    "keys",
+    metavar="NAME=HEX",
+    multiple=True,
+    help="A public key of the node to add; with `bft` its `validator` key is needed.",
+)
+@click.option(
+    "--through",
+    type=click.Path(path_type=Path, file_okay=False),
+    envvar="QUORUMKIT_NODE_DIR",
+    help="The directory of the node that votes. In a node's container it is set.",
+)
 @json_option
 def vote(wish: str, address: str, keys: tuple[str, ...], through: Path | None, as_json: bool) -> None:
     """Vote, as the node that runs here, on whether ADDRESS is to be a validator.

@@ -95,9 +95,15 @@ def _with_private_secrets(directory: NetworkDirectory) -> NetworkDirectory:
 
 
 directory_option = click.option(
-    "-d", "--dir", "directory", type=_Directory(), default=default_directory, show_default="., or mynet",
-    help="The network directory.", callback=lambda _context, _parameter, value: _with_private_secrets(value),
-)  # fmt: skip
+    "-d",
+    "--dir",
+    "directory",
+    type=_Directory(),
+    default=default_directory,
+    show_default="., or mynet",
+    help="The network directory.",
+    callback=lambda _context, _parameter, value: _with_private_secrets(value),
+)
 dry_run_option = click.option("--dry-run", is_flag=True, help="Only show what would be done, or why it is refused.")
 json_option = click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
 
@@ -110,9 +116,12 @@ def _check_report_directory(ctx: click.Context, param: click.Parameter, value: P
 
 
 html_option = click.option(
-    "--html", type=click.Path(dir_okay=False, path_type=Path), metavar="FILE", callback=_check_report_directory,
+    "--html",
+    type=click.Path(dir_okay=False, path_type=Path),
+    metavar="FILE",
+    callback=_check_report_directory,
     help="Also write the report as a self-contained HTML page.",
-)  # fmt: skip
+)
 
 
 def spec_options(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -120,48 +129,115 @@ def spec_options(command: Callable[..., Any]) -> Callable[..., Any]:
     a field of the spec have its name, with `__` for dots."""
     for option in reversed(
         [
-            click.option("-n", "--nodes", "nodes__validators", type=WholeRange(1, 1000), metavar="N",
-                         help="How many validators.  [default: 5]"),
-            click.option("--observers", "nodes__observers", type=WholeRange(0, 1000), metavar="M",
-                         help="How many observers: nodes that do not validate.  [default: 0]"),
+            click.option(
+                "-n",
+                "--nodes",
+                "nodes__validators",
+                type=WholeRange(1, 1000),
+                metavar="N",
+                help="How many validators.  [default: 5]",
+            ),
+            click.option(
+                "--observers",
+                "nodes__observers",
+                type=WholeRange(0, 1000),
+                metavar="M",
+                help="How many observers: nodes that do not validate.  [default: 0]",
+            ),
             click.option("--chain-id", type=WHOLE_NUMBER, metavar="ID", help="Chain id.  [default: 1337]"),
-            click.option("--free-gas", "genesis__free_gas", is_flag=True, default=None,
-                         help="Gas is free, always.  "
-                              f"[default: with bft; with {ALWAYS_FREE} always]"),
-            click.option("--period", "consensus__period", type=WHOLE_NUMBER, metavar="SECONDS",
-                         help="Seconds between blocks.  [default: 1]"),
+            click.option(
+                "--free-gas",
+                "genesis__free_gas",
+                is_flag=True,
+                default=None,
+                help=f"Gas is free, always.  [default: with bft; with {ALWAYS_FREE} always]",
+            ),
+            click.option(
+                "--period",
+                "consensus__period",
+                type=WHOLE_NUMBER,
+                metavar="SECONDS",
+                help="Seconds between blocks.  [default: 1]",
+            ),
             click.option("--name", metavar="NAME", help="Name of the network.  [default: the directory's]"),
-            click.option("--runtime", type=click.Choice(["process", "compose", "kubernetes"]),
-                         help="Where the nodes run.  [default: process]"),
-            click.option("--exchange", "--no-shared-data", "identities", flag_value="exchanged",
-                         help="Each node creates its own keys; the nodes agree on the genesis over HTTP."),
-            click.option("--engine", "engine__kind", type=ENGINE,
-                         help=f"The client that implements a node.  [default: {DEFAULT_ENGINE}]"),
-            click.option("--consensus", "consensus__kind", type=CONSENSUS,
-                         help=f"The consensus protocol.  [default: {DEFAULT_CONSENSUS}]"),
-            click.option("--accounts", type=WholeRange(0, 1000), metavar="N",
-                         help="How many developer accounts hold ether, with keys that `quorumkit accounts` shows.  "
-                              "[default: 10; with --exchange or another runtime none]"),
-            click.option("--balance", type=WEI, metavar="AMOUNT",
-                         help="Balance of each developer account.  [default: 10000 ether]"),
-            click.option("--mnemonic", metavar="WORDS",
-                         help="Mnemonic of the developer accounts: the words, a file, - to be asked, or `test` for "
-                              "that of anvil and Hardhat.  [default: $QUORUMKIT_MNEMONIC, or a new one]"),
-            click.option("--alloc", "genesis__alloc", type=click.Path(path_type=Path, exists=True, dir_okay=False),
-                         metavar="FILE",
-                         help="Accounts and contracts of the first block: from `quorumkit export state --as alloc`, "
-                              "or another network's genesis."),
-            click.option("--engine-binary", "binary", type=click.Path(path_type=Path), metavar="PATH",
-                         help="A client binary to use instead of building one."),
-            click.option("--private", is_flag=True, default=None,
-                         help=f"Support private transactions.  [default: only with {PRIVATE_BY_DEFAULT}]"),
-            click.option("--transaction-manager", "transaction_manager__kind",
-                         type=click.Choice(["builtin", "tessera"]),
-                         help="Stores private payloads; also switches private transactions on.  [default: builtin]"),
-            click.option("--tm-binary", type=click.Path(path_type=Path), metavar="PATH",
-                         help="Tessera's bin/tessera, or a .jar of it.  [default: the tessera on PATH]"),
+            click.option(
+                "--runtime",
+                type=click.Choice(["process", "compose", "kubernetes"]),
+                help="Where the nodes run.  [default: process]",
+            ),
+            click.option(
+                "--exchange",
+                "--no-shared-data",
+                "identities",
+                flag_value="exchanged",
+                help="Each node creates its own keys; the nodes agree on the genesis over HTTP.",
+            ),
+            click.option(
+                "--engine",
+                "engine__kind",
+                type=ENGINE,
+                help=f"The client that implements a node.  [default: {DEFAULT_ENGINE}]",
+            ),
+            click.option(
+                "--consensus",
+                "consensus__kind",
+                type=CONSENSUS,
+                help=f"The consensus protocol.  [default: {DEFAULT_CONSENSUS}]",
+            ),
+            click.option(
+                "--accounts",
+                type=WholeRange(0, 1000),
+                metavar="N",
+                help="How many developer accounts hold ether, with keys that `quorumkit accounts` shows.  "
+                "[default: 10; with --exchange or another runtime none]",
+            ),
+            click.option(
+                "--balance",
+                type=WEI,
+                metavar="AMOUNT",
+                help="Balance of each developer account.  [default: 10000 ether]",
+            ),
+            click.option(
+                "--mnemonic",
+                metavar="WORDS",
+                help="Mnemonic of the developer accounts: the words, a file, - to be asked, or `test` for "
+                "that of anvil and Hardhat.  [default: $QUORUMKIT_MNEMONIC, or a new one]",
+            ),
+            click.option(
+                "--alloc",
+                "genesis__alloc",
+                type=click.Path(path_type=Path, exists=True, dir_okay=False),
+                metavar="FILE",
+                help="Accounts and contracts of the first block: from `quorumkit export state --as alloc`, "
+                "or another network's genesis.",
+            ),
+            click.option(
+                "--engine-binary",
+                "binary",
+                type=click.Path(path_type=Path),
+                metavar="PATH",
+                help="A client binary to use instead of building one.",
+            ),
+            click.option(
+                "--private",
+                is_flag=True,
+                default=None,
+                help=f"Support private transactions.  [default: only with {PRIVATE_BY_DEFAULT}]",
+            ),
+            click.option(
+                "--transaction-manager",
+                "transaction_manager__kind",
+                type=click.Choice(["builtin", "tessera"]),
+                help="Stores private payloads; also switches private transactions on.  [default: builtin]",
+            ),
+            click.option(
+                "--tm-binary",
+                type=click.Path(path_type=Path),
+                metavar="PATH",
+                help="Tessera's bin/tessera, or a .jar of it.  [default: the tessera on PATH]",
+            ),
         ]
-    ):  # fmt: skip
+    ):
         command = option(command)
     return command
 

@@ -186,9 +186,14 @@ def run_for_output(command: Command) -> subprocess.CompletedProcess[str]:
 
     try:
         return subprocess.run(
-            command.arguments, cwd=command.directory, env=_environment(command), capture_output=True, check=False,
-            encoding="utf-8", errors="replace",
-        )  # fmt: skip
+            command.arguments,
+            cwd=command.directory,
+            env=_environment(command),
+            capture_output=True,
+            check=False,
+            encoding="utf-8",
+            errors="replace",
+        )
     except OSError as error:
         raise _cannot_run(command, error) from None
 

@@ -31,46 +31,78 @@ def exchange_options(command: Callable[..., Any]) -> Callable[..., Any]:
         ("--exchange", {"is_flag": True}, "Agree on the genesis over HTTP: the nodes share only a secret."),
         ("--join-secret-file", {"type": _file()}, "File with the join secret, which is the same on all nodes."),
         ("--peers", {"metavar": "LIST"}, "All nodes in order, including this one: HOST[:PORT],HOST[:PORT],…"),
-        ("--peer-prefix", {"metavar": "TEXT"},
-         "Instead of --peers: the start of all nodes' host names, before their number."),
+        (
+            "--peer-prefix",
+            {"metavar": "TEXT"},
+            "Instead of --peers: the start of all nodes' host names, before their number.",
+        ),
         ("--peer-suffix", {"metavar": "TEXT", "default": ""}, "The end of the host names, such as a domain."),
-        ("--first-index", {"type": WholeRange(0, 1), "default": 1, "show_default": True},
-         "The number in the first node's name: 0 for the pods of a StatefulSet."),
+        (
+            "--first-index",
+            {"type": WholeRange(0, 1), "default": 1, "show_default": True},
+            "The number in the first node's name: 0 for the pods of a StatefulSet.",
+        ),
         ("--ordinal", {"type": WholeRange(1, 2000)}, "The number of this node, from 1."),
-        ("--node-name", {"metavar": "NAME"}, "Instead of --ordinal: the name, as in --peers or with the prefix.  "
-         "[default: this machine's host name]"),
-        ("--host", {"metavar": "HOST"},
-         "The host name or address of this node for the others.  [default: from --peers or the prefix]"),
+        (
+            "--node-name",
+            {"metavar": "NAME"},
+            "Instead of --ordinal: the name, as in --peers or with the prefix.  [default: this machine's host name]",
+        ),
+        (
+            "--host",
+            {"metavar": "HOST"},
+            "The host name or address of this node for the others.  [default: from --peers or the prefix]",
+        ),
         ("--spec", {"type": _file(exists=True)}, "The network's quorumkit.yaml; or these options:"),
         ("--nodes", {"type": WholeRange(1, 1000), "metavar": "N"}, "How many validators.  [default: 5]"),
         ("--observers", {"type": WholeRange(0, 1000), "metavar": "M"}, "How many observers."),
-        ("--agreed-nodes", {"type": WholeRange(1, 2000), "metavar": "N"},
-         "For a node that joins later: how many nodes the network was created with, if --spec now has more."),
+        (
+            "--agreed-nodes",
+            {"type": WholeRange(1, 2000), "metavar": "N"},
+            "For a node that joins later: how many nodes the network was created with, if --spec now has more.",
+        ),
         ("--engine", {"type": ENGINE}, f"The client.  [default: {DEFAULT_ENGINE}]"),
         ("--consensus", {"type": CONSENSUS}, f"Consensus kind.  [default: {DEFAULT_CONSENSUS}]"),
         ("--chain-id", {"type": WHOLE_NUMBER, "metavar": "ID"}, "Chain id.  [default: 1337]"),
         ("--free-gas", {"is_flag": True, "default": None}, "Gas is free, always."),
         ("--period", {"type": WHOLE_NUMBER, "metavar": "SECONDS"}, "Seconds between blocks.  [default: 1]"),
         ("--network-name", {"metavar": "NAME"}, "Name of the network.  [default: quorum]"),
-        ("--exchange-bind", {"metavar": "HOST:PORT", "default": f"0.0.0.0:{EXCHANGE_PORT}", "show_default": True},
-         "Where to serve the exchange. The port is also the default for nodes in --peers."),
-        ("--p2p-bind", {"metavar": "HOST:PORT", "default": f"0.0.0.0:{P2P_PORT}", "show_default": True},
-         "Where the client listens for peers."),
+        (
+            "--exchange-bind",
+            {"metavar": "HOST:PORT", "default": f"0.0.0.0:{EXCHANGE_PORT}", "show_default": True},
+            "Where to serve the exchange. The port is also the default for nodes in --peers.",
+        ),
+        (
+            "--p2p-bind",
+            {"metavar": "HOST:PORT", "default": f"0.0.0.0:{P2P_PORT}", "show_default": True},
+            "Where the client listens for peers.",
+        ),
         ("--p2p-port", {"type": WholeRange(1, 65535)}, "The port for others to dial.  [default: that of --p2p-bind]"),
-        *((f"--{name}-port", {"type": WholeRange(1, 65535), "default": port.number, "show_default": True},
-           port.about) for name, port in named_ports().items()),
-        ("--tm-bind", {"metavar": "HOST:PORT", "default": f"0.0.0.0:{TM_PORT}", "show_default": True},
-         "Where the transaction manager listens for its peers, if there is one."),
-        ("--rpc-bind", {"metavar": "HOST:PORT", "default": f"127.0.0.1:{RPC_PORT}", "show_default": True},
-         "Where the client serves JSON-RPC."),
+        *(
+            (f"--{name}-port", {"type": WholeRange(1, 65535), "default": port.number, "show_default": True}, port.about)
+            for name, port in named_ports().items()
+        ),
+        (
+            "--tm-bind",
+            {"metavar": "HOST:PORT", "default": f"0.0.0.0:{TM_PORT}", "show_default": True},
+            "Where the transaction manager listens for its peers, if there is one.",
+        ),
+        (
+            "--rpc-bind",
+            {"metavar": "HOST:PORT", "default": f"127.0.0.1:{RPC_PORT}", "show_default": True},
+            "Where the client serves JSON-RPC.",
+        ),
         ("--rpc-url", {"metavar": "URL"}, "The JSON-RPC URL for users."),
-        ("--rpc-names", {"metavar": "LIST", "default": ""},
-         "Additional host names to accept for JSON-RPC, separated by commas.  [default: localhost and --host]"),
+        (
+            "--rpc-names",
+            {"metavar": "LIST", "default": ""},
+            "Additional host names to accept for JSON-RPC, separated by commas.  [default: localhost and --host]",
+        ),
         ("--hosts-file", {"type": _file()}, "A hosts(5) file to look up names in first. Read at each look-up."),
         ("--tls-cert", {"type": _file()}, "TLS for the exchange: this node's certificate (PEM)."),
         ("--tls-key", {"type": _file()}, "The certificate's key (PEM)."),
         ("--tls-ca", {"type": _file()}, "The authority that signed all nodes' certificates (PEM)."),
-    ]  # fmt: skip
+    ]
     for name, more, text in reversed(options):
         variable = "QUORUMKIT_" + name.removeprefix("--").upper().replace("-", "_")
         names = [name, "validators"] if name == "--nodes" else [name]
@@ -88,21 +120,31 @@ def exchange_options(command: Callable[..., Any]) -> Callable[..., Any]:
     "--health", metavar="HOST:PORT", envvar="QUORUMKIT_HEALTH", help="Serve /healthz, /readyz and /metrics there."
 )
 @click.option(
-    "--health-names", metavar="LIST", default="", envvar="QUORUMKIT_HEALTH_NAMES",
+    "--health-names",
+    metavar="LIST",
+    default="",
+    envvar="QUORUMKIT_HEALTH_NAMES",
     help="Additional host names to accept, separated by commas; * accepts any.  [default: those of the nodes]",
-)  # fmt: skip
+)
 @click.option(
-    "--remote", metavar="HOST:PORT", envvar="QUORUMKIT_REMOTE",
+    "--remote",
+    metavar="HOST:PORT",
+    envvar="QUORUMKIT_REMOTE",
     help="Accept votes about validators at this address, from clients with the key in --remote-key-file.",
-)  # fmt: skip
+)
 @click.option(
-    "--remote-key-file", type=click.Path(path_type=Path), envvar="QUORUMKIT_REMOTE_KEY_FILE", metavar="FILE",
+    "--remote-key-file",
+    type=click.Path(path_type=Path),
+    envvar="QUORUMKIT_REMOTE_KEY_FILE",
+    metavar="FILE",
     help="File with a secret that only this node and its operator know.",
-)  # fmt: skip
+)
 @click.option(
-    "--gateway", type=click.Path(path_type=Path), metavar="FILE",
+    "--gateway",
+    type=click.Path(path_type=Path),
+    metavar="FILE",
     help="Also run HAProxy with this configuration file; needs --health.",
-)  # fmt: skip
+)
 @click.option(
     "--engine-binary", type=click.Path(path_type=Path), envvar="QUORUMKIT_ENGINE_BINARY", help="The client to run."
 )
@@ -128,7 +170,7 @@ def run_(
     ready_descriptor: int | None,
     exchange: bool,
     **given: Any,
-) -> None:  # fmt: skip
+) -> None:
     """Run the nodes in these directories until SIGTERM, and restart them after failures.
 
     With --exchange the directory may be empty: the node creates its keys there, and agrees on the genesis with the

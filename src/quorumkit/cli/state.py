@@ -22,8 +22,9 @@ if TYPE_CHECKING:
 @click.command()
 @click.argument("first", type=click.Path(path_type=Path, exists=True))
 @click.argument("second", type=click.Path(path_type=Path, exists=True))
-@click.option("--all", "everything", is_flag=True,
-              help="Include the clients' system contracts, which change with each block.")  # fmt: skip
+@click.option(
+    "--all", "everything", is_flag=True, help="Include the clients' system contracts, which change with each block."
+)
 @json_option
 def diff(first: Path, second: Path, *, everything: bool, as_json: bool) -> None:
     """Compare two exported states, account by account.
@@ -119,8 +120,12 @@ def export() -> None:
 
 @export.command()
 @directory_argument
-@click.option("--to", type=click.Path(path_type=Path, dir_okay=False), metavar="FILE",
-              help="The new file.  [default: NETWORK-BLOCK.state, here]")  # fmt: skip
+@click.option(
+    "--to",
+    type=click.Path(path_type=Path, dir_okay=False),
+    metavar="FILE",
+    help="The new file.  [default: NETWORK-BLOCK.state, here]",
+)
 @click.option(
     "--height", type=WholeRange(min=0), metavar="BLOCK", help="The state after this block.  [default: the newest]"
 )
@@ -128,9 +133,13 @@ def export() -> None:
     "--node", metavar="NODE", help="Read the state from this node.  [default: the first node that has all of it]"
 )
 @click.option(
-    "--as", "form", type=click.Choice(["state", "alloc"]), default="state", show_default=True,
+    "--as",
+    "form",
+    type=click.Choice(["state", "alloc"]),
+    default="state",
+    show_default=True,
     help="The format. `alloc`: accounts for the first block of another network, `genesis.alloc` in its spec.",
-)  # fmt: skip
+)
 @json_option
 def state(
     directory: NetworkDirectory, to: Path | None, height: int | None, node: str | None, form: str, *, as_json: bool

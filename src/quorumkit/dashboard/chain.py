@@ -459,8 +459,10 @@ def read_interfaces(paths: Sequence[Path]) -> Interfaces:
 def _files(directory: Path) -> list[Path]:
     files = sorted(path for path in directory.rglob("*") if path.suffix in (".json", ".abi") and path.is_file())
     if len(files) > _MAX_FILES:
-        raise UsageError(f"--abi {directory}: {len(files)} JSON files below it, more than {_MAX_FILES}",
-                         hint="name the directory of the artifacts alone")  # fmt: skip
+        raise UsageError(
+            f"--abi {directory}: {len(files)} JSON files below it, more than {_MAX_FILES}",
+            hint="name the directory of the artifacts alone",
+        )
     return files
 
 

@@ -153,10 +153,15 @@ class LiveNetwork:
             nodes = self._nodes
             names = addresses_of(nodes.statuses)
             current = snapshot(
-                nodes.about, nodes.statuses, trouble=nodes.trouble, final=self.blocks.final, names=names,
+                nodes.about,
+                nodes.statuses,
+                trouble=nodes.trouble,
+                final=self.blocks.final,
+                names=names,
                 incidents=nodes.incidents.to_json(),
-                votes=self._votes.current, under_way=self.actions.under_way if self.actions else None,
-            )  # fmt: skip
+                votes=self._votes.current,
+                under_way=self.actions.under_way if self.actions else None,
+            )
             self._state = self.changes.count, json.dumps(current).encode()
         return self._state[1]
 
@@ -196,10 +201,16 @@ class _StandardError:
 
 
 def snapshot(
-    about: About, statuses: Sequence[NodeStatus], *, trouble: str | None = None, final: int | None = None,
-    names: Mapping[str, str], incidents: Sequence[Mapping[str, Any]] = (), votes: Mapping[str, Any] | None = None,
+    about: About,
+    statuses: Sequence[NodeStatus],
+    *,
+    trouble: str | None = None,
+    final: int | None = None,
+    names: Mapping[str, str],
+    incidents: Sequence[Mapping[str, Any]] = (),
+    votes: Mapping[str, Any] | None = None,
     under_way: Mapping[str, str] | None = None,
-) -> dict[str, Any]:  # fmt: skip
+) -> dict[str, Any]:
     """Returns the network's state for the page. `trouble` is the error if the nodes' statuses are unknown, `final` the
     newest final block, `names` the nodes' names by address; `incidents` see `IncidentLog.to_json`, `votes` see
     `Votes.current`; `under_way` has the current actions, None for a read-only page."""

@@ -265,9 +265,13 @@ def watching_at(urls: Sequence[str], health_urls: Sequence[str], interfaces: Int
 
 
 async def serve_dashboard(
-    watching: LiveNetwork, *, port: int | None, address: str = LOOPBACK, names: Collection[str] = (),
+    watching: LiveNetwork,
+    *,
+    port: int | None,
+    address: str = LOOPBACK,
+    names: Collection[str] = (),
     serving: Callable[[str], None],
-) -> None:  # fmt: skip
+) -> None:
     """Serves the page until SIGTERM or Ctrl-C, by default at the first free port from 4545 on. Calls `serving` with the
     URL once the page is up. `names` are additional host names to accept; `localhost` and IP addresses always work.
 

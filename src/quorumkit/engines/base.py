@@ -207,9 +207,15 @@ class Driver(Protocol):
         ...
 
     async def propose(
-        self, rpc: Rpc, directory: Path, record: NodeRecord, candidate: str, keys: Mapping[str, str],
-        *, admits: bool | None,
-    ) -> None:  # fmt: skip
+        self,
+        rpc: Rpc,
+        directory: Path,
+        record: NodeRecord,
+        candidate: str,
+        keys: Mapping[str, str],
+        *,
+        admits: bool | None,
+    ) -> None:
         """Casts this validator's vote to add (`admits=True`) or remove the validator with the address `candidate`.
         `keys` are the candidate's public keys (`PublicIdentity.further_keys`), needed only to add it. `admits=None`
         withdraws an earlier vote, if there is one. Returns once the client has accepted the vote. Can be repeated

@@ -151,9 +151,15 @@ def find_kept(profile: EngineProfile, version: str, image: str) -> Binary | None
 
 
 def take_from_image(
-    image: str, inside: str, profile: EngineProfile, version: str,
-    *, name: str, version_line: re.Pattern[str], progress: Progress,
-) -> Binary:  # fmt: skip
+    image: str,
+    inside: str,
+    profile: EngineProfile,
+    version: str,
+    *,
+    name: str,
+    version_line: re.Pattern[str],
+    progress: Progress,
+) -> Binary:
     """Copies a client out of an image into the user's cache, with the installed container engine.
 
     Raises:
@@ -222,9 +228,14 @@ class GoInstaller:
     """
 
     def __init__(
-        self, client: GoProgram, helpers: Sequence[GoProgram], check_named: Callable[[Path, str | None], Binary],
-        check_beside: Callable[[Path, GoProgram], Binary] | None = None, *, what_for: str,
-    ) -> None:  # fmt: skip
+        self,
+        client: GoProgram,
+        helpers: Sequence[GoProgram],
+        check_named: Callable[[Path, str | None], Binary],
+        check_beside: Callable[[Path, GoProgram], Binary] | None = None,
+        *,
+        what_for: str,
+    ) -> None:
         """`what_for` names the networks that use the programs. `check_named` and `check_beside` check binaries that the
         user selected."""
         self._client = client

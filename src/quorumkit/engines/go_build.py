@@ -312,9 +312,15 @@ def _compile_with(
     command += [f"-ldflags={program.ldflags}{' -linkmode=external -extldflags=-static' if c else ''}"]
     tail: list[str] = []
     with subprocess.Popen(
-        [*command, "-o", str(output), program.package], cwd=folder, env=environment, encoding="utf-8",
-        errors="replace", stdin=subprocess.DEVNULL, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE,
-    ) as process:  # fmt: skip
+        [*command, "-o", str(output), program.package],
+        cwd=folder,
+        env=environment,
+        encoding="utf-8",
+        errors="replace",
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.DEVNULL,
+        stderr=subprocess.PIPE,
+    ) as process:
         assert process.stderr is not None
         compiled = 0
         try:

@@ -139,10 +139,14 @@ class Interfaces:
             try:
                 values = iter(_read([each for each in entry.inputs if not each.indexed], _bytes(data)))
                 indexed = iter(topics[1:])
-                return Decoded(entry.name, entry.signature, tuple(
-                    (each.name, each.type, _indexed(each, next(indexed)) if each.indexed else next(values))
-                    for each in entry.inputs
-                ))  # fmt: skip
+                return Decoded(
+                    entry.name,
+                    entry.signature,
+                    tuple(
+                        (each.name, each.type, _indexed(each, next(indexed)) if each.indexed else next(values))
+                        for each in entry.inputs
+                    ),
+                )
             except ValueError:
                 continue
         return None

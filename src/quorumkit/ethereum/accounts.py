@@ -302,9 +302,14 @@ def _derived_key(keystore: Mapping[str, Any], password: bytes) -> bytes:
         if crypto["kdf"] != "scrypt" or 128 * n * r > _MAX_MEMORY or not 0 < p <= _MAX_PASSES:
             raise ValueError("unsupported KDF (only scrypt with usual costs is supported)")
         derived = hashlib.scrypt(
-            password, salt=bytes.fromhex(parameters["salt"]), n=n, r=r, p=p,
-            maxmem=2 * _MAX_MEMORY, dklen=_KEY_BYTES,
-        )  # fmt: skip
+            password,
+            salt=bytes.fromhex(parameters["salt"]),
+            n=n,
+            r=r,
+            p=p,
+            maxmem=2 * _MAX_MEMORY,
+            dklen=_KEY_BYTES,
+        )
         expected = keccak256(derived[16:32] + bytes.fromhex(crypto["ciphertext"]))
         mac = bytes.fromhex(crypto["mac"])
     except (KeyError, TypeError, OverflowError):

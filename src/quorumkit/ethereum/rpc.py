@@ -116,9 +116,14 @@ class IpcRpc:
     """A connection to a client's unix socket. Create it with `connect`."""
 
     def __init__(
-        self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, where: str,
-        *, encode: Callable[[Any], bytes] = _encoded, decode: Callable[[bytes], Any] = parse_answer,
-    ) -> None:  # fmt: skip
+        self,
+        reader: asyncio.StreamReader,
+        writer: asyncio.StreamWriter,
+        where: str,
+        *,
+        encode: Callable[[Any], bytes] = _encoded,
+        decode: Callable[[bytes], Any] = parse_answer,
+    ) -> None:
         self._encode = encode
         self._decode = decode
         self._reader = reader
@@ -136,9 +141,13 @@ class IpcRpc:
 
     @classmethod
     async def connect(
-        cls, path: Path, *, where: str | None = None,
-        encode: Callable[[Any], bytes] = _encoded, decode: Callable[[bytes], Any] = parse_answer,
-    ) -> Self:  # fmt: skip
+        cls,
+        path: Path,
+        *,
+        where: str | None = None,
+        encode: Callable[[Any], bytes] = _encoded,
+        decode: Callable[[bytes], Any] = parse_answer,
+    ) -> Self:
         """Connects to a socket. `where` names the client in errors. Callers that exchange megabytes can pass faster
         JSON functions than the standard library's; `decode` raises a ValueError for invalid JSON.
 

@@ -466,10 +466,14 @@ class FaultInjection:
                     "INFO", "repaired the database after an injected fault that was active when the node program ended"
                 )
         subject = FaultTarget(
-            node.status, ports=lambda: node.record.endpoints.peer_ports, stop=node.stop, start=node.start,
-            is_to_run=lambda: node.is_to_run, directory=node.directory,
+            node.status,
+            ports=lambda: node.record.endpoints.peer_ports,
+            stop=node.stop,
+            start=node.start,
+            is_to_run=lambda: node.is_to_run,
+            directory=node.directory,
             database=lambda: node.record.engine_profile.chain,
-        )  # fmt: skip
+        )
         faults = self._faults[node] = Faults(subject, node.changed)
         node.processes_changed.append(faults.processes_changed)
 

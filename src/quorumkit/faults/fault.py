@@ -43,11 +43,14 @@ class Fault:
         Raises:
             TypeError, ValueError: the value is not a fault.
         """
-        fault = cls(**value | {
-            "processes": tuple(map(str, value.get("processes", ()))),
-            "apart": tuple(map(str, value.get("apart", ()))),
-            "kept": frozenset((str(local), str(remote)) for local, remote in value.get("kept", ())),
-        })  # fmt: skip
+        fault = cls(
+            **value
+            | {
+                "processes": tuple(map(str, value.get("processes", ()))),
+                "apart": tuple(map(str, value.get("apart", ()))),
+                "kept": frozenset((str(local), str(remote)) for local, remote in value.get("kept", ())),
+            }
+        )
         if fault.kind not in KINDS:
             raise ValueError(f"no fault {fault.kind!r}")
         if (fault.seconds is not None and not fault.seconds > 0) or not 0 < fault.percent <= 100:

@@ -84,8 +84,11 @@ def _check_time_stays(network: Network, statuses: Iterable[NodeStatus], chosen: 
         UsageError: too many validators' clocks would be ahead.
     """
     validators = [status for status in statuses if status.role == "validator"]
-    ahead = [each for each in validators
-             if each.name in chosen or each.faults.get("clock", {}).get("ahead", 0) > _AHEAD_TOGETHER]  # fmt: skip
+    ahead = [
+        each
+        for each in validators
+        if each.name in chosen or each.faults.get("clock", {}).get("ahead", 0) > _AHEAD_TOGETHER
+    ]
     maximum = consensus_of(network.spec.consensus.kind).tolerated_faults(len(validators))
     if len(ahead) > maximum:
         few = f"no more than {maximum} ahead, or all " if maximum else "them ahead "
@@ -113,12 +116,15 @@ async def _partition(network: OpenNetwork, fault: Fault, chosen: list[str]) -> N
     if not links:
         raise NotRunningError(f"{network.spec.name}: not running", hint="start it: quorumkit up")
     kept = connections_to_keep([chosen, others], links)
-    await _put(network, {
-        name: Fault(
-            "partition", seconds=fault.seconds, kept=kept[name], apart=tuple(others if name in chosen else chosen)
-        )
-        for name in links
-    })  # fmt: skip
+    await _put(
+        network,
+        {
+            name: Fault(
+                "partition", seconds=fault.seconds, kept=kept[name], apart=tuple(others if name in chosen else chosen)
+            )
+            for name in links
+        },
+    )
 
 
 async def _put(network: OpenNetwork, faults: Mapping[str, Fault]) -> None:

@@ -101,9 +101,12 @@ class Rehearsal:
 
     def to_json(self) -> dict[str, Any]:
         return {
-            "ok": self.ok, "seed": self.seed, "history": str(self.history), "left_out": self.left_out,
+            "ok": self.ok,
+            "seed": self.seed,
+            "history": str(self.history),
+            "left_out": self.left_out,
             "rounds": [each.to_json() for each in self.rounds],
-        }  # fmt: skip
+        }
 
 
 def plan_faults(
@@ -124,20 +127,31 @@ def plan_faults(
         seconds: float | None = round(chance.uniform(_MIN_DURATION, _MAX_DURATION), 1)
         if kind == "kill" and (alone or chance.random() < 0.5):
             seconds = None  # restarted at once
-        planned.append(PlannedFault(
-            Fault(kind, (chance.choice(list(processes)),) if alone else (), seconds,
-                  percent=float(chance.randrange(10, 60)) if kind == "loss" else 100.0,
-                  late=chance.randrange(50, _LATEST) if kind == "delay" else 0,
-                  ahead=chance.choice([-1, 1]) * chance.randint(2, _MAX_AHEAD) if kind == "clock" else 0),
-            chosen,
-        ))  # fmt: skip
+        planned.append(
+            PlannedFault(
+                Fault(
+                    kind,
+                    (chance.choice(list(processes)),) if alone else (),
+                    seconds,
+                    percent=float(chance.randrange(10, 60)) if kind == "loss" else 100.0,
+                    late=chance.randrange(50, _LATEST) if kind == "delay" else 0,
+                    ahead=chance.choice([-1, 1]) * chance.randint(2, _MAX_AHEAD) if kind == "clock" else 0,
+                ),
+                chosen,
+            )
+        )
     return planned
 
 
 async def rehearse(
-    network: OpenNetwork, progress: Progress,
-    *, seed: int, rounds: int, rate: float = RATE, report: Callable[[Round], None] = lambda each: None,
-) -> Rehearsal:  # fmt: skip
+    network: OpenNetwork,
+    progress: Progress,
+    *,
+    seed: int,
+    rounds: int,
+    rate: float = RATE,
+    report: Callable[[Round], None] = lambda each: None,
+) -> Rehearsal:
     """Runs the rounds. Stops at the first failed check, and leaves the network as it is. Calls `report` after each
     round. If cancelled, heals the current fault.
 
@@ -187,10 +201,13 @@ async def rehearse(
 
 
 async def _round(
-    number: int, planned: PlannedFault, network: OpenNetwork, checker: Checker,
+    number: int,
+    planned: PlannedFault,
+    network: OpenNetwork,
+    checker: Checker,
     background_load: BackgroundLoad,
     progress: Progress,
-) -> Round:  # fmt: skip
+) -> Round:
     result = Round(number, planned.fault.kind, planned.words)
     timeout = startup_timeout(len(network.plan.nodes))
     if planned.fault.seconds is None:
@@ -322,10 +339,12 @@ def _promises(rounds: list[Round], *, has_private: bool) -> str:
 
 def _history(rounds: list[Round]) -> str:
     rows = [
-        [f"{each.round}. {each.fault}", *("–" if value is None else f"{value:g}"
-         for value in (each.healed_after, each.block, each.transactions))]
+        [
+            f"{each.round}. {each.fault}",
+            *("–" if value is None else f"{value:g}" for value in (each.healed_after, each.block, each.transactions)),
+        ]
         for each in rounds
-    ]  # fmt: skip
+    ]
     return table("History", ["fault", "seconds to recover", "block", "transactions so far"], rows)
 
 
@@ -411,8 +430,13 @@ class BackgroundLoad:
 
     async def _create_private_contract(self, rpc: Rpc, party: str) -> str:
         key, chain_id = AccountKey.fresh(), self._network.spec.chain_id
-        request = {"from": key.account, "nonce": "0x0", "gas": hex(DEPLOY_GAS),
-                   "data": storage_contract().deploy_data(_VALUE), "privateFor": [party]}  # fmt: skip
+        request = {
+            "from": key.account,
+            "nonce": "0x0",
+            "gas": hex(DEPLOY_GAS),
+            "data": storage_contract().deploy_data(_VALUE),
+            "privateFor": [party],
+        }
         answer = await rpc.call("eth_fillTransaction", request, timeout=_ANSWER_TIMEOUT)
         with expecting("eth_fillTransaction"):
             to, data = (bytes.fromhex(answer["tx"][name][2:]) for name in ("to", "input"))

@@ -151,9 +151,15 @@ class Names:
 
 
 def build_report(
-    names: Names, load: Load, all_sent: Sequence[SentTransaction], lost: dict[str, int], generator: Generator, *,
-    finality: bool, interrupted: bool,
-) -> Report:  # fmt: skip
+    names: Names,
+    load: Load,
+    all_sent: Sequence[SentTransaction],
+    lost: dict[str, int],
+    generator: Generator,
+    *,
+    finality: bool,
+    interrupted: bool,
+) -> Report:
     """Builds the report; `lost` has the reasons for missing transactions."""
     included = [one for one in all_sent if one.included is not None]
     final = [one for one in all_sent if one.final is not None]
@@ -166,9 +172,12 @@ def build_report(
         return round(len(ones) / span, 1) if span else 0.0
 
     counts = Counts(
-        len(all_sent) if interrupted else load.total, len(all_sent), len(accepted), len(included),
+        len(all_sent) if interrupted else load.total,
+        len(all_sent),
+        len(accepted),
+        len(included),
         len(final) if finality else None,
-    )  # fmt: skip
+    )
     per_second = Counts(
         load.rate,
         rate(all_sent, lambda one: one.sent),
@@ -177,13 +186,23 @@ def build_report(
         rate(final, lambda one: one.final) if finality else None,
     )
     return Report(
-        network=names.network, engine=names.engine, consensus=names.consensus,
-        kind=load.kind, rate=load.rate, accounts=load.accounts,
-        seconds=round(last, 2), interrupted=interrupted, counts=counts, per_second=per_second,
+        network=names.network,
+        engine=names.engine,
+        consensus=names.consensus,
+        kind=load.kind,
+        rate=load.rate,
+        accounts=load.accounts,
+        seconds=round(last, 2),
+        interrupted=interrupted,
+        counts=counts,
+        per_second=per_second,
         inclusion=Latency.of((one.included or 0.0) - one.due for one in included),
         finality=Latency.of((one.final or 0.0) - one.due for one in final),
-        lost=lost, nodes=_by_node(all_sent), timeline=_timeline(all_sent), generator=generator,
-    )  # fmt: skip
+        lost=lost,
+        nodes=_by_node(all_sent),
+        timeline=_timeline(all_sent),
+        generator=generator,
+    )
 
 
 def at(ordered: Sequence[float], part: float) -> float:
@@ -218,10 +237,13 @@ def _timeline(all_sent: Sequence[SentTransaction]) -> list[Second]:
         latency = Latency.of(due.get(second, ()))
         seconds.append(
             Second(
-                second, count[second], included[second],
-                latency.p50 if latency else None, latency.p95 if latency else None,
+                second,
+                count[second],
+                included[second],
+                latency.p50 if latency else None,
+                latency.p95 if latency else None,
             )
-        )  # fmt: skip
+        )
     return seconds
 
 
@@ -251,8 +273,9 @@ def compared(before: Report, after: Report) -> list[Compared]:
         Compared("lost", sum(before.lost.values()), sum(after.lost.values())),
     ]
     for what, one, other in (
-        ("to a block", before.inclusion, after.inclusion), ("to final", before.finality, after.finality),
-    ):  # fmt: skip
+        ("to a block", before.inclusion, after.inclusion),
+        ("to final", before.finality, after.finality),
+    ):
         rows += [
             Compared(f"{what}, {part} (s)", getattr(one, part, None), getattr(other, part, None))
             for part in ("p50", "p95", "p99", "max")

@@ -41,8 +41,11 @@ class LoadTestResult:
 
 
 async def apply_load(
-    network: OpenNetwork, load: Load, progress: Progress, stop: asyncio.Event | None = None,
-) -> LoadTestResult:  # fmt: skip
+    network: OpenNetwork,
+    load: Load,
+    progress: Progress,
+    stop: asyncio.Event | None = None,
+) -> LoadTestResult:
     """Runs a load test. Returns when all transactions are in blocks, or the rest counts as lost. `stop` ends the
     sending early.
 
@@ -69,9 +72,14 @@ async def apply_load(
         async with await network.connect(chosen[0]) as rpc:
             nodes.finality = await final_block(rpc) is not None
         done = await run(
-            nodes, work, progress, what=WHAT[load.kind], total=load.total,
-            timeout=load.timeout, stop=stop,
-        )  # fmt: skip
+            nodes,
+            work,
+            progress,
+            what=WHAT[load.kind],
+            total=load.total,
+            timeout=load.timeout,
+            stop=stop,
+        )
         lost = await why_lost(nodes, done.transactions)
     spec = network.spec
     names = Names(spec.name, f"{spec.engine.kind} {spec.engine.version}", spec.consensus.kind)
@@ -120,9 +128,14 @@ async def _prepared(
         await _fund(network, [key.account for key in keys], each * price, progress)
     contract = bytes.fromhex(contract_address(keys[0].account, 0)[2:])
     introduced = await run(
-        nodes, _introductions(senders, load), progress, what="the first transaction of each account",
-        total=len(keys), timeout=_PREPARATION, stop=stop,
-    )  # fmt: skip
+        nodes,
+        _introductions(senders, load),
+        progress,
+        what="the first transaction of each account",
+        total=len(keys),
+        timeout=_PREPARATION,
+        stop=stop,
+    )
     if stop.is_set():
         return iter(())
     if lost := await why_lost(nodes, introduced.transactions):
@@ -200,9 +213,15 @@ class Run:
 
 
 async def run(
-    nodes: Nodes, transactions: Iterator[SentTransaction], progress: Progress, *, what: str, total: int, timeout: float,
+    nodes: Nodes,
+    transactions: Iterator[SentTransaction],
+    progress: Progress,
+    *,
+    what: str,
+    total: int,
+    timeout: float,
     stop: asyncio.Event,
-) -> Run:  # fmt: skip
+) -> Run:
     """Signs and sends transactions, and waits for their blocks. `what` describes them in progress messages. After
     `stop`, sends no more, and waits for those already sent. `timeout`: see `Load`."""
     sending = Sending(nodes.to, transactions)

@@ -295,10 +295,13 @@ class Blocks:
     """Blocks since the test began, added while `follow` runs."""
 
     def __init__(
-        self, connect: Sequence[Callable[[], Awaitable[Rpc]]], sent: Mapping[str, SentTransaction], now: Callable[[],
-        float],
-        *, finality: bool,
-    ) -> None:  # fmt: skip
+        self,
+        connect: Sequence[Callable[[], Awaitable[Rpc]]],
+        sent: Mapping[str, SentTransaction],
+        now: Callable[[], float],
+        *,
+        finality: bool,
+    ) -> None:
         """`connect` opens a connection to each node that may be asked; `sent` is what is looked for, and is given the
         times. `finality`: the chain names blocks that are final."""
         self._connect = connect

@@ -224,10 +224,11 @@ class NetworkDirectory:
         if genesis_validators is None and any(node.identity.account == NO_ACCOUNT for node in nodes):
             # The caller only reads (`load_available`), so the genesis need not be the real one.
             genesis_validators = [
-                replace(node.identity, account=f"0x{node.ordinal:040x}") if node.identity.account == NO_ACCOUNT
+                replace(node.identity, account=f"0x{node.ordinal:040x}")
+                if node.identity.account == NO_ACCOUNT
                 else node.identity
                 for node in nodes[: spec.nodes.validators]
-            ]  # fmt: skip
+            ]
         return plan(
             spec,
             [node.identity for node in nodes],
@@ -258,12 +259,15 @@ class NetworkDirectory:
             validator.enode_key: validator
             for validator in read_genesis_validators(self.genesis_validators, spec.nodes) or ()
         }
-        return self._planned(spec, [
-            records[ordinal].node
-            if ordinal in records
-            else _from_peer_record(ordinal, peers.get(node_name(ordinal), unknown), witness, genesis_validators)
-            for ordinal in spec.nodes.ordinals
-        ])  # fmt: skip
+        return self._planned(
+            spec,
+            [
+                records[ordinal].node
+                if ordinal in records
+                else _from_peer_record(ordinal, peers.get(node_name(ordinal), unknown), witness, genesis_validators)
+                for ordinal in spec.nodes.ordinals
+            ],
+        )
 
 
 def _from_peer_record(
@@ -483,8 +487,10 @@ def write_fields(directory: NetworkDirectory, fields: Mapping[str, Any]) -> Netw
         written = None
     if written != expected:
         changes = ", ".join(f"{path}: {value}" for path, value in fields.items() if value is not None)
-        raise SpecError(f"{directory.spec}: its YAML cannot be edited automatically",
-                        hint=f"edit the file yourself and set {changes}")  # fmt: skip
+        raise SpecError(
+            f"{directory.spec}: its YAML cannot be edited automatically",
+            hint=f"edit the file yourself and set {changes}",
+        )
     write_atomic(directory.spec, text.getvalue().encode())
     return written
 
@@ -496,9 +502,20 @@ _STATE_FILE = "spec-edits.json"
 _MAX_EDITS = 50
 
 _NOT_NODES = (
-    "format", "name", "runtime", "identities", "nodes", "monitoring", "dashboard", "compose", "kubernetes",
-    "ports.dashboard", "engine.version", "engine.binary", "engine.image",
-)  # fmt: skip
+    "format",
+    "name",
+    "runtime",
+    "identities",
+    "nodes",
+    "monitoring",
+    "dashboard",
+    "compose",
+    "kubernetes",
+    "ports.dashboard",
+    "engine.version",
+    "engine.binary",
+    "engine.image",
+)
 """Fields, or their prefixes, that need no restart of running nodes. The last three are applied by `quorumkit
 upgrade`."""
 

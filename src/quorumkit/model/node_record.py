@@ -267,9 +267,11 @@ def _as_first_format(record: NodeRecord) -> dict[str, Any]:
     tm = None
     if manager and endpoints.tm:
         tm = {
-            "kind": manager.kind, "public_key": record.identity.tm_key, "url": str(HttpUrl("http", endpoints.tm, "/")),
+            "kind": manager.kind,
+            "public_key": record.identity.tm_key,
+            "url": str(HttpUrl("http", endpoints.tm, "/")),
             "apart": manager.apart,
-        }  # fmt: skip
+        }
     return {
         "format": 1,
         "network": record.network,

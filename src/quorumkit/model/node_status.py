@@ -13,9 +13,19 @@ from quorumkit.model.node_record import ClientBuild, NodeRecord
 from quorumkit.model.spec import NetworkSpec
 
 State = Literal[
-    "stopped", "exchanging", "admitting", "starting", "waiting", "syncing", "running", "stalled", "restarting",
-    "failed", "removed", "unknown",
-]  # fmt: skip
+    "stopped",
+    "exchanging",
+    "admitting",
+    "starting",
+    "waiting",
+    "syncing",
+    "running",
+    "stalled",
+    "restarting",
+    "failed",
+    "removed",
+    "unknown",
+]
 """stopped: stopped by request, or no node program runs it. exchanging: not agreed with the other nodes yet; `error`
 names the missing nodes. admitting: waits until the running members add it. starting: the client is not up yet. waiting:
 up, without peers. syncing: up, with peers, no new block yet. running: new blocks arrive. stalled: no block for too

@@ -39,9 +39,16 @@ class Group:
     """The parts of a node, from one start to their end; `run` runs for that time."""
 
     def __init__(
-        self, specs: Sequence[PartSpec], directory: Path, log: LogSink, reporter: ErrorReporter,
-        *, main: str, changed: Callable[[], None] = lambda: None, services: TaskServices | None = None,
-    ) -> None:  # fmt: skip
+        self,
+        specs: Sequence[PartSpec],
+        directory: Path,
+        log: LogSink,
+        reporter: ErrorReporter,
+        *,
+        main: str,
+        changed: Callable[[], None] = lambda: None,
+        services: TaskServices | None = None,
+    ) -> None:
         """`main` is the name of the client's process; messages about it omit the name. `changed` is called when a
         process starts or ends. `services` is required if there are tasks.
 

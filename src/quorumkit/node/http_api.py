@@ -136,8 +136,9 @@ class HealthServer:
 
     def _status(self) -> web.Response:
         # On one line, so that concatenated answers of several nodes can be separated.
-        return web.Response(text=json.dumps([status.to_json() for status in self._statuses()]) + "\n",
-                            content_type="application/json")  # fmt: skip
+        return web.Response(
+            text=json.dumps([status.to_json() for status in self._statuses()]) + "\n", content_type="application/json"
+        )
 
     async def _validators_page(self, read_validators: Validators) -> web.Response:
         """Answers from a short-lived cache, as each answer queries all clients."""
@@ -370,8 +371,9 @@ class NodeMetrics(Collector):
                 usage = shutil.disk_usage(directory)
                 free.add_metric([self._network, name], float(usage.free))
                 size.add_metric([self._network, name], float(usage.total))
-        clock = GaugeMetricFamily("quorumkit_clock_seconds", "The machine's clock, in seconds since 1970",
-                                  labels=["network"])  # fmt: skip
+        clock = GaugeMetricFamily(
+            "quorumkit_clock_seconds", "The machine's clock, in seconds since 1970", labels=["network"]
+        )
         clock.add_metric([self._network], time.time())
         yield from (free, size, clock)
         if self._certificate is not None:

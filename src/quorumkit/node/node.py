@@ -39,9 +39,14 @@ class Node:
     """Runs one node. `run` lasts as long as the node program; `start` and `stop` change whether the node should run."""
 
     def __init__(
-        self, directory: Path, *, override: Path | None, tm_override: Path | None = None, log: LogSink,
+        self,
+        directory: Path,
+        *,
+        override: Path | None,
+        tm_override: Path | None = None,
+        log: LogSink,
         changed: Callable[[], None],
-    ) -> None:  # fmt: skip
+    ) -> None:
         """`override` is a client binary to run instead of the cached one, `tm_override` a transaction manager."""
         self.directory = directory
         self.status = NodeStatus(name=directory.name, version=__version__)
@@ -258,9 +263,14 @@ class Node:
         # Nodes with their own keys receive the spec when the node program starts; other nodes read it here.
         self.status.configured = self._created if self.gate else time.time()
         group = Group(
-            prepared.parts, self.directory, self._log, self.reporter, main=client, changed=self._update_pids,
+            prepared.parts,
+            self.directory,
+            self._log,
+            self.reporter,
+            main=client,
+            changed=self._update_pids,
             services=TaskServices(record=lambda: self.record, publish=self._state.publish),
-        )  # fmt: skip
+        )
         watch = Watch(self.directory, self.record, prepared.genesis, self._state)
         self._client, self._group, self._watch = client, group, watch
         if self._desired.stop_requested:  # requested during the preparation

@@ -136,8 +136,9 @@ class Preparation:
 
     async def _run_to_end(self, command: list[str]) -> str | None:
         """Runs a client command that is expected to end. Returns the error if it failed."""
-        spec = ProcessSpec(self._record.engine.kind, tuple(command), title="client",
-                           exit_reason=self._engine.exit_reason)  # fmt: skip
+        spec = ProcessSpec(
+            self._record.engine.kind, tuple(command), title="client", exit_reason=self._engine.exit_reason
+        )
         self._command = Process(spec, self._directory, self._log, self._reporter)
         if self._is_stopped:
             self._command.stop(_COMMAND_TIMEOUT)

@@ -42,9 +42,14 @@ class Process:
     most methods are steps of it."""
 
     def __init__(
-        self, spec: ProcessSpec, directory: Path, log: LogSink, reporter: ErrorReporter,
-        *, changed: Callable[[], None] = lambda: None,
-    ) -> None:  # fmt: skip
+        self,
+        spec: ProcessSpec,
+        directory: Path,
+        log: LogSink,
+        reporter: ErrorReporter,
+        *,
+        changed: Callable[[], None] = lambda: None,
+    ) -> None:
         """`changed` is called when the process starts or ends."""
         self.spec = spec
         self.ready = asyncio.Event()

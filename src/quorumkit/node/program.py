@@ -266,9 +266,12 @@ class Program:
     def _add(self, directory: Path, *, alone: bool) -> Node:
         log = self._logs.sink(directory.absolute().name, alone=alone)
         node = Node(
-            directory.absolute(), override=self._options.binary, tm_override=self._options.tm_binary, log=log,
+            directory.absolute(),
+            override=self._options.binary,
+            tm_override=self._options.tm_binary,
+            log=log,
             changed=self._note_change,
-        )  # fmt: skip
+        )
         log.troubled = functools.partial(node.reporter.note, "its log")
         # A node's errors are shown in its status, and its next start may find its files repaired.
         try:

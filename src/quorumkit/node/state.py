@@ -28,9 +28,12 @@ class RunningState:
     it has ended. The engine's driver reports to this class (`engines.base.ClientEvents`)."""
 
     def __init__(
-        self, status: NodeStatus, set_state: Callable[[State, str | None], None],
-        *, log: LogFunction = lambda level, text: None,
-    ) -> None:  # fmt: skip
+        self,
+        status: NodeStatus,
+        set_state: Callable[[State, str | None], None],
+        *,
+        log: LogFunction = lambda level, text: None,
+    ) -> None:
         self.log = log
         self.refuse: Callable[[str], None] = lambda reason: None
         self._status = status

@@ -129,8 +129,14 @@ async def _record(network: OpenNetwork, statuses: Sequence[NodeStatus]) -> None:
 def _stage(statuses: Sequence[NodeStatus], unit: str) -> tuple[str, int, int]:
     """Returns the current stage, how many nodes have passed it, and the number of nodes."""
     total = len(statuses)
-    trouble = next((f": {status.name}: {status.error}" for status in statuses
-                    if status.error and status.state in ("starting", "restarting")), "")  # fmt: skip
+    trouble = next(
+        (
+            f": {status.name}: {status.error}"
+            for status in statuses
+            if status.error and status.state in ("starting", "restarting")
+        ),
+        "",
+    )
     up = sum(status.state not in ("stopped", "starting", "restarting") for status in statuses)
     if up < total:
         return f"starting {unit}s{trouble}", up, total

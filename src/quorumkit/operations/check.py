@@ -60,9 +60,13 @@ class Checked:
 
     def to_json(self) -> dict[str, Any]:
         return {
-            "ok": self.ok, "block": self.block, "hash": self.hash, "nodes": self.nodes,
-            "transactions": self.transactions, "breaches": [violation.to_json() for violation in self.breaches],
-        }  # fmt: skip
+            "ok": self.ok,
+            "block": self.block,
+            "hash": self.hash,
+            "nodes": self.nodes,
+            "transactions": self.transactions,
+            "breaches": [violation.to_json() for violation in self.breaches],
+        }
 
 
 @dataclass
@@ -334,9 +338,12 @@ async def find_fork(finals: Mapping[str, int], hash_at: HashAt) -> Violation | N
                 differs = middle
         hashes = {name: await hash_at(name, differs) for name in names if finals[name] >= differs}
         return Violation(
-            "blocks", f"two final blocks at height {differs}", for_good=True, block=differs,
+            "blocks",
+            f"two final blocks at height {differs}",
+            for_good=True,
+            block=differs,
             hashes={name: found for name, found in hashes.items() if found},
-        )  # fmt: skip
+        )
     return None
 
 
@@ -394,9 +401,10 @@ def private_not_kept(found: PrivateVerification) -> Violation | None:
         return None
     what = f"a private contract of {' and '.join(found.parties)}"
     unknown_peers = tuple(
-        name for name in found.reads
+        name
+        for name in found.reads
         if name not in found.parties and (found.reads[name] is not None or found.payloads[name])
-    )  # fmt: skip
+    )
     if unknown_peers:
         return Violation("private", f"{', '.join(unknown_peers)} can read {what}", unknown_peers, for_good=True)
     lacking = tuple(name for name in found.parties if found.reads[name] is None or not found.payloads[name])

@@ -101,9 +101,13 @@ def write_network(network: OpenNetwork, progress: Progress, *, replaced: str | N
     """Writes the missing files of a network whose keys are created by one command. Raises the errors of `generate`."""
     platform = network.platform
     network.plan = generate(
-        network.directory, network.spec, platform.endpoints, progress,
-        replaced=replaced, first_format=platform.needs_first_format(),
-    )  # fmt: skip
+        network.directory,
+        network.spec,
+        platform.endpoints,
+        progress,
+        replaced=replaced,
+        first_format=platform.needs_first_format(),
+    )
     platform.write_files(network.plan)
 
 
@@ -127,9 +131,14 @@ def write_before_start(network: OpenNetwork, progress: Progress) -> None:
 
 
 def generate(
-    directory: NetworkDirectory, spec: NetworkSpec, addressing: Addressing, progress: Progress,
-    *, replaced: str | None = None, first_format: bool = False,
-) -> Network:  # fmt: skip
+    directory: NetworkDirectory,
+    spec: NetworkSpec,
+    addressing: Addressing,
+    progress: Progress,
+    *,
+    replaced: str | None = None,
+    first_format: bool = False,
+) -> Network:
     """Writes the missing files of a network: spec, keys, genesis, and each node's files.
 
     Checks existing keys, and never changes them. Writes generated files again if they differ. The node `replaced` may
@@ -287,9 +296,12 @@ def _write_genesis(directory: NetworkDirectory, network: Network) -> None:
 
 
 def requested_spec(
-    directory: NetworkDirectory, fields: Mapping[str, Any],
-    *, binary: Path | None = None, tm_binary: Path | None = None,
-) -> NetworkSpec:  # fmt: skip
+    directory: NetworkDirectory,
+    fields: Mapping[str, Any],
+    *,
+    binary: Path | None = None,
+    tm_binary: Path | None = None,
+) -> NetworkSpec:
     """Returns the spec of the existing network, or builds the spec of a new one. Writes nothing.
 
     `fields` are the values that the user requested, by dotted path; None if an option was not given. A new network

@@ -115,9 +115,15 @@ class Rolling:
     """Moves the nodes of a network to another build, one after the other."""
 
     def __init__(
-        self, network: OpenNetwork, builds: Mapping[str, ClientBuild], wanted: ClientBuild,
-        progress: Progress, *, timeout: float, word: str = "upgrading",
-    ) -> None:  # fmt: skip
+        self,
+        network: OpenNetwork,
+        builds: Mapping[str, ClientBuild],
+        wanted: ClientBuild,
+        progress: Progress,
+        *,
+        timeout: float,
+        word: str = "upgrading",
+    ) -> None:
         """`builds` are the nodes' current builds; `timeout` is in seconds, for each node to be in sync again; `word` is
         the verb in progress messages."""
         self._network = network

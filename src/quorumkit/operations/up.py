@@ -267,8 +267,11 @@ def recorded_urls(directory: NetworkDirectory) -> dict[str, str]:
         network = directory.load_available()
     except (QuorumkitError, OSError):
         return {}
-    return {node.name: node.endpoints.rpc_url for node in network.nodes
-            if (directory.node(node.name) / RECORD_NAME).exists()}  # fmt: skip
+    return {
+        node.name: node.endpoints.rpc_url
+        for node in network.nodes
+        if (directory.node(node.name) / RECORD_NAME).exists()
+    }
 
 
 def changed_urls(before: Mapping[str, str], statuses: Sequence[NodeStatus], spec: NetworkSpec) -> list[UrlChange]:
@@ -335,8 +338,11 @@ def _images(spec: NetworkSpec) -> dict[str, ProgramDigest]:
     if spec.transaction_manager:
         manager = spec.transaction_manager
         names["transaction_manager.image"] = manager_of(manager.kind).image(manager)
-    return {field: ProgramDigest(name, digest, is_image=True) for field, name in names.items() if name
-            and (digest := _image_digest(name))}  # fmt: skip
+    return {
+        field: ProgramDigest(name, digest, is_image=True)
+        for field, name in names.items()
+        if name and (digest := _image_digest(name))
+    }
 
 
 def _manager(directory: NetworkDirectory, spec: NetworkSpec, binary: Path | None) -> dict[str, ProgramDigest]:
@@ -396,8 +402,10 @@ def compare_digests(directory: Path, current: Mapping[str, ProgramDigest], *, ac
                 f"{spec_field}: {pin.name} is a different image than before: {pin.digest}, not {before.digest}",
                 hint=f"to accept it, remove its entry from {path}; to pin an image, give its digest",
             )
-        messages.append(f"{spec_field}: {pin.name} has changed since the last start: SHA-256 {pin.digest[:16]}…, "
-                    f"before {before.digest[:16]}…")  # fmt: skip
+        messages.append(
+            f"{spec_field}: {pin.name} has changed since the last start: SHA-256 {pin.digest[:16]}…, "
+            f"before {before.digest[:16]}…"
+        )
     if changed := {**known, **current}:
         content = to_json({"format": _FORMAT, "pins": {field: asdict(pin) for field, pin in sorted(changed.items())}})
         if changed != known:

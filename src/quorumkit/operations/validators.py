@@ -108,9 +108,15 @@ async def preview_change(
 
 
 async def change_validators(
-    network: NodeAccess, candidates: Sequence[Candidate], progress: Progress,
-    *, admits: bool, force: bool = False, timeout: float | None = None, stay: bool = True,
-) -> list[Change]:  # fmt: skip
+    network: NodeAccess,
+    candidates: Sequence[Candidate],
+    progress: Progress,
+    *,
+    admits: bool,
+    force: bool = False,
+    timeout: float | None = None,
+    stay: bool = True,
+) -> list[Change]:
     """Votes all candidates in, or out. Returns when the change is in effect and blocks continue. `timeout` is in
     seconds, for each candidate. Nodes that are voted out continue as observers. With raft, they are therefore added
     to the cluster again, unless `stay` is False.
@@ -139,9 +145,14 @@ class _Ballot:
     """Vote on one candidate: asks validators to vote until the chain has decided."""
 
     def __init__(
-        self, network: NodeAccess, validator_overview: ValidatorOverview, candidate: Candidate,
-        *, admits: bool, progress: Progress,
-    ) -> None:  # fmt: skip
+        self,
+        network: NodeAccess,
+        validator_overview: ValidatorOverview,
+        candidate: Candidate,
+        *,
+        admits: bool,
+        progress: Progress,
+    ) -> None:
         self._network = network
         self._validator_overview = validator_overview
         self._candidate = candidate
@@ -230,9 +241,13 @@ class _Ballot:
             # All votes are cast but without effect, such as after another change in the same block: repeat one vote.
             passed_over = recent if missing <= 0 else expected
             missing = max(1, missing)
-            free = [one for one in self._validator_overview.running if one in chain.addresses
-                    and one in self._validator_overview.names and one not in {*passed_over,
-                    *self._refused}]  # fmt: skip
+            free = [
+                one
+                for one in self._validator_overview.running
+                if one in chain.addresses
+                and one in self._validator_overview.names
+                and one not in {*passed_over, *self._refused}
+            ]
             elsewhere = chain.addresses - self._validator_overview.names.keys() - votes
             if chain.needed > len(expected) + len(free) + len(elsewhere):
                 can, reasons = len(expected) + len(free), [*self._refused.values()]
@@ -513,8 +528,9 @@ def candidate_of(network: Network, name: str, *, admits: bool) -> Candidate:
             hint="`quorumkit validators` lists it without a name: remove it by its address, 0x…",
         )
     if admits and node.ordinal in network.spec.nodes.denied:
-        raise UsageError(f"{node.name} is denied: no other node would receive its votes",
-                         hint=f"quorumkit members allow {node.name}")  # fmt: skip
+        raise UsageError(
+            f"{node.name} is denied: no other node would receive its votes", hint=f"quorumkit members allow {node.name}"
+        )
     return Candidate(node.name, address, dict(node.identity.further_keys))
 
 

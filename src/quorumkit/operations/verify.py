@@ -289,9 +289,13 @@ class PrivateVerification:
 
 
 async def verify_private(
-    connections: Mapping[str, Rpc], tm_keys: Mapping[str, str], value: int, always: Sequence[str] = (),
-    *, sender: str | None = None,
-) -> PrivateVerification:  # fmt: skip
+    connections: Mapping[str, Rpc],
+    tm_keys: Mapping[str, str],
+    value: int,
+    always: Sequence[str] = (),
+    *,
+    sender: str | None = None,
+) -> PrivateVerification:
     """Creates a private `storage` that holds `value`, from the node `sender` for the next one, and reads it from all.
     Without `sender`, the first node sends whose account has no pending transactions.
 

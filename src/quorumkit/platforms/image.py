@@ -106,8 +106,14 @@ def find_image(tag: str) -> Image | None:
     if found is None:
         return None
     labels = found["Config"].get("Labels") or {}
-    return Image(tag, found["Id"], labels.get(INPUTS_LABEL, ""), labels.get(_BASE_LABEL, BASE), int(found["Size"]),
-                 engine_version(labels))  # fmt: skip
+    return Image(
+        tag,
+        found["Id"],
+        labels.get(INPUTS_LABEL, ""),
+        labels.get(_BASE_LABEL, BASE),
+        int(found["Size"]),
+        engine_version(labels),
+    )
 
 
 def build_image(
@@ -191,9 +197,14 @@ def _build(
     output: list[str] = []
     try:
         with subprocess.Popen(
-            [*command, str(context)], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-            encoding="utf-8", errors="replace", env=os.environ | {"BUILDKIT_PROGRESS": "plain"},
-        ) as process:  # fmt: skip
+            [*command, str(context)],
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            encoding="utf-8",
+            errors="replace",
+            env=os.environ | {"BUILDKIT_PROGRESS": "plain"},
+        ) as process:
             assert process.stdout is not None
             try:
                 for line in process.stdout:
@@ -388,9 +399,12 @@ def resolve_base_image(name: str, progress: Progress, *, accept: bool) -> Base:
         RuntimeUnavailableError: the image is not available, or differs from the one used before.
     """
     found = ensure_image(
-        name, progress, called=f"the base image {name}", missing=f"the base image {name} is missing",
+        name,
+        progress,
+        called=f"the base image {name}",
+        missing=f"the base image {name} is missing",
         hint="load it with `docker load`, or use a mirror: quorumkit image build --base IMAGE",
-    )  # fmt: skip
+    )
     base = Base(name, str(found["Id"]), registry_digest(found, name))
     path = cache_directory() / "image" / "bases.json"
     path.parent.mkdir(parents=True, exist_ok=True)

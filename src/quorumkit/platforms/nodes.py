@@ -92,9 +92,13 @@ class OpenNetwork:
     """The network that a command works on: its directory, spec, plan and nodes, on any platform."""
 
     def __init__(
-        self, directory: NetworkDirectory, spec: NetworkSpec,
-        *, binary: Path | None = None, tm_binary: Path | None = None,
-    ) -> None:  # fmt: skip
+        self,
+        directory: NetworkDirectory,
+        spec: NetworkSpec,
+        *,
+        binary: Path | None = None,
+        tm_binary: Path | None = None,
+    ) -> None:
         """`binary` replaces the spec's client for this command, and `tm_binary` its transaction manager."""
         self.directory = directory
         self.spec = spec
@@ -560,8 +564,10 @@ def _result(output: bytes, said: bytes, method: str, *, where: str) -> Any:
     lines = said.decode("utf-8", "replace").strip().splitlines() or [text.strip() or "no reason given"]
     reason = str(error.get("message")) if isinstance(error, dict) else lines[-1]
     if "no such command" in reason.lower():  # releases before 0.2.0
-        raise RpcError(f"{where}: the node's image is older than this Quorumkit and does not support {method}",
-                       hint="build a new image with `quorumkit image build`, and start the nodes with it")  # fmt: skip
+        raise RpcError(
+            f"{where}: the node's image is older than this Quorumkit and does not support {method}",
+            hint="build a new image with `quorumkit image build`, and start the nodes with it",
+        )
     if isinstance(error, dict):
         if error.get("kind") == NotRunningError.__name__:
             raise NotRunningError(f"{where}: the node program is not running")

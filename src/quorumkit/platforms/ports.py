@@ -125,8 +125,11 @@ def choose_each(
         PortError: a requested port, or a held port of `fixed` nodes, is taken; or no block is free.
     """
     held = held[:total]
-    taken = [port for ordinal, port in enumerate(held, start=1)
-             if ordinal not in gone and port not in running and not port_is_free(port)]  # fmt: skip
+    taken = [
+        port
+        for ordinal, port in enumerate(held, start=1)
+        if ordinal not in gone and port not in running and not port_is_free(port)
+    ]
     if fixed and (taken or (held and requested not in (None, held[0]))):
         port = taken[0] if taken else held[0]
         what = f"port {port} is taken{port_holder(port)}" if taken else f"node1 listens on {port}"

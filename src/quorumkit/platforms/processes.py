@@ -182,11 +182,17 @@ class ProcessPlatform:
         running = self._programs.any_runs()
         if not self._exchanged:
             return Inventory(running=running)
-        records = {name: read_record(node) for name in self._programs
-                   if ((node := self._directory.node(name)) / RECORD_NAME).exists()}  # fmt: skip
+        records = {
+            name: read_record(node)
+            for name in self._programs
+            if ((node := self._directory.node(name)) / RECORD_NAME).exists()
+        }
         known = {peer.name: peer.enode.key for record in records.values() for peer in record.peers}
-        lost = [name for name in self._programs if name in known.keys() - records.keys()
-                and known[name] != _enode_key_in(self._directory.node(name))]  # fmt: skip
+        lost = [
+            name
+            for name in self._programs
+            if name in known.keys() - records.keys() and known[name] != _enode_key_in(self._directory.node(name))
+        ]
         return Inventory(lost, running=running)
 
     async def units(self) -> dict[str, Unit]:
@@ -356,9 +362,11 @@ class ProcessPlatform:
             await self._programs.call_each("node_restart", names)
             return
         # The node programs write their nodes' records themselves, from the spec and their arguments.
-        binary = Path(build.binary) if build.binary else (
-            await asyncio.to_thread(self._find, build.version, image=build.image)
-        ).path  # fmt: skip
+        binary = (
+            Path(build.binary)
+            if build.binary
+            else (await asyncio.to_thread(self._find, build.version, image=build.image)).path
+        )
         arguments = await asyncio.to_thread(self._own_arguments)
         for name in names:
             program = self._programs[name]

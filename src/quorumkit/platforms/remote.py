@@ -76,9 +76,10 @@ class RemoteNodes:
         try:
             async with (
                 aiohttp.ClientSession(timeout=timeout) as session,
-                session.post(f"http://{Endpoint(host, REMOTE_PORT)}{REMOTE_PATH}", data=body,
-                             headers={"Authorization": header}) as response,
-            ):  # fmt: skip
+                session.post(
+                    f"http://{Endpoint(host, REMOTE_PORT)}{REMOTE_PATH}", data=body, headers={"Authorization": header}
+                ) as response,
+            ):
                 sealed = await response.read()
                 proof, status = response.headers.get(ANSWER_HEADER), response.status
         except (aiohttp.ClientError, TimeoutError, OSError) as error:

@@ -282,9 +282,13 @@ class Inventory:
 
 
 def find_lost_storage(
-    directory: NetworkDirectory, nodes: Iterable[str], present: Container[str], *, what: str,
+    directory: NetworkDirectory,
+    nodes: Iterable[str],
+    present: Container[str],
+    *,
+    what: str,
     unknown: Sequence[str] = (),
-) -> list[str]:  # fmt: skip
+) -> list[str]:
     """Returns the nodes in the network directory whose storage is gone, if other nodes still have theirs. `present` are
     the nodes with existing storage. `what` is the word for the storage in messages. `unknown` is storage with this
     network's name and another network id.

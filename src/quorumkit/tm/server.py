@@ -152,9 +152,13 @@ async def _listening(
     api: Api, listener: socket.socket, tls: ssl.SSLContext | None, names: Callable[[], frozenset[str]] | None = None
 ) -> AsyncIterator[None]:
     bounds = ServerLimits(
-        first_request=FIRST_REQUEST_TIMEOUT, resting=KEEPALIVE, field=MAX_HEADER, connections=MAX_CONNECTIONS,
-        lingering=1.0, shutdown=_SHUTDOWN_TIMEOUT,
-    )  # fmt: skip
+        first_request=FIRST_REQUEST_TIMEOUT,
+        resting=KEEPALIVE,
+        field=MAX_HEADER,
+        connections=MAX_CONNECTIONS,
+        lingering=1.0,
+        shutdown=_SHUTDOWN_TIMEOUT,
+    )
     async with LimitedServer(api.handle, bounds, names).listening(sock=listener, tls=tls):
         yield
 

@@ -38,10 +38,16 @@ def run(
     """Like `docker`, for any command. `merged` adds standard error to the output."""
     try:
         answer = subprocess.run(
-            command, encoding="utf-8", errors="replace", timeout=timeout, check=False, cwd=directory,
+            command,
+            encoding="utf-8",
+            errors="replace",
+            timeout=timeout,
+            check=False,
+            cwd=directory,
             stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE, stderr=subprocess.STDOUT if merged else subprocess.PIPE,
-        )  # fmt: skip
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT if merged else subprocess.PIPE,
+        )
     except FileNotFoundError:
         raise not_on_path(command[0]) from None
     except subprocess.TimeoutExpired:

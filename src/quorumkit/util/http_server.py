@@ -92,9 +92,13 @@ class LimitedServer:
 
     @contextlib.asynccontextmanager
     async def listening(
-        self, *, host: str | None = None, port: int | None = None, sock: socket.socket | None = None,
+        self,
+        *,
+        host: str | None = None,
+        port: int | None = None,
+        sock: socket.socket | None = None,
         tls: ssl.SSLContext | None = None,
-    ) -> AsyncIterator[int]:  # fmt: skip
+    ) -> AsyncIterator[int]:
         """Serves inside the block, at `host` and `port` or on a bound socket. Yields the port (0 for a unix socket).
 
         Raises:
@@ -118,16 +122,25 @@ class LimitedServer:
         # in use.
         if sock is None:
             server = await loop.create_server(
-                connected, host, port or 0, ssl=tls, backlog=_BACKLOG, ssl_handshake_timeout=timeout,
+                connected,
+                host,
+                port or 0,
+                ssl=tls,
+                backlog=_BACKLOG,
+                ssl_handshake_timeout=timeout,
                 start_serving=False,
-            )  # fmt: skip
+            )
         elif sock.family == socket.AF_UNIX:
             server = await loop.create_unix_server(connected, sock=sock, backlog=_BACKLOG, start_serving=False)
         else:
             server = await loop.create_server(
-                connected, sock=sock, ssl=tls, backlog=_BACKLOG, ssl_handshake_timeout=timeout,
+                connected,
+                sock=sock,
+                ssl=tls,
+                backlog=_BACKLOG,
+                ssl_handshake_timeout=timeout,
                 start_serving=False,
-            )  # fmt: skip
+            )
         try:
             await server.start_serving()
             name = server.sockets[0].getsockname()

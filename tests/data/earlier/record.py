@@ -91,9 +91,7 @@ class Recorder:
 
 def _genesis_hash(url: str) -> str:
     question = {"jsonrpc": "2.0", "id": 1, "method": "eth_getBlockByNumber", "params": ["0x0", False]}
-    request = urllib.request.Request(
-        url, json.dumps(question).encode(), {"Content-Type": "application/json"}
-    )  # fmt: skip
+    request = urllib.request.Request(url, json.dumps(question).encode(), {"Content-Type": "application/json"})
     with urllib.request.urlopen(request, timeout=30) as answer:
         return str(json.load(answer)["result"]["hash"])
 

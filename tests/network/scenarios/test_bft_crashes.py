@@ -121,8 +121,13 @@ class Sender:
 
     async def send(self, node: BftNode) -> None:
         transaction = {
-            "chainId": CHAIN_ID, "nonce": self._nonce, "gas": 21000, "gasPrice": 0, "to": "0x" + "11" * 20, "value": 0,
-        }  # fmt: skip
+            "chainId": CHAIN_ID,
+            "nonce": self._nonce,
+            "gas": 21000,
+            "gasPrice": 0,
+            "to": "0x" + "11" * 20,
+            "value": 0,
+        }
         raw = self.account.sign_transaction(transaction).raw_transaction.hex()
         with contextlib.suppress(RpcError):
             self.acknowledged.append(await node.call("eth_sendRawTransaction", "0x" + raw))

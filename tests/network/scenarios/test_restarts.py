@@ -68,9 +68,18 @@ def test_two_of_four_clique_validators_killed_at_once_again_and_again(tmp_path: 
 def test_blocks_go_on_after_up_to_f_validators_were_killed_at_once_and_after_more(
     tmp_path: Path, geth: Binary, consensus: str
 ) -> None:
-    arguments = list(CLIQUE) if consensus == "geth" else [
-        "--engine", "goquorum", "--consensus", consensus, "--engine-binary", str(GOQUORUM),
-    ]  # fmt: skip
+    arguments = (
+        list(CLIQUE)
+        if consensus == "geth"
+        else [
+            "--engine",
+            "goquorum",
+            "--consensus",
+            consensus,
+            "--engine-binary",
+            str(GOQUORUM),
+        ]
+    )
     with brought_up(tmp_path / "bank", "-n", "4", *arguments) as network:
         for victims in UP_TO_F_AND_MORE:
             known = settled(map(network.height, NODES))

@@ -77,9 +77,18 @@ def pay_oneself(network: RunningNetwork, number: int, account: str) -> str:
 def test_two_halves_of_equal_weight_find_together_and_lose_no_transaction(
     tmp_path: Path, geth: Binary, engine: str
 ) -> None:
-    arguments = list(CLIQUE) if engine == "geth" else [
-        "--engine", "goquorum", "--consensus", "clique", "--engine-binary", str(GOQUORUM),
-    ]  # fmt: skip
+    arguments = (
+        list(CLIQUE)
+        if engine == "geth"
+        else [
+            "--engine",
+            "goquorum",
+            "--consensus",
+            "clique",
+            "--engine-binary",
+            str(GOQUORUM),
+        ]
+    )
     with brought_up(tmp_path / "bank", "-n", "4", *arguments) as network:
         halves = Halves(network)
         eventually(halves.can_part_evenly, "all turns are kept", pause=0.02)

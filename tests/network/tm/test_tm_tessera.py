@@ -40,8 +40,12 @@ class TesseraManager(Manager):
         spec = tessera.process(tessera.find(override=Path(str(TESSERA))))
         with (self.directory / "tm.log").open("ab") as log:
             self.process = subprocess.Popen(
-                spec.argv, cwd=self.directory, stdout=log, stderr=log, env=os.environ | dict(spec.environment),
-            )  # fmt: skip
+                spec.argv,
+                cwd=self.directory,
+                stdout=log,
+                stderr=log,
+                env=os.environ | dict(spec.environment),
+            )
         until(self.is_up, what="Tessera to answer", seconds=TIMEOUT)
 
     def reads(self, key: str) -> bytes | None:
@@ -77,11 +81,15 @@ def _files(ours: Manager, tessera: Manager) -> dict[str, bytes]:
     )
     endpoints = [
         NodeEndpoints(
-            p2p=Endpoint("127.0.0.1", 1), p2p_bind=Endpoint("127.0.0.1", 1), rpc_bind=Endpoint("127.0.0.1", 1),
-            rpc_url="", tm=Endpoint("127.0.0.1", one.port), tm_bind=Endpoint("127.0.0.1", one.port),
+            p2p=Endpoint("127.0.0.1", 1),
+            p2p_bind=Endpoint("127.0.0.1", 1),
+            rpc_bind=Endpoint("127.0.0.1", 1),
+            rpc_url="",
+            tm=Endpoint("127.0.0.1", one.port),
+            tm_bind=Endpoint("127.0.0.1", one.port),
         )
         for one in (ours, tessera)
-    ]  # fmt: skip
+    ]
     identities = [PublicIdentity(f"{n:0128x}", f"0x{n:040x}", one.key) for n, one in enumerate((ours, tessera), 1)]
     network = plan(spec, identities, endpoints)
     files = manager_of("tessera").files(network, network.node(2))

@@ -58,9 +58,15 @@ class FakeDriver:
         return ValidatorSet(block=1, validators=tuple(map(Validator, addresses)), votes=(), needed=1)
 
     async def propose(
-        self, rpc: Rpc, directory: Path, record: NodeRecord, candidate: str, keys: Mapping[str, str],
-        *, admits: bool | None,
-    ) -> None:  # fmt: skip
+        self,
+        rpc: Rpc,
+        directory: Path,
+        record: NodeRecord,
+        candidate: str,
+        keys: Mapping[str, str],
+        *,
+        admits: bool | None,
+    ) -> None:
         if admits is not None:  # a vote is never pending, so there is none to take back
             await rpc.call("fake_vote", candidate, admits)
 

@@ -75,12 +75,22 @@ def genesis_of(total: int = 3) -> str:
 
 
 def admission_of(
-    ordinal: int, name: object, *, by: object, old: object = None, revision: int = 1, genesis: str | None = None,
+    ordinal: int,
+    name: object,
+    *,
+    by: object,
+    old: object = None,
+    revision: int = 1,
+    genesis: str | None = None,
     total: int = 3,
-) -> Signed:  # fmt: skip
+) -> Signed:
     """One validator's signature for `name` in an ordinal's place, which is `old`'s until then."""
     part = Admission(
-        genesis=genesis or genesis_of(total), ordinal=ordinal, old=enode_key(ordinal if old is None else old),
-        enode_key=enode_key(name), revision=revision, by=enode_key(by),
-    )  # fmt: skip
+        genesis=genesis or genesis_of(total),
+        ordinal=ordinal,
+        old=enode_key(ordinal if old is None else old),
+        enode_key=enode_key(name),
+        revision=revision,
+        by=enode_key(by),
+    )
     return sign(part, nodekey(by))

@@ -27,9 +27,7 @@ def hear(members: Membership, told: list[Signed]) -> None:
 
 def sign(members: Membership, ordinal: int, name: str, by: list[int], *, old: object = None, revision: int = 1) -> None:
     for each in by:
-        members.admit(
-            admission_of(ordinal, name, by=each, old=old, revision=revision, total=members.total), source="x"
-        )  # fmt: skip
+        members.admit(admission_of(ordinal, name, by=each, old=old, revision=revision, total=members.total), source="x")
 
 
 @pytest.mark.parametrize(("total", "needed"), [(1, 1), (2, 2), (3, 2), (4, 3), (5, 3), (10, 6)])
@@ -88,8 +86,10 @@ def test_an_old_admission_heard_again_changes_nothing() -> None:
     sign(members, 5, "first", [1, 2, 3])
     sign(members, 5, "second", [1, 2, 3], old="first", revision=2)
     before = members.digest
-    hear(members, [admission_of(5, "first", by=by, total=5, revision=revision) for by in (1, 2, 3, 4)
-                   for revision in (1, 3)])  # fmt: skip
+    hear(
+        members,
+        [admission_of(5, "first", by=by, total=5, revision=revision) for by in (1, 2, 3, 4) for revision in (1, 3)],
+    )
     assert members.holder(5) == enode_key("second")
     assert members.digest == before
     with pytest.raises(Refusal) as refused:

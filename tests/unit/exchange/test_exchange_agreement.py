@@ -448,8 +448,10 @@ def test_an_impostor_does_not_keep_the_honest_ones_from_their_lock(events: list[
     world.play(events)
     world.calm()
     assert [machine.lock for machine in world.machines.values()] == [*world.locks] * TOTAL
-    assert all(machine.running.received.documents[2].document.enode_key == enode_key("2/0")  # type: ignore[union-attr]
-               for machine in world.machines.values())  # fmt: skip
+    assert all(
+        machine.running.received.documents[2].document.enode_key == enode_key("2/0")  # type: ignore[union-attr]
+        for machine in world.machines.values()
+    )
 
 
 @settings(max_examples=200, deadline=None)

@@ -42,14 +42,24 @@ def judge(
     ("secret", "salt", "info", "length", "expected"),
     [
         # RFC 5869, appendices A.1, A.2 (shortened inputs spelled out) and A.3
-        ("0b" * 22, "000102030405060708090a0b0c", "f0f1f2f3f4f5f6f7f8f9", 42,
-         "3cb25f25faacd57a90434f64d0362f2a2d2d0a90cf1a5a4c5db02d56ecc4c5bf34007208d5b887185865"),
-        (bytes(range(0x00, 0x50)).hex(), bytes(range(0x60, 0xB0)).hex(), bytes(range(0xB0, 0x100)).hex(), 82,
-         "b11e398dc80327a1c8e7f78c596a49344f012eda2d4efad8a050cc4c19afa97c59045a99cac7827271cb41c65e590e09da3275600c2f0"
-         "9b8367793a9aca3db71cc30c58179ec3e87c14c01d5c1f3434f1d87"),
+        (
+            "0b" * 22,
+            "000102030405060708090a0b0c",
+            "f0f1f2f3f4f5f6f7f8f9",
+            42,
+            "3cb25f25faacd57a90434f64d0362f2a2d2d0a90cf1a5a4c5db02d56ecc4c5bf34007208d5b887185865",
+        ),
+        (
+            bytes(range(0x00, 0x50)).hex(),
+            bytes(range(0x60, 0xB0)).hex(),
+            bytes(range(0xB0, 0x100)).hex(),
+            82,
+            "b11e398dc80327a1c8e7f78c596a49344f012eda2d4efad8a050cc4c19afa97c59045a99cac7827271cb41c65e590e09da3275600c2f0"
+            "9b8367793a9aca3db71cc30c58179ec3e87c14c01d5c1f3434f1d87",
+        ),
         ("0b" * 22, "", "", 42, "8da4e775a563c18f715f802a063c5a31b8a11f5c5ee1879ec3454e5f3c738d2d9d201395faa4b61a96c8"),
     ],
-)  # fmt: skip
+)
 def test_hkdf_gives_the_rfcs_vectors(secret: str, salt: str, info: str, length: int, expected: str) -> None:
     derived = hkdf_sha256(bytes.fromhex(secret), salt=bytes.fromhex(salt), info=bytes.fromhex(info), length=length)
     assert derived.hex() == expected
@@ -152,8 +162,9 @@ def test_keys_stay_out_of_repr() -> None:
     assert repr(KEYS.request_box) not in repr(KEYS)
 
 
-@pytest.mark.parametrize(("mode", "refused"), [(0o600, False), (0o440, False), (0o444, True), (0o644, True),
-                                               (0o602, True), (0o640, False)])  # fmt: skip
+@pytest.mark.parametrize(
+    ("mode", "refused"), [(0o600, False), (0o440, False), (0o444, True), (0o644, True), (0o602, True), (0o640, False)]
+)
 def test_a_secret_that_everybody_on_the_machine_can_read_is_refused(tmp_path: Path, mode: int, refused: bool) -> None:
     """Where everybody can get at it at all: in a directory that is open to its owner only, the mode does not matter."""
     path = tmp_path / "join-secret"

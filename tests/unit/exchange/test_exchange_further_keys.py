@@ -55,9 +55,17 @@ def test_they_are_part_of_the_identity_and_signed() -> None:
 
 @pytest.mark.parametrize(
     "keys",
-    [{}, {"bft": ""}, {"bft": "0" * 65}, {"bft": "00" * 65}, {"bft": "AA" * 32}, {"bft": "00" * 32 + "\n"},
-     {"B": "00" * 32}, {f"key{n}": "00" * 32 for n in range(5)}],
-)  # fmt: skip
+    [
+        {},
+        {"bft": ""},
+        {"bft": "0" * 65},
+        {"bft": "00" * 65},
+        {"bft": "AA" * 32},
+        {"bft": "00" * 32 + "\n"},
+        {"B": "00" * 32},
+        {f"key{n}": "00" * 32 for n in range(5)},
+    ],
+)
 def test_what_no_key_can_be_is_no_document(keys: dict[str, str]) -> None:
     with pytest.raises(ValidationError):
         document_of(1, further_keys=keys)
@@ -66,10 +74,15 @@ def test_what_no_key_can_be_is_no_document(keys: dict[str, str]) -> None:
 def test_the_longest_document_is_not_too_long_to_be_signed() -> None:
     keys = {f"{n}".rjust(20, "a")[:20].replace("0", "a"): "00" * 64 for n in range(4)}
     longest = document_of(
-        1, host="h" * 253, further_keys=keys, key_proofs=dict.fromkeys(keys, "0" * 128), chain_id=CHAIN_ID,
+        1,
+        host="h" * 253,
+        further_keys=keys,
+        key_proofs=dict.fromkeys(keys, "0" * 128),
+        chain_id=CHAIN_ID,
         tm_key="B" * 42 + "A=",
-        tm_url="http://" + "h" * 253 + ":9001/", further_ports={f"{'p' * 19}{'abcdefgh'[n]}": 65535 for n in range(8)},
-    )  # fmt: skip
+        tm_url="http://" + "h" * 253 + ":9001/",
+        further_ports={f"{'p' * 19}{'abcdefgh'[n]}": 65535 for n in range(8)},
+    )
     assert len(sign(longest, nodekey(1)).text) <= 3000
 
 
@@ -84,10 +97,12 @@ def test_who_does_not_have_what_all_have_is_refused(keys: dict[str, str] | None)
 
 @pytest.mark.parametrize(
     "stolen",
-    [{"further_keys": {**keys_of(2), "validator": keys_of(1)["validator"]}},
-     {"further_keys": {**keys_of(2), "validator": keys_of(1)["bft"]}},
-     {"account": document_of(1).account.upper().replace("X", "x")}],
-)  # fmt: skip
+    [
+        {"further_keys": {**keys_of(2), "validator": keys_of(1)["validator"]}},
+        {"further_keys": {**keys_of(2), "validator": keys_of(1)["bft"]}},
+        {"account": document_of(1).account.upper().replace("X", "x")},
+    ],
+)
 def test_before_the_lock_no_two_have_one_key(stolen: dict[str, Any]) -> None:
     """A genesis with one validator's key twice is one that no client starts from."""
     one, three = agreement(1), agreement(3)
@@ -145,17 +160,31 @@ def test_a_nodes_own_document_proves_its_keys_and_a_wrong_proof_is_refused(tmp_p
     spec = parse_spec({"name": "bank", "chain_id": CHAIN_ID, "nodes": {"validators": 3}})
     somewhere = Endpoint("127.0.0.1", 9546)
     settings = ExchangeSettings(
-        spec=spec, ordinal=1, names=Names(1, ()), secret=tmp_path / "join-secret", host="node1", bind=somewhere,
-        p2p_bind=somewhere, p2p_port=30303, rpc_bind=somewhere, rpc_url="", ports={"bft": 26656, "light": 26657},
-    )  # fmt: skip
+        spec=spec,
+        ordinal=1,
+        names=Names(1, ()),
+        secret=tmp_path / "join-secret",
+        host="node1",
+        bind=somewhere,
+        p2p_bind=somewhere,
+        p2p_port=30303,
+        rpc_bind=somewhere,
+        rpc_url="",
+        ports={"bft": 26656, "light": 26657},
+    )
 
     def node(name: str) -> LocalNode:
         secrets = generate_secrets(further=spec.engine_profile.further_keys)
         write_secrets(tmp_path / name, secrets)
         local = LocalNode(
-            settings, tmp_path / name, cast("Any", None), log=lambda *_: None, set_waiting=lambda _: None,
-            reporter=cast("Any", None), clock=lambda: 1e9,
-        )  # fmt: skip
+            settings,
+            tmp_path / name,
+            cast("Any", None),
+            log=lambda *_: None,
+            set_waiting=lambda _: None,
+            reporter=cast("Any", None),
+            clock=lambda: 1e9,
+        )
         local.sign_document(secrets.identity)
         return local
 

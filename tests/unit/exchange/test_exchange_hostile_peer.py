@@ -126,7 +126,7 @@ ERROR = json.dumps({"error": "clock\x1b[31m", "message": "one\n\x1b]0;two\u202e"
         plain(body=b"9" * 100_000, status=b"401 No"),
         plain(body=b"\xff\xfe\x00", status=b"401 No"),
     ],
-)  # fmt: skip
+)
 def test_what_a_stranger_answers_is_no_answer(reply: list[bytes]) -> None:
     assert isinstance(told_by(lambda _: reply), Exception)
 
@@ -176,7 +176,15 @@ def test_an_answer_to_another_request_is_none() -> None:
 @pytest.mark.parametrize(
     "content",
     [
-        b"", b"{}", b"[]", b"null", b"\xff", b"[" * 200_000, b'{"a":' * 100_000, b"9" * 500_000, b"NaN",
+        b"",
+        b"{}",
+        b"[]",
+        b"null",
+        b"\xff",
+        b"[" * 200_000,
+        b'{"a":' * 100_000,
+        b"9" * 500_000,
+        b"NaN",
         b'{"sender": {"text": "\\ud800", "signature": "00"}}',
         b'{"sender": {"text": "x", "signature": "0"}, "documents": 1e999}',
         b'{"sender": {"text": "x", "signature": "00"}, "membership": 18446744073709551617}',
@@ -184,7 +192,7 @@ def test_an_answer_to_another_request_is_none() -> None:
         b'{"sender": {"text": "x", "signature": "00"}, "\x1b[31m": 1}',
         b'{"error": "\\u001b[31m\\n", "message": "\\u202e"}',
     ],
-)  # fmt: skip
+)
 @pytest.mark.parametrize("status", [200, 409])
 def test_nonsense_of_one_who_knows_the_secret_is_refused(content: bytes, status: int) -> None:
     assert isinstance(told_by(lambda nonce: authentic(nonce, content, status)), Exception)
@@ -217,9 +225,18 @@ def test_a_signed_document_of_any_values_is_a_document_or_refused(field: str, va
 
 @pytest.mark.parametrize(
     "url",
-    ["http://a b:1/", "http://x\"y:1/", "http://a:70000/", "http://[::1/", "http://a:x/", "http://\u202e:1/", "http://a#b",
-     "ftp://a:1/", "http://'';--:1/"],
-)  # fmt: skip
+    [
+        "http://a b:1/",
+        'http://x"y:1/',
+        "http://a:70000/",
+        "http://[::1/",
+        "http://a:x/",
+        "http://\u202e:1/",
+        "http://a#b",
+        "ftp://a:1/",
+        "http://'';--:1/",
+    ],
+)
 def test_where_a_transaction_manager_is_is_a_host_and_a_port(url: str) -> None:
     document = document_of(1).model_copy(update={"tm_url": url})
     with pytest.raises(Refusal):
@@ -238,13 +255,32 @@ def test_messages_of_any_numbers_are_refused_where_they_are_read() -> None:
 
 
 @settings(max_examples=40, deadline=None)
-@given(st.lists(st.one_of(
-    st.binary(max_size=300),
-    st.sampled_from([b"HTTP/1.1 200 OK\r\n", b"HTTP/1.0 409 X\r\n", b"Content-Length: 5\r\n", b"\r\n", b"\x00" * 50,
-                     b"Transfer-Encoding: chunked\r\n", b"Content-Length: -1\r\n", PROOF + b": \xff\r\n",
-                     PROOF + b": " + b"a" * 64 + b"\r\n", b"5\r\nabcde\r\n0\r\n\r\n", b"Connection: close\r\n",
-                     b"Content-Encoding: deflate\r\n", b"Location: //\r\n", b"HTTP/1.1 100 Continue\r\n\r\n"])),
-    max_size=12))  # fmt: skip
+@given(
+    st.lists(
+        st.one_of(
+            st.binary(max_size=300),
+            st.sampled_from(
+                [
+                    b"HTTP/1.1 200 OK\r\n",
+                    b"HTTP/1.0 409 X\r\n",
+                    b"Content-Length: 5\r\n",
+                    b"\r\n",
+                    b"\x00" * 50,
+                    b"Transfer-Encoding: chunked\r\n",
+                    b"Content-Length: -1\r\n",
+                    PROOF + b": \xff\r\n",
+                    PROOF + b": " + b"a" * 64 + b"\r\n",
+                    b"5\r\nabcde\r\n0\r\n\r\n",
+                    b"Connection: close\r\n",
+                    b"Content-Encoding: deflate\r\n",
+                    b"Location: //\r\n",
+                    b"HTTP/1.1 100 Continue\r\n\r\n",
+                ]
+            ),
+        ),
+        max_size=12,
+    )
+)
 def test_no_bytes_break_the_client(parts: list[bytes]) -> None:
     assert isinstance(told_by(lambda _: [b"".join(parts)]), Exception)
 

@@ -138,8 +138,19 @@ def test_what_the_join_secret_alone_had_brought_about_is_undone_at_a_start(tmp_p
     assert dropped
 
 
-@pytest.mark.parametrize("damage", [b"", b"{", b"[]", b"{}", b'{"format": 3}', b'{"format": 2}', b"[" * 5000,
-                                    b'{"format": 2, "steps": [1], "pending": [], "documents": []}'])  # fmt: skip
+@pytest.mark.parametrize(
+    "damage",
+    [
+        b"",
+        b"{",
+        b"[]",
+        b"{}",
+        b'{"format": 3}',
+        b'{"format": 2}',
+        b"[" * 5000,
+        b'{"format": 2, "steps": [1], "pending": [], "documents": []}',
+    ],
+)
 def test_a_damaged_file_is_named(tmp_path: Path, damage: bytes) -> None:
     store = ExchangeStore(tmp_path)
     store.write_members(replaced())

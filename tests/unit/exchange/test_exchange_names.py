@@ -36,8 +36,11 @@ def test_a_strange_name_is_no_ordinal(name: str) -> None:
 def test_a_list_names_the_ordinals_in_its_order() -> None:
     names = Names(9546, parse_peers("alpha, beta:7 [fd00::3]:8\n10.0.0.4", 9546))
     assert [str(names.endpoint(ordinal)) for ordinal in (1, 2, 3, 4)] == [
-        "alpha:9546", "beta:7", "[fd00::3]:8", "10.0.0.4:9546",
-    ]  # fmt: skip
+        "alpha:9546",
+        "beta:7",
+        "[fd00::3]:8",
+        "10.0.0.4:9546",
+    ]
     assert names.endpoint(5) is None
     assert names.ordinal("beta") == 2
     with pytest.raises(UsageError, match="4 nodes, but the network has 5"):

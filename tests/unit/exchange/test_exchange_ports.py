@@ -31,10 +31,20 @@ def test_raft_is_told_as_it_always_was() -> None:
 @pytest.mark.parametrize(
     "ports",
     [
-        {}, {"raft": 1}, {"gossip": 0}, {"gossip": 65536}, {"gossip": "1"}, {"Gossip": 1}, {"": 1}, {"a" * 21: 1}, [1],
-        {"a b": 1}, {"a\n": 1}, {chr(97 + n): 1 for n in range(9)},
+        {},
+        {"raft": 1},
+        {"gossip": 0},
+        {"gossip": 65536},
+        {"gossip": "1"},
+        {"Gossip": 1},
+        {"": 1},
+        {"a" * 21: 1},
+        [1],
+        {"a b": 1},
+        {"a\n": 1},
+        {chr(97 + n): 1 for n in range(9)},
     ],
-)  # fmt: skip
+)
 def test_what_are_no_further_ports_is_refused(ports: object) -> None:
     with pytest.raises(ValidationError):
         document_of(1, further_ports=ports)

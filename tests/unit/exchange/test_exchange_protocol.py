@@ -44,8 +44,13 @@ def test_the_signature_is_over_sha256_of_kind_and_text() -> None:
     assert key.verify(bytes.fromhex(signed.signature), b"quorumkit document 1\n" + signed.text.encode())
 
 
-@given(st.recursive(st.none() | st.booleans() | st.integers() | st.text(),
-                    lambda inner: st.lists(inner) | st.dictionaries(st.text(), inner), max_leaves=10))  # fmt: skip
+@given(
+    st.recursive(
+        st.none() | st.booleans() | st.integers() | st.text(),
+        lambda inner: st.lists(inner) | st.dictionaries(st.text(), inner),
+        max_leaves=10,
+    )
+)
 def test_canonical_text_is_ascii_and_says_the_same(value: object) -> None:
     text = canonical(value)
     assert text.isascii()
@@ -91,9 +96,13 @@ def test_a_signature_for_one_kind_is_none_for_another() -> None:
 
 def test_an_admission_is_signed_by_the_validator_who_admits() -> None:
     admission = Admission(
-        genesis="0" * 64, ordinal=3, old=document_of(3).enode_key, enode_key=document_of(3, "new").enode_key,
-        revision=7, by=document_of(1).enode_key,
-    )  # fmt: skip
+        genesis="0" * 64,
+        ordinal=3,
+        old=document_of(3).enode_key,
+        enode_key=document_of(3, "new").enode_key,
+        revision=7,
+        by=document_of(1).enode_key,
+    )
     assert check(Admission, sign(admission, nodekey(1)), source="x") == admission
     with pytest.raises(Refusal) as refused:
         check(Admission, sign(admission, nodekey("new")), source="x")
@@ -108,9 +117,19 @@ def test_a_key_that_is_no_point_of_the_curve_is_refused() -> None:
 
 
 @pytest.mark.parametrize(
-    "field", [{"ordinal": 0}, {"ordinal": 2001}, {"p2p_port": 70000}, {"host": "a b"}, {"host": "a/../b"},
-              {"host": "x\nWARN forged"}, {"account": "0x12"}, {"revision": 0}, {"more": 1}],
-)  # fmt: skip
+    "field",
+    [
+        {"ordinal": 0},
+        {"ordinal": 2001},
+        {"p2p_port": 70000},
+        {"host": "a b"},
+        {"host": "a/../b"},
+        {"host": "x\nWARN forged"},
+        {"account": "0x12"},
+        {"revision": 0},
+        {"more": 1},
+    ],
+)
 def test_what_is_no_document_is_refused(field: dict[str, object]) -> None:
     text = canonical(document_of(1).model_dump() | field)
     message = b"quorumkit document 1\n" + text.encode()

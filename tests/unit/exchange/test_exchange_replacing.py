@@ -154,10 +154,14 @@ def test_the_join_secret_alone_takes_over_nothing(play: Callable[..., None]) -> 
         for revision in (local.now(), 2**53 - 1):
             for ordinal in (1, 2, 3):
                 forged = Admission.model_construct(
-                    format=2, genesis=lock.genesis, ordinal=ordinal,
-                    old=lock.documents[ordinal - 1].document.enode_key, enode_key=local.own.document.enode_key,
-                    revision=revision, by=local.own.document.enode_key,
-                )  # fmt: skip
+                    format=2,
+                    genesis=lock.genesis,
+                    ordinal=ordinal,
+                    old=lock.documents[ordinal - 1].document.enode_key,
+                    enode_key=local.own.document.enode_key,
+                    revision=revision,
+                    by=local.own.document.enode_key,
+                )
                 # Into what it hands out, past all rules of its own.
                 local.membership.admissions._pending["", ordinal] = forged, sign(forged, local.nodekey())
             for each in ones:

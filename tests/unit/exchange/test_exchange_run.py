@@ -155,8 +155,10 @@ def test_of_two_nodes_with_one_ordinal_the_one_at_that_name_stays(play: Callable
         key = two.record.identity.enode_key
         assert all(key in str(each.record.peers) for each in (one, three))
         await until(lambda: second.said("refuses this node"), f"{second.log}")
-        assert any(each.said("refused [ordinal_taken]") or each.said("refused [identity_changed]") for each in
-                   (one, two, three)), one.log  # fmt: skip
+        assert any(
+            each.said("refused [ordinal_taken]") or each.said("refused [identity_changed]")
+            for each in (one, two, three)
+        ), one.log
 
     play(scene)
 
@@ -233,10 +235,16 @@ def test_a_lost_disk_is_refused_until_it_is_replaced(play: Callable[..., None]) 
             await one.exchange.replace("node2")  # type: ignore[union-attr]
         first = await one.exchange.replace("node3")  # type: ignore[union-attr]
         assert first.to_json() == {
-            "name": "node3", "enode_key": first.identity.enode_key, "account": first.identity.account,
-            "replaced": False, "signed": ["node1"], "missing": ["node2", "node3"], "needed": 2, "counts": True,
+            "name": "node3",
+            "enode_key": first.identity.enode_key,
+            "account": first.identity.account,
+            "replaced": False,
+            "signed": ["node1"],
+            "missing": ["node2", "node3"],
+            "needed": 2,
+            "counts": True,
             "former": [three.record.identity.account.lower()],
-        }  # fmt: skip
+        }
         again = await one.exchange.replace("node3")  # type: ignore[union-attr]
         assert again == first
         await asyncio.sleep(0.3)
@@ -300,9 +308,14 @@ def test_a_removed_observer_is_no_peer_until_it_returns(
         names = Names(1, tuple(Endpoint(host, port) for host, port in zip(hosts, stage.ports, strict=False)))
         spec = quorum_of(3, "raft") if kind == "raft" else stage.participants[0].settings.spec
         for each, host in zip(stage.participants, hosts, strict=False):
-            each.settings = replace(each.settings, spec=spec, names=names, host=host,
-                                    ports={"raft": 32000} if kind == "raft" else {},
-                                    tm_bind=Endpoint("127.0.0.1", 33000) if kind == "raft" else None)  # fmt: skip
+            each.settings = replace(
+                each.settings,
+                spec=spec,
+                names=names,
+                host=host,
+                ports={"raft": 32000} if kind == "raft" else {},
+                tm_bind=Endpoint("127.0.0.1", 33000) if kind == "raft" else None,
+            )
             each.client = Client() if kind == "raft" else None
         await form(stage)
         late = stage.participant(4, spec)

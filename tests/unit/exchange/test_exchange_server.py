@@ -88,8 +88,9 @@ def with_server(test: Callable[[Node, Endpoint], Awaitable[None]], *, keys: Join
     asyncio.run(run())
 
 
-async def send(to: Endpoint, *, header: str | None = None, body: bytes = b"", method: str = "POST",
-               path: str = PULL_PATH) -> tuple[int, dict[str, Any], bytes]:  # fmt: skip
+async def send(
+    to: Endpoint, *, header: str | None = None, body: bytes = b"", method: str = "POST", path: str = PULL_PATH
+) -> tuple[int, dict[str, Any], bytes]:
     async with aiohttp.ClientSession() as session:
         headers = {"Authorization": header} if header is not None else {}
         async with session.request(method, f"http://{to}{path}", data=body, headers=headers) as response:
@@ -251,11 +252,20 @@ def test_authentic_nonsense_is_refused_and_sealed() -> None:
 
 @pytest.mark.parametrize(
     ("method", "path", "status"),
-    [("GET", PULL_PATH, 405), ("PUT", PULL_PATH, 405), ("DELETE", PULL_PATH, 405), ("GET", "/", 404),
-     ("POST", "/v1/pull/", 404), ("GET", "/v1", 404), ("GET", "/v1/../etc/passwd", 404),
-     ("GET", "/data/geth/nodekey", 404),
-     ("GET", "/%2e%2e/password", 404), ("POST", "/v1/pull%00", 404), ("GET", "/healthz", 404)],
-)  # fmt: skip
+    [
+        ("GET", PULL_PATH, 405),
+        ("PUT", PULL_PATH, 405),
+        ("DELETE", PULL_PATH, 405),
+        ("GET", "/", 404),
+        ("POST", "/v1/pull/", 404),
+        ("GET", "/v1", 404),
+        ("GET", "/v1/../etc/passwd", 404),
+        ("GET", "/data/geth/nodekey", 404),
+        ("GET", "/%2e%2e/password", 404),
+        ("POST", "/v1/pull%00", 404),
+        ("GET", "/healthz", 404),
+    ],
+)
 def test_there_is_one_route(method: str, path: str, status: int) -> None:
     async def test(node: Node, to: Endpoint) -> None:
         header, body = sealed(request().model_dump_json().encode())
@@ -322,12 +332,29 @@ def test_many_idle_connections_do_not_shut_members_out() -> None:
 
 
 @settings(max_examples=25, deadline=None)
-@given(st.lists(st.one_of(
-    st.binary(max_size=400),
-    st.sampled_from([b"POST /v1/pull HTTP/1.1\r\n", b"Host: x\r\n", b"Content-Length: 5\r\n", b"\r\n", b"\x00" * 50,
-                     b"Transfer-Encoding: chunked\r\n", b"Authorization: Quorumkit v=1\r\n", b"Content-Length: -1\r\n",
-                     b"Expect: 100-continue\r\n", b"GET http://a/ HTTP/1.0\r\n\r\n", b"5\r\nabcde\r\n0\r\n\r\n"])),
-    max_size=12))  # fmt: skip
+@given(
+    st.lists(
+        st.one_of(
+            st.binary(max_size=400),
+            st.sampled_from(
+                [
+                    b"POST /v1/pull HTTP/1.1\r\n",
+                    b"Host: x\r\n",
+                    b"Content-Length: 5\r\n",
+                    b"\r\n",
+                    b"\x00" * 50,
+                    b"Transfer-Encoding: chunked\r\n",
+                    b"Authorization: Quorumkit v=1\r\n",
+                    b"Content-Length: -1\r\n",
+                    b"Expect: 100-continue\r\n",
+                    b"GET http://a/ HTTP/1.0\r\n\r\n",
+                    b"5\r\nabcde\r\n0\r\n\r\n",
+                ]
+            ),
+        ),
+        max_size=12,
+    )
+)
 def test_no_bytes_break_the_server(parts: list[bytes]) -> None:
     async def test(node: Node, to: Endpoint) -> None:
         reader, writer = await asyncio.open_connection(to.host, to.port)
@@ -379,8 +406,10 @@ def test_the_client_takes_no_answer_from_a_stranger() -> None:
         async def unknown(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             await reader.readuntil(b"\r\n\r\n")
             content = PullAnswer(sender=proven_of(1).signed).model_dump_json().encode()
-            writer.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\nQuorumkit-Answer: %s\r\n\r\n%s"
-                         % (len(content), b"0" * 64, content))  # fmt: skip
+            writer.write(
+                b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\nQuorumkit-Answer: %s\r\n\r\n%s"
+                % (len(content), b"0" * 64, content)
+            )
             await writer.drain()
             writer.close()
 

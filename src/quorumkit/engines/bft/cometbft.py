@@ -65,9 +65,14 @@ class PeerDialer:
     """Keeps CometBFT connected to its peers, for one run of the node's processes."""
 
     def __init__(
-        self, comet: CometRpc, record: NodeRecord, *, on_peers: Callable[[int], None], log: LogFunction,
+        self,
+        comet: CometRpc,
+        record: NodeRecord,
+        *,
+        on_peers: Callable[[int], None],
+        log: LogFunction,
         on_connected: Callable[[Collection[str]], None] = lambda connected: None,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """Creates a dialer. After each check, it calls `on_peers` with the number of connected peers, and
         `on_connected` with the ids of all connected nodes."""
         self._comet = comet

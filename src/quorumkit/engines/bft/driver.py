@@ -61,9 +61,15 @@ class BftDriver:
         return await validators_of(rpc, directory, blocks=blocks)
 
     async def propose(
-        self, rpc: Rpc, directory: Path, record: NodeRecord, candidate: str, keys: Mapping[str, str],
-        *, admits: bool | None,
-    ) -> None:  # fmt: skip
+        self,
+        rpc: Rpc,
+        directory: Path,
+        record: NodeRecord,
+        candidate: str,
+        keys: Mapping[str, str],
+        *,
+        admits: bool | None,
+    ) -> None:
         await propose(rpc, directory, record, candidate, keys, admits=admits)
 
     def state(self, rpc: Rpc, record: NodeRecord, genesis: Path) -> StateReader:
@@ -93,14 +99,15 @@ class BftMonitor:
         self._peers = _Peers(report)
         comet = CometRpc(directory / RPC_SOCKET)
         connections = Connections(report)
-        self._see_connected = connections.of(
-            GETH, lambda: {peer.enode.key: peer.name for peer in self._record.peers}
-        )  # fmt: skip
+        self._see_connected = connections.of(GETH, lambda: {peer.enode.key: peer.name for peer in self._record.peers})
         self._peering = PeerUpdater(GethPeers(), record, report.log)
         self._dialing = PeerDialer(
-            comet, record, on_peers=partial(self._peers.see, COMETBFT), log=report.log,
+            comet,
+            record,
+            on_peers=partial(self._peers.see, COMETBFT),
+            log=report.log,
             on_connected=connections.of(COMETBFT, lambda: peer_names_of(self._record)),
-        )  # fmt: skip
+        )
         self._progress = Progress(comet, record, report)
         self._json_rpc = directory / record.engine_profile.ipc
         self._heads = _Heads(report, self._progress)
@@ -283,9 +290,12 @@ class BftState(GethState):
                 return await super().next_block(block)
             root = beacon_root(0)
             attributes = {
-                "timestamp": hex(int(block["timestamp"], 16) + 1), "prevRandao": block["hash"],
-                "suggestedFeeRecipient": _ZERO_ADDRESS, "withdrawals": [], BEACON_ROOT: root,
-            }  # fmt: skip
+                "timestamp": hex(int(block["timestamp"], 16) + 1),
+                "prevRandao": block["hash"],
+                "suggestedFeeRecipient": _ZERO_ADDRESS,
+                "withdrawals": [],
+                BEACON_ROOT: root,
+            }
         envelope = await geth.build_now(block["hash"], attributes, [])
         if envelope is None:
             return await super().next_block(block)
@@ -334,9 +344,11 @@ _REFUSALS = {
 async def validators_of(rpc: Rpc, directory: Path, *, blocks: int) -> ValidatorSet:
     """Returns the validators and pending votes. See `Driver.validators`."""
     seats, votes, needed, head = await asyncio.gather(
-        _read(rpc, validators_call()), _read(rpc, votes_call()), _read(rpc, threshold_call()),
+        _read(rpc, validators_call()),
+        _read(rpc, votes_call()),
+        _read(rpc, threshold_call()),
         rpc.call("eth_blockNumber"),
-    )  # fmt: skip
+    )
     with expecting("the contract of validators"):
         current, pending = read_validators(seats), read_votes(votes)
         threshold = read_number(needed)

@@ -101,9 +101,12 @@ class BftEngine(GethEngine):
     # Private contracts read public state as it was at the block of each private transaction. The JSON-RPC server runs
     # them with the EVM of the geth version that it was built with.
     private_transactions: PrivateTransactions | None = PrivateTransactions(
-        managers=("builtin",), states=("history", "archive"), takes_late_payloads=True, always_for=True,
+        managers=("builtin",),
+        states=("history", "archive"),
+        takes_late_payloads=True,
+        always_for=True,
         client_version=default_version,
-    )  # fmt: skip
+    )
     further_keys: ExtraKeys | None = KEYS
     max_validators: int | None = MAX_VALIDATORS
     genesis_fields: tuple[str, ...] = ("base_fee", "gas_price", "fork_times")

@@ -31,13 +31,32 @@ if TYPE_CHECKING:
 _QUANTITY = re.compile(r"0x(0|[1-9a-fA-F][0-9a-fA-F]{0,63})")
 _DATA = re.compile(r"0x((?:[0-9a-fA-F]{2})*)")
 _MAX_NONCE = 2**64 - 2  # EIP-2681
-_FIELDS = frozenset({
-    "from", "to", "gas", "gasPrice", "maxFeePerGas", "maxPriorityFeePerGas", "value", "nonce", "data", "input",
-    "accessList", "chainId",
-})  # fmt: skip
-_BLOB_FIELDS = frozenset({
-    "maxFeePerBlobGas", "blobVersionedHashes", "blobVersion", "blobs", "commitments", "proofs",
-})  # fmt: skip
+_FIELDS = frozenset(
+    {
+        "from",
+        "to",
+        "gas",
+        "gasPrice",
+        "maxFeePerGas",
+        "maxPriorityFeePerGas",
+        "value",
+        "nonce",
+        "data",
+        "input",
+        "accessList",
+        "chainId",
+    }
+)
+_BLOB_FIELDS = frozenset(
+    {
+        "maxFeePerBlobGas",
+        "blobVersionedHashes",
+        "blobVersion",
+        "blobs",
+        "commitments",
+        "proofs",
+    }
+)
 
 _VALIDATORS = bytes.fromhex(ADDRESS.removeprefix("0x"))
 

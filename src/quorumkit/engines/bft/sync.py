@@ -215,10 +215,14 @@ async def state_sync_of(directory: Path, record: NodeRecord, ask: Ask, *, height
     """Returns the result of `find_state_sync` for the node in that directory."""
     genesis = json.loads((directory / GENESIS).read_bytes())
     return await find_state_sync(
-        genesis, light_urls(record), ask, named=named_members(record), height=height,
+        genesis,
+        light_urls(record),
+        ask,
+        named=named_members(record),
+        height=height,
         only_if_needed=(directory / NO_STATE_SYNC).exists(),
         is_needed=needs_state(directory, height),
-    )  # fmt: skip
+    )
 
 
 def needs_state(directory: Path, height: int) -> bool:

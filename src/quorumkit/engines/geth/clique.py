@@ -253,9 +253,15 @@ class Sealing:
     """Controls when a validator's client seals, over one connection to the client."""
 
     def __init__(
-        self, rpc: IpcRpc, client: SealingClient, record: NodeRecord, directory: Path, report: ClientEvents,
-        *, open_account: Callable[[IpcRpc], Awaitable[None]],
-    ) -> None:  # fmt: skip
+        self,
+        rpc: IpcRpc,
+        client: SealingClient,
+        record: NodeRecord,
+        directory: Path,
+        report: ClientEvents,
+        *,
+        open_account: Callable[[IpcRpc], Awaitable[None]],
+    ) -> None:
         self._rpc = rpc
         self._client = client
         self._record = record
@@ -568,9 +574,13 @@ class ForkDetector:
     """Detects a chain that is blocked by forks, for one validator. Call `look` repeatedly while the node seals."""
 
     def __init__(
-        self, search: ForkSearch, report: ClientEvents, *, stop_sealing: Callable[[], Awaitable[None]],
+        self,
+        search: ForkSearch,
+        report: ClientEvents,
+        *,
+        stop_sealing: Callable[[], Awaitable[None]],
         seal: Callable[[], Awaitable[None]],
-    ) -> None:  # fmt: skip
+    ) -> None:
         self._search = search
         self._report = report
         self._stop_sealing = stop_sealing

@@ -131,9 +131,15 @@ class GethDriver(GethPeers):
         return await signers_of(rpc, record, blocks=blocks)
 
     async def propose(
-        self, rpc: Rpc, directory: Path, record: NodeRecord, candidate: str, keys: Mapping[str, str],
-        *, admits: bool | None,
-    ) -> None:  # fmt: skip
+        self,
+        rpc: Rpc,
+        directory: Path,
+        record: NodeRecord,
+        candidate: str,
+        keys: Mapping[str, str],
+        *,
+        admits: bool | None,
+    ) -> None:
         signers = await rpc.call("clique_getSigners")
         await vote(rpc, record, record.identity.account, candidate, admits=admits, validators=signers)
 
@@ -427,8 +433,9 @@ async def signers_of(rpc: Rpc, record: NodeRecord, *, blocks: int) -> ValidatorS
     snapshot, proposals = await asyncio.gather(rpc.call("clique_getSnapshot"), rpc.call("clique_proposals"))
     with expecting("geth: clique_getSnapshot"):
         head, signers = int(snapshot["number"]), sorted(address.lower() for address in snapshot["signers"])
-        cast = [Vote(each["signer"].lower(), each["address"].lower(), each["authorize"])
-                for each in snapshot["votes"] or []]  # fmt: skip
+        cast = [
+            Vote(each["signer"].lower(), each["address"].lower(), each["authorize"]) for each in snapshot["votes"] or []
+        ]
         votes = with_own(cast, record.identity.account, proposals, signers)
     numbers = range(max(1, head - blocks + 1), head + 1) if blocks else range(0)
     # `clique_getSigner` does not exist in forks of geth 1.10.
@@ -456,9 +463,15 @@ def with_own(cast: list[Vote], own: str, proposals: dict[str, bool], validators:
 
 
 async def vote(
-    rpc: Rpc, record: NodeRecord, own: str, candidate: str, *, admits: bool | None, validators: list[str],
+    rpc: Rpc,
+    record: NodeRecord,
+    own: str,
+    candidate: str,
+    *,
+    admits: bool | None,
+    validators: list[str],
     namespace: str = "clique",
-) -> None:  # fmt: skip
+) -> None:
     """Casts or withdraws a vote. See `Driver.propose`. `own` is the address with which the node votes, `namespace` is
     that of the JSON-RPC methods.
 

@@ -120,9 +120,15 @@ class GoQuorumDriver(GethDriver):
         return await super().validators(rpc, directory, record, blocks=blocks)
 
     async def propose(
-        self, rpc: Rpc, directory: Path, record: NodeRecord, candidate: str, keys: Mapping[str, str],
-        *, admits: bool | None,
-    ) -> None:  # fmt: skip
+        self,
+        rpc: Rpc,
+        directory: Path,
+        record: NodeRecord,
+        candidate: str,
+        keys: Mapping[str, str],
+        *,
+        admits: bool | None,
+    ) -> None:
         kind = record.consensus.kind
         if kind == "raft":
             await change_raft(rpc, candidate, admits=admits)
@@ -275,8 +281,10 @@ async def istanbul_validators(rpc: Rpc, record: NodeRecord, *, blocks: int) -> V
     )
     with expecting("GoQuorum: istanbul_getSnapshot"):
         head, validators = int(snapshot["number"]), sorted(address.lower() for address in addresses)
-        cast = [Vote(each["validator"].lower(), each["address"].lower(), each["authorize"])
-                for each in snapshot["votes"] or []]  # fmt: skip
+        cast = [
+            Vote(each["validator"].lower(), each["address"].lower(), each["authorize"])
+            for each in snapshot["votes"] or []
+        ]
         votes = with_own(cast, record.identity.node_address, candidates, validators)
     numbers = range(max(1, head - blocks + 1), head + 1) if blocks else range(0)
     made, signed = Counter[str](), Counter[str]()

@@ -65,9 +65,14 @@ class GoQuorumInstaller:
         self, version: str, *, override: Path | None = None, image: str | None = None, progress: Progress
     ) -> Binary:
         return self.find(version, override=override, image=image) or take_from_image(
-            image or official_image(version), "/usr/local/bin/geth", ENGINE, version,
-            name="GoQuorum", version_line=_VERSION_LINE, progress=progress,
-        )  # fmt: skip
+            image or official_image(version),
+            "/usr/local/bin/geth",
+            ENGINE,
+            version,
+            name="GoQuorum",
+            version_line=_VERSION_LINE,
+            progress=progress,
+        )
 
 
 INSTALLER: Installer = GoQuorumInstaller()

@@ -103,9 +103,12 @@ class ComposePlatform:
         manager, requested = self._spec.transaction_manager, self._spec.engine
         if image := manager_of(manager.kind).image(manager) if manager else None:
             ensure_image(
-                image, progress, called=f"the image {image}", missing=f"the image {image} is missing",
+                image,
+                progress,
+                called=f"the image {image}",
+                missing=f"the image {image} is missing",
                 hint="load it with `docker load`, or set transaction_manager.image to another image",
-            )  # fmt: skip
+            )
         if not self._spec.compose.image:
             binary = installer_of(requested.kind, self._spec.consensus.kind).install(
                 requested.version, override=self._binary, image=requested.image, progress=progress
@@ -134,10 +137,16 @@ class ComposePlatform:
         with open_reservations(self._directory.path) as reservations:
             running = self._published(held) if held else frozenset[int]()
             rpc = choose_each(
-                reservations, "rpc", spec.ports.rpc, total, held=held, running=running,
+                reservations,
+                "rpc",
+                spec.ports.rpc,
+                total,
+                held=held,
+                running=running,
                 # With a new `ports.rpc` the containers are recreated, so the ports can change.
-                fixed=bool(running) and spec.ports.rpc is None, gone=spec.nodes.removed,
-            )  # fmt: skip
+                fixed=bool(running) and spec.ports.rpc is None,
+                gone=spec.nodes.removed,
+            )
             reservations.mine.subnet = subnet
         if present and (first := present[0]):
             self._check_address(spec, first.p2p.host, address(subnet, 1, spec.containers))
@@ -208,12 +217,17 @@ class ComposePlatform:
                 os.chown(owned, uid, gid)
             found = self._inventory
             files = render_exchanged_compose(
-                self._spec, self._names, self.endpoints([]),
-                image=self._image, user=user, secret=owned.name,
+                self._spec,
+                self._names,
+                self.endpoints([]),
+                image=self._image,
+                user=user,
+                secret=owned.name,
                 network_id=ensure_network_id(self._directory.path),
                 unlabelled=found.unlabelled if found else rendered_unlabelled(self._directory.compose),
-                images=images, agreed=self._agreed(is_running=found is not None and found.running),
-            )  # fmt: skip
+                images=images,
+                agreed=self._agreed(is_running=found is not None and found.running),
+            )
         write_project(self._directory.path, files, (uid, gid))
 
     def _agreed(self, *, is_running: bool) -> int | None:
@@ -252,8 +266,9 @@ class ComposePlatform:
             ports = dict(zip(self._names, self._project.published_ports(self._names), strict=False))
             return {
                 name: replace(unit, rpc_url=self._spec.rpc_url(int(name.removeprefix("node")), ports[name]))
-                for name, unit in units.items() if name in ports
-            }  # fmt: skip
+                for name, unit in units.items()
+                if name in ports
+            }
         return units
 
     # Run.

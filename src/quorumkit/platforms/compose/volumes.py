@@ -49,9 +49,18 @@ print(json.dumps(keys))
 """Script for a container that has each node's directory at /volumes/NODE."""
 
 CONFINED = (
-    "--pull", "never", "--user", "0", "--network", "none", "--read-only",
-    "--cap-drop", "ALL", "--cap-add", "DAC_READ_SEARCH",
-)  # fmt: skip
+    "--pull",
+    "never",
+    "--user",
+    "0",
+    "--network",
+    "none",
+    "--read-only",
+    "--cap-drop",
+    "ALL",
+    "--cap-add",
+    "DAC_READ_SEARCH",
+)
 """Options for a container that reads volumes: root, which can read files of any user, without network or other
 capabilities."""
 
@@ -61,9 +70,11 @@ _WRITING = ("--pull", "never", "--network", "none", "--read-only", "--cap-drop",
 def volume_command(volume: str, image: str, command: Sequence[str], *, user: str | None = None) -> list[str]:
     """Returns a `docker run` command that runs `command` with the node image, the volume at /node, and our stdin. The
     volume is read-only, except with `user` (UID:GID), who can write to the user's own files."""
-    options = (*_WRITING, "--user", user, "--volume", f"{volume}:/node") if user else (
-        *CONFINED, "--volume", f"{volume}:/node:ro"
-    )  # fmt: skip
+    options = (
+        (*_WRITING, "--user", user, "--volume", f"{volume}:/node")
+        if user
+        else (*CONFINED, "--volume", f"{volume}:/node:ro")
+    )
     return ["docker", "run", "--rm", "--interactive", *options, "--entrypoint", command[0], image, *command[1:]]
 
 
@@ -187,9 +198,17 @@ def _read_keys(volumes: Mapping[str, str], *, image: str) -> dict[str, str]:
     """Returns the enode keys in the nodes' records on these volumes."""
     mounts = [word for node, name in volumes.items() for word in ("--volume", f"{name}:/volumes/{node}:ro")]
     output = docker(
-        "run", "--rm", *CONFINED, *mounts,
-        "--entrypoint", "python3", image, "-I", "-c", _READ_KEYS,
-    )  # fmt: skip
+        "run",
+        "--rm",
+        *CONFINED,
+        *mounts,
+        "--entrypoint",
+        "python3",
+        image,
+        "-I",
+        "-c",
+        _READ_KEYS,
+    )
     try:
         return {str(node): str(key) for node, key in json.loads(output).items()}
     except (ValueError, AttributeError):

@@ -134,9 +134,18 @@ _DATA = "data"
 _MAX_LIFETIME = 6 * 3600
 """Seconds until the cluster ends a helper pod whose command was killed."""
 _SCHEDULING_FIELDS = (
-    "affinity", "dnsPolicy", "imagePullSecrets", "nodeSelector", "priorityClassName", "runtimeClassName",
-    "schedulerName", "securityContext", "serviceAccountName", "tolerations", "topologySpreadConstraints",
-)  # fmt: skip
+    "affinity",
+    "dnsPolicy",
+    "imagePullSecrets",
+    "nodeSelector",
+    "priorityClassName",
+    "runtimeClassName",
+    "schedulerName",
+    "securityContext",
+    "serviceAccountName",
+    "tolerations",
+    "topologySpreadConstraints",
+)
 """Fields of a pod that determine the machine, user and permissions."""
 
 Manifest = dict[str, Any]
@@ -165,13 +174,16 @@ def helper_pod(stateful_set: Mapping[str, Any], index: int) -> Manifest:
     template = _as_helper(stateful_set["spec"]["template"])
     spec, name = template["spec"], claim_name(stateful_set, index)
     node = next(container for container in spec["containers"] if container["name"] == NODE_CONTAINER)
-    container = {key: node[key] for key in ("name", "image", "imagePullPolicy", "resources", "securityContext")
-                 if key in node}  # fmt: skip
+    container = {
+        key: node[key] for key in ("name", "image", "imagePullPolicy", "resources", "securityContext") if key in node
+    }
     return {
         "apiVersion": "v1",
         "kind": "Pod",
-        "metadata": {"name": f"{stateful_set['metadata']['name']}-{_HELPERS}-{index}",
-                     "labels": template["metadata"]["labels"]},
+        "metadata": {
+            "name": f"{stateful_set['metadata']['name']}-{_HELPERS}-{index}",
+            "labels": template["metadata"]["labels"],
+        },
         "spec": {
             **{key: spec[key] for key in _SCHEDULING_FIELDS if key in spec},
             "automountServiceAccountToken": False,
@@ -179,13 +191,16 @@ def helper_pod(stateful_set: Mapping[str, Any], index: int) -> Manifest:
             "restartPolicy": "Never",
             "activeDeadlineSeconds": _MAX_LIFETIME,
             "terminationGracePeriodSeconds": 0,
-            "containers": [container | {
-                "command": ["busybox", "sleep", str(_MAX_LIFETIME)],
-                "volumeMounts": [{"name": _DATA, "mountPath": "/node"}],
-            }],
+            "containers": [
+                container
+                | {
+                    "command": ["busybox", "sleep", str(_MAX_LIFETIME)],
+                    "volumeMounts": [{"name": _DATA, "mountPath": "/node"}],
+                }
+            ],
             "volumes": [{"name": _DATA, "persistentVolumeClaim": {"claimName": name}}],
         },
-    }  # fmt: skip
+    }
 
 
 def _as_helper(value: Any) -> Any:

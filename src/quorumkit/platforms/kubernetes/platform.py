@@ -171,8 +171,11 @@ class KubernetesPlatform:
         """Reads through the nodes' pods, and through helper pods where the node's pod does not run."""
         found = await self._release.check_own()
         there = {} if create else await self._pods.all()
-        pods = {name: pod for name in names
-                if (pod := self._pods.of(name)) in there and unit_of(there[pod]).host is not None}  # fmt: skip
+        pods = {
+            name: pod
+            for name in names
+            if (pod := self._pods.of(name)) in there and unit_of(there[pod]).host is not None
+        }
         async with contextlib.AsyncExitStack() as helpers:
             if others := [name for name in names if name not in pods]:
                 indexes = [self._pods.index(name) for name in others]

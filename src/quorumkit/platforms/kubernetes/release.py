@@ -46,9 +46,13 @@ class Release:
     """Helm release of one network, installed or not."""
 
     def __init__(
-        self, cluster: Cluster, directory: NetworkDirectory, spec: NetworkSpec, pods: Pods,
+        self,
+        cluster: Cluster,
+        directory: NetworkDirectory,
+        spec: NetworkSpec,
+        pods: Pods,
         ask_nodes: Callable[[], Awaitable[Mapping[str, NodeStatus]]],
-    ) -> None:  # fmt: skip
+    ) -> None:
         """`ask_nodes` returns the status of each running node."""
         self._ask_nodes = ask_nodes
         self._cluster = cluster

@@ -52,9 +52,15 @@ class Execution:
     """Operations on one node's geth. Reconnects whenever geth has restarted."""
 
     def __init__(
-        self, ipc: Path, *, store: BlockStore, remembered: Path, log: LogFunction, free_gas: bool = True,
+        self,
+        ipc: Path,
+        *,
+        store: BlockStore,
+        remembered: Path,
+        log: LogFunction,
+        free_gas: bool = True,
         newer: Newer = no_newer,
-    ) -> None:  # fmt: skip
+    ) -> None:
         """Creates the interface. `remembered` is a file in CometBFT's data directory (see `cometbft_files.py`)."""
         self._newer = newer
         self._ipc = ipc
