@@ -12,8 +12,8 @@ from quorumkit.util.commands import compose_command, inspect_image, refusal, run
 SEEN = [
     (
         "permission denied while trying to connect to the Docker daemon socket at unix:///var/run/docker.sock: Get "
-        '"http://%2Fvar%2Frun%2Fdocker.sock/v1.41/containers/json": dial unix /var/run/docker.sock: connect: permission '
-        "denied",
+        '"http://%2Fvar%2Frun%2Fdocker.sock/v1.41/containers/json": dial unix /var/run/docker.sock: connect: '
+        "permission denied",
         "no permission",
         "`docker` group",
     ),
