@@ -93,8 +93,9 @@ def test_it_is_the_network_that_it_was(network: NetworkDirectory) -> None:
 def test_every_record_and_key_is_read(network: NetworkDirectory) -> None:
     nodes = sorted(network.nodes.iterdir())
     assert len(nodes) == len(FACTS[network.path.name]["nodes"])
+    record_format = 2 if network.path.name in ("bft", "private") else 1
     for node in nodes:
-        assert json.loads((node / "node.json").read_bytes())["format"] == (2 if network.path.name == "bft" else 1)
+        assert json.loads((node / "node.json").read_bytes())["format"] == record_format
         record = read_record(node)
         assert record.name == node.name
         identity = load_identity(node)
@@ -188,8 +189,8 @@ def test_transaction_managers_have_their_keys_and_payloads(name: str, tmp_path: 
         store = Store(node / "tm/payloads.sqlite")
         payloads[node.name] = len(list(store.all()))
         asyncio.run(store.close())
-    # `verify` created a private contract of node1 and node2.
-    assert payloads == {"node1": 1, "node2": 1, "node3": 0}
+    # In most networks only `verify` created a private contract, of node1 and node2.
+    assert [*payloads.values()] == ([29, 26, 22] if name == "private" else [1, 1, 0])
 
 
 def test_a_validator_knows_the_block_that_it_voted_for_last(tmp_path: Path) -> None:

@@ -9,10 +9,12 @@ what was true of the networks into `facts.json`.
 from __future__ import annotations
 
 import argparse
+import base64
 import json
 import os
 import shutil
 import subprocess
+import sys
 import tarfile
 import tempfile
 import time
@@ -20,7 +22,14 @@ import urllib.request
 from pathlib import Path
 from typing import Any
 
+import rlp
+from eth_account import Account
+
 FOLDER = Path(__file__).resolve().parent
+sys.path.insert(0, str(FOLDER.parent.parent))
+
+from support import cells  # noqa: E402
+
 PASSPHRASE = "these keys guard nothing"
 _LEFT_OUT = (".state", "geth.ipc", "LOCK", "LOG", "directory.lock", "pins.json", ".signed.lock")
 
@@ -55,18 +64,19 @@ class Recorder:
         command = [str(self._programs / "python"), "-P", "-c", script]
         return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True, timeout=60).stdout
 
-    def note(self, name: str, told: dict[str, Any]) -> None:
-        """Notes what `up --verify --json` printed of a network that runs."""
+    def note(self, name: str, told: dict[str, Any], **more: Any) -> None:
+        """Notes what `up --verify --json` printed of a network that runs, and further facts."""
         fields = ("role", "account", "validator_address", "tm_key", "enode", "rpc_url")
         verified = told["verify"]
         self._facts[name] = {
-            "genesis_hash": _genesis_hash(told["nodes"][0]["rpc_url"]),
+            "genesis_hash": _ask(told["nodes"][-1]["rpc_url"], "eth_getBlockByNumber", "0x0", False)["hash"],
             "contract": verified["contract"],
             "block": verified["block"],
             "block_hash": verified["block_hash"],
             "nodes": {
                 node["name"]: {field: node[field] for field in fields if field in node} for node in told["nodes"]
             },
+            **more,
         }
 
     def keep(self, name: str) -> None:
@@ -89,11 +99,14 @@ class Recorder:
         (FOLDER / "facts.json").write_text(json.dumps(self._facts, indent=2) + "\n", encoding="utf-8")
 
 
-def _genesis_hash(url: str) -> str:
-    question = {"jsonrpc": "2.0", "id": 1, "method": "eth_getBlockByNumber", "params": ["0x0", False]}
+def _ask(url: str, method: str, *params: Any) -> Any:
+    question = {"jsonrpc": "2.0", "id": 1, "method": method, "params": params}
     request = urllib.request.Request(url, json.dumps(question).encode(), {"Content-Type": "application/json"})
-    with urllib.request.urlopen(request, timeout=30) as answer:
-        return str(json.load(answer)["result"]["hash"])
+    with urllib.request.urlopen(request, timeout=120) as response:
+        answer = json.load(response)
+    if "error" in answer:
+        raise RuntimeError(f"{method}: {answer['error']}")
+    return answer["result"]
 
 
 def clique(release: Recorder) -> None:
@@ -154,6 +167,128 @@ def bft(release: Recorder) -> None:
     release.keep_file("bft.backup")
 
 
+class _PrivateContracts:
+    """Creates and uses private contracts, and notes their parties and receipts."""
+
+    def __init__(self, nodes: list[dict[str, Any]]) -> None:
+        self._nodes = {node["name"]: node for node in nodes}
+        self.contracts: dict[str, dict[str, Any]] = {}
+        self.receipts: list[dict[str, Any]] = []
+
+    def ask(self, node: str, method: str, *params: Any) -> Any:
+        return _ask(self._nodes[node]["rpc_url"], method, *params)
+
+    def fields(self, sender: str, parties: list[str]) -> dict[str, Any]:
+        recipients = [self._nodes[name]["tm_key"] for name in parties if name != sender]
+        return {"from": self._nodes[sender]["account"], "gas": cells.GAS, "privateFor": recipients}
+
+    def mined(self, sender: str, sent: str) -> dict[str, Any]:
+        """Waits until all nodes have a transaction, and returns the sender's receipt."""
+        for node in self._nodes:
+            while not self.ask(node, "eth_getTransactionReceipt", sent):
+                time.sleep(0.1)
+        receipt: dict[str, Any] = self.ask(sender, "eth_getTransactionReceipt", sent)
+        kept = ("transactionHash", "status", "gasUsed", "contractAddress", "logs")
+        self.receipts.append({"node": sender} | {field: receipt[field] for field in kept})
+        return receipt
+
+    def create(self, name: str, parties: list[str], code: str = cells.CREATION) -> str:
+        sent = self.ask(parties[0], "eth_sendTransaction", self.fields(parties[0], parties) | {"data": code})
+        self.contracts[name] = {"address": self.mined(parties[0], sent)["contractAddress"], "parties": parties}
+        return str(self.contracts[name]["address"])
+
+    def transaction(self, sender: str, name: str, data: str) -> dict[str, Any]:
+        contract = self.contracts[name]
+        return self.fields(sender, contract["parties"]) | {"to": contract["address"], "data": data}
+
+    def call(self, sender: str, name: str, *call: Any) -> None:
+        self.mined(sender, self.ask(sender, "eth_sendTransaction", self.transaction(sender, name, cells.call(*call))))
+
+    def create_signed(self, name: str, parties: list[str]) -> None:
+        """Creates a contract as web3js-quorum does: the transaction is signed with the hash of a stored payload."""
+        sender, fields = parties[0], self.fields(parties[0], parties)
+        payload = json.dumps({"payload": base64.b64encode(bytes.fromhex(cells.CREATION[2:])).decode()})
+        request = urllib.request.Request(_MANAGER + "/storeraw", payload.encode(), {"Content-Type": "application/json"})
+        with urllib.request.urlopen(request, timeout=120) as response:
+            payload_hash = base64.b64decode(json.load(response)["key"])
+        unsigned = {"nonce": 0, "gasPrice": 0, "gas": int(cells.GAS, 16), "to": b"", "value": 0, "data": payload_hash}
+        signed = rlp.decode(Account.create().sign_transaction(unsigned).raw_transaction)
+        signed[6] = bytes([signed[6][0] + 10])  # v is 37 or 38
+        raw = "0x" + rlp.encode(signed).hex()
+        sent = self.ask(sender, "eth_sendRawPrivateTransaction", raw, {"privateFor": fields["privateFor"]})
+        self.contracts[name] = {"address": self.mined(sender, sent)["contractAddress"], "parties": parties}
+
+    def request_extension(self, name: str, party: str) -> str:
+        contract, new = self.contracts[name], self._nodes[party]
+        sender = contract["parties"][0]
+        arguments = (contract["address"], new["tm_key"], new["account"], {"from": self._nodes[sender]["account"]})
+        return str(
+            self.mined(sender, self.ask(sender, "quorumExtension_extendContract", *arguments))["contractAddress"]
+        )
+
+    def extend(self, name: str, party: str) -> None:
+        request, parties = self.request_extension(name, party), self.contracts[name]["parties"]
+        for voter in (*parties[1:], party):
+            vote = (request, True, {"from": self._nodes[voter]["account"]})
+            self.mined(voter, self.ask(voter, "quorumExtension_approveExtension", *vote))
+        while self.ask(party, "quorumExtension_getExtensionStatus", request) != "DONE":
+            time.sleep(0.1)
+        self.contracts[name]["parties"] = [*parties, party]
+
+    def note_values(self) -> None:
+        for contract in self.contracts.values():
+            read = (contract["address"], "0x0", "latest")
+            (contract["value"],) = {int(self.ask(node, "eth_getStorageAt", *read), 16) for node in contract["parties"]}
+
+
+_MANAGER = "http://127.0.0.1:19081"
+
+
+def private(release: Recorder) -> None:
+    """Records private contracts of the first payload version, a transaction in the journal, and a backup."""
+    release.run("init", "private", "-n", "1", "--observers", "2", "--private")
+    configuration = release._folder / "private/nodes/node1/tm/tm.conf"
+    original = configuration.read_text(encoding="utf-8")
+    configuration.write_text(f"{original}privateport = {_MANAGER.rpartition(':')[2]}\n", encoding="utf-8")
+    try:
+        told = json.loads(release.run("up", "private", "--verify", "--timeout", "600", "--json"))
+        made = _PrivateContracts(told["nodes"])
+        pair = ["node1", "node2"]
+        implementation = made.create("pair", pair)
+        made.call("node2", "pair", "write", 1)
+        triple = made.create("triple", [*pair, "node3"])
+        made.call("node3", "triple", "write", 2)
+        made.call("node1", "pair", "copy", triple)  # fails: this version cannot read contracts of other parties
+        made.call("node1", "pair", "spawn", 1)
+        made.contracts["child"] = {"address": cells.child_address(implementation, 1), "parties": pair}
+        made.call("node1", "child", "write", 3)
+        made.create("extended", pair)
+        made.call("node1", "extended", "write", 4)
+        made.extend("extended", "node3")
+        made.call("node3", "extended", "write", 5)
+        made.create("proxy", pair, cells.proxy_creation(implementation))
+        made.call("node1", "proxy", "write", 6)
+        made.extend("proxy", "node3")
+        made.call("node1", "proxy", "write", 7)  # succeeds without a write: the implementation has other parties
+        made.create_signed("signed", ["node1", "node3"])
+        made.call("node3", "signed", "write", 8)
+        made.create("requested", pair)
+        request = made.request_extension("requested", "node3")  # nobody approves it
+        made.create("journal", ["node2", "node3"])
+        made.note_values()
+        release.run("node", "stop", "node1", "--yes", "-d", "private")
+        waiting = made.ask("node2", "eth_sendTransaction", made.transaction("node2", "journal", cells.call("write", 9)))
+        made.contracts["journal"]["value"] = 9
+        facts = {"contracts": made.contracts, "receipts": made.receipts, "request": request, "waiting": waiting}
+        release.note("private", told, private=facts)
+    finally:
+        release.run("down", "private")
+    configuration.write_text(original, encoding="utf-8")
+    release.run("backup", "private", "--to", "private.backup")
+    release.keep("private")
+    release.keep_file("private.backup")
+
+
 _PRINTED = """
 init NET -n 4
 up NET
@@ -203,7 +338,7 @@ def printed(release: Recorder) -> None:
     (FOLDER / "printed.json").write_text(json.dumps(outputs, indent=1) + "\n", encoding="utf-8")
 
 
-RELEASES = {"0.1.0": (clique, replaced, compose, chart_values), "0.2.0": (bft, printed)}
+RELEASES = {"0.1.0": (clique, replaced, compose, chart_values), "0.2.0": (bft, printed), "c5d2a8d": (private,)}
 
 
 def main() -> None:
