@@ -33,7 +33,7 @@ from typing import Any
 
 from measuring import Load, Table, options, quorumkit, ratios, rounds_of, spread
 from quorumkit.engines.base import engine_of, installer_of
-from quorumkit.engines.geth.engine import NO_PORTS
+from quorumkit.engines.geth_common.json_rpc import NO_PORTS
 from quorumkit.engines.process_spec import client_of
 from quorumkit.ethereum.accounts import contract_address
 from quorumkit.ethereum.contracts import storage_contract

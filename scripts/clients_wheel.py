@@ -25,8 +25,8 @@ from quorumkit import __version__
 from quorumkit.engines.base import Binary
 from quorumkit.engines.bft.install import COMET, GETH
 from quorumkit.engines.binaries import CLIENTS_LIST, CLIENTS_PACKAGE, go_modules, packaged_name
-from quorumkit.engines.geth.install import GETH as CLIQUE_GETH
-from quorumkit.engines.geth.install import SERVER
+from quorumkit.engines.clique.install import GETH as CLIQUE_GETH
+from quorumkit.engines.geth_common.install import SERVER
 from quorumkit.engines.go_build import GoProgram, build, lacks_c, program_path, read_kept
 from quorumkit.errors import EngineError
 from quorumkit.util.files import to_json

@@ -20,14 +20,15 @@ from pydantic_core import PydanticUndefined
 
 from field_comments import comments_of
 from quorumkit.cli.main import cli
-from quorumkit.ethereum.accounts import WELL_KNOWN, AccountKey, derived_keys
+from quorumkit.ethereum.accounts import AccountKey
 from quorumkit.ethereum.contracts import USUAL
 from quorumkit.ethereum.hashing import checksum_address
+from quorumkit.ethereum.mnemonics import WELL_KNOWN, derived_keys
 from quorumkit.model.engine import all_engine_profiles
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import spec_to_yaml
 from quorumkit.model.values import OneOf
-from quorumkit.operations.nodes import TOOLS, connection_to, snippet
+from quorumkit.operations.connect import TOOLS, connection_to, snippet
 from spec_schema import schema_text
 
 DOCS = Path(__file__).resolve().parent.parent / "docs"

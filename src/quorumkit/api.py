@@ -21,17 +21,19 @@ from types import TracebackType
 from typing import Any, Literal, Self, TypeVar
 
 from quorumkit.errors import UsageError, WaitTimeoutError
-from quorumkit.ethereum.accounts import WELL_KNOWN, checked_mnemonic
+from quorumkit.ethereum.mnemonics import WELL_KNOWN, checked_mnemonic
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.node.owner import write_owner
-from quorumkit.operations.accounts import AccountOptions, add_developer_accounts, developer_accounts
-from quorumkit.operations.create import requested_spec
+from quorumkit.operations.connect import connection_to
+from quorumkit.operations.developer_accounts import AccountOptions, add_developer_accounts, developer_accounts
 from quorumkit.operations.down import destroy_network
-from quorumkit.operations.network import SYNC_TIMEOUT, load_network, wait_for_statuses
-from quorumkit.operations.nodes import change_nodes, connection_to, validators_up
+from quorumkit.operations.network import load_network
+from quorumkit.operations.nodes import change_nodes, validators_up
+from quorumkit.operations.requested_spec import requested_spec
 from quorumkit.operations.up import start_network as start_nodes
+from quorumkit.operations.waiting import SYNC_TIMEOUT, wait_for_statuses
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.files import PRIVATE_DIRECTORY_MODE, remove_tree
 from quorumkit.util.reporting import silent

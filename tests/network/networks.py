@@ -16,7 +16,7 @@ from typing import Any
 
 import psutil
 
-from quorumkit.engines.geth.engine import RPC_SERVER
+from quorumkit.engines.geth_common.json_rpc import RPC_SERVER
 from quorumkit.ethereum.rpc import HttpRpc, IpcRpc
 from quorumkit.model.node_record import read_record
 from quorumkit.node.control import INFO_NAME, SOCKET_NAME

@@ -17,7 +17,7 @@ from quorumkit.engines.bft.bridge import application
 from quorumkit.engines.bft.bridge.proposal import Times
 from quorumkit.engines.bft.cometbft_files import RPC_SOCKET
 from quorumkit.engines.bft.light_client import ask_by_http
-from quorumkit.engines.bft.sync import LightServer
+from quorumkit.engines.bft.light_server import LightServer
 from quorumkit.util.addresses import Endpoint
 from support.bft_network import BftNetwork, BftNode
 from support.ports import free_ports

@@ -11,7 +11,7 @@ from eth_account import Account
 from networks import RunningNetwork, destroy, eventually
 
 from quorumkit.engines.base import Binary
-from quorumkit.engines.geth.engine import MIN_TIP, SUGGESTED_TIP
+from quorumkit.engines.clique.engine import MIN_TIP, SUGGESTED_TIP
 from quorumkit.errors import RpcError
 from support.clique import on_clique
 

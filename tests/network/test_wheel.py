@@ -23,7 +23,7 @@ def built(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Path]:
 def test_a_wheel_carries_everything_that_is_no_code(built: tuple[Path, Path]) -> None:
     names = set(zipfile.ZipFile(built[0]).namelist())
     module = ("go.mod", "go.sum", "geth.go")
-    assert {f"quorumkit/engines/geth/module/{name}" for name in module} <= names
+    assert {f"quorumkit/engines/clique/module/{name}" for name in module} <= names
     assert {f"quorumkit/ethereum/solidity/{name}" for name in ("Storage.json", "Storage.sol", "storage.js")} <= names
     assert {f"quorumkit/engines/bft/validators/Validators.{kind}" for kind in ("json", "sol")} <= names
     assert {

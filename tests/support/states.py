@@ -59,7 +59,7 @@ def _word(number: int) -> bytes:
 
 
 class DebugApi:
-    """As much of a geth as `engines.geth.state` asks, at block 5 with that state. Block 6 comes at once."""
+    """As much of a geth as `engines.geth_common.state` asks, at block 5 with that state. Block 6 comes at once."""
 
     def __init__(self, state: Mapping[str, Account], *, page: int = 3) -> None:
         self.state = state

@@ -15,25 +15,19 @@ from samples import fixed_addresses, spec_of
 
 from quorumkit.cli.main import run
 from quorumkit.errors import CorruptFileError, SpecError, UsageError
-from quorumkit.ethereum.accounts import (
-    WELL_KNOWN,
-    checked_mnemonic,
-    decrypt_key,
-    derivation_path,
-    derived_keys,
-    new_mnemonic,
-)
+from quorumkit.ethereum.keystores import decrypt_key
+from quorumkit.ethereum.mnemonics import WELL_KNOWN, checked_mnemonic, derivation_path, derived_keys, new_mnemonic
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import read_spec
 from quorumkit.model.spec_sections import AccountSpec
-from quorumkit.operations.accounts import (
+from quorumkit.operations.create import generate
+from quorumkit.operations.developer_accounts import (
     AccountOptions,
     add_developer_accounts,
     developer_accounts,
     has_well_known_keys,
 )
-from quorumkit.operations.create import generate
 from quorumkit.util.reporting import silent
 
 Capture = pytest.CaptureFixture[str]

@@ -13,7 +13,7 @@ from quorumkit.engines.bft.validator_contract import ADDRESS
 from quorumkit.errors import CorruptFileError, SpecError
 from quorumkit.model.spec_file import read_spec
 from quorumkit.model.spec_sections import AccountSpec
-from quorumkit.operations.create import alloc_in
+from quorumkit.operations.alloc import alloc_in
 
 RICH = "fe3B557E8fB62b89F4916B721be55cEb828dBd73"
 CONTRACT = "0x0000000000000000000000000000000000008888"

@@ -22,7 +22,8 @@ from quorumkit.model.directory import NetworkDirectory, read_network_id
 from quorumkit.model.network import NodeEndpoints
 from quorumkit.model.spec_file import parse_spec
 from quorumkit.operations.create import generate
-from quorumkit.platforms.storage import copies_of, restored_nodes
+from quorumkit.platforms.copies import copies_of
+from quorumkit.platforms.storage import restored_nodes
 from quorumkit.util.reporting import silent
 from quorumkit.util.tar import Writer
 from support.fake_platform import FakeNetwork

@@ -15,9 +15,9 @@ import aiohttp
 import pytest
 from aiohttp import web
 
-from quorumkit.engines.bft import sync
+from quorumkit.engines.bft import light_server, sync
 from quorumkit.engines.bft.light_client import ask_by_http
-from quorumkit.engines.bft.sync import LightServer
+from quorumkit.engines.bft.light_server import LightServer
 from quorumkit.errors import PortError, RpcError
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.http_server import RateLimiter
@@ -178,7 +178,7 @@ def test_nothing_but_numbers_goes_on_to_it(tmp_path: Path) -> None:
 
 
 def test_while_consensus_is_away_or_hangs_it_says_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(sync, "_ANSWER_TIMEOUT", 0.1)
+    monkeypatch.setattr(light_server, "_ANSWER_TIMEOUT", 0.1)
 
     async def main() -> None:
         async with running(tmp_path, comet=False) as (_, url):

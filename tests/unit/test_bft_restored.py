@@ -18,7 +18,8 @@ from quorumkit.engines.base import CHAIN_LOST
 from quorumkit.engines.bft.cometbft_files import COMMITTED_FILE, LAST_HEIGHT, SIGNED, VALIDATOR, signing_state
 from quorumkit.engines.bft.cometbft_files import GENESIS as GENESIS_FILE
 from quorumkit.engines.bft.light_client import Ask, LightBlock, parse
-from quorumkit.engines.bft.sync import find_blocks, find_last_signed_height, last_height_signed
+from quorumkit.engines.bft.signing_height import find_last_signed_height, last_height_signed
+from quorumkit.engines.bft.sync import find_blocks
 from quorumkit.engines.node_files import record_of
 from quorumkit.errors import CorruptFileError, NodeError, RpcError
 from quorumkit.model.network import Network, plan

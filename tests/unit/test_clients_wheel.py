@@ -14,7 +14,7 @@ import pytest
 import clients_wheel
 from clients_wheel import PROGRAMS, SourceModule, machine_of, write_project
 from quorumkit.engines.base import Binary
-from quorumkit.engines.geth.install import SERVER
+from quorumkit.engines.geth_common.install import SERVER
 from quorumkit.errors import EngineError
 from quorumkit.util.files import sha256_of
 

@@ -18,7 +18,7 @@ from quorumkit.operations.create import generate
 from quorumkit.platforms.compose import project as compose_subnet
 from quorumkit.platforms.compose.platform import ComposePlatform
 from quorumkit.platforms.compose.render import render_compose, services_of
-from quorumkit.platforms.ports import address, manager_address
+from quorumkit.platforms.subnets import address, manager_address
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.reporting import silent
 

@@ -10,12 +10,12 @@ import pytest
 from samples import fixed_addresses, spec_of
 
 from quorumkit.cli.main import run
-from quorumkit.ethereum.accounts import WELL_KNOWN
+from quorumkit.ethereum.mnemonics import WELL_KNOWN
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.spec import NetworkSpec
-from quorumkit.operations.accounts import AccountOptions, add_developer_accounts
+from quorumkit.operations.connect import NO_KEY, TOOLS, connection_to, snippet
 from quorumkit.operations.create import generate
-from quorumkit.operations.nodes import NO_KEY, TOOLS, connection_to, snippet
+from quorumkit.operations.developer_accounts import AccountOptions, add_developer_accounts
 from quorumkit.platforms.base import Tunnel
 from quorumkit.util.reporting import silent
 from support.fake_platform import FakeNetwork

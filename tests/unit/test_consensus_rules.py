@@ -11,8 +11,8 @@ import pytest
 from samples import endpoints_number, identity_number, planned, spec_of
 
 from quorumkit.engines.base import Binary
-from quorumkit.engines.geth.clique import Head
-from quorumkit.engines.geth.driver import GethDriver
+from quorumkit.engines.clique.driver import CliqueDriver
+from quorumkit.engines.clique.forks import Head
 from quorumkit.engines.goquorum.driver import GoQuorumDriver
 from quorumkit.engines.node_files import record_of
 from quorumkit.engines.process_spec import client_of
@@ -185,12 +185,12 @@ class OneBranch:
 def test_a_node_goes_over_to_a_branch_that_wins_and_else_keeps_its_own(
     theirs: list[str], goes_over: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("quorumkit.engines.geth.clique._SETTLED_FOR", 0.001)
+    monkeypatch.setattr("quorumkit.engines.clique.forks._SETTLED_FOR", 0.001)
     own = ["0x00", "0xc1"]
     weights = {"0x00": 1, "0xc1": 2, "0xb1": 2, "0xd1": 1, "0xd2": 1}
     network = planned(spec_of(2))
     client = OneBranch(own, theirs, weights, tmp_path)
-    search = GethDriver().fork_search(cast("Rpc", client), record_of(network, network.node(1)), tmp_path)
+    search = CliqueDriver().fork_search(cast("Rpc", client), record_of(network, network.node(1)), tmp_path)
     assert search is not None
 
     async def look() -> Head | None:

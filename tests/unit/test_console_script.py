@@ -18,7 +18,7 @@ from quorumkit.engines.node_files import record_of
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import Rpc
 from quorumkit.model.engine import engine_profile
-from quorumkit.operations.accounts import own_account
+from quorumkit.operations.senders import own_account
 from quorumkit.platforms.compose.render import chown_tree
 from quorumkit.platforms.nodes import console_inside
 from quorumkit.util.files import to_json

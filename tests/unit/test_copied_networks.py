@@ -24,12 +24,12 @@ from quorumkit.model.directory import (
     read_network_id,
     write_fields,
 )
+from quorumkit.operations.copies import reserve_start
 from quorumkit.operations.create import generate
-from quorumkit.operations.up import reserve_start
+from quorumkit.platforms.copies import check_no_copy_uses, copies_of
 from quorumkit.platforms.node_program import NodeProgram
-from quorumkit.platforms.ports import open_reservations
 from quorumkit.platforms.processes import ProcessPlatform
-from quorumkit.platforms.storage import check_no_copy_uses, copies_of
+from quorumkit.platforms.reservations import open_reservations
 from quorumkit.util.files import to_json
 from quorumkit.util.reporting import silent
 

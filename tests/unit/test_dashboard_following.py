@@ -8,7 +8,7 @@ import time
 import pytest
 from dashboards import Fixture
 
-from quorumkit.dashboard import chain
+from quorumkit.dashboard import blocks
 from quorumkit.dashboard.live import LiveNetwork
 from quorumkit.errors import RpcError
 from quorumkit.model.directory import NetworkDirectory
@@ -65,7 +65,7 @@ def test_a_lower_chain_takes_the_place_of_a_higher_one(fixture: Fixture) -> None
 
 
 def test_only_the_newest_blocks_are_kept(fixture: Fixture, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(chain, "MAX_BLOCKS", 4)
+    monkeypatch.setattr(blocks, "MAX_BLOCKS", 4)
 
     async def test(watching: LiveNetwork) -> None:
         assert numbers(watching) == [2, 3, 4, 5]
@@ -99,7 +99,7 @@ def test_another_node_is_asked_where_one_is_gone(fixture: Fixture) -> None:
 
 
 def test_a_client_that_does_not_answer_is_asked_again(fixture: Fixture, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(chain, "_RETRY_DELAY", 0.01)
+    monkeypatch.setattr(blocks, "_RETRY_DELAY", 0.01)
 
     async def test(watching: LiveNetwork) -> None:
         fixture.chain.is_gone = True

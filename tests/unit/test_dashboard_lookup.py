@@ -10,9 +10,10 @@ from typing import Any
 import pytest
 from dashboards import Fixture
 
-from quorumkit.dashboard import chain
-from quorumkit.dashboard.chain import NothingFoundError, read_interfaces
+from quorumkit.dashboard import blocks, lookup
+from quorumkit.dashboard.abis import read_interfaces
 from quorumkit.dashboard.live import LiveNetwork
+from quorumkit.dashboard.lookup import NothingFoundError
 from quorumkit.errors import UsageError
 from quorumkit.ethereum.abi import Interfaces
 from quorumkit.ethereum.contracts import storage_contract
@@ -176,7 +177,7 @@ def test_the_newest_transactions_come_from_several_blocks_and_are_fetched_once(f
             (2, hash_of(28, "d")),
         ]
         assert [row["ok"] for row in first["rows"]] == [True, *[False] * 11]
-        assert sum(each[0] == "eth_getTransactionReceipt" for each in fixture.chain.asked) == chain.NEWEST
+        assert sum(each[0] == "eth_getTransactionReceipt" for each in fixture.chain.asked) == lookup.NEWEST
 
     fixture.play(test)
 
@@ -184,7 +185,7 @@ def test_the_newest_transactions_come_from_several_blocks_and_are_fetched_once(f
 def test_the_newest_transactions_stay_in_the_list_when_their_blocks_are_no_longer_kept(
     fixture: Fixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(chain, "MAX_BLOCKS", 4)
+    monkeypatch.setattr(blocks, "MAX_BLOCKS", 4)
 
     async def test(watching: LiveNetwork) -> None:
         async def listed() -> list[int]:
@@ -202,7 +203,7 @@ def test_the_newest_transactions_stay_in_the_list_when_their_blocks_are_no_longe
 
 
 def test_an_address_is_shown_with_its_newest_transactions(fixture: Fixture, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(chain, "_MAX_BLOCKS", 1)
+    monkeypatch.setattr(lookup, "_MAX_BLOCKS", 1)
     fixture.chain.answers |= {"eth_getBalance": hex(7), "eth_getTransactionCount": "0x2", "eth_getCode": "0x6001"}
     fixture.chain.transactions[2] = [transaction(2)]
 

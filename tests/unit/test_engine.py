@@ -23,8 +23,8 @@ from samples import planned, spec_of
 from quorumkit.engines import go_build
 from quorumkit.engines.base import Binary, installer_of
 from quorumkit.engines.binaries import GoModule, take_packaged
-from quorumkit.engines.geth.driver import GethDriver
-from quorumkit.engines.geth.install import SERVER
+from quorumkit.engines.clique.driver import CliqueDriver
+from quorumkit.engines.geth_common.install import SERVER
 from quorumkit.engines.go_build import GoToolchain, go_on_path
 from quorumkit.engines.node_files import check_state_scheme, record_of
 from quorumkit.engines.process_spec import ProcessSpec, client_of, in_order
@@ -592,7 +592,7 @@ def test_sealing_begins_once_every_peer_hears_of_blocks_and_the_stop_came_throug
         }
     )
     network = planned(spec_of(2))
-    asyncio.run(GethDriver().seal(cast("Rpc", client), record_of(network, network.node(1))))
+    asyncio.run(CliqueDriver().seal(cast("Rpc", client), record_of(network, network.node(1))))
     assert client.asked == [
         *["admin_peers"] * 3,
         "miner_stop",
@@ -603,7 +603,7 @@ def test_sealing_begins_once_every_peer_hears_of_blocks_and_the_stop_came_throug
 
 
 async def unlock(client: FakeClient, password: str) -> None:
-    await GethDriver().open_account(cast("Rpc", client), "0x12", password)
+    await CliqueDriver().open_account(cast("Rpc", client), "0x12", password)
 
 
 def test_a_wrong_password_is_told_apart_from_a_client_that_is_slow() -> None:
@@ -627,9 +627,9 @@ def test_a_wrong_password_is_told_apart_from_a_client_that_is_slow() -> None:
 )
 def test_a_client_that_only_indexes_is_level(syncing: object, level: bool) -> None:
     client = FakeClient({"admin_peers": [peer({"version": 68})], "eth_syncing": [syncing]})
-    assert asyncio.run(GethDriver().is_synced(cast("Rpc", client))) is level
+    assert asyncio.run(CliqueDriver().is_synced(cast("Rpc", client))) is level
     client = FakeClient({"admin_peers": [peer("handshake")], "eth_syncing": [False]})
-    assert not asyncio.run(GethDriver().is_synced(cast("Rpc", client)))
+    assert not asyncio.run(CliqueDriver().is_synced(cast("Rpc", client)))
 
 
 @pytest.mark.parametrize("nodes", [1, 2, 3, 10])

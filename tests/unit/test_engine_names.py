@@ -16,7 +16,10 @@ PACKAGE = ROOT / "src/quorumkit"
 NAMED = re.compile(rf"(?<![a-z])({'|'.join(map(re.escape, kinds()))})(?![a-z])", re.IGNORECASE)
 
 ALLOWED = {
-    "model/engine.py": {*kinds(), *(f"quorumkit.engines.{name}" for name in ("bft", *kinds()))},  # the list itself
+    "model/engine.py": {
+        *kinds(),
+        *(f"quorumkit.engines.{name}" for name in ("bft", "clique", "goquorum")),
+    },  # the list itself
     # What the help of `quorumkit tm` begins with, for the list of commands.
     "cli/main.py": {"The transaction manager for GoQuorum's private transactions."},
     # The layout of a node's directory, which is the same whichever client runs in it.

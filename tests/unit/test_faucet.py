@@ -15,17 +15,16 @@ from test_verify import Chain, FakeNode
 
 from quorumkit.cli.main import run
 from quorumkit.errors import NodeError, NotRunningError, RpcError, WaitTimeoutError
-from quorumkit.ethereum.accounts import WELL_KNOWN
+from quorumkit.ethereum.mnemonics import WELL_KNOWN
 from quorumkit.model.directory import NetworkDirectory
-from quorumkit.operations.accounts import (
+from quorumkit.operations.create import generate
+from quorumkit.operations.developer_accounts import (
     AccountOptions,
-    FaucetPayment,
     add_developer_accounts,
     balances_now,
     developer_accounts,
-    send_ether,
 )
-from quorumkit.operations.create import generate
+from quorumkit.operations.faucet import FaucetPayment, send_ether
 from quorumkit.util.reporting import silent
 from support.fake_platform import FakeNetwork
 

@@ -14,7 +14,7 @@ from samples import planned, spec_of
 from test_check import Client
 
 from quorumkit.cli.main import run
-from quorumkit.engines.geth.engine import GethEngine
+from quorumkit.engines.geth_common.engine import GethEngine
 from quorumkit.errors import NodeError, NotRunningError, RpcError, UsageError
 from quorumkit.faults import rehearse as background_load
 from quorumkit.faults.fault import KINDS, Fault

@@ -11,7 +11,7 @@ from samples import planned, spec_of
 
 from quorumkit.bootstrap.settings import shared_settings
 from quorumkit.engines.base import Binary
-from quorumkit.engines.geth.engine import MIN_TIP, SUGGESTED_TIP
+from quorumkit.engines.clique.engine import MIN_TIP, SUGGESTED_TIP
 from quorumkit.engines.node_files import record_of
 from quorumkit.engines.process_spec import client_of
 from quorumkit.errors import SpecError

@@ -24,8 +24,8 @@ from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.spec import NetworkSpec, gateway_url
 from quorumkit.model.spec_file import parse_spec
 from quorumkit.node.control import HEALTH_PORT_VARIABLE
-from quorumkit.node.program import Gateway
-from quorumkit.operations import up
+from quorumkit.node.gateway import Gateway
+from quorumkit.operations import waiting
 from quorumkit.operations.create import generate
 from quorumkit.platforms.addons import CONFIG, gateway_config
 from quorumkit.platforms.base import open_platform
@@ -273,11 +273,11 @@ def test_it_runs_beside_the_nodes_and_is_started_again(tmp_path: Path, monkeypat
 
 
 def test_one_that_does_not_answer_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(up, "_TIMEOUT", 0.0)
-    asyncio.run(up.wait_for_gateway(spec_of()))  # there is none
+    monkeypatch.setattr(waiting, "_TIMEOUT", 0.0)
+    asyncio.run(waiting.wait_for_gateway(spec_of()))  # there is none
     spec = spec_of(gateway=True, ports={"gateway": free_ports(1)[0]})
     with pytest.raises(NodeError, match="the nodes run, but their gateway does not answer"):
-        asyncio.run(up.wait_for_gateway(spec))
+        asyncio.run(waiting.wait_for_gateway(spec))
 
 
 def test_people_and_tools_are_told_of_it(

@@ -22,7 +22,8 @@ from quorumkit.model.drift import differences
 from quorumkit.model.network import Network
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import parse_spec, spec_to_yaml
-from quorumkit.operations.create import Addressing, check_request, generate
+from quorumkit.operations.create import Addressing, generate
+from quorumkit.operations.requested_spec import check_request
 from quorumkit.util.reporting import silent
 
 KEYS = ("data/geth/nodekey", "password")

@@ -14,9 +14,12 @@ import pytest
 from samples import planned, spec_of
 
 from quorumkit.engines.base import ClientEvents
-from quorumkit.engines.geth import clique, driver
-from quorumkit.engines.geth.clique import ForkDetector, ForkSearch, Head
-from quorumkit.engines.geth.driver import GethDriver, GethMonitor, PeerUpdater, follow_heads, follow_peers
+from quorumkit.engines.clique import driver, forks
+from quorumkit.engines.clique.driver import CliqueDriver, CliqueMonitor
+from quorumkit.engines.clique.forks import ForkDetector, ForkSearch, Head
+from quorumkit.engines.geth_common import heads, peers
+from quorumkit.engines.geth_common.heads import follow_heads
+from quorumkit.engines.geth_common.peers import PeerUpdater, follow_peers
 from quorumkit.engines.node_files import record_of
 from quorumkit.errors import EngineError, RpcError
 from quorumkit.ethereum.rpc import IpcRpc
@@ -109,7 +112,7 @@ def maintain(client: Client, keeping: PeerUpdater, may_have: asyncio.Event) -> A
 def test_a_client_that_must_seal_first_gets_its_peers_after_that_and_however_slow_it_is(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(driver, "RETRY_DELAY", 0.01)
+    monkeypatch.setattr(peers, "RETRY_DELAY", 0.01)
     client, said, may_have = Client(knows_peers=False), list[str](), asyncio.Event()
     client.fails = 2
 
@@ -128,7 +131,7 @@ def test_a_client_that_must_seal_first_gets_its_peers_after_that_and_however_slo
 
 
 def test_geth_dials_the_rest_of_its_peers_later_but_not_a_peer_that_left(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(driver, "RETRY_DELAY", 0.01)
+    monkeypatch.setattr(peers, "RETRY_DELAY", 0.01)
     client, may_have, before = Client(), asyncio.Event(), record()
     client.dials_in_two_steps, client.fails = True, 1
     may_have.set()
@@ -139,7 +142,7 @@ def test_geth_dials_the_rest_of_its_peers_later_but_not_a_peer_that_left(monkeyp
             keeping.update_record(before.model_copy(update={"peers": before.peers[1:]}))
             await until(lambda: len(client.done) == 2)
             assert client.done == ["-127.0.0.1:20002", "+127.0.0.1:20003"]
-            assert time.monotonic() - began >= driver.SECOND_DIAL_DELAY
+            assert time.monotonic() - began >= peers.SECOND_DIAL_DELAY
 
     asyncio.run(play())
 
@@ -147,7 +150,7 @@ def test_geth_dials_the_rest_of_its_peers_later_but_not_a_peer_that_left(monkeyp
 def test_a_peer_that_moved_is_dialled_anew_once_it_is_away_and_one_that_left_is_dropped(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr(driver, "OLD_ADDRESS_INTERVAL", 0.01)
+    monkeypatch.setattr(peers, "OLD_ADDRESS_INTERVAL", 0.01)
     client, said, may_have = Client(), list[str](), asyncio.Event()
     before = record()
     client.connected = {before.peers[0].enode.key}
@@ -199,7 +202,7 @@ def test_heads_are_followed_until_the_connection_ends_or_speaks_nonsense(torn: o
 
 
 def test_peers_are_counted_at_each_event_and_in_between(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(driver, "MIN_PEER_PAUSE", 0.01)
+    monkeypatch.setattr(peers, "MIN_PEER_PAUSE", 0.01)
     report = Reported()
     asyncio.run(follow_peers(cast("IpcRpc", Subscribed("added", "dropped")), report.on_peers))
     assert [values for _, values in report.seen][:2] == [(0,), (2,)]
@@ -235,7 +238,7 @@ def test_an_account_is_opened_or_its_client_refused(
     (tmp_path / PASSWORD).parent.mkdir(parents=True, exist_ok=True)
     (tmp_path / PASSWORD).write_text(password)
     report, client = Reported(), Opening()
-    caring = GethMonitor(GethDriver(), tmp_path, record(), cast("ClientEvents", report))
+    caring = CliqueMonitor(CliqueDriver(), tmp_path, record(), cast("ClientEvents", report))
     caring._client = cast("Any", client)
     asyncio.run(caring._open_account(cast("IpcRpc", client)))
     assert report.seen == [outcome]
@@ -283,8 +286,8 @@ def watching(search: Search, report: Reported) -> ForkDetector:
 
 @pytest.fixture
 def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(clique, "SEARCH_INTERVAL", 0.0)
-    monkeypatch.setattr(clique, "REDIAL_DELAY", 0.0)
+    monkeypatch.setattr(forks, "SEARCH_INTERVAL", 0.0)
+    monkeypatch.setattr(forks, "REDIAL_DELAY", 0.0)
 
 
 @pytest.mark.usefixtures("at_once")
@@ -320,7 +323,7 @@ def test_else_nothing_is_looked_at(case: str, monkeypatch: pytest.MonkeyPatch) -
     if case == "it goes on":
         report.is_stalled = False
     elif case == "not its turn":
-        monkeypatch.setattr(clique, "SEARCH_INTERVAL", 60.0)
+        monkeypatch.setattr(forks, "SEARCH_INTERVAL", 60.0)
         monkeypatch.setattr(Search, "turn", lambda self: asyncio.sleep(0, 2))
     asyncio.run(watching(search, report).look(5, 3 if case == "too few peers" else 1))
     assert search.did == []
@@ -336,7 +339,7 @@ def test_a_block_from_the_future_is_named_as_what_stops_the_chain(ahead: int, re
 
     async def first_text() -> object:
         report = Reported()
-        async with doing(driver.report_future_block(cast("IpcRpc", Chain()), cast("ClientEvents", report))):
+        async with doing(heads.report_future_block(cast("IpcRpc", Chain()), cast("ClientEvents", report))):
             await until(lambda: bool(report.seen))
         [(_, (name, text))] = report.seen
         assert name == "waits_for"

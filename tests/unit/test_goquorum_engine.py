@@ -13,7 +13,7 @@ import pytest
 from samples import endpoints_number, identity_number, spec_of
 
 from quorumkit.engines.base import Binary, driver_of
-from quorumkit.engines.geth.driver import GethDriver
+from quorumkit.engines.clique.driver import CliqueDriver
 from quorumkit.engines.goquorum.driver import GoQuorumDriver
 from quorumkit.engines.node_files import record_of
 from quorumkit.engines.process_spec import LogReadinessProbe, client_of
@@ -79,10 +79,10 @@ class Asked:
 
 def test_clique_seals_as_geths_does() -> None:
     for name in ("accept_blocks", "open_account", "stop_sealing"):
-        assert getattr(GoQuorumDriver, name) is getattr(GethDriver, name)
+        assert getattr(GoQuorumDriver, name) is getattr(CliqueDriver, name)
     network = network_of("clique", 2)
     record, asked = record_of(network, network.node(1)), []
-    for driver in (GoQuorumDriver(), GethDriver()):
+    for driver in (GoQuorumDriver(), CliqueDriver()):
         client = Asked({"admin_peers": [], "eth_mining": False})
         asyncio.run(driver.seal(cast("Rpc", client), record))
         asked.append(client.asked)

@@ -17,7 +17,7 @@ from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import SCHEMA_NAME, spec_to_yaml
 from quorumkit.operations.bootstrap import check_spec, record_nodes, start_exchange
 from quorumkit.operations.create import write_before_start, write_network
-from quorumkit.platforms.storage import has_node_records
+from quorumkit.platforms.identities import has_node_records
 from quorumkit.util.reporting import silent
 from support.exchanging_platform import ExchangingNetwork
 from support.fake_platform import FakeNetwork

@@ -15,7 +15,7 @@ from quorumkit.engines.base import Binary, engine_of
 from quorumkit.engines.bft.bridge import recovery
 from quorumkit.engines.bft.bridge.engine_api import BEACON_ROOT
 from quorumkit.engines.bft.cometbft_files import CAUGHT_UP, COMMITTED_FILE, GETH_IPC
-from quorumkit.engines.geth.install import SERVER
+from quorumkit.engines.geth_common.install import SERVER
 from quorumkit.engines.go_build import flags_for, go_on_path, links_c, write_source
 from quorumkit.engines.node_files import record_of
 from quorumkit.engines.process_spec import ProcessSpec, client_of

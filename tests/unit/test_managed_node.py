@@ -19,8 +19,9 @@ from quorumkit.errors import NodeError
 from quorumkit.model import node_status
 from quorumkit.model.engine import engine_profile
 from quorumkit.node import process
+from quorumkit.node.admission import ADMISSION
 from quorumkit.node.log import StandardOutput
-from quorumkit.node.node import ADMISSION, Node, explain_disk_problem
+from quorumkit.node.node import Node, explain_disk_problem
 from quorumkit.node.prepare import Genesis, Prepared
 from quorumkit.node.process import RepeatedLineFilter
 from support import fake_engine

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from quorumkit.node.program import clients_limit
+from quorumkit.node.memory import clients_limit
 
 
 def test_a_client_leaves_some_of_its_containers_memory_to_the_others(tmp_path: Path) -> None:

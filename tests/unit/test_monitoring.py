@@ -21,7 +21,7 @@ from quorumkit.engines.bft.cometbft import MissedProposals, RoundState, Step
 from quorumkit.engines.node_files import record_of
 from quorumkit.errors import SpecError
 from quorumkit.model.node_status import NodeStatus
-from quorumkit.node.http_api import NodeMetrics, expiry_of
+from quorumkit.node.metrics import NodeMetrics, expiry_of
 from quorumkit.node.state import RunningState
 from quorumkit.platforms.addons import SERVICES, prometheus_config, shared_file
 from quorumkit.platforms.compose.render import render_compose, render_exchanged_compose

@@ -11,7 +11,7 @@ from samples import fixed_addresses, spec_of
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.operations.create import generate
-from quorumkit.operations.up import changed_urls, describe_moves, recorded_urls
+from quorumkit.operations.url_changes import changed_urls, describe_moves, recorded_urls
 from quorumkit.util.reporting import silent
 
 

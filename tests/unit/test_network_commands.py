@@ -16,7 +16,7 @@ from quorumkit.cli.main import run
 from quorumkit.errors import RpcError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.operations import image, up, verify
-from quorumkit.operations.up import UrlChange
+from quorumkit.operations.url_changes import UrlChange
 from quorumkit.operations.verify import VALUE, PrivateVerification, Verification
 from quorumkit.platforms.base import Command
 from support.clique import CLIQUE

@@ -16,8 +16,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorumkit.errors import CorruptFileError
-from quorumkit.ethereum.accounts import opens
 from quorumkit.ethereum.hashing import checksum_address
+from quorumkit.ethereum.keystores import opens
 from quorumkit.model.node_keys import (
     NodeSecrets,
     PublicIdentity,

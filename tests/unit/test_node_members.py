@@ -19,8 +19,7 @@ from quorumkit.model.network import plan
 from quorumkit.model.node_record import read_record
 from quorumkit.model.spec_file import parse_spec, set_fields, spec_to_yaml
 from quorumkit.model.spec_sections import NodesSpec
-from quorumkit.operations import members
-from quorumkit.operations import network as stages_network
+from quorumkit.operations import members, waiting
 from quorumkit.operations.create import generate
 from quorumkit.operations.members import add_places, remove_node, replace_lost, set_peer_access, without
 from quorumkit.util.reporting import Progress, silent
@@ -218,7 +217,7 @@ def test_an_observer_is_replaced_without_votes_and_one_that_stays_away_is_told(
     assert not [call for call in platform.calls if call[1:2] == ("node_propose",)]
     platform.put({"node6": "stopped"})
     platform.becomes["node6"] = "waiting"
-    monkeypatch.setattr(stages_network, "SYNC_TIMEOUT", 0.05)
+    monkeypatch.setattr(waiting, "SYNC_TIMEOUT", 0.05)
     with pytest.raises(WaitTimeoutError, match=r"node6: not in sync after 0.05 s: node6: waiting"):
         asyncio.run(replace_lost(directory, "node6", silent))
 
@@ -419,7 +418,7 @@ def test_who_is_needed_is_not_denied(
     assert "node2 is a validator" in (refused := capsys.readouterr().err)
     assert "quorumkit validators remove node2" in refused
     assert directory.read_spec().nodes.denied == ()
-    monkeypatch.setattr(stages_network, "SYNC_TIMEOUT", 0.01)
+    monkeypatch.setattr(waiting, "SYNC_TIMEOUT", 0.01)
     with pytest.raises(WaitTimeoutError, match="node5: still connected"):
         asyncio.run(set_peer_access(directory, "node5", silent, allowed=False))
     assert run(["members", "list", "--json"]) == 0

@@ -23,10 +23,11 @@ from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec_file import spec_to_yaml
 from quorumkit.operations import members, up
 from quorumkit.operations import network as looking
+from quorumkit.operations.connect import console_command
 from quorumkit.operations.down import destroy_network, load_for_stop
 from quorumkit.operations.members import approve_identity, outcome
 from quorumkit.operations.network import find_node, load_network, statuses_of, watch_statuses
-from quorumkit.operations.nodes import Change, change_nodes, console_command
+from quorumkit.operations.nodes import Change, change_nodes
 from quorumkit.operations.up import StartResult, outdated_nodes, start_network
 from quorumkit.operations.verify import VALUE, Verification, verify_network, verify_urls
 from quorumkit.platforms.nodes import OpenNetwork

@@ -14,8 +14,9 @@ from quorumkit.model.node_status import NodeStatus
 from quorumkit.operations.bootstrap import raise_lost
 from quorumkit.platforms.compose import volumes
 from quorumkit.platforms.compose.volumes import Volumes, find_volumes
+from quorumkit.platforms.identities import matches_records
 from quorumkit.platforms.kubernetes.release import ClusterResources, check_claims, check_release, unlabelled_error
-from quorumkit.platforms.storage import find_lost_storage, matches_records
+from quorumkit.platforms.storage import find_lost_storage
 
 MINE, OTHER = "a" * 16, "b" * 16
 NODES = ["node1", "node2"]

@@ -17,7 +17,7 @@ from quorumkit.engines.binaries import GoModule, go_modules, parse_modules
 from quorumkit.errors import CorruptFileError, EngineError, RuntimeUnavailableError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.engine import engine_profile
-from quorumkit.operations.up import PINS_NAME, ProgramDigest, check_programs, compare_digests
+from quorumkit.operations.pins import PINS_NAME, ProgramDigest, check_programs, compare_digests
 from quorumkit.platforms.image import registry_digest, resolve_base_image
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import silent
@@ -75,8 +75,8 @@ def test_images_whose_containers_are_run_are_pinned(tmp_path: Path, monkeypatch:
             raise RuntimeUnavailableError("no such image")
         return json.dumps([{"Id": ids[words[-1]]}])
 
-    monkeypatch.setattr("quorumkit.operations.up.docker", docker)
-    monkeypatch.setattr("quorumkit.operations.up.installer_of", lambda kind, consensus: Installer())
+    monkeypatch.setattr("quorumkit.operations.pins.docker", docker)
+    monkeypatch.setattr("quorumkit.operations.pins.installer_of", lambda kind, consensus: Installer())
     spec = spec_of(
         1,
         runtime="compose",

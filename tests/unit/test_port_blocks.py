@@ -18,7 +18,8 @@ from samples import endpoints_number
 from quorumkit.errors import PortError
 from quorumkit.model.spec_sections import PortsSpec
 from quorumkit.platforms import ports
-from quorumkit.platforms.ports import choose_each, claimed_ports, held_ports, open_reservations, port_is_free
+from quorumkit.platforms.ports import choose_each, claimed_ports, held_ports, port_is_free
+from quorumkit.platforms.reservations import open_reservations
 from quorumkit.util.addresses import LOOPBACK
 
 ANY = PortsSpec()

@@ -6,7 +6,7 @@ import pytest
 
 from quorumkit.cli.output import ProgressLine
 from quorumkit.model.node_status import NodeStatus, State
-from quorumkit.operations.network import _stage
+from quorumkit.operations.waiting import _stage
 
 
 @pytest.fixture

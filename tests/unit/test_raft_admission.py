@@ -14,8 +14,8 @@ from test_goquorum_engine import network_of
 from quorumkit.errors import NodeError, NotRunningError, RpcError, WaitTimeoutError
 from quorumkit.model.network import Network
 from quorumkit.model.node_status import NodeStatus, State
-from quorumkit.operations import network as admitting
-from quorumkit.operations.network import admit_newcomers, keep_as_observer, remove_from_raft
+from quorumkit.operations import admission, waiting
+from quorumkit.operations.admission import admit_newcomers, keep_as_observer, remove_from_raft
 from quorumkit.platforms.nodes import poll
 from quorumkit.util.reporting import silent
 
@@ -63,7 +63,7 @@ class Runtime:
 
 @pytest.fixture(autouse=True)
 def quickly(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(admitting, "_ADMISSION_POLL", 0.001)
+    monkeypatch.setattr(admission, "_ADMISSION_POLL", 0.001)
 
 
 def admit(runtime: Runtime) -> None:
@@ -122,7 +122,7 @@ def test_who_votes_no_more_comes_in_anew_and_one_that_is_stopped_when_it_is_star
     runtime.states["node4"] = "stopped"
     asyncio.run(keep_as_observer(runtime, "node4", silent))
     assert runtime.told[2:] == [("node4", "node_dismissed")]
-    monkeypatch.setattr(admitting, "SYNC_TIMEOUT", 0.01)
+    monkeypatch.setattr(waiting, "SYNC_TIMEOUT", 0.01)
     runtime.leads_after = 1000
     with pytest.raises(WaitTimeoutError, match="node5: not in sync after"):
         asyncio.run(keep_as_observer(runtime, "node5", silent))

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from quorumkit.platforms.ports import open_reservations
+from quorumkit.platforms.reservations import open_reservations
 
 
 def network(tmp_path: Path, name: str) -> Path:

@@ -14,7 +14,7 @@ from quorumkit.errors import NodeError, NotRunningError, RpcError
 from quorumkit.ethereum.rpc import Rpc
 from quorumkit.model.network import Node
 from quorumkit.model.node_status import NodeStatus
-from quorumkit.node.http_api import Remote, remote_control
+from quorumkit.node.remote_control import Remote, remote_control
 from quorumkit.operations.validators import vote_out_last_nodes
 from quorumkit.platforms import remote
 from quorumkit.platforms.remote import RemoteNodes

@@ -12,9 +12,9 @@ import pytest
 from samples import planned, spec_of
 
 from quorumkit.engines.base import CHAIN_LOST, ConsensusStatus
-from quorumkit.engines.geth import clique
-from quorumkit.engines.geth.clique import Sealing
-from quorumkit.engines.geth.driver import GethDriver
+from quorumkit.engines.clique import forks, sealing
+from quorumkit.engines.clique.driver import CliqueDriver
+from quorumkit.engines.clique.sealing import Sealing
 from quorumkit.engines.goquorum.driver import GoQuorumDriver
 from quorumkit.engines.node_files import record_of
 from quorumkit.errors import RpcError
@@ -76,7 +76,7 @@ class Node:
         self.state = RunningState(self.status, self._set_state, log=lambda level, text: self.said.append(text))
         self.state.begin(record)
         self.account_open = False
-        driver = GethDriver() if record.engine.kind == "geth" else GoQuorumDriver()
+        driver = CliqueDriver() if record.engine.kind == "geth" else GoQuorumDriver()
         self.sealing = Sealing(
             client,
             driver,
@@ -102,9 +102,11 @@ def quickly(monkeypatch: pytest.MonkeyPatch) -> None:
         "POLL_INTERVAL": 0.01,
         "LOST_CHAIN_TIMEOUT": 0.05,
         "MAX_POLL_INTERVAL": 0.02,
-        "_SHORT_DELAY": 0.01,
+        "SHORT_DELAY": 0.01,
     }.items():
-        monkeypatch.setattr(clique, name, value)
+        for module in (forks, sealing):
+            if hasattr(module, name):
+                monkeypatch.setattr(module, name, value)
 
 
 def play(node: Node, scene: Callable[[], Awaitable[None]]) -> None:

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.accounts import AccountKey, Transaction, sign
 from quorumkit.ethereum.rpc import Rpc
-from quorumkit.operations.accounts import AccountSender, KeySender, choose_sender, first_free
+from quorumkit.operations.senders import AccountSender, KeySender, choose_sender, first_free
 
 GAS_PRICE = 1000
 RICH = 10**21

@@ -22,7 +22,8 @@ from quorumkit.engines.bft.cometbft_files import SIGNER_SOCKET as SOCKET
 from quorumkit.engines.bft.signer import MAX_REQUEST_SIZE, Requests
 from quorumkit.engines.bft.validator_contract import ADDRESS as VALIDATORS
 from quorumkit.errors import CorruptFileError, NodeError, RpcError
-from quorumkit.ethereum.accounts import AccountKey, decrypt_key, encrypt_key
+from quorumkit.ethereum.accounts import AccountKey
+from quorumkit.ethereum.keystores import decrypt_key, encrypt_key
 from quorumkit.ethereum.rpc import IpcRpc
 from quorumkit.model.node_keys import KEYSTORE, PASSWORD, generate_secrets, load_account_key, write_secrets
 from quorumkit.util.unix_sockets import short_socket_path

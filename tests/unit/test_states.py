@@ -12,7 +12,7 @@ from samples import planned, spec_of
 
 from quorumkit.cli.main import run
 from quorumkit.engines.bft.driver import BftState
-from quorumkit.engines.geth.state import GethState
+from quorumkit.engines.geth_common.state import GethState
 from quorumkit.engines.goquorum.driver import GoQuorumState
 from quorumkit.engines.node_files import record_of
 from quorumkit.errors import CorruptFileError, NewerFormatError, NodeError, NotRunningError, RpcError, UsageError
@@ -100,7 +100,7 @@ def test_every_client_gives_the_same_file(network: Network, has_next: bool) -> N
 
 def test_a_part_ends_anywhere_and_the_next_goes_on_there(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     whole = exported(network, nodes_of(network, DebugApi(SOME)))
-    monkeypatch.setattr("quorumkit.engines.geth.state._PART_SIZE", 1)
+    monkeypatch.setattr("quorumkit.engines.geth_common.state._PART_SIZE", 1)
     nodes = nodes_of(network, DebugApi(SOME))
     exported(network, nodes, "b.state")
     assert Path("a.state").read_bytes() == Path("b.state").read_bytes()

@@ -23,7 +23,7 @@ from quorumkit.model.node_status import NodeStatus, State
 from quorumkit.node.http_api import HealthServer
 from quorumkit.node.state import RunningState
 from quorumkit.operations.check import clocks_off
-from quorumkit.operations.network import startup_timeout, wait_until_complete
+from quorumkit.operations.waiting import startup_timeout, wait_until_complete
 from quorumkit.util.reporting import silent
 
 
@@ -214,7 +214,7 @@ def test_waiting_too_long_tells_who_misses_what() -> None:
 
 
 def test_a_node_that_fetches_a_long_chain_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorumkit.operations.network.startup_timeout", lambda nodes: 0.4)
+    monkeypatch.setattr("quorumkit.operations.waiting.startup_timeout", lambda nodes: 0.4)
 
     class Slow(Watched):
         async def watch(self) -> AsyncGenerator[list[NodeStatus]]:

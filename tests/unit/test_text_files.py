@@ -16,7 +16,8 @@ import pytest
 from quorumkit.backup.file import identities_of, key_for_recipients
 from quorumkit.cli.backup import decryption_keys, encryption_key
 from quorumkit.cli.main import run
-from quorumkit.ethereum.accounts import WELL_KNOWN, opens
+from quorumkit.ethereum.keystores import opens
+from quorumkit.ethereum.mnemonics import WELL_KNOWN
 from quorumkit.model.directory import default_directory
 from quorumkit.model.spec_file import read_spec
 from quorumkit.model.tm_keys import TmKeyError, decode_private_key, encode_private_key, password_lines

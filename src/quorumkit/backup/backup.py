@@ -36,10 +36,10 @@ from quorumkit.model.node_record import read_record
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec_file import SPEC_NAME
 from quorumkit.node.prepare import read_genesis
-from quorumkit.operations.network import SYNC_TIMEOUT, wait_for_statuses
-from quorumkit.operations.up import PINS_NAME
+from quorumkit.operations.pins import PINS_NAME
+from quorumkit.operations.waiting import SYNC_TIMEOUT, wait_for_statuses
+from quorumkit.platforms.identities import JOIN_SECRET
 from quorumkit.platforms.nodes import OpenNetwork
-from quorumkit.platforms.storage import JOIN_SECRET
 from quorumkit.util.files import PARTIAL, file_exists_error, private_directory, to_json, write_atomic
 from quorumkit.util.reporting import Progress, silent
 from quorumkit.util.tar import Files, Tree, Writer, entries

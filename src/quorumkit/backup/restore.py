@@ -37,8 +37,8 @@ from quorumkit.model.node_record import RECORD_NAME
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import SPEC_NAME
 from quorumkit.operations.network import full_name
+from quorumkit.platforms.copies import copies_of
 from quorumkit.platforms.nodes import OpenNetwork
-from quorumkit.platforms.storage import copies_of
 from quorumkit.util.files import (
     PARTIAL,
     PUBLIC_MODE,

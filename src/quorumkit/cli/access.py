@@ -19,11 +19,11 @@ from quorumkit.cli.options import WholeRange, directory_argument, directory_opti
 from quorumkit.cli.output import print_json, print_line, replace_by, run_and_pass_on, run_for_output, warn
 from quorumkit.errors import QuorumkitError, UsageError
 from quorumkit.model.directory import NetworkDirectory
-from quorumkit.operations.nodes import TOOLS
+from quorumkit.operations.connect import TOOLS
 from quorumkit.util.addresses import LOOPBACK
 
 if TYPE_CHECKING:
-    from quorumkit.operations.nodes import Connecting
+    from quorumkit.operations.connect import Connecting
 
 
 @click.command()
@@ -100,7 +100,7 @@ def dashboard(
     quorumkit dashboard --allow-actions
     quorumkit dashboard --rpc http://node1:8545 --health http://node1:9545
     """
-    from quorumkit.dashboard.chain import read_interfaces
+    from quorumkit.dashboard.abis import read_interfaces
     from quorumkit.dashboard.server import serve_dashboard, watching_at, watching_here
 
     by_url = bool(urls or health_urls)
@@ -153,8 +153,8 @@ def connect(directory: NetworkDirectory, name: str | None, tool: str | None, as_
     quorumkit connect --to viem > connect.mjs
     eval "$(quorumkit connect --to env)"
     """
+    from quorumkit.operations.connect import NO_KEY, how_to_connect, snippet
     from quorumkit.operations.network import load_network
-    from quorumkit.operations.nodes import NO_KEY, how_to_connect, snippet
 
     network = load_network(directory)
     way = asyncio.run(how_to_connect(network, name=name))
@@ -187,7 +187,7 @@ def _show(way: Connecting) -> None:
 
 def _as_json(way: Connecting, tool: str | None) -> dict[str, Any]:
     """The connection for `--json`. The private key appears only in the snippet, if `--to` requests one."""
-    from quorumkit.operations.nodes import snippet
+    from quorumkit.operations.connect import snippet
 
     to = asdict(way.connection)
     shown = {field: to[field] for field in ("chain_id", "url", "ws_url", "account", "evm_version")}
@@ -218,8 +218,8 @@ def console(name: str | None, directory: NetworkDirectory, execute: str | None, 
     quorumkit console node2
     quorumkit console node2 --exec 'storage.last().get()'
     """
+    from quorumkit.operations.connect import console_command
     from quorumkit.operations.network import find_node, load_network
-    from quorumkit.operations.nodes import console_command
     from quorumkit.platforms.nodes import console_inside
 
     inside = os.environ.get("QUORUMKIT_NODE_DIR")

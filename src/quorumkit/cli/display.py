@@ -101,7 +101,7 @@ def show_beside(spec: NetworkSpec) -> None:
 
 def show_accounts(directory: NetworkDirectory, spec: NetworkSpec) -> None:
     """Prints how to get the keys of the developer accounts, if there are any."""
-    from quorumkit.operations.accounts import has_well_known_keys
+    from quorumkit.operations.developer_accounts import has_well_known_keys
 
     if accounts := spec.genesis.accounts:
         count = len(accounts.addresses)

@@ -325,7 +325,8 @@ def up(
     quorumkit up mynet --json
     """
     from quorumkit.operations.restart import restart_in_turn
-    from quorumkit.operations.up import describe_moves, start_network
+    from quorumkit.operations.up import start_network
+    from quorumkit.operations.url_changes import describe_moves
 
     network = network_from_options(directory, options)
     spec = network.spec

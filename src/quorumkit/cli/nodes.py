@@ -228,7 +228,7 @@ def node_status(directory: Path | None, as_json: bool) -> None:
     kubectl exec mynet-0 -- quorumkit node status
     docker compose exec node1 quorumkit node status
     """
-    from quorumkit.operations.nodes import ask_statuses
+    from quorumkit.operations.node_requests import ask_statuses
 
     if directory is None:
         raise UsageError(
@@ -286,7 +286,7 @@ def vote(wish: str, address: str, keys: tuple[str, ...], through: Path | None, a
     quorumkit node vote add 0x5aae… --key validator=5f0e… --through mynet/nodes/node1
     kubectl exec mynet-0 -- quorumkit node vote remove 0x5aae…
     """
-    from quorumkit.operations.nodes import cast_vote
+    from quorumkit.operations.node_requests import cast_vote
 
     if through is None:
         raise UsageError("which node votes?", hint="--through NODE_DIR; or `quorumkit validators` for a whole network")
@@ -369,7 +369,7 @@ def call_(method: str, through: Path, as_json: bool) -> None:
     \b
     quorumkit node call node_status --through mynet/nodes/node1 <<< '[]'
     """
-    from quorumkit.operations.nodes import ask_program
+    from quorumkit.operations.node_requests import ask_program
 
     print_json({"result": asyncio.run(ask_program(through, method, json.load(sys.stdin)))})
 

@@ -244,8 +244,9 @@ def spec_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 def network_from_options(directory: NetworkDirectory, given: dict[str, Any]) -> OpenNetwork:
     """Opens the network that the values of `spec_options` describe. Writes only the mnemonic of a new network."""
-    from quorumkit.operations.accounts import AccountOptions, add_developer_accounts
-    from quorumkit.operations.create import alloc_in, requested_spec
+    from quorumkit.operations.alloc import alloc_in
+    from quorumkit.operations.developer_accounts import AccountOptions, add_developer_accounts
+    from quorumkit.operations.requested_spec import requested_spec
     from quorumkit.platforms.nodes import OpenNetwork
 
     programs = {name: given.pop(name) for name in ("binary", "tm_binary")}
@@ -281,7 +282,7 @@ def _check_chain_id(chain_id: int, *, is_new: bool) -> None:
 
 def _mnemonic(value: str | None) -> str | None:
     """Reads the mnemonic from the option's value: the words, a file, `-` or `test`."""
-    from quorumkit.ethereum.accounts import WELL_KNOWN, checked_mnemonic
+    from quorumkit.ethereum.mnemonics import WELL_KNOWN, checked_mnemonic
 
     if value is None:
         return None

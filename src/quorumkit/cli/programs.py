@@ -13,7 +13,7 @@ from quorumkit.errors import UsageError
 from quorumkit.model.engine import named_ports
 
 if TYPE_CHECKING:
-    from quorumkit.node.http_api import Remote
+    from quorumkit.node.remote_control import Remote
 
 
 # Options of `quorumkit node run --exchange`. Each can also be set by an environment variable.
@@ -221,7 +221,7 @@ def _remote(bind: str | None, key: Path | None) -> Remote | None:
     if bind is None:
         return None
     from quorumkit.bootstrap.settings import parse_endpoint
-    from quorumkit.node.http_api import Remote
+    from quorumkit.node.remote_control import Remote
 
     if key is None:
         raise UsageError("--remote needs a key", hint="give --remote-key-file (QUORUMKIT_REMOTE_KEY_FILE)")

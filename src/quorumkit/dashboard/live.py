@@ -14,8 +14,10 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import asdict
 from typing import Any, Literal, get_args
 
-from quorumkit.dashboard.chain import Blocks, Clients, Lookup
+from quorumkit.dashboard.blocks import Blocks
+from quorumkit.dashboard.clients import Clients
 from quorumkit.dashboard.health import HealthSummary, summarize_health
+from quorumkit.dashboard.lookup import Lookup
 from quorumkit.dashboard.nodes import About, LocalNodes, Nodes, Votes
 from quorumkit.errors import NodeError
 from quorumkit.ethereum.abi import Interfaces

@@ -25,8 +25,8 @@ from urllib.parse import unquote
 
 from aiohttp import web
 
-from quorumkit.dashboard.chain import NothingFoundError
 from quorumkit.dashboard.live import ACTIONS, Actions, LiveNetwork
+from quorumkit.dashboard.lookup import NothingFoundError
 from quorumkit.dashboard.nodes import LocalNodes, NodesByUrl
 from quorumkit.errors import PortError, QuorumkitError, UsageError
 from quorumkit.ethereum.abi import Interfaces

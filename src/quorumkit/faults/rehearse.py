@@ -24,9 +24,10 @@ from quorumkit.faults.inject import hold_fault, put_fault
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.network import Network, Node
 from quorumkit.model.node_status import NodeStatus
-from quorumkit.operations.accounts import DEPLOY_GAS, own_account
 from quorumkit.operations.check import INVARIANTS, Checker, Invariant, Violation
-from quorumkit.operations.network import connect_as_user, startup_timeout, wait_for_statuses, wait_until_complete
+from quorumkit.operations.network import connect_as_user
+from quorumkit.operations.senders import DEPLOY_GAS, own_account
+from quorumkit.operations.waiting import startup_timeout, wait_for_statuses, wait_until_complete
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.files import private_directory
 from quorumkit.util.reporting import Curve, Progress, chart, page, table

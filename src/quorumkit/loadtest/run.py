@@ -16,8 +16,8 @@ from quorumkit.loadtest.report import Generator, Names, Report, at, build_report
 from quorumkit.loadtest.send import CALL_GAS, Blocks, Load, SenderDelay, Senders, Sending, SentTransaction
 from quorumkit.model.directory import not_running
 from quorumkit.model.network import Network
-from quorumkit.operations.accounts import find_payer, wait_for_balance
 from quorumkit.operations.network import connect_as_user, connected, connects, find_node
+from quorumkit.operations.senders import find_payer, wait_for_balance
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import Progress
 from quorumkit.util.tasks import background_tasks

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 PACKAGES: dict[str, tuple[str, ...]] = {
-    "geth": ("quorumkit.engines.bft", "quorumkit.engines.geth"),
+    "geth": ("quorumkit.engines.bft", "quorumkit.engines.clique"),
     "goquorum": ("quorumkit.engines.goquorum",),
 }
 """Packages by engine kind; the default kind and each kind's default package come first. Each package is for other

@@ -14,8 +14,8 @@ from typing import TYPE_CHECKING, Annotated, Any, Protocol
 from pydantic import Field
 
 from quorumkit.errors import CorruptFileError, NodeError
-from quorumkit.ethereum.accounts import decrypt_key, encrypt_key, find_account, find_keystore
 from quorumkit.ethereum.hashing import address_of, checksum_address
+from quorumkit.ethereum.keystores import decrypt_key, encrypt_key, find_account, find_keystore
 from quorumkit.util.files import SECRET_MODE, private_directory, write_atomic, write_new
 
 if TYPE_CHECKING:

@@ -18,12 +18,12 @@ from quorumkit.engines.base import driver_of, engine_of
 from quorumkit.errors import QuorumkitError
 from quorumkit.model.node_record import NodeRecord, read_record
 from quorumkit.model.node_status import NodeStatus, State
+from quorumkit.node.admission import RaftMembership
 from quorumkit.node.group import Group, GroupExit, TaskServices, explained
 from quorumkit.node.log import ErrorReporter, LogSink, format_log_line, restart_on_error
 from quorumkit.node.prepare import Preparation, Prepared, chain_reset_problem
 from quorumkit.node.process import RestartPolicy
 from quorumkit.node.state import RunningState, Watch
-from quorumkit.util.files import write_atomic
 from quorumkit.util.reporting import one_line
 from quorumkit.util.tasks import run_in_thread
 
@@ -327,56 +327,6 @@ def _free_bytes(directory: Path) -> int:
         return shutil.disk_usage(directory).free
     except OSError:
         return sys.maxsize
-
-
-# Raft membership: the members' answer when they added the node. It is valid until they remove the node.
-
-
-ADMISSION = Path("admission")
-
-
-class RaftMembership:
-    """The stored answer of the members that added a node."""
-
-    def __init__(self, directory: Path) -> None:
-        self._path = directory / ADMISSION
-        self.received = asyncio.Event()
-        """Set when the answer arrives."""
-        self.missing = asyncio.Event()
-        """Set while the node waits for the answer."""
-
-    def read(self) -> str | None:
-        """The answer; None if there is no valid one."""
-        return self._text or None
-
-    @property
-    def is_void(self) -> bool:
-        """Whether the members have removed the node since they added it."""
-        return self._text == ""
-
-    def void(self) -> None:
-        """Notes that the node must be added again.
-
-        Raises:
-            OSError: the file cannot be written.
-        """
-        write_atomic(self._path, b"")
-
-    @property
-    def _text(self) -> str | None:
-        with contextlib.suppress(FileNotFoundError):
-            return self._path.read_text(encoding="ascii").strip()
-        return None
-
-    def write(self, answer: str) -> None:
-        """Stores the members' answer.
-
-        Raises:
-            OSError: the file cannot be written.
-        """
-        write_atomic(self._path, (answer + "\n").encode())
-        self.missing.clear()
-        self.received.set()
 
 
 # The desired state of a node: to run or not.

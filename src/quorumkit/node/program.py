@@ -10,7 +10,7 @@ import signal
 import socket
 import sys
 import time
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
@@ -18,12 +18,9 @@ from typing import TYPE_CHECKING, Any, Protocol
 import psutil
 from filelock import FileLock, Timeout
 
-from quorumkit.engines.base import driver_of
-from quorumkit.engines.process_spec import ProcessSpec
 from quorumkit.errors import NodeError, PortError, QuorumkitError
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.node.control import (
-    HEALTH_PORT_VARIABLE,
     INFO_NAME,
     LOCK_NAME,
     SOCKET_NAME,
@@ -31,15 +28,15 @@ from quorumkit.node.control import (
     Methods,
     write_info,
 )
-from quorumkit.node.log import ErrorReporter, LogSink, Sinks, format_log_line, restart_on_error
+from quorumkit.node.gateway import Gateway
+from quorumkit.node.log import Sinks, format_log_line, restart_on_error
+from quorumkit.node.memory import MemoryUsage, clients_limit
+from quorumkit.node.methods import state_methods, validators_by, voting_methods
 from quorumkit.node.node import Node
-from quorumkit.node.prepare import genesis_of
-from quorumkit.node.process import Process
 from quorumkit.util.files import private_directory
 
 if TYPE_CHECKING:
-    from quorumkit.engines.base import StateReader
-    from quorumkit.node.http_api import Remote
+    from quorumkit.node.remote_control import Remote
 
 
 class Extension(Protocol):
@@ -304,7 +301,8 @@ class Program:
         self._change = asyncio.Event()
 
     async def _serve_health(self, host: str, port: int) -> Any:
-        from quorumkit.node.http_api import HealthServer, NodeMetrics
+        from quorumkit.node.http_api import HealthServer
+        from quorumkit.node.metrics import NodeMetrics
 
         metrics = NodeMetrics(
             self._network,
@@ -324,7 +322,7 @@ class Program:
         """Serves the remote control inside the block, if it is enabled."""
         if self._options.remote is None:
             return contextlib.nullcontext()
-        from quorumkit.node.http_api import remote_control
+        from quorumkit.node.remote_control import remote_control
 
         log = self._logs.sink("control", alone=True)
         return remote_control(
@@ -363,138 +361,3 @@ def _notify_parent(descriptor: int | None) -> None:
     if descriptor is not None:
         with contextlib.suppress(OSError), os.fdopen(descriptor, "w") as pipe:
             pipe.write("ready\n")
-
-
-# The gateway next to the nodes of this machine: HAProxy, which runs as long as the node program.
-
-
-_STOP_TIMEOUT = 5.0  # seconds
-
-
-class Gateway:
-    """The gateway's process. Its errors are only logged, as the nodes do not need it."""
-
-    def __init__(self, configuration: Path, state: Path, health_port: int, log: LogSink) -> None:
-        """haproxy runs in the directory `state`, by which later commands find it if it outlives the node program."""
-        spec = ProcessSpec(
-            "gateway",
-            ("haproxy", "-W", "-db", "-f", str(configuration.absolute())),
-            environment={HEALTH_PORT_VARIABLE: str(health_port)},
-            restarts_alone=True,
-            stop_timeout=_STOP_TIMEOUT,
-            reload=signal.SIGUSR2,
-        )
-        self._process = Process(spec, state, log, ErrorReporter(log, lambda _: None))
-        self._living = asyncio.create_task(self._process.live(), name="gateway")
-
-    def reload(self) -> None:
-        """Makes HAProxy read its configuration again. Open connections are kept."""
-        self._process.reload()
-
-    async def close(self) -> None:
-        """Stops HAProxy and waits until it has ended."""
-        self._process.stop()
-        await asyncio.gather(self._living, return_exceptions=True)
-
-
-# Memory usage of the nodes' processes, and the memory limit of clients in containers.
-
-
-POLL_INTERVAL = 5.0
-"""Minimum seconds between two measurements."""
-
-_LIMITS = (Path("/sys/fs/cgroup/memory.max"), Path("/sys/fs/cgroup/memory/memory.limit_in_bytes"))
-"""Files with a container's own memory limit, for both versions of control groups."""
-_CLIENTS_SHARE = 0.4
-
-
-def clients_limit(limits: Iterable[Path] = _LIMITS) -> str | None:
-    """The value of `GOMEMLIMIT` for clients in this container, in bytes; None if the container has no limit. By default
-    Go lets garbage grow to the size of the live heap, and the kernel would kill a client that could still have freed
-    memory."""
-    for path in limits:
-        with contextlib.suppress(OSError, ValueError):
-            return str(int(int(path.read_text()) * _CLIENTS_SHARE))
-    return None
-
-
-class MemoryUsage:
-    """Measures the memory of the nodes' processes."""
-
-    def __init__(self) -> None:
-        self._measured = float("-inf")
-
-    def fill(self, statuses: Iterable[NodeStatus]) -> None:
-        """Updates the memory in the statuses, unless the last measurement is recent."""
-        now = time.monotonic()
-        if now - self._measured < POLL_INTERVAL:
-            return
-        self._measured = now
-        for status in statuses:
-            status.memory = {}
-            for name, pid in status.processes.items():
-                with contextlib.suppress(psutil.Error):
-                    status.memory[name] = psutil.Process(pid).memory_info().rss
-
-
-# Methods that export the chain's state: balances, code and storage of all accounts.
-
-
-def state_methods(node_of: Callable[[str], Node]) -> dict[str, Callable[..., Awaitable[Any]]]:
-    """Control socket methods for the state export (see `control`). `node_of` returns the node with that name, or raises
-    NodeError."""
-
-    @contextlib.asynccontextmanager
-    async def reader(name: str) -> AsyncGenerator[StateReader]:
-        node = node_of(name)
-        driver = driver_of(node.record.engine.kind, node.record.consensus.kind)
-        async with await driver.connect(node.directory, node.record) as rpc:
-            yield driver.state(rpc, node.record, genesis_of(node.directory))
-
-    async def begin(name: str, number: int | None, accounts: Sequence[str] = ()) -> dict[str, Any] | None:
-        """Returns `StateStart.to_json`."""
-        async with reader(name) as state:
-            start = await state.begin(number, accounts)
-            return start.to_json() if start else None
-
-    async def read(name: str, position: str) -> dict[str, Any]:
-        """Returns `StatePart.to_json`."""
-        async with reader(name) as state:
-            return (await state.read(position)).to_json()
-
-    return {"node_state_begin": begin, "node_state_read": read}
-
-
-# Methods about validators and raft members: list validators, vote as a node, and note that a node was removed.
-
-
-async def validators_by(node: Node, blocks: int = 0) -> dict[str, Any]:
-    """The validators as a node's client reports them (`ValidatorSet.to_json`).
-
-    Raises:
-        QuorumkitError: the client cannot be reached now.
-    """
-    driver = driver_of(node.record.engine.kind, node.record.consensus.kind)
-    async with await driver.connect(node.directory, node.record) as rpc:
-        return (await driver.validators(rpc, node.directory, node.record, blocks=blocks)).to_json()
-
-
-def voting_methods(node_of: Callable[[str], Node]) -> dict[str, Callable[..., Awaitable[Any]]]:
-    """Control socket methods for voting (see `control`). `node_of` returns the node with that name, or raises
-    NodeError."""
-
-    async def validators(name: str, blocks: int = 0) -> dict[str, Any]:
-        return await validators_by(node_of(name), blocks)
-
-    async def propose(name: str, candidate: str, keys: Mapping[str, str], admits: bool | None) -> None:
-        """See `Driver.propose`."""
-        node = node_of(name)
-        driver = driver_of(node.record.engine.kind, node.record.consensus.kind)
-        async with await driver.connect(node.directory, node.record) as rpc:
-            await driver.propose(rpc, node.directory, node.record, candidate, keys, admits=admits)
-
-    async def dismissed(name: str) -> None:
-        """See `Node.dismissed`."""
-        node_of(name).dismissed()
-
-    return {"node_validators": validators, "node_propose": propose, "node_dismissed": dismissed}

@@ -20,8 +20,9 @@ from quorumkit.model.node_keys import PublicIdentity
 from quorumkit.model.node_record import RECORD_NAME, read_record
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
+from quorumkit.platforms.identities import has_node_records, matches_records
 from quorumkit.platforms.nodes import OpenNetwork
-from quorumkit.platforms.storage import forget_restored, has_node_records, matches_records
+from quorumkit.platforms.storage import forget_restored
 from quorumkit.util.addresses import Enode
 from quorumkit.util.files import private_directory, read_json, to_json, write_atomic, write_if_changed
 from quorumkit.util.reporting import Progress

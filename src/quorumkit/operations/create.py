@@ -8,19 +8,16 @@ from __future__ import annotations
 import asyncio
 import json
 import os
-import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import Any
 
-from quorumkit.engines.base import engine_of, installer_of
+from quorumkit.engines.base import engine_of
 from quorumkit.engines.node_files import check_state_scheme, keeping, render_genesis, render_node
-from quorumkit.engines.transaction_managers import manager_of
-from quorumkit.errors import CorruptFileError, GenesisMismatchError, QuorumkitError, SpecError, UsageError
-from quorumkit.ethereum.contracts import USUAL, predeploys
+from quorumkit.errors import CorruptFileError, GenesisMismatchError, QuorumkitError, UsageError
 from quorumkit.model.directory import (
     NetworkDirectory,
     ensure_network_id,
@@ -32,7 +29,6 @@ from quorumkit.model.directory import (
     with_last_runtime,
 )
 from quorumkit.model.drift import check_drift, differences
-from quorumkit.model.engine import EngineProfile
 from quorumkit.model.network import Network, NodeEndpoints, node_name, plan
 from quorumkit.model.node_keys import (
     ExtraKeys,
@@ -45,9 +41,6 @@ from quorumkit.model.node_keys import (
 )
 from quorumkit.model.node_record import RECORD_NAME, read_record
 from quorumkit.model.spec import NetworkSpec
-from quorumkit.model.spec_file import parse_alloc, parse_spec, with_fields
-from quorumkit.model.spec_sections import AccountSpec
-from quorumkit.model.values import load_json
 from quorumkit.operations.bootstrap import write_start_files
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.files import (
@@ -59,8 +52,7 @@ from quorumkit.util.files import (
     write_atomic,
     write_if_changed,
 )
-from quorumkit.util.reporting import Progress, one_line
-from quorumkit.util.text import MAX_DATA_SIZE, read_text
+from quorumkit.util.reporting import Progress
 
 Addressing = Callable[[list[NodeEndpoints | None]], list[NodeEndpoints]]
 """Function of a platform that assigns endpoints to all nodes, given the existing endpoints."""
@@ -290,175 +282,3 @@ def _write_genesis(directory: NetworkDirectory, network: Network) -> None:
                 hint="undo the change, or create a new network: a chain cannot change its genesis",
             )
     write_atomic(directory.genesis, content)
-
-
-# Builds the spec from the options of `init` and `up`.
-
-
-def requested_spec(
-    directory: NetworkDirectory,
-    fields: Mapping[str, Any],
-    *,
-    binary: Path | None = None,
-    tm_binary: Path | None = None,
-) -> NetworkSpec:
-    """Returns the spec of the existing network, or builds the spec of a new one. Writes nothing.
-
-    `fields` are the values that the user requested, by dotted path; None if an option was not given. A new network
-    keeps `binary` (a client) and `tm_binary` (a transaction manager) in its spec; an existing one uses them for this
-    start only.
-
-    Raises:
-        UsageError: the options contradict the existing network, or its spec is wrong.
-        EngineError: a given program cannot be used.
-    """
-    manager = {"transaction_manager.binary": str(_absolute(tm_binary)) if tm_binary else None}
-    if directory.exists():
-        spec = directory.read_spec()
-        if fields.get("transaction_manager") is not None and spec.transaction_manager is None:
-            raise UsageError(
-                f"{directory.path} already exists, without private transactions",
-                hint=f"to switch them on, add `transaction_manager: {{}}` to {directory.spec}",
-            )
-        check_request(spec, _without_present(spec, fields), directory)
-        if tm_binary:  # used for this start only, but checked like a value of the spec
-            parse_spec(with_fields(spec.model_dump(exclude_unset=True), manager), source="the options given")
-        return spec
-    name = {"name": name_from(directory.path)}
-    if alloc := fields.get("genesis.alloc"):
-        without = parse_spec(with_fields({**name}, {**fields, "genesis.alloc": None}), source="the options given")
-        fields = {**fields, "genesis.alloc": without_own(alloc, without.engine_profile)}
-    taken = {account.lower() for account in fields.get("genesis.alloc") or ()}
-    usual = {"genesis.predeploys": tuple(name for name in USUAL if predeploys()[name].address.lower() not in taken)}
-    spec = parse_spec(with_fields(name, {**usual, **fields, **manager}), source="the options given")
-    if spec.is_for_this_machine_alone:  # written to the spec, as networks without it stay without it
-        spec = spec.model_copy(update={"rpc": spec.rpc.model_copy(update={"developer": True})})
-    # Check programs before creating files, and store them for later commands.
-    if spec.transaction_manager is not None and spec.transaction_manager.binary is not None:
-        manager_of(spec.transaction_manager.kind).find(override=Path(spec.transaction_manager.binary))
-    if binary is None:
-        return spec
-    binary = _absolute(binary)
-    installer_of(spec.engine.kind, spec.consensus.kind).find(spec.engine.version, override=binary)
-    return spec.model_copy(update={"engine": spec.engine.model_copy(update={"binary": str(binary)})})
-
-
-def _without_present(spec: NetworkSpec, fields: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Removes `transaction_manager` from the fields if the network has one of any kind, and `genesis.alloc` if it
-    already has these accounts, in any letter case."""
-    if spec.transaction_manager:
-        fields = {**fields, "transaction_manager": None}
-    if not (alloc := fields.get("genesis.alloc")):
-        return fields
-    present = {address.lower(): account for address, account in spec.genesis.alloc.items()}
-    return {**fields, "genesis.alloc": None} if without_own(alloc, spec.engine_profile) == present else fields
-
-
-def check_request(spec: NetworkSpec, requested: Mapping[str, Any], directory: NetworkDirectory) -> None:
-    """Checks requested values against an existing network; `requested` as in `requested_spec`.
-
-    Raises:
-        UsageError: a value differs.
-    """
-    for path, value in requested.items():
-        present: Any = spec
-        for part in path.split("."):
-            present = getattr(present, part, None)
-        if value is not None and value != present:
-            raise UsageError(
-                f"{directory.path} already exists, with {path}: {one_line(present)}, not {one_line(value)}",
-                hint=f"leave the option out, edit {directory.spec}, or name another directory",
-            )
-
-
-def name_from(path: Path) -> str:
-    """Derives a valid network name from a directory's name."""
-    name = re.sub(r"[^a-z0-9]+", "-", path.absolute().resolve().name.lower()).strip("-")[:40].strip("-")
-    return name or "quorum"
-
-
-def _absolute(path: Path) -> Path:
-    return path.expanduser().absolute()
-
-
-# Reads the accounts that a new network begins with (`--alloc`) from the files of Quorumkit and of Ethereum clients.
-
-
-_FIELDS = ("balance", "nonce", "code", "storage", "constructor")
-"""Fields that clients read. The spec refuses `constructor`, code to run, which Nethermind's genesis may have."""
-
-
-def alloc_in(path: Path) -> Mapping[str, AccountSpec]:
-    """Reads accounts from a JSON file: a genesis with `alloc`, Besu's configuration with `genesis.alloc`, Nethermind's
-    with `accounts`, or only the accounts.
-
-    As in geth and Besu, field names and addresses may be in any letter case, and unknown fields of an account, such as
-    `comment` and `privateKey`, are ignored.
-
-    Raises:
-        CorruptFileError: the file is not JSON.
-        SpecError: the file has no accounts, or an account is invalid.
-    """
-    try:
-        value = load_json(read_text(path, max_size=MAX_DATA_SIZE))
-    except (ValueError, RecursionError) as error:
-        raise CorruptFileError(f"{path}: not a valid list of accounts ({error})") from None
-    accounts = _accounts(value)
-    if not isinstance(accounts, Mapping):
-        raise SpecError(f"{path}: no accounts found", hint="expected a genesis with `alloc`, or accounts by address")
-    alloc = {_address(address): _account(fields) for address, fields in accounts.items()}
-    if len(alloc) < len(accounts):
-        raise SpecError(f"{path}: an account appears twice, in different spellings")
-    return parse_alloc(alloc, source=str(path))
-
-
-def without_own(alloc: Mapping[str, AccountSpec], profile: EngineProfile) -> dict[str, AccountSpec]:
-    """Removes the contracts that the engine adds to every genesis, but keeps their balances. Keeps a contract with
-    other code at such an address, so that the spec refuses it."""
-    found: dict[str, AccountSpec] = {}
-    contracts = profile.built_in_contracts()
-    for address, account in alloc.items():
-        own = contracts.get(address.lower())
-        if own is None or account.code != own.code:
-            found[address] = account
-        elif account.balance:
-            found[address] = AccountSpec(balance=account.balance)
-    return found
-
-
-def _accounts(value: Any) -> Any:
-    """Returns the accounts of a document, or None."""
-    if not isinstance(value, Mapping):
-        return None
-    fields = _by_lower_case(value)
-    for name in ("alloc", "accounts"):
-        if name in fields:
-            return fields[name]
-    if "genesis" in fields:
-        return _accounts(fields["genesis"])
-    return None if "config" in fields else value
-
-
-def _address(text: str) -> str:
-    digits = text.strip().lower().removeprefix("0x")
-    return f"0x{digits}"
-
-
-def _account(value: Any) -> Any:
-    """Converts an account to the spec's form: only fields that clients read, with storage as hexadecimal words."""
-    if not isinstance(value, Mapping):
-        return value
-    fields = _by_lower_case(value)
-    account = {name: fields[name] for name in _FIELDS if fields.get(name) not in (None, "")}
-    if isinstance(storage := account.get("storage"), Mapping):
-        account["storage"] = {_word(slot): _word(word) for slot, word in storage.items()}
-    return account
-
-
-def _word(value: Any) -> Any:
-    """Normalizes a storage word: clients read hexadecimal digits with or without 0x."""
-    return f"0x{value.lower().removeprefix('0x') or '0'}" if isinstance(value, str) else value
-
-
-def _by_lower_case(value: Mapping[str, Any]) -> dict[str, Any]:
-    return {name.lower(): part for name, part in value.items()}

@@ -20,9 +20,9 @@ from quorumkit.errors import NewerFormatError, SpecError
 from quorumkit.model.directory import NetworkDirectory, with_last_runtime
 from quorumkit.model.spec import SPEC_FORMAT, NetworkSpec
 from quorumkit.model.values import load_yaml
-from quorumkit.operations.create import name_from
+from quorumkit.operations.requested_spec import name_from
+from quorumkit.platforms.identities import JOIN_SECRET
 from quorumkit.platforms.nodes import OpenNetwork
-from quorumkit.platforms.storage import JOIN_SECRET
 from quorumkit.util.files import remove_tree
 from quorumkit.util.reporting import Progress
 from quorumkit.util.text import MAX_DATA_SIZE, UnreadableTextError, read_text

@@ -24,20 +24,11 @@ from quorumkit.model.node_record import RECORD_NAME, read_record, unknown_to_fir
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_sections import NodesSpec
+from quorumkit.operations.admission import rejoin_raft, remove_from_raft, wait_until_synced
 from quorumkit.operations.bootstrap import record_nodes, start_exchange
 from quorumkit.operations.create import write_network
-from quorumkit.operations.network import (
-    SYNC_TIMEOUT,
-    find_node,
-    full_name,
-    no_such_node,
-    rejoin_raft,
-    remove_from_raft,
-    running_network,
-    wait_until_status,
-    wait_until_synced,
-)
-from quorumkit.operations.nodes import ask_program, validators_seen_by
+from quorumkit.operations.network import find_node, full_name, no_such_node, running_network
+from quorumkit.operations.node_requests import ask_program, validators_seen_by
 from quorumkit.operations.validators import (
     Candidate,
     ValidatorOverview,
@@ -46,6 +37,7 @@ from quorumkit.operations.validators import (
     load_validators,
     preview_change,
 )
+from quorumkit.operations.waiting import SYNC_TIMEOUT, wait_until_status
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.files import private_directory
 from quorumkit.util.reporting import Progress

@@ -15,7 +15,7 @@ from quorumkit.model.directory import Edits, NetworkDirectory, edits_of
 from quorumkit.model.node_record import ClientBuild
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
-from quorumkit.operations.network import SYNC_TIMEOUT, wait_for_statuses
+from quorumkit.operations.waiting import SYNC_TIMEOUT, wait_for_statuses
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import Progress
 

@@ -25,9 +25,10 @@ from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import changed_spec
 from quorumkit.model.values import version_numbers
 from quorumkit.operations.create import write_network
-from quorumkit.operations.network import SYNC_TIMEOUT, load_network
+from quorumkit.operations.network import load_network
+from quorumkit.operations.pins import check_programs
 from quorumkit.operations.restart import PutBackError, Rolling
-from quorumkit.operations.up import check_programs
+from quorumkit.operations.waiting import SYNC_TIMEOUT
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.files import SECRET_MODE, private_directory, read_json, to_json, write_atomic
 from quorumkit.util.reporting import Progress

@@ -23,9 +23,10 @@ from quorumkit.model.directory import NO_ACCOUNT
 from quorumkit.model.network import Network, Node, role_of
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
-from quorumkit.operations.accounts import choose_sender
+from quorumkit.operations.admission import keep_as_observer
 from quorumkit.operations.bootstrap import reported_identity
-from quorumkit.operations.network import find_node, keep_as_observer
+from quorumkit.operations.network import find_node
+from quorumkit.operations.senders import choose_sender
 from quorumkit.platforms.base import NodeAccess
 from quorumkit.platforms.ports import container_endpoints
 from quorumkit.platforms.remote import RemoteNodes

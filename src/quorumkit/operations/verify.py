@@ -17,15 +17,8 @@ from quorumkit.ethereum.contracts import storage_contract
 from quorumkit.ethereum.rpc import Rpc, connect_patiently, connect_when_up, expecting, found_at_head
 from quorumkit.model.directory import not_running
 from quorumkit.model.spec import NetworkSpec
-from quorumkit.operations.accounts import (
-    DEPLOY_GAS,
-    Sender,
-    choose_sender,
-    first_free,
-    own_account,
-    when_ready,
-)
 from quorumkit.operations.network import Connect, connected, connects
+from quorumkit.operations.senders import DEPLOY_GAS, Sender, choose_sender, first_free, own_account, when_ready
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.platforms.remote import HealthClient, read_status
 from quorumkit.util.addresses import shown_urls

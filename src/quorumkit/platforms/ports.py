@@ -1,30 +1,20 @@
-"""Finds free ports and subnets on this machine, and defines the fixed ports in containers.
-
-Ports and subnets that other networks of the same user have reserved stay reserved, even while those networks are
-stopped (see `open_reservations`).
-"""
+"""Finds free ports on this machine, and defines the fixed ports in containers."""
 
 from __future__ import annotations
 
 import contextlib
 import errno
-import ipaddress
-import json
 import socket
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextvars import ContextVar
-from dataclasses import dataclass, field
-from pathlib import Path
-from typing import Any
 
 from quorumkit.errors import PortError
 from quorumkit.model.engine import named_ports
 from quorumkit.model.network import NodeEndpoints
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import SPEC_NAME
-from quorumkit.model.spec_sections import FIRST_HOST
+from quorumkit.platforms.reservations import Reservations
 from quorumkit.util.addresses import LOOPBACK, Endpoint
-from quorumkit.util.files import cache_directory, to_json, write_atomic
 
 _FIRST = {"exchange": 6545, "rpc": 8545, "tm": 24000, "p2p": 30303}
 _LAST = {"exchange": 8544, "rpc": 23999, "tm": 26999, "p2p": 32767}
@@ -246,141 +236,6 @@ def port_holder(port: int) -> str:
                 with contextlib.suppress(psutil.Error):
                     return f" by {psutil.Process(connection.pid).name()} (pid {connection.pid})"
     return ""
-
-
-# Subnets for the containers of a network.
-
-
-Subnet = ipaddress.IPv4Network
-
-_CANDIDATES = Subnet("172.28.0.0/14")
-"""Docker assigns the lower parts of 172.16.0.0/12 first."""
-
-
-def choose_subnet(directory: Path, nodes: int, in_use: Iterable[Subnet]) -> str:
-    """Chooses a free private subnet with room for `nodes` nodes, and records it in the reservations.
-
-    Raises:
-        PortError: no subnet is free.
-    """
-    prefix = 24
-    while room(f"172.28.0.0/{prefix}") - FIRST_HOST < nodes:
-        prefix -= 1
-    with open_reservations(directory) as reservations:
-        taken = [*in_use, *(Subnet(other.subnet) for other in reservations.others if other.subnet)]
-        for candidate in _CANDIDATES.subnets(new_prefix=prefix):
-            if not any(candidate.overlaps(other) for other in taken):
-                reservations.mine.subnet = str(candidate)
-                return str(candidate)
-    raise PortError(
-        f"no free subnet in {_CANDIDATES} for {nodes} containers", hint=f"set compose.subnet in {SPEC_NAME}"
-    )
-
-
-def clash(subnet: str, in_use: Iterable[Subnet]) -> Subnet | None:
-    """Returns the subnet in use that overlaps `subnet`, if there is one."""
-    requested = Subnet(subnet)
-    return next((other for other in in_use if requested.overlaps(other)), None)
-
-
-def room(subnet: str) -> int:
-    """Returns the number of nodes that fit: all addresses but the network's, the gateway's and the broadcast
-    address."""
-    return Subnet(subnet).num_addresses - 3
-
-
-def address(subnet: str, ordinal: int, total: int) -> str:
-    """Returns the IP address of a node: its ordinal plus `FIRST_HOST`, or right after the gateway if the subnet is
-    small."""
-    network = Subnet(subnet)
-    first = FIRST_HOST if network.num_addresses - 2 - FIRST_HOST >= total else 1
-    return str(network[first + ordinal])
-
-
-def manager_address(subnet: str, ordinal: int) -> str:
-    """Returns the IP address of a transaction manager in its own container. Counted from the end of the subnet, so that
-    no address changes when nodes are added."""
-    return str(Subnet(subnet)[-1 - ordinal])
-
-
-def host_subnets() -> list[Subnet]:
-    """Returns the IPv4 networks of this machine's interfaces and routes, without the default route."""
-    import psutil
-
-    found = []
-    for addresses in psutil.net_if_addrs().values():
-        for one in addresses:
-            if one.family == socket.AF_INET and one.netmask:
-                with contextlib.suppress(ValueError):
-                    found.append(Subnet(f"{one.address}/{one.netmask}", strict=False))
-    # Columns of /proc/net/route (proc(5)): interface, destination, gateway … mask; little-endian hex.
-    with contextlib.suppress(OSError, ValueError, IndexError):
-        for line in Path("/proc/net/route").read_text(encoding="ascii").splitlines()[1:]:
-            fields = line.split()
-            destination, mask = (int.from_bytes(bytes.fromhex(fields[i]), "little") for i in (1, 7))
-            if mask:
-                found.append(Subnet((destination, bin(mask).count("1"))))
-    return found
-
-
-# Reservations: the ports and subnets of this user's networks, running or stopped, in a file in the user's cache. They
-# prevent two networks that are created or started at the same time from choosing the same ports or subnet.
-
-
-@dataclass
-class Reservation:
-    """Ports and subnet that one network has reserved."""
-
-    ports: dict[str, range] = field(default_factory=dict)
-    """Blocks of loopback ports, by kind (`rpc`, `p2p`)."""
-    subnet: str | None = None
-    starting: tuple[int, float] | None = None
-    """Process that last began to start the network: its id and creation time."""
-
-    def to_json(self) -> dict[str, Any]:
-        ports = {kind: [block.start, block.stop] for kind, block in self.ports.items()}
-        starting = {"starting": list(self.starting)} if self.starting else {}
-        return {"ports": ports, "subnet": self.subnet, **starting}
-
-    @classmethod
-    def from_json(cls, value: Any) -> Reservation:
-        ports = {str(kind): range(int(block[0]), int(block[1])) for kind, block in value["ports"].items()}
-        stamp = value.get("starting")
-        starting = (int(stamp[0]), float(stamp[1])) if stamp else None
-        return cls(ports, None if value["subnet"] is None else str(value["subnet"]), starting)
-
-
-@dataclass
-class Reservations:
-    """Reservations of all networks. `mine` belongs to the caller, who may change it."""
-
-    mine: Reservation
-    others: list[Reservation]
-    starting: dict[Path, tuple[int, float] | None]
-    """Directories of the other networks, and the process that began to start each."""
-
-
-@contextlib.contextmanager
-def open_reservations(directory: Path) -> Iterator[Reservations]:
-    """Opens the reservations under their lock, and saves `mine` at the end of the block. Drops networks that no longer
-    exist."""
-    from filelock import FileLock
-
-    path = cache_directory() / "holdings.json"
-    path.parent.mkdir(parents=True, exist_ok=True)
-    with FileLock(path.with_suffix(".lock")):
-        held: dict[str, Reservation] = {}
-        with contextlib.suppress(OSError, ValueError, TypeError, KeyError, IndexError, AttributeError):
-            for name, holding in json.loads(path.read_bytes()).items():
-                if (Path(name) / SPEC_NAME).exists():
-                    held[name] = Reservation.from_json(holding)
-        own = str(directory.absolute())
-        mine = held.pop(own, Reservation())
-        starting = {Path(name): holding.starting for name, holding in held.items()}
-        reservations = Reservations(mine, list(held.values()), starting)
-        yield reservations
-        held[own] = reservations.mine
-        write_atomic(path, to_json({name: holding.to_json() for name, holding in held.items()}), durable=False)
 
 
 # Endpoints of nodes that have their own address, in a container or pod. Pure functions.

@@ -42,9 +42,11 @@ from quorumkit.model.spec_file import SPEC_NAME
 from quorumkit.node.control import HEALTH_PORT_VARIABLE, SOCKET_NAME
 from quorumkit.platforms.addons import CONFIG, gateway_config
 from quorumkit.platforms.base import CONTROL_TIMEOUT, PROGRAMS_POLL, Command, PlatformTerms, Route, Storage, Unit
+from quorumkit.platforms.identities import ensure_join_secret
 from quorumkit.platforms.node_program import NodeProgram, NodePrograms, all_of, spawn
-from quorumkit.platforms.ports import choose_each, held_ports, open_reservations, port_holder, port_is_free
-from quorumkit.platforms.storage import Inventory, ensure_join_secret
+from quorumkit.platforms.ports import choose_each, held_ports, port_holder, port_is_free
+from quorumkit.platforms.reservations import open_reservations
+from quorumkit.platforms.storage import Inventory
 from quorumkit.util.addresses import LOOPBACK, Endpoint
 from quorumkit.util.files import private_directory, read_json, to_json, write_atomic, write_if_changed
 from quorumkit.util.reporting import Progress

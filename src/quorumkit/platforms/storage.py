@@ -9,7 +9,6 @@ import asyncio
 import contextlib
 import hashlib
 import os
-import secrets
 import stat
 import subprocess
 import tempfile
@@ -19,16 +18,12 @@ from io import BufferedIOBase
 from pathlib import Path, PurePosixPath
 from typing import IO, cast
 
-from quorumkit.errors import CorruptFileError, NodeError, QuorumkitError, UsageError
-from quorumkit.model.directory import NETWORK_ID_NAME, NetworkDirectory, read_network_id
-from quorumkit.model.network import node_name
-from quorumkit.model.node_keys import NODEKEY, load_identity
-from quorumkit.model.node_record import RECORD_NAME, read_record
-from quorumkit.model.node_status import NodeStatus
-from quorumkit.platforms.ports import open_reservations
-from quorumkit.util.addresses import Enode
+from quorumkit.errors import NodeError, UsageError
+from quorumkit.model.directory import NETWORK_ID_NAME, NetworkDirectory
+from quorumkit.model.node_keys import NODEKEY
+from quorumkit.model.node_record import RECORD_NAME
 from quorumkit.util.commands import not_on_path, reason_in, running, start
-from quorumkit.util.files import PARTIAL, SECRET_MODE, remove_tree, write_atomic
+from quorumkit.util.files import PARTIAL, remove_tree
 from quorumkit.util.tar import DIGESTS, NoHeader, PathFilter, Tree, Writer, files_in, padding, read_header
 
 Inside = Callable[[Sequence[str]], Sequence[str]]
@@ -310,98 +305,3 @@ def find_lost_storage(
             hint=f"restore them from a backup; or delete the network: quorumkit destroy {directory.path}{lost_id}",
         )
     return lost
-
-
-# The secret that authenticates the nodes of a network before they know each other's keys.
-
-
-JOIN_SECRET = "join-secret"  # noqa: S105 - a file name
-
-
-def ensure_join_secret(directory: Path) -> Path:
-    """Returns the file with a network's join secret, and creates it if it is missing. Call it under the directory's
-    lock."""
-    path = directory / JOIN_SECRET
-    if not path.exists():
-        write_atomic(path, secrets.token_urlsafe(32).encode(), mode=SECRET_MODE)
-    return path
-
-
-# Node identities in the network directory, recorded from the nodes' reports.
-
-
-def has_node_records(directory: NetworkDirectory) -> bool:
-    """Returns whether the network directory has a record of any node."""
-    return any(directory.nodes.glob(f"*/{RECORD_NAME}"))
-
-
-def matches_records(directory: NetworkDirectory, statuses: Iterable[NodeStatus]) -> bool:
-    """Returns whether at least one node reports the key that is in its record. Other nodes may have been replaced."""
-    return any(
-        status.enode and Enode.key_in(status.enode) == recorded_key(directory, status.name) for status in statuses
-    )
-
-
-def recorded_key(directory: NetworkDirectory, node: str) -> str | None:
-    """Returns the enode key in the record of the node `node`; None if there is no record."""
-    try:
-        return read_record(directory.node(node)).identity.enode_key
-    except CorruptFileError:
-        return None
-
-
-# Copies of a network directory, which have the same keys.
-#
-# Two nodes with the same key would double-sign, and their peers cannot tell them apart. So only one copy of a network
-# may run, and storage that copies share (volumes, claims) is not deleted with one of them.
-
-
-def copies_of(directory: NetworkDirectory) -> list[Path]:
-    """Returns the existing directories that hold the same network, among those that this user's commands have used."""
-    with open_reservations(directory.path) as register:
-        others = list(register.starting)
-    return copies_among(directory, others)
-
-
-def check_no_copy_uses(directory: NetworkDirectory, what: str, names: Sequence[str]) -> None:
-    """Checks that no copy of the network needs storage that is about to be deleted. `what` is the word for the storage,
-    `names` are its names.
-
-    Raises:
-        NodeError: a copy of the directory uses the same storage.
-    """
-    if copies := [copy for copy in copies_of(directory) if _storage_owner(copy) == _storage_owner(directory.path)]:
-        raise NodeError(
-            f"{directory.path}: {copies[0]} is a copy of this network and uses the same {what} {', '.join(names)}",
-            hint=f"to delete only this directory: rm -r {directory.path}; to delete all, remove {copies[0]} first",
-        )
-
-
-def _storage_owner(path: Path) -> tuple[str | None, str | None]:
-    """Returns the network id and the runtime, which together identify the storage outside a directory. A copy that was
-    restored to its own volumes has another network id."""
-    runtime = None
-    with contextlib.suppress(QuorumkitError, OSError):
-        runtime = NetworkDirectory(path).read_spec().runtime
-    return read_network_id(path), runtime
-
-
-def copies_among(directory: NetworkDirectory, others: list[Path]) -> list[Path]:
-    keys = _network_keys(directory.path)
-    own = directory.path.resolve()
-    return [other for other in others if other.resolve() != own and not keys.isdisjoint(_network_keys(other))]
-
-
-def _network_keys(path: Path) -> set[str]:
-    """Returns keys that identify the network in a directory: its network id, and the keys of its first node if it has
-    any."""
-    keys = set()
-    directory = NetworkDirectory(path)
-    with contextlib.suppress(QuorumkitError, OSError):
-        keys |= {network_id for network_id in [read_network_id(path)] if network_id}
-    with contextlib.suppress(QuorumkitError, OSError):
-        first = directory.node(node_name(1))
-        # A restored node that was not started yet has keys and no record.
-        identity = read_record(first).identity if (first / RECORD_NAME).exists() else load_identity(first)
-        keys |= {identity.enode_key, *identity.further_keys.values()}
-    return keys

@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from quorumkit.engines.bft.validator_contract import ADDRESS, CONSENSUS_POWER, Validator, artifact, genesis_account
-from quorumkit.engines.geth.engine import FORKS, MAX_HANDSHAKES, GethEngine, alloc_of, toml_lines, toml_tables
+from quorumkit.engines.geth_common.engine import FORKS, MAX_HANDSHAKES, GethEngine, alloc_of, toml_lines, toml_tables
 from quorumkit.errors import CorruptFileError, QuorumkitError
 from quorumkit.model.engine import BuiltInContract
 from quorumkit.model.node_keys import NewKeys

@@ -30,8 +30,9 @@ from quorumkit.engines.bft.validator_contract import (
     votes_call,
     withdraw_call,
 )
-from quorumkit.engines.geth.driver import Connections, GethPeers, PeerUpdater, follow_heads, follow_peers
-from quorumkit.engines.geth.state import GethState
+from quorumkit.engines.geth_common.heads import follow_heads
+from quorumkit.engines.geth_common.peers import Connections, GethPeers, PeerUpdater, follow_peers
+from quorumkit.engines.geth_common.state import GethState
 from quorumkit.errors import NodeError, RpcError
 from quorumkit.ethereum.accounts import TRANSFER_GAS, AccountKey, Transaction, sign
 from quorumkit.ethereum.client_errors import NONCE_TAKEN, ONE_AT_A_TIME, is_one_of

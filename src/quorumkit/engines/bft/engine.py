@@ -23,20 +23,17 @@ from quorumkit.engines.bft.cometbft_files import (
     signing_state,
 )
 from quorumkit.engines.bft.validator_contract import MAX_VALIDATORS
-from quorumkit.engines.geth.engine import (
+from quorumkit.engines.geth_common.engine import (
     EXCLUDED,
-    NO_PORTS,
     POOL_FLAGS,
     PRICE_HISTORY,
-    PRIVATE_STATE,
     RESERVED_FLAGS,
     SPEC_FIELD_OF_FLAG,
     GethEngine,
     dialled_first,
-    exit_reason,
-    is_hang_message,
-    json_rpc_server,
 )
+from quorumkit.engines.geth_common.json_rpc import NO_PORTS, PRIVATE_STATE, json_rpc_server
+from quorumkit.engines.geth_common.log_messages import exit_reason, is_hang_message
 from quorumkit.engines.process_spec import (
     HttpReadinessProbe,
     LivenessProbe,
@@ -117,7 +114,6 @@ class BftEngine(GethEngine):
     api_modules: tuple[str, ...] = ("eth", "net", "web3", "txpool", "admin", "debug", "miner")
     reserved_flags = rf"({RESERVED_FLAGS})|(state\.scheme|cache\.gc|blobpool\.datacap|beacon|synctarget)(\..*)?"
     spec_field_of_flag: Mapping[str, str] = {**SPEC_FIELD_OF_FLAG, "state": "engine.state"}
-    _console_flags: tuple[str, ...] = ()
 
     def ports(self, consensus: str) -> Mapping[str, NamedPort]:
         return _PORTS

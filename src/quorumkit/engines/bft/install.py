@@ -8,7 +8,7 @@ from pathlib import Path
 from quorumkit.engines.base import Binary, Installer
 from quorumkit.engines.bft.engine import COMETBFT
 from quorumkit.engines.binaries import GoInstaller, go_modules
-from quorumkit.engines.geth.install import PROFILE, RPC_MODULE, SERVER, check_named, check_server
+from quorumkit.engines.geth_common.install import PROFILE, RPC_MODULE, SERVER, check_named, check_server
 from quorumkit.engines.go_build import GoProgram
 from quorumkit.errors import EngineError
 from quorumkit.util.files import sha256_of

@@ -1,4 +1,4 @@
-"""Syncs a new node, or one whose next blocks its peers have dropped, and serves signed headers to joining nodes.
+"""Syncs a new node, or one whose next blocks its peers have dropped.
 
 A node far behind the others uses CometBFT's state sync; otherwise it fetches block by block.
 
@@ -20,7 +20,7 @@ import os
 import random
 import statistics
 import time
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -32,28 +32,22 @@ from quorumkit.engines.bft.bridge.application import (
     STATE_SYNC_TABLE,
 )
 from quorumkit.engines.bft.bridge.execution import MIN_KEPT_BLOCKS
-from quorumkit.engines.bft.cometbft import VALIDATORS_PER_PAGE, CometRpc, CometSession, comet_session
+from quorumkit.engines.bft.cometbft import CometRpc
 from quorumkit.engines.bft.cometbft_files import (
     COMMITTED_FILE,
     CONFIG,
     GENESIS,
-    LAST_HEIGHT,
     LIGHT_PORT,
     RPC_SOCKET,
     SIGNED,
-    VALIDATOR,
     CommittedFile,
     Powers,
-    endpoint_of,
     light_urls,
     named_members,
-    signing_state,
 )
 from quorumkit.engines.bft.light_client import (
-    MAX_RESPONSE_SIZE,
     Ask,
     Height,
-    LightBlock,
     Member,
     PeerBlock,
     ask_by_http,
@@ -63,24 +57,19 @@ from quorumkit.engines.bft.light_client import (
     heights_of,
     latest_blocks,
 )
-from quorumkit.engines.geth.engine import toml_lines
-from quorumkit.errors import CorruptFileError, NodeError, PortError, QuorumkitError, RestartNeededError, RpcError
+from quorumkit.engines.bft.light_server import LightServer
+from quorumkit.engines.bft.signing_height import ASK_INTERVAL, find_last_signed_height, has_signed_before
+from quorumkit.engines.geth_common.engine import toml_lines
+from quorumkit.errors import NodeError, QuorumkitError, RestartNeededError, RpcError
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.files import (
-    PRIVATE_DIRECTORY_MODE,
-    SECRET_MODE,
-    read_json,
     remove_tree,
-    write_atomic,
     write_if_changed,
 )
-from quorumkit.util.http_server import LimitedServer, RateLimiter, ServerLimits
-from quorumkit.util.reporting import LogFunction, one_line
+from quorumkit.util.reporting import LogFunction
 from quorumkit.util.tasks import run_until_first_exit
 
 if TYPE_CHECKING:
-    from aiohttp import web
-
     from quorumkit.engines.process_spec import TaskContext
     from quorumkit.model.node_record import NodeRecord
 
@@ -324,33 +313,6 @@ def forget_blocks(directory: Path) -> None:
         remove_tree((directory / COMMITTED_FILE).parent / name)
 
 
-# Serves signed headers and validators to joining nodes, from the node's CometBFT.
-#
-# CometBFT's own RPC would return everything, and accept transactions, connections and evidence too, so it only listens
-# on a socket in the node's directory. This server returns only what CometBFT's light client requests
-# (light/provider/http, statesync/stateprovider.go), to anybody who can reach the port. All of that data is signed, and
-# not secret within a network. Requests are parsed, and built again for CometBFT. Clients with too many requests are
-# rejected, and CometBFT gets one request at a time, so that consensus has priority.
-
-
-_BOUNDS = ServerLimits(first_request=5.0, resting=30.0, field=8190, connections=64)
-_MAX_REQUEST_SIZE = 4096  # bytes
-_REQUEST_TIMEOUT = 5.0  # seconds, for a request's body
-_ANSWER_TIMEOUT = 5.0  # seconds, for CometBFT's answer
-_MAX_REQUESTS_PER_ADDRESS = 400  # requests; a joining node needs far fewer at once
-_REQUESTS_PER_SECOND = 20.0  # requests
-
-_INVALID_REQUEST, _NO_SUCH_METHOD, _INVALID_PARAMS, _INTERNAL = -32600, -32601, -32602, -32603  # JSON-RPC 2.0, 5.1
-
-_METHODS: Mapping[str, Mapping[str, int]] = {
-    "status": {},
-    "commit": {"height": 1 << 62},
-    "validators": {"height": 1 << 62, "page": 1000, "per_page": VALIDATORS_PER_PAGE},
-    "consensus_params": {"height": 1 << 62},
-}
-"""Supported methods. Each parameter is a positive number, with its maximum."""
-
-
 async def serve(context: TaskContext) -> None:
     """Decides how the node syncs, and then serves joining nodes until it is cancelled.
 
@@ -369,103 +331,6 @@ async def serve(context: TaskContext) -> None:
     await run_until_first_exit(
         server.serve(bind, ready=context.ready), restart_when_behind(context.directory, context.record)
     )
-
-
-class _Refused(Exception):
-    def __init__(self, code: int, message: str) -> None:
-        super().__init__(message)
-        self.code = code
-
-
-class LightServer:
-    """Answers requests on behalf of the CometBFT with the RPC socket `socket`."""
-
-    def __init__(self, socket: Path, rate_limiter: RateLimiter | None = None) -> None:
-        self._socket = socket
-        self._request_lock = asyncio.Lock()
-        self._rate_limiter = rate_limiter or RateLimiter(_REQUESTS_PER_SECOND, _MAX_REQUESTS_PER_ADDRESS)
-        self._comet: CometSession | None = None
-
-    async def serve(self, bind: Endpoint, *, ready: Callable[[], None]) -> None:
-        """Serves requests until it is cancelled. Calls `ready` when it listens.
-
-        Raises:
-            PortError: the port is not available.
-        """
-        async with comet_session(self._socket, timeout=_ANSWER_TIMEOUT, maximum=MAX_RESPONSE_SIZE) as self._comet:
-            guard = LimitedServer(self._handle, _BOUNDS)
-            try:
-                async with guard.listening(host=bind.host, port=bind.port):
-                    ready()
-                    await asyncio.Event().wait()
-            except OSError as error:
-                raise PortError(
-                    f"port for joining nodes: {bind}: {error.strerror or error}",
-                    hint="stop the process that uses the port",
-                ) from None
-
-    async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:
-        from aiohttp import web
-
-        if request.method != "POST" or request.path != "/":
-            return web.Response(status=404)
-        if not self._rate_limiter.take(request.remote or "", time.monotonic()):
-            return web.Response(status=429, headers={"Retry-After": "1"})
-        number: Any = None
-        try:
-            async with asyncio.timeout(_REQUEST_TIMEOUT):
-                body = await request.content.read(_MAX_REQUEST_SIZE + 1)
-                while len(body) <= _MAX_REQUEST_SIZE and (more := await request.content.read(_MAX_REQUEST_SIZE)):
-                    body += more
-            if len(body) > _MAX_REQUEST_SIZE:
-                return web.Response(status=413)
-            number, method, params = _parse_request(body)
-            answer = {"result": await self._ask(method, params)}
-        except TimeoutError:
-            return web.Response(status=408)
-        except _Refused as refusal:
-            answer = {"error": {"code": refusal.code, "message": "refused", "data": str(refusal)}}
-        return web.json_response({"jsonrpc": "2.0", "id": number, **answer})
-
-    async def _ask(self, method: str, params: Mapping[str, str]) -> Any:
-        assert self._comet is not None
-        try:
-            async with self._request_lock:
-                answer = await self._comet.ask(method, **params)
-            if error := answer.get("error"):
-                # Pass on the error text: the client uses it to recognise a height that is too high, or no longer
-                # available.
-                raise _Refused(_INTERNAL, one_line(error.get("data") or error.get("message")))
-            return _status(answer["result"]) if method == "status" else answer["result"]
-        except (RpcError, KeyError, TypeError, AttributeError):
-            raise _Refused(_INTERNAL, "CometBFT does not answer now") from None
-
-
-def _parse_request(body: bytes) -> tuple[Any, str, dict[str, str]]:
-    """Parses a JSON-RPC request. Returns its id, method and parameters."""
-    try:
-        request = json.loads(body)
-        number, method, params = request.get("id"), request["method"], request.get("params") or {}
-        bounds = _METHODS.get(method)
-        if type(number) not in {int, str}:
-            raise ValueError("the id is missing")
-        if bounds is None:
-            raise _Refused(_NO_SUCH_METHOD, "method not supported")
-        known = {name: int(params[name]) for name in bounds if params.get(name) is not None}
-    except (ValueError, KeyError, TypeError, AttributeError, OverflowError, RecursionError):
-        raise _Refused(_INVALID_REQUEST, "not a valid request") from None
-    if any(not 1 <= value <= bounds[name] for name, value in known.items()):
-        raise _Refused(_INVALID_PARAMS, "a number is out of range")
-    return number, method, {name: str(value) for name, value in known.items()}
-
-
-def _status(status: Mapping[str, Any]) -> dict[str, Any]:
-    """Returns the part of CometBFT's status that joining nodes need."""
-    names = ("latest_block_height", "earliest_block_height", "catching_up")
-    return {
-        "node_info": {"network": status["node_info"]["network"]},
-        "sync_info": {name: status["sync_info"][name] for name in names},
-    }
 
 
 # Restarts a node that is behind the others and can only catch up after a restart.
@@ -514,101 +379,6 @@ async def _behind(comet: CometRpc, record: NodeRecord, ask: Ask) -> int:
     return statistics.median_low(each.latest for each in heights.values()) - status.height if heights else 0
 
 
-# Determines from which height a restored validator may vote, if it was restored alone.
-#
-# CometBFT records what it signed last, and signs nothing at or below that height. In a backup, that record is outdated:
-# the restored validator could vote a second time at a height at which it had already voted, and validators that do so
-# can split the chain. So a restored node gets a record that says that it has signed everything. Before its CometBFT
-# starts, it asks the other nodes for their heights, and sets the record to the last height at which it can have voted
-# before it was lost. A node whose record is missing does the same.
-
-
-_AHEAD = 2
-"""A validator that voted at a height had seen the previous height decided, so more than two thirds of the validators
-had precommitted there. Any third of the other validators includes one of these, which had decided the height before
-that."""
-_RESTORE_TIMEOUT = 40.0  # seconds; less than the time limit for this task to become ready (`engine`)
-
-
-def last_height_signed(shown: Mapping[bytes, LightBlock], known: Collection[bytes]) -> int | None:
-    """Returns the last height that the lost validator can have signed, given the newest block of each node that
-    answered; None if too few answered. `known` are the keys of all nodes that can be asked. Both use validator keys.
-
-    A third of the total voting power must have answered. In a large network, a node may know fewer validators than
-    that; then two thirds of the known ones are enough.
-    """
-    newest = max(shown.values(), key=lambda block: block.height, default=None)
-    if newest is None:
-        return None
-    power = newest.validators
-    answering, known_power = (sum(power.get(key, 0) for key in keys) for keys in (shown, known))
-    if answering == 0 or answering * 3 < min(sum(power.values()), known_power * 2):
-        return None
-    return newest.height + _AHEAD
-
-
-async def find_last_signed_height(
-    directory: Path,
-    record: NodeRecord,
-    log: LogFunction,
-    ask: Ask = ask_by_http,
-    *,
-    timeout: float = _RESTORE_TIMEOUT,
-) -> None:
-    """Sets the height from which a node may vote that was restored alone, or lost the record of its last signature.
-    Call it before CometBFT starts.
-
-    Raises:
-        NodeError: too few other nodes reported their height within `timeout` seconds.
-        CorruptFileError: the signing record cannot be read.
-    """
-    if not (directory / SIGNED).exists():
-        reason = "the node lost the record of its last vote"
-    elif _signed(directory / SIGNED) == LAST_HEIGHT:
-        reason = "the node was restored from a backup"
-    else:
-        return
-    genesis = json.loads((directory / GENESIS).read_bytes())
-    keys = {
-        f"http://{endpoint}": bytes.fromhex(peer.further_keys[VALIDATOR])
-        for peer in record.peers
-        if VALIDATOR in peer.further_keys and (endpoint := endpoint_of(peer, LIGHT_PORT)) is not None
-    }
-    log("INFO", f"{reason}: asking the other nodes from which height it may vote")
-    try:
-        async with asyncio.timeout(timeout if keys else 0):
-            while True:
-                shown = await latest_blocks(genesis, [*keys], ask, named=named_members(record))
-                height = last_height_signed({keys[url]: block for url, block in shown.items()}, keys.values())
-                if height is not None:
-                    break
-                await asyncio.sleep(_ASK_INTERVAL)
-    except TimeoutError:
-        raise NodeError(
-            f"{reason}, and may vote only once enough other nodes have reported their height",
-            hint="start the other nodes; if they are lost too, restore the whole network from a backup",
-        ) from None
-    (directory / SIGNED).parent.mkdir(mode=PRIVATE_DIRECTORY_MODE, exist_ok=True)
-    write_atomic(directory / SIGNED, signing_state(height), mode=SECRET_MODE)
-    log("INFO", f"the node votes from height {height + 1} on")
-
-
-def _signed(path: Path) -> int:
-    try:
-        return int(read_json(path, what="record of the validator's last signature")["height"])
-    except (KeyError, TypeError, ValueError):
-        raise CorruptFileError(f"{path}: not a record of the validator's last signature") from None
-
-
-# Decides from where a node gets its blocks after its geth lost the chain.
-#
-# CometBFT stores the decided blocks: all of them, or the last 10,000. If it has all blocks, it can send them to geth
-# again without other nodes. Otherwise, or if that would be much slower, the node joins again by state sync, for which
-# CometBFT's databases are deleted. So the other nodes must first show that they have the same blocks: if geth lost the
-# chain on all nodes at the same time, these databases are the only copy left.
-
-
-_ASK_INTERVAL = 1.0  # seconds
 _TIMEOUT = 30.0  # seconds; less than the time limit for this task to become ready (`processes`)
 _MIN_STATE_SYNC_MEMBERS = 2
 """Number of members that state sync needs."""
@@ -631,7 +401,7 @@ async def find_blocks(
         return
     if remembered.is_empty:
         # Without this check, nodes that all lost everything would start a chain in which their validators may not vote.
-        if _signed(directory / SIGNED):
+        if has_signed_before(directory / SIGNED):
             missing = "CometBFT has no blocks"
             await _wait_for_other_node(1, missing, directory, record, ask, timeout)
     elif last is not None:
@@ -659,7 +429,7 @@ async def _wait_for_other_node(
     try:
         async with asyncio.timeout(timeout):
             while not await _count_nodes_with(height, directory, record, ask):  # noqa: ASYNC110
-                await asyncio.sleep(_ASK_INTERVAL)
+                await asyncio.sleep(ASK_INTERVAL)
     except TimeoutError:
         raise NodeError(
             f"geth lost its chain, {missing}, and no other node has shown that it has the chain",

@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Any
 from weakref import WeakKeyDictionary
 
 from quorumkit.engines.base import ConsensusStatus, Driver, Validator, ValidatorSet, Vote
-from quorumkit.engines.geth.clique import ForkSearch
-from quorumkit.engines.geth.driver import GethDriver, consensus_status_of, vote, with_own
-from quorumkit.engines.geth.state import GethState
+from quorumkit.engines.clique.driver import CliqueDriver, consensus_status_of, vote, with_own
+from quorumkit.engines.clique.forks import ForkSearch
+from quorumkit.engines.geth_common.state import GethState
 from quorumkit.engines.goquorum.engine import PEERS_AT_RUN_TIME
 from quorumkit.errors import NodeError, RpcError
 from quorumkit.ethereum.client_errors import is_one_of
@@ -37,7 +37,7 @@ _FETCH_TIMEOUT = 12.0
 (eth/sync.go, nextSyncOp)."""
 
 
-class GoQuorumDriver(GethDriver):
+class GoQuorumDriver(CliqueDriver):
     """Communicates with GoQuorum. Inherits geth's admin API, and adds the consensus kinds."""
 
     dials_in_two_steps = False

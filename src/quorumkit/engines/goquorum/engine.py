@@ -9,7 +9,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from quorumkit.engines.base import BackupRules, Binary, Engine
-from quorumkit.engines.geth.engine import EXCLUDED, FORKS, GethEngine, alloc_of
+from quorumkit.engines.clique.engine import CliqueEngine
+from quorumkit.engines.geth_common.engine import EXCLUDED, FORKS, alloc_of
 from quorumkit.model.engine import GenesisContent, NamedPort, PrivateTransactions
 from quorumkit.util.addresses import Endpoint, Enode, is_literal_address
 from quorumkit.util.files import to_json
@@ -45,8 +46,8 @@ _RAFT_PORT = NamedPort(
 )
 
 
-class GoQuorumEngine(GethEngine):
-    """Runs GoQuorum, a fork of geth 1.10.3. Inherits files and console from `GethEngine`."""
+class GoQuorumEngine(CliqueEngine):
+    """Runs GoQuorum, a fork of geth 1.10.3. Inherits flags, files and console from `CliqueEngine`."""
 
     kind = "goquorum"
     default_version = "24.4.1"
@@ -59,9 +60,15 @@ class GoQuorumEngine(GethEngine):
     spec_defaults: Mapping[str, Mapping[str, Any]] = {"transaction_manager": {}}
     comes_in_image = True
     keeps_when_all_disks_are_full = False
-    api_modules: tuple[str, ...] = (*GethEngine.api_modules, "istanbul", "raft", "quorumPermission", "quorumExtension")
+    api_modules: tuple[str, ...] = (
+        *CliqueEngine.api_modules,
+        "istanbul",
+        "raft",
+        "quorumPermission",
+        "quorumExtension",
+    )
     package = "pkg:github/Consensys/quorum"
-    client_ipc = GethEngine.ipc
+    client_ipc = CliqueEngine.ipc
     _console_flags = ()
 
     def ports(self, consensus: str) -> Mapping[str, NamedPort]:

@@ -39,24 +39,14 @@ from quorumkit.platforms.compose.volumes import (
     rendered_unlabelled,
     volume_command,
 )
+from quorumkit.platforms.copies import check_no_copy_uses
+from quorumkit.platforms.identities import ensure_join_secret, has_node_records
 from quorumkit.platforms.image import build_image, find_image, image_tag, is_of_first_release
 from quorumkit.platforms.nodes import call_program
-from quorumkit.platforms.ports import (
-    address,
-    choose_each,
-    container_endpoints,
-    held_ports,
-    manager_address,
-    open_reservations,
-)
-from quorumkit.platforms.storage import (
-    Inventory,
-    check_no_copy_uses,
-    ensure_join_secret,
-    find_lost_storage,
-    has_node_records,
-    restored_nodes,
-)
+from quorumkit.platforms.ports import choose_each, container_endpoints, held_ports
+from quorumkit.platforms.reservations import open_reservations
+from quorumkit.platforms.storage import Inventory, find_lost_storage, restored_nodes
+from quorumkit.platforms.subnets import address, manager_address
 from quorumkit.util.addresses import HttpUrl
 from quorumkit.util.commands import compose_command, docker, ensure_image, inspect_image
 from quorumkit.util.reporting import Progress

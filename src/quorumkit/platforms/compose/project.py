@@ -24,7 +24,7 @@ from quorumkit.model.spec_file import SPEC_NAME
 from quorumkit.platforms.base import LOCK_POLL, Unit
 from quorumkit.platforms.compose.render import AGREED_FIELD
 from quorumkit.platforms.image import engine_version
-from quorumkit.platforms.ports import Subnet, choose_subnet, clash, host_subnets, room
+from quorumkit.platforms.subnets import Subnet, choose_subnet, clash, host_subnets, room
 from quorumkit.util.commands import compose_command, docker, refusal, run, running, start
 from quorumkit.util.files import cache_directory
 

@@ -19,11 +19,7 @@ from quorumkit.platforms.compose.render import (
     unlabelled_volume_name,
     volume_name,
 )
-from quorumkit.platforms.storage import (
-    JOIN_SECRET,
-    has_node_records,
-    recorded_key,
-)
+from quorumkit.platforms.identities import JOIN_SECRET, has_node_records, recorded_key
 from quorumkit.util.commands import docker
 
 # Finds the volumes that belong to a network.

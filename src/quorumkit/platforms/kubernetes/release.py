@@ -27,17 +27,12 @@ from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import SPEC_NAME
 from quorumkit.model.values import load_yaml
 from quorumkit.platforms.base import CHART_POLL, HELPER_PODS_TIMEOUT, PODS_STOP_TIMEOUT
+from quorumkit.platforms.copies import check_no_copy_uses
+from quorumkit.platforms.identities import has_node_records, matches_records, recorded_key
 from quorumkit.platforms.image import image_tag
 from quorumkit.platforms.kubernetes.chart import Manifest, chart_values, claim, helper_pod, pulled_image
 from quorumkit.platforms.kubernetes.cluster import Cluster, Pods, node_image, run, unit_of
-from quorumkit.platforms.storage import (
-    Inventory,
-    check_no_copy_uses,
-    find_lost_storage,
-    has_node_records,
-    matches_records,
-    recorded_key,
-)
+from quorumkit.platforms.storage import Inventory, find_lost_storage
 
 _TIMEOUT = f"--timeout={PODS_STOP_TIMEOUT}s"
 

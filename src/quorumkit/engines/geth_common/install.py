@@ -1,4 +1,4 @@
-"""Installs geth 1.13."""
+"""Checks a geth that the user selected, and builds the JSON-RPC server."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ import re
 from dataclasses import replace
 from pathlib import Path
 
-from quorumkit.engines.base import Binary, Installer
-from quorumkit.engines.binaries import GoInstaller, check_binary, go_modules
-from quorumkit.engines.geth.engine import RPC_SERVER
+from quorumkit.engines.base import Binary
+from quorumkit.engines.binaries import check_binary, go_modules
+from quorumkit.engines.geth_common.json_rpc import RPC_SERVER
 from quorumkit.engines.go_build import GoProfile, GoProgram, source_of
 from quorumkit.errors import EngineError
 from quorumkit.util.files import sha256_of
@@ -21,19 +21,6 @@ RPC_MODULE = "quorumkit.engines.rpc_module"
 """The Go module in the folder `rpc`: the JSON-RPC server's source, and the version of the current geth."""
 PROFILE = GoProfile("github.com/ethereum/go-ethereum", "cmd/geth/default.pgo", pins=RPC_MODULE)
 """The current geth's own."""
-
-GETH = GoProgram(
-    name="geth",
-    title="geth",
-    version="1.13.15",
-    package="github.com/ethereum/go-ethereum/cmd/geth",
-    module=f"{__package__}.module",
-    packages=666,
-    room=1_500_000_000,
-    oldest_go=(1, 23),
-    ldflags="-s -w -checklinkname=0",  # a dependency links to the runtime's internals, refused from Go 1.23 on
-    profile=PROFILE,
-)
 
 
 def _own_program() -> GoProgram:
@@ -87,11 +74,3 @@ def check_named(path: Path, version: str | None) -> Binary:
     """
     fallback = "or remove the setting, and Quorumkit builds one"
     return check_binary(path, version, name="geth", version_line=VERSION_LINE, fallback=fallback)
-
-
-_SERVER_AFTER_GETH = replace(SERVER, packages_after_client=449, room=700_000_000)
-"""The JSON-RPC server has the current geth's packages, which a build of geth 1.13 does not compile."""
-
-INSTALLER: Installer = GoInstaller(
-    GETH, [_SERVER_AFTER_GETH], check_named, check_server, what_for="consensus kind clique"
-)

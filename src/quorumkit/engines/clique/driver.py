@@ -1,75 +1,44 @@
-"""Controls a running geth: peers, heads, account and Clique votes."""
+"""Controls a running geth with Clique: its account, sealing and votes."""
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import time
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping
-from datetime import UTC, datetime
+from collections.abc import Collection, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Protocol, cast
+from typing import TYPE_CHECKING, cast
 
 from quorumkit.engines.base import ClientEvents, ClientMonitor, ConsensusStatus, Driver, Validator, ValidatorSet, Vote
-from quorumkit.engines.geth.clique import ForkSearch, PeeringClient, Sealing, SealingClient
-from quorumkit.engines.geth.state import GethState
+from quorumkit.engines.clique.forks import ForkSearch, SealingClient
+from quorumkit.engines.clique.sealing import Sealing
+from quorumkit.engines.geth_common.heads import follow_heads, report_future_block
+from quorumkit.engines.geth_common.peers import Connections, GethPeers, PeerUpdater, follow_peers
+from quorumkit.engines.geth_common.state import GethState
 from quorumkit.errors import EngineError, NodeError, RpcError
 from quorumkit.ethereum.client_errors import WRONG_PASSWORD, is_one_of
 from quorumkit.ethereum.rpc import IpcRpc, Rpc, expecting
 from quorumkit.model.consensus import consensus_of, sealer
 from quorumkit.model.node_keys import PASSWORD
-from quorumkit.model.node_status import CLOCK_OFF
-from quorumkit.util.addresses import Enode
-from quorumkit.util.reporting import LogFunction
-from quorumkit.util.tasks import Backoff
 
 if TYPE_CHECKING:
     from quorumkit.engines.base import StateReader
     from quorumkit.model.node_record import NodeRecord
 
 
-# Peers of a running geth, through its admin API.
-
-
-class GethPeers:
-    """Queries and changes geth's peers. See `clique.PeeringClient`."""
-
-    dials_in_two_steps = True
-
-    async def connected_keys(self, rpc: Rpc) -> frozenset[str]:
-        peers = await rpc.call("admin_peers")
-        return frozenset(Enode.key_in(peer["enode"]) for peer in peers)
-
-    async def add_peer(self, rpc: Rpc, enode: str) -> None:
-        await rpc.call("admin_addTrustedPeer", enode)
-        await rpc.call("admin_addPeer", enode)
-
-    async def drop_peer(self, rpc: Rpc, enode: str) -> None:
-        """Removes a peer. Removes its trust first, so that it cannot reconnect in between. To change a static peer's
-        address, the peer must be removed too: geth ignores a second peer with the same key (p2p/dial.go,
-        addStaticCh)."""
-        await rpc.call("admin_removeTrustedPeer", enode)
-        await rpc.call("admin_removePeer", enode)
-
-    def seals_before_peers(self, record: NodeRecord) -> bool:
-        return False
-
-
 _SHORT_DELAY = 0.005  # seconds
 
 _FETCH_TIMEOUT = 3.0
-"""Time limit in seconds. geth fetches blocks as soon as it has a peer (`GethEngine._sync_settings`)."""
+"""Time limit in seconds. geth fetches blocks as soon as it has a peer (`CliqueEngine._sync_settings`)."""
 
 
-class GethDriver(GethPeers):
+class CliqueDriver(GethPeers):
     """Communicates with geth over its unix socket. See `Driver` and `SealingClient`."""
 
     async def connect(self, directory: Path, record: NodeRecord) -> IpcRpc:
         return await IpcRpc.connect(directory / record.engine_profile.client_ipc, where=record.name)
 
     def monitor(self, directory: Path, record: NodeRecord, report: ClientEvents) -> ClientMonitor:
-        return GethMonitor(self, directory, record, report)
+        return CliqueMonitor(self, directory, record, report)
 
     async def accept_blocks(self, rpc: Rpc) -> None:
         """Starts sealing while the account is still locked. Before its first sync, a geth with a new chain drops all
@@ -167,7 +136,7 @@ async def _any_handshake(rpc: Rpc) -> bool:
     return any(peer["protocols"].get("eth") == "handshake" for peer in await rpc.call("admin_peers"))
 
 
-DRIVER: Driver = GethDriver()
+DRIVER: Driver = CliqueDriver()
 
 
 # Monitors a running geth or fork: follows its heads and peers, updates its static peers, unlocks its account, and
@@ -177,7 +146,7 @@ DRIVER: Driver = GethDriver()
 _RETRY_DELAY = 1.0  # seconds
 
 
-class GethMonitor:
+class CliqueMonitor:
     """Monitors a geth process. See `ClientMonitor`."""
 
     def __init__(self, client: SealingClient, directory: Path, record: NodeRecord, report: ClientEvents) -> None:
@@ -231,197 +200,6 @@ class GethMonitor:
             else:
                 self._report.on_account_unlocked()
                 return
-
-
-# Names of the nodes that a node is connected to.
-
-
-Names = Callable[[], Mapping[str, str]]
-"""Returns the current names of the other nodes, by the identifier that a client uses."""
-
-
-class Connections:
-    """Publishes the connected nodes in the status, as `connected_to`: a list of names for each program of a node that
-    has its own peers."""
-
-    def __init__(self, report: ClientEvents) -> None:
-        self._report = report
-        self._names: dict[str, list[str]] = {}
-
-    def of(self, program: str, names: Names) -> Callable[[Collection[str]], None]:
-        """Returns a function to call with the identifiers of a program's connected peers. Unknown peers are ignored."""
-
-        def on_connected(connected: Collection[str]) -> None:
-            self._names[program] = sorted(name for key, name in names().items() if key in connected)
-            self._report.publish("connected_to", dict(self._names))
-
-        return on_connected
-
-
-# Follows new heads and the number of peers, through a client's subscriptions.
-
-
-MIN_PEER_PAUSE = 0.2
-MAX_PEER_PAUSE = 15.0
-"""Limits for the time between two counts of the peers without an event, in seconds."""
-
-
-_CLOCK_POLL = 5.0  # seconds
-_NANOSECONDS = 1 << 40
-"""Block times above this are in nanoseconds: those of GoQuorum's raft, which accepts any time."""
-
-
-class Heads(Protocol):
-    """The part of `ClientEvents` that receives heads."""
-
-    def on_first_head(self, number: int, block_hash: str) -> None: ...
-
-    def on_head(self, number: int, block_hash: str) -> None: ...
-
-
-async def follow_heads(rpc: IpcRpc, report: Heads) -> None:
-    """Reports every new head. Returns when the connection is closed."""
-    with contextlib.suppress(RpcError, ValueError, KeyError, TypeError):
-        async with contextlib.aclosing(rpc.subscribe("newHeads")) as heads:
-            latest = await rpc.call("eth_getBlockByNumber", "latest", False)
-            report.on_first_head(int(latest["number"], 16), str(latest["hash"]))
-            async for head in heads:
-                report.on_head(int(head["number"], 16), str(head["hash"]))
-
-
-async def report_future_block(rpc: IpcRpc, report: ClientEvents) -> None:
-    """Reports if the newest block's time is ahead of this machine's clock. That happens after fast clocks were
-    corrected, and validators add no block before that time (consensus/clique/clique.go, Seal). Returns when the
-    connection is closed."""
-    while rpc.is_open:
-        with contextlib.suppress(RpcError, ValueError, KeyError, TypeError):  # the client is starting or stopping
-            latest = await rpc.call("eth_getBlockByNumber", "latest", False)
-            report.publish("waits_for", _wait_for_time(int(latest["timestamp"], 16)))
-        await asyncio.sleep(_CLOCK_POLL)
-
-
-def _wait_for_time(block_time: int) -> str | None:
-    if not time.time() + CLOCK_OFF < block_time < _NANOSECONDS:
-        return None
-    moment = datetime.fromtimestamp(block_time, UTC).strftime("%Y-%m-%d %H:%M:%S")
-    return f"the newest block's time is ahead of this machine's clock, and no block can follow before {moment} UTC"
-
-
-async def follow_peers(
-    rpc: IpcRpc, on_peers: Callable[[int], None], on_connected: Callable[[Collection[str]], None] | None = None
-) -> None:
-    """Counts the peers at each event, and at intervals without events. Returns when the connection is closed. Passes
-    the peers' enode keys to `on_connected`.
-
-    The intervals are needed because geth confirms a subscription a moment before it takes effect (node/api.go,
-    PeerEvents), and the first peers often connect in that moment.
-    """
-    changes = asyncio.Event()
-    listener = asyncio.create_task(_listen_for_peers(rpc, changes))
-    backoff = Backoff(MIN_PEER_PAUSE, MAX_PEER_PAUSE)
-    try:
-        while not listener.done():
-            changes.clear()
-            if on_connected is not None:
-                on_connected(await GethPeers().connected_keys(rpc))
-            on_peers(int(await rpc.call("net_peerCount"), 16))
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(backoff.next()):
-                    await changes.wait()
-    except (RpcError, ValueError, TypeError, KeyError):
-        pass  # the connection is gone, or about to close
-    finally:
-        listener.cancel()
-
-
-async def _listen_for_peers(rpc: IpcRpc, changes: asyncio.Event) -> None:
-    try:
-        async with contextlib.aclosing(rpc.subscribe("peerEvents", namespace="admin")) as events:
-            async for _ in events:
-                changes.set()
-    except RpcError:
-        changes.set()
-
-
-# Updates the static peers of a running client: when it may connect to peers, and when the node's files change.
-
-
-RETRY_DELAY = 1.0
-"""Delay before the next attempt if the client did not answer, in seconds."""
-
-SECOND_DIAL_DELAY = 0.5
-"""Delay before a client dials the rest of its peers, in seconds. Clients that are started together on one machine open
-their ports within 0.3 s of each other."""
-
-OLD_ADDRESS_INTERVAL = 3.0
-"""Interval for checking a connected peer whose address in the client is outdated, in seconds."""
-
-
-class PeerUpdater:
-    """Keeps the static peers of a running client up to date."""
-
-    def __init__(self, client: PeeringClient, record: NodeRecord, log: LogFunction) -> None:
-        self._client = client
-        self._record = record
-        self._log = log
-        self._reloaded = asyncio.Event()
-        in_configuration = not client.seals_before_peers(record)
-        self._known_peers = {peer.enode.key: peer.enode for peer in record.peers} if in_configuration else {}
-        """Static peers that the running client knows: enode URLs by enode key."""
-
-    def update_record(self, record: NodeRecord) -> None:
-        """Applies a changed record, after the node's files were written again."""
-        self._record = record
-        self._reloaded.set()
-
-    async def maintain(self, rpc: IpcRpc, may_have: asyncio.Event) -> None:
-        """Adds peers to the client once `may_have` is set, and then keeps them up to date until the connection is
-        closed."""
-        await may_have.wait()
-        if dials_rest := self._client.dials_in_two_steps:
-            await asyncio.sleep(SECOND_DIAL_DELAY)
-        while rpc.is_open:
-            try:
-                is_update = bool(self._known_peers)
-                while True:
-                    self._reloaded.clear()
-                    configured = {peer.enode.key: peer.enode for peer in self._record.peers}
-                    await self._update_peers(rpc, configured, is_update=is_update)
-                    if dials_rest:
-                        for enode in self._known_peers.values():  # geth ignores the peers that it dials already
-                            await self._client.add_peer(rpc, str(enode))
-                        dials_rest = False
-                    # If a peer is connected but has an outdated address in the client, check again, as it needs the new
-                    # address once it disconnects.
-                    pause = None if self._known_peers == configured else OLD_ADDRESS_INTERVAL
-                    with contextlib.suppress(TimeoutError):
-                        async with asyncio.timeout(pause):
-                            await self._reloaded.wait()
-                    is_update = True
-            except RpcError:  # the client is slow, or gone
-                await asyncio.sleep(RETRY_DELAY)
-
-    async def _update_peers(self, rpc: IpcRpc, configured: Mapping[str, Enode], *, is_update: bool) -> None:
-        """Adds, changes and removes static peers. Does not change the address of a connected peer: to do so, the client
-        would have to remove the peer, which would close the connection."""
-        if self._known_peers == configured:
-            return
-        for key in self._known_peers.keys() - configured.keys():
-            await self._client.drop_peer(rpc, str(self._known_peers[key]))
-            del self._known_peers[key]
-        connected = await self._client.connected_keys(rpc)
-        added: list[str] = []
-        for key, enode in configured.items():
-            known = self._known_peers.get(key)
-            if known == enode or (known is not None and key in connected):
-                continue
-            if known is not None:
-                await self._client.drop_peer(rpc, str(known))
-            await self._client.add_peer(rpc, str(enode))
-            self._known_peers[key] = enode
-            added.append(str(enode.endpoint))
-        if added and is_update:
-            self._log("INFO", f"updated peer addresses in the running client: {', '.join(added)}")
 
 
 # Signers of a Clique chain, and votes (EIP-225). geth adds a node's own votes to the blocks that it seals, until the

@@ -1,0 +1,1 @@
+"""geth 1.13 with Clique. The GoQuorum engine builds on it."""

@@ -1,0 +1,1 @@
+"""Code that all engines share, as they all run geth or a fork of it."""

@@ -1,0 +1,119 @@
+"""JSON-RPC of a node that runs geth or a fork: the settings in geth's configuration file, and the program that serves
+it. Pure.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from quorumkit.engines.base import Binary, Engine
+from quorumkit.engines.geth_common.log_messages import exit_reason
+from quorumkit.engines.transaction_managers import TM_SOCKET
+
+if TYPE_CHECKING:
+    from quorumkit.engines.process_spec import ProcessSpec
+    from quorumkit.model.network import Node
+    from quorumkit.model.node_record import NodeRecord, TmRecord
+    from quorumkit.model.spec import NetworkSpec
+
+
+RPC_SERVER = "quorumkit-rpc"
+"""File name of the program that serves JSON-RPC in place of geth, because geth would publish transactions that are
+meant to be private. Its source is in the folder `rpc` of the repository."""
+
+PRIVATE_STATE = Path("data/private")
+"""The state of private contracts. The node builds it again from the chain and the payloads if it is missing."""
+
+NO_PORTS = ("--http", "--http.addr=", "--ws", "--ws.addr=")
+"""Flags that close geth's own HTTP and WebSocket ports, regardless of the configuration file and environment
+(cmd/utils/flags.go, setHTTP). The settings in the file are for the JSON-RPC server."""
+
+_RPC_SERVER_FLAGS = re.compile(
+    r"--((graphql|rpc\.allow-unprotected-txs)(=.*)?"
+    r"|rpc\.(batch-request-limit|batch-response-max-size|http-body-limit|rangelimit)=.*)"
+)
+"""Flags of geth that the JSON-RPC server supports."""
+
+_ANY_PORT = ":*"
+_ANY = ("*",)
+_NO_ORIGIN = "https://none.invalid"
+"""An origin that no page has (RFC 2606). With an empty list, the client would allow pages from localhost."""
+
+
+def rpc_settings(node: Node, spec: NetworkSpec) -> dict[str, Any]:
+    """Returns the settings for JSON-RPC over HTTP and WebSocket."""
+    rpc, bind, names = spec.rpc, node.endpoints.rpc_bind, [*node.endpoints.rpc_names, *spec.rpc.host_names]
+    public = spec.is_public(node.ordinal)
+    pages, socket_pages = (
+        _ANY if public else each.pages(developer=spec.serves_developer) for each in (rpc.http, rpc.ws)
+    )
+    settings: dict[str, Any] = {
+        "HTTPHost": bind.host,
+        "HTTPPort": bind.port,
+        "HTTPModules": list(rpc.http.modules),
+        # Compared with the Host header, so that a web page cannot reach the port through DNS rebinding.
+        "HTTPVirtualHosts": list(_ANY if public else dict.fromkeys(names)),
+    }
+    if pages:
+        settings["HTTPCors"] = _cors_patterns(pages)
+    if spec.serves_websocket(node.ordinal):
+        # With the same address and port as HTTP, one server handles both (node/node.go, wsServerForPort). It rejects
+        # pages from unlisted origins, whatever host name they use.
+        settings |= {"WSHost": bind.host, "WSPort": bind.port, "WSModules": list(rpc.ws.modules)}
+        settings["WSOrigins"] = _websocket_rules(socket_pages) or [_NO_ORIGIN]
+    return settings
+
+
+def _cors_patterns(origins: Sequence[str]) -> list[str]:
+    """Converts origins to the patterns of geth's HTTP server (rs/cors). There `*` matches any text, so
+    `http://localhost*` would allow `http://localhost.example`; and `:*` does not match an origin without a port, which
+    is an origin at its scheme's default port."""
+    return [each for origin in origins for each in dict.fromkeys([origin.removesuffix(_ANY_PORT), origin])]
+
+
+def _websocket_rules(origins: Sequence[str]) -> list[str]:
+    """Converts origins to the rules of geth's WebSocket server (rpc/websocket.go, ruleAllowsOrigin), where a rule
+    without a port applies to all ports."""
+    return [origin.removesuffix(_ANY_PORT) for origin in origins]
+
+
+def json_rpc_server(
+    binary: Binary, record: NodeRecord, engine: Engine, *, open_once: Path | None = None, signer: Path | None = None
+) -> ProcessSpec:
+    """Returns the process that serves a node's JSON-RPC. It starts together with geth, to bind the port before another
+    program does, and answers HTTP and WebSocket with status 503 until geth runs. With `open_once`, it does so until
+    that file below the node's directory exists too. `signer` is the socket of geth's signer, if it has one."""
+    # Only needed to run nodes; every command imports this module.
+    from quorumkit.engines.process_spec import LivenessProbe, LogReadinessProbe, ProcessSpec
+
+    program = binary.helpers.get(RPC_SERVER)
+    return ProcessSpec(
+        name="rpc",
+        title="JSON-RPC server",
+        argv=(
+            str(program.path) if program else RPC_SERVER,
+            *("--config", "geth.toml", "--geth", str(engine.client_ipc)),
+            *("--socket", str(engine.ipc), "--modules", ",".join(engine.api_modules)),
+            *(("--open-once", str(open_once)) if open_once else ()),
+            *(("--signer", str(signer)) if signer else ()),
+            *(("--free-gas",) if record.free_gas else ()),
+            *(_private_flags(record.tm) if record.tm else ()),
+            *filter(_RPC_SERVER_FLAGS.fullmatch, record.engine.client_arguments),
+        ),
+        ready=LogReadinessProbe(lambda line: line.startswith("INFO ready")),
+        liveness=LivenessProbe(engine.ipc, "rpc_modules"),  # the JSON-RPC server answers this without geth
+        restarts_alone=True,
+        log_prefix="JSON-RPC: ",
+        exit_reason=exit_reason,
+        unlink_first=(engine.ipc,),
+        stop_timeout=5.0,
+    )
+
+
+def _private_flags(manager: TmRecord) -> list[str]:
+    """Returns the flags that make the JSON-RPC server run private transactions."""
+    flags = ["--tm", str(TM_SOCKET), "--private-state", str(PRIVATE_STATE)]
+    return [*flags, "--always-for", ",".join(manager.always_for)] if manager.always_for else flags

@@ -1,0 +1,48 @@
+"""Memory usage of the nodes' processes, and the memory limit of clients in containers."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Iterable
+from pathlib import Path
+
+import psutil
+
+from quorumkit.model.node_status import NodeStatus
+
+POLL_INTERVAL = 5.0
+"""Minimum seconds between two measurements."""
+
+_LIMITS = (Path("/sys/fs/cgroup/memory.max"), Path("/sys/fs/cgroup/memory/memory.limit_in_bytes"))
+"""Files with a container's own memory limit, for both versions of control groups."""
+_CLIENTS_SHARE = 0.4
+
+
+def clients_limit(limits: Iterable[Path] = _LIMITS) -> str | None:
+    """The value of `GOMEMLIMIT` for clients in this container, in bytes; None if the container has no limit. By default
+    Go lets garbage grow to the size of the live heap, and the kernel would kill a client that could still have freed
+    memory."""
+    for path in limits:
+        with contextlib.suppress(OSError, ValueError):
+            return str(int(int(path.read_text()) * _CLIENTS_SHARE))
+    return None
+
+
+class MemoryUsage:
+    """Measures the memory of the nodes' processes."""
+
+    def __init__(self) -> None:
+        self._measured = float("-inf")
+
+    def fill(self, statuses: Iterable[NodeStatus]) -> None:
+        """Updates the memory in the statuses, unless the last measurement is recent."""
+        now = time.monotonic()
+        if now - self._measured < POLL_INTERVAL:
+            return
+        self._measured = now
+        for status in statuses:
+            status.memory = {}
+            for name, pid in status.processes.items():
+                with contextlib.suppress(psutil.Error):
+                    status.memory[name] = psutil.Process(pid).memory_info().rss

@@ -1,0 +1,74 @@
+"""Methods of the control socket that export the chain's state, list validators and cast votes."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+from quorumkit.engines.base import driver_of
+from quorumkit.node.node import Node
+from quorumkit.node.prepare import genesis_of
+
+if TYPE_CHECKING:
+    from quorumkit.engines.base import StateReader
+
+
+def state_methods(node_of: Callable[[str], Node]) -> dict[str, Callable[..., Awaitable[Any]]]:
+    """Control socket methods for the state export (see `control`). `node_of` returns the node with that name, or raises
+    NodeError."""
+
+    @contextlib.asynccontextmanager
+    async def reader(name: str) -> AsyncGenerator[StateReader]:
+        node = node_of(name)
+        driver = driver_of(node.record.engine.kind, node.record.consensus.kind)
+        async with await driver.connect(node.directory, node.record) as rpc:
+            yield driver.state(rpc, node.record, genesis_of(node.directory))
+
+    async def begin(name: str, number: int | None, accounts: Sequence[str] = ()) -> dict[str, Any] | None:
+        """Returns `StateStart.to_json`."""
+        async with reader(name) as state:
+            start = await state.begin(number, accounts)
+            return start.to_json() if start else None
+
+    async def read(name: str, position: str) -> dict[str, Any]:
+        """Returns `StatePart.to_json`."""
+        async with reader(name) as state:
+            return (await state.read(position)).to_json()
+
+    return {"node_state_begin": begin, "node_state_read": read}
+
+
+# Methods about validators and raft members: list validators, vote as a node, and note that a node was removed.
+
+
+async def validators_by(node: Node, blocks: int = 0) -> dict[str, Any]:
+    """The validators as a node's client reports them (`ValidatorSet.to_json`).
+
+    Raises:
+        QuorumkitError: the client cannot be reached now.
+    """
+    driver = driver_of(node.record.engine.kind, node.record.consensus.kind)
+    async with await driver.connect(node.directory, node.record) as rpc:
+        return (await driver.validators(rpc, node.directory, node.record, blocks=blocks)).to_json()
+
+
+def voting_methods(node_of: Callable[[str], Node]) -> dict[str, Callable[..., Awaitable[Any]]]:
+    """Control socket methods for voting (see `control`). `node_of` returns the node with that name, or raises
+    NodeError."""
+
+    async def validators(name: str, blocks: int = 0) -> dict[str, Any]:
+        return await validators_by(node_of(name), blocks)
+
+    async def propose(name: str, candidate: str, keys: Mapping[str, str], admits: bool | None) -> None:
+        """See `Driver.propose`."""
+        node = node_of(name)
+        driver = driver_of(node.record.engine.kind, node.record.consensus.kind)
+        async with await driver.connect(node.directory, node.record) as rpc:
+            await driver.propose(rpc, node.directory, node.record, candidate, keys, admits=admits)
+
+    async def dismissed(name: str) -> None:
+        """See `Node.dismissed`."""
+        node_of(name).dismissed()
+
+    return {"node_validators": validators, "node_propose": propose, "node_dismissed": dismissed}

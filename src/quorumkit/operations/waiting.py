@@ -1,0 +1,178 @@
+"""Waits until the nodes of a network reach a state, or its gateway answers."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Sequence
+
+from quorumkit.errors import (
+    NodeError,
+    RpcError,
+    WaitTimeoutError,
+)
+from quorumkit.ethereum.rpc import connect_patiently
+from quorumkit.model.node_status import NodeStatus
+from quorumkit.model.spec import NetworkSpec, gateway_url
+from quorumkit.platforms.base import NodeAccess
+from quorumkit.platforms.nodes import OpenNetwork
+from quorumkit.util.reporting import Progress
+
+SYNC_TIMEOUT = 180.0
+"""Seconds that a restarted node may take to be in sync."""
+
+MAX_FETCHING = 3600.0
+"""Seconds for which `up` waits at most for a node that fetches the chain."""
+
+_NAMED = 4  # how many late nodes to name
+
+
+def startup_timeout(nodes: int) -> float:
+    """Default time limit of `up`, in seconds."""
+    return 60.0 + 6.0 * nodes
+
+
+async def wait_until_complete(
+    network: OpenNetwork, progress: Progress, *, timeout: float | None = None, answering: asyncio.Event | None = None
+) -> list[NodeStatus]:
+    """Waits until every node is connected to all its peers and has a new block. Sets `answering` earlier, when all
+    clients answer. `timeout` is in seconds; by default, it is `startup_timeout`, counted from the last progress of a
+    node that fetches blocks or a state, for at most `MAX_FETCHING`.
+
+    Raises:
+        NodeError: a node cannot run; the message says why.
+        WaitTimeoutError: the time is over; the message names the late nodes and what they lack.
+    """
+    statuses: list[NodeStatus] = []
+    total = len(network.plan.nodes)
+    argument, option = network.directory.as_argument, network.directory.as_option
+    limit, fetched = timeout or startup_timeout(total), set[tuple[str, int | None, str | None]]()
+    clock = asyncio.get_running_loop().time
+    began = clock()
+    try:
+        async with asyncio.timeout(limit) as end, contextlib.aclosing(network.watch()) as changes:
+            async for statuses in changes:
+                progressing = {(each.name, each.block, each.error) for each in statuses if each.state == "syncing"}
+                if timeout is None and progressing - fetched:
+                    fetched |= progressing
+                    end.reschedule(min(clock() + limit, began + MAX_FETCHING))
+                ready = sum(_is_complete(status) for status in statuses)
+                if answering and all(status.block is not None or status.state == "removed" for status in statuses):
+                    answering.set()
+                progress(*_stage(statuses), total)
+                failed = [status for status in statuses if status.state == "failed"]
+                if failed:
+                    raise NodeError(
+                        "; ".join(f"{status.name}: {status.error}" for status in failed),
+                        hint=f"see `quorumkit logs {failed[0].name}{option}`; "
+                        f"`quorumkit down{argument}` stops the rest",
+                    )
+                if ready == total:
+                    return statuses
+    except TimeoutError:
+        pass
+    missing: dict[str, list[str]] = {}
+    for status in statuses:
+        if not _is_complete(status):
+            missing.setdefault(_shortcoming(status), []).append(status.name)
+    late = [f"{', '.join(names)} {'is' if len(names) == 1 else 'are'} {text}" for text, names in missing.items()]
+    raise WaitTimeoutError(
+        f"not complete after {timeout or round(clock() - began):g} s: {'; '.join(late) or 'no node answered'}",
+        hint=f"the network keeps running: see `quorumkit status{argument}` and `quorumkit logs NODE{option}`; "
+        f"`quorumkit down{argument}` stops it",
+    )
+
+
+async def wait_for_statuses(
+    network: NodeAccess, condition: Callable[[Sequence[NodeStatus]], bool], *, timeout: float
+) -> bool:
+    """Waits until the nodes' statuses meet a condition. Returns False after `timeout` seconds.
+
+    Raises:
+        NotRunningError: the network does not run, or has stopped.
+    """
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(timeout), contextlib.aclosing(network.watch()) as changes:
+            async for statuses in changes:
+                if condition(statuses):
+                    return True
+    return False
+
+
+async def wait_until_status(network: NodeAccess, name: str, is_so: Callable[[NodeStatus], bool], fallback: str) -> None:
+    """Waits until a node's status meets a condition; `fallback` describes the failure, such as "not in sync".
+
+    Raises:
+        NotRunningError: the network has stopped.
+        WaitTimeoutError: the condition is not met in time.
+    """
+    status: NodeStatus | None = None
+
+    def is_met(statuses: Sequence[NodeStatus]) -> bool:
+        nonlocal status
+        status = next(one for one in statuses if one.name == name)
+        return is_so(status)
+
+    if not await wait_for_statuses(network, is_met, timeout=SYNC_TIMEOUT):
+        raise WaitTimeoutError(
+            f"{name}: {fallback} after {SYNC_TIMEOUT:g} s{f': {status.line()}' if status else ''}",
+            hint=f"see `quorumkit logs {name}`; run the same command again to continue",
+        )
+
+
+def _is_complete(status: NodeStatus) -> bool:
+    """Whether `up` need not wait for the node. A node that was removed from the raft cluster never gets peers."""
+    return status.complete or status.state == "removed"
+
+
+def _stage(statuses: list[NodeStatus]) -> tuple[str, int]:
+    """Returns the current stage with its late nodes, and how many nodes have passed it."""
+    stages: list[tuple[str, Callable[[NodeStatus], bool]]] = [
+        ("exchanging identities", lambda status: status.state == "exchanging"),
+        ("admitting new members", lambda status: status.state == "admitting"),
+        ("starting clients", lambda status: status.state in ("starting", "stopped", "restarting")),
+        ("waiting for peers", lambda status: (status.peers or 0) < status.expected_peers),
+        ("waiting for blocks", lambda status: not _is_complete(status)),
+    ]
+    for stage, is_late in stages:
+        if late := [status.name for status in statuses if is_late(status)]:
+            return stage + _names(late, len(statuses)), len(statuses) - len(late)
+    return stages[-1][0], len(statuses)
+
+
+def _names(late: list[str], total: int) -> str:
+    """Lists the late nodes, unless all are late."""
+    if len(late) == total:
+        return ""
+    return ": " + ", ".join(late if len(late) <= _NAMED else [*late[: _NAMED - 1], f"{len(late) - _NAMED + 1} more"])
+
+
+def _shortcoming(status: NodeStatus) -> str:
+    text = f"{status.state} with {status.peers or 0} of {status.expected_peers} peers"
+    why = status.error or status.figures.get("waits_for")
+    return f"{text} ({why})" if why else text
+
+
+# Waits for the gateway, which answers once it has found a ready node.
+
+
+_TIMEOUT = 30.0  # seconds
+
+
+async def wait_for_gateway(spec: NetworkSpec) -> None:
+    """Waits until the network's gateway answers, if it has one.
+
+    Raises:
+        NodeError: the gateway does not answer.
+    """
+    if url := gateway_url(spec):
+        try:
+            rpc = await connect_patiently(url, timeout=_TIMEOUT)
+        except RpcError as error:
+            raise NodeError(
+                f"the nodes run, but their gateway does not answer: {error.message}",
+                hint="see its log: `docker compose logs gateway`"
+                if spec.runtime == "compose"
+                else "see its log: .state/logs/gateway.log",
+            ) from None
+        await rpc.close()
