@@ -6,7 +6,7 @@ some time are sent to geth again, which accepts them if it lost them.
 The sender of a transaction gets its hash once the transaction is in geth's pool, and a moment later it is in this
 journal. In that moment (a millisecond or less on an idle machine) it can be lost to `kill -9` of both processes, or to
 an overflow of geth's queue. geth does not send a notification for a transaction that waits for an earlier one of its
-account, so these are queried.
+account, so these are queried. They expire in the journal as they do in geth (see `expiry`).
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 import orjson
 
 from quorumkit.engines.bft.bridge.engine_api import GETH_RETRY, geth_rpc
+from quorumkit.engines.bft.bridge.expiry import DEFAULT_LIFETIME, expired, pool_lifetime
 from quorumkit.engines.bft.cometbft_files import GETH_IPC
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.accounts import TRANSFER_GAS
@@ -66,7 +67,8 @@ async def serve(context: TaskContext, listeners: Collection[Callable[[bytes], No
     """Stores the transactions of the node in `context` until it is cancelled. Cancel it only after geth has stopped: if
     all nodes stop at the same time, no other node has the last acknowledged transactions."""
     context.ready()
-    await TransactionKeeper(context.directory, context.log, listeners).run()
+    lifetime = pool_lifetime(context.record().engine.client_arguments)
+    await TransactionKeeper(context.directory, context.log, listeners, lifetime=lifetime).run()
 
 
 class _PoolSubscription(asyncio.Protocol):
@@ -91,8 +93,17 @@ class _PoolSubscription(asyncio.Protocol):
 class TransactionKeeper:
     """Maintains the journal of one geth's pool, and sends lost transactions to that geth again."""
 
-    def __init__(self, directory: Path, log: LogFunction, listeners: Collection[Callable[[bytes], None]] = ()) -> None:
-        """Creates the task. `directory` is the node's directory. The `listeners` receive geth's notifications too."""
+    def __init__(
+        self,
+        directory: Path,
+        log: LogFunction,
+        listeners: Collection[Callable[[bytes], None]] = (),
+        *,
+        lifetime: float = DEFAULT_LIFETIME,
+    ) -> None:
+        """Creates the task. `directory` is the node's directory. The `listeners` receive geth's notifications too.
+        `lifetime` is the time in seconds after which geth drops transactions that wait for an earlier nonce."""
+        self._lifetime = lifetime
         self._ipc = directory / GETH_IPC
         self._directory = directory / JOURNAL
         self._log = log
@@ -152,6 +163,7 @@ class TransactionKeeper:
             journal.rotate()
 
     async def _keep(self, geth: IpcRpc, journal: Journal, subscription: _PoolSubscription) -> None:
+        last_query = time.time()
         noted = await _pool_of(geth) or {}
         self._note(noted.values())  # transactions from before the subscription
         next_query = next_processing = 0.0
@@ -178,7 +190,9 @@ class TransactionKeeper:
                         await self._changes.wait()
             began = time.monotonic()
             if began >= next_query:
-                queued = await _queued_in(geth)
+                # New transactions count from the previous query, so that they never expire later here than in geth.
+                since, last_query = last_query, time.time()
+                queued = await _queued_in(geth, since)
                 if new := queued.keys() - noted.keys():
                     self._note([queued[name] for name in new])
                     self._changes.set()
@@ -202,10 +216,20 @@ class TransactionKeeper:
         pooled = await _next_nonces(geth, senders, "pending")
         waiting = await run_in_thread(journal.waiting, await _next_nonces(geth, senders, "latest"))
         kept = [one for one in waiting if one.nonce < pooled[one.sender]]
-        offered, taken = await _offer(geth, [one for one in waiting if one.nonce >= pooled[one.sender]])
-        kept += offered
+        others = [one for one in waiting if one.nonce >= pooled[one.sender]]
+        lost = await _missing_in(geth, others)
+        given_up = lost & expired(others, before=time.time() - self._lifetime)
+        refused = await _offer(geth, [one for one in others if one.hash in lost and one.hash not in given_up])
+        for one in others:
+            if one.hash in refused:
+                kept += [one.refused(time.time())] if one.refusals < _MAX_REFUSALS else []
+            elif one.hash not in given_up:
+                kept.append(one)
         await run_in_thread(journal.replace_kept, kept)
         self._fails = False
+        if given_up:
+            self._log("INFO", f"dropped transactions that could not run for {self._lifetime:g} s: {len(given_up)}")
+        taken = len(lost) - len(given_up) - len(refused)
         if taken:
             self._log("INFO", f"sent transactions to geth again that it had lost: {taken}")
         return len(kept)
@@ -228,23 +252,22 @@ async def _next_nonces(geth: IpcRpc, senders: Sequence[str], block: str) -> dict
     return nonces
 
 
-async def _offer(geth: IpcRpc, waiting: Sequence[PoolTransaction]) -> tuple[list[PoolTransaction], int]:
-    """Sends lost transactions to geth again. Returns the transactions to keep, and how many geth accepted."""
-    kept: list[PoolTransaction] = []
-    taken = 0
-    for some in _batches(waiting, lambda one: len(one.raw or "")):
-        # Checks first which are missing, as geth logs a warning for each transaction that it already has.
+async def _missing_in(geth: IpcRpc, transactions: Sequence[PoolTransaction]) -> set[str]:
+    """Returns the hashes of the transactions that geth does not have."""
+    missing: set[str] = set()
+    for some in _batches(transactions, lambda one: len(one.raw or "")):
         known = await geth.call_each("eth_getRawTransactionByHash", [(one.hash,) for one in some])
-        lost = [one for one, raw in zip(some, known, strict=True) if raw != one.raw]
-        answers = await geth.call_each("eth_sendRawTransaction", [(one.raw,) for one in lost])
-        refused = {one.hash for one, answer in zip(lost, answers, strict=True) if isinstance(answer, RpcError)}
-        taken += len(lost) - len(refused)
-        for one in some:
-            if one.hash not in refused:
-                kept.append(one)
-            elif one.refusals < _MAX_REFUSALS:
-                kept.append(replace(one, refusals=one.refusals + 1))
-    return kept, taken
+        missing |= {one.hash for one, raw in zip(some, known, strict=True) if raw != one.raw}
+    return missing
+
+
+async def _offer(geth: IpcRpc, lost: Sequence[PoolTransaction]) -> set[str]:
+    """Sends lost transactions to geth again. Returns the hashes of the transactions that geth rejects."""
+    refused: set[str] = set()
+    for some in _batches(lost, lambda one: len(one.raw or "")):
+        answers = await geth.call_each("eth_sendRawTransaction", [(one.raw,) for one in some])
+        refused |= {one.hash for one, answer in zip(some, answers, strict=True) if isinstance(answer, RpcError)}
+    return refused
 
 
 async def _pool_of(geth: IpcRpc) -> dict[str, PoolTransaction] | None:
@@ -254,12 +277,17 @@ async def _pool_of(geth: IpcRpc) -> dict[str, PoolTransaction] | None:
         if int(status["pending"], 16) + int(status["queued"], 16) > _MAX_QUERIED_POOL:
             return None
         content: dict[str, dict[str, dict[str, Any]]] = await geth.call("txpool_content")
-        accounts = [*content["queued"].values(), *content["pending"].values()]
-        return {one["hash"]: PoolTransaction.of(one) for of_account in accounts for one in of_account.values()}
+        return {
+            one["hash"]: PoolTransaction.of(one, blocked_since=since)
+            for part, since in (("queued", time.time()), ("pending", None))
+            for of_account in content[part].values()
+            for one in of_account.values()
+        }
 
 
-async def _queued_in(geth: IpcRpc) -> dict[str, PoolTransaction]:
-    """Returns the transactions that wait for an earlier nonce, by hash, from a pool of any size.
+async def _queued_in(geth: IpcRpc, since: float) -> dict[str, PoolTransaction]:
+    """Returns the transactions that wait for an earlier nonce, by hash, from a pool of any size. They count as blocked
+    from the time `since`.
 
     geth returns all transactions of an account at once, so an account is left out if they may exceed one response.
     Accounts with the least data come first, until the journal could keep no more.
@@ -277,7 +305,8 @@ async def _queued_in(geth: IpcRpc) -> dict[str, PoolTransaction]:
         room = MAX_KEPT_BYTES
         for some in _batches(sorted(accounts, key=sizes.__getitem__), sizes.__getitem__):
             for content in await geth.call_each("txpool_contentFrom", [(account,) for account in some]):
-                found |= {one["hash"]: PoolTransaction.of(one) for one in content["queued"].values()}
+                queued = content["queued"].values()
+                found |= {one["hash"]: PoolTransaction.of(one, blocked_since=since) for one in queued}
                 room -= len(orjson.dumps(content))
             if room < 0:
                 break
@@ -330,7 +359,7 @@ async def store_pool(directory: Path) -> None:
         async with await geth_rpc(directory / GETH_IPC) as geth:
             pool = await _pool_of(geth)
             if pool is None:
-                pool = await _queued_in(geth)
+                pool = await _queued_in(geth, time.time())
                 await asyncio.sleep(_NOTIFIED_TIMEOUT)
             note(directory / JOURNAL, pool.values())
 
@@ -432,8 +461,16 @@ class Journal:
         `nonces` has each sender's next nonce in the chain: a transaction with a lower nonce is done, because it or
         another one has used that nonce."""
         waiting: dict[str, PoolTransaction] = {}
+        notified: set[str] = set()
         for one in self._entries():
-            if one.hash not in waiting and one.nonce >= nonces.get(one.sender, 0) and (whole := one.with_raw()):
+            if one.fields is not None:
+                notified.add(one.hash)
+            if (known := waiting.get(one.hash)) is not None:
+                # A transaction is blocked from its first blocked entry until geth notifies that it can run. The file
+                # with that notification may have been created before the file with the entry.
+                if one.blocked_since is None or (known.blocked_since is None and one.hash not in notified):
+                    waiting[one.hash] = replace(known, blocked_since=one.blocked_since)
+            elif one.nonce >= nonces.get(one.sender, 0) and (whole := one.with_raw()):
                 waiting[one.hash] = whole
         return list(waiting.values())
 
@@ -509,6 +546,9 @@ class PoolTransaction:
     """Fields from geth, if the raw form has not been created yet."""
     refusals: int = 0
     """Number of times that geth rejected the transaction when it was sent again."""
+    blocked_since: float | None = None
+    """Time since which the transaction waits for an earlier nonce or is rejected, in seconds since 1970; None if it can
+    run."""
 
     @classmethod
     def read(cls, line: bytes) -> Self | None:
@@ -517,20 +557,21 @@ class PoolTransaction:
         try:
             value = orjson.loads(line)
             if isinstance(value, list):
-                name, sender, nonce, refusals, raw = value
-                return cls(str(name), str(sender), int(nonce), str(raw), refusals=int(refusals))
+                name, sender, nonce, refusals, raw, *rest = value
+                since = float(rest[0]) if rest else None
+                return cls(str(name), str(sender), int(nonce), str(raw), refusals=int(refusals), blocked_since=since)
             return cls.of(value["params"]["result"])
         except (ValueError, KeyError, TypeError):
             return None
 
     @classmethod
-    def of(cls, fields: Mapping[str, Any]) -> Self:
+    def of(cls, fields: Mapping[str, Any], *, blocked_since: float | None = None) -> Self:
         """Creates a transaction from geth's fields.
 
         Raises:
             KeyError, TypeError, ValueError: the fields are not those of a transaction.
         """
-        return cls(fields["hash"], fields["from"], int(fields["nonce"], 16), fields=fields)
+        return cls(fields["hash"], fields["from"], int(fields["nonce"], 16), fields=fields, blocked_since=blocked_since)
 
     def with_raw(self) -> PoolTransaction | None:
         """Returns this transaction with its raw form; None if its type is unknown."""
@@ -542,12 +583,17 @@ class PoolTransaction:
             return None
         if keccak256_hex(raw) != self.hash:
             return None
-        return PoolTransaction(self.hash, self.sender, self.nonce, "0x" + raw.hex(), refusals=self.refusals)
+        return replace(self, raw="0x" + raw.hex(), fields=None)
+
+    def refused(self, now: float) -> PoolTransaction:
+        """Returns this transaction after geth has rejected it once more."""
+        return replace(self, refusals=self.refusals + 1, blocked_since=self.blocked_since or now)
 
     @property
     def line(self) -> bytes:
         """Line for the journal, which `read` can read. The transaction must have its raw form."""
-        return orjson.dumps([self.hash, self.sender, self.nonce, self.refusals, self.raw]) + b"\n"
+        since = [] if self.blocked_since is None else [self.blocked_since]
+        return orjson.dumps([self.hash, self.sender, self.nonce, self.refusals, self.raw, *since]) + b"\n"
 
 
 def encoded(fields: Mapping[str, Any]) -> bytes:
