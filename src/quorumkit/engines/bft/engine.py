@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from quorumkit.engines.base import BackupRules, Binary, Engine
+from quorumkit.engines.bft.bridge.block_size import check_time
 from quorumkit.engines.bft.cometbft_files import (
     CAUGHT_UP,
     GETH_IPC,
@@ -212,7 +213,10 @@ class BftEngine(GethEngine):
             # Without this flag, geth reports success for transactions that the pool rejects (eth/api_backend.go,
             # SendTx).
             "--txpool.nolocals",
-            *("--miner.recommit", "1s"),
+            # Time limit for filling a block. A block takes at least as long to check as to build.
+            *("--miner.recommit", f"{min(check_time(record.consensus.period), 1.0):g}s"),
+            # Otherwise geth executes each block twice at the same time, to fill its caches.
+            "--cache.noprefetch",
             # Limits the pool for blob transactions: blobs are stored separately from blocks, and other nodes would not
             # receive them.
             *("--blobpool.datacap", "1"),

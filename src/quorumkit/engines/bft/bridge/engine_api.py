@@ -313,6 +313,10 @@ class Payload:
         return int(self.fields["timestamp"], 16)
 
     @property
+    def gas_used(self) -> int:
+        return int(self.fields["gasUsed"], 16)
+
+    @property
     def beacon_root(self) -> str:
         return str(self.fields[BEACON_ROOT])
 

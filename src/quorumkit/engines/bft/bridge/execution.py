@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from quorumkit.engines.bft.bridge.application import PROVABLE_AFTER, Newer, fetch_state, no_newer
+from quorumkit.engines.bft.bridge.block_size import BlockSize
 from quorumkit.engines.bft.bridge.engine_api import (
     BEACON_ROOT,
     GETH_RETRY,
@@ -60,8 +61,15 @@ class Execution:
         log: LogFunction,
         free_gas: bool = True,
         newer: Newer = no_newer,
+        period: float = 1.0,
     ) -> None:
-        """Creates the interface. `remembered` is a file in CometBFT's data directory (see `cometbft_files.py`)."""
+        """Creates the interface. `remembered` is a file in CometBFT's data directory (see `cometbft_files.py`).
+        `period` is the time between blocks in seconds."""
+        self._size = BlockSize(period)
+        self.last_block_was_full = False
+        """Whether the last committed block had no room for further transactions."""
+        self._own_block: asyncio.Task[None] | None = None
+        """Executes the block that this node built last, while the other nodes check it."""
         self._newer = newer
         self._ipc = ipc
         self._store = store
@@ -104,6 +112,8 @@ class Execution:
             return head
 
     async def close(self) -> None:
+        if self._own_block is not None:
+            self._own_block.cancel()
         if self._geth is not None:
             geth, self._geth = self._geth, None
             await geth.close()
@@ -150,6 +160,7 @@ class Execution:
                     fee_recipient=fee_recipient,
                     wait=wait,
                     free_gas=self._free_gas,
+                    size=self._size,
                 )
                 if payload is not None:
                     return payload
@@ -165,7 +176,21 @@ class Execution:
             self._unusable = None
             if not payload.fields["transactions"] and (count := await self._query(Geth.pending)):
                 self._unusable = (self.head.hash, count)
+            if payload.fields["transactions"] and self._geth is not None:
+                await self._wait_for_own_block()
+                self._own_block = asyncio.create_task(self._execute_own(self._geth, payload))
         return payload
+
+    async def _execute_own(self, geth: Geth, payload: Payload) -> None:
+        """Executes a block that geth has built, as geth does not store the result of building. If that fails, `take`
+        executes the block again and reports the reason."""
+        with contextlib.suppress(RpcError):
+            await self._execute(geth, payload)
+
+    async def _wait_for_own_block(self) -> None:
+        if self._own_block is not None:
+            await asyncio.wait({self._own_block})
+            self._own_block = None
 
     async def validate(self, payload: Payload) -> str | None:
         """Returns the reason why geth finds a proposed block invalid; None if the block is valid.
@@ -198,6 +223,7 @@ class Execution:
                 f"the others decided another block {payload.number} than this node has: they restarted the chain",
                 hint="stop them and restore a backup; or, to discard this chain, move data/geth/chaindata away",
             )
+        await self._wait_for_own_block()
         if self._has_executed(payload):
             return
         try:
@@ -224,6 +250,7 @@ class Execution:
             try:
                 if await self._query(lambda geth: _moves_to(geth, head)):
                     self._head = head
+                    self.last_block_was_full = self._size.is_full(payload.gas_used)
                     self._head_sent_at = time.monotonic()
                     return
                 self._log("WARN", f"geth did not switch to block {payload.number}: sending the block again")
@@ -291,9 +318,7 @@ class Execution:
         """Returns geth's verdict on a payload after the committed block. Restores that block first if geth lacks it."""
 
         async def ask(geth: Geth) -> Verdict:
-            verdict = await geth.execute(payload)
-            if verdict.valid:
-                self._valid = geth, payload
+            verdict = await self._execute(geth, payload)
             if verdict.valid or verdict.invalid:
                 return verdict
             if payload.parent_hash != self.head.hash:
@@ -306,7 +331,17 @@ class Execution:
             # switches to snap sync regardless of its flags, and accepts no payload until it is restarted with a head.
             raise NewStartError("geth has the last block but does not execute new ones (snap sync): restarting geth")
 
+        await self._wait_for_own_block()
         return await self._query(ask)
+
+    async def _execute(self, geth: Geth, payload: Payload) -> Verdict:
+        """Executes a payload, and measures the time."""
+        began = time.monotonic()
+        verdict = await geth.execute(payload)
+        if verdict.valid:
+            self._valid = geth, payload
+            self._size.measure(payload.gas_used, time.monotonic() - began)
+        return verdict
 
     def _has_more(self) -> bool:
         """Returns whether geth still has blocks that CometBFT lost and has not received again."""
@@ -403,12 +438,14 @@ async def build(
     height: int,
     fee_recipient: str,
     wait: float,
+    size: BlockSize,
     free_gas: bool = False,
 ) -> Payload | None:
     """Builds a payload after `parent`, which must be geth's head; None if geth has another head.
 
     `wait` is the time for geth versions that do not report when a block is full. The payload has at most `MAX_BYTES` of
-    transactions, and with `free_gas` so little gas that gas remains free (`engine_api.max_gas_for_free`).
+    transactions, about the gas that `size` allows, and with `free_gas` so little gas that gas remains free
+    (`engine_api.max_gas_for_free`).
 
     Raises:
         RpcError: geth refused.
@@ -424,8 +461,12 @@ async def build(
     if (await geth.head()).hash != parent.hash:
         return None
     envelope = await geth.build_now(parent.hash, attributes) or await _build_in(wait, geth, parent, attributes)
+    if envelope is not None and not envelope["executionPayload"]["transactions"] and await geth.pending():
+        # geth's time for building (`--miner.recommit`) can pass before it adds the first transaction: its pool is
+        # locked while it removes the transactions of a large block.
+        envelope = await geth.build_now(parent.hash, attributes) or envelope
     if envelope is not None:
-        envelope = await _within_limits(envelope, geth, parent, attributes, free_gas=free_gas)
+        envelope = await _within_limits(envelope, geth, parent, attributes, size, free_gas=free_gas)
     if envelope is None:
         return None
     fields = envelope["executionPayload"] | {BEACON_ROOT: root}
@@ -436,7 +477,7 @@ async def build(
 
 
 async def _within_limits(
-    envelope: dict[str, Any], geth: Geth, parent: Head, attributes: dict[str, Any], *, free_gas: bool
+    envelope: dict[str, Any], geth: Geth, parent: Head, attributes: dict[str, Any], size: BlockSize, *, free_gas: bool
 ) -> dict[str, Any] | None:
     """Returns the block with only as many of its first transactions as allowed. The others stay in the pool for later
     blocks."""
@@ -445,7 +486,7 @@ async def _within_limits(
         transactions, used, max_gas = block["transactions"], int(block["gasUsed"], 16), int(block["gasLimit"], 16)
         if free_gas:
             max_gas = max_gas_for_free(max_gas)
-        count = fitting_count(transactions, used, max_gas)
+        count = min(fitting_count(transactions, used, max_gas), size.fitting_count(len(transactions), used))
         if count == len(transactions):
             return envelope
         smaller = await geth.build_now(parent.hash, attributes, transactions[:count])

@@ -20,6 +20,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import contextlib
+import math
 import random
 import re
 import struct
@@ -94,11 +95,13 @@ class Relay:
                 self._due.setdefault(match[1].decode(), (due, _FIRST_RESEND_DELAY))
         self._partial_hash = data[max(end, len(data) - _CUT) :]
 
-    def decided(self, height: int, *, released: float) -> None:
+    def decided(self, height: int, *, released: float, is_full: bool = False) -> None:
         """Reports that a height is done and its block is geth's head. `released` is the time at which the last block
-        was released."""
+        was released. If that block `is_full`, its proposer had enough transactions, and none are forwarded."""
         if height != self._height:
             self._height, self._released = height, released
+            if is_full:
+                self._released = self._forward_until = -math.inf
             self._room, self._to_give = _MAX_RECEIVED, _MAX_SENT
             self._own.clear()
             self._decided.set()

@@ -101,6 +101,7 @@ async def run_bridge(
         log=log,
         free_gas=settings.free_gas,
         newer=settings.newer,
+        period=settings.period,
     )
     mempool = Mempool(directory / RPC_SOCKET)
     relay = Relay(directory / GETH_IPC, mempool.put, now=lambda: instant().steady)
@@ -112,7 +113,7 @@ async def run_bridge(
 
     def tell(figures: BridgeMetrics) -> None:
         wake_up.decided(figures.height)
-        relay.decided(figures.height, released=figures.released)
+        relay.decided(figures.height, released=figures.released, is_full=execution.last_block_was_full)
         for name, value in figures.as_mapping().items():
             publish(name, value)
 

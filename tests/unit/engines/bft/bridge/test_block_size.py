@@ -1,0 +1,73 @@
+"""Proposals are as large as geth can check in time, and not empty while transactions wait."""
+
+from __future__ import annotations
+
+import contextlib
+
+from quorumkit.engines.bft.bridge import block_size
+from quorumkit.engines.bft.bridge.block_size import MIN_GAS, BlockSize
+from quorumkit.engines.bft.bridge.execution import Execution
+from support.fake_geth import GAS_OF_EACH, Store, running
+
+
+def test_limit_follows_the_speed_of_the_last_blocks():
+    size = BlockSize(period=2)
+    size.measure(100_000_000, 2.0)
+    assert size.limit == 50_000_000
+    size.measure(21_000, 5.0)  # too small to tell
+    assert size.limit == 50_000_000
+    for _ in range(3):
+        size.measure(100_000_000, 0.5)
+    assert size.limit == 200_000_000
+
+
+def test_largest_transaction_always_fits():
+    size = BlockSize(period=1)
+    size.measure(MIN_GAS, 60.0)
+    assert size.fitting_count(1, MIN_GAS) == 1
+    assert size.fitting_count(5, 5 * MIN_GAS) == 1
+
+
+def test_block_is_cut_only_if_it_is_clearly_too_large():
+    size = BlockSize(period=1)
+    size.measure(1000 * GAS_OF_EACH, 0.5)
+    assert size.fitting_count(1200, 1200 * GAS_OF_EACH) == 1200
+    assert size.fitting_count(5000, 5000 * GAS_OF_EACH) == 1000
+    assert size.is_full(900 * GAS_OF_EACH)
+    assert not size.is_full(300 * GAS_OF_EACH)
+
+
+@contextlib.asynccontextmanager
+async def started(directory):
+    async with running(directory / "geth.ipc") as geth:
+        execution = Execution(geth.socket, store=Store(), remembered=directory / "committed.json", log=print)
+        await execution.start()
+        yield geth, execution
+        await execution.close()
+
+
+async def build(execution):
+    return await execution.build(timestamp=1, height=1, fee_recipient="0x" + "00" * 20, wait=0)
+
+
+async def test_proposer_executes_its_block_once_and_limits_the_next_by_that_time(tmp_path, monkeypatch):
+    monkeypatch.setattr(block_size, "_CHECK_SHARE", 1e-9)
+    async with started(tmp_path) as (geth, execution):
+        geth.pool = 2000
+        payload = await build(execution)
+        await execution.take(payload)
+        await execution.commit(payload, 1)
+        assert (geth.head, geth.calls.count("engine_newPayloadV4")) == (1, 1)
+        assert execution.last_block_was_full
+        assert len((await build(execution)).fields["transactions"]) == MIN_GAS // GAS_OF_EACH
+
+
+async def test_empty_block_is_built_again_if_transactions_wait(tmp_path):
+    async with started(tmp_path) as (geth, execution):
+
+        def interrupted(parent, attributes, *_):
+            geth.instead.clear()
+            return geth.testing_buildBlockV1(parent, attributes, [], None)
+
+        geth.pool, geth.instead["testing_buildBlockV1"] = 5, interrupted
+        assert len((await build(execution)).fields["transactions"]) == 5
