@@ -21,10 +21,11 @@ from types import TracebackType
 from typing import Any, Literal, Self, TypeVar
 
 from quorumkit.errors import UsageError, WaitTimeoutError
+from quorumkit.ethereum.hashing import checksum_address
 from quorumkit.ethereum.mnemonics import WELL_KNOWN, checked_mnemonic
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.directory import NetworkDirectory
-from quorumkit.model.node_status import NodeStatus
+from quorumkit.model.node_status import NodeStatus, State
 from quorumkit.node.owner import write_owner
 from quorumkit.operations.connect import connection_to
 from quorumkit.operations.developer_accounts import AccountOptions, add_developer_accounts, developer_accounts
@@ -58,11 +59,11 @@ class Node:
 
     name: str
     """Such as `node1`."""
-    role: str
-    """`validator` or `observer`."""
+    role: Literal["validator", "observer"]
 
     def __init__(self, network: Network, status: NodeStatus) -> None:
-        self.name, self.role = status.name, status.role
+        self.name = status.name
+        self.role = "validator" if status.role == "validator" else "observer"
         self._network = network
 
     def __repr__(self) -> str:
@@ -80,10 +81,39 @@ class Node:
         return connection_to(self._network._spec, status.rpc_url, ordinal=status.ordinal).ws_url
 
     @property
-    def state(self) -> str:
+    def account(self) -> str:
+        """Address of the account that the node signs with (`eth_sendTransaction`), with the capital letters of its
+        checksum."""
+        return checksum_address(self._network._status_of(self.name).account)
+
+    @property
+    def tm_key(self) -> str | None:
+        """Public key of the node's transaction manager, for `privateFor`; None without private transactions."""
+        return self._network._status_of(self.name).tm_key
+
+    @property
+    def state(self) -> State:
         """State of the node now, as `quorumkit status` shows it: `running`, `stopped` and others."""
         self._network._look()
         return self._network._status_of(self.name).state
+
+    def logs(self, lines: int = 100) -> str:
+        """Returns the last lines of the node's log.
+
+        Raises:
+            NotRunningError: the node has never run.
+        """
+        command = _in_thread(partial(self._network._open.logs, [self.name], follow=False, lines=lines))
+        return subprocess.run(
+            command.arguments,
+            cwd=command.directory,
+            env=os.environ | command.environment,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            encoding="utf-8",
+            errors="replace",
+            check=False,
+        ).stdout
 
     def stop(self) -> None:
         """Stops the node and waits until its processes have ended.
@@ -210,8 +240,8 @@ def start_network(
     *,
     nodes: int | None = None,
     observers: int | None = None,
-    engine: str | None = None,
-    consensus: str | None = None,
+    engine: Literal["geth", "goquorum"] | None = None,
+    consensus: Literal["bft", "clique", "qbft", "ibft", "raft"] | None = None,
     period: int | None = None,
     blocks_on_demand: bool = False,
     private: bool = False,

@@ -5,7 +5,7 @@ pytest loads this module in every run, so it imports Quorumkit only when a test 
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -26,6 +26,9 @@ OPTIONS = {
 _PERIODIC = {"engine", "consensus", "period"}
 """Arguments that turn off the default, blocks on demand."""
 
+_LOG_LINES = 30
+"""Lines of each node's log in the report of a failed test."""
+
 _network = pytest.StashKey["Network"]()
 _same: dict[str, Any] = {}
 """Arguments of markers. pytest 8 reuses the fixture only if they are the same object."""
@@ -35,6 +38,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("quorumkit", "Ethereum network of the fixture quorum_network")
     for name, (kind, text) in OPTIONS.items():
         group.addoption(f"--quorum-{name}", type=kind, help=text)
+    group.addoption("--quorum-private", action="store_true", default=None, help="Support private transactions.")
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -59,12 +63,29 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
         network._restart_stopped()
 
 
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestReport, pytest.TestReport]:
+    """Adds the end of each node's log to the report of a failed test."""
+    report = yield
+    network = item.session.stash.get(_network, None)
+    if report.failed and network and "quorum_network" in getattr(item, "fixturenames", ()):
+        from quorumkit.errors import QuorumkitError
+
+        for node in network.nodes:
+            try:
+                text = node.logs(_LOG_LINES)
+            except QuorumkitError as error:
+                text = str(error)
+            report.sections.append((f"Captured log of {node.name}", text))
+    return report
+
+
 @pytest.fixture(scope="session")
 def quorum_network(request: pytest.FixtureRequest) -> Iterator[Network]:
     """Running network that all tests share. Nodes that a test stops run again in the next test."""
     from quorumkit import start_network
 
-    given = {name: request.config.getoption(f"quorum_{name}") for name in OPTIONS}
+    given = {name: request.config.getoption(f"quorum_{name}") for name in (*OPTIONS, "private")}
     arguments: dict[str, Any] = {name: value for name, value in given.items() if value is not None}
     arguments |= dict(getattr(request, "param", ()))
     arguments = {"blocks_on_demand": not _PERIODIC & arguments.keys(), **arguments}

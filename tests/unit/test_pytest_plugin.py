@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -20,6 +21,7 @@ class FakeNetwork:
 
     def __init__(self, **arguments: Any) -> None:
         self.started.append(arguments)
+        self.nodes = [SimpleNamespace(name="node1", logs=lambda lines: f"the last {lines} lines")]
 
     def __enter__(self) -> FakeNetwork:
         return self
@@ -64,6 +66,20 @@ def test_a_marker_gives_tests_a_network_of_their_own(pytester: pytest.Pytester, 
     run(pytester).assert_outcomes(passed=3)
     assert network.started == [{"blocks_on_demand": True}, {"consensus": "clique", "blocks_on_demand": False}]
     assert network.ends == 2
+
+
+def test_private_option_switches_private_transactions_on(pytester, network):
+    pytester.makepyfile("def test(quorum_network): pass")
+    run(pytester, "--quorum-private").assert_outcomes(passed=1)
+    assert network.started == [{"private": True, "blocks_on_demand": True}]
+
+
+def test_report_of_a_failed_test_has_the_logs_of_the_nodes(pytester, network):
+    pytester.makepyfile("def test_1(quorum_network): assert False\ndef test_2(): assert False")
+    result = run(pytester)
+    result.assert_outcomes(failed=2)
+    result.stdout.fnmatch_lines(["*Captured log of node1*", "the last 30 lines"], consecutive=True)
+    assert result.stdout.str().count("Captured log of node1") == 1
 
 
 def test_ctrl_c_stops_the_network(pytester: pytest.Pytester, network: type[FakeNetwork]) -> None:
