@@ -177,6 +177,7 @@ def test_a_client_stays_with_its_node_until_that_is_gone(tmp_path: Path, observe
                 assert {await led_to() for _ in range(5)} == {first}
                 others = {await led_to(program) for program in ("a", "b", "c", "a")}
                 assert others == ({"node4"} if observers else {"node1", "node2", "node3"})
+                assert "the gateway has no private URLs" in await led_to("private/node2")
                 async with session.ws_connect(f"http://127.0.0.1:{port}") as socket:
                     assert await socket.receive_str() == first
                 nodes.ready[first] = False

@@ -147,6 +147,10 @@ SERVICE = "gateway"
 """Name of the gateway's Compose service, which is its host name for other containers."""
 
 _NO_NODE_READY = '{"jsonrpc":"2.0","id":null,"error":{"code":-32000,"message":"no node is ready"}}'
+_NO_PRIVATE_URL = (
+    '{"jsonrpc":"2.0","id":null,"error":{"code":-32000,"message":"the gateway has no private URLs, because it forwards '
+    'to any node; nothing was sent: use the URL that quorumkit connect --private-for prints"}}'
+)
 
 _SET_HOST = f"    http-request set-header Host localhost if {{ req.hdr(host),field(1,:) -m str {SERVICE} }}\n"
 """Sets the Host header, as nodes reject requests for host names that they do not know."""
@@ -205,6 +209,9 @@ defaults
 {_RESOLVERS if in_container else ""}
 frontend gateway
     bind {bind}
+    # The backends drop the path, so a request to a private URL would be published.
+    acl private_url path -i -m reg ^/+private(/|$)
+    http-request return status 404 content-type application/json string '{_NO_PRIVATE_URL}' if private_url
     use_backend websocket if {{ req.hdr(upgrade) -i websocket }}
     default_backend nodes
 
