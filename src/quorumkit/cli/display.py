@@ -89,6 +89,13 @@ def show_started(statuses: Sequence[NodeStatus]) -> None:
         ["NODE", "ROLE", "STATE", "BLOCK", "PEERS", "RPC"],
         [[s.name, s.role, s.state, _or_dash(s.block), _or_dash(s.peers), s.rpc_url] for s in statuses],
     )
+    _show_tm_keys(statuses)
+
+
+def _show_tm_keys(statuses: Sequence[NodeStatus]) -> None:
+    """Prints the nodes' TM public keys, if the network has private transactions."""
+    if rows := [[status.name, status.tm_key] for status in statuses if status.tm_key]:
+        print_table(["PARTY", "TM PUBLIC KEY"], rows)
 
 
 def show_beside(spec: NetworkSpec) -> None:
@@ -140,6 +147,7 @@ def show_statuses(spec: NetworkSpec, statuses: Sequence[NodeStatus], *, as_json:
             for s in statuses
         ],
     )
+    _show_tm_keys(statuses)
     show_beside(spec)
     for text, names in _by_text((each.name, text) for each in statuses for text in (each.error, each.trouble)).items():
         print_line(f"{', '.join(names)}: {text}")
