@@ -20,6 +20,7 @@ ALLOWED = {
         *kinds(),
         *(f"quorumkit.engines.{name}" for name in ("bft", "clique", "goquorum")),
     },  # the list itself
+    "api.py": set(kinds()),  # the type of the argument `engine`
     # What the help of `quorumkit tm` begins with, for the list of commands.
     "cli/main.py": {"The transaction manager for GoQuorum's private transactions."},
     # The layout of a node's directory, which is the same whichever client runs in it.

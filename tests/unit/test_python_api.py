@@ -17,6 +17,7 @@ from samples import planned, spec_of
 import quorumkit
 from quorumkit.api import open_network, start_network
 from quorumkit.errors import NodeError, UsageError
+from quorumkit.ethereum.hashing import checksum_address
 from support.fake_platform import FakeNetwork
 
 FIRST_OF_ANVIL = (
@@ -46,6 +47,12 @@ def test_a_temporary_network_is_gone_after_the_block(platform: FakeNetwork) -> N
     assert not network.path.exists()
     assert platform.calls[-2:] == ["stop", "delete storage"]
     network.close()
+
+
+def test_node_has_its_account_and_no_tm_key_without_private_transactions(platform):
+    with start_network() as network:
+        assert network.nodes[1].account == checksum_address(platform.plan.node(2).identity.account)
+        assert network.nodes[1].tm_key is None
 
 
 def test_an_error_in_the_block_comes_through_and_the_network_goes(platform: FakeNetwork) -> None:
