@@ -80,7 +80,8 @@ def cli_page() -> str:
         'machines; an error then is `{"error": {"kind", "message", "hint"}}`. Exit codes: 0 done, 1 failed, '
         "2 misuse, 3 incomplete, 130 interrupted. `--help` after any command shows the same text.",
         "Without `[DIR]` or `--dir`, a command uses `$QUORUMKIT_NETWORK`, else the current "
-        "directory if it is a network, else `./mynet`. `$QUORUMKIT_CACHE` sets the cache directory, which has the "
+        "directory if it is a network, else `./mynet` if it exists, else the nearest network above the current "
+        "directory. `$QUORUMKIT_CACHE` sets the cache directory, which has the "
         "built clients.",
     ]
     with click.Context(cli, info_name="quorumkit") as context:

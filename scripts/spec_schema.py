@@ -22,6 +22,7 @@ from quorumkit.ethereum.contracts import NAMES
 from quorumkit.model.engine import consensus_kinds, kinds
 from quorumkit.model.spec import SPEC_FORMAT, NetworkSpec
 from quorumkit.model.spec_file import parse_spec
+from quorumkit.model.spec_input import TIME_UNITS
 from quorumkit.model.values import WEI_PER
 
 _Schema = dict[str, Any]
@@ -60,6 +61,7 @@ _DEFINITIONS: dict[str, _Schema] = {
     },
 }
 _WEI: _Schema = {"allOf": [{"$ref": "#/definitions/amount"}]}  # draft 7 ignores all other keywords next to a reference
+_DURATION = {"type": "string", "pattern": r"^([0-9]*\.?[0-9]+ ?(ms|s|sec|m|min|h|d) ?)+$"}
 _SUBNET = r"^([0-9]{1,3}\.){3}[0-9]{1,3}/([0-9]|[12][0-9])$"
 _ORIGIN = {"type": "string", "pattern": r"^(\*|[a-z][a-z0-9+.-]*://[a-z0-9._-]+(:[0-9]{1,5})?)$"}
 
@@ -130,12 +132,11 @@ def _model(model: type[BaseModel], path: str) -> _Schema:
         parts = [kind for kind in _members(field.annotation) if isinstance(kind, type) and issubclass(kind, BaseModel)]
         if parts:
             properties[name] = _model(parts[0], full)
-            if type(None) in _members(field.annotation):
-                properties[name]["type"] = ["object", "null"]
+            properties[name]["type"] = ["object", "null", *(["boolean"] if name == "transaction_manager" else [])]
             continue
         if field.is_required():
             required.append(name)
-        found = _SHARPENED.get(full) or _field(written[name])
+        found = _with_short_forms(name, _SHARPENED.get(full) or _field(written[name]))
         default = {"default": written[name]["default"]} if _has_default(written[name], full) else {}
         properties[name] = {"description": comments[name], **found, **default}
     said = {"description": " ".join((inspect.getdoc(model) or "").split())}
@@ -146,6 +147,15 @@ def _model(model: type[BaseModel], path: str) -> _Schema:
         **({"required": required} if required else {}),
         "additionalProperties": False,
     }
+
+
+def _with_short_forms(name: str, field: _Schema) -> _Schema:
+    """Adds the short forms that `spec_input.expand` accepts to a field's schema."""
+    if name in TIME_UNITS:
+        return {"anyOf": [*field["anyOf"], _DURATION]}
+    if "items" in field:
+        return {"anyOf": [field, field["items"], {"type": "null"}]}
+    return field
 
 
 def _has_default(written: _Schema, path: str) -> bool:
@@ -192,7 +202,9 @@ def _by_engine() -> Iterator[_Schema]:
         if kind != kinds()[0]:
             condition = {
                 "required": ["engine"],
-                "properties": {"engine": {"required": ["kind"], "properties": {"kind": {"const": kind}}}},
+                "properties": {
+                    "engine": {"type": "object", "required": ["kind"], "properties": {"kind": {"const": kind}}}
+                },
             }
         yield {"if": condition, "then": {"properties": then}}
 

@@ -75,7 +75,8 @@ def test_another_engine_is_named() -> None:
 def test_the_number_of_validators_comes_before_all_that_follows_from_it() -> None:
     with pytest.raises(GenesisMismatchError, match=r"^nodes\.validators: 4 ") as refused:
         check_drift(spec_of(4), planned(spec_of(3)).genesis, validators=3)
-    assert refused.value.hint and "nodes.observers" in refused.value.hint
+    assert refused.value.hint and "set it to 3 again" in refused.value.hint
+    assert refused.value.message.endswith("which has 3")
 
 
 def formed(path: Path, **fields: Any) -> NetworkDirectory:

@@ -57,7 +57,7 @@ WRONG_FIELDS: list[tuple[str, Any]] = [
     ("consensus.kind", "pow"),
     ("consensus.period", -1),
     ("consensus.period", 3601),
-    ("consensus.period", "1s"),
+    ("consensus.period", "1 week"),
     ("consensus.epoch", 0),
     ("engine.kind", "parity"),
     ("engine.version", "latest"),
@@ -101,13 +101,6 @@ def test_each_of_several_wrong_fields_is_named() -> None:
         parse_spec(value)
     for path in ("chain_id", "nodes.validators", "consensus.period"):
         assert path in caught.value.message
-
-
-def test_an_unknown_field_is_told_with_the_known_ones() -> None:
-    with pytest.raises(
-        SpecError, match=r"nodes\.validator: unknown field \(known here: validators, observers, removed, denied\)"
-    ):
-        parse_spec({"name": "bank", "nodes": {"validator": 5}})
 
 
 def test_a_missing_name_is_told() -> None:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from quorumkit.cli.options import directory_option, json_option
+from quorumkit.cli.options import Seconds, directory_option, json_option
 from quorumkit.cli.output import ProgressLine, is_terminal, print_done, print_json, print_line, print_table
 from quorumkit.errors import QuorumkitError, UsageError
 from quorumkit.model.directory import NetworkDirectory
@@ -171,7 +171,7 @@ def _password(file: Path | None) -> str:
 @directory_option
 @click.option(
     "--timeout",
-    type=click.FloatRange(min=1),
+    type=Seconds(min=1),
     default=TIMEOUT,
     show_default=True,
     metavar="SECONDS",

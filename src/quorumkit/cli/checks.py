@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, BinaryIO
 import click
 
 from quorumkit.cli.display import show_verification
-from quorumkit.cli.options import directory_argument, json_option
+from quorumkit.cli.options import Seconds, directory_argument, json_option
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table
 from quorumkit.model.directory import NetworkDirectory, default_directory
 from quorumkit.operations.verify import TIMEOUT
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 )
 @click.option(
     "--timeout",
-    type=click.FloatRange(min=0),
+    type=Seconds(min=0),
     default=10.0,
     show_default=True,
     metavar="SECONDS",
@@ -184,7 +184,7 @@ def doctor(as_json: bool) -> None:
     multiple=True,
     help="With --rpc, in the same order: each node program's --health URL, for its transaction manager's key.",
 )
-@click.option("--timeout", type=click.FloatRange(min=1), default=TIMEOUT, show_default=True, metavar="SECONDS")
+@click.option("--timeout", type=Seconds(min=1), default=TIMEOUT, show_default=True, metavar="SECONDS")
 @json_option
 def verify(
     directory: NetworkDirectory, urls: tuple[str, ...], health_urls: tuple[str, ...], as_json: bool, timeout: float

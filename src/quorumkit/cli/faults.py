@@ -13,6 +13,8 @@ import click
 
 from quorumkit.cli.options import (
     WHOLE_NUMBER,
+    Seconds,
+    WholeDuration,
     WholeRange,
     directory_argument,
     directory_option,
@@ -41,7 +43,7 @@ def fault() -> None:
     killed, and `quorumkit down` ends all faults. `quorumkit status` shows them.
 
     \b
-    quorumkit fault pause node3 --for 30
+    quorumkit fault pause node3 --for 30s
     quorumkit fault partition node1 node2
     quorumkit fault heal
     """
@@ -51,7 +53,7 @@ _names = click.argument("names", metavar="NODE...", nargs=-1, required=True)
 _for = click.option(
     "--for",
     "seconds",
-    type=click.FloatRange(min=0, min_open=True),
+    type=Seconds(min=0, min_open=True),
     metavar="SECONDS",
     help="Heal the fault after this time; the command waits until then.",
 )
@@ -97,7 +99,7 @@ def pause(names: tuple[str, ...], processes: tuple[str, ...], seconds: float | N
     """Pause nodes (SIGSTOP): their connections stay open, but they do not respond.
 
     \b
-    quorumkit fault pause node3 --for 30
+    quorumkit fault pause node3 --for 30s
     """
     from quorumkit.faults.fault import Fault
 
@@ -145,11 +147,11 @@ def loss(names: tuple[str, ...], percent: float, seconds: float | None, **shared
     click.option(
         "--by",
         "late",
-        type=WholeRange(10, 10_000),
+        type=WholeDuration("ms", WholeRange(10, 10_000)),
         default=100,
         show_default=True,
         metavar="MS",
-        help="Milliseconds by which traffic from peers is delayed.",
+        help="Milliseconds by which traffic from peers is delayed, 10 to 10000.",
     )
 )
 def delay(names: tuple[str, ...], late: int, seconds: float | None, **shared: Any) -> None:
@@ -169,7 +171,7 @@ def delay(names: tuple[str, ...], late: int, seconds: float | None, **shared: An
     click.option(
         "--by",
         "ahead",
-        type=WHOLE_NUMBER,
+        type=WholeDuration("s"),
         required=True,
         metavar="SECONDS",
         help="Seconds that the clock is ahead; negative: behind.",

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from quorumkit.cli.options import WholeRange, directory_argument, html_option, json_option
+from quorumkit.cli.options import Seconds, WholeRange, directory_argument, html_option, json_option
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table, warn
 from quorumkit.errors import CorruptFileError, UsageError
 from quorumkit.model.directory import NetworkDirectory
@@ -35,9 +35,7 @@ _MAX_ACCOUNTS = 500
     help="Transactions per second.  [default: 100]",
 )
 @click.option("--burst", type=WholeRange(1, 1_000_000), metavar="N", help="Instead of --rate: N transactions at once.")
-@click.option(
-    "--seconds", type=click.FloatRange(min=0.1), metavar="S", help="How long to send, with --rate.  [default: 10]"
-)
+@click.option("--seconds", type=Seconds(min=0.1), metavar="S", help="How long to send, with --rate.  [default: 10]")
 @click.option(
     "--kind",
     type=click.Choice(["transfer", "storage", "erc20", "private"]),
@@ -64,7 +62,7 @@ _MAX_ACCOUNTS = 500
 )
 @click.option(
     "--timeout",
-    type=click.FloatRange(min=0, min_open=True),
+    type=Seconds(min=0, min_open=True),
     metavar="SECONDS",
     help="How long to wait for a node, a party or a block before transactions count as lost.  [default: 20]",
 )

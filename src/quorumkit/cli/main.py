@@ -8,6 +8,7 @@ import errno
 import gc
 import importlib
 import os
+import re
 import signal
 import sys
 import threading
@@ -74,7 +75,7 @@ _COMMANDS = {
     "export": ("state:export", "Write the state of a network to a file: balances, code and storage of all accounts."),
     "diff": ("state:diff", "Compare two exported states, account by account."),
     "image": ("network:image", "Build the node image for containers."),
-    "tm": ("programs:tm", "The transaction manager for GoQuorum's private transactions."),
+    "tm": ("programs:tm", "The transaction manager, which stores and distributes private transactions."),
     "doctor": (
         "checks:doctor",
         "Check whether this machine has what each runtime and engine needs, and show how to fix problems.",
@@ -82,6 +83,43 @@ _COMMANDS = {
 }
 """Module and summary of each command, in the order of the help text. A command's module is imported only when the
 command runs, so that commands start fast and `--help` imports none of them."""
+
+
+_SYNONYMS = {
+    **dict.fromkeys(("start", "run", "launch"), "up"),
+    **dict.fromkeys(("stop", "shutdown"), "down"),
+    **dict.fromkeys(("create", "new"), "init"),
+    **dict.fromkeys(("delete", "rm", "remove", "clean", "reset"), "destroy"),
+    **dict.fromkeys(("ps", "ls", "list", "info", "nodes"), "status"),
+    **{name: f"node {name}" for name in ("restart", "add", "replace")},
+    **{name: f"fault {name}" for name in ("kill", "pause", "partition", "heal")},
+    **{name: f"members {name}" for name in ("allow", "deny")},
+    "attach": "console",
+    "build": "image build",
+    "explorer": "dashboard",
+    "fund": "faucet",
+    "help": "--help",
+    "shell": "exec",
+    "update": "upgrade",
+    "version": "--version",
+    "vote": "validators",
+}
+"""Commands by the names that other tools have for them, and subcommands by their own names."""
+
+_NODE_COMMANDS = {"start": "start", "stop": "stop", "remove": "remove", "rm": "remove", "delete": "remove"}
+"""Subcommands of `node`, for words that are followed by a node."""
+
+
+def _suggest(word: str, arguments: list[str]) -> str | None:
+    """Returns the command that the user probably meant."""
+    import difflib
+
+    near = difflib.get_close_matches(word.lower(), [*_COMMANDS, *_SYNONYMS], 1)
+    if not near or near[0] in _COMMANDS:
+        return near[0] if near else None
+    if near[0] in _NODE_COMMANDS and arguments and re.fullmatch(r"(node)?\d+", arguments[0]):
+        return f"node {_NODE_COMMANDS[near[0]]}"
+    return _SYNONYMS[near[0]]
 
 
 class _OutputClosedError(Exception):
@@ -128,11 +166,9 @@ class _Commands(click.Group):
         _OrderedGroup(commands=commands).format_commands(ctx, formatter)
 
     def resolve_command(self, ctx: click.Context, args: list[str]) -> Any:
-        import difflib
-
         if args and args[0] not in _COMMANDS and not args[0].startswith("-"):
-            near = difflib.get_close_matches(args[0], _COMMANDS, 1)
-            hint = f"did you mean {near[0]!r}? " if near else ""
+            meant = _suggest(args[0], args[1:])
+            hint = f"did you mean {meant!r}? " if meant else ""
             ctx.fail(f"no command {args[0]!r}; {hint}`quorumkit --help` lists them")
         return super().resolve_command(ctx, args)
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from quorumkit.cli.options import directory_option, dry_run_option, json_option
+from quorumkit.cli.options import Seconds, directory_option, dry_run_option, json_option
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table, warn
 from quorumkit.ethereum.hashing import checksum_address
 from quorumkit.model.directory import NetworkDirectory
@@ -172,7 +172,7 @@ def _command(name: str, about: str, *, admits: bool) -> click.Command:
     )
     @click.option(
         "--timeout",
-        type=click.FloatRange(min=1),
+        type=Seconds(min=1),
         metavar="SECONDS",
         help="How long to wait for each node's votes.  [default: by period and number of nodes]",
     )

@@ -27,6 +27,7 @@ from quorumkit.cli.options import (
     DEFAULT_CONSENSUS,
     DEFAULT_ENGINE,
     ENGINE,
+    Seconds,
     directory_argument,
     dry_run_option,
     json_option,
@@ -306,7 +307,7 @@ def status(directory: NetworkDirectory, as_json: bool, watch: bool) -> None:
 @directory_argument
 @spec_options
 @click.option("--verify", is_flag=True, help="Verify the network afterwards, as `quorumkit verify` does.")
-@click.option("--timeout", type=click.FloatRange(min=1), metavar="SECONDS", help="How long to wait for all nodes.")
+@click.option("--timeout", type=Seconds(min=1), metavar="SECONDS", help="How long to wait for all nodes.")
 @click.option(
     "--restart",
     is_flag=True,
@@ -400,7 +401,7 @@ def _advice(needed: NeededRestart, directory: NetworkDirectory) -> str:
 @click.option("--image", metavar="IMAGE", help="The image to run from now on, for nodes in containers.")
 @click.option(
     "--timeout",
-    type=click.FloatRange(min=1),
+    type=Seconds(min=1),
     metavar="SECONDS",
     help="How long each node may take to be in sync again.  [default: 180]",
 )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import math
 import os
 import sys
 from collections.abc import Callable, Iterable
@@ -15,7 +16,8 @@ from quorumkit.cli.output import is_terminal, warn
 from quorumkit.errors import SpecError, UsageError
 from quorumkit.model.directory import NetworkDirectory, default_directory
 from quorumkit.model.engine import all_engine_profiles, consensus_kinds, engine_profile, kinds
-from quorumkit.model.values import chain_id_taken, chain_id_too_large, parse_integer, parse_wei
+from quorumkit.model.spec_file import empty_manager_problem
+from quorumkit.model.values import chain_id_taken, chain_id_too_large, parse_duration, parse_integer, parse_wei
 from quorumkit.util.text import read_stdin, read_text
 
 if TYPE_CHECKING:
@@ -49,6 +51,37 @@ class WholeRange(click.IntRange):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         return super().convert(parse_integer(value), param, ctx)
+
+
+class Seconds(click.FloatRange):
+    """A number of seconds within bounds, or a duration with its unit, such as `500ms` or `2m`."""
+
+    name = "duration"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        try:
+            seconds = float(parse_duration(value))
+        except ValueError:
+            seconds = math.nan
+        if math.isnan(seconds):
+            self.fail(f"{value!r} is not a duration, such as 30, 500ms, 30s or 2m", param, ctx)
+        return super().convert(seconds, param, ctx)
+
+
+class WholeDuration(click.ParamType):  # type: ignore[type-arg]
+    """A whole number of `unit` (`s` or `ms`) that `number` checks, or a duration with its own unit."""
+
+    name = "duration"
+
+    def __init__(self, unit: str, number: Any = None) -> None:
+        self._unit = unit
+        self._number = number or _WholeNumber()
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        converted = parse_duration(value, self._unit)
+        if isinstance(converted, float):
+            self.fail(f"{value!r} is not a multiple of 1 {self._unit}", param, ctx)
+        return self._number.convert(converted, param, ctx)
 
 
 class _Wei(click.ParamType):  # type: ignore[type-arg]
@@ -150,12 +183,12 @@ def spec_options(command: Callable[..., Any]) -> Callable[..., Any]:
                 "genesis__free_gas",
                 is_flag=True,
                 default=None,
-                help=f"Gas is free, always.  [default: with bft; with {ALWAYS_FREE} always]",
+                help=f"Make gas free.  [default: on with bft; always on with {ALWAYS_FREE}]",
             ),
             click.option(
                 "--period",
                 "consensus__period",
-                type=WHOLE_NUMBER,
+                type=WholeDuration("s"),
                 metavar="SECONDS",
                 help="Seconds between blocks.  [default: 1]",
             ),
@@ -258,7 +291,8 @@ def network_from_options(directory: NetworkDirectory, given: dict[str, Any]) -> 
     spec = requested_spec(directory, fields, **programs)
     is_new = not directory.is_made()
     _check_chain_id(spec.chain_id, is_new=is_new)
-    for problem in spec.genesis.mistyped_accounts:
+    empty_manager = empty_manager_problem(directory.spec) if directory.exists() else None
+    for problem in filter(None, [*spec.genesis.mistyped_accounts, empty_manager]):
         if is_new:
             raise SpecError(problem)
         warn(problem)

@@ -8,7 +8,15 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from quorumkit.cli.options import CONSENSUS, DEFAULT_CONSENSUS, DEFAULT_ENGINE, ENGINE, WHOLE_NUMBER, WholeRange
+from quorumkit.cli.options import (
+    CONSENSUS,
+    DEFAULT_CONSENSUS,
+    DEFAULT_ENGINE,
+    ENGINE,
+    WHOLE_NUMBER,
+    WholeDuration,
+    WholeRange,
+)
 from quorumkit.errors import UsageError
 from quorumkit.model.engine import named_ports
 
@@ -64,8 +72,8 @@ def exchange_options(command: Callable[..., Any]) -> Callable[..., Any]:
         ("--engine", {"type": ENGINE}, f"The client.  [default: {DEFAULT_ENGINE}]"),
         ("--consensus", {"type": CONSENSUS}, f"Consensus kind.  [default: {DEFAULT_CONSENSUS}]"),
         ("--chain-id", {"type": WHOLE_NUMBER, "metavar": "ID"}, "Chain id.  [default: 1337]"),
-        ("--free-gas", {"is_flag": True, "default": None}, "Gas is free, always."),
-        ("--period", {"type": WHOLE_NUMBER, "metavar": "SECONDS"}, "Seconds between blocks.  [default: 1]"),
+        ("--free-gas", {"is_flag": True, "default": None}, "Make gas free."),
+        ("--period", {"type": WholeDuration("s"), "metavar": "SECONDS"}, "Seconds between blocks.  [default: 1]"),
         ("--network-name", {"metavar": "NAME"}, "Name of the network.  [default: quorum]"),
         (
             "--exchange-bind",
@@ -240,7 +248,7 @@ def _host_and_port(value: str) -> tuple[str, int]:
 
 @click.group()
 def tm() -> None:
-    """The transaction manager for GoQuorum's private transactions.
+    """The transaction manager, which stores and distributes private transactions.
 
     \b
     quorumkit tm run mynet/nodes/node1/tm/tm.conf

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import io
 import json
+import os
 import re
 import secrets
 import shlex
@@ -56,11 +57,25 @@ NO_ACCOUNT = "0x" + "00" * 20
 
 
 def default_directory() -> Path:
-    """The network that commands use if none is named: `$QUORUMKIT_NETWORK`; otherwise the current directory if it is a
-    network; otherwise ./mynet."""
+    """Returns the network that commands use if none is named. That is the first of: `$QUORUMKIT_NETWORK`, the current
+    directory if it is a network, ./mynet if it exists, the nearest network above the current directory, ./mynet."""
     if chosen := read_path_variable("QUORUMKIT_NETWORK"):
         return chosen
-    return Path() if Path(SPEC_NAME).is_file() else Path(DEFAULT_DIRECTORY)
+    if Path(SPEC_NAME).is_file():
+        return Path()
+    default = Path(DEFAULT_DIRECTORY)
+    return default if default.exists() else _enclosing_network() or default
+
+
+def _enclosing_network() -> Path | None:
+    """Returns the nearest network above the current directory. Ignores other users' specs, such as one in /tmp, because
+    a spec can name a program to run."""
+    with contextlib.suppress(OSError):
+        for parent in Path.cwd().parents:
+            spec = parent / SPEC_NAME
+            if spec.is_file() and spec.lstat().st_uid == os.geteuid():
+                return parent
+    return None
 
 
 @dataclass(frozen=True)

@@ -39,10 +39,8 @@ class Drift:
 
     def __str__(self) -> str:
         value = "" if isinstance(self.value, dict) else f" {self.value}"
-        return (
-            f"{self.field}:{value} does not match the genesis that the chain was started with; "
-            f"they differ in {', '.join(self.paths)}"
-        )
+        where = f"; they differ in {', '.join(self.paths)}" if self.paths else ""
+        return f"{self.field}:{value} does not match the genesis that the chain was started with{where}"
 
 
 def drift_of(spec: NetworkSpec, genesis: Mapping[str, Any], *, validators: int | None = None) -> list[Drift]:
@@ -72,10 +70,17 @@ def drift_of(spec: NetworkSpec, genesis: Mapping[str, Any], *, validators: int |
 def check_drift(spec: NetworkSpec, genesis: Mapping[str, Any], *, validators: int | None = None) -> None:
     """Raises GenesisMismatchError if the spec does not match the genesis. See `drift_of`."""
     if found := drift_of(spec, genesis, validators=validators):
-        hint = "undo the change, or create a new network: a chain cannot change its genesis"
         if found[0].field == "nodes.validators":
-            hint = f"{hint}. To add a validator, add an observer (nodes.observers) and vote it in"
-        raise GenesisMismatchError("; ".join(map(str, found)), hint=hint)
+            raise GenesisMismatchError(
+                f"nodes.validators: {spec.nodes.validators} does not match the genesis that the chain was started "
+                f"with, which has {validators}",
+                hint=f"set it to {validators} again: a chain cannot change its genesis. To change the validators of a "
+                "running network, use `quorumkit node add` and `quorumkit validators add`, or `validators remove`",
+            )
+        raise GenesisMismatchError(
+            "; ".join(map(str, found)),
+            hint="undo the change, or create a new network: a chain cannot change its genesis",
+        )
 
 
 def differences(one: Any, other: Any, path: str = "") -> list[str]:

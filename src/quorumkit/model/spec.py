@@ -74,8 +74,8 @@ class NetworkSpec(Part):
     consensus: ConsensusSpec = ConsensusSpec()
     engine: EngineSpec = EngineSpec()
     transaction_manager: TransactionManagerSpec | None = None
-    """Switches private transactions on: `{}` is enough. Default: on with goquorum, off with geth, which supports them
-    with consensus kind bft. See docs/how-to/private-transactions.md."""
+    """Switches private transactions on: `true` or `{}` is enough; `false` switches them off. Default: on with goquorum,
+    off with geth, which supports them with consensus kind bft. See docs/how-to/private-transactions.md."""
     genesis: GenesisSpec = GenesisSpec()
     rpc: RpcSpec = RpcSpec()
     monitoring: bool = False

@@ -13,6 +13,7 @@ from pydantic import ValidationError
 from quorumkit.errors import NewerFormatError, SpecError
 from quorumkit.model.consensus import ConsensusSpec
 from quorumkit.model.spec import SPEC_FORMAT, NetworkSpec
+from quorumkit.model.spec_input import expand, explain
 from quorumkit.model.spec_sections import AccountSpec, EngineSpec, GenesisSpec
 from quorumkit.model.values import load_yaml, parse_integer
 from quorumkit.util.text import MAX_DATA_SIZE, UnreadableTextError, read_text
@@ -43,13 +44,14 @@ def parse_spec(value: Any, *, source: str = SPEC_NAME, made_with: MadeWith | Non
         )
     if written != SPEC_FORMAT:
         raise SpecError(f"{source}: format: {written!r} is not a supported format ({SPEC_FORMAT})")
+    value = expand(value)
     if made_with:
         value = copy.deepcopy(value)
         set_fields(value, _recorded_defaults(value, made_with))
     try:
         return NetworkSpec.model_validate(value)
     except ValidationError as error:
-        raise SpecError(_explain(error, source)) from None
+        raise SpecError(explain(error, source)) from None
 
 
 def parse_alloc(value: Any, *, source: str) -> Mapping[str, AccountSpec]:
@@ -61,7 +63,7 @@ def parse_alloc(value: Any, *, source: str) -> Mapping[str, AccountSpec]:
     try:
         return GenesisSpec.model_validate({"alloc": value}).alloc
     except ValidationError as error:
-        raise SpecError(_explain(error, source)) from None
+        raise SpecError(explain(error, source, below="genesis")) from None
 
 
 def changed_spec(spec: NetworkSpec, fields: Mapping[str, Any], *, source: str = SPEC_NAME) -> NetworkSpec:
@@ -89,33 +91,26 @@ def set_fields(value: MutableMapping[str, Any], fields: Mapping[str, Any]) -> No
                 del part[last]
 
 
-def _explain(error: ValidationError, source: str) -> str:
-    lines = []
-    for problem in error.errors():
-        path = ".".join(str(part) for part in problem["loc"] if part != "[key]")
-        message = problem["msg"].removeprefix("Value error, ")
-        if problem["type"] == "extra_forbidden":
-            message = "unknown field"
-            known = _known_fields(problem["loc"][:-1])
-            if known:
-                message += f" (known here: {', '.join(known)})"
-        elif problem["type"] != "missing" and path:
-            message += f", not {problem['input']!r}" if problem["type"] != "value_error" else ""
-        lines.append(f"{path}: {message}" if path else message)
-    return f"{source}: " + "; ".join(lines)
-
-
-def _known_fields(location: tuple[int | str, ...]) -> list[str]:
-    model: Any = NetworkSpec
-    for part in location:
-        field = getattr(model, "model_fields", {}).get(part)
-        model = field.annotation if field else None
-    return list(getattr(model, "model_fields", {}))
-
-
 def read_spec(path: Path, made_with: MadeWith | None = None) -> NetworkSpec:
     """Reads a spec from a YAML file (YAML 1.2, no repeated keys). `made_with`: see `parse_spec`."""
     return parse_spec(_load(path), source=str(path), made_with=made_with)
+
+
+def empty_manager_problem(path: Path) -> str | None:
+    """Returns a message if a valid spec file has `transaction_manager:` without a value. YAML reads that as null, which
+    switches private transactions off, although the author probably wanted them."""
+    from ruamel.yaml import YAML
+
+    text = read_text(path, max_size=MAX_DATA_SIZE)
+    if "transaction_manager" not in text:
+        return None
+    for key, value in YAML(typ="safe", pure=True).compose(text).value:
+        if key.value == "transaction_manager" and value.value == "":
+            return (
+                f"{path}: transaction_manager has no value, which leaves private transactions off: write "
+                "`transaction_manager: true` to switch them on, or `transaction_manager: false`"
+            )
+    return None
 
 
 _KINDS = ("engine.kind", "consensus.kind")

@@ -28,6 +28,8 @@ _EXACT = 2**53
 """Floats represent every integer exactly up to this value (IEEE 754), but not beyond it."""
 
 _AMOUNT = re.compile(r"(?P<number>[0-9][0-9_.]*)\s*(?P<unit>[A-Za-z]+)")
+_DURATION = re.compile(r"(?P<number>[0-9]*\.?[0-9]+)\s*(?P<unit>[a-z]+)")
+_SECONDS_PER = {"ms": Fraction(1, 1000), "s": 1, "sec": 1, "m": 60, "min": 60, "h": 3600, "d": 86_400}
 _HEX = re.compile(r"0x[0-9a-fA-F]+")
 _EXPONENT = re.compile(r"[0-9]+(\.[0-9]+)?[eE]\+?[0-9]{1,3}")
 _DECIMAL = re.compile(r"[1-9][0-9]*(_[0-9]+)*|0")
@@ -49,6 +51,21 @@ def parse_integer(value: Any) -> Any:
     if _EXPONENT.fullmatch(text):
         return _whole(Fraction(text), value)
     return value
+
+
+def parse_duration(value: Any, unit: str = "s") -> Any:
+    """Converts a duration with a unit, such as `500ms`, `30s`, `1.5m`, `2h` or `1m30s`, to a number of `unit`. Returns
+    other values unchanged."""
+    if not isinstance(value, str) or len(value) > _MAX_LENGTH:
+        return value
+    text = value.strip().lower()
+    digits = text.removeprefix("-")
+    parts = _DURATION.findall(digits)
+    if not parts or _DURATION.sub("", digits).strip() or any(each not in _SECONDS_PER for _, each in parts):
+        return value
+    total = sum((Fraction(number) * _SECONDS_PER[each] for number, each in parts), Fraction()) / _SECONDS_PER[unit]
+    total *= 1 if digits == text else -1
+    return int(total) if total.denominator == 1 else float(total)
 
 
 def parse_wei(value: Any) -> Any:
