@@ -1,8 +1,8 @@
-// quorumkit-rpc is the JSON-RPC port of a node that runs go-ethereum. It serves HTTP, WebSocket and a unix socket, and asks
-// geth over geth's own socket, which nobody else is to use.
+// Command quorumkit-rpc is the JSON-RPC port of a node that runs go-ethereum. It serves HTTP, WebSocket and a unix socket,
+// forwards public requests over geth's own socket, and runs private transactions.
 //
-// geth ignores fields that it does not know, so it would publish a transaction that GoQuorum's clients mean to be private.
-// This program refuses such requests, and it writes every request anew from what it understood (request.go).
+// geth ignores fields that it does not know, so it would publish a transaction that is meant to be private. geth's own ports are
+// therefore closed. README.md describes the packages.
 package main
 
 import (
@@ -10,7 +10,6 @@ import (
 	"flag"
 	"fmt"
 	"net"
-	"net/http"
 	"os"
 	"os/signal"
 	"strconv"
@@ -18,131 +17,142 @@ import (
 	"syscall"
 	"time"
 
+	"quorumkit.invalid/rpc/internal/geth"
+	"quorumkit.invalid/rpc/internal/methods"
 	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/privateapi"
+	"quorumkit.invalid/rpc/internal/server"
 )
 
 const (
-	lookEvery  = 20 * time.Millisecond
-	stopWithin = 2 * time.Second
+	pollInterval    = 20 * time.Millisecond
+	shutdownTimeout = 2 * time.Second
 )
 
+// options are the command's flags.
+type options struct {
+	config, geth, signer, socket, modules, openOnce, alwaysFor string
+
+	freeGas, graphQL, allowUnprotected bool
+
+	batch        methods.BatchLimits
+	maxBodyMiB   int64
+	rangeLimit   uint64
+	privateState private.Settings
+}
+
+func parseFlags(args []string) (o options) {
+	f := flag.NewFlagSet("quorumkit-rpc", flag.ExitOnError)
+	f.StringVar(&o.config, "config", "geth.toml", "geth's configuration file, whose JSON-RPC settings this program uses")
+	f.StringVar(&o.geth, "geth", "", "geth's own socket")
+	f.StringVar(&o.signer, "signer", "", "the socket of geth's signer, to sign transactions that pay nothing")
+	f.StringVar(&o.socket, "socket", "", "the socket to serve, for the console and other programs of the node's owner")
+	f.StringVar(&o.modules, "modules", "", "the API modules of that socket, separated by commas")
+	f.StringVar(&o.openOnce, "open-once", "", "serve HTTP and WebSocket only once this file exists")
+	f.BoolVar(&o.freeGas, "free-gas", false, "accept a gas price of 0")
+	f.BoolVar(&o.graphQL, "graphql", false, "serve geth's GraphQL too")
+	f.IntVar(&o.batch.MaxRequests, "rpc.batch-request-limit", 1000, "maximum number of requests in a batch")
+	f.IntVar(&o.batch.MaxResponseSize, "rpc.batch-response-max-size", 25_000_000, "maximum size of a batch's response, in bytes")
+	f.Int64Var(&o.maxBodyMiB, "rpc.http-body-limit", 5, "maximum size of an HTTP request, in MiB")
+	f.Uint64Var(&o.rangeLimit, "rpc.rangelimit", 0, "geth's limit for the blocks of a log query; 0 means no limit")
+	f.BoolVar(&o.allowUnprotected, "rpc.allow-unprotected-txs", false, "publish transactions without a chain ID")
+	f.StringVar(&o.privateState.Manager, "tm", "", "the socket of the node's transaction manager; enables private transactions")
+	f.StringVar(&o.privateState.Store, "private-state", "data/private", "the directory of the private contracts' state")
+	f.StringVar(&o.alwaysFor, "always-for", "", "keys of the parties of every private contract, separated by commas")
+	f.Parse(args)
+	o.privateState.Geth, o.privateState.Always = o.geth, splitList(o.alwaysFor)
+	return o
+}
+
 func main() {
-	stop, cancel := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
+	ctx, cancel := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer cancel()
-	if err := run(stop); err != nil {
-		// The node program reads the reason in this line, as it does with geth.
+	if err := run(ctx, parseFlags(os.Args[1:])); err != nil {
+		// The node program reads the reason from this line, as it does with geth.
 		fmt.Printf("Fatal: %v\n", err)
 		os.Exit(1)
 	}
 }
 
-// run serves until it is told to stop.
-func run(stop context.Context) error {
-	var (
-		config   = flag.String("config", "geth.toml", "geth's configuration: its JSON-RPC settings hold for this program")
-		geth     = flag.String("geth", "", "geth's own socket")
-		socket   = flag.String("socket", "", "the socket to serve for the console and other programs of the node's owner")
-		modules  = flag.String("modules", "", "the API modules of that socket, separated by commas")
-		openOnce = flag.String("open-once", "", "a file; HTTP and WebSocket are served once it exists")
-		freeGas  = flag.Bool("free-gas", false, "take a gas price of 0 for one that the node is to choose")
-		graphQL  = flag.Bool("graphql", false, "serve geth's GraphQL, too")
-		calls    = flag.Int("rpc.batch-request-limit", 1000, "requests in a batch")
-		answers  = flag.Int("rpc.batch-response-max-size", 25_000_000, "bytes that a batch is answered with")
-		body     = flag.Int("rpc.http-body-limit", 5, "MiB of an HTTP request")
-		signer   = flag.String("signer", "", "the socket of geth's signer, to sign transactions that pay nothing")
-		blocks   = flag.Int("rpc.rangelimit", 0, "blocks that geth reads for a query for logs; 0 for any number")
-	)
-	unprotected := flag.Bool("rpc.allow-unprotected-txs", false, "publish transactions without a chain id")
-	var private private.Settings
-	flag.StringVar(&private.Manager, "tm", "", "the socket of the node's transaction manager; switches private transactions on")
-	flag.StringVar(&private.Store, "private-state", "data/private", "the directory of the state of private contracts")
-	always := flag.String("always-for", "", "keys of the parties of every private contract, separated by commas")
-	flag.Parse()
-	node, err := readSettings(*config)
+// run serves until ctx is done.
+func run(ctx context.Context, o options) error {
+	settings, err := server.ReadSettings(o.config)
 	if err != nil {
 		return err
 	}
-	backend := newBackend(*geth)
-	backend.limitsRange = *blocks > 0
-	if *freeGas && *signer != "" {
-		backend.signer = newBackend(*signer)
+	client := geth.NewClient(o.geth)
+	client.RangeLimit = o.rangeLimit
+	if o.freeGas && o.signer != "" {
+		client.Signer = geth.NewClient(o.signer)
 	}
-	ownModules := strings.Split(*modules, ",")
-	var own *ownAnswers
-	if private.Manager != "" {
-		own = &ownAnswers{geth: backend, freeGas: *freeGas, unprotected: *unprotected}
-		ownModules = append(ownModules, "quorumkit")
-	}
-	front := newFront(node, backend, limits{*calls, *answers, int64(*body) << 20}, *freeGas, own)
-	// The port is bound before geth runs, so that no other program takes it in the meantime.
-	listener, err := net.Listen("tcp", net.JoinHostPort(node.HTTPHost, strconv.Itoa(node.HTTPPort)))
+	table := methods.NewTable(client, o.freeGas)
+	port := server.New(server.Config{
+		Settings: settings, Table: server.AtRoot(table), Batch: o.batch, MaxBodySize: o.maxBodyMiB << 20,
+	})
+
+	// Bind the port before geth runs, so that no other program takes it in the meantime.
+	listener, err := net.Listen("tcp", net.JoinHostPort(settings.HTTPHost, strconv.Itoa(settings.HTTPPort)))
 	if err != nil {
 		return err
 	}
-	server := &http.Server{ // geth's own times (rpc/http.go, DefaultHTTPTimeouts)
-		Handler: front, ReadTimeout: 30 * time.Second, ReadHeaderTimeout: 30 * time.Second,
-		WriteTimeout: answerWithin, IdleTimeout: 120 * time.Second,
-	}
-	go server.Serve(listener)
+	httpServer := port.HTTPServer()
+	go httpServer.Serve(listener)
 	defer func() {
-		end, cancel := context.WithTimeout(context.Background(), stopWithin)
+		ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 		defer cancel()
-		server.Shutdown(end)
+		httpServer.Shutdown(ctx)
 	}()
-	if !waitUntil(stop, backend.isUp) {
+	if !waitUntil(ctx, client.IsUp) {
 		return nil
 	}
-	if own != nil {
-		private.Geth, private.Always = *geth, splitList(*always)
-		end, err := own.open(stop, private)
+
+	modules := splitList(o.modules)
+	if o.privateState.Manager != "" {
+		api, stop, err := privateapi.Start(ctx, client, o.privateState)
 		if err != nil {
 			return err
 		}
-		defer end()
+		defer stop()
+		api.FreeGas, api.AllowUnprotected = o.freeGas, o.allowUnprotected
+		api.Register(table)
+		modules = append(modules, "quorumkit")
 	}
-	local, err := listenUnix(*socket)
+	socket, err := server.ListenUnix(o.socket)
 	if err != nil {
 		return err
 	}
-	defer local.Close()
-	go serveSocket(local, &service{geth: backend, rules: newRules(ownModules, *freeGas, own)})
-	if *graphQL {
-		if front.graphQL, err = proxyGraphQL(backend); err != nil {
+	defer socket.Close()
+	go server.ServeSocket(socket, table, modules)
+	if o.graphQL {
+		if err := port.EnableGraphQL(ctx, client); err != nil {
 			return err
 		}
 	}
-	if waitUntil(stop, func() bool { return *openOnce == "" || exists(*openOnce) }) {
-		front.open.Store(true)
+	if waitUntil(ctx, func() bool { return o.openOnce == "" || exists(o.openOnce) }) {
+		port.Open()
 		fmt.Printf("INFO ready at http://%s\n", listener.Addr())
-		<-stop.Done()
+		<-ctx.Done()
 	}
 	return nil
 }
 
-// splitList returns the items of a list separated by commas.
 func splitList(text string) []string {
-	return strings.FieldsFunc(text, func(char rune) bool { return char == ',' })
+	return strings.FieldsFunc(text, func(r rune) bool { return r == ',' })
 }
 
-// waitUntil returns true once the condition holds, and false if the program is to stop before.
-func waitUntil(stop context.Context, holds func() bool) bool {
-	for !holds() {
+// waitUntil returns true once the condition holds, or false if ctx is done first.
+func waitUntil(ctx context.Context, condition func() bool) bool {
+	for !condition() {
 		select {
-		case <-stop.Done():
+		case <-ctx.Done():
 			return false
-		case <-time.After(lookEvery):
+		case <-time.After(pollInterval):
 		}
 	}
 	return true
 }
 
-func exists(file string) bool {
-	_, err := os.Stat(file)
+func exists(path string) bool {
+	_, err := os.Stat(path)
 	return err == nil
-}
-
-// listenUnix opens a socket that only this user can connect to.
-func listenUnix(path string) (net.Listener, error) {
-	defer syscall.Umask(syscall.Umask(0o177))
-	return net.Listen("unix", path)
 }

@@ -11,37 +11,37 @@ import (
 
 // Queue sends a request at once unless enough messages are on their way; then the request waits, and shares the next message
 // with others. Requests in different lanes never wait for each other.
-type Queue[Request, Answer any] struct {
-	// Send answers requests of one lane, in their order.
-	Send   func(context.Context, []Request) ([]Answer, error)
-	AtOnce int           // messages of a lane
-	Most   int           // requests in a message
-	Within time.Duration // for a shared message, which does not end when one of its callers leaves
+type Queue[Request, Response any] struct {
+	// Send sends requests of one lane, and returns their responses in the same order.
+	Send        func(context.Context, []Request) ([]Response, error)
+	MaxInFlight int           // messages of a lane
+	MaxSize     int           // requests in a message
+	Timeout     time.Duration // for a shared message, which does not end when one of its callers leaves
 
-	lock  sync.Mutex
-	lanes map[string]*lane[Request, Answer]
+	mu    sync.Mutex
+	lanes map[string]*lane[Request, Response]
 }
 
-type lane[Request, Answer any] struct {
+type lane[Request, Response any] struct {
 	sending int
-	waiting []*waiter[Request, Answer]
+	waiting []*waiter[Request, Response]
 }
 
-type waiter[Request, Answer any] struct {
-	ctx     context.Context
-	request Request
-	answer  Answer
-	done    chan error
+type waiter[Request, Response any] struct {
+	ctx      context.Context
+	request  Request
+	response Response
+	done     chan error
 }
 
-// Ask returns the answer to a request. A request is not sent if `ctx` ends while it waits.
-func (q *Queue[Request, Answer]) Ask(ctx context.Context, lane string, request Request) (answer Answer, err error) {
+// Do returns the response to a request. A request is not sent if `ctx` ends while it waits.
+func (q *Queue[Request, Response]) Do(ctx context.Context, lane string, request Request) (response Response, err error) {
 	if w := q.join(ctx, lane, request); w != nil {
 		select {
 		case err = <-w.done:
-			return w.answer, err
+			return w.response, err
 		case <-ctx.Done():
-			return answer, ctx.Err()
+			return response, ctx.Err()
 		}
 	}
 	defer func() {
@@ -49,38 +49,38 @@ func (q *Queue[Request, Answer]) Ask(ctx context.Context, lane string, request R
 			go q.sendWaiting(lane, next)
 		}
 	}()
-	answers, err := q.send(ctx, []Request{request})
-	return answers[0], err
+	responses, err := q.send(ctx, []Request{request})
+	return responses[0], err
 }
 
 // join returns nil if the caller is to send the request itself.
-func (q *Queue[Request, Answer]) join(ctx context.Context, name string, request Request) *waiter[Request, Answer] {
-	q.lock.Lock()
-	defer q.lock.Unlock()
+func (q *Queue[Request, Response]) join(ctx context.Context, name string, request Request) *waiter[Request, Response] {
+	q.mu.Lock()
+	defer q.mu.Unlock()
 	if q.lanes == nil {
-		q.lanes = map[string]*lane[Request, Answer]{}
+		q.lanes = map[string]*lane[Request, Response]{}
 	}
 	l := q.lanes[name]
 	if l == nil {
-		l = new(lane[Request, Answer])
+		l = new(lane[Request, Response])
 		q.lanes[name] = l
 	}
-	if l.sending < q.AtOnce {
+	if l.sending < q.MaxInFlight {
 		l.sending++
 		return nil
 	}
-	w := &waiter[Request, Answer]{ctx: ctx, request: request, done: make(chan error, 1)}
+	w := &waiter[Request, Response]{ctx: ctx, request: request, done: make(chan error, 1)}
 	l.waiting = append(l.waiting, w)
 	return w
 }
 
 // next returns the requests of the caller's next message. Without any, the caller's turn to send ends.
-func (q *Queue[Request, Answer]) next(name string) (next []*waiter[Request, Answer]) {
-	q.lock.Lock()
-	defer q.lock.Unlock()
+func (q *Queue[Request, Response]) next(name string) (next []*waiter[Request, Response]) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
 	l := q.lanes[name]
 	taken := 0
-	for ; taken < len(l.waiting) && len(next) < q.Most; taken++ {
+	for ; taken < len(l.waiting) && len(next) < q.MaxSize; taken++ {
 		if w := l.waiting[taken]; w.ctx.Err() == nil {
 			next = append(next, w)
 		}
@@ -94,30 +94,30 @@ func (q *Queue[Request, Answer]) next(name string) (next []*waiter[Request, Answ
 	return next
 }
 
-func (q *Queue[Request, Answer]) sendWaiting(lane string, waiting []*waiter[Request, Answer]) {
+func (q *Queue[Request, Response]) sendWaiting(lane string, waiting []*waiter[Request, Response]) {
 	for ; waiting != nil; waiting = q.next(lane) {
 		requests := make([]Request, len(waiting))
 		for i, w := range waiting {
 			requests[i] = w.request
 		}
-		ctx, cancel := context.WithTimeout(context.Background(), q.Within)
-		answers, err := q.send(ctx, requests)
+		ctx, cancel := context.WithTimeout(context.Background(), q.Timeout)
+		responses, err := q.send(ctx, requests)
 		cancel()
 		for i, w := range waiting {
-			w.answer = answers[i]
+			w.response = responses[i]
 			w.done <- err
 		}
 	}
 }
 
-// send returns an answer for each request, empty after an error.
-func (q *Queue[Request, Answer]) send(ctx context.Context, requests []Request) ([]Answer, error) {
-	answers, err := q.Send(ctx, requests)
-	if err == nil && len(answers) != len(requests) {
-		err = fmt.Errorf("%d answers to %d requests", len(answers), len(requests))
+// send returns a response for each request, empty after an error.
+func (q *Queue[Request, Response]) send(ctx context.Context, requests []Request) ([]Response, error) {
+	responses, err := q.Send(ctx, requests)
+	if err == nil && len(responses) != len(requests) {
+		err = fmt.Errorf("%d responses to %d requests", len(responses), len(requests))
 	}
 	if err != nil {
-		return make([]Answer, len(requests)), err
+		return make([]Response, len(requests)), err
 	}
-	return answers, nil
+	return responses, nil
 }

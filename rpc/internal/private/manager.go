@@ -55,7 +55,7 @@ func newManager(socket string) *manager {
 	}
 	transport := &http.Transport{DialContext: dial, MaxIdleConnsPerHost: mostIdle, IdleConnTimeout: idleFor}
 	m := &manager{http: http.Client{Transport: transport, Timeout: managerTimeout}}
-	m.sends = combine.Queue[outgoing, []byte]{Send: m.sendAll, AtOnce: sendsAtOnce, Most: sentTogether, Within: managerTimeout}
+	m.sends = combine.Queue[outgoing, []byte]{Send: m.sendAll, MaxInFlight: sendsAtOnce, MaxSize: sentTogether, Timeout: managerTimeout}
 	return m
 }
 
@@ -99,7 +99,7 @@ func (m *manager) payloads(ctx context.Context, names [][]byte) ([]*sealed, erro
 // is away delays no others.
 func (m *manager) send(ctx context.Context, payload []byte, from string, to []string) ([]byte, error) {
 	if len(payload) <= longestShared {
-		return m.sends.Ask(ctx, from+" "+strings.Join(to, " "), outgoing{payload, from, to})
+		return m.sends.Do(ctx, from+" "+strings.Join(to, " "), outgoing{payload, from, to})
 	}
 	hashes, err := m.sendAll(ctx, []outgoing{{payload, from, to}})
 	if err != nil {

@@ -1,0 +1,224 @@
+// Package methods decides how each JSON-RPC request is answered.
+//
+// A [Table] lists the methods that this program checks, changes or answers itself; geth answers all others. HTTP, batches,
+// WebSocket, the unix socket and GraphQL's mutation all use the same table.
+package methods
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"time"
+
+	"quorumkit.invalid/rpc/internal/geth"
+	"quorumkit.invalid/rpc/internal/jsonrpc"
+)
+
+const maxMethodLength = 2048 // as in geth
+
+// A Handler answers a request, and may take a while. It can return [ErrPass].
+type Handler func(context.Context) (result any, err error)
+
+// ErrPass is returned by a [Handler] that leaves the request to the method's next route, or to geth.
+var ErrPass = errors.New("the request is passed on")
+
+// A Route looks at a request, and returns its handler or the reason to refuse it. It returns nil, nil to leave the request to
+// the method's next route, or to geth, and may change the parameters first. It must not block.
+type Route func(*jsonrpc.Request) (Handler, error)
+
+// A Method is an entry of a [Table].
+type Method struct {
+	Route Route
+	// Amend returns the response that the client gets in place of geth's. start is when the client's message arrived.
+	Amend func(ctx context.Context, req *jsonrpc.Request, response []byte, start time.Time) []byte
+	// Concurrent is set if requests do not affect each other, so that neighbours in a batch can run concurrently.
+	Concurrent bool
+	// Private is set if Route handles private fields. All other methods refuse a request with such a field.
+	Private bool
+	// Module is the API module that enables the method, if that is not the prefix of its name.
+	Module string
+}
+
+// A Table maps method names to methods. It must not be changed while it serves requests.
+type Table struct {
+	geth       *geth.Client
+	methods    map[string]entry
+	hasPrivate bool
+}
+
+// entry merges the methods that were added under one name.
+type entry struct {
+	Method
+	routes []Route
+}
+
+// Clone returns a copy of the table, to which other methods can be added.
+func (t *Table) Clone() *Table {
+	return &Table{geth: t.geth, methods: maps.Clone(t.methods), hasPrivate: t.hasPrivate}
+}
+
+// Add adds a method. If the name is in the table already, the new route is asked before the earlier routes, and the new Amend
+// is called after the earlier Amend.
+func (t *Table) Add(name string, m Method) {
+	e := t.methods[name]
+	if m.Route != nil {
+		e.routes = append([]Route{m.Route}, e.routes...)
+	}
+	if earlier := e.Amend; earlier == nil {
+		e.Amend = m.Amend
+	} else if m.Amend != nil {
+		e.Amend = func(ctx context.Context, req *jsonrpc.Request, response []byte, start time.Time) []byte {
+			return m.Amend(ctx, req, earlier(ctx, req, response, start), start)
+		}
+	}
+	if m.Module != "" {
+		e.Module = m.Module
+	}
+	e.Concurrent = e.Concurrent || m.Concurrent
+	e.Private = e.Private || m.Private
+	t.hasPrivate = t.hasPrivate || m.Private
+	t.methods[name] = e
+}
+
+// Answer returns the response to a request from a client that may use these API modules. It returns nil for a notification.
+func (t *Table) Answer(ctx context.Context, req *jsonrpc.Request, modules []string) []byte {
+	start := time.Now()
+	handler, err := t.resolve(req, modules)
+	response := run(ctx, req, handler, err)
+	if response == nil {
+		response = t.amend(ctx, req, t.forward(ctx, req), start)
+	}
+	if req.IsNotification() {
+		return nil
+	}
+	return response
+}
+
+// resolve checks a request and returns its handler. It returns nil, nil if geth is to answer.
+func (t *Table) resolve(req *jsonrpc.Request, modules []string) (Handler, error) {
+	if !req.IsValid() {
+		return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidRequest, "invalid request")
+	}
+	if len(req.Method) > maxMethodLength {
+		return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidRequest, "method name too long: %d > %d", len(req.Method), maxMethodLength)
+	}
+	e := t.methods[req.Method]
+	if !e.Private {
+		if err := refusePrivate(req, t.hasPrivate); err != nil {
+			return nil, err
+		}
+	}
+	module := e.Module
+	if module == "" {
+		module = moduleOf(req.Method)
+	}
+	if module != "rpc" && !slices.Contains(modules, module) {
+		return nil, jsonrpc.Errorf(jsonrpc.CodeMethodNotFound, "the method %s does not exist/is not available", req.Method)
+	}
+	// These methods exist in, or list, every module.
+	routes := e.routes
+	switch {
+	case req.Method == "rpc_modules":
+		return Constant(t.versions(modules))(req)
+	case strings.HasSuffix(req.Method, "_subscribe"):
+		routes = append(slices.Clip(routes), t.subscribe)
+	case strings.HasSuffix(req.Method, "_unsubscribe"):
+		routes = append(slices.Clip(routes), unsubscribe)
+	}
+	return firstHandler(req, routes)
+}
+
+// firstHandler asks the routes in order. If the handler that it returns passes, the remaining routes are asked.
+func firstHandler(req *jsonrpc.Request, routes []Route) (Handler, error) {
+	for i, route := range routes {
+		handler, err := route(req)
+		if err != nil {
+			return nil, err
+		}
+		if handler == nil {
+			continue
+		}
+		return func(ctx context.Context) (any, error) {
+			if result, err := handler(ctx); err != ErrPass {
+				return result, err
+			}
+			next, err := firstHandler(req, routes[i+1:])
+			if err != nil {
+				return nil, err
+			}
+			if next == nil {
+				return nil, ErrPass
+			}
+			return next(ctx)
+		}, nil
+	}
+	return nil, nil
+}
+
+// run returns the response for the outcome of resolve, or nil if geth is to answer.
+func run(ctx context.Context, req *jsonrpc.Request, handler Handler, err error) (response []byte) {
+	if err != nil {
+		return req.Response(nil, err)
+	}
+	if handler == nil {
+		return nil
+	}
+	defer func() {
+		// As in geth, a panic in one request must not end the program.
+		if reason := recover(); reason != nil {
+			fmt.Printf("ERROR %s crashed: %v\n%s\n", req.Method, reason, debug.Stack())
+			response = req.Response(nil, jsonrpc.Errorf(jsonrpc.CodeInternal, "method handler crashed"))
+		}
+	}()
+	result, err := handler(ctx)
+	if err == ErrPass {
+		return nil
+	}
+	return req.Response(result, err)
+}
+
+// forward returns geth's response, or the error that prevented it.
+func (t *Table) forward(ctx context.Context, req *jsonrpc.Request) []byte {
+	response, err := t.geth.Do(ctx, req)
+	if err != nil {
+		return req.Response(nil, err)
+	}
+	return response
+}
+
+func (t *Table) amend(ctx context.Context, req *jsonrpc.Request, response []byte, start time.Time) []byte {
+	if amend := t.methods[req.Method].Amend; amend != nil && response != nil && ctx.Err() == nil {
+		return amend(ctx, req, response, start)
+	}
+	return response
+}
+
+// versions returns the result of rpc_modules.
+func (t *Table) versions(modules []string) map[string]string {
+	versions := map[string]string{"rpc": "1.0"}
+	for _, module := range modules {
+		versions[module] = "1.0"
+	}
+	for name, e := range t.methods {
+		if slices.Contains(modules, e.Module) {
+			versions[moduleOf(name)] = "1.0"
+		}
+	}
+	return versions
+}
+
+func moduleOf(method string) string {
+	module, _, _ := strings.Cut(method, "_")
+	return module
+}
+
+// Constant returns a route that answers every request with result.
+func Constant(result any) Route {
+	return func(*jsonrpc.Request) (Handler, error) {
+		return func(context.Context) (any, error) { return result, nil }, nil
+	}
+}

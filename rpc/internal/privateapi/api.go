@@ -1,0 +1,123 @@
+// Package privateapi has the JSON-RPC methods for private transactions and contracts. Each method passes a request on to geth
+// if nothing private is concerned.
+package privateapi
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/types"
+
+	"quorumkit.invalid/rpc/internal/geth"
+	"quorumkit.invalid/rpc/internal/jsonrpc"
+	"quorumkit.invalid/rpc/internal/methods"
+	"quorumkit.invalid/rpc/internal/private"
+)
+
+// executor is the part of [private.Executor] that the methods use.
+type executor interface {
+	Status() private.Status
+	Block() uint64
+	Wait(ctx context.Context, block uint64) error
+	Seal(ctx context.Context, t *private.Transaction, from string, to []string) ([]byte, error)
+	PartiesOfNew(ctx context.Context, from string, to []string) ([]string, error)
+	SealSigned(ctx context.Context, signed *types.Transaction, to []string) error
+	Payload(ctx context.Context, hash []byte) (*private.Transaction, error)
+	Contract(a common.Address) (parties []string, isPrivate bool)
+	Code(a common.Address, block uint64) ([]byte, error)
+	Storage(a common.Address, slot common.Hash, block uint64) (common.Hash, error)
+	Call(ctx context.Context, t *private.Transaction, block uint64) (*private.Result, error)
+	Receipt(tx common.Hash) (*private.Receipt, error)
+	Creation(a common.Address) (*common.Hash, error)
+	Logs(ctx context.Context, from, to uint64, addresses []common.Address, topics [][]common.Hash) ([]*types.Log, error)
+	Blocks(ctx context.Context) <-chan private.Block
+	Extensions() ([]private.Extension, error)
+}
+
+// API holds the state of the private methods.
+type API struct {
+	// FreeGas is set if the chain's gas price is 0.
+	FreeGas bool
+	// AllowUnprotected is set if clients may publish transactions without a chain ID. geth itself accepts them in any case,
+	// because the signed private transactions of GoQuorum's clients have no chain ID.
+	AllowUnprotected bool
+
+	executor
+	geth    *geth.Client
+	turns   turns
+	filters logFilters
+	public  publicContracts
+}
+
+// Start starts to run private transactions; geth must be up. stop returns once the private state is closed.
+func Start(ctx context.Context, client *geth.Client, settings private.Settings) (api *API, stop func(), err error) {
+	executor, err := private.Open(settings)
+	if err != nil {
+		return nil, nil, fmt.Errorf("private transactions: %w", err)
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		// Public transactions continue without the executor.
+		if err := executor.Run(ctx); err != nil && ctx.Err() == nil {
+			fmt.Printf("ERROR private transactions stopped: %v\n", err)
+		}
+	}()
+	return &API{executor: executor, geth: client}, func() {
+		cancel()
+		<-done
+		executor.Close()
+	}, nil
+}
+
+// Register adds the private methods to a table.
+func (api *API) Register(table *methods.Table) {
+	for name, method := range map[string]methods.Method{
+		"eth_sendTransaction":           {Route: api.sendTransaction},
+		"eth_signTransaction":           {Route: api.signTransaction},
+		"eth_fillTransaction":           {Route: api.fillTransaction, Concurrent: true},
+		"eth_sendRawTransaction":        {Route: api.sendRaw},
+		"eth_sendRawTransactionSync":    {Route: api.sendRaw},
+		"eth_sendRawPrivateTransaction": {Route: api.sendRawPrivate},
+
+		"eth_call":         {Route: api.call, Concurrent: true},
+		"eth_estimateGas":  {Route: api.estimateGas, Concurrent: true},
+		"eth_getCode":      {Route: api.code, Concurrent: true},
+		"eth_getStorageAt": {Route: api.storageAt, Concurrent: true},
+
+		"eth_getTransactionReceipt":        {Route: api.transactionReceipt, Concurrent: true},
+		"eth_getPrivateTransactionReceipt": {Route: api.privateReceipt, Concurrent: true},
+		"eth_getBlockReceipts":             {Route: api.blockReceipts},
+		"eth_getPrivateTransactionByHash":  {Route: api.privateTransaction},
+		"eth_getQuorumPayload":             {Route: api.payload},
+
+		"eth_getLogs":          {Route: api.getLogs},
+		"eth_newFilter":        {Route: api.newFilter},
+		"eth_getFilterChanges": {Route: api.filterChanges},
+		"eth_getFilterLogs":    {Route: api.filterLogs},
+		"eth_uninstallFilter":  {Route: api.uninstallFilter},
+		"eth_subscribe":        {Route: api.subscribeLogs},
+
+		"eth_getContractPrivacyMetadata":  {Route: api.privacyMetadata},
+		"eth_getPrivacyPrecompileAddress": {Route: methods.Constant(private.MarkerAddress)},
+		"eth_getPSI":                      {Route: methods.Constant("private")}, // GoQuorum's name of a node's only private state
+		"quorumkit_privateStatus":         {Route: api.status},
+
+		// A client that can send private transactions can also extend private contracts.
+		"quorumExtension_extendContract":                {Route: api.extendContract, Module: "eth"},
+		"quorumExtension_approveExtension":              {Route: api.approveExtension, Module: "eth"},
+		"quorumExtension_cancelExtension":               {Route: api.cancelExtension, Module: "eth"},
+		"quorumExtension_getExtensionStatus":            {Route: api.routeExtension(extensionStatus), Module: "eth"},
+		"quorumExtension_activeExtensionContracts":      {Route: api.activeExtensions, Module: "eth"},
+		"quorumExtension_generateExtensionApprovalUuid": {Route: api.routeExtension(approvalUuid), Module: "eth"},
+	} {
+		method.Private = true
+		table.Add(name, method)
+	}
+}
+
+func (api *API) status(*jsonrpc.Request) (methods.Handler, error) {
+	return func(context.Context) (any, error) { return api.Status(), nil }, nil
+}

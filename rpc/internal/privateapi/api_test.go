@@ -1,0 +1,277 @@
+package privateapi
+
+import (
+	"context"
+	"encoding/base64"
+	"fmt"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/core/vm"
+	"github.com/gorilla/websocket"
+	"github.com/tidwall/gjson"
+
+	"quorumkit.invalid/rpc/internal/geth"
+	"quorumkit.invalid/rpc/internal/methods"
+	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/rpctest"
+)
+
+const secret = "5ec2e7"
+
+var (
+	alice    = common.HexToAddress("0xa11ce00000000000000000000000000000000000")
+	contract = common.HexToAddress("0xc000000000000000000000000000000000000001")
+	public   = common.HexToAddress("0xb000000000000000000000000000000000000001")
+	markerTx = common.HexToHash("0x01")
+	keys     = []string{key(1), key(2), key(3)}
+)
+
+func key(number byte) string {
+	return base64.StdEncoding.EncodeToString(slices.Repeat([]byte{number}, keyLength))
+}
+
+// fakeExecutor knows one private contract. It has run the blocks up to `block`.
+type fakeExecutor struct {
+	sync.Mutex
+	block   uint64
+	born    uint64 // the block that created the contract
+	sealed  []private.Transaction
+	from    string
+	signed  *types.Transaction
+	refused map[uint64]error // by nonce: payloads that the transaction manager does not take, once
+	calls   []private.Transaction
+	at      uint64
+	result  private.Result
+	needs   uint64 // gas of a call
+	receipt *private.Receipt
+	logs    []*types.Log
+	blocks  chan private.Block
+
+	extensions []private.Extension
+	creation   *common.Hash
+}
+
+func (x *fakeExecutor) Status() private.Status {
+	return private.Status{Block: x.Block(), Contracts: 1}
+}
+
+func (x *fakeExecutor) Block() uint64 {
+	x.Lock()
+	defer x.Unlock()
+	return x.block
+}
+
+func (x *fakeExecutor) run(block uint64) {
+	x.Lock()
+	defer x.Unlock()
+	x.block = block
+}
+
+func (x *fakeExecutor) Wait(ctx context.Context, block uint64) error {
+	for block > x.Block() && ctx.Err() == nil {
+		time.Sleep(time.Millisecond)
+	}
+	return ctx.Err()
+}
+
+func (x *fakeExecutor) Seal(_ context.Context, t *private.Transaction, from string, to []string) ([]byte, error) {
+	time.Sleep(time.Millisecond) // others are sealed meanwhile
+	x.Lock()
+	defer x.Unlock()
+	if err := x.refused[t.Nonce]; err != nil {
+		delete(x.refused, t.Nonce)
+		return nil, err
+	}
+	t.Parties = to
+	x.sealed, x.from = append(x.sealed, *t), from
+	return payloadHash(t.Nonce), nil
+}
+
+func (x *fakeExecutor) PartiesOfNew(_ context.Context, _ string, to []string) ([]string, error) {
+	return append([]string{keys[0]}, to...), nil
+}
+
+func (x *fakeExecutor) SealSigned(_ context.Context, signed *types.Transaction, to []string) error {
+	x.signed = signed
+	return nil
+}
+
+func payloadHash(nonce uint64) []byte {
+	return slices.Repeat([]byte{byte(nonce) + 1}, payloadHashLength)
+}
+
+func (x *fakeExecutor) Payload(_ context.Context, hash []byte) (*private.Transaction, error) {
+	for i := range x.sealed {
+		if string(payloadHash(x.sealed[i].Nonce)) == string(hash) {
+			return &x.sealed[i], nil
+		}
+	}
+	return nil, nil
+}
+
+func (x *fakeExecutor) Contract(a common.Address) ([]string, bool) {
+	return keys, a == contract && x.Block() >= x.born
+}
+
+func (x *fakeExecutor) Code(_ common.Address, block uint64) ([]byte, error) {
+	x.at = block
+	return []byte{0x60}, nil
+}
+
+func (x *fakeExecutor) Storage(_ common.Address, slot common.Hash, block uint64) (common.Hash, error) {
+	x.at = block
+	return slot, nil
+}
+
+func (x *fakeExecutor) Call(_ context.Context, t *private.Transaction, block uint64) (*private.Result, error) {
+	x.calls, x.at = append(x.calls, *t), block
+	if t.Gas < x.needs {
+		return &private.Result{Err: vm.ErrOutOfGas}, nil
+	}
+	return &x.result, nil
+}
+
+func (x *fakeExecutor) Receipt(tx common.Hash) (*private.Receipt, error) { return x.receipt, nil }
+
+func (x *fakeExecutor) Creation(common.Address) (*common.Hash, error) { return x.creation, nil }
+
+func (x *fakeExecutor) Logs(_ context.Context, from, to uint64, addresses []common.Address, _ [][]common.Hash) ([]*types.Log, error) {
+	var found []*types.Log
+	for _, tc := range x.logs {
+		if from <= tc.BlockNumber && tc.BlockNumber <= to && (len(addresses) == 0 || slices.Contains(addresses, tc.Address)) {
+			found = append(found, tc)
+		}
+	}
+	return found, nil
+}
+
+func (x *fakeExecutor) Extensions() ([]private.Extension, error) { return x.extensions, nil }
+
+func (x *fakeExecutor) Blocks(context.Context) <-chan private.Block { return x.blocks }
+
+// servingPrivate starts a node with private transactions, whose geth is at block 9.
+func servingPrivate(t *testing.T) (*rpctest.FakeGeth, *fakeExecutor, *httptest.Server) {
+	fake := rpctest.StartGeth(t)
+	fake.Results = func(method, params string) string {
+		switch method {
+		case "eth_blockNumber":
+			return `"result":"0x9"`
+		case "eth_getCode":
+			if strings.Contains(params, strings.ToLower(public.Hex())) {
+				return `"result":"0x61"`
+			}
+			return `"result":"0x"`
+		case "eth_getTransactionCount":
+			if strings.Contains(params, lower(contract)) {
+				return `"result":"0x0"`
+			}
+			return `"result":"0x5"`
+		case "eth_sendTransaction", "eth_sendRawTransaction":
+			return fmt.Sprintf(`"result":"%v"`, markerTx)
+		}
+		return ""
+	}
+	executionTimeout = 20 * time.Millisecond
+	x := &fakeExecutor{block: 9, refused: map[uint64]error{}, blocks: make(chan private.Block, 9)}
+	return fake, x, serve(t, fake, x)
+}
+
+// serve starts a server with the private methods of an executor.
+func serve(t *testing.T, fake *rpctest.FakeGeth, x executor) *httptest.Server {
+	client := geth.NewClient(fake.Path)
+	table := methods.NewTable(client, true)
+	(&API{executor: x, geth: client, FreeGas: true}).Register(table)
+	return rpctest.Serve(t, rpctest.Config(table))
+}
+
+func transaction(more string) string {
+	return fmt.Sprintf(`[{"from":"%v","data":"0x60%s"%s}]`, alice, secret, more)
+}
+
+var privately = fmt.Sprintf(`,"gas":"0x5000","gasPrice":"0x0","privateFor":["%s","%s"]`, keys[1], keys[2])
+
+func TestPrivateRequestsOverWebSocket(t *testing.T) {
+	_, x, port := servingPrivate(t)
+	x.result.Return = []byte{42}
+	conn, _, err := websocket.DefaultDialer.Dial("ws"+strings.TrimPrefix(port.URL, "http"), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	conn.SetReadDeadline(time.Now().Add(10 * time.Second))
+	toContract := fmt.Sprintf(`{"jsonrpc":"2.0","id":3,"method":"eth_call","params":[{"to":"%v"}]}`, contract)
+	for _, tc := range []struct{ message, response string }{
+		{`{"jsonrpc":"2.0","id":1,"method":"eth_sendTransaction","params":` + transaction(privately) + "}", markerTx.Hex()},
+		{toContract, `"id":3,"result":"0x2a"`},
+		{"[" + rpctest.Request(2, "eth_a", "[]") + "," + toContract + "]", `"result":"eth_a"},{"jsonrpc":"2.0","id":3,"result":"0x2a"}]`},
+	} {
+		conn.WriteMessage(websocket.TextMessage, []byte(tc.message))
+		if _, text, err := conn.ReadMessage(); err != nil || !strings.Contains(string(text), tc.response) {
+			t.Errorf("%s: %s %v", tc.message, text, err)
+		}
+	}
+}
+
+// meetingExecutor seals no payload before it has been given all that it expects.
+type meetingExecutor struct {
+	fakeExecutor
+	expected atomic.Int32
+	met      chan struct{}
+}
+
+func (x *meetingExecutor) Seal(ctx context.Context, t *private.Transaction, _ string, _ []string) ([]byte, error) {
+	if x.expected.Add(-1) == 0 {
+		close(x.met)
+	}
+	select {
+	case <-x.met:
+	case <-ctx.Done():
+	}
+	return payloadHash(t.Nonce), ctx.Err()
+}
+
+func TestBatchSealsPayloadsConcurrently(t *testing.T) {
+	fake := rpctest.StartGeth(t)
+	fake.Results = func(_, params string) string { return `"result":` + params }
+	x := &meetingExecutor{met: make(chan struct{})}
+	x.expected.Store(3)
+	port := serve(t, fake, x)
+	batch := rpctest.Request(9, "eth_before", "[]")
+	for i := range 3 {
+		batch += "," + rpctest.Request(i, "eth_fillTransaction", transaction(fmt.Sprintf(`%s,"nonce":"0x%d"`, privately, i)))
+	}
+	_, text := rpctest.Post(t, port.URL, "["+batch+","+rpctest.Request(8, "eth_after", "[]")+"]")
+	if gjson.Get(text, "#.id").Raw != "[9,0,1,2,8]" || gjson.Get(text, "#.result.0.nonce").Raw != `["0x0","0x1","0x2"]` {
+		t.Error(text)
+	}
+	if got := fake.Methods(); got != "eth_before "+strings.Repeat("eth_fillTransaction ", 3)+"eth_after" {
+		t.Error(got)
+	}
+}
+
+func TestBatchKeepsTransactionOrder(t *testing.T) {
+	fake, _, port := servingPrivate(t)
+	var batch []string
+	for i := range 20 {
+		more := fmt.Sprintf(`,"nonce":"0x%x"`, i)
+		if i%5 > 1 {
+			more += privately
+		}
+		batch = append(batch, rpctest.Request(i, "eth_sendTransaction", transaction(more)))
+	}
+	rpctest.Post(t, port.URL, "["+strings.Join(batch, ",")+"]")
+	sent := fake.ParamsOf("eth_sendTransaction")
+	for i := range batch {
+		if gjson.Get(sent[i], "0.nonce").Str != fmt.Sprintf("0x%x", i) || strings.Contains(sent[i], secret) == (i%5 > 1) {
+			t.Error(i, sent[i])
+		}
+	}
+}

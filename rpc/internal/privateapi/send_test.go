@@ -1,0 +1,136 @@
+package privateapi
+
+import (
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/ethereum/go-ethereum/common/hexutil"
+
+	"quorumkit.invalid/rpc/internal/rpctest"
+)
+
+func TestPrivateTransactionsAreSealedAndMarked(t *testing.T) {
+	fake, x, port := servingPrivate(t)
+	if response := rpctest.Call(t, port, "eth_sendTransaction", transaction(privately+`,"privacyFlag":3`)); response != fmt.Sprintf(`"result":"%v"`, markerTx) {
+		t.Fatal(response)
+	}
+	sealed := x.sealed[0]
+	if hex.EncodeToString(sealed.Data) != "60"+secret || sealed.Nonce != 5 || sealed.Gas != 0x5000 || sealed.From != alice ||
+		!slices.Equal(sealed.Parties, keys[1:]) {
+		t.Error(sealed)
+	}
+	marker := fmt.Sprintf(`[{"data":"%v","from":"%s","gas":"0x9c40","nonce":"0x5","to":"0x000000000000000000000000000000000000007a"}]`,
+		hexutil.Bytes(payloadHash(5)), strings.ToLower(alice.Hex()))
+	if got := fake.ParamsOf("eth_sendTransaction"); len(got) != 1 || got[0] != marker {
+		t.Error(got)
+	}
+
+	rpctest.Call(t, port, "eth_fillTransaction", transaction(privately+`,"nonce":"0x8"`))
+	if got := fake.ParamsOf("eth_fillTransaction"); len(got) != 1 || !strings.Contains(got[0], `"nonce":"0x8"`) || x.sealed[1].Nonce != 8 {
+		t.Error(got, x.sealed)
+	}
+}
+
+// However a request is written, geth never gets the data of a transaction with private fields.
+func TestPrivateDataIsNeverPublished(t *testing.T) {
+	fake, _, port := servingPrivate(t)
+	ofKey := fmt.Sprintf(`"privateFor":["%s"]`, keys[1])
+	for _, tc := range []string{
+		`"method":"eth_sendTransaction","params":[{DATA,"PRIVATEFOR":["k"]}]`,
+		`"method":"eth_sendTransaction","params":[{DATA,"privateFor":null}]`,
+		`"method":"eth_sendTransaction","params":[{DATA,"privateFor":"k"}]`,
+		`"method":"eth_sendTransaction","params":[{DATA,"privateFor":["k"]}]`,
+		`"method":"eth_sendTransaction","params":[{DATA,"privateFrom":"k"}]`,
+		`"method":"eth_sendTransaction","params":[{DATA,"privacyFlag":3}]`,
+		`"method":"eth_sendTransaction","params":[{DATA,"privacyFlag":2,KEY}]`,
+		`"method":"eth_sendTransaction","params":[{DATA,"mandatoryFor":["k"],KEY}]`,
+		`"method":"eth_sendTransaction","params":[{DATA,"privacyGroupId":"k",KEY}]`,
+		`"method":"eth_sendTransaction","params":[{DATA,"value":"0x1",KEY}]`,
+		`"method":"eth_sendTransaction","params":[{DATA,KEY,"privateFor":null}]`,
+		`"method":"eth_sendTransaction","params":[{DATA},{KEY}]`,
+		`"method":"eth_sendTransaction","params":[{DATA,"tx":{KEY}}]`,
+		`"method":"eth_sendTransaction","params":{DATA,KEY}`,
+		`"method":"eth_sendTransaction","params":[{DATA}],"Params":[{KEY}]`,
+		`"method":"eth_sendTransaction","params":[{DATA,KEY}],"params":[{DATA}]`,
+		`"method":"eth_sendTransaction","Method":"eth_blockNumber","params":[{DATA,"privateFrom":"k"}]`,
+		`"method":"eth_send\u0054ransaction","params":[{DATA,"privat\u0065From":"k"}]`,
+		`"method":"eth_signTransaction","params":[{DATA,KEY}]`,
+		`"method":"eth_signTransaction","params":[{DATA,"privateFrom":"k"}]`,
+		`"method":"personal_sendTransaction","params":[{DATA,KEY}]`,
+		`"method":"eth_sendRawTransaction","params":["0x5ec2e7",{KEY}]`,
+		`"method":"eth_sendTransactionAsync","params":[{DATA,KEY}]`,
+		`"method":"eea_sendRawTransaction","params":["0x5ec2e7"]`,
+		`"method":"eth_sendTransaction","params":[{DATA,"to":"` + contract.Hex() + `"}]`,
+		`"method":"eth_sendTransaction","params":[{DATA,"input":null,"TO":"` + contract.Hex() + `"}]`,
+	} {
+		text := strings.ReplaceAll(strings.ReplaceAll(tc, "DATA", `"data":"0x605ec2e7"`), "KEY", ofKey)
+		message := `{"jsonrpc":"2.0","id":1,` + text + "}"
+		for _, message := range []string{message, "[" + message + "]"} {
+			if _, response := rpctest.Post(t, port.URL, message); !strings.Contains(response, `"error"`) {
+				t.Errorf("%s: %s", tc, response)
+			}
+		}
+	}
+	for _, tc := range fake.Requests() {
+		if strings.Contains(string(tc.Params), secret) {
+			t.Errorf("geth got %s %s", tc.Method, tc.Params)
+		}
+	}
+	if rpctest.Call(t, port, "eth_sendTransaction", transaction(`,"input":null`)); !strings.Contains(fmt.Sprint(fake.ParamsOf("eth_sendTransaction")), secret) {
+		t.Error("a public transaction was not sent")
+	}
+}
+
+func TestConcurrentTransactionsGetDistinctNonces(t *testing.T) {
+	fake, x, port := servingPrivate(t)
+	x.refused[8], x.refused[12] = errors.New("a party is away"), errors.New("a party is away")
+	var all sync.WaitGroup
+	responses := make(chan string, 20)
+	for range 20 {
+		all.Go(func() { responses <- rpctest.Call(t, port, "eth_sendTransaction", transaction(privately)) })
+	}
+	all.Wait()
+	close(responses)
+	failed := 0
+	for response := range responses {
+		if strings.Contains(response, "a party is away; nothing was sent") {
+			failed++
+		}
+	}
+	var nonces []string
+	for _, tc := range fake.ParamsOf("eth_sendTransaction") {
+		var markers []struct {
+			Nonce string
+			Data  hexutil.Bytes
+		}
+		json.Unmarshal([]byte(tc), &markers)
+		nonces = append(nonces, markers[0].Nonce)
+		if nonce := hexutil.MustDecodeUint64(markers[0].Nonce); string(payloadHash(nonce)) != string(markers[0].Data) {
+			t.Errorf("nonce %d has another payload", nonce)
+		}
+	}
+	// The fake geth tells the same nonce whenever it is asked, as nobody waits for the first.
+	if failed != 2 || len(nonces) != 18 || nonces[0] != "0x5" {
+		t.Error(failed, nonces)
+	}
+}
+
+func TestTakenNonceIsReplaced(t *testing.T) {
+	fake, x, port := servingPrivate(t)
+	others := fake.Results
+	fake.Results = func(method, params string) string {
+		if method == "eth_sendTransaction" && strings.Contains(params, `"nonce":"0x5"`) {
+			return `"error":{"code":-32000,"message":"nonce too low: next nonce 6, tx nonce 5"}`
+		}
+		return others(method, params)
+	}
+	if response := rpctest.Call(t, port, "eth_sendTransaction", transaction(privately)); !strings.Contains(response, "result") || x.sealed[1].Nonce != 6 {
+		t.Error(response, x.sealed)
+	}
+}

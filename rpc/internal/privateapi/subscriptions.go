@@ -1,0 +1,98 @@
+package privateapi
+
+import (
+	"context"
+
+	"github.com/ethereum/go-ethereum/eth/filters"
+
+	"quorumkit.invalid/rpc/internal/geth"
+	"quorumkit.invalid/rpc/internal/jsonrpc"
+	"quorumkit.invalid/rpc/internal/methods"
+	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/subscription"
+)
+
+// subscribeLogs answers eth_subscribe for logs. geth's own subscription would send only public logs.
+func (api *API) subscribeLogs(req *jsonrpc.Request) (methods.Handler, error) {
+	var kind string
+	query := new(filters.FilterCriteria)
+	if req.DecodeParams(&kind, query) != nil || kind != "logs" {
+		return nil, nil // geth reports what is wrong with the query
+	}
+	return func(ctx context.Context) (any, error) {
+		if err := subscription.Check(ctx); err != nil {
+			return nil, err
+		}
+		// geth checks the query and chooses the ID.
+		checked, err := api.geth.Subscribe(ctx, req)
+		if err != nil {
+			return nil, err
+		}
+		checked.Close()
+		cursor, err := api.newLogCursor(ctx, query)
+		if err != nil {
+			return nil, err
+		}
+		newHeads, _ := jsonrpc.NewRequest("eth_subscribe", "newHeads")
+		heads, err := api.geth.Subscribe(ctx, newHeads)
+		if err != nil {
+			return nil, err
+		}
+		subscription.Start(ctx, "eth", checked.ID, func(ctx context.Context, notify func(any)) error {
+			return api.streamLogs(ctx, cursor, heads, notify)
+		})
+		return checked.ID, nil
+	}, nil
+}
+
+// streamLogs sends the logs of each new block, and the changes to private logs that the client has received already.
+func (api *API) streamLogs(ctx context.Context, cursor *logCursor, heads *geth.Subscription, notify func(any)) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	newHead, failed := make(chan struct{}, 1), make(chan error, 1)
+	go func() {
+		failed <- heads.Run(ctx, func(any) {
+			select {
+			case newHead <- struct{}{}:
+			default:
+			}
+		})
+	}()
+	highest, blocks := api.Block(), api.Blocks(ctx)
+	for {
+		var head uint64
+		select {
+		case err := <-failed:
+			return err
+		case <-newHead:
+			var err error
+			if head, err = api.geth.BlockNumber(ctx); err != nil {
+				return err
+			}
+		case block, ok := <-blocks:
+			if !ok {
+				return ctx.Err()
+			}
+			// A block is undone, and runs again, when a payload arrives late. Its public logs do not change.
+			if block.Number <= highest && block.Number < cursor.nextPrivate && cursor.covers(block.Number) {
+				for _, log := range block.Logs {
+					if private.Matches(log, cursor.query.Addresses, cursor.query.Topics) {
+						notify(log)
+					}
+				}
+			}
+			highest = max(highest, block.Number)
+			if block.Removed {
+				continue
+			}
+			head = block.Number
+		}
+		logs, err := cursor.advance(ctx, head)
+		if err != nil {
+			return err
+		}
+		for _, log := range logs {
+			notify(log)
+		}
+	}
+}

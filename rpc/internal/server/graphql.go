@@ -1,0 +1,136 @@
+package server
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"net/url"
+	"strings"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
+	"github.com/graph-gophers/graphql-go"
+
+	"quorumkit.invalid/rpc/internal/geth"
+	"quorumkit.invalid/rpc/internal/jsonrpc"
+	"quorumkit.invalid/rpc/internal/methods"
+)
+
+const (
+	graphQLPath        = "/graphql"
+	maxGraphQLBodySize = 5 << 20 // as in geth
+	maxGraphQLDepth    = 20      // as in geth
+)
+
+// mutationSchema is the part of geth's schema (graphql/schema.go) that sends transactions.
+const mutationSchema = `
+	scalar Bytes
+	scalar Bytes32
+	schema { query: Query mutation: Mutation }
+	type Query {}
+	type Mutation { sendRawTransaction(data: Bytes!): Bytes32! }
+`
+
+// EnableGraphQL serves geth's GraphQL. It must be called before [Server.Open].
+//
+// geth serves GraphQL only over HTTP, so it is told to open a port on loopback, without any module that sends transactions.
+func (s *Server) EnableGraphQL(ctx context.Context, client *geth.Client) error {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return err
+	}
+	address := listener.Addr().(*net.TCPAddr)
+	listener.Close()
+	// A port is open already if only this program was restarted.
+	if err = client.Call(ctx, new(any), "admin_stopHTTP"); err == nil {
+		err = client.Call(ctx, new(any), "admin_startHTTP", "127.0.0.1", address.Port, "", "web3", "localhost")
+	}
+	if err != nil {
+		return fmt.Errorf("GraphQL: %w", err)
+	}
+	s.graphQL = newGraphQLProxy(&url.URL{Scheme: "http", Host: address.String()}, s.config.Table("/"))
+	return nil
+}
+
+// graphQLProxy forwards queries to geth. It runs the mutation sendRawTransaction itself, as eth_sendRawTransaction.
+type graphQLProxy struct {
+	target    *url.URL
+	mutations *graphql.Schema
+}
+
+type graphQLRequest struct {
+	Query         string          `json:"query"`
+	OperationName string          `json:"operationName"`
+	Variables     json.RawMessage `json:"variables"`
+}
+
+func newGraphQLProxy(target *url.URL, table *methods.Table) *graphQLProxy {
+	return &graphQLProxy{target, graphql.MustParseSchema(mutationSchema, &mutationResolver{table}, graphql.MaxDepth(maxGraphQLDepth))}
+}
+
+func (p *graphQLProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxGraphQLBodySize))
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusRequestEntityTooLarge)
+		return
+	}
+	proxy := &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) {
+		r.SetURL(p.target)
+		r.Out.Host = r.In.Host // geth checks it
+	}}
+	if len(body) > 0 {
+		var req graphQLRequest
+		if err := json.Unmarshal(body, &req); err != nil {
+			http.Error(w, err.Error(), http.StatusBadRequest)
+			return
+		}
+		// A name in GraphQL has no other spelling, so a document without this text sends nothing.
+		if mutation := req; strings.Contains(req.Query, "sendRawTransaction") {
+			// geth gets an empty query in its place, to check the host name and to set the CORS headers.
+			req = graphQLRequest{Query: "{__typename}"}
+			r.Header.Del("Accept-Encoding")
+			proxy.ModifyResponse = func(response *http.Response) error { return p.mutate(r.Context(), mutation, response) }
+		}
+		body, _ = json.Marshal(req)
+	}
+	r.Body, r.ContentLength, r.TransferEncoding = io.NopCloser(bytes.NewReader(body)), int64(len(body)), nil
+	proxy.ServeHTTP(w, r)
+}
+
+// mutate runs a mutation and puts its result into geth's response, unless geth has refused the client.
+func (p *graphQLProxy) mutate(ctx context.Context, req graphQLRequest, response *http.Response) error {
+	if response.StatusCode != http.StatusOK {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, geth.RequestTimeout)
+	defer cancel()
+	var variables map[string]any
+	json.Unmarshal(req.Variables, &variables) // Exec reports missing variables
+	result := p.mutations.Exec(ctx, req.Query, req.OperationName, variables)
+	for _, err := range result.Errors {
+		response.StatusCode = http.StatusBadRequest
+		if strings.HasSuffix(err.Message, `on type "Query".`) {
+			err.Message += " Send sendRawTransaction in a document without queries."
+		}
+	}
+	body, err := json.Marshal(result)
+	response.Body.Close()
+	response.Body, response.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
+	response.Header.Del("Content-Length")
+	return err
+}
+
+type mutationResolver struct{ table *methods.Table }
+
+func (m *mutationResolver) SendRawTransaction(ctx context.Context, args struct{ Data hexutil.Bytes }) (hash common.Hash, err error) {
+	req, err := jsonrpc.NewRequest("eth_sendRawTransaction", args.Data)
+	if err == nil {
+		err = jsonrpc.DecodeResult(m.table.Answer(ctx, req, []string{"eth"}), &hash)
+	}
+	return hash, err
+}
