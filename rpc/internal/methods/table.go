@@ -119,6 +119,11 @@ func (t *Table) resolve(req *jsonrpc.Request, modules []string) (Handler, error)
 	if module != "rpc" && !slices.Contains(modules, module) {
 		return nil, jsonrpc.Errorf(jsonrpc.CodeMethodNotFound, "the method %s does not exist/is not available", req.Method)
 	}
+	if len(e.routes) > 0 {
+		if err := checkParamCount(req); err != nil {
+			return nil, err
+		}
+	}
 	// These methods exist in, or list, every module.
 	routes := e.routes
 	switch {
