@@ -6,6 +6,7 @@ import asyncio
 import json
 import shutil
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -134,7 +135,8 @@ def test_a_dry_run_tells_it_and_changes_nothing(
     assert said("remove", "node6") == f"node6: would be stopped, and kept in {kept / 'node6'}"
     assert "node3 is running" in said("replace", "node3", code=1)
     platform.put({"node3": "stopped", "node4": "stopped"})
-    assert "blocks need 2" in said("remove", "node2", code=1)
+    assert "a change needs 3 votes" in said("remove", "node2", "--force", code=1)
+    platform.put({"node4": "running"})
     assert said("remove", "2", "--force") == f"node2: would be voted out, stopped, and kept in {kept / 'node2'}"
     assert json.loads(said("remove", "node6", "--json"))["node"] == "node6"
     assert said("replace", "node3") == (
@@ -432,3 +434,97 @@ def test_who_is_needed_is_not_denied(
         parse_spec({"name": "bank", "nodes": {"validators": 4, "denied": [5]}})
     with pytest.raises(SpecError, match="denied: at least one node"):
         parse_spec({"name": "bank", "nodes": {"validators": 1, "denied": [1]}})
+
+
+def refused(capsys: pytest.CaptureFixture[str], bank: tuple[NetworkDirectory, Here], command: str) -> str:
+    """Returns the error of a command that must be the same with --dry-run, and must change nothing."""
+    directory, platform = bank
+
+    def files() -> dict[Path, bytes]:
+        return {
+            path: path.read_bytes() for path in directory.path.rglob("*") if path.is_file() and path.suffix != ".lock"
+        }
+
+    before, errors = files(), []
+    platform.calls.clear()
+    for more in (["--dry-run"], []):
+        assert run([*command.split(), *more]) in (1, 2)
+        errors.append(capsys.readouterr().err)
+    assert errors[0] == errors[1]
+    assert "--force" not in errors[0]
+    assert files() == before
+    assert {call if isinstance(call, str) else call[1] for call in platform.calls} <= {"node_validators"}
+    return errors[0]
+
+
+@pytest.mark.parametrize(
+    ("command", "reason"),
+    [
+        ("node replace node3", "node3 cannot be replaced: 2 of 4 validators are up, but blocks need 3"),
+        ("node replace node6", "node6 cannot be replaced: 2 of 4 validators are up, but blocks need 3"),
+        ("node remove node3 --force", "a change needs 3 votes, but only 2 of 4 validators can vote"),
+        ("validators remove node3 --force", "a change needs 3 votes"),
+        ("validators add node5", "a change needs 3 votes"),
+        ("members allow node6", "node6 is not allowed: 2 of 4 validators are up"),
+    ],
+)
+def test_commands_refuse_at_once_without_enough_validators(bank, capsys, command: str, reason: str) -> None:
+    bank[1].put(dict.fromkeys(["node3", "node4", "node6"], "failed"))
+    assert reason in refused(capsys, bank, command)
+
+
+@pytest.mark.parametrize("identities", ["generated", "exchanged"])
+def test_one_of_two_validators_is_not_replaced(bank, capsys, identities: str) -> None:
+    directory, platform = bank
+    directory.spec.write_bytes(spec_to_yaml(directory.read_spec().model_copy(update={"identities": identities})))
+    del platform.chain.validators[2:]
+    platform.put({"node2": "stopped"})
+    look = platform.look
+
+    async def without_its_keys() -> list[Any]:
+        return [replace(each, account="") if each.name == "node2" else each for each in await look()]
+
+    platform.look = without_its_keys
+    error = refused(capsys, bank, "node replace node2")
+    assert "1 of 2 validators are up, but blocks need 2" in error
+    assert "quorumkit restore FILE --node node2" in error
+
+
+@pytest.mark.parametrize("command", ["node add", "node remove node5", "node replace node6", "members deny node5"])
+@pytest.mark.parametrize("damage", ["lost validator", "lost key", "edited genesis"])
+def test_commands_refuse_at_once_if_the_files_cannot_be_updated(bank, capsys, command: str, damage: str) -> None:
+    directory, platform = bank
+    platform.put({"node6": "stopped"})
+    if damage == "lost validator":
+        shutil.rmtree(directory.node("node2"))
+    elif damage == "lost key":
+        (directory.node("node2") / "data/geth/nodekey").unlink()
+    else:
+        directory.spec.write_bytes(spec_to_yaml(directory.read_spec().model_copy(update={"chain_id": 777001})))
+    assert ("chain_id" if damage == "edited genesis" else "node2") in refused(capsys, bank, command)
+
+
+def test_replace_starts_a_stopped_validator_whose_vote_it_needs(bank) -> None:
+    bank[1].put({"node3": "stopped", "node4": "stopped"})
+    assert run(["node", "replace", "node3"]) == 0
+    assert sorted(bank[1].chain.names) == ["node1", "node2", "node3", "node4"]
+
+
+def test_a_denied_node_is_not_replaced(bank, capsys) -> None:
+    directory, platform = bank
+    write_nodes(directory, NodesSpec(validators=4, observers=2, denied=(5,)))
+    platform.put({"node5": "removed"})
+    assert "quorumkit members allow node5" in refused(capsys, bank, "node replace node5")
+
+
+def test_of_two_lost_validators_one_is_removed_and_then_the_other_replaced(bank, capsys) -> None:
+    directory, platform = bank
+    platform.chain.validators += [platform.chain.of["node5"], platform.chain.of["node6"]]
+    for name in ("node2", "node3"):
+        shutil.rmtree(directory.node(name))
+        platform.put({name: "failed"})
+    assert "quorumkit node remove node3" in refused(capsys, bank, "node replace node2")
+    assert run(["node", "remove", "node3"]) == 0
+    assert run(["node", "replace", "node2"]) == 0
+    assert sorted(platform.chain.names) == ["node1", "node2", "node4", "node5", "node6"]
+    assert "node3" not in {peer.name for peer in read_record(directory.node("node1")).peers}

@@ -295,3 +295,12 @@ def test_a_lost_identity_is_voted_out_of_four_that_were_three() -> None:
     lost = chain.of["node3"]
     asyncio.run(replace_validator(platform, "node4", [lost], silent))
     assert chain.names == ["node1", "node2", "node4"]
+
+
+@pytest.mark.parametrize("force", [False, True])
+def test_bft_refuses_to_remove_one_of_four_validators_before_any_vote(force: bool) -> None:
+    network, platform, _ = network_of(5, consensus={"kind": "bft"})
+    with pytest.raises(NodeError, match=r"node4 is not removed: .* so bft keeps at least 4") as refused:
+        changed(network, platform, "node5", "node4", admits=False, force=force)
+    assert "--force" not in str(refused.value.hint)
+    assert voters(platform) == []

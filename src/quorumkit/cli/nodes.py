@@ -53,7 +53,7 @@ def replace(name: str, directory: NetworkDirectory, through: Path | None, dry_ru
     quorumkit node replace node3
     docker compose exec node1 quorumkit node replace node3
     """
-    from quorumkit.operations.members import approve_identity, nodes_to_ask, outcome, sign_alone
+    from quorumkit.operations.members import approve_identity, check_approval, nodes_to_ask, outcome, sign_alone
     from quorumkit.operations.network import full_name
     from quorumkit.platforms.nodes import OpenNetwork
 
@@ -67,6 +67,8 @@ def replace(name: str, directory: NetworkDirectory, through: Path | None, dry_ru
             _replace_lost(directory, name, dry_run=dry_run, as_json=as_json)
             return
         name = full_name(spec, name)  # from the spec, as the node's record may be lost too
+        network = OpenNetwork(directory, spec)
+        asyncio.run(check_approval(network, name))
         if dry_run:
             signers = nodes_to_ask(spec, name)
             if as_json:
@@ -75,7 +77,7 @@ def replace(name: str, directory: NetworkDirectory, through: Path | None, dry_ru
                 print_line(f"{name}: would ask {', '.join(signers)} to sign for its new identity")
             return
         with ProgressLine(quiet=as_json) as progress:
-            collected = asyncio.run(approve_identity(OpenNetwork(directory, spec), name, progress))
+            collected = asyncio.run(approve_identity(network, name, progress))
     if as_json:
         print_json(collected.to_json())
     else:

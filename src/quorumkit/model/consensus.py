@@ -56,6 +56,12 @@ class Consensus(Protocol):
     survives_full_disk: bool
     """Whether a node recovers automatically from a full disk once there is space."""
 
+    max_validators: int | None
+    """Largest number of validators that votes can reach; None if there is no limit."""
+
+    protected_size: int
+    """Number of validators at which votes can remove no validator."""
+
     spec_fields: tuple[str, ...]
     """Fields of the spec's `consensus` that apply to this kind, without `kind` itself."""
 
@@ -113,6 +119,8 @@ class Bft:
     votes_on_addresses = False
     long_extra_data = False
     survives_full_disk = True
+    max_validators: int | None = 100
+    protected_size = 4
     spec_fields: tuple[str, ...] = ("period", "empty_blocks")
 
     def blocks_on_demand(self, spec: ConsensusSpec) -> bool:
@@ -158,6 +166,8 @@ class IstanbulConsensus:
     votes_on_addresses = True
     long_extra_data = True
     survives_full_disk = True
+    max_validators: int | None = None
+    protected_size = 1
     spec_fields: tuple[str, ...] = ("period", "epoch", "request_timeout")
 
     def blocks_on_demand(self, spec: ConsensusSpec) -> bool:
@@ -257,6 +267,8 @@ class Raft:
     votes_on_addresses = False
     long_extra_data = True
     survives_full_disk = False
+    max_validators: int | None = None
+    protected_size = 1
     spec_fields: tuple[str, ...] = ("raft_block_time",)
 
     def blocks_on_demand(self, spec: ConsensusSpec) -> bool:
@@ -298,6 +310,8 @@ class Clique:
     votes_on_addresses = True
     long_extra_data = True
     survives_full_disk = True
+    max_validators: int | None = None
+    protected_size = 1
     spec_fields: tuple[str, ...] = ("period", "epoch")
 
     def blocks_on_demand(self, spec: ConsensusSpec) -> bool:

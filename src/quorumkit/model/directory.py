@@ -470,16 +470,16 @@ def ensure_spec(directory: NetworkDirectory, spec: NetworkSpec) -> None:
     note_edits(directory, spec)
 
 
-def write_nodes(directory: NetworkDirectory, nodes: NodesSpec) -> NetworkSpec:
+def write_nodes(directory: NetworkDirectory, nodes: NodesSpec, *, dry_run: bool = False) -> NetworkSpec:
     """Writes the numbers and lists of nodes to the spec: see `write_fields`."""
     counts = {"nodes.validators": nodes.validators, "nodes.observers": nodes.observers}
     lists = {f"nodes.{name}": [*getattr(nodes, name)] or None for name in ("removed", "denied")}
-    return write_fields(directory, {**counts, **lists})
+    return write_fields(directory, {**counts, **lists}, dry_run=dry_run)
 
 
-def write_fields(directory: NetworkDirectory, fields: Mapping[str, Any]) -> NetworkSpec:
+def write_fields(directory: NetworkDirectory, fields: Mapping[str, Any], *, dry_run: bool = False) -> NetworkSpec:
     """Changes fields of the spec, by dotted path, and keeps the rest of the file as the user wrote it. None removes a
-    field. The caller must hold the directory's lock.
+    field. The caller must hold the directory's lock. `dry_run` only checks the change, and returns the changed spec.
 
     Raises:
         SpecError: the file's YAML cannot be edited automatically; the hint names the change to make.
@@ -506,7 +506,8 @@ def write_fields(directory: NetworkDirectory, fields: Mapping[str, Any]) -> Netw
             f"{directory.spec}: its YAML cannot be edited automatically",
             hint=f"edit the file yourself and set {changes}",
         )
-    write_atomic(directory.spec, text.getvalue().encode())
+    if not dry_run:
+        write_atomic(directory.spec, text.getvalue().encode())
     return written
 
 

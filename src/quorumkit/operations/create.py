@@ -29,7 +29,7 @@ from quorumkit.model.directory import (
     with_last_runtime,
 )
 from quorumkit.model.drift import check_drift, differences
-from quorumkit.model.network import Network, NodeEndpoints, node_name, plan
+from quorumkit.model.network import Network, NodeEndpoints, node_name, node_names, plan
 from quorumkit.model.node_keys import (
     ExtraKeys,
     PublicIdentity,
@@ -171,6 +171,19 @@ def generate(
     return network
 
 
+def check_files(directory: NetworkDirectory, spec: NetworkSpec, *, replaced: str | None = None) -> None:
+    """Checks that `generate` would accept the spec and the existing keys. Writes nothing.
+
+    Raises:
+        CorruptFileError, GenesisMismatchError: see `generate`.
+    """
+    _check_spec(directory, spec)
+    _check_lost(directory, spec, replaced)
+    for node in (directory.node(name) for name in node_names(spec) if name != replaced):
+        if (node / RECORD_NAME).exists():
+            check_identity(node, read_record(node).identity, spec.engine_profile.further_keys)
+
+
 def _check_spec(directory: NetworkDirectory, spec: NetworkSpec) -> None:
     """Checks that the spec still matches the genesis of an existing chain. Call it before writing any file."""
     if directory.genesis.exists() and _has_chain(directory, spec):
@@ -204,20 +217,30 @@ def _identities(
     remove_leftovers(directory.nodes)
     ordinals = spec.nodes.ordinals
     missing = [ordinal for ordinal in ordinals if not directory.node(node_name(ordinal)).exists()]
-    if missing and directory.genesis.exists():
-        # New keys cannot replace the lost keys of a validator that the genesis names. A validator that was just added
-        # to the spec is nobody's peer yet, and changes the genesis.
-        known = _peers_of(directory, [node_name(ordinal) for ordinal in ordinals if ordinal not in missing])
-        lost = [node_name(o) for o in missing if o <= spec.nodes.validators and node_name(o) in known - {replaced}]
-        if lost:
-            raise CorruptFileError(
-                f"{directory.nodes}: {', '.join(lost)} {'is' if len(lost) == 1 else 'are'} gone, "
-                "and the genesis names the validator's account",
-                hint=f"restore the directory from a backup, or replace the node: quorumkit node replace {lost[0]}"
-                f"{directory.as_option}",
-            )
+    _check_lost(directory, spec, replaced)
     made = _make_nodes(directory, missing, spec, progress)
     return [made.get(ordinal) or _identity_on_disk(directory.node(node_name(ordinal)), spec) for ordinal in ordinals]
+
+
+def lost_validators(directory: NetworkDirectory, spec: NetworkSpec, *, replaced: str | None = None) -> list[str]:
+    """Returns the validators of the genesis whose directories are gone, except the node `replaced`. A validator that
+    was just added to the spec is not lost: it is nobody's peer yet, and changes the genesis."""
+    missing = [name for name in node_names(spec) if name != replaced and not directory.node(name).exists()]
+    if not missing or not directory.genesis.exists():
+        return []
+    known = _peers_of(directory, [name for name in node_names(spec) if name not in (*missing, replaced)])
+    return [name for name in missing if name in known and int(name.removeprefix("node")) <= spec.nodes.validators]
+
+
+def _check_lost(directory: NetworkDirectory, spec: NetworkSpec, replaced: str | None) -> None:
+    """Refuses to create new keys for a lost validator that the genesis names, unless it is the node `replaced`."""
+    if lost := lost_validators(directory, spec, replaced=replaced):
+        way = "remove the node: quorumkit node remove" if replaced else "replace the node: quorumkit node replace"
+        raise CorruptFileError(
+            f"{directory.nodes}: {', '.join(lost)} {'is' if len(lost) == 1 else 'are'} gone, "
+            "and the genesis names the validator's account",
+            hint=f"restore the directory from a backup, or {way} {lost[0]}{directory.as_option}",
+        )
 
 
 def _peers_of(directory: NetworkDirectory, names: Iterable[str]) -> set[str]:

@@ -25,19 +25,24 @@ from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_sections import NodesSpec
 from quorumkit.operations.admission import rejoin_raft, remove_from_raft, wait_until_synced
-from quorumkit.operations.bootstrap import record_nodes, start_exchange
-from quorumkit.operations.create import write_network
+from quorumkit.operations.bootstrap import check_spec, record_nodes, reported_identity, start_exchange
+from quorumkit.operations.create import check_files, lost_validators, write_network
 from quorumkit.operations.network import find_node, full_name, no_such_node, running_network
 from quorumkit.operations.node_requests import ask_program, validators_seen_by
 from quorumkit.operations.validators import (
+    START_VALIDATORS,
+    WITNESSED,
     Candidate,
     ValidatorOverview,
     candidate_of,
     change_validators,
+    halt_reason,
     load_validators,
     preview_change,
+    replacement_obstacle,
 )
-from quorumkit.operations.waiting import SYNC_TIMEOUT, wait_until_status
+from quorumkit.operations.verify import always_parties
+from quorumkit.operations.waiting import SYNC_TIMEOUT, wait_for_statuses, wait_until_status
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.files import private_directory
 from quorumkit.util.reporting import Progress
@@ -72,9 +77,23 @@ def add_places(directory: NetworkDirectory, count: int, *, dry_run: bool = False
         further = max(0, count - len(unmade))
         nodes = spec.nodes
         wanted = nodes.model_copy(update={"observers": nodes.observers + further})
+        _check_change(directory, write_nodes(directory, wanted, dry_run=True) if further else spec)
         if further:
-            spec = spec.model_copy(update={"nodes": wanted}) if dry_run else write_nodes(directory, wanted)
+            spec = write_nodes(directory, wanted, dry_run=dry_run)
         return [*unmade, *node_names(spec)[len(node_names(spec)) - further :]][:count]
+
+
+def _check_change(directory: NetworkDirectory, spec: NetworkSpec, *, replaced: str | None = None) -> None:
+    """Checks that `apply_nodes` can apply a changed spec, before a command changes anything.
+
+    Raises:
+        CorruptFileError: keys of a node are lost or damaged.
+        GenesisMismatchError: the spec no longer matches the genesis.
+    """
+    if spec.identities == "generated":
+        check_files(directory, spec, replaced=replaced)
+    else:
+        check_spec(directory, spec)
 
 
 async def remove_node(
@@ -91,10 +110,15 @@ async def remove_node(
     """
     spec = directory.read_spec()
     name = node_name(int(name)) if name.isdecimal() else name
-    voted_out = False
+    voted_out, is_last = False, True
     if name in node_names(spec):
         _check_removable(directory, spec, name)
         network = await running_network(directory, spec)
+        remaining = write_nodes(directory, without(spec.nodes, int(name.removeprefix("node"))), dry_run=True)
+        # If several validators are lost, they are removed one by one, and the last command updates the other nodes.
+        is_last = directory.node(name).exists() or not lost_validators(directory, remaining)
+        if is_last:
+            _check_change(directory, remaining)
         candidate = seated_candidate(network.plan, await load_validators(network), name)
         voted_out = candidate is not None
         if dry_run and candidate:
@@ -114,7 +138,7 @@ async def remove_node(
     kept = None
     if spec.identities == "generated":
         kept = _removed_path(directory, name) if dry_run else _move_to_removed(directory, name)
-    if not dry_run:
+    if is_last and not dry_run:
         await apply_nodes(directory, progress)
     return RemovedNode(name, voted_out, str(kept) if kept else None)
 
@@ -127,6 +151,11 @@ def _check_removable(directory: NetworkDirectory, spec: NetworkSpec, name: str) 
     if len(names) == 1:
         raise UsageError(
             f"{name} is the last node", hint=f"remove the network: quorumkit destroy{directory.as_argument}"
+        )
+    if name in always_parties(spec):
+        raise UsageError(
+            f"{name} is a party of every new private contract",
+            hint=f"take it out of transaction_manager.always_for in {directory.spec} first",
         )
     if spec.identities == "exchanged" and (name != names[-1] or not spec.nodes.observers):
         raise UsageError(
@@ -173,14 +202,14 @@ async def tell_each(
 
 
 async def replace_lost(
-    directory: NetworkDirectory, name: str, progress: Progress, *, force: bool = False, dry_run: bool = False
+    directory: NetworkDirectory, name: str, progress: Progress, *, dry_run: bool = False
 ) -> RemovedNode:
     """Gives new keys to a node that lost its own, under its old name. If its old identity is a validator, votes the new
     one in and then the old one out. Keeps what remains of the directory. `dry_run` only returns the expected result.
 
     Raises:
         UsageError: there is no such node, or it cannot be replaced.
-        NodeError: the node is running, so it still has its keys.
+        NodeError: the node is running, so it still has its keys; or too few other validators run.
         NotRunningError: the network does not run.
         WaitTimeoutError: the new node is not in sync in time; and see `change_validators`.
     """
@@ -188,20 +217,26 @@ async def replace_lost(
     name = full_name(spec, name)
     network = await running_network(directory, spec)
     address_of = consensus_of(spec.consensus.kind).validator_address
-    seated = (await load_validators(network)).chain.addresses
+    overview = await load_validators(network, blocks=WITNESSED)
+    seated = overview.chain.addresses
     present = _recorded(directory.node(name))
     # From its peers' records, if its own is lost.
     known = [node.identity for node in network.plan.nodes if node.name == name]
     former = {address_of(one).lower() for one in (*_former(directory, spec, name), *known)}
     old = (former | ({address_of(present).lower()} if present else set())) & seated
+    has_new_keys = present is not None and bool(old - {address_of(present).lower()})  # from a killed command
+    if present and has_new_keys:
+        old.discard(address_of(present).lower())
+    elif overview.states[name] == "running":
+        raise NodeError(
+            f"{name} is running, so it still has its keys",
+            hint=f"to replace them anyway, stop the node first: quorumkit node stop {name}{directory.as_option}",
+        )
+    _check_not_denied(directory, spec, name)
+    _check_replaceable(_after_start(directory, overview), name, old)
+    _check_change(directory, spec, replaced=name)
     kept = None
-    if present is None or not old - {address_of(present).lower()}:  # otherwise it already has its new keys
-        states = {status.name: status.state for status in await network.status()}
-        if states[name] == "running" and not force:
-            raise NodeError(
-                f"{name} is running, so it still has its keys",
-                hint=f"to replace them anyway, stop the node first: quorumkit node stop {name}{directory.as_option}",
-            )
+    if not (present and has_new_keys):
         if dry_run:
             is_there = directory.node(name).exists()
             return RemovedNode(name, bool(old), str(_removed_path(directory, name)) if is_there else None)
@@ -211,22 +246,62 @@ async def replace_lost(
     elif dry_run:
         return RemovedNode(name, bool(old), None, present.account)
     network = await apply_nodes(directory, progress, replaced=name)
-    old -= {candidate_of(network.plan, name, admits=False).address}
-    await replace_validator(network, name, old, progress, force=force)
+    await _wait_for_started(network, _stopped(directory, overview) - {name})
+    await replace_validator(network, name, old, progress)
     account = next(node.identity.account for node in network.plan.nodes if node.name == name)
     return RemovedNode(name, bool(old), str(kept) if kept else None, account)
 
 
-async def replace_validator(
-    network: OpenNetwork, name: str, old: Collection[str], progress: Progress, *, force: bool = False
-) -> None:
+def _stopped(directory: NetworkDirectory, overview: ValidatorOverview) -> set[str]:
+    """Returns the stopped nodes that `apply_nodes` starts again."""
+    return {name for name, state in overview.states.items() if state == "stopped" and directory.node(name).exists()}
+
+
+def _after_start(directory: NetworkDirectory, overview: ValidatorOverview) -> ValidatorOverview:
+    """Returns the overview as it is expected after `apply_nodes`."""
+    started = _stopped(directory, overview)
+    stalled = {name for name, state in overview.states.items() if started and state in ("waiting", "stalled")}
+    return replace(overview, states={**overview.states, **dict.fromkeys(started | stalled, "running")})
+
+
+async def _wait_for_started(network: OpenNetwork, names: Collection[str]) -> None:
+    """Waits until these nodes run or have failed, as their votes may be needed."""
+
+    def have_settled(statuses: Sequence[NodeStatus]) -> bool:
+        return all(each.state in ("running", "failed", "removed") for each in statuses if each.name in names)
+
+    if names:
+        await wait_for_statuses(network, have_settled, timeout=SYNC_TIMEOUT)
+
+
+def _check_not_denied(directory: NetworkDirectory, spec: NetworkSpec, name: str) -> None:
+    if int(name.removeprefix("node")) in spec.nodes.denied:
+        raise UsageError(
+            f"{name} is denied, so it could not get in sync with new keys",
+            hint=f"allow it first: quorumkit members allow {name}{directory.as_option}",
+        )
+
+
+def _check_replaceable(overview: ValidatorOverview, name: str, old: Collection[str]) -> None:
+    """Raises:
+    NodeError: without the identities `old`, the validators make no blocks, or cannot vote the node in.
+    """
+    if reason := replacement_obstacle(overview, name, old):
+        raise NodeError(
+            f"{name} cannot be replaced: {reason}",
+            hint=f"start the stopped validators, or restore the node's backup: quorumkit restore FILE --node {name}",
+        )
+
+
+async def replace_validator(network: OpenNetwork, name: str, old: Collection[str], progress: Progress) -> None:
     """Waits until a node with new keys is in sync. If its `old` identities are validators, votes the new one in, and
     then the old ones out; see `change_validators`."""
     await wait_until_synced(network, name, progress)
     if not old:
         return
     newcomer = candidate_of(network.plan, name, admits=True)
-    await change_validators(network, [newcomer], progress, admits=True, force=force)
+    _check_replaceable(await load_validators(network, blocks=WITNESSED), name, old)
+    await change_validators(network, [newcomer], progress, admits=True, force=True)
     lost = [Candidate(f"{name}'s old identity", address) for address in old]
     # Remove the lost validators even if that lowers fault tolerance, as from four to three: nobody has their keys.
     await change_validators(network, lost, progress, admits=False, force=True)
@@ -325,7 +400,7 @@ async def set_peer_access(
     Raises:
         UsageError: there is no such node, it is a validator, or it cannot be denied.
         NotRunningError: the network does not run.
-        NodeError: no other node was reached.
+        NodeError: no other node was reached, or the node could not get in sync.
         WaitTimeoutError: the node is still connected, or not in sync again, after the time limit.
     """
     spec = directory.read_spec()
@@ -333,7 +408,9 @@ async def set_peer_access(
     name = find_node(network.plan, name).name
     if not allowed and await asyncio.to_thread(network.platform.needs_first_format):
         raise unknown_to_first_release(f"{name}: members deny")
-    if not allowed and seated_candidate(network.plan, await load_validators(network), name):
+    overview = await load_validators(network)
+    is_validator = seated_candidate(network.plan, overview, name) is not None
+    if not allowed and is_validator:
         raise UsageError(
             f"{name} is a validator, and the others would miss its votes",
             hint=f"vote it out first: quorumkit validators remove {name}{directory.as_option}",
@@ -342,6 +419,8 @@ async def set_peer_access(
     is_written = (ordinal not in spec.nodes.denied) == allowed
     status = next(one for one in await network.status() if one.name == name)
     is_so = is_written and (status.ready if allowed else _is_out(status))
+    if not is_so:
+        _check_access_change(directory, overview, name, allowed=allowed, is_validator=is_validator)
     if dry_run:
         return AccessChange(name, allowed, changed=not is_so)
     if not is_so:
@@ -370,18 +449,34 @@ async def set_peer_access(
     return AccessChange(name, allowed, changed=not is_so, untold=untold)
 
 
+def _check_access_change(
+    directory: NetworkDirectory, overview: ValidatorOverview, name: str, *, allowed: bool, is_validator: bool
+) -> None:
+    """Checks that a node can be allowed or denied now."""
+    spec = _write_denied(directory, int(name.removeprefix("node")), allowed=allowed, dry_run=True)
+    _check_change(directory, spec)
+    # An allowed node waits for a block, and raft changes its members with a block.
+    needs_blocks = allowed or consensus_of(spec.consensus.kind).has_fixed_addresses
+    expected = _after_start(directory, overview) if allowed and spec.identities == "generated" else overview
+    if needs_blocks and not is_validator and (reason := halt_reason(expected)):
+        raise NodeError(f"{name} is not {'allowed' if allowed else 'denied'}: {reason}", hint=START_VALIDATORS)
+    other_states = {state for each, state in overview.states.items() if each != name}
+    if spec.identities == "exchanged" and other_states == {"stopped"}:
+        raise NodeError(f"{name}: no other node runs", hint=f"start them: quorumkit up{directory.as_argument}")
+
+
 def _is_out(status: NodeStatus) -> bool:
     return status.state == "removed" and not status.peers
 
 
-def _write_denied(directory: NetworkDirectory, ordinal: int, *, allowed: bool) -> NetworkSpec:
+def _write_denied(directory: NetworkDirectory, ordinal: int, *, allowed: bool, dry_run: bool = False) -> NetworkSpec:
     """Writes the denied node to the spec, or removes it. Returns the spec."""
     with locked(directory):
         spec = directory.read_spec()
         denied = set(spec.nodes.denied) - {ordinal} if allowed else {*spec.nodes.denied, ordinal}
         if denied == set(spec.nodes.denied):
             return spec
-        return write_nodes(directory, spec.nodes.model_copy(update={"denied": tuple(sorted(denied))}))
+        return write_nodes(directory, spec.nodes.model_copy(update={"denied": tuple(sorted(denied))}), dry_run=dry_run)
 
 
 async def allow_again(directory: NetworkDirectory, names: Sequence[str]) -> None:
@@ -432,6 +527,34 @@ class Collected:
 
     def to_json(self) -> dict[str, Any]:
         return {**self.answer, "failures": self.failures, "validates": self.validates, "former": self.seated}
+
+
+async def check_approval(network: OpenNetwork, name: str) -> None:
+    """Checks that the validators can approve a node's new identity, and can vote it in.
+
+    Raises:
+        NotRunningError: no other node runs.
+        UsageError: the node is denied.
+        NodeError: too few validators are left, or are running.
+    """
+    directory, spec = network.directory, network.spec
+    _check_not_denied(directory, spec, name)
+    statuses = {status.name: status for status in await network.look()}
+    if all(status.state == "stopped" for each, status in statuses.items() if each != name):
+        raise NotRunningError("no other node runs", hint=f"start the network: quorumkit up{directory.as_argument}")
+    try:
+        overview = await load_validators(network, blocks=WITNESSED)
+        recorded = candidate_of(network.plan, name, admits=False).address
+    except QuorumkitError:  # the nodes can sign without their clients, and without records in this directory
+        return
+    address_of, reported = consensus_of(spec.consensus.kind).validator_address, statuses[name]
+    has_its_seat = reported.account and address_of(reported_identity(reported)).lower() == recorded
+    if has_its_seat or recorded not in overview.chain.addresses:
+        return
+    if 2 * len({*overview.running} - {recorded}) <= len(overview.chain.addresses):
+        # The signatures stay incomplete until more validators run, so only their total number matters now.
+        overview = replace(overview, states=dict.fromkeys(overview.states, "running"))
+    _check_replaceable(overview, name, [recorded])
 
 
 async def approve_identity(network: OpenNetwork, name: str, progress: Progress) -> Collected:

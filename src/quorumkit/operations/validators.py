@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncGenerator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any
 
@@ -45,6 +45,9 @@ _PROPOSE = "node_propose"
 _ON_THE_WAY = frozenset({"starting", "waiting", "syncing", "restarting"})
 """States of a node that will soon run without help."""
 _RETRY_DELAY = 1.0  # seconds
+_DOWN = frozenset({"stopped", "exchanging", "admitting", "failed", "removed"})
+"""States of a node that takes no part in consensus."""
+START_VALIDATORS = "see `quorumkit status`, and start the stopped validators"
 WITNESSED = 20
 """How many recent blocks show whether a validator runs whose node is unknown here."""
 
@@ -87,8 +90,8 @@ async def preview_change(
     """Returns the current validators, and those after the change. Changes nothing.
 
     Raises:
-        NodeError: blocks would stop, or fewer validators could fail than now. `force` allows this, except for the last
-            validator.
+        NodeError: the change cannot succeed; or blocks would stop, or fewer validators could fail than now, which
+            `force` allows.
         NotRunningError, RpcError: see `load_validators`.
     """
     before = await load_validators(network, blocks=WITNESSED)
@@ -96,11 +99,18 @@ async def preview_change(
     for candidate in candidates:
         if (candidate.address in after.chain.addresses) == admits:
             continue
+        which = "added" if admits else "removed"
         if not admits and len(after.chain.validators) == 1:
             raise NodeError(f"{candidate.name} is the last validator; without it no blocks are made")
+        if reason := _missing_votes(after, candidate, admits=admits) or halt_reason(after):
+            raise NodeError(f"{candidate.name} is not {which}: {reason}", hint=START_VALIDATORS)
+        if reason := _size_limit(after, admits=admits):
+            hint = (
+                "remove a validator first" if admits else "add another validator first: quorumkit validators add NODE"
+            )
+            raise NodeError(f"{candidate.name} is not {which}: {reason}", hint=hint)
         reason = None if force else risk(after, candidate, admits=admits)
         if reason is not None:
-            which = "added" if admits else "removed"
             comes = admits and before.states.get(candidate.name) in _ON_THE_WAY
             wait = "try again when `quorumkit status` shows it running; " if comes else ""
             raise NodeError(f"{candidate.name} is not {which}: {reason}", hint=f"{wait}--force skips this check")
@@ -255,7 +265,7 @@ class _Ballot:
                 raise NodeError(
                     f"{self._candidate.name}: a change needs {chain.needed} votes, but only {can} of "
                     f"{len(chain.addresses)} validators can vote{f': {reasons[0]}' if reasons else ''}",
-                    hint=None if reasons else "see `quorumkit status`, and start the stopped validators",
+                    hint=None if reasons else START_VALIDATORS,
                 )
             # Ask the candidate itself last, and before it the validators whose votes had no effect.
             free.sort(key=lambda one: (one == self._candidate.address, self._asked.get(one, 0.0)))
@@ -505,6 +515,55 @@ def risk(before: ValidatorOverview, candidate: Candidate, *, admits: bool) -> st
     if after.tolerated < 1 <= before.tolerated:
         return f"with {count} validators none may fail; now {before.tolerated} may"
     return None
+
+
+def halt_reason(overview: ValidatorOverview) -> str | None:
+    """Returns the reason if too many validators are known to be down for any block; else None."""
+    count = len(overview.chain.validators)
+    up = sum(overview.states.get(overview.names.get(one, "")) not in _DOWN for one in overview.chain.addresses)
+    return f"{up} of {count} validators are up, but blocks need {overview.quorum}" if up < overview.quorum else None
+
+
+def _missing_votes(overview: ValidatorOverview, candidate: Candidate, *, admits: bool) -> str | None:
+    """Returns the reason if a change cannot get enough votes, even if all other operators vote; else None."""
+    chain = overview.chain
+    voters = {*overview.running, *(chain.addresses - overview.names.keys())}
+    voters |= chain.voters_for(candidate.address, admits=admits)
+    if len(voters) >= chain.needed:
+        return None
+    return f"a change needs {chain.needed} votes, but only {len(voters)} of {len(chain.addresses)} validators can vote"
+
+
+def _size_limit(overview: ValidatorOverview, *, admits: bool) -> str | None:
+    """Returns the reason if the consensus kind allows no validator more, or no validator less; else None."""
+    consensus, count = consensus_of(overview.consensus), len(overview.chain.validators)
+    if admits and count == consensus.max_validators:
+        return f"{consensus.kind} allows at most {count} validators"
+    if not admits and count == consensus.protected_size:
+        return f"with {count - 1} validators none may fail, so {consensus.kind} keeps at least {count}"
+    return None
+
+
+def replacement_obstacle(overview: ValidatorOverview, name: str, old: Collection[str]) -> str | None:
+    """Returns the reason if the other validators cannot give the seat of the identities `old` to the node `name`, once
+    that node runs with new keys; else None."""
+    seated = [address for address, each in overview.names.items() if each == name and address not in old]
+    newcomer = Candidate(name, seated[0] if seated else NO_ACCOUNT)
+    lost = f"{name}'s old identity"
+    overview = replace(
+        overview,
+        names={**overview.names, **dict.fromkeys(old, lost), newcomer.address: name},
+        states={**overview.states, lost: "stopped", name: "running"},
+    )
+    if reason := halt_reason(overview):
+        return reason
+    if not old or newcomer.address in overview.chain.addresses:
+        return None
+    return (
+        _missing_votes(overview, newcomer, admits=True)
+        or _size_limit(overview, admits=True)
+        or risk(overview, newcomer, admits=True)
+    )
 
 
 def candidate_of(network: Network, name: str, *, admits: bool) -> Candidate:
