@@ -16,7 +16,7 @@ repos:
         types_or: [python, pyi]
       - id: reference-pages
         name: generated pages are those of the code
-        entry: .venv/bin/python -m pytest -q tests/unit/test_reference_pages.py tests/unit/test_chart_page.py
+        entry: .venv/bin/python -m pytest -q tests/unit/docs/test_reference_pages.py tests/unit/docs/test_chart_readme.py
         language: system
         files: ^(src/quorumkit/model/.*\.py|src/quorumkit/cli/|charts/quorumkit/|docs/reference/|scripts/)
         pass_filenames: false

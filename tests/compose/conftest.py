@@ -9,9 +9,9 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
 import pytest
-from projects import Bank, Built, Project, complete, quorumkit, run
 
 from support.clique import CLIQUE
+from support.compose_projects import Bank, Built, Project, complete, quorumkit, run
 
 
 def _lacks() -> str | None:

@@ -8,8 +8,8 @@ import urllib.request
 from collections.abc import Callable
 
 import pytest
-from projects import TIMEOUT, Project, docker, eventually, quorumkit
 
+from support.compose_projects import TIMEOUT, Project, docker, eventually, quorumkit
 from support.ports import free_ports
 
 pytestmark = pytest.mark.compose

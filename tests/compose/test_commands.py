@@ -12,10 +12,10 @@ import subprocess
 from itertools import pairwise
 
 import pytest
-from projects import Bank, Project, complete, eventually, quorumkit
 
 from support.commands import COMMAND
-from support.copied import copied
+from support.compose_projects import Bank, Project, complete, eventually, quorumkit
+from support.node_files import copied
 
 pytestmark = pytest.mark.compose
 

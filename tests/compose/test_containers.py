@@ -7,7 +7,8 @@ import re
 import socket
 
 import pytest
-from projects import Project
+
+from support.compose_projects import Project
 
 pytestmark = pytest.mark.compose
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import pytest
-from projects import Project, quorumkit
+
+from support.compose_projects import Project, quorumkit
 
 pytestmark = pytest.mark.compose
 

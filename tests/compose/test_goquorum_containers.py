@@ -6,8 +6,8 @@ from collections.abc import Callable
 from typing import Any
 
 import pytest
-from projects import Project
 
+from support.compose_projects import Project
 from support.goquorum import GOQUORUM, needs_goquorum
 
 pytestmark = [

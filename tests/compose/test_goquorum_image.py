@@ -9,13 +9,13 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from projects import Project, docker, run
 
 from quorumkit.engines.base import installer_of
 from quorumkit.errors import EngineError
 from quorumkit.model.engine import engine_profile
 from quorumkit.platforms.image import build_image
 from quorumkit.util.reporting import silent
+from support.compose_projects import Project, docker, run
 from support.goquorum import GOQUORUM as BINARY
 
 pytestmark = pytest.mark.compose

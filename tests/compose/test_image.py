@@ -12,10 +12,10 @@ import tarfile
 from collections.abc import Iterator
 
 import pytest
-from projects import Built, docker, quorumkit
 
 from quorumkit import __version__
 from support.clique import CLIQUE
+from support.compose_projects import Built, docker, quorumkit
 
 pytestmark = pytest.mark.compose
 

@@ -8,8 +8,8 @@ import shutil
 from collections.abc import Callable
 
 import pytest
-from projects import Project, docker, eventually, quorumkit, run
 
+from support.compose_projects import Project, docker, eventually, quorumkit, run
 from support.goquorum import GOQUORUM, needs_goquorum
 
 IMAGE = os.environ.get("QUORUMKIT_TESSERA_IMAGE")

@@ -17,12 +17,12 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from cluster import IMAGE, LOADER, NEXT_TAG, TAG, Release, command
 
 from quorumkit.engines.base import installer_of
 from quorumkit.model.engine import engine_profile
 from quorumkit.platforms.image import build_image
 from quorumkit.util.reporting import silent
+from support.cluster import IMAGE, LOADER, NEXT_TAG, TAG, Release, command
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

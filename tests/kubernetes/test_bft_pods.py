@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from cluster import Release
+from support.cluster import Release
 
 
 def test_pods_that_come_back_elsewhere_are_found_again_by_both_clients(

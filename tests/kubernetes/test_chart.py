@@ -9,13 +9,13 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster import CHART, command, template
 from ruamel.yaml import YAML
 
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.engine import all_engine_profiles
 from quorumkit.model.spec_file import parse_spec
 from quorumkit.model.spec_sections import AccountSpec
+from support.cluster import CHART, command, template
 
 GOLDEN = Path(__file__).parent / "golden"
 VALUES = sorted((CHART / "ci").glob("*-values.yaml"))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 
-from cluster import Release, eventually
+from support.cluster import Release, eventually
 
 
 def test_four_nodes_are_verified_by_helm_test_and_go_on(release: Release, default_tag: str) -> None:

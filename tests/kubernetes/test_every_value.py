@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster import CHART, template
 from ruamel.yaml import YAML
 
 from quorumkit.ethereum.hashing import checksum_address
@@ -24,6 +23,7 @@ from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import parse_spec
 from quorumkit.model.spec_sections import SAFE_MODULES, AccountSpec
 from quorumkit.model.values import load_yaml
+from support.cluster import CHART, template
 
 FIRST = Path(__file__).parent / "first-values.yaml"
 """All values that the chart had at first."""

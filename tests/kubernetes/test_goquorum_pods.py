@@ -12,15 +12,15 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster import LOADER, TIMEOUT, Release, command
-from going_away import go_away_and_come_back
 
 from quorumkit.engines.base import installer_of
 from quorumkit.model.engine import engine_profile
 from quorumkit.model.spec_file import parse_spec
 from quorumkit.platforms.image import build_image, image_tag
 from quorumkit.util.reporting import silent
+from support.cluster import LOADER, TIMEOUT, Release, command
 from support.goquorum import GOQUORUM, needs_goquorum
+from support.pod_outages import go_away_and_come_back
 
 pytestmark = needs_goquorum
 ENGINE = parse_spec({"name": "bank", "engine": {"kind": "goquorum"}}).engine

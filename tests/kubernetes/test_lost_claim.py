@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from cluster import Release, eventually
+from support.cluster import Release, eventually
 
 PARTLY = 3
 """The exit code of `node replace` while it takes effect only when others have signed too."""

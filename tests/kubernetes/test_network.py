@@ -6,7 +6,8 @@ import json
 from functools import partial
 
 import pytest
-from cluster import CHART, IMAGE, NEXT_TAG, TAG, Release, command, eventually, is_ready, restarts
+
+from support.cluster import CHART, IMAGE, NEXT_TAG, TAG, Release, command, eventually, is_ready, restarts
 
 QUORUM = 3  # of 4
 

@@ -10,7 +10,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster import CHART, IMAGE, TAG, Release, command, eventually, is_ready, restarts
+
+from support.cluster import CHART, IMAGE, TAG, Release, command, eventually, is_ready, restarts
 
 OVER_WEBSOCKET = """
 import asyncio, aiohttp, sys

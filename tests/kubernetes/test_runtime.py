@@ -12,12 +12,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from cluster import TIMEOUT, Release, command, eventually
 
 from quorumkit.errors import NodeError
 from support.clique import CLIQUE, on_clique
+from support.cluster import TIMEOUT, Release, command, eventually
 from support.commands import COMMAND
-from support.copied import copied
+from support.node_files import copied
 
 
 class Network:

@@ -7,12 +7,12 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from networks import RunningNetwork, destroy
 
 from quorumkit.engines.base import Binary, installer_of
 from quorumkit.errors import EngineError
 from quorumkit.model.engine import engine_profile
 from quorumkit.util.reporting import silent
+from support.networks import RunningNetwork, destroy
 
 
 @pytest.fixture(scope="session")

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import psutil
 import pytest
-from networks import eventually
 
 from quorumkit.engines.base import Binary
+from support.networks import eventually
 
 pytestmark = pytest.mark.network
 

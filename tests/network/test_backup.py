@@ -10,12 +10,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from networks import RunningNetwork, brought_up, destroy, eventually, quorumkit
 
 from quorumkit.engines.base import Binary
 from quorumkit.engines.bft.cometbft import CometRpc
 from quorumkit.engines.bft.cometbft_files import LAST_HEIGHT, RPC_SOCKET, SIGNED, VALIDATOR, validator_address
 from quorumkit.model.node_record import read_record
+from support.networks import RunningNetwork, brought_up, destroy, eventually, quorumkit
 
 pytestmark = pytest.mark.network
 

@@ -21,13 +21,13 @@ from typing import Any
 import aiohttp
 import pytest
 from axe_playwright_python.sync_playwright import Axe
-from networks import TIMEOUT, RunningNetwork, brought_up, eventually
 from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 from quorumkit.engines.base import Binary
 from quorumkit.ethereum.contracts import storage_contract
 from quorumkit.ethereum.rpc import HttpRpc
 from support.commands import COMMAND
+from support.networks import TIMEOUT, RunningNetwork, brought_up, eventually
 from support.ports import free_ports
 
 pytestmark = pytest.mark.network

@@ -5,9 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 import pytest
-from networks import brought_up
 
 from support.goquorum import GOQUORUM, needs_goquorum
+from support.networks import brought_up
 
 pytestmark = [
     pytest.mark.network,

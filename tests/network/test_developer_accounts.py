@@ -6,9 +6,9 @@ from collections.abc import Callable
 
 import pytest
 from eth_account import Account
-from networks import RunningNetwork, eventually
 
 from quorumkit.ethereum.contracts import predeploys
+from support.networks import RunningNetwork, eventually
 
 pytestmark = pytest.mark.network
 

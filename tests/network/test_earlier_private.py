@@ -9,11 +9,11 @@ from typing import Any
 
 import pytest
 from filelock import FileLock
-from networks import TIMEOUT, RunningNetwork, destroy, eventually, quorumkit
 
 from quorumkit.errors import RpcError
 from support import cells
 from support.earlier import FACTS, PASSPHRASE, kept, unpack
+from support.networks import TIMEOUT, RunningNetwork, destroy, eventually, quorumkit
 
 pytestmark = pytest.mark.network
 

@@ -12,11 +12,11 @@ from pathlib import Path
 
 import psutil
 import pytest
-from loners import Loner, Party
-from networks import TIMEOUT, RunningNetwork, eventually, quorumkit
 
 from quorumkit.engines.base import Binary
 from support.clique import CLIQUE
+from support.isolated_nodes import Loner, Party
+from support.networks import TIMEOUT, RunningNetwork, eventually, quorumkit
 
 pytestmark = pytest.mark.network
 

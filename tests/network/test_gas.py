@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 from eth_account import Account
-from networks import RunningNetwork, destroy, eventually
 
 from quorumkit.engines.base import Binary
 from quorumkit.engines.clique.engine import MIN_TIP, SUGGESTED_TIP
 from quorumkit.errors import RpcError
 from support.clique import on_clique
+from support.networks import RunningNetwork, destroy, eventually
 
 pytestmark = pytest.mark.network
 

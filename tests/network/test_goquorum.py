@@ -12,11 +12,11 @@ from typing import Any
 
 import psutil
 import pytest
-from networks import TIMEOUT, RunningNetwork, begin, brought_up, eventually, quorumkit
-from private_contracts import private_to, read
 
 from quorumkit.model.node_record import read_record
 from support.goquorum import GOQUORUM, needs_goquorum
+from support.networks import TIMEOUT, RunningNetwork, begin, brought_up, eventually, quorumkit
+from support.private_contracts import private_to, read
 
 pytestmark = [
     pytest.mark.network,

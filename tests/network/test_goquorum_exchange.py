@@ -11,11 +11,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from loners import Loner, Party
-from networks import TIMEOUT, RunningNetwork, destroy, eventually, quorumkit
 
 from quorumkit.ethereum.contracts import storage_contract
 from support.goquorum import GOQUORUM, needs_goquorum
+from support.isolated_nodes import Loner, Party
+from support.networks import TIMEOUT, RunningNetwork, destroy, eventually, quorumkit
 
 pytestmark = [
     pytest.mark.network,

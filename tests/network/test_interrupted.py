@@ -9,9 +9,9 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from networks import TIMEOUT, RunningNetwork, begin, eventually, kill_all, left_of
 
 from support.clique import CLIQUE
+from support.networks import TIMEOUT, RunningNetwork, begin, eventually, kill_all, left_of
 
 pytestmark = pytest.mark.network
 

@@ -16,10 +16,10 @@ from typing import Any
 import psutil
 import pytest
 import tomli_w
-from networks import TIMEOUT, RunningNetwork, begin, destroy, eventually, kill_all, left_of, quorumkit
 
 from quorumkit.engines.base import Binary
 from support.clique import CLIQUE
+from support.networks import TIMEOUT, RunningNetwork, begin, destroy, eventually, kill_all, left_of, quorumkit
 
 pytestmark = pytest.mark.network
 

@@ -9,12 +9,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from networks import RunningNetwork, begin, brought_up, eventually
 
 from quorumkit.engines.base import Binary
 from quorumkit.engines.bft import validator_contract
 from quorumkit.engines.bft.validator_contract import ADDRESS
 from quorumkit.errors import RpcError
+from support.networks import RunningNetwork, begin, brought_up, eventually
 
 pytestmark = pytest.mark.network
 

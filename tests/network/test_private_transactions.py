@@ -18,13 +18,13 @@ from typing import Any
 
 import aiohttp
 import pytest
-from networks import TIMEOUT, RunningNetwork, brought_up, eventually
-from private_requests import nothing_private_is_published
 
 from quorumkit.ethereum.contracts import storage_contract
 from quorumkit.model.node_record import read_record
 from support.goquorum import GOQUORUM, needs_goquorum
+from support.networks import TIMEOUT, RunningNetwork, brought_up, eventually
 from support.ports import free_ports
+from support.private_requests import nothing_private_is_published
 
 PAGE = Path(__file__).parents[2] / "docs/how-to/private-transactions.md"
 FETCH_TIMEOUT = 300

@@ -18,11 +18,11 @@ import aiohttp
 import pytest
 from eth_account import Account
 from eth_utils import keccak, to_checksum_address
-from networks import TIMEOUT, brought_up, eventually
 
 from quorumkit.ethereum.contracts import token_contract
 from quorumkit.model.node_record import read_record
 from quorumkit.util.unix_sockets import short_socket_path
+from support.networks import TIMEOUT, brought_up, eventually
 
 pytestmark = pytest.mark.network
 

@@ -9,11 +9,11 @@ from typing import Any
 
 import aiohttp
 import pytest
-from networks import RunningNetwork, brought_up
 
 from quorumkit.errors import RpcError
 from support.clique import on_clique
 from support.goquorum import GOQUORUM, needs_goquorum
+from support.networks import RunningNetwork, brought_up
 
 pytestmark = pytest.mark.network
 

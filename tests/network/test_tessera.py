@@ -11,10 +11,10 @@ from pathlib import Path
 
 import psutil
 import pytest
-from networks import TIMEOUT, RunningNetwork, brought_up, clients_below, eventually
 
 from quorumkit.errors import RpcError
 from support.goquorum import GOQUORUM, needs_goquorum
+from support.networks import TIMEOUT, RunningNetwork, brought_up, clients_below, eventually
 
 TESSERA = os.environ.get("QUORUMKIT_TESSERA")
 pytestmark = [

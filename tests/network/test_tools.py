@@ -20,10 +20,10 @@ from typing import Any
 
 import aiohttp
 import pytest
-from networks import TIMEOUT, RunningNetwork, brought_up, eventually
 
 from quorumkit.engines.base import Binary
 from quorumkit.model.node_record import read_record
+from support.networks import TIMEOUT, RunningNetwork, brought_up, eventually
 
 pytestmark = pytest.mark.network
 

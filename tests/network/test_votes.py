@@ -7,11 +7,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from networks import RunningNetwork, brought_up, eventually, quorumkit
 
 from quorumkit.engines.base import Binary
 from support.clique import CLIQUE
 from support.goquorum import GOQUORUM, needs_goquorum
+from support.networks import RunningNetwork, brought_up, eventually, quorumkit
 
 pytestmark = pytest.mark.network
 

@@ -7,12 +7,12 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
-from samples import fixed_addresses, spec_of
 
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.operations.create import generate
 from quorumkit.util.commands import compose_command
 from quorumkit.util.reporting import silent
+from support.samples import fixed_addresses, spec_of
 
 
 @pytest.fixture(autouse=True)

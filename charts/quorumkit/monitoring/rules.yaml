@@ -1,4 +1,4 @@
-# Alerts for Prometheus, based on the metrics of the node programs (/metrics). tests/unit/test_monitoring.py triggers
+# Alerts for Prometheus, based on the metrics of the node programs (/metrics). tests/unit/platforms/test_monitoring.py triggers
 # each alert with promtool.
 groups:
   - name: quorumkit

@@ -81,7 +81,7 @@ def console_script() -> str:
 #
 # Most of them cannot be deployed later. Their addresses result from transactions without a chain id, which clients now
 # refuse (geth's `--rpc.allow-unprotected-txs`), or from keys of other people. `predeploys.json` has the code that these
-# transactions create; tests/unit/test_predeploys.py verifies it.
+# transactions create; tests/unit/ethereum/test_predeploys.py verifies it.
 #
 # - `multicall3`: many calls in one (https://www.multicall3.com, MIT).
 # - `deterministic_deployment_proxy`: creates a contract at an address that follows from its code and a salt (CREATE2).

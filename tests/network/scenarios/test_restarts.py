@@ -11,12 +11,12 @@ from pathlib import Path
 
 import psutil
 import pytest
-from networks import RunningNetwork, brought_up, eventually
 
 from quorumkit.engines.base import Binary
 from support.clique import CLIQUE
 from support.goquorum import GOQUORUM, needs_goquorum
-from support.validators_away import UP_TO_F_AND_MORE, goes_on, settled
+from support.networks import RunningNetwork, brought_up, eventually
+from support.validator_outages import UP_TO_F_AND_MORE, goes_on, settled
 
 pytestmark = pytest.mark.network
 

@@ -7,7 +7,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tm_processes import Network
+
+from support.tm_processes import Network
 
 
 @pytest.fixture

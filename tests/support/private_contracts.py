@@ -1,0 +1,65 @@
+"""Private contracts: created and read on GoQuorum as by a member's application, and the digests of their state."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from pathlib import Path
+from typing import Any
+
+import aiohttp
+
+from quorumkit.ethereum.contracts import storage_contract
+from quorumkit.model.node_record import read_record
+from quorumkit.util.unix_sockets import short_socket_path
+from support.networks import RunningNetwork, eventually
+
+
+def private_to(network: RunningNetwork, sender: int, party: int) -> tuple[str, str]:
+    """A private contract that holds 42: its address and block."""
+    account = network.ask(sender, "eth_accounts")[0]
+    keys = [read_record(network.node(n)).identity.tm_key for n in (sender, party)]
+    transaction = {
+        "from": account,
+        "gas": hex(300_000),
+        "data": storage_contract().deploy_data(42),
+        "privateFrom": keys[0],
+        "privateFor": [keys[1]],
+    }
+    sent = network.ask(sender, "eth_sendTransaction", transaction)
+    receipt = eventually(lambda: network.ask(sender, "eth_getTransactionReceipt", sent), "the receipt")
+    return receipt["contractAddress"], receipt["blockNumber"]
+
+
+def read(network: RunningNetwork, number: int, contract: str, block: str) -> int | None:
+    eventually(lambda: network.height(number) >= int(block, 16), f"the block on node{number}")
+    call = {"to": contract, "data": storage_contract().get_data()}
+    value = network.ask(number, "eth_call", call, "latest")
+    return None if value == "0x" else int(value, 16)
+
+
+def all_parties_agree(network: RunningNetwork) -> int:
+    """Waits until the parties of each private contract have told each other the same digest of its state, at the same
+    block; the number of contracts."""
+    told: dict[str, list[Any]] = {}
+
+    def agree() -> bool:
+        told.clear()
+        try:
+            for node in network.path.glob("nodes/node*"):
+                for each in asyncio.run(_digests_told_to(node)):
+                    told.setdefault(each["contract"], []).append((each["block"], each["digest"]))
+        except aiohttp.ClientConnectionError:
+            return False  # a transaction manager is still starting
+        return all(len(digests) > 1 and len(set(digests)) == 1 for digests in told.values())
+
+    eventually(agree, "equal digests", pause=1)
+    return len(told)
+
+
+async def _digests_told_to(node: Path) -> list[dict[str, Any]]:
+    with short_socket_path(node / "tm/tm.ipc") as path:
+        session = aiohttp.ClientSession(connector=aiohttp.UnixConnector(path))
+        async with session, session.get("http://tm/digests?after=0") as answer:
+            digests: list[dict[str, Any]] = json.loads(await answer.read())["digests"]
+            return digests

@@ -1,0 +1,169 @@
+"""`quorumkit connect`: its output and the snippets."""
+
+from __future__ import annotations
+
+import json
+import shlex
+from pathlib import Path
+
+import pytest
+
+from quorumkit.cli.main import run
+from quorumkit.ethereum.mnemonics import WELL_KNOWN
+from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.spec import NetworkSpec
+from quorumkit.operations.connect import NO_KEY, TOOLS, connection_to, snippet
+from quorumkit.operations.create import generate
+from quorumkit.operations.developer_accounts import AccountOptions, add_developer_accounts
+from quorumkit.platforms.base import Tunnel
+from quorumkit.util.reporting import silent
+from support.fake_platform import FakeNetwork
+from support.samples import fixed_addresses, spec_of
+
+Capture = pytest.CaptureFixture[str]
+ACCOUNT = "0xf39Fd6e51aad88F6F4ce6aB8827279cffFb92266"
+KEY = "0xac0974bec39a17e36ba4a6b4d238ff944bacb478cbed5efcae784d7bf4f2ff80"
+URL = "http://127.0.0.1:8545"
+
+
+def network_in(path: Path, monkeypatch: pytest.MonkeyPatch, *, accounts: int) -> FakeNetwork:
+    """Three nodes that run."""
+    directory = NetworkDirectory(path)
+    asked = AccountOptions(count=accounts, mnemonic=WELL_KNOWN if accounts else None)
+    spec = spec_of(rpc={"developer": True})
+    generate(directory, add_developer_accounts(directory, spec, asked), fixed_addresses, silent)
+    platform = FakeNetwork(directory.load(), running=True)
+    platform.replace_all(monkeypatch)
+    return platform
+
+
+@pytest.fixture
+def platform(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeNetwork:
+    monkeypatch.chdir(tmp_path)
+    return network_in(tmp_path / "mynet", monkeypatch, accounts=2)
+
+
+def printed(capsys: Capture, *words: str) -> tuple[str, str]:
+    assert run(["connect", *words]) == 0
+    return capsys.readouterr()
+
+
+def variables(text: str) -> dict[str, str]:
+    """What a shell would set."""
+    return dict(words[1].split("=", 1) for line in text.splitlines() if (words := shlex.split(line))[0] == "export")
+
+
+def test_it_shows_where_a_node_answers_and_tells_no_key(platform: FakeNetwork, capsys: Capture) -> None:
+    out, err = printed(capsys)
+    for told in ("http://127.0.0.1:10001", "ws://127.0.0.1:10001", "1337", ACCOUNT, *TOOLS):
+        assert told in out
+    assert KEY not in out
+    assert err == ""
+    answer = json.loads(printed(capsys, "--json")[0])
+    assert (answer["node"], answer["chain_id"], answer["account"]) == ("node1", 1337, ACCOUNT)
+    assert KEY not in str(answer)
+    assert KEY in json.loads(printed(capsys, "--json", "--to", "viem")[0])["snippet"]
+
+
+def test_it_is_the_first_node_that_is_fit_to_be_asked_or_the_one_that_is_named(
+    platform: FakeNetwork, capsys: Capture
+) -> None:
+    platform.states["node1"] = "syncing"
+    assert variables(printed(capsys, "--to", "env")[0])["ETH_RPC_URL"].endswith(":10002")
+    assert variables(printed(capsys, "--to", "env", "--node", "3")[0])["ETH_RPC_URL"].endswith(":10003")
+    assert run(["connect", "--node", "node9"]) == 2
+    assert "no node 'node9'" in capsys.readouterr().err
+
+
+def test_a_node_behind_a_removed_one_is_found_by_its_name(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Capture
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    spec = spec_of(3, 1, nodes={"validators": 3, "observers": 1, "removed": [2]})
+    generate(NetworkDirectory(tmp_path / "mynet"), spec, fixed_addresses, silent)
+    platform = FakeNetwork(NetworkDirectory(tmp_path / "mynet").load(), running=True)
+    platform.replace_all(monkeypatch)
+    for name in ("node3", "node4"):
+        assert json.loads(printed(capsys, "--json", "--node", name)[0])["node"] == name
+
+
+def test_what_is_pasted_stands_alone_and_what_is_missing_is_said_beside_it(
+    platform: FakeNetwork, capsys: Capture
+) -> None:
+    platform.states.update(dict.fromkeys(platform.states, "stopped"))
+    out, err = printed(capsys, "--to", "env")
+    assert variables(out)["PRIVATE_KEY"] == KEY
+    assert err == "warning: node1 is stopped; start the network: quorumkit up\n"
+
+
+def test_where_no_account_is_known_its_place_is_shown(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Capture
+) -> None:
+    network_in(tmp_path / "bank", monkeypatch, accounts=0)
+    out, err = printed(capsys, str(tmp_path / "bank"), "--to", "ethers")
+    assert NO_KEY in out
+    assert "quorumkit faucet ADDRESS" in err
+    assert printed(capsys, str(tmp_path / "bank"), "--to", "curl")[1] == "", "that takes no key"
+
+
+def test_a_node_that_is_not_reached_from_here_gets_a_tunnel(platform: FakeNetwork, capsys: Capture) -> None:
+    platform.tunnels["node1"] = Tunnel(["kubectl", "port-forward", "pod/bank-0", "8545"], URL)
+    out, err = printed(capsys, "--to", "env")
+    assert variables(out)["ETH_RPC_URL"] == URL
+    assert "kubectl port-forward pod/bank-0 8545" in err
+    assert json.loads(printed(capsys, "--json")[0])["tunnel"][0] == "kubectl"
+
+
+def pasted(tool: str, spec: NetworkSpec) -> str:
+    return snippet(tool, connection_to(spec, URL, account=ACCOUNT, private_keys=[KEY]))
+
+
+@pytest.mark.parametrize("tool", TOOLS)
+def test_each_snippet_is_whole(tool: str) -> None:
+    text = pasted(tool, spec_of(chain_id=4242))
+    assert URL in text
+    assert "$" not in text.replace("${receipt.blockNumber}", "")
+    if tool not in ("curl", "foundry", "web3js", "web3py"):
+        assert "4242" in text
+
+
+def test_hardhat_gets_an_entry_with_the_keys_of_all_developer_accounts(platform: FakeNetwork, capsys: Capture) -> None:
+    text = printed(capsys, "--to", "hardhat")[0]
+    assert "defineConfig" not in text, "it would replace the plugins and the compiler of the user's project"
+    assert text.count("'0x") == 2
+    assert KEY in text
+
+
+def test_viem_is_told_where_multicall3_is_only_if_the_genesis_has_it() -> None:
+    with_it = spec_of(genesis={"predeploys": ["multicall3"]})
+    assert "contracts: { multicall3: { address: '0xcA11bde05977b3631167028862bE2a173976CA11' } }" in pasted(
+        "viem", with_it
+    )
+    assert "multicall3" not in pasted("viem", spec_of())
+
+
+def test_ethers_looks_for_blocks_early_only_where_they_come_on_demand() -> None:
+    on_demand = NetworkSpec.model_validate({"name": "mynet", "consensus": {"kind": "bft", "empty_blocks": False}})
+    assert "provider.on('block'" in pasted("ethers", on_demand)
+    assert "provider.on('block'" not in pasted("ethers", NetworkSpec(name="mynet"))
+
+
+def test_old_chains_are_told_to_compilers_and_libraries() -> None:
+    clique = spec_of()
+    assert "ExtraDataToPOAMiddleware, layer=0" in pasted("web3py", clique)
+    assert variables(pasted("foundry", clique))["FOUNDRY_EVM_VERSION"] == "london"
+    assert "evmVersion: 'berlin'" in pasted("hardhat", spec_of(genesis={"free_gas": True}))
+    quorum = spec_of(engine={"kind": "goquorum"})
+    assert "evmVersion: 'istanbul'" in pasted("hardhat", quorum)
+    for tool in ("ethers", "viem", "web3js", "web3py", "hardhat"):
+        assert "gasPrice" in pasted(tool, quorum), "it refuses any other price than 0"
+    current = NetworkSpec(name="mynet")
+    assert "FOUNDRY_EVM_VERSION" not in pasted("foundry", current)
+    assert "POA" not in pasted("web3py", current)
+
+
+def test_what_a_node_tells_of_itself_is_not_run_by_a_shell() -> None:
+    hostile = connection_to(spec_of(rpc={"developer": True}), "http://host:1/$(touch x)'`\n;export PATH=/")
+    text = snippet("env", hostile)
+    assert list(variables(text)) == ["ETH_RPC_URL", "ETH_WS_URL", "CHAIN_ID", "ETH_FROM", "PRIVATE_KEY"]
+    assert not set("$`';") & set(text)

@@ -1,0 +1,182 @@
+"""The dashboard with nodes that it knows by URL only, as in a container or pod."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import pytest
+
+from quorumkit.cli.main import run
+from quorumkit.dashboard import nodes as nodes_at_urls
+from quorumkit.dashboard.live import LiveNetwork
+from quorumkit.dashboard.nodes import NodesByUrl, merge_statuses
+from quorumkit.engines.base import Validator, ValidatorSet, Vote
+from quorumkit.engines.node_files import record_of
+from quorumkit.errors import RpcError, SpecError
+from quorumkit.ethereum.abi import Interfaces
+from quorumkit.model.node_record import ClientBuild
+from quorumkit.model.node_status import NodeStatus
+from quorumkit.model.spec import dashboard_access
+from quorumkit.model.values import load_yaml
+from quorumkit.node.http_api import HealthServer
+from quorumkit.platforms.compose.render import render_compose, render_exchanged_compose
+from quorumkit.platforms.remote import read_status
+from support.ports import free_ports
+from support.samples import planned, spec_of
+from support.waiting import until
+
+SPEC = spec_of(4, consensus={"kind": "clique"})
+ACCOUNTS = [node.identity.account for node in planned(SPEC).nodes]
+
+
+def status_of(number: int) -> NodeStatus:
+    status = NodeStatus("", state="running", peers=3, figures={"validators": 4})
+    status.describe(record_of(network := planned(SPEC), network.node(number)))
+    return status
+
+
+def program(status: NodeStatus) -> HealthServer:
+    """Of a node that has voted for the fourth to leave."""
+    vote = Vote(status.account.lower(), ACCOUNTS[3].lower(), False)
+    own = ValidatorSet(7, tuple(Validator(account.lower()) for account in ACCOUNTS), (vote,), 3)
+
+    async def validators() -> Sequence[Mapping[str, Any]]:
+        return [own.to_json()]
+
+    return HealthServer(SPEC.name, lambda: [status], validators=validators)
+
+
+def test_it_knows_the_network_from_its_node_programs(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(nodes_at_urls, "POLL_INTERVAL", 0.01)
+
+    async def play() -> None:
+        ports = free_ports(4)
+        nodes = NodesByUrl({f"http://127.0.0.1:{port}": f"http://127.0.0.1:1{port % 1000}" for port in ports})
+        watching = LiveNetwork(nodes, Interfaces())
+
+        def shown() -> dict[str, Any]:
+            return dict(json.loads(watching.state()))
+
+        following = asyncio.create_task(nodes.follow())
+        await until(lambda: nodes.trouble is not None)
+        assert f"127.0.0.1:{ports[3]}" in shown()["wellbeing"]["detail"]
+        async with contextlib.AsyncExitStack() as stack:
+            servers = [program(status_of(number)) for number in (1, 2, 3)]
+            for server, port in zip(servers, ports, strict=False):
+                await server.listen("127.0.0.1", port)
+                stack.push_async_callback(server.close)
+            await until(lambda: sum(status.ready for status in nodes.statuses) == 3)
+            assert shown()["network"] == {
+                "name": SPEC.name,
+                "chain_id": SPEC.chain_id,
+                "engine": f"geth {SPEC.engine.version}",
+                "consensus": "clique",
+                "period": 1,
+            }
+            # The fourth never answered, and yet it is known that there is one.
+            assert (shown()["validators"], shown()["validators_up"], shown()["needed"]) == (4, 3, 3)
+            [((candidate, admits), voters)] = (await nodes.validator_overview()).pending_votes.items()
+            assert (candidate, admits, voters) == (ACCOUNTS[3], False, ["node1", "node2", "node3"])
+            await servers[0].close()
+            await until(lambda: nodes.statuses[0].state == "unknown")
+            assert nodes.statuses[0].name == "node1"
+            with pytest.raises(RpcError, match="node4: has not answered yet"):
+                await nodes.connect("node4")
+        following.cancel()
+
+    asyncio.run(asyncio.wait_for(play(), 30))
+
+
+def test_a_status_is_read_as_it_was_told() -> None:
+    status = status_of(1)
+    status.checkpoint, status.build = (100, "0x01"), ClientBuild("1.17.11", digest="ab")
+    status.faults = {"loss": {"percent": 30, "until": 1.5}}
+    assert read_status(json.loads(json.dumps(status.to_json()))) == status
+
+
+@pytest.mark.parametrize(
+    "told",
+    [
+        {"ordinal": "first"},
+        {"block": {}},
+        {"peers": [1]},
+        {"account": 7},
+        {"consensus": "x"},
+        {"figures": []},
+        {"figures": {"validators": "x"}},
+        {"faults": {"loss": 1}},
+        {"faults": {"loss": {"percent": "x"}}},
+        {"faults": {"loss": {"until": 1e300}}},
+    ],
+)
+def test_a_hostile_members_status_is_none(told: dict[str, Any]) -> None:
+    """One was enough for the page of all others to end, or to stay as it was."""
+    with pytest.raises(ValueError):
+        read_status(status_of(1).to_json() | told)
+
+
+@pytest.mark.parametrize("identities", ["generated", "exchanged"])
+def test_compose_has_it_beside_the_nodes_and_confined(identities: str) -> None:
+    spec = spec_of(2, runtime="compose", identities=identities, dashboard=True, ports={"dashboard": 9000})
+    if identities == "generated":
+        files = render_compose(planned(spec), image="i:1", user="1000:1000", subnet="172.28.0.0/24")
+    else:
+        endpoints = [node.endpoints for node in planned(spec).nodes]
+        files = render_exchanged_compose(
+            spec, ["node1", "node2"], endpoints, image="i:1", user="1000:1000", secret="join-secret", network_id="m"
+        )
+    project = load_yaml(files["compose.yaml"].decode())
+    service = project["services"]["dashboard"]
+    assert (service["image"], service["user"], service["ports"]) == ("i:1", "1000:1000", ["127.0.0.1:9000:4545"])
+    assert (service["read_only"], service["cap_drop"]) == (True, ["ALL"])
+    assert not {"volumes", "secrets", "environment"} & set(service)
+    assert service["entrypoint"][-2:] == ["--rpc=http://node2:8545", "--health=http://node2:9545"]
+    assert (
+        project["services"]["node1"].get("environment", project["x-node"]["environment"])["QUORUMKIT_HEALTH"]
+        == "0.0.0.0:9545"
+    )
+
+
+def test_a_person_is_told_how_to_open_it() -> None:
+    assert dashboard_access(spec_of(4, runtime="compose")) is None
+    assert dashboard_access(spec_of(4, runtime="compose", dashboard=True)) == "http://127.0.0.1:4545/"
+    there = spec_of(4, runtime="kubernetes", dashboard=True, kubernetes={"namespace": "ledgers"})
+    assert dashboard_access(there) == "kubectl --namespace=ledgers port-forward service/bank-dashboard 4545"
+
+
+@pytest.mark.parametrize(
+    ("fields", "said"),
+    [
+        ({"dashboard": True}, "dashboard: only with runtime compose or kubernetes"),
+        ({"runtime": "compose", "ports": {"dashboard": 1}}, "ports.dashboard: only with runtime compose and"),
+        ({"runtime": "kubernetes", "dashboard": True, "ports": {"dashboard": 1}}, "ports.dashboard: only with runtime"),
+        ({"runtime": "compose", "dashboard": True, "ports": {"rpc": 4543}}, "ports.dashboard: port 4545 overlaps"),
+    ],
+)
+def test_where_a_network_can_have_none_it_is_refused(fields: dict[str, Any], said: str) -> None:
+    with pytest.raises(SpecError, match=said):
+        spec_of(4, **fields)
+
+
+def test_who_never_answered_is_a_validator_while_one_is_missing() -> None:
+    known = NodeStatus("node1", 1, "validator", state="running", figures={"validators": 2})
+    roles = [status.role for status in merge_statuses([("a", known, True), ("b", None, False), ("c", None, False)])]
+    assert roles == ["validator", "validator", "observer"]
+
+
+@pytest.mark.parametrize(
+    ("options", "said"),
+    [
+        (["--rpc", "http://a:8545"], "--health: none is given"),
+        (["--rpc", "a:8545", "--health", "http://a:9545"], "--rpc: 'a:8545' is not a URL"),
+        (["--rpc", "http://a:1", "--health", "http://a:2", "--allow-actions"], "--allow-actions: not with --rpc"),
+        (["--address", "0.0.0.0", "--allow-actions"], "--allow-actions: not with --address"),
+    ],
+)
+def test_what_cannot_be_is_refused(options: list[str], said: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run(["dashboard", *options]) == 2
+    assert said in capsys.readouterr().err

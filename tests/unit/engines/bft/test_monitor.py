@@ -1,0 +1,392 @@
+"""The monitor of geth with CometBFT: peers and the node's part in consensus."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import itertools
+import socket
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+
+from quorumkit.engines.base import ClientEvents, ConsensusStatus
+from quorumkit.engines.bft import cometbft
+from quorumkit.engines.bft.cometbft import CometRpc, PeerDialer, Progress
+from quorumkit.engines.bft.cometbft_files import names_of, node_id, peers_of, validator_address
+from quorumkit.engines.node_files import record_of
+from quorumkit.errors import RpcError
+from quorumkit.model.node_record import NodeRecord
+from support.fake_comet import FakeComet
+from support.samples import planned, spec_of
+from support.waiting import until
+
+
+def record(hosts: dict[int, str] | None = None, *, members: int = 4, **consensus: Any) -> NodeRecord:
+    """Of node 1. Its peers are node 2 on, at those hosts or else at 127.0.0.1, and their keys are their numbers. Its
+    own is 6: by the ids that follow from them it stands between the others."""
+    network = planned(spec_of(members))
+    plain = record_of(network, network.node(1))
+    peers = []
+    for number, peer in enumerate(plain.peers, 2):
+        enode = replace(peer.enode.with_host((hosts or {}).get(number, "127.0.0.1")), query=f"bft={5000 + number}")
+        keys = {"bft": key(number), "validator": key(10 + number)}
+        peers.append(peer.model_copy(update={"enode": enode, "further_keys": keys}))
+    changed = plain.consensus.model_copy(update=consensus)
+    own = replace(plain.node, identity=replace(plain.identity, further_keys={"bft": key(6), "validator": key(11)}))
+    return plain.model_copy(update={"node": own, "peers": tuple(peers), "consensus": changed})
+
+
+def key(number: int) -> str:
+    return f"{number:064x}"
+
+
+def peer(number: int) -> str:
+    return node_id(key(number))
+
+
+def test_members_are_read_out_of_a_record() -> None:
+    assert {each: str(place) for each, place in peers_of(record({3: "bank-2.bank"})).items()} == {
+        peer(2): "127.0.0.1:5002",
+        peer(3): "bank-2.bank:5003",
+        peer(4): "127.0.0.1:5004",
+    }
+    assert names_of(record())[validator_address(key(12))] == "node2"
+    assert validator_address(key(12)) == hashlib.sha256(bytes.fromhex(key(12))).hexdigest()[:40].upper()
+
+
+def test_what_cometbft_refuses_is_an_error(tmp_path: Path) -> None:
+    async def play() -> None:
+        async with FakeComet().listening(tmp_path / "rpc.sock"):
+            with pytest.raises(RpcError, match="CometBFT: nonsense: Method not found"):
+                await CometRpc(tmp_path / "rpc.sock").call("nonsense", text="a b&c=d")
+        with pytest.raises(RpcError, match="not reachable"):
+            await CometRpc(tmp_path / "rpc.sock").call("status")
+
+    asyncio.run(play())
+
+
+class Dialled:
+    """A dialing of a fake CometBFT, and what came of it."""
+
+    def __init__(self, socket: Path, comet: FakeComet, own: NodeRecord) -> None:
+        self.comet = comet
+        self.counts: list[int] = []
+        self.said: list[str] = []
+        self.dialing = PeerDialer(
+            CometRpc(socket), own, on_peers=self.counts.append, log=lambda _, text: self.said.append(text)
+        )
+
+    @property
+    def peers(self) -> list[set[str]]:
+        """Those of each time that it was told to dial, but for the first, when it has just started."""
+        return [set(each["peers"]) for each in self.comet.dialled if "persistent" in each]
+
+
+@pytest.fixture
+def names(monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
+    """Addresses, by the names that are known."""
+    known: dict[str, str] = {}
+
+    async def looked_up(self: object, host: str, port: object, **_: object) -> list[Any]:
+        if host not in known:
+            raise socket.gaierror(socket.EAI_NONAME, "unknown")
+        return [(0, 0, 0, "", (known[host], 0))]
+
+    monkeypatch.setattr("asyncio.base_events.BaseEventLoop.getaddrinfo", looked_up)
+    monkeypatch.setattr(cometbft, "MIN_PAUSE", 0.005)
+    monkeypatch.setattr(cometbft, "MAX_PAUSE", 0.01)
+    monkeypatch.setattr(cometbft, "FIRST_DIAL_AFTER", 0.05)
+    return known
+
+
+def dial(tmp_path: Path, own: NodeRecord, play: Callable[[Dialled], Awaitable[None]]) -> None:
+    async def run() -> None:
+        comet = FakeComet()
+        dialled = Dialled(tmp_path / "rpc.sock", comet, own)
+        keeping = asyncio.create_task(dialled.dialing.maintain())  # before CometBFT listens
+        async with comet.listening(tmp_path / "rpc.sock"):
+            try:
+                async with asyncio.timeout(20):
+                    await play(dialled)
+            finally:
+                keeping.cancel()
+                await asyncio.gather(keeping, return_exceptions=True)
+
+    asyncio.run(run())
+
+
+@pytest.mark.usefixtures("names")
+def test_those_that_are_connected_are_counted_and_left_alone(tmp_path: Path) -> None:
+    async def play(dialled: Dialled) -> None:
+        dialled.comet.connected = {peer(2), peer(3), peer(4), "a stranger"}
+        await until(lambda: len(dialled.counts) > 20)
+        assert dialled.comet.dialled == []
+
+    dial(tmp_path, record(), play)
+
+
+def test_one_that_came_back_elsewhere_is_dialled_there(tmp_path: Path, names: dict[str, str]) -> None:
+    """As a pod does, under the same name."""
+    names["bank-2.bank"] = "10.0.0.7"
+
+    async def play(dialled: Dialled) -> None:
+        dialled.comet.connected = {peer(2), peer(4)}
+        await until(lambda: dialled.peers)
+        both = {f"{peer(2)}@127.0.0.1:5002", f"{peer(4)}@127.0.0.1:5004"}
+        # Of all each time: they replace the list of those that it redials.
+        assert dialled.peers == [both | {f"{peer(3)}@10.0.0.7:5003"}]
+        assert dialled.comet.dialled[-1]["persistent"] is True
+        assert dialled.comet.dialled[-1]["unconditional"] is True
+        assert dialled.said == []
+        del names["bank-2.bank"]
+        looks = len(dialled.counts)
+        await until(lambda: len(dialled.counts) > looks + 5)
+        names["bank-2.bank"] = "10.0.0.8"
+        await until(lambda: len(dialled.peers) == 2)
+        assert dialled.peers[1] == both | {f"{peer(3)}@10.0.0.8:5003"}
+        await until(lambda: dialled.said == ["updated peer addresses in CometBFT: 10.0.0.8:5003"])
+
+    dial(tmp_path, record({3: "bank-2.bank"}), play)
+
+
+def test_of_two_nodes_that_start_one_has_the_other_dialled_soon(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, names: dict[str, str]
+) -> None:
+    """A pod's name is known only when that runs."""
+    monkeypatch.setattr(cometbft, "FIRST_DIAL_AFTER", 1000.0)
+    monkeypatch.setattr(cometbft, "REDIAL_DELAY", 1000.0)
+    early, late = (number for number in (2, 3, 4) if peer(6) < peer(number))
+
+    async def play(dialled: Dialled) -> None:
+        await until(lambda: len(dialled.counts) > 20)
+        names["late.bank"] = "10.0.0.7"
+        await until(lambda: len(dialled.comet.dialled) == 2)
+        await until(lambda: len(dialled.counts) > 40)
+        assert dialled.comet.dialled == [
+            {"peers": [f"{peer(early)}@127.0.0.1:{5000 + early}"] * cometbft.DIAL_REQUESTS},
+            {"peers": [f"{peer(late)}@10.0.0.7:{5000 + late}"] * cometbft.DIAL_REQUESTS},
+        ]
+
+    dial(tmp_path, record({late: "late.bank"}), play)
+
+
+@pytest.mark.usefixtures("names")
+def test_one_that_stays_away_is_dialled_now_and_then(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    looks = itertools.count()
+    monkeypatch.setattr(cometbft, "time", SimpleNamespace(monotonic=lambda: float(next(looks))))
+    monkeypatch.setattr(cometbft, "REDIAL_DELAY", 10.0)
+    monkeypatch.setattr(cometbft, "FIRST_DIAL_AFTER", 10.0)
+
+    async def play(dialled: Dialled) -> None:
+        await until(lambda: len(dialled.peers) == 2)
+        assert len(dialled.counts) > 8
+
+    dial(tmp_path, record(), play)
+
+
+@pytest.mark.usefixtures("names")
+def test_a_member_that_is_new_is_dialled_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cometbft, "FIRST_DIAL_AFTER", 1000.0)
+    monkeypatch.setattr(cometbft, "REDIAL_DELAY", 1000.0)
+    monkeypatch.setattr(cometbft, "MAX_PAUSE", 1000.0)
+
+    async def play(dialled: Dialled) -> None:
+        dialled.comet.connected = {peer(2), peer(3)}
+        await until(lambda: dialled.counts)
+        dialled.dialing.update_record(record())
+        await until(lambda: dialled.peers)
+        assert f"{peer(4)}@127.0.0.1:5004" in dialled.peers[0]
+        await until(lambda: dialled.said == ["updated peer addresses in CometBFT: 127.0.0.1:5004"])
+
+    dial(tmp_path, record(members=3), play)
+
+
+class Reported:
+    """What a node learns."""
+
+    def __init__(self) -> None:
+        self.is_stalled = False
+        self.figures: dict[str, Any] = {}
+        self.standings: list[ConsensusStatus] = []
+
+    def on_consensus_status(self, standing: ConsensusStatus) -> None:
+        if self.standings[-1:] != [standing]:
+            self.standings.append(standing)
+
+    def publish(self, name: str, value: Any) -> None:
+        self.figures[name] = value
+
+
+def follow(
+    tmp_path: Path, comet: FakeComet, own: NodeRecord, play: Callable[[Reported, Progress], Awaitable[None]]
+) -> None:
+    async def run() -> None:
+        reported = Reported()
+        following = Progress(CometRpc(tmp_path / "rpc.sock"), own, cast("ClientEvents", reported))
+        task = asyncio.create_task(following.follow())
+        async with comet.listening(tmp_path / "rpc.sock"):
+            try:
+                async with asyncio.timeout(20):
+                    await play(reported, following)
+            finally:
+                task.cancel()
+                await asyncio.gather(task, return_exceptions=True)
+
+    asyncio.run(run())
+
+
+@pytest.fixture
+def comet(monkeypatch: pytest.MonkeyPatch) -> FakeComet:
+    monkeypatch.setattr(cometbft, "POLL_INTERVAL", 0.01)
+    monkeypatch.setattr(cometbft, "FIRST_POLL_INTERVAL", 0.01)
+    comet = FakeComet()
+    comet.addresses = [validator_address(key(10 + number)) for number in (2, 3, 4)] + ["DD"]
+    return comet
+
+
+@pytest.mark.parametrize("power", [1, 0])
+def test_its_part_in_consensus_is_what_cometbft_says(tmp_path: Path, comet: FakeComet, power: int) -> None:
+    comet.power = power
+
+    async def play(reported: Reported, _: Progress) -> None:
+        await until(lambda: reported.standings)
+        assert reported.standings == [ConsensusStatus(validates=power == 1, validators=4)]
+        assert reported.figures["consensus_proposer"] == "node2"
+        assert (reported.figures["consensus_height"], reported.figures["consensus_round"]) == (1, 0)
+        assert reported.figures["waits_for"] is None
+        assert "validators" not in comet.asked  # only where a height takes long
+
+    follow(tmp_path, comet, record(), play)
+
+
+def test_one_that_fetches_blocks_is_not_in_step(tmp_path: Path, comet: FakeComet) -> None:
+    comet.catching_up = True
+
+    async def play(reported: Reported, _: Progress) -> None:
+        await until(lambda: reported.standings)
+        comet.catching_up = False
+        await until(lambda: len(reported.standings) == 2)
+        assert [standing.trouble for standing in reported.standings] == [
+            "fetching blocks from other nodes",
+            None,
+        ]
+
+    follow(tmp_path, comet, record(), play)
+
+
+def test_it_is_told_how_far_a_node_is_that_fetches() -> None:
+    state = {
+        "currentBlock": "0x0",
+        "highestBlock": "0x9",
+        "syncedAccounts": "0x7d0",
+        "syncedStorage": "0x3",
+        "syncedAccountBytes": "0x1e8480",
+        "syncedStorageBytes": "0x0",
+    }
+    assert cometbft.fetching(state) == "fetching the state: 2,000 accounts and 3 storage slots so far, 2 MB"
+    blocks = {"currentBlock": "0x7d0", "highestBlock": "0xbb8"}
+    assert cometbft.fetching(blocks) == "fetching blocks from other nodes: 2,000 of 3,000"
+    assert cometbft.fetching(False) == "fetching blocks from other nodes"
+
+
+def test_one_that_takes_old_blocks_one_by_one_is_not_in_step_either(
+    tmp_path: Path, comet: FakeComet, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(cometbft, "POLL_INTERVAL", 0.02)
+    monkeypatch.setattr(cometbft, "FIRST_POLL_INTERVAL", 0.02)
+    comet.where, comet.block_age = "8/0/1", 300.0
+
+    async def trouble_at(reported: Reported, where: str) -> str | None:
+        comet.where = where
+        height = int(where.partition("/")[0])
+        await until(lambda: reported.figures.get("consensus_height") == height)
+        return reported.standings[-1].trouble
+
+    async def play(reported: Reported, _: Progress) -> None:
+        assert await trouble_at(reported, "8/0/1") is None
+        # The first one after a standstill has the time of the votes before it.
+        assert await trouble_at(reported, "9/0/1") is None
+        assert await trouble_at(reported, "12/0/1") == "fetching blocks from other nodes"
+        assert await trouble_at(reported, "13/0/1") == "fetching blocks from other nodes"
+        comet.block_age = 1.0
+        await until(lambda: reported.standings[-1].trouble is None)
+
+    follow(tmp_path, comet, record(period=1), play)
+
+
+def test_new_blocks_with_an_old_time_are_no_old_blocks(
+    tmp_path: Path, comet: FakeComet, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The validators' clocks are slow, or were set back."""
+    monkeypatch.setattr(cometbft, "GAIN_TIMEOUT", -2.9)  # with a period of 1 s: 0.1 s
+    comet.where, comet.block_age = "8/0/1", 300.0
+
+    async def play(reported: Reported, _: Progress) -> None:
+        for height in range(9, 60, 3):
+            comet.where = f"{height}/0/1"
+            await until(lambda height=height: reported.figures.get("consensus_height") == height)  # type: ignore[misc]
+            await asyncio.sleep(0.01)
+        assert reported.standings[-1].trouble is None
+
+    follow(tmp_path, comet, record(period=1), play)
+
+
+def test_it_is_told_why_a_height_takes_long(tmp_path: Path, comet: FakeComet, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cometbft, "SLOW_AFTER", -1.0)  # with a period of 1 s: at once
+    comet.where = "8/2/4"
+    why = "height 8, round 2: 2 of 4 validators have given their first vote, not node4, validator DD"
+
+    async def play(reported: Reported, following: Progress) -> None:
+        await until(lambda: reported.figures.get("waits_for"))
+        assert reported.figures["waits_for"] == why
+        assert reported.standings[-1].trouble is None  # the node is in sync as far as anybody knows
+        reported.is_stalled = True
+        await until(lambda: reported.standings[-1].trouble == why)
+        # The next block says that it is over, before the next look.
+        monkeypatch.setattr(cometbft, "POLL_INTERVAL", 1000.0)
+        asked = len(comet.asked)
+        await until(lambda: len(comet.asked) > asked)
+        reported.is_stalled, comet.where = False, "9/0/1"
+        following.head_came()
+        await until(lambda: reported.standings[-1].trouble is None and reported.figures["waits_for"] is None)
+
+    follow(tmp_path, comet, record(period=1), play)
+
+
+def test_a_store_that_is_gone_everywhere_is_named(
+    tmp_path: Path, comet: FakeComet, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(cometbft, "SLOW_AFTER", -1.0)
+    comet.where = "1/2/4"
+
+    class Geth:
+        async def call(self, method: str) -> str:
+            assert method == "eth_blockNumber"
+            return "0x12"
+
+    async def play(reported: Reported, following: Progress) -> None:
+        following._geth = cast("Any", Geth())
+        await until(lambda: "geth still has 18 blocks" in (reported.figures.get("waits_for") or ""))
+
+    follow(tmp_path, comet, record(period=1), play)
+
+
+def test_a_chain_on_demand_that_waits_for_transactions_lacks_nothing(
+    tmp_path: Path, comet: FakeComet, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(cometbft, "SLOW_AFTER", -1.0)
+    monkeypatch.setattr(cometbft, "ON_DEMAND_TIMEOUT", 0.0)
+    comet.where = "8/0/2"
+
+    async def play(reported: Reported, _: Progress) -> None:
+        await until(lambda: comet.asked.count("status") > 3)
+        assert [standing.trouble for standing in reported.standings] == [None]
+        comet.where = "8/0/4"
+        await until(lambda: reported.standings[-1].trouble)
+
+    follow(tmp_path, comet, record(period=0, blocks_on_demand=True), play)

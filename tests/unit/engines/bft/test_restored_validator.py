@@ -1,0 +1,186 @@
+"""A validator that comes back alone votes only above every height where it may have voted."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import shutil
+from collections.abc import Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from quorumkit.engines.base import CHAIN_LOST
+from quorumkit.engines.bft.cometbft_files import COMMITTED_FILE, LAST_HEIGHT, SIGNED, VALIDATOR, signing_state
+from quorumkit.engines.bft.cometbft_files import GENESIS as GENESIS_FILE
+from quorumkit.engines.bft.light_client import Ask, LightBlock, parse
+from quorumkit.engines.bft.signing_height import find_last_signed_height, last_height_signed
+from quorumkit.engines.bft.sync import find_blocks
+from quorumkit.engines.node_files import record_of
+from quorumkit.errors import CorruptFileError, NodeError, RpcError
+from quorumkit.model.network import Network, plan
+from quorumkit.model.node_record import NodeRecord
+from quorumkit.model.spec_file import parse_spec
+from support.light_blocks import FIRST, GENESIS, recorded
+from support.samples import endpoints_number, planned
+
+KEYS = list(FIRST)
+LOST, OTHERS = KEYS[0], KEYS[1:]
+
+
+def at(height: int, power: Mapping[bytes, int] = FIRST) -> LightBlock:
+    return replace(parse(*recorded(1)), height=height, validators=power)
+
+
+def test_it_goes_by_the_newest_block_of_a_third_of_all() -> None:
+    assert last_height_signed({}, OTHERS) is None
+    assert last_height_signed({OTHERS[0]: at(9)}, OTHERS) is None  # one of four
+    assert last_height_signed({OTHERS[0]: at(9), OTHERS[1]: at(7)}, OTHERS) == 11
+
+
+def test_who_is_no_validator_counts_for_nothing() -> None:
+    unknown, another = b"\1" * 32, b"\2" * 32
+    assert last_height_signed({unknown: at(9), another: at(9)}, [*OTHERS, unknown, another]) is None
+
+
+def test_in_a_large_network_two_thirds_of_those_it_knows_are_enough() -> None:
+    everyone = {bytes([number]) * 32: 1 for number in range(100)}
+    known = list(everyone)[:12]
+    assert last_height_signed({key: at(50, everyone) for key in known[:7]}, known) is None
+    assert last_height_signed({key: at(50, everyone) for key in known[:8]}, known) == 52
+
+
+@pytest.fixture
+def record(tmp_path: Path) -> NodeRecord:
+    """Of node 1; its peers have the keys of the recorded chain."""
+    spec = parse_spec({"name": "bank", "nodes": {"validators": 4}, "engine": {"state": "pruned"}})
+    made = planned_with_keys(planned(spec))
+    (tmp_path / GENESIS_FILE).parent.mkdir(parents=True)
+    (tmp_path / GENESIS_FILE).write_text(json.dumps(GENESIS))
+    (tmp_path / SIGNED).parent.mkdir(parents=True)
+    (tmp_path / SIGNED).write_bytes(signing_state(LAST_HEIGHT))
+    return record_of(made, made.nodes[0])
+
+
+def planned_with_keys(network: Network) -> Network:
+    identities = [
+        replace(node.identity, further_keys={**node.identity.further_keys, VALIDATOR: key.hex()})
+        for node, key in zip(network.nodes, KEYS, strict=True)
+    ]
+    ports = [replace(endpoints_number(n), ports={"bft": 24000 + n, "light": 21000 + n}) for n in range(1, 5)]
+    return plan(network.spec, identities, ports)
+
+
+def members(able: set[int]) -> Ask:
+    """`able` are the ports of those who answer. They have the recorded chain, up to height 9."""
+
+    async def ask(url: str, method: str, params: Mapping[str, Any]) -> Any:
+        if int(url.rpartition(":")[2]) not in able:
+            raise RpcError("nobody")
+        if method == "status":
+            sync = {"latest_block_height": "9", "earliest_block_height": "1"}
+            return {"node_info": {"network": GENESIS["chain_id"]}, "sync_info": sync}
+        return recorded(int(params["height"]))[method == "validators"]
+
+    return ask
+
+
+def learn(directory: Path, record: NodeRecord, able: set[int], timeout: float = 5.0) -> list[str]:
+    ask = members(able)
+    said: list[str] = []
+    asyncio.run(find_last_signed_height(directory, record, lambda level, text: said.append(text), ask, timeout=timeout))
+    return said
+
+
+@pytest.mark.parametrize("lost", [False, True])
+def test_it_notes_what_the_others_prove(lost: bool, tmp_path: Path, record: NodeRecord) -> None:
+    if lost:  # with all of CometBFT's data
+        shutil.rmtree((tmp_path / SIGNED).parent)
+    assert learn(tmp_path, record, {21002, 21003})[-1] == "the node votes from height 12 on"
+    assert json.loads((tmp_path / SIGNED).read_text()) == {"height": "11", "round": (1 << 31) - 1, "step": 3}
+    assert oct((tmp_path / SIGNED).stat().st_mode & 0o777) == "0o600"
+    assert learn(tmp_path, record, set()) == []  # from then on it asks nobody
+
+
+def test_it_waits_while_too_few_answer(tmp_path: Path, record: NodeRecord) -> None:
+    with pytest.raises(NodeError, match="may vote only once enough other nodes"):
+        learn(tmp_path, record, {21004}, timeout=0.1)
+    assert (tmp_path / SIGNED).read_bytes() == signing_state(LAST_HEIGHT)
+
+
+@pytest.mark.parametrize("content", ["", "{}", "[]", '{"height": "x"}'])
+def test_a_note_that_is_none_ends_it(content: str, tmp_path: Path, record: NodeRecord) -> None:
+    (tmp_path / SIGNED).write_text(content)
+    with pytest.raises(CorruptFileError, match="record of the validator's last signature"):
+        learn(tmp_path, record, set())
+
+
+def lose_chain(directory: Path, *, height: int, base: int = 1) -> Path:
+    """Has CometBFT's store, from height `base` on, of a node whose geth lost its chain."""
+    (directory / CHAIN_LOST).parent.mkdir(parents=True, exist_ok=True)
+    (directory / CHAIN_LOST).touch()
+    (directory / COMMITTED_FILE).write_text(json.dumps({"height": height, "hash": "0x" + "ab" * 32, "base": base}))
+    store = (directory / COMMITTED_FILE).with_name("blockstore.db")
+    store.mkdir(exist_ok=True)
+    return store
+
+
+def find(directory: Path, record: NodeRecord, able: set[int]) -> str:
+    said: list[str] = []
+    asyncio.run(find_blocks(directory, record, lambda level, text: said.append(text), members(able), timeout=0.1))
+    return " ".join(said)
+
+
+def test_geth_is_filled_again_from_a_store_that_has_all_blocks(tmp_path: Path, record: NodeRecord) -> None:
+    store = lose_chain(tmp_path, height=9)
+    assert "from CometBFT's store" in find(tmp_path, record, {21002, 21003, 21004})
+    assert store.exists()
+    assert not (tmp_path / CHAIN_LOST).exists()
+
+
+def test_a_long_chain_that_others_have_comes_from_them(
+    tmp_path: Path, record: NodeRecord, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("quorumkit.engines.bft.sync.MIN_STATE_SYNC_BLOCKS", 8)
+    store = lose_chain(tmp_path, height=9)
+    assert "from CometBFT's store" in find(tmp_path, record, {21002})  # state sync takes two
+    assert store.exists()
+    lose_chain(tmp_path, height=9)
+    assert "joining the network again" in find(tmp_path, record, {21002, 21003})
+    assert not store.exists()
+
+
+def test_a_store_without_the_first_blocks_is_kept_until_another_node_shows_the_chain(
+    tmp_path: Path, record: NodeRecord
+) -> None:
+    for height, able in ((9, set[int]()), (11, {21002, 21003})):  # nobody answers, or none that is as far
+        store = lose_chain(tmp_path, height=height, base=5)
+        with pytest.raises(NodeError, match="only the blocks from height 5 on, and no other node"):
+            find(tmp_path, record, able)
+        assert store.exists()
+        assert (tmp_path / CHAIN_LOST).exists()
+    lose_chain(tmp_path, height=10, base=5)
+    assert "joining the network again" in find(tmp_path, record, {21004})
+    assert not store.exists()
+
+
+def test_nodes_that_lost_all_blocks_start_no_new_chain(tmp_path: Path, record: NodeRecord) -> None:
+    lose_chain(tmp_path, height=9).rmdir()
+    with pytest.raises(NodeError, match="CometBFT has no blocks, and no other node"):
+        find(tmp_path, record, set())
+    assert (tmp_path / CHAIN_LOST).exists()
+    find(tmp_path, record, {21004})
+    assert not (tmp_path / CHAIN_LOST).exists()
+    lose_chain(tmp_path, height=0).rmdir()
+    (tmp_path / SIGNED).write_bytes(signing_state(0))  # there was no chain yet
+    find(tmp_path, record, set())
+    assert not (tmp_path / CHAIN_LOST).exists()
+
+
+def test_a_node_that_lost_nothing_asks_nobody(tmp_path: Path, record: NodeRecord) -> None:
+    store = lose_chain(tmp_path, height=9, base=5)
+    (tmp_path / CHAIN_LOST).unlink()
+    assert find(tmp_path, record, set()) == ""
+    assert store.exists()

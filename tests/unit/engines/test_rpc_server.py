@@ -1,0 +1,124 @@
+"""The program that serves JSON-RPC in geth's place: its own tests, how it is started, and when it opens."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import subprocess
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from quorumkit.engines.base import Binary, engine_of
+from quorumkit.engines.bft.bridge import recovery
+from quorumkit.engines.bft.bridge.engine_api import BEACON_ROOT
+from quorumkit.engines.bft.cometbft_files import CAUGHT_UP, COMMITTED_FILE, GETH_IPC
+from quorumkit.engines.geth_common.install import SERVER
+from quorumkit.engines.go_build import flags_for, go_on_path, links_c, write_source
+from quorumkit.engines.node_files import record_of
+from quorumkit.engines.process_spec import ProcessSpec, client_of
+from support.fake_geth import FakeGeth
+from support.samples import planned, spec_of
+from support.waiting import until
+
+COMETBFT = {"cometbft": Binary(Path("cometbft"), "", "")}
+
+
+def test_the_programs_own_tests_pass(tmp_path: Path) -> None:
+    """They compile with the modules that geth is built from."""
+    go = go_on_path(SERVER.oldest_go)
+    if go is None:
+        pytest.skip("no Go on PATH")
+    write_source(SERVER, tmp_path)
+    flags, environment = flags_for(SERVER, go, tmp_path, c=links_c(tmp_path))
+    done = subprocess.run(
+        [go.command, "test", *flags, "-vet=off", "-timeout=120s", "./..."],
+        cwd=tmp_path,
+        env=environment,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@pytest.mark.parametrize("consensus", ["bft", "clique"])
+def test_the_program_has_the_ports_and_geth_has_none(consensus: str) -> None:
+    arguments = ["--rpc.gascap=5", "--rpc.batch-request-limit=7", "--graphql"]
+    network = planned(spec_of(1, consensus={"kind": consensus}, engine={"client_arguments": arguments}))
+    record = record_of(network, network.node(1))
+    parts = engine_of(record).processes(Binary(Path("geth"), "", "", helpers=COMETBFT), record)
+    client = client_of(parts)
+    assert {"--http.addr=", "--ws.addr=", *arguments} <= set(client.argv)
+    (server,) = (part for part in parts if isinstance(part, ProcessSpec) and part.name == "rpc")
+    given = dict(zip(server.argv[1::2], server.argv[2::2], strict=False))
+    assert given["--geth"] == client.argv[client.argv.index("--ipcpath") + 1] != given["--socket"] == "data/geth.ipc"
+    assert "admin" in given["--modules"]
+    assert "engine" not in given["--modules"]
+    assert ("--open-once" in given) == ("--signer" in given) == (consensus == "bft")
+    assert list(server.argv[-2:]) == arguments[1:], "what geth would heed, the program heeds"
+    assert server.after == (), "it binds its port at once, before another program does"
+
+
+class TaskContext:
+    """What the node program gives the part that looks for the last committed block."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.is_ready = False
+        self.said: list[str] = []
+
+    def log(self, level: str, text: str) -> None:
+        self.said.append(text)
+
+    def ready(self) -> None:
+        self.is_ready = True
+
+    def __getattr__(self, name: str) -> Any:
+        raise AssertionError(name)
+
+
+def test_a_killed_node_answers_only_when_it_has_the_last_committed_block(tmp_path: Path) -> None:
+    mark, remembered = tmp_path / CAUGHT_UP, tmp_path / COMMITTED_FILE
+    (remembered.parent / "blockstore.db").mkdir(parents=True)
+    mark.parent.mkdir()
+    mark.touch()  # of the time before
+
+    remembered.write_text(json.dumps({"height": 5, "hash": header(5)["hash"]}))
+
+    async def play() -> None:
+        geth = FakeGeth(tmp_path / GETH_IPC)
+        head = 2
+        geth.instead["eth_getHeaderByNumber"] = lambda _: header(head)
+        context = TaskContext(tmp_path)
+        task = asyncio.create_task(recovery.serve(context))
+        try:
+            await until(lambda: context.is_ready)
+            assert not mark.exists()
+            remembered.write_text(json.dumps({"height": 1, "hash": header(1)["hash"]}))  # CometBFT replays old blocks
+            await geth.start()
+            await until(lambda: len(geth.calls) > 3)
+            assert not mark.exists()
+            head = 5
+            await until(mark.exists)
+            assert context.said == ["geth restarted at block 2: JSON-RPC opens once geth has caught up"]
+        finally:
+            task.cancel()
+            await geth.stop()
+
+    asyncio.run(play())
+
+
+def header(height: int) -> dict[str, str]:
+    """That of the block that was decided at that height."""
+    return {"number": hex(height), "hash": f"0x{height:064x}", "timestamp": "0x1", BEACON_ROOT: f"0x{height:064x}"}
+
+
+def test_a_new_node_answers_at_once(tmp_path: Path) -> None:
+    async def play() -> None:
+        task = asyncio.create_task(recovery.serve(TaskContext(tmp_path)))
+        await until((tmp_path / CAUGHT_UP).exists)
+        task.cancel()
+
+    asyncio.run(play())

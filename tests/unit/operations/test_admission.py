@@ -1,0 +1,136 @@
+"""Members add waiting nodes to the raft cluster in spite of errors."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from quorumkit.errors import NodeError, NotRunningError, RpcError, WaitTimeoutError
+from quorumkit.model.network import Network
+from quorumkit.model.node_status import NodeStatus, State
+from quorumkit.operations import admission, waiting
+from quorumkit.operations.admission import admit_newcomers, keep_as_observer, remove_from_raft
+from quorumkit.platforms.nodes import poll
+from quorumkit.util.reporting import silent
+from support.goquorum_samples import network_of
+from support.samples import planned, spec_of
+
+
+class Runtime:
+    """Nodes that wait until they are told; some members cannot be asked."""
+
+    def __init__(self, network: Network, *, leads_after: int = 0) -> None:
+        self.plan = network
+        self.states: dict[str, State] = {node.name: "running" for node in network.nodes}
+        self.leads_after = leads_after
+        self.asked: list[tuple[Any, ...]] = []
+        self.admitted: dict[str, Any] = {}
+        self.told: list[tuple[str, str]] = []
+
+    async def status(self) -> list[NodeStatus]:
+        return [
+            NodeStatus(name=name, state=state, role="observer" if name in ("node4", "node5") else "validator")
+            for name, state in self.states.items()
+        ]
+
+    def watch(self) -> AsyncGenerator[list[NodeStatus]]:
+        return poll(self.status, every=0.001)
+
+    async def call(self, name: str, method: str, *params: Any) -> Any:
+        if method == "node_admitted":
+            _, told = params
+            self.admitted[name] = told
+            self.states[name] = "running"
+            return None
+        if method in ("node_propose", "node_dismissed", "node_restart"):
+            self.told.append((name, method))
+            if name == "node1":
+                raise RpcError("it has no leader")
+            if method == "node_restart":
+                self.states[name] = "admitting"
+            return None
+        self.asked.append(params)
+        if name == "node1":
+            raise NotRunningError("it does not run")
+        if name == "node2" or len(self.asked) <= self.leads_after:
+            raise RpcError("it does not lead")
+        return str(10 + len(self.admitted))
+
+
+@pytest.fixture(autouse=True)
+def quickly(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(admission, "_ADMISSION_POLL", 0.001)
+
+
+def admit(runtime: Runtime) -> None:
+    async def run() -> None:
+        async with asyncio.timeout(10):
+            await admit_newcomers(runtime)
+
+    asyncio.run(run())
+
+
+def test_who_waits_is_taken_in_by_the_first_member_that_can() -> None:
+    network = network_of("raft", 3, 2)
+    runtime = Runtime(network, leads_after=20)
+    runtime.states |= {"node4": "admitting", "node5": "admitting"}
+    admit(runtime)
+    assert runtime.admitted == {"node4": "10", "node5": "11"}
+    assert {enode for _, enode in runtime.asked} == {str(network.node(4).enode), str(network.node(5).enode)}
+
+
+def test_nobody_is_asked_where_nobody_waits() -> None:
+    network = network_of("raft", 3, 1)
+    runtime = Runtime(network)
+    admit(runtime)
+    assert runtime.asked == []
+
+
+def test_other_networks_have_nothing_to_do_with_it(tmp_path: Path) -> None:
+    for network in (network_of("qbft", 3, 1), planned(spec_of(2, 1))):
+        runtime = Runtime(network)
+        runtime.states["node4"] = "admitting"
+        admit(runtime)
+        assert runtime.asked == []
+
+
+def test_any_voting_member_takes_a_node_off_the_list() -> None:
+    network = network_of("raft", 3, 2)
+    runtime = Runtime(network)
+    asyncio.run(remove_from_raft(runtime, "node2"))
+    assert runtime.told == [("node1", "node_propose"), ("node3", "node_propose")]
+    runtime.states |= {"node2": "stopped", "node3": "stopped"}
+    with pytest.raises(RpcError, match="it has no leader"):
+        asyncio.run(remove_from_raft(runtime, "node3"))
+    runtime.states["node1"] = "stopped"
+    with pytest.raises(NodeError, match="no voting member is running"):
+        asyncio.run(remove_from_raft(runtime, "node3"))
+
+
+def test_who_votes_no_more_comes_in_anew_and_one_that_is_stopped_when_it_is_started(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    network = network_of("raft", 3, 2)
+    runtime = Runtime(network)
+    asyncio.run(keep_as_observer(runtime, "node3", silent))
+    assert runtime.told == [("node3", "node_dismissed"), ("node3", "node_restart")]
+    assert runtime.admitted == {"node3": "10"}
+    runtime.states["node4"] = "stopped"
+    asyncio.run(keep_as_observer(runtime, "node4", silent))
+    assert runtime.told[2:] == [("node4", "node_dismissed")]
+    monkeypatch.setattr(waiting, "SYNC_TIMEOUT", 0.01)
+    runtime.leads_after = 1000
+    with pytest.raises(WaitTimeoutError, match="node5: not in sync after"):
+        asyncio.run(keep_as_observer(runtime, "node5", silent))
+
+
+def test_other_kinds_keep_no_list() -> None:
+    network = network_of("qbft", 3, 2)
+    runtime = Runtime(network)
+    asyncio.run(remove_from_raft(runtime, "node2"))
+    asyncio.run(keep_as_observer(runtime, "node2", silent))
+    assert runtime.told == []

@@ -1,0 +1,171 @@
+"""Who gives ether, and what is told of it."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+from eth_account import Account
+
+from quorumkit.cli.main import run
+from quorumkit.errors import NodeError, NotRunningError, RpcError, WaitTimeoutError
+from quorumkit.ethereum.mnemonics import WELL_KNOWN
+from quorumkit.model.directory import NetworkDirectory
+from quorumkit.operations.create import generate
+from quorumkit.operations.developer_accounts import (
+    AccountOptions,
+    add_developer_accounts,
+    balances_now,
+    developer_accounts,
+)
+from quorumkit.operations.faucet import FaucetPayment, send_ether
+from quorumkit.util.reporting import silent
+from support.fake_platform import FakeNetwork
+from support.fake_storage_node import Chain, FakeNode
+from support.samples import fixed_addresses, spec_of
+
+SOMEBODY = "0x52908400098527886E0F7030069857D2E4169EE7"
+ETHER = 10**18
+
+
+class Bank(FakeNode):
+    """A client whose accounts hold what they are said to."""
+
+    def __init__(self, balances: dict[str, int], *, own: str, **fields: Any) -> None:
+        super().__init__(Chain(), accounts=(own,), **fields)
+        self.balances = balances
+        self.waits = False
+        self.raw: list[str] = []
+
+    def eth_getBalance(self, account: str, block: str) -> str:
+        return hex(self.balances.get(account.lower(), 0))
+
+    def txpool_contentFrom(self, account: str) -> dict[str, Any]:
+        return {"pending": {"1": {}} if self.waits else {}, "queued": {}}
+
+    def eth_estimateGas(self, transfer: dict[str, str]) -> str:
+        return hex(21_000)
+
+    def eth_sendRawTransaction(self, raw: str) -> str:
+        self.raw.append(raw)
+        return "0x" + "aa" * 32
+
+
+@pytest.fixture
+def bank(tmp_path: Path) -> tuple[NetworkDirectory, FakeNetwork, dict[str, Bank]]:
+    """Three nodes that run; the accounts of the first two hold 5 ether and 50, the developers' 100."""
+    directory = NetworkDirectory(tmp_path / "bank")
+    spec = add_developer_accounts(directory, spec_of(), AccountOptions(count=2, mnemonic=WELL_KNOWN))
+    generate(directory, spec, fixed_addresses, silent)
+    platform = FakeNetwork(directory.load(), running=True)
+    platform.directory = directory
+    balances = {
+        node.identity.account.lower(): wei
+        for node, wei in zip(platform.plan.nodes, [5 * ETHER, 50 * ETHER, 0], strict=True)
+    }
+    balances |= {one.address.lower(): 100 * ETHER for one in developer_accounts(directory)}
+    balances[SOMEBODY.lower()] = 7 * ETHER
+    clients = {node.name: Bank(balances, own=node.identity.account) for node in platform.plan.nodes}
+    platform.clients = {name: partial(clients.__getitem__, name) for name in clients}
+    return directory, platform, clients
+
+
+def given(bank: tuple[NetworkDirectory, FakeNetwork, Any], wei: int, **options: Any) -> FaucetPayment:
+    _, platform, _ = bank
+    return asyncio.run(send_ether(platform, SOMEBODY, wei, **options))
+
+
+def test_the_first_node_that_has_as_much_gives(bank: Any) -> None:
+    gift = given(bank, 10 * ETHER)
+    (sent,) = bank[2]["node2"].chain.sent
+    assert (sent["to"], int(sent["value"], 16)) == (SOMEBODY, 10 * ETHER)
+    assert (gift.whose, gift.sender, gift.block, gift.balance) == ("node2's account", sent["from"], 5, 7 * ETHER)
+    assert all(client.closed for client in bank[2].values())
+
+
+def test_a_developer_gives_where_no_node_can(bank: Any) -> None:
+    directory, _, clients = bank
+    gift = given(bank, 60 * ETHER)
+    last = developer_accounts(directory)[-1].address
+    assert (gift.whose, gift.sender) == ("a developer account", last)
+    (raw,) = clients["node1"].raw
+    assert Account.recover_transaction(raw) == last
+
+
+def test_a_nodes_account_that_somebody_uses_comes_last(bank: Any) -> None:
+    directory, _, clients = bank
+    clients["node2"].waits = True
+    assert given(bank, 10 * ETHER).whose == "a developer account"
+    for developer in developer_accounts(directory):
+        clients["node1"].balances[developer.address.lower()] = 0
+    assert given(bank, 10 * ETHER).whose == "node2's account"
+
+
+def test_more_than_anybody_has_is_refused(bank: Any) -> None:
+    with pytest.raises(NodeError, match="no account of bank holds 100 ether"):
+        given(bank, 100 * ETHER)
+
+
+def test_a_receiver_that_takes_none_is_told(bank: Any) -> None:
+    bank[2]["node1"].status = "0x0"
+    with pytest.raises(RpcError, match="the receiver does not accept ether"):
+        given(bank, ETHER)
+
+
+def test_blocks_that_do_not_come_are_told(bank: Any) -> None:
+    bank[2]["node1"].heights = (3,)
+    with pytest.raises(WaitTimeoutError, match=r"was sent, but is not in a block after 0\.1 s") as late:
+        given(bank, ETHER, timeout=0.1)
+    assert "Do not send it again" in str(late.value.hint)
+
+
+def test_a_client_that_is_never_ready_is_not_waited_for_for_ever(bank: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+    def refuse(transaction: dict[str, Any]) -> None:
+        raise RpcError("node1: eth_sendTransaction: nonce too low: next nonce 2")
+
+    monkeypatch.setattr(bank[2]["node1"], "eth_sendTransaction", refuse)
+    with pytest.raises(WaitTimeoutError, match=r"no client has taken the transaction within 0\.1 s"):
+        given(bank, ETHER, timeout=0.1)
+
+
+def test_a_network_that_does_not_run_or_answer_is_told(bank: Any) -> None:
+    _, platform, clients = bank
+    for client in clients.values():
+        client.broken = "eth_blockNumber"
+    with pytest.raises(RpcError, match="no node's client can be reached"):
+        given(bank, ETHER)
+    platform.put(dict.fromkeys(platform.states, "stopped"))
+    with pytest.raises(NotRunningError):
+        given(bank, ETHER)
+
+
+def test_balances_are_asked_of_any_node(bank: Any) -> None:
+    _, platform, clients = bank
+    clients["node1"].broken = "eth_blockNumber"
+    found = asyncio.run(balances_now(platform, [SOMEBODY]))
+    assert found == {SOMEBODY: 7 * ETHER}
+
+
+def test_the_command_says_what_came_of_it(
+    bank: Any, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    directory, platform, _ = bank
+    platform.replace_all(monkeypatch)
+    monkeypatch.chdir(directory.path)
+    assert run(["faucet", SOMEBODY, "0.5", "ether"]) == 0
+    expected = f"0.5 ether from node1's account to {SOMEBODY}, which now has 7 ether (block 5)\n"
+    assert capsys.readouterr().out == expected
+    assert run(["faucet", SOMEBODY, "1 gwei", "--json"]) == 0
+    answer = json.loads(capsys.readouterr().out)
+    assert (answer["wei"], answer["balance"]) == (str(10**9), str(7 * ETHER))
+    for words, problem in {
+        (SOMEBODY, "10"): "'10' is not an amount of ether",
+        (SOMEBODY, "0", "ether"): "is not an amount of ether",
+        (SOMEBODY.replace("E", "e", 1), "1", "ether"): "mistyped",
+    }.items():
+        assert run(["faucet", *words]) == 2
+        assert problem in capsys.readouterr().err

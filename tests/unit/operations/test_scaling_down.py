@@ -1,0 +1,142 @@
+"""Scaling down: validators are voted out over HTTP before their pods are deleted."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from quorumkit.errors import NodeError, NotRunningError, RpcError
+from quorumkit.ethereum.rpc import Rpc
+from quorumkit.model.network import Node
+from quorumkit.model.node_status import NodeStatus
+from quorumkit.node.remote_control import Remote, remote_control
+from quorumkit.operations.validators import vote_out_last_nodes
+from quorumkit.platforms import remote
+from quorumkit.platforms.remote import RemoteNodes
+from quorumkit.util.addresses import Endpoint
+from quorumkit.util.reporting import silent
+from quorumkit.util.sealed_http import read_key
+from support.fake_platform import FakeNetwork
+from support.ports import free_ports
+from support.samples import planned, spec_of
+from support.voting_chain import Chain
+
+
+class Pods(RemoteNodes):
+    """They run nowhere."""
+
+    def __init__(self, platform: FakeNetwork, chain: Chain) -> None:
+        super().__init__({}, Path())
+        self.platform = platform
+        self.chain = chain
+        self.silent: set[str] = set()
+
+    async def look(self) -> dict[str, NodeStatus]:
+        statuses = await self.platform.look()
+        for status in statuses:
+            status.role = "validator" if status.name in self.chain.names else "observer"
+        return {status.name: status for status in statuses if status.name not in self.silent}
+
+    async def status(self) -> list[NodeStatus]:
+        found = await self.look()
+        return [found[node.name] for node in self.plan.nodes]
+
+    async def connect(self, node: Node) -> Rpc:
+        return await self.platform.connect(node)
+
+    async def call(self, name: str, method: str, *params: Any) -> Any:
+        return await self.platform.call(name, method, *params)
+
+
+def pods_of(validators: int, observers: int, **fields: Any) -> Pods:
+    platform = FakeNetwork(planned(spec_of(validators, observers, **fields)), running=True)
+    return Pods(platform, Chain(platform, validators))
+
+
+def leave(pods: Pods, *names: str) -> list[str]:
+    async def vote_out() -> list[str]:
+        async with asyncio.timeout(20):
+            changes = await vote_out_last_nodes(pods, pods.platform.plan.spec, names, silent)
+            return [change.node for change in changes if change.changed]
+
+    return asyncio.run(vote_out())
+
+
+def test_validators_that_go_are_voted_out_first_and_observers_take_no_vote() -> None:
+    pods = pods_of(6, 1)
+    assert leave(pods, "node5", "node6", "node7") == ["node6", "node5"]
+    assert pods.chain.names == ["node1", "node2", "node3", "node4"]
+    pods.platform.calls.clear()
+    assert leave(pods, "node5", "node6", "node7") == []
+    assert not pods.platform.calls, "it takes no key"
+
+
+def test_those_that_go_are_not_taken_in_again_where_members_keep_a_list() -> None:
+    """Nor could they be: a pod's node program takes nothing but votes from the chart's hook."""
+    pods = pods_of(5, 0, engine={"kind": "goquorum"}, consensus={"kind": "raft"})
+    assert leave(pods, "node5") == ["node5"]
+    assert {call[1] for call in pods.platform.calls} == {"node_validators", "node_propose"}
+
+
+def test_what_would_leave_too_few_is_refused_before_anybody_votes() -> None:
+    pods = pods_of(5, 0)
+    with pytest.raises(NodeError, match="node3 is not removed: with 2 validators none may fail") as refused:
+        leave(pods, "node3", "node4", "node5")
+    assert "force.scaleDown=true" in str(refused.value.hint)
+    assert len(pods.chain.names) == 5
+
+
+def test_one_that_does_not_answer_may_be_a_validator() -> None:
+    pods = pods_of(5, 1)
+    pods.silent = {"node5"}
+    with pytest.raises(NodeError, match="node5 does not answer, but may be the validator 0x"):
+        leave(pods, "node5", "node6")
+    pods.chain.validators.remove(pods.chain.of["node5"])
+    assert leave(pods, "node5", "node6") == []
+
+
+def test_a_node_votes_for_who_has_its_own_key_and_for_nobody_else(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    keys = tmp_path / "keys"
+    keys.mkdir()
+    (keys / "127").write_text("the key of this one node\n")
+    [port] = free_ports(1)
+    monkeypatch.setattr(remote, "REMOTE_PORT", port)
+    nodes = RemoteNodes({"node1": "127.0.0.1"}, keys)
+
+    async def answer(*params: Any) -> list[Any]:
+        if params == ("wrong",):
+            raise NodeError("that cannot be")
+        return [*params]
+
+    methods: dict[str, Callable[..., Awaitable[Any]]] = dict.fromkeys(("node_validators", "node_propose"), answer)
+    methods["node_stop"] = answer
+
+    async def play() -> None:
+        said: list[str] = []
+        remote = Remote(Endpoint("127.0.0.1", port), keys / "127")
+        with pytest.raises(NotRunningError, match="node1: 127 cannot be reached"):
+            await nodes.call("node1", "node_propose")
+        async with remote_control(remote, methods, log=lambda level, text: said.append(text)):
+            assert await nodes.call("node1", "node_propose", "node1", {"a": 1}, None) == ["node1", {"a": 1}, None]
+            with pytest.raises(RpcError, match="node1: node_propose: that cannot be"):
+                await nodes.call("node1", "node_propose", "wrong")
+            with pytest.raises(RpcError, match="no method node_stop"):
+                await nodes.call("node1", "node_stop", "node1")
+            (keys / "127").write_text("the key of another node\n")
+            with pytest.raises(RpcError, match=r"operator's key: .*wrong_secret"):
+                await nodes.call("node1", "node_propose", "node1")
+            (keys / "127").unlink()
+            with pytest.raises(RpcError, match="no key for 127"):
+                await nodes.call("node1", "node_propose", "node1")
+        async with remote_control(remote, methods, log=lambda level, text: said.append(text)):
+            assert "no such key" in said[-1], "the node runs all the same"
+
+    asyncio.run(play())
+    (keys / "short").write_text("guess me")
+    assert read_key(keys / "short") is None

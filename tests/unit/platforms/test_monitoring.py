@@ -1,0 +1,292 @@
+"""What Prometheus is told, the alerts on it, and the dashboard."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+import shutil
+import subprocess
+import time
+from pathlib import Path
+from typing import Any
+
+import pytest
+from prometheus_client import CollectorRegistry, generate_latest
+from prometheus_client.parser import text_string_to_metric_families
+from ruamel.yaml import YAML
+
+from quorumkit.engines.bft.cometbft import MissedProposals, RoundState, Step
+from quorumkit.engines.node_files import record_of
+from quorumkit.errors import SpecError
+from quorumkit.model.node_status import NodeStatus
+from quorumkit.node.metrics import NodeMetrics, expiry_of
+from quorumkit.node.state import RunningState
+from quorumkit.platforms.addons import SERVICES, prometheus_config, shared_file
+from quorumkit.platforms.compose.render import render_compose, render_exchanged_compose
+from support.certificates import authority
+from support.samples import planned, spec_of
+
+RULES: dict[str, Any] = YAML(typ="safe", pure=True).load(shared_file("rules.yaml"))
+ALERTS = [rule["alert"] for group in RULES["groups"] for rule in group["rules"]]
+
+BFT_FIGURES = {
+    "missed_turns_total": {"node2": 3},
+    "rejected_proposals_total": 0,
+    "pooled_transactions": {"pending": 4},
+    "block_build_seconds": 0.01,
+    "proposal_check_seconds": 0.02,
+    "waits_for": None,
+    "consensus_step": "propose",
+    "private_block": 201,
+    "stopped_private_contracts": {"0xc0": 150},
+}
+
+
+def running(tmp_path: Path) -> NodeStatus:
+    """A node whose client has just seen its 200th block."""
+    record = record_of(network := planned(spec_of(4)), network.node(1))
+    status = NodeStatus("node1")
+    status.describe(record)
+
+    async def see() -> None:
+        state = RunningState(status, lambda state, error: None)
+        state.begin(record)
+        for number in (199, 200, 201):
+            state.on_head(number, f"0x{number:064x}".replace("0x00", "0xab"))
+        state._restart_stall_timer(record)
+
+    asyncio.run(see())
+    status.figures = dict(BFT_FIGURES)
+    return status
+
+
+def told(status: NodeStatus, **more: Any) -> dict[str, tuple[float, dict[str, str]]]:
+    """By name, the value and labels of the last sample."""
+    registry = CollectorRegistry()
+    registry.register(NodeMetrics("bank", lambda: [status], **more))
+    families = text_string_to_metric_families(generate_latest(registry).decode())
+    return {sample.name: (sample.value, sample.labels) for family in families for sample in family.samples}
+
+
+def test_a_node_tells_what_the_alerts_need(tmp_path: Path) -> None:
+    ca = authority(tmp_path / "ca") / "ca.pem"
+    status = running(tmp_path)
+    metrics = told(status, directories=lambda: {"node1": tmp_path}, certificate=ca)
+    assert metrics["quorumkit_block_number"][0] == 201
+    assert metrics["quorumkit_checkpoint_number"][0] == 200
+    assert metrics["quorumkit_checkpoint_hash"][0] == 0xAB << 40
+    assert metrics["quorumkit_block_period_seconds"][0] == 1
+    assert metrics["quorumkit_quorum"][0] == 3
+    assert abs(metrics["quorumkit_block_seen_timestamp_seconds"][0] - time.time()) < 60
+    assert metrics["quorumkit_build_info"][1]["client"] == f"geth {spec_of(4).engine.version}"
+    assert metrics["quorumkit_missed_turns_total"] == (
+        3,
+        {"network": "bank", "node": "node1", "role": "validator", "of": "node2"},
+    )
+    assert metrics["quorumkit_disk_size_bytes"][0] == shutil.disk_usage(tmp_path).total
+    assert 86_000 < metrics["quorumkit_certificate_expiry_timestamp_seconds"][0] - time.time() < 2 * 86_400 + 60
+
+
+def test_alerts_and_dashboard_name_only_what_there_is(tmp_path: Path) -> None:
+    ca = authority(tmp_path / "ca") / "ca.pem"
+    there = set(told(running(tmp_path), directories=lambda: {"node1": tmp_path}, certificate=ca))
+    there |= {"quorumkit_process_cpu_seconds_total"}
+    for text in (shared_file("rules.yaml").decode(), shared_file("dashboard.json").decode()):
+        expressions = re.sub(r"\w+\.md|\"(uid|tags|name)\": .*", "", text)
+        assert set(re.findall(r"quorumkit_[a-z_]+", expressions)) <= there
+
+
+def test_a_checkpoint_outlives_json() -> None:
+    status = NodeStatus("node1", checkpoint=(200, "0xab"))
+    assert NodeStatus.from_json(json.loads(json.dumps(status.to_json()))) == status
+
+
+def test_a_turn_is_missed_where_the_height_goes_on_without_a_decision() -> None:
+    def at(height: int, number: int, proposer: str) -> RoundState:
+        return RoundState(height, number, Step.PROPOSE, proposer, (), ())
+
+    missed = MissedProposals()
+    for state in (at(7, 0, "A"), at(7, 0, "A"), at(7, 1, "B"), at(8, 0, "C"), at(8, 2, "E"), at(9, 0, "A")):
+        missed.look(state)
+    assert missed.by_proposer == {"A": 1, "C": 1}
+
+
+def test_when_a_certificate_ends(tmp_path: Path) -> None:
+    ca = authority(tmp_path / "ca")
+    assert 2 * 86_400 - 60 < expiry_of(ca / "ca.pem") - time.time() < 2 * 86_400 + 60
+    for nonsense in ("", "no certificate", "-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----\n"):
+        (tmp_path / "it.pem").write_text(nonsense)
+        with pytest.raises(ValueError):
+            expiry_of(tmp_path / "it.pem")
+
+
+def test_compose_has_both_beside_the_nodes_and_confined() -> None:
+    spec = spec_of(4, runtime="compose", monitoring=True)
+    files = render_compose(planned(spec), image="quorumkit/node:1", user="1000:1000", subnet="172.28.0.0/24")
+    project = YAML(typ="safe", pure=True).load(files["compose.yaml"])
+    for name in SERVICES:
+        service = project["services"][name]
+        assert service["read_only"] is True and service["cap_drop"] == ["ALL"] and service["user"] == "1000:1000"
+        assert all(port.startswith("127.0.0.1:") for port in service["ports"])
+        mapped = [volume.split(":")[0].removeprefix("./") for volume in service["volumes"] if volume.endswith(":ro")]
+        assert set(mapped) <= set(files)
+    assert project["services"]["node1"]["environment"] == {"QUORUMKIT_HEALTH": "0.0.0.0:9545"}
+    (job,) = json.loads(files["monitoring/prometheus.yml"])["scrape_configs"]
+    assert job["static_configs"] == [{"targets": [f"node{n}:9545" for n in (1, 2, 3, 4)]}]
+    without = render_compose(
+        planned(spec_of(4, runtime="compose")), image="quorumkit/node:1", user="1000:1000", subnet="172.28.0.0/24"
+    )
+    assert set(without) == {"compose.yaml", ".env"}
+    assert b"prometheus" not in without["compose.yaml"]
+
+
+def test_images_from_outside_cannot_be_moved_by_who_publishes_them() -> None:
+    compose = spec_of(4).compose
+    for image in (compose.gateway_image, compose.prometheus_image, compose.grafana_image):
+        assert re.fullmatch(r"[a-z/]+:[^@]+@sha256:[0-9a-f]{64}", image)
+
+
+def test_nodes_that_share_nothing_are_watched_too() -> None:
+    spec = spec_of(2, runtime="compose", identities="exchanged", monitoring=True)
+    endpoints = [node.endpoints for node in planned(spec).nodes]
+    files = render_exchanged_compose(
+        spec, ["node1", "node2"], endpoints, image="i:1", user="1:1", secret="join-secret", network_id="m"
+    )
+    assert {*SERVICES} < set(YAML(typ="safe", pure=True).load(files["compose.yaml"])["services"])
+
+
+def test_processes_are_for_a_prometheus_of_ones_own() -> None:
+    with pytest.raises(SpecError, match=r"monitoring: only with runtime compose or kubernetes"):
+        spec_of(4, monitoring=True)
+
+
+promtool = pytest.mark.skipif(shutil.which("promtool") is None, reason="needs promtool (Debian: prometheus)")
+
+
+def check(tmp_path: Path, *arguments: str) -> None:
+    done = subprocess.run(["promtool", *arguments], cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+
+@promtool
+def test_prometheus_takes_the_configuration(tmp_path: Path) -> None:
+    (tmp_path / "rules.yaml").write_bytes(shared_file("rules.yaml"))
+    (tmp_path / "prometheus.yml").write_text(json.dumps(prometheus_config(["node1:9545"], "rules.yaml")))
+    check(tmp_path, "check", "config", "prometheus.yml")
+
+
+def series(name: str, values: str, **labels: str) -> dict[str, str]:
+    named = ",".join(f'{key}="{value}"' for key, value in {"network": "bank", "instance": "a", **labels}.items())
+    return {"series": f"{name}{{{named}}}", "values": values}
+
+
+def node(name: str, values: str, number: int = 1, **labels: str) -> dict[str, str]:
+    return series(f"quorumkit_{name}", values, node=f"node{number}", role="validator", **labels)
+
+
+AT = "1h"
+"""When it is looked whether an alert fires. Samples are a minute apart."""
+CASES: dict[str, tuple[list[dict[str, str]], list[dict[str, str]]]] = {
+    # By alert: what fires it, and what is like that and does not.
+    "QuorumkitNoBlocks": (
+        [
+            series("quorumkit_clock_seconds", "0+60x70"),
+            node("block_seen_timestamp_seconds", "0+60x50 3000x20"),
+            node("block_period_seconds", "1x70"),
+        ],
+        [
+            series("quorumkit_clock_seconds", "2+60x70"),
+            node("block_seen_timestamp_seconds", "0+60x70"),
+            node("block_period_seconds", "1x70"),
+        ],
+    ),
+    "QuorumkitFork": (
+        [
+            node("checkpoint_hash", "7x70"),
+            node("checkpoint_hash", "8x70", 2),
+            node("checkpoint_number", "100x70"),
+            node("checkpoint_number", "100x70", 2),
+        ],
+        [
+            node("checkpoint_hash", "7x70"),
+            node("checkpoint_hash", "8x70", 2),
+            node("checkpoint_number", "100x70"),
+            node("checkpoint_number", "200x70", 2),
+        ],
+    ),
+    "QuorumkitTooFewPeers": (
+        [node("peers", "1x70"), node("quorum", "3x70")],
+        [node("peers", "2x70"), node("quorum", "3x70")],
+    ),
+    "QuorumkitValidatorMissesTurns": (
+        [node("missed_turns_total", "0+1x70", of="node2")],
+        [node("missed_turns_total", "5x70", of="node2")],
+    ),
+    "QuorumkitProposalRejected": (
+        [node("rejected_proposals_total", "0x55 1x15")],
+        [node("rejected_proposals_total", "1x70")],
+    ),
+    "QuorumkitNodeNotReady": ([node("node_ready", "0x70")], [node("node_ready", "1x56 0x14")]),
+    "QuorumkitNodeGone": ([node("node_ready", "1x54 stale")], [node("node_ready", "1x70")]),
+    "QuorumkitNodeBehind": (
+        [node("block_number", "0+60x70"), node("block_number", "0+59x70", 2)],
+        [node("block_number", "20+60x70"), node("block_number", "0+60x70", 2)],
+    ),
+    "QuorumkitPrivateContractStopped": (
+        [node("stopped_private_contracts", "7x70", of="0xc0")],
+        [node("stopped_private_contracts", "7x58 stale", of="0xc0")],
+    ),
+    "QuorumkitPrivateTransactionsBehind": (
+        [node("block_number", "0+60x70"), node("private_block", "0+60x40 2400x30")],
+        [node("block_number", "5+60x70"), node("private_block", "0+60x70")],
+    ),
+    "QuorumkitClientRestarts": (
+        [node("client_restarts_total", "0+1x70")],
+        [node("client_restarts_total", "0x55 1x15")],
+    ),
+    "QuorumkitDiskFills": (
+        [
+            series("quorumkit_disk_free_bytes", "1000-5x70", node="node1"),
+            series("quorumkit_disk_size_bytes", "10000x70", node="node1"),
+        ],
+        [
+            series("quorumkit_disk_free_bytes", "9000-5x70", node="node1"),
+            series("quorumkit_disk_size_bytes", "10000x70", node="node1"),
+        ],
+    ),
+    "QuorumkitClockOff": (
+        [series("quorumkit_clock_seconds", "9+60x70")],
+        [series("quorumkit_clock_seconds", "1+60x70")],
+    ),
+    "QuorumkitCertificateEnds": (
+        [series("quorumkit_certificate_expiry_timestamp_seconds", "1000000x70", node="node1")],
+        [series("quorumkit_certificate_expiry_timestamp_seconds", "2000000x70", node="node1")],
+    ),
+}
+
+
+def test_each_alert_is_tried() -> None:
+    assert sorted(CASES) == sorted(ALERTS)
+
+
+@promtool
+def test_each_alert_fires_when_it_should_and_only_then(tmp_path: Path) -> None:
+    (tmp_path / "rules.yaml").write_bytes(shared_file("rules.yaml"))
+    tests = [
+        {
+            "interval": "1m",
+            "input_series": given,
+            "promql_expr_test": [
+                {
+                    "expr": f'count(ALERTS{{alertname="{alert}",alertstate="firing"}}) or vector(0)',
+                    "eval_time": AT,
+                    "exp_samples": [{"labels": "{}", "value": fires}],
+                }
+            ],
+        }
+        for alert, (ill, well) in CASES.items()
+        for fires, given in ((1, ill), (0, well))
+    ]
+    (tmp_path / "tests.yaml").write_text(json.dumps({"rule_files": ["rules.yaml"], "tests": tests}))
+    check(tmp_path, "test", "rules", "tests.yaml")

@@ -1,0 +1,138 @@
+"""Watching nodes by polling and by notifications."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from quorumkit.errors import NotRunningError, RpcError
+from quorumkit.ethereum.rpc import IpcRpc
+from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.node_status import NodeStatus, State
+from quorumkit.platforms import nodes
+from quorumkit.platforms.base import PlatformTerms, Route, Unit
+from quorumkit.platforms.nodes import OpenNetwork, poll
+from support.samples import planned, spec_of
+
+
+def status(name: str, block: int = 0) -> NodeStatus:
+    return NodeStatus(name, block=block)
+
+
+def test_polling_tells_changes_alone_and_ends_with_what_the_check_raises() -> None:
+    blocks = iter([1, 1, 1, 2, 2, 3])
+
+    async def look() -> list[NodeStatus]:
+        return [status("node1", next(blocks))]
+
+    async def check(statuses: list[NodeStatus]) -> None:
+        if statuses[0].block == 3:
+            raise NotRunningError("gone")
+
+    seen: list[int | None] = []
+
+    async def run() -> None:
+        async with asyncio.timeout(10):
+            async for statuses in poll(look, every=0, check=check):
+                seen.append(statuses[0].block)
+
+    with pytest.raises(NotRunningError):
+        asyncio.run(run())
+    assert seen == [1, 2]
+
+
+class Program:
+    """Runs the three validators of a network, and reports their state."""
+
+    def __init__(self) -> None:
+        self.state: State = "running"
+        self.runs = True
+        """Whether its process is there."""
+        self.answers = True
+        self.reports = asyncio.Event()
+
+    async def connect(self, path: Path, *, where: str = "") -> Program:
+        if not self.answers:
+            raise RpcError("no answer in 10 s")
+        return self
+
+    async def call(self, method: str, *params: Any, **_: Any) -> Any:
+        assert method == "node_status"
+        return [NodeStatus(f"node{number}", state=self.state).to_json() for number in (1, 2, 3)]
+
+    async def subscribe(self, *, namespace: str) -> AsyncGenerator[Any]:
+        while self.answers:
+            yield await self.call("node_status")
+            await self.reports.wait()
+            self.reports.clear()
+
+    async def __aenter__(self) -> Program:
+        return self
+
+    async def __aexit__(self, *_: object) -> None: ...
+
+
+class Platform:
+    """One whose node program is on this machine."""
+
+    terms = PlatformTerms("node program", "its log", 0.001)
+
+    def __init__(self, program: Program) -> None:
+        self.program = program
+
+    def route(self, name: str) -> Route:
+        return Route(control_socket=Path("control.sock"))
+
+    async def units(self) -> dict[str, Unit]:
+        return dict.fromkeys(("node1", "node2", "node3"), Unit("unknown")) if self.program.runs else {}
+
+
+def watched(monkeypatch: pytest.MonkeyPatch, after: Callable[[Program, int], None]) -> list[str]:
+    """The states that are seen until the network has stopped; `after` each of them something happens."""
+    seen: list[str] = []
+
+    async def watch() -> None:
+        program = Program()
+        monkeypatch.setattr(IpcRpc, "connect", program.connect)
+        monkeypatch.setattr(nodes, "RECONNECT", 0.001)
+        monkeypatch.setattr(nodes, "open_platform", lambda *arguments, **options: Platform(program))
+        network = OpenNetwork(NetworkDirectory(Path("mynet")), spec_of(3))
+        network.plan = planned(spec_of(3))
+        async with asyncio.timeout(10):
+            async for statuses in network.watch():
+                seen.append("/".join(dict.fromkeys(status.state for status in statuses)))
+                after(program, len(seen))
+                program.reports.set()
+
+    with pytest.raises(NotRunningError):
+        asyncio.run(watch())
+    return seen
+
+
+def test_each_change_is_told_until_the_network_has_stopped(monkeypatch: pytest.MonkeyPatch) -> None:
+    def go_on(program: Program, count: int) -> None:
+        program.state = "stalled"
+        if count == 2:
+            program.runs = program.answers = False
+
+    assert watched(monkeypatch, go_on) == ["running", "stalled"]
+
+
+def test_a_program_that_is_too_busy_to_answer_has_not_ended(monkeypatch: pytest.MonkeyPatch) -> None:
+    """On a machine with much to do `up` said so of one that was starting."""
+
+    def go_on(program: Program, count: int) -> None:
+        if count == 1:
+            program.answers = False
+            asyncio.get_running_loop().call_later(0.05, answer_again, program)
+        if count == 2:
+            program.runs = program.answers = False
+
+    def answer_again(program: Program) -> None:
+        program.state, program.answers = "stalled", True
+
+    assert watched(monkeypatch, go_on) == ["running", "stalled"]
