@@ -97,44 +97,41 @@ async def released(node: BftNode, count: int) -> list[float]:
     return times
 
 
-def test_the_pace_is_kept_and_who_proposes_rubbish_is_outvoted(binaries: dict[str, Any], tmp_path: Path) -> None:
-    async def run() -> None:
-        network = BftNetwork(tmp_path, **binaries, validators=4, observers=1)
-        hostile, wrong, *_ = network.nodes
-        for node in (hostile, wrong):
-            node.application = Tampered
-        async with network:
-            await network.nodes[-1].reached(3)
-            times = await released(hostile, STEADY_BLOCKS)
-            # How exact it is benchmarks tell: here the machine may be busy, and some of them seen late.
-            assert 0.9 < statistics.median(after - before for before, after in pairwise(times)) < 3, times
-            block = await hostile.block()
-            assert abs(int(block["timestamp"], 16) - time.time()) < 10
+async def test_the_pace_is_kept_and_who_proposes_rubbish_is_outvoted(binaries: dict[str, Any], tmp_path: Path) -> None:
+    network = BftNetwork(tmp_path, **binaries, validators=4, observers=1)
+    hostile, wrong, *_ = network.nodes
+    for node in (hostile, wrong):
+        node.application = Tampered
+    async with network:
+        await network.nodes[-1].reached(3)
+        times = await released(hostile, STEADY_BLOCKS)
+        # How exact it is benchmarks tell: here the machine may be busy, and some of them seen late.
+        assert 0.9 < statistics.median(after - before for before, after in pairwise(times)) < 3, times
+        block = await hostile.block()
+        assert abs(int(block["timestamp"], 16) - time.time()) < 10
 
-            before = await hostile.number()
-            tampered(wrong).clock_is_off_by = 30.0
-            tampered(hostile).rubbish = list(RUBBISH.values())
-            heard: set[str] = set()
+        before = await hostile.number()
+        tampered(wrong).clock_is_off_by = 30.0
+        tampered(hostile).rubbish = list(RUBBISH.values())
+        heard: set[str] = set()
 
-            async def all_refused() -> bool:
-                said = " ".join(line for node in network.validators for line in node.said)
-                heard.update(words for words in RUBBISH if words in said)
-                return len(heard) == len(RUBBISH)
+        async def all_refused() -> bool:
+            said = " ".join(line for node in network.validators for line in node.said)
+            heard.update(words for words in RUBBISH if words in said)
+            return len(heard) == len(RUBBISH)
 
-            await until(all_refused, what="rubbish is refused")
-            after = await hostile.number()
-            assert after - before >= 3 * (len(RUBBISH) - 1)  # the three others in between
-            proposers = {(await hostile.block(each))["miner"] for each in range(before + 2, after + 1)}
-            assert hostile.settings.fee_recipient not in proposers
-            assert wrong.settings.fee_recipient in proposers
-            block = await hostile.block()
-            assert abs(int(block["timestamp"], 16) - time.time()) < 10
-            for node in network.nodes:
-                await node.reached(after)
-                assert (await node.block(after))["hash"] == (await hostile.block(after))["hash"]
-            await stranger_is_refused(network)
-
-    asyncio.run(run())
+        await until(all_refused, what="rubbish is refused")
+        after = await hostile.number()
+        assert after - before >= 3 * (len(RUBBISH) - 1)  # the three others in between
+        proposers = {(await hostile.block(each))["miner"] for each in range(before + 2, after + 1)}
+        assert hostile.settings.fee_recipient not in proposers
+        assert wrong.settings.fee_recipient in proposers
+        block = await hostile.block()
+        assert abs(int(block["timestamp"], 16) - time.time()) < 10
+        for node in network.nodes:
+            await node.reached(after)
+            assert (await node.block(after))["hash"] == (await hostile.block(after))["hash"]
+        await stranger_is_refused(network)
 
 
 async def stranger_is_refused(network: BftNetwork) -> None:

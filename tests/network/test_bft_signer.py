@@ -106,75 +106,67 @@ async def sent_alone(rpc: IpcRpc, transfer: dict[str, str]) -> None:
             return
 
 
-def test_accounts_sign_and_send_as_they_did(bft_geth: str, node: SigningNode) -> None:
-    async def run() -> None:
-        async with asyncio.timeout(60), node.signing(), running(bft_geth, node) as rpc:
-            assert await rpc.call("eth_accounts") == [node.account]
-            signature = await rpc.call("eth_sign", node.account, "0x1234")
-            assert Account.recover_message(encode_defunct(hexstr="0x1234"), signature=signature).lower() == node.account
+async def test_accounts_sign_and_send_as_they_did(bft_geth: str, node: SigningNode) -> None:
+    async with asyncio.timeout(60), node.signing(), running(bft_geth, node) as rpc:
+        assert await rpc.call("eth_accounts") == [node.account]
+        signature = await rpc.call("eth_sign", node.account, "0x1234")
+        assert Account.recover_message(encode_defunct(hexstr="0x1234"), signature=signature).lower() == node.account
 
-            kinds: list[dict[str, Any]] = [
-                {},
-                {"gasPrice": "0x7"},
-                {"gasPrice": "0x7", "accessList": [{"address": OTHER, "storageKeys": []}]},
-            ]
-            sent = [
-                await rpc.call("eth_sendTransaction", {"from": node.account, "to": OTHER, **kind}) for kind in kinds
-            ]
-            sent.append(await rpc.call("eth_sendTransaction", {"from": node.account, "data": "0x00", "gas": "0x186a0"}))
-            found = [await rpc.call("eth_getTransactionByHash", hash_) for hash_ in sent]
-            assert [(one["type"], one["nonce"], one["from"], one["to"]) for one in found] == [
-                ("0x2", "0x0", node.account, OTHER),
-                ("0x0", "0x1", node.account, OTHER),
-                ("0x1", "0x2", node.account, OTHER),
-                ("0x2", "0x3", node.account, None),
-            ]
-            console = await asyncio.create_subprocess_exec(
-                bft_geth,
-                "attach",
-                "--exec",
-                f"eth.sendTransaction({{from: eth.accounts[0], to: '{OTHER}'}})",
-                "data/geth.ipc",
-                cwd=node.directory,
-                stdout=asyncio.subprocess.PIPE,
-            )
-            output, _ = await console.communicate()
-            found.append(await rpc.call("eth_getTransactionByHash", json.loads(output)))
-            assert found[-1]["nonce"] == "0x4"
+        kinds: list[dict[str, Any]] = [
+            {},
+            {"gasPrice": "0x7"},
+            {"gasPrice": "0x7", "accessList": [{"address": OTHER, "storageKeys": []}]},
+        ]
+        sent = [await rpc.call("eth_sendTransaction", {"from": node.account, "to": OTHER, **kind}) for kind in kinds]
+        sent.append(await rpc.call("eth_sendTransaction", {"from": node.account, "data": "0x00", "gas": "0x186a0"}))
+        found = [await rpc.call("eth_getTransactionByHash", hash_) for hash_ in sent]
+        assert [(one["type"], one["nonce"], one["from"], one["to"]) for one in found] == [
+            ("0x2", "0x0", node.account, OTHER),
+            ("0x0", "0x1", node.account, OTHER),
+            ("0x1", "0x2", node.account, OTHER),
+            ("0x2", "0x3", node.account, None),
+        ]
+        console = await asyncio.create_subprocess_exec(
+            bft_geth,
+            "attach",
+            "--exec",
+            f"eth.sendTransaction({{from: eth.accounts[0], to: '{OTHER}'}})",
+            "data/geth.ipc",
+            cwd=node.directory,
+            stdout=asyncio.subprocess.PIPE,
+        )
+        output, _ = await console.communicate()
+        found.append(await rpc.call("eth_getTransactionByHash", json.loads(output)))
+        assert found[-1]["nonce"] == "0x4"
 
-            # Many at once, whose nonces geth gives.
-            transfer = {"from": node.account, "to": OTHER, "gas": "0x5208"}
-            await asyncio.gather(*(sent_alone(rpc, transfer) for _ in range(200)))
-            assert await rpc.call("eth_getTransactionCount", node.account, "pending") == hex(205)
+        # Many at once, whose nonces geth gives.
+        transfer = {"from": node.account, "to": OTHER, "gas": "0x5208"}
+        await asyncio.gather(*(sent_alone(rpc, transfer) for _ in range(200)))
+        assert await rpc.call("eth_getTransactionCount", node.account, "pending") == hex(205)
 
-            signing = {"from": node.account, "to": OTHER, "gas": "0x5208", "gasPrice": "0x1", "nonce": "0x0"}
-            raw = (await rpc.call("eth_signTransaction", signing))["raw"]
-            assert Account.recover_transaction(raw).lower() == node.account
-            with pytest.raises(RpcError, match="unknown account"):
-                await rpc.call("eth_sendTransaction", {**transfer, "from": OTHER})
-            blob = {"blobs": ["0x" + "00" * 131072], "maxFeePerBlobGas": "0x1", "maxFeePerGas": "0x1"}
-            blob |= {"maxPriorityFeePerGas": "0x0", "nonce": "0x0"}
-            with pytest.raises(RpcError, match="this chain has no blob transactions"):
-                # geth makes ready for blobs now, which takes seconds of a core.
-                await rpc.call("eth_signTransaction", {**transfer, **blob}, timeout=60)
-        assert node.said == []
-
-    asyncio.run(run())
+        signing = {"from": node.account, "to": OTHER, "gas": "0x5208", "gasPrice": "0x1", "nonce": "0x0"}
+        raw = (await rpc.call("eth_signTransaction", signing))["raw"]
+        assert Account.recover_transaction(raw).lower() == node.account
+        with pytest.raises(RpcError, match="unknown account"):
+            await rpc.call("eth_sendTransaction", {**transfer, "from": OTHER})
+        blob = {"blobs": ["0x" + "00" * 131072], "maxFeePerBlobGas": "0x1", "maxFeePerGas": "0x1"}
+        blob |= {"maxPriorityFeePerGas": "0x0", "nonce": "0x0"}
+        with pytest.raises(RpcError, match="this chain has no blob transactions"):
+            # geth makes ready for blobs now, which takes seconds of a core.
+            await rpc.call("eth_signTransaction", {**transfer, **blob}, timeout=60)
+    assert node.said == []
 
 
-def test_a_signer_that_was_away_is_found_again(bft_geth: str, node: SigningNode) -> None:
+async def test_a_signer_that_was_away_is_found_again(bft_geth: str, node: SigningNode) -> None:
     """geth gets an answer or an error each time, and never waits."""
 
-    async def run() -> None:
-        async with asyncio.timeout(60), contextlib.AsyncExitStack() as stack:
+    async with asyncio.timeout(60), contextlib.AsyncExitStack() as stack:
+        async with node.signing():
+            rpc = await stack.enter_async_context(running(bft_geth, node))
+            first = await rpc.call("eth_sign", node.account, "0x12")
+        with pytest.raises(RpcError, match="no such file"):
+            await rpc.call("eth_sign", node.account, "0x12")
+        for _ in range(3):
             async with node.signing():
-                rpc = await stack.enter_async_context(running(bft_geth, node))
-                first = await rpc.call("eth_sign", node.account, "0x12")
-            with pytest.raises(RpcError, match="no such file"):
-                await rpc.call("eth_sign", node.account, "0x12")
-            for _ in range(3):
-                async with node.signing():
-                    assert await rpc.call("eth_sign", node.account, "0x12") == first
-                    assert await rpc.call("eth_accounts") == [node.account]
-
-    asyncio.run(run())
+                assert await rpc.call("eth_sign", node.account, "0x12") == first
+                assert await rpc.call("eth_accounts") == [node.account]

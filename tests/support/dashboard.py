@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import Any
+from collections.abc import AsyncIterator
 
 import pytest
 
@@ -61,13 +60,6 @@ class Fixture:
     async def watching(self) -> AsyncIterator[LiveNetwork]:
         """Once it knows the newest block."""
         watching = watching_here(self.directory, self.interfaces, self.token)
-        async with watching.following():
+        async with asyncio.timeout(30), watching.following():
             await until(lambda: watching.blocks.newest is not None)
             yield watching
-
-    def play(self, test: Callable[[LiveNetwork], Awaitable[Any]]) -> None:
-        async def run() -> None:
-            async with asyncio.timeout(30), self.watching() as watching:
-                await test(watching)
-
-        asyncio.run(run())

@@ -78,12 +78,12 @@ def test_ctrl_c_ends_a_start(platform: FakeNetwork) -> None:
     assert set(platform.states.values()) == {"stopped"}
 
 
-def test_calls_work_beside_an_event_loop_and_in_a_thread(platform: FakeNetwork) -> None:
+async def test_calls_work_beside_an_event_loop_and_in_a_thread(platform: FakeNetwork) -> None:
     async def use() -> None:
         with start_network() as network:
             network.nodes[0].stop()
 
-    asyncio.run(use())
+    await use()
     thread = threading.Thread(target=asyncio.run, args=(use(),))
     thread.start()
     thread.join()

@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+import contextlib
+from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from support import ports
-from support.exchange_nodes import TIMEOUT, Field, Participant
+from support.exchange_nodes import TIMEOUT, Field
 
 
 @pytest.fixture
@@ -19,17 +20,16 @@ def free_ports() -> Callable[[int], list[int]]:
 
 
 @pytest.fixture
-def play(tmp_path: Path, free_ports: Callable[[int], list[int]]) -> Callable[..., None]:
-    def run(scene: Callable[[Field], Any], total: int = 3) -> None:
-        async def whole() -> None:
-            stage = Field(tmp_path, free_ports, total)
-            started: list[Participant] = stage.participants
-            try:
-                async with asyncio.timeout(2 * TIMEOUT):
-                    await scene(stage)
-            finally:
-                await asyncio.gather(*(each.die() for each in started if each.task))
+def exchange_nodes(tmp_path: Path, free_ports: Callable[[int], list[int]]) -> Callable[..., Any]:
+    """Returns a context manager that provides `total` nodes and kills the started nodes at its end."""
 
-        asyncio.run(whole())
+    @contextlib.asynccontextmanager
+    async def provide(total: int = 3) -> AsyncIterator[Field]:
+        nodes = Field(tmp_path, free_ports, total)
+        try:
+            async with asyncio.timeout(2 * TIMEOUT):
+                yield nodes
+        finally:
+            await asyncio.gather(*(node.die() for node in nodes.participants if node.task))
 
-    return run
+    return provide

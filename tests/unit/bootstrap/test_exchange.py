@@ -29,8 +29,8 @@ from support.exchange_nodes import TIMEOUT, Client, Field, Participant, form
 from support.waiting import until
 
 
-def test_empty_directories_become_nodes_of_one_network(play: Callable[..., None]) -> None:
-    async def scene(stage: Field) -> None:
+async def test_empty_directories_become_nodes_of_one_network(exchange_nodes) -> None:
+    async with exchange_nodes(5) as stage:
         await form(stage)
         assert len({each.genesis for each in stage.participants}) == 1
         for each in stage.participants:
@@ -41,15 +41,14 @@ def test_empty_directories_become_nodes_of_one_network(play: Callable[..., None]
                 if file.is_file() and file.name not in {"genesis.json", "geth.toml", "node.json"}:
                     assert stat.S_IMODE(file.stat().st_mode) == 0o600, file
 
-    play(scene, 5)
+
+async def test_one_node_is_a_network_too(exchange_nodes) -> None:
+    async with exchange_nodes(1) as stage:
+        await form(stage)
 
 
-def test_one_node_is_a_network_too(play: Callable[..., None]) -> None:
-    play(form, 1)
-
-
-def test_each_node_says_what_it_waits_for_until_the_last_starts(play: Callable[..., None]) -> None:
-    async def scene(stage: Field) -> None:
+async def test_each_node_says_what_it_waits_for_until_the_last_starts(exchange_nodes) -> None:
+    async with exchange_nodes() as stage:
         one, two, three = stage.participants
         one.start()
         two.start()
@@ -59,11 +58,9 @@ def test_each_node_says_what_it_waits_for_until_the_last_starts(play: Callable[.
         three.start()
         await asyncio.gather(*(each.locked() for each in stage.participants))
 
-    play(scene)
 
-
-def test_a_node_killed_at_any_moment_resumes(play: Callable[..., None]) -> None:
-    async def scene(stage: Field) -> None:
+async def test_a_node_killed_at_any_moment_resumes(exchange_nodes) -> None:
+    async with exchange_nodes() as stage:
         one, two, three = stage.participants
         one.start()
         three.start()
@@ -75,11 +72,9 @@ def test_a_node_killed_at_any_moment_resumes(play: Callable[..., None]) -> None:
         await asyncio.gather(*(each.locked() for each in stage.participants))
         assert len({each.genesis for each in stage.participants}) == 1
 
-    play(scene)
 
-
-def test_a_restart_after_the_agreement_needs_no_other_node(play: Callable[..., None]) -> None:
-    async def scene(stage: Field) -> None:
+async def test_a_restart_after_the_agreement_needs_no_other_node(exchange_nodes) -> None:
+    async with exchange_nodes() as stage:
         await form(stage)
         genesis = stage.participants[0].genesis
         await asyncio.gather(*(each.die() for each in stage.participants))
@@ -89,11 +84,9 @@ def test_a_restart_after_the_agreement_needs_no_other_node(play: Callable[..., N
         assert stage.participants[1].genesis == genesis
         assert len(stage.participants[1].record.peers) == 2
 
-    play(scene)
 
-
-def test_settings_that_give_another_genesis_are_refused_after_the_lock(play: Callable[..., None]) -> None:
-    async def scene(stage: Field) -> None:
+async def test_settings_that_give_another_genesis_are_refused_after_the_lock(exchange_nodes) -> None:
+    async with exchange_nodes() as stage:
         await form(stage)
         one = stage.participants[0]
         await one.die()
@@ -102,17 +95,15 @@ def test_settings_that_give_another_genesis_are_refused_after_the_lock(play: Cal
         with pytest.raises(NodeError, match=r"config\.chainId"):
             await one.locked()
 
-    play(scene)
-
 
 @pytest.mark.parametrize(
     ("change", "code"),
     [("chain_id", "chain_id"), ("period", "spec"), ("secret", "wrong_secret"), ("clock", "clock")],
 )
-def test_a_node_with_other_settings_does_not_stop_the_others(play: Callable[..., None], change: str, code: str) -> None:
+async def test_a_node_with_other_settings_does_not_stop_the_others(exchange_nodes, change: str, code: str) -> None:
     """A second node2, set up wrongly, stands beside the right one."""
 
-    async def scene(stage: Field) -> None:
+    async with exchange_nodes() as stage:
         spec = stage.participants[0].settings.spec
         if change == "chain_id":
             spec = spec.model_copy(update={"chain_id": 7})
@@ -138,11 +129,9 @@ def test_a_node_with_other_settings_does_not_stop_the_others(play: Callable[...,
         assert misfit.exchange is not None
         assert not misfit.exchange.locked.is_set()
 
-    play(scene)
 
-
-def test_of_two_nodes_with_one_ordinal_the_one_at_that_name_stays(play: Callable[..., None]) -> None:
-    async def scene(stage: Field) -> None:
+async def test_of_two_nodes_with_one_ordinal_the_one_at_that_name_stays(exchange_nodes) -> None:
+    async with exchange_nodes() as stage:
         one, two, three = stage.participants
         second = stage.participant(2, one.settings.spec, at=4, name="second")
         stage.participants.append(second)
@@ -160,11 +149,9 @@ def test_of_two_nodes_with_one_ordinal_the_one_at_that_name_stays(play: Callable
             for each in (one, two, three)
         ), one.log
 
-    play(scene)
 
-
-def test_a_sixth_node_joins_as_an_observer(play: Callable[..., None]) -> None:
-    async def scene(stage: Field) -> None:
+async def test_a_sixth_node_joins_as_an_observer(exchange_nodes) -> None:
+    async with exchange_nodes() as stage:
         await form(stage)
         late = stage.participant(4, stage.participants[0].settings.spec, name="late")
         stage.participants.append(late)
@@ -178,11 +165,9 @@ def test_a_sixth_node_joins_as_an_observer(play: Callable[..., None]) -> None:
         late.start()
         await late.locked()
 
-    play(scene)
 
-
-def test_observers_added_to_the_spec_do_not_change_the_agreement(play: Callable[..., None]) -> None:
-    async def scene(stage: Field) -> None:
+async def test_observers_added_to_the_spec_do_not_change_the_agreement(exchange_nodes) -> None:
+    async with exchange_nodes() as stage:
         await form(stage)
         one, two, _ = stage.participants
         grown = one.settings.spec.model_copy(update={"nodes": NodesSpec(validators=3, observers=1)})
@@ -213,11 +198,9 @@ def test_observers_added_to_the_spec_do_not_change_the_agreement(play: Callable[
         with pytest.raises(NodeError, match="node999"):
             one.exchange.set_peer_access("node999", allowed=False)
 
-    play(scene)
 
-
-def test_a_lost_disk_is_refused_until_it_is_replaced(play: Callable[..., None]) -> None:
-    async def scene(stage: Field) -> None:
+async def test_a_lost_disk_is_refused_until_it_is_replaced(exchange_nodes) -> None:
+    async with exchange_nodes() as stage:
         await form(stage)
         one, two, three = stage.participants
         genesis, old = one.genesis, three.record.identity.enode_key
@@ -264,11 +247,9 @@ def test_a_lost_disk_is_refused_until_it_is_replaced(play: Callable[..., None]) 
         await asyncio.gather(lost.locked(), one.locked())
         assert identity.enode_key in str(one.record.peers)
 
-    play(scene)
 
-
-def test_a_moved_node_is_found_again_by_its_name(play: Callable[..., None]) -> None:
-    async def scene(stage: Field) -> None:
+async def test_a_moved_node_is_found_again_by_its_name(exchange_nodes) -> None:
+    async with exchange_nodes() as stage:
         hosts = [f"host{ordinal}.invalid" for ordinal in (1, 2, 3)]
         stage.hosts.write_text("".join(f"127.0.0.1 {host}\n" for host in hosts))
         names = Names(1, tuple(Endpoint(host, port) for host, port in zip(hosts, stage.ports, strict=False)))
@@ -285,12 +266,10 @@ def test_a_moved_node_is_found_again_by_its_name(play: Callable[..., None]) -> N
         await asyncio.sleep(0.5)
         assert "@127.0.0.5:30002" in str(one.record.peers[0].enode), "a name that fails for a while moves nobody"
 
-    play(scene)
-
 
 @pytest.mark.parametrize("kind", ["clique", "raft"])
-def test_a_removed_observer_is_no_peer_until_it_returns(
-    play: Callable[..., None], monkeypatch: pytest.MonkeyPatch, kind: str
+async def test_a_removed_observer_is_no_peer_until_it_returns(
+    exchange_nodes, monkeypatch: pytest.MonkeyPatch, kind: str
 ) -> None:
     answer = socket.EAI_AGAIN
 
@@ -300,8 +279,7 @@ def test_a_removed_observer_is_no_peer_until_it_returns(
     monkeypatch.setattr(maintain, "RESOLVE_INTERVAL", 0.05)
     monkeypatch.setattr(maintain, "ABSENT_AFTER", 0.3)
 
-    async def scene(stage: Field) -> None:
-        nonlocal answer
+    async with exchange_nodes() as stage:
         hosts = [f"host{ordinal}.invalid" for ordinal in (1, 2, 3, 4)]
         everyone = "".join(f"127.0.0.1 {host}\n" for host in hosts)
         stage.hosts.write_text(everyone)
@@ -342,11 +320,9 @@ def test_a_removed_observer_is_no_peer_until_it_returns(
         stage.hosts.write_text(everyone)
         await until(lambda: peers() == ["node2", "node3", "node4"], f"{one.log}")
 
-    play(scene)
 
-
-def test_damaged_files_are_named(play: Callable[..., None]) -> None:
-    async def scene(stage: Field) -> None:
+async def test_damaged_files_are_named(exchange_nodes) -> None:
+    async with exchange_nodes() as stage:
         await form(stage)
         one = stage.participants[0]
         await one.die()
@@ -366,11 +342,9 @@ def test_damaged_files_are_named(play: Callable[..., None]) -> None:
             one.start()
             await one.locked()
 
-    play(scene)
 
-
-def test_secrets_are_in_no_log_and_in_no_message(play: Callable[..., None]) -> None:
-    async def scene(stage: Field) -> None:
+async def test_secrets_are_in_no_log_and_in_no_message(exchange_nodes) -> None:
+    async with exchange_nodes() as stage:
         await form(stage)
         one = stage.participants[0]
         told = "\n".join([*one.log, str(one.record), one.genesis.decode()])
@@ -381,11 +355,9 @@ def test_secrets_are_in_no_log_and_in_no_message(play: Callable[..., None]) -> N
             assert (one.directory / "data/geth/nodekey").read_text().strip() not in text
             assert (one.directory / "password").read_text().strip() not in text
 
-    play(scene)
 
-
-def test_an_interrupted_key_generation_is_repeated(play: Callable[..., None]) -> None:
-    async def scene(stage: Field) -> None:
+async def test_an_interrupted_key_generation_is_repeated(exchange_nodes) -> None:
+    async with exchange_nodes() as stage:
         one = stage.participants[0]
         (one.directory / "data/keystore").mkdir(parents=True)
         (one.directory / "password").write_text("half")
@@ -395,8 +367,6 @@ def test_an_interrupted_key_generation_is_repeated(play: Callable[..., None]) ->
         with contextlib.suppress(FileNotFoundError):
             assert (one.directory / "password").read_text() != "half"
 
-    play(scene)
-
 
 def tls_files(ca: Path, name: str, address: str = "127.0.0.1") -> TlsFiles:
     certify(ca, ca, name, address=address)
@@ -404,8 +374,8 @@ def tls_files(ca: Path, name: str, address: str = "127.0.0.1") -> TlsFiles:
 
 
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="no openssl to make certificates with")
-def test_with_tls_a_node_needs_a_certificate_for_its_name_from_the_same_authority(play: Callable[..., None]) -> None:
-    async def scene(stage: Field) -> None:
+async def test_with_tls_a_node_needs_a_certificate_for_its_name_from_the_same_authority(exchange_nodes) -> None:
+    async with exchange_nodes() as stage:
         ours, theirs = authority(stage.folder / "ours"), authority(stage.folder / "theirs")
         one, two, three = stage.participants
         for each in (one, two):
@@ -430,15 +400,15 @@ def test_with_tls_a_node_needs_a_certificate_for_its_name_from_the_same_authorit
         three.start()
         await asyncio.gather(*(each.locked() for each in stage.participants))
 
-    play(scene)
-
 
 def quorum_of(total: int = 3, consensus: str = "qbft") -> NetworkSpec:
     engine, nodes = {"kind": "goquorum"}, {"validators": total}
     return parse_spec({"name": "bank", "nodes": nodes, "engine": engine, "consensus": {"kind": consensus}})
 
 
-def test_transaction_managers_learn_about_all_members(tmp_path: Path, free_ports: Callable[[int], list[int]]) -> None:
+async def test_transaction_managers_learn_about_all_members(
+    tmp_path: Path, free_ports: Callable[[int], list[int]]
+) -> None:
     stage = Field(tmp_path, free_ports)
     participants = [stage.participant(ordinal, quorum_of()) for ordinal in (1, 2, 3)]
     late = stage.participant(4, quorum_of())
@@ -470,10 +440,10 @@ def test_transaction_managers_learn_about_all_members(tmp_path: Path, free_ports
             assert sum(late.record.identity.enode_key in enode for enode in allowed) == 1
         await asyncio.gather(*(one.die() for one in (*participants, late)))
 
-    asyncio.run(timeout(scene()))
+    await timeout(scene())
 
 
-def test_private_transactions_can_be_switched_on_later_on_one_node_after_the_other(
+async def test_private_transactions_can_be_switched_on_later_on_one_node_after_the_other(
     tmp_path: Path, free_ports: Callable[[int], list[int]]
 ) -> None:
     stage = Field(tmp_path, free_ports)
@@ -512,10 +482,12 @@ def test_private_transactions_can_be_switched_on_later_on_one_node_after_the_oth
         assert {one.genesis for one in (*participants, late)} == genesis
         await asyncio.gather(*(one.die() for one in (*participants, late)))
 
-    asyncio.run(timeout(scene()))
+    await timeout(scene())
 
 
-def test_rafts_members_are_known_by_name_in_one_order(tmp_path: Path, free_ports: Callable[[int], list[int]]) -> None:
+async def test_rafts_members_are_known_by_name_in_one_order(
+    tmp_path: Path, free_ports: Callable[[int], list[int]]
+) -> None:
     """Their names lead nowhere yet: the client looks them up, again and again."""
     stage = Field(tmp_path, free_ports)
     participants = [stage.participant(ordinal, quorum_of(3, "raft")) for ordinal in (3, 1, 2)]
@@ -542,10 +514,12 @@ def test_rafts_members_are_known_by_name_in_one_order(tmp_path: Path, free_ports
         assert max_ordinal == [f"node{n}.invalid:{30000 + n}?discport=0&raftport={32000 + n}" for n in (1, 2, 3)]
         await asyncio.gather(*(one.die() for one in participants))
 
-    asyncio.run(timeout(scene()))
+    await timeout(scene())
 
 
-def test_a_lost_tm_key_is_reported_and_not_replaced(tmp_path: Path, free_ports: Callable[[int], list[int]]) -> None:
+async def test_a_lost_tm_key_is_reported_and_not_replaced(
+    tmp_path: Path, free_ports: Callable[[int], list[int]]
+) -> None:
     stage = Field(tmp_path, free_ports)
     one = stage.participant(1, quorum_of(1))
 
@@ -559,7 +533,7 @@ def test_a_lost_tm_key_is_reported_and_not_replaced(tmp_path: Path, free_ports: 
         with pytest.raises(CorruptFileError, match=r"tm/tm\.key: .*missing"):
             await one.locked()
 
-    asyncio.run(timeout(scene()))
+    await timeout(scene())
 
 
 async def timeout(scene: Any) -> None:
@@ -567,7 +541,9 @@ async def timeout(scene: Any) -> None:
         await scene
 
 
-def test_a_new_raft_node_asks_until_the_leader_adds_it(tmp_path: Path, free_ports: Callable[[int], list[int]]) -> None:
+async def test_a_new_raft_node_asks_until_the_leader_adds_it(
+    tmp_path: Path, free_ports: Callable[[int], list[int]]
+) -> None:
     stage = Field(tmp_path, free_ports)
     participants = [stage.participant(ordinal, quorum_of(3, "raft")) for ordinal in (1, 2, 3)]
     clients = [Client(leads=False, admission="as a voter") for _ in participants]
@@ -591,7 +567,7 @@ def test_a_new_raft_node_asks_until_the_leader_adds_it(tmp_path: Path, free_port
         assert late.record.role == "observer"
         await asyncio.gather(*(one.die() for one in (*participants, late)))
 
-    asyncio.run(timeout(scene()))
+    await timeout(scene())
 
 
 async def started(participant: Participant) -> None:

@@ -285,7 +285,7 @@ def test_no_bytes_break_the_client(parts: list[bytes]) -> None:
     assert isinstance(told_by(lambda _: [b"".join(parts)]), Exception)
 
 
-def test_a_hostile_listener_in_a_nodes_place_ends_nobody(play: Callable[..., None]) -> None:
+async def test_a_hostile_listener_in_a_nodes_place_ends_nobody(exchange_nodes) -> None:
     """Before the lock and after it, knowing no secret."""
 
     async def scene(stage: Field) -> None:
@@ -326,4 +326,5 @@ def test_a_hostile_listener_in_a_nodes_place_ends_nobody(play: Callable[..., Non
         stage.participants[2].start()
         await asyncio.gather(*(each.locked() for each in stage.participants))
 
-    play(scene)
+    async with exchange_nodes() as stage:
+        await scene(stage)

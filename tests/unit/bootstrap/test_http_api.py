@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import os
 import random
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
@@ -81,12 +82,10 @@ async def running(keys: JoinKeys = KEYS) -> AsyncIterator[tuple[Node, Endpoint]]
         yield node, Endpoint("127.0.0.1", port)
 
 
-def with_server(test: Callable[[Node, Endpoint], Awaitable[None]], *, keys: JoinKeys = KEYS) -> None:
-    async def run() -> None:
-        async with asyncio.timeout(60), running(keys) as (node, endpoint):
-            await test(node, endpoint)
-
-    asyncio.run(run())
+@contextlib.asynccontextmanager
+async def exchange_server(*, keys: JoinKeys = KEYS) -> AsyncIterator[tuple[Node, Endpoint]]:
+    async with asyncio.timeout(60), running(keys) as (node, endpoint):
+        yield node, endpoint
 
 
 async def send(
@@ -118,8 +117,8 @@ def sealed(content: bytes, *, now: float | None = None, keys: JoinKeys = KEYS) -
     return header, body
 
 
-def test_a_node_is_answered() -> None:
-    async def test(node: Node, to: Endpoint) -> None:
+async def test_a_node_is_answered() -> None:
+    async with exchange_server() as (node, to):
         client = ExchangeClient(KEYS, Resolver())
         answer = await client.pull(to, request())
         await client.close()
@@ -127,11 +126,9 @@ def test_a_node_is_answered() -> None:
         assert node.asked == [request()]
         assert node.refusals == []
 
-    with_server(test)
 
-
-def test_a_refusal_reaches_the_node_that_asked_in_words_and_sealed() -> None:
-    async def test(node: Node, to: Endpoint) -> None:
+async def test_a_refusal_reaches_the_node_that_asked_in_words_and_sealed() -> None:
+    async with exchange_server() as (node, to):
         node.refuse = Refusal("identity_changed", "node2 at 10.0.0.9: has another identity")
         client = ExchangeClient(KEYS, Resolver())
         with pytest.raises(RefusedError) as refused:
@@ -145,11 +142,9 @@ def test_a_refusal_reaches_the_node_that_asked_in_words_and_sealed() -> None:
         assert ANSWER_HEADER in headers
         assert b"identity" not in content
 
-    with_server(test)
 
-
-def test_another_secret_is_told_as_such_on_both_sides() -> None:
-    async def test(node: Node, to: Endpoint) -> None:
+async def test_another_secret_is_told_as_such_on_both_sides() -> None:
+    async with exchange_server() as (node, to):
         client = ExchangeClient(JoinKeys.derive(b"quite another join secret"), Resolver())
         with pytest.raises(RefusedError) as refused:
             await client.pull(to, request())
@@ -158,22 +153,20 @@ def test_another_secret_is_told_as_such_on_both_sides() -> None:
         assert node.refusals == ["wrong_secret"]
         assert node.asked == []
 
-    with_server(test)
-
 
 SECRET = "a join secret of some length"
 
 
 @pytest.mark.parametrize("here", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("there", ["utf-8", "utf-8-sig", "utf-16"])
-def test_nodes_whose_files_were_saved_in_different_ways_understand_each_other(
+async def test_nodes_whose_files_were_saved_in_different_ways_understand_each_other(
     tmp_path: Path, here: str, there: str
 ) -> None:
     for name in {here, there}:
         (tmp_path / name).write_text(SECRET, encoding=name)
         (tmp_path / name).chmod(0o600)
 
-    async def test(node: Node, to: Endpoint) -> None:
+    async with exchange_server(keys=read_join_secret(tmp_path / there)) as (node, to):
         client = ExchangeClient(read_join_secret(tmp_path / here), Resolver())
         for _ in range(2):
             await client.pull(to, request())
@@ -181,24 +174,19 @@ def test_nodes_whose_files_were_saved_in_different_ways_understand_each_other(
         assert len(node.asked) == 2
         assert len(node.refusals) <= 1, "it is remembered which keys the node takes"
 
-    with_server(test, keys=read_join_secret(tmp_path / there))
 
-
-def test_a_node_of_an_earlier_release_uses_the_files_bytes_as_they_are(tmp_path: Path) -> None:
+async def test_a_node_of_an_earlier_release_uses_the_files_bytes_as_they_are(tmp_path: Path) -> None:
     path = tmp_path / "join-secret"
     path.write_bytes(SECRET.encode("utf-8-sig") + b"\n")
     path.chmod(0o600)
     earlier, now = JoinKeys.derive(path.read_bytes().strip()), read_join_secret(path)
 
     for server, asking in ((earlier, now), (now, earlier)):
-
-        async def test(node: Node, to: Endpoint, asking: JoinKeys = asking) -> None:
+        async with exchange_server(keys=server) as (node, to):
             client = ExchangeClient(asking, Resolver())
             await client.pull(to, request())
             await client.close()
             assert node.refusals == []
-
-        with_server(test, keys=server)
 
 
 @pytest.mark.parametrize(
@@ -213,10 +201,10 @@ def test_a_node_of_an_earlier_release_uses_the_files_bytes_as_they_are(tmp_path:
         ("too_large", 413, lambda: (sealed(b"x")[0], bytes(MAX_REQUEST_SIZE + 1))),
     ],
 )
-def test_each_wrong_request_has_its_answer(
+async def test_each_wrong_request_has_its_answer(
     code: str, status: int, header_and_body: Callable[[], tuple[str, bytes]]
 ) -> None:
-    async def test(node: Node, to: Endpoint) -> None:
+    async with exchange_server() as (node, to):
         header, body = header_and_body()
         got, _, content = await send(to, header=header, body=body)
         told = json.loads(content)
@@ -225,30 +213,24 @@ def test_each_wrong_request_has_its_answer(
         assert node.refusals == [code]
         assert node.asked == []
 
-    with_server(test)
 
-
-def test_a_replayed_request_is_refused() -> None:
-    async def test(node: Node, to: Endpoint) -> None:
+async def test_a_replayed_request_is_refused() -> None:
+    async with exchange_server() as (node, to):
         header, body = sealed(request().model_dump_json().encode())
         assert (await send(to, header=header, body=body))[0] == 200
         status, _, content = await send(to, header=header, body=body)
         assert (status, json.loads(content)["error"]) == (401, "replay")
         assert len(node.asked) == 1
 
-    with_server(test)
 
-
-def test_authentic_nonsense_is_refused_and_sealed() -> None:
-    async def test(node: Node, to: Endpoint) -> None:
+async def test_authentic_nonsense_is_refused_and_sealed() -> None:
+    async with exchange_server() as (node, to):
         for content in (b"", b"{}", b"[1]", b"\xff", b'{"stage":"documents"}'):
             header, body = sealed(content)
             status, headers, _ = await send(to, header=header, body=body)
             assert status == 422
             assert ANSWER_HEADER in headers
         assert set(node.refusals) == {"format"}
-
-    with_server(test)
 
 
 @pytest.mark.parametrize(
@@ -267,20 +249,18 @@ def test_authentic_nonsense_is_refused_and_sealed() -> None:
         ("GET", "/healthz", 404),
     ],
 )
-def test_there_is_one_route(method: str, path: str, status: int) -> None:
-    async def test(node: Node, to: Endpoint) -> None:
+async def test_there_is_one_route(method: str, path: str, status: int) -> None:
+    async with exchange_server() as (node, to):
         header, body = sealed(request().model_dump_json().encode())
         assert (await send(to, method=method, path=path, header=header, body=body))[0] == status
         assert node.asked == []
 
-    with_server(test)
 
-
-def test_slow_and_endless_ones_are_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_slow_and_endless_ones_are_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http_api, "_FIRST_REQUEST", 0.3)
     monkeypatch.setattr(http_api, "_BODY", 0.3)
 
-    async def test(node: Node, to: Endpoint) -> None:
+    async with exchange_server() as (node, to):
         began = time.monotonic()
         header, body = sealed(request().model_dump_json().encode())
         head = f"POST {PULL_PATH} HTTP/1.1\r\nHost: x\r\nAuthorization: {header}\r\nContent-Length: {len(body)}\r\n\r\n"
@@ -299,11 +279,9 @@ def test_slow_and_endless_ones_are_cut_off(monkeypatch: pytest.MonkeyPatch) -> N
             0
         ] == 200
 
-    with_server(test)
 
-
-def test_strangers_are_answered_so_often_and_no_more_and_members_all_the_while() -> None:
-    async def test(node: Node, to: Endpoint) -> None:
+async def test_strangers_are_answered_so_often_and_no_more_and_members_all_the_while() -> None:
+    async with exchange_server() as (_, to):
         answered = 0
         for _ in range(200):
             try:
@@ -317,19 +295,15 @@ def test_strangers_are_answered_so_often_and_no_more_and_members_all_the_while()
             assert await client.pull(to, request())
         await client.close()
 
-    with_server(test)
 
-
-def test_many_idle_connections_do_not_shut_members_out() -> None:
-    async def test(node: Node, to: Endpoint) -> None:
+async def test_many_idle_connections_do_not_shut_members_out() -> None:
+    async with exchange_server() as (_, to):
         idle = [await asyncio.open_connection(to.host, to.port) for _ in range(600)]
         client = ExchangeClient(KEYS, Resolver())
         assert await client.pull(to, request())
         await client.close()
         for _, writer in idle:
             writer.close()
-
-    with_server(test)
 
 
 @settings(max_examples=25, deadline=None)
@@ -356,8 +330,8 @@ def test_many_idle_connections_do_not_shut_members_out() -> None:
         max_size=12,
     )
 )
-def test_no_bytes_break_the_server(parts: list[bytes]) -> None:
-    async def test(node: Node, to: Endpoint) -> None:
+async def test_no_bytes_break_the_server(parts: list[bytes]) -> None:
+    async with exchange_server() as (node, to):
         reader, writer = await asyncio.open_connection(to.host, to.port)
         writer.write(b"".join(parts))
         writer.write_eof()
@@ -372,14 +346,12 @@ def test_no_bytes_break_the_server(parts: list[bytes]) -> None:
         header, body = sealed(request().model_dump_json().encode())
         assert (await send(to, header=header, body=body))[0] == 200
 
-    with_server(test)
 
-
-def test_no_change_of_an_authentic_request_is_let_through() -> None:
+async def test_no_change_of_an_authentic_request_is_let_through() -> None:
     """Every field of it, cut, doubled, or with one bit changed."""
     chance = random.Random(5)
 
-    async def test(node: Node, to: Endpoint) -> None:
+    async with exchange_server() as (node, to):
         for _ in range(60):
             header, body = sealed(request().model_dump_json().encode())
             whole = bytearray(header.encode())
@@ -399,42 +371,34 @@ def test_no_change_of_an_authentic_request_is_let_through() -> None:
             if len(node.asked) != before:
                 assert (changed, status) == (header, 200), "only an unchanged one may come through"
 
-    with_server(test)
+
+async def test_the_client_takes_no_answer_from_a_stranger() -> None:
+    async def unknown(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readuntil(b"\r\n\r\n")
+        content = PullAnswer(sender=proven_of(1).signed).model_dump_json().encode()
+        writer.write(
+            b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\nQuorumkit-Answer: %s\r\n\r\n%s"
+            % (len(content), b"0" * 64, content)
+        )
+        await writer.drain()
+        writer.close()
+
+    server = await asyncio.start_server(unknown, "127.0.0.1", 0)
+    client = ExchangeClient(KEYS, Resolver())
+    with pytest.raises(Refusal) as refused:
+        await client.pull(Endpoint("127.0.0.1", server.sockets[0].getsockname()[1]), request())
+    assert refused.value.code == "tampered"
+    await client.close()
+    server.close()
 
 
-def test_the_client_takes_no_answer_from_a_stranger() -> None:
-    async def run() -> None:
-        async def unknown(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            await reader.readuntil(b"\r\n\r\n")
-            content = PullAnswer(sender=proven_of(1).signed).model_dump_json().encode()
-            writer.write(
-                b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\nQuorumkit-Answer: %s\r\n\r\n%s"
-                % (len(content), b"0" * 64, content)
-            )
-            await writer.drain()
-            writer.close()
-
-        server = await asyncio.start_server(unknown, "127.0.0.1", 0)
-        client = ExchangeClient(KEYS, Resolver())
-        with pytest.raises(Refusal) as refused:
-            await client.pull(Endpoint("127.0.0.1", server.sockets[0].getsockname()[1]), request())
-        assert refused.value.code == "tampered"
-        await client.close()
-        server.close()
-
-    asyncio.run(run())
-
-
-def test_the_client_tells_why_nobody_answers(tmp_path: Path) -> None:
-    async def run() -> None:
-        client = ExchangeClient(KEYS, Resolver(tmp_path / "hosts"))
-        with pytest.raises(UnreachableError, match="name not found"):
-            await client.pull(Endpoint("nowhere.invalid", 9546), request())
-        with pytest.raises(UnreachableError, match="refused"):
-            await client.pull(Endpoint("127.0.0.1", 1), request())
-        await client.close()
-
-    asyncio.run(run())
+async def test_the_client_tells_why_nobody_answers(tmp_path: Path) -> None:
+    client = ExchangeClient(KEYS, Resolver(tmp_path / "hosts"))
+    with pytest.raises(UnreachableError, match="name not found"):
+        await client.pull(Endpoint("nowhere.invalid", 9546), request())
+    with pytest.raises(UnreachableError, match="refused"):
+        await client.pull(Endpoint("127.0.0.1", 1), request())
+    await client.close()
 
 
 def test_the_openapi_document_says_what_the_server_does() -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from pathlib import Path
 
 import pytest
@@ -62,15 +61,15 @@ def test_what_is_no_endpoint_is_refused(text: str) -> None:
         parse_endpoint(text)
 
 
-def test_the_hosts_file_is_read_each_time(tmp_path: Path) -> None:
+async def test_the_hosts_file_is_read_each_time(tmp_path: Path) -> None:
     hosts = tmp_path / "hosts"
     resolver = Resolver(hosts)
-    assert asyncio.run(resolver.addresses("node2.invalid")) == []
+    assert await resolver.addresses("node2.invalid") == []
     hosts.write_text("127.0.0.2  node2.invalid node2 # the second\n127.0.0.9 other\n")
-    assert asyncio.run(resolver.addresses("node2.invalid")) == ["127.0.0.2"]
+    assert await resolver.addresses("node2.invalid") == ["127.0.0.2"]
     hosts.write_text("127.0.0.22  node2.invalid\n")
-    assert asyncio.run(resolver.addresses("node2.invalid")) == ["127.0.0.22"]
-    assert asyncio.run(resolver.addresses("10.1.2.3")) == ["10.1.2.3"]
+    assert await resolver.addresses("node2.invalid") == ["127.0.0.22"]
+    assert await resolver.addresses("10.1.2.3") == ["10.1.2.3"]
 
 
 def test_many_names_are_told_in_short() -> None:

@@ -7,7 +7,7 @@ import contextlib
 import shutil
 import socket
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import replace
 from typing import Any
 
@@ -60,8 +60,8 @@ async def admit(stage: Field, name: str, signers: list[Participant]) -> Collecte
 
 
 @pytest.mark.parametrize(("total", "lost"), [(3, [2]), (10, [2, 5, 9])])
-def test_who_comes_after_a_replacement_joins(play: Callable[..., None], total: int, lost: list[int]) -> None:
-    async def scene(stage: Field) -> None:
+async def test_who_comes_after_a_replacement_joins(exchange_nodes, total: int, lost: list[int]) -> None:
+    async with exchange_nodes(total) as stage:
         await form(stage)
         first = list(stage.participants)
         left = [each for each in first if each.settings.ordinal not in lost]
@@ -80,11 +80,9 @@ def test_who_comes_after_a_replacement_joins(play: Callable[..., None], total: i
             await until(lambda late=late: keys_of(new) <= peers_of(late), f"{late.log}")  # type: ignore[misc]
             assert keys_of(each for each in first if each not in left).isdisjoint(peers_of(late))
 
-    play(scene, total)
 
-
-def test_a_replacement_takes_effect_with_the_last_signature(play: Callable[..., None]) -> None:
-    async def scene(stage: Field) -> None:
+async def test_a_replacement_takes_effect_with_the_last_signature(exchange_nodes) -> None:
+    async with exchange_nodes(5) as stage:
         await form(stage)
         one, two, three, four, five = stage.participants
         lost = await lose(stage, 5)
@@ -107,13 +105,11 @@ def test_a_replacement_takes_effect_with_the_last_signature(play: Callable[..., 
         again = (await exchange_of(four).replace("node5")).to_json()
         assert (again["replaced"], again["former"]) == (True, [old])  # for a command that was killed after the last one
 
-    play(scene, 5)
 
-
-def test_nobody_signs_for_who_has_another_nodes_account(play: Callable[..., None]) -> None:
+async def test_nobody_signs_for_who_has_another_nodes_account(exchange_nodes) -> None:
     """It could have no place, and its own would be given away for good."""
 
-    async def scene(stage: Field) -> None:
+    async with exchange_nodes() as stage:
         await form(stage)
         one, two, three = stage.participants
         await three.die()
@@ -136,13 +132,11 @@ def test_nobody_signs_for_who_has_another_nodes_account(play: Callable[..., None
                 await exchange_of(each).replace("node3")
             assert not exchange_of(each)._local.membership.admissions.signed
 
-    play(scene)
 
-
-def test_the_join_secret_alone_takes_over_nothing(play: Callable[..., None]) -> None:
+async def test_the_join_secret_alone_takes_over_nothing(exchange_nodes) -> None:
     """A newcomer joins by the secret, and hands out admissions of its own to every place."""
 
-    async def scene(stage: Field) -> None:
+    async with exchange_nodes() as stage:
         await form(stage)
         ones = list(stage.participants)
         evil = stage.participant(4, spec_of(3), name="evil")
@@ -171,13 +165,11 @@ def test_the_join_secret_alone_takes_over_nothing(play: Callable[..., None]) -> 
             assert each.record.role == "validator"
             assert keys_of(ones) - keys_of([each]) <= peers_of(each)
 
-    play(scene)
 
-
-def test_a_replaced_node_that_still_runs_is_refused_and_says_so(play: Callable[..., None]) -> None:
+async def test_a_replaced_node_that_still_runs_is_refused_and_says_so(exchange_nodes) -> None:
     """Its key was stolen, say: its right operator has a new one stand at its name."""
 
-    async def scene(stage: Field) -> None:
+    async with exchange_nodes(4) as stage:
         await form(stage)
         one, two, three, four = stage.participants
         new = await lose(stage, 4)
@@ -194,11 +186,9 @@ def test_a_replaced_node_that_still_runs_is_refused_and_says_so(play: Callable[.
         assert keys_of([thief]).isdisjoint(peers_of(one))
         assert exchange_of(one)._local.membership.holder(3) == three.record.identity.enode_key
 
-    play(scene, 4)
 
-
-def test_a_node_can_move_again_after_its_clock_was_ahead(play: Callable[..., None]) -> None:
-    async def scene(stage: Field) -> None:
+async def test_a_node_can_move_again_after_its_clock_was_ahead(exchange_nodes) -> None:
+    async with exchange_nodes() as stage:
         one, two, three = stage.participants
         two.clock_off = 50.0  # as far ahead as it is not refused for
         await form(stage)
@@ -213,11 +203,9 @@ def test_a_node_can_move_again_after_its_clock_was_ahead(play: Callable[..., Non
                 f"{each.log}",
             )
 
-    play(scene)
 
-
-def test_a_clock_set_back_does_not_exclude_a_node(play: Callable[..., None]) -> None:
-    async def scene(stage: Field) -> None:
+async def test_a_clock_set_back_does_not_exclude_a_node(exchange_nodes) -> None:
+    async with exchange_nodes() as stage:
         one, two, three = stage.participants
         two.clock_off = 7200.0
         for each in (one, two, three):
@@ -226,12 +214,8 @@ def test_a_clock_set_back_does_not_exclude_a_node(play: Callable[..., None]) -> 
         two.clock_off = 0.0  # NTP has come
         await asyncio.gather(*(each.locked() for each in stage.participants))
 
-    play(scene)
 
-
-def test_unexpected_errors_with_peers_do_not_stop_a_node(
-    play: Callable[..., None], monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_unexpected_errors_with_peers_do_not_stop_a_node(exchange_nodes, monkeypatch: pytest.MonkeyPatch) -> None:
     """Before the lock and after it: it is told with its traceback, and the rest goes on."""
     broken = [True]
     whole = ExchangeClient.pull
@@ -243,7 +227,7 @@ def test_unexpected_errors_with_peers_do_not_stop_a_node(
 
     monkeypatch.setattr(ExchangeClient, "pull", pull)
 
-    async def scene(stage: Field) -> None:
+    async with exchange_nodes() as stage:
         one, two, three = stage.participants
         one.start()
         two.start()
@@ -258,15 +242,14 @@ def test_unexpected_errors_with_peers_do_not_stop_a_node(
         assert one.said("ERROR", "the exchange with node3")
         assert all(each.task is not None and not each.task.done() for each in stage.participants)
 
-    play(scene)
 
-
-def test_a_commitment_is_on_disk_before_it_is_sent(play: Callable[..., None], monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_commitment_is_on_disk_before_it_is_sent(exchange_nodes, monkeypatch: pytest.MonkeyPatch) -> None:
     """And until then the node has committed to nothing that it could not stand by after a restart."""
     heard: list[list[Any]] = []
     whole = ExchangeStore.write_commitment
 
-    async def scene(stage: Field) -> None:
+    async with exchange_nodes() as stage:
+
         def write_commitment(self: ExchangeStore, word: Any) -> None:
             for each in stage.participants:
                 agreement = exchange_of(each)._local.agreement
@@ -279,11 +262,9 @@ def test_a_commitment_is_on_disk_before_it_is_sent(play: Callable[..., None], mo
         await form(stage)
         assert heard == [[], [], []]
 
-    play(scene)
 
-
-def test_a_misdirected_request_is_refused(play: Callable[..., None]) -> None:
-    async def scene(stage: Field) -> None:
+async def test_a_misdirected_request_is_refused(exchange_nodes) -> None:
+    async with exchange_nodes() as stage:
         await form(stage)
         one, two, _ = stage.participants
         local = exchange_of(two)._local
@@ -292,11 +273,9 @@ def test_a_misdirected_request_is_refused(play: Callable[..., None]) -> None:
             await exchange_of(one).answer(request, source="127.0.0.1")
         assert refused.value.code == "misdirected"
 
-    play(scene)
 
-
-def test_a_name_that_leads_to_another_node_is_reported(play: Callable[..., None]) -> None:
-    async def scene(stage: Field) -> None:
+async def test_a_name_that_leads_to_another_node_is_reported(exchange_nodes) -> None:
+    async with exchange_nodes() as stage:
         one, two, three = stage.participants
         hosts = list(stage.names.hosts)
         one.settings = replace(one.settings, names=replace(stage.names, hosts=(hosts[0], hosts[1], hosts[1])))
@@ -315,11 +294,9 @@ def test_a_name_that_leads_to_another_node_is_reported(play: Callable[..., None]
         await three.die()
         assert agreement.ordinal == 1
 
-    play(scene)
 
-
-def test_silent_observers_delay_no_restart_or_replacement(
-    play: Callable[..., None], monkeypatch: pytest.MonkeyPatch
+async def test_silent_observers_delay_no_restart_or_replacement(
+    exchange_nodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Whoever has the join secret can be many of them, at names of his own that nobody ever answers for."""
     given_up = threading.Event()
@@ -337,33 +314,25 @@ def test_silent_observers_delay_no_restart_or_replacement(
         await reader.read(-1)
         writer.close()
 
-    async def scene(stage: Field) -> None:
-        await form(stage)
-        one, two = stage.participants[:2]
-        silent = await asyncio.start_server(silence, "127.0.0.1")
-        port = silent.sockets[0].getsockname()[1]
-        members = exchange_of(one)._local.membership
-        for ordinal in range(4, 40):
-            host = f"slow{ordinal}.example" if ordinal % 3 else "127.0.0.1"
-            members.offer(proven_of(ordinal, spec=spec_of(3), host=host, exchange_port=port), source="x")
-        exchange_of(one)._updater.members_changed()
-        await until(lambda: len(exchange_of(two)._local.membership.current) == 39, f"{two.log}")
-        await lose(stage, 3)
-        async with asyncio.timeout(12):
-            for each in (one, two):
-                await each.die()
-                each.start()
-                await each.locked()
-            assert (await admit(stage, "node3", [one, two])).complete
-        silent.close()
-
-    def released(stage: Field) -> Any:
-        async def whole() -> None:
-            try:
-                await scene(stage)
-            finally:
-                given_up.set()
-
-        return whole()
-
-    play(released)
+    async with exchange_nodes() as stage:
+        try:
+            await form(stage)
+            one, two = stage.participants[:2]
+            silent = await asyncio.start_server(silence, "127.0.0.1")
+            port = silent.sockets[0].getsockname()[1]
+            members = exchange_of(one)._local.membership
+            for ordinal in range(4, 40):
+                host = f"slow{ordinal}.example" if ordinal % 3 else "127.0.0.1"
+                members.offer(proven_of(ordinal, spec=spec_of(3), host=host, exchange_port=port), source="x")
+            exchange_of(one)._updater.members_changed()
+            await until(lambda: len(exchange_of(two)._local.membership.current) == 39, f"{two.log}")
+            await lose(stage, 3)
+            async with asyncio.timeout(12):
+                for each in (one, two):
+                    await each.die()
+                    each.start()
+                    await each.locked()
+                assert (await admit(stage, "node3", [one, two])).complete
+            silent.close()
+        finally:
+            given_up.set()

@@ -31,49 +31,48 @@ def actions_of(watching: LiveNetwork) -> Actions:
     return watching.actions
 
 
-def test_only_the_page_with_the_token_may(fixture: Fixture) -> None:
-    async def test(watching: LiveNetwork) -> None:
-        async with Server(watching).guard.listening(host="127.0.0.1") as port, ClientSession() as session:
+async def test_only_the_page_with_the_token_may(fixture: Fixture) -> None:
+    async with (
+        fixture.watching() as watching,
+        Server(watching).guard.listening(host="127.0.0.1") as port,
+        ClientSession() as session,
+    ):
 
-            async def post(path: str = "/api/do/restart/node2", **headers: str) -> tuple[int, Any]:
-                named = {name.replace("_", "-"): value for name, value in headers.items()}
-                async with session.post(f"http://127.0.0.1:{port}{path}", headers=named) as answer:
-                    return answer.status, await answer.text()
+        async def post(path: str = "/api/do/restart/node2", **headers: str) -> tuple[int, Any]:
+            named = {name.replace("_", "-"): value for name, value in headers.items()}
+            async with session.post(f"http://127.0.0.1:{port}{path}", headers=named) as answer:
+                return answer.status, await answer.text()
 
-            right = {"Authorization": f"Bearer {TOKEN}"}
-            assert (await post())[0] == 403
-            assert (await post(Authorization="Bearer another"))[0] == 403
-            assert (await post(Authorization="Bearer \xe9"))[0] == 403
-            assert (await post(f"/api/do/restart/node2?token={TOKEN}"))[0] == 403
-            assert (await post(**right, Origin="http://127.0.0.1:3000"))[0] == 403
-            assert (await post(**right, Sec_Fetch_Site="cross-site"))[0] == 403
-            assert (await post(**right, Host="evil.example"))[0] == 421
-            assert (await post("/api/do/destroy/node2", **right))[0] == 404
-            async with session.get(f"http://127.0.0.1:{port}/api/do/restart/node2", headers=right) as answer:
-                assert answer.status == 404
-            assert not [call for call in fixture.platform.calls if call[0] == "restart"]
-            assert await post(**right, Origin=f"http://127.0.0.1:{port}") == (200, '{"done": "node2: restarted"}')
-            assert await post("/api/do/stop/node9", **right) == (200, '{"error": "no node \'node9\' in bank"}')
-
-    fixture.play(test)
+        right = {"Authorization": f"Bearer {TOKEN}"}
+        assert (await post())[0] == 403
+        assert (await post(Authorization="Bearer another"))[0] == 403
+        assert (await post(Authorization="Bearer \xe9"))[0] == 403
+        assert (await post(f"/api/do/restart/node2?token={TOKEN}"))[0] == 403
+        assert (await post(**right, Origin="http://127.0.0.1:3000"))[0] == 403
+        assert (await post(**right, Sec_Fetch_Site="cross-site"))[0] == 403
+        assert (await post(**right, Host="evil.example"))[0] == 421
+        assert (await post("/api/do/destroy/node2", **right))[0] == 404
+        async with session.get(f"http://127.0.0.1:{port}/api/do/restart/node2", headers=right) as answer:
+            assert answer.status == 404
+        assert not [call for call in fixture.platform.calls if call[0] == "restart"]
+        assert await post(**right, Origin=f"http://127.0.0.1:{port}") == (200, '{"done": "node2: restarted"}')
+        assert await post("/api/do/stop/node9", **right) == (200, '{"error": "no node \'node9\' in bank"}')
 
 
-def test_without_the_option_there_are_none(generated: NetworkDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_without_the_option_there_are_none(generated: NetworkDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
     fixture = Fixture(generated, monkeypatch)
 
-    async def test(watching: LiveNetwork) -> None:
-        async with (
-            Server(watching).guard.listening(host="127.0.0.1") as port,
-            ClientSession() as session,
-            session.post(f"http://127.0.0.1:{port}/api/do/restart/node2") as answer,
-        ):
-            assert answer.status == 405
-
-    fixture.play(test)
+    async with (
+        fixture.watching() as watching,
+        Server(watching).guard.listening(host="127.0.0.1") as port,
+        ClientSession() as session,
+        session.post(f"http://127.0.0.1:{port}/api/do/restart/node2") as answer,
+    ):
+        assert answer.status == 405
 
 
-def test_what_would_stop_blocks_is_asked_first(fixture: Fixture) -> None:
-    async def test(watching: LiveNetwork) -> None:
+async def test_what_would_stop_blocks_is_asked_first(fixture: Fixture) -> None:
+    async with fixture.watching() as watching:
         actions = actions_of(watching)
         assert await actions.do("stop", "node3", confirmed=False) == {"done": "node3: stopped"}
         await until(lambda: b'"validators_up": 2' in watching.state())
@@ -87,26 +86,24 @@ def test_what_would_stop_blocks_is_asked_first(fixture: Fixture) -> None:
         assert await actions.do("stop", "node2", confirmed=True) == {"done": "node2: stopped"}
         assert actions.under_way == {}
 
-    fixture.play(test)
 
-
-def test_a_pause_ends_by_itself_or_is_healed(fixture: Fixture) -> None:
+async def test_a_pause_ends_by_itself_or_is_healed(fixture: Fixture) -> None:
     fixture.platform.answers = {
         "node_fault": lambda *_: None,
         "node_heal": lambda name, _: {name: ["pause"]},
     }
 
-    async def test(watching: LiveNetwork) -> None:
+    async with fixture.watching() as watching:
         actions = actions_of(watching)
         assert await actions.do("pause", "node1", confirmed=False) == {"done": "node1: paused for 30 s"}
         (fault,) = (call for call in fixture.platform.calls if call[1:2] == ("node_fault",))
         assert fault[3]["seconds"] == 30
         assert await actions.do("heal", "node1", confirmed=False) == {"done": "node1: healed"}
 
-    fixture.play(test)
 
-
-def test_one_thing_at_a_time_and_it_ends_with_the_dashboard(fixture: Fixture, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_one_thing_at_a_time_and_it_ends_with_the_dashboard(
+    fixture: Fixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
     ended = False
 
     async def stop_nodes(names: Any, progress: Any) -> None:
@@ -118,7 +115,7 @@ def test_one_thing_at_a_time_and_it_ends_with_the_dashboard(fixture: Fixture, mo
 
     monkeypatch.setattr(fixture.platform, "stop", stop_nodes)
 
-    async def test(watching: LiveNetwork) -> None:
+    async with fixture.watching() as watching:
         actions = actions_of(watching)
         caller = asyncio.create_task(actions.do("stop", "node1", confirmed=False))
         await until(lambda: b'"under_way": {"node1": "stopping"}' in watching.state())
@@ -127,13 +124,11 @@ def test_one_thing_at_a_time_and_it_ends_with_the_dashboard(fixture: Fixture, mo
         caller.cancel()  # the page was closed
         await asyncio.gather(caller, return_exceptions=True)
         assert not ended
-
-    fixture.play(test)
     assert ended
 
 
-def test_validators_are_voted_in_and_out(fixture: Fixture) -> None:
-    async def test(watching: LiveNetwork) -> None:
+async def test_validators_are_voted_in_and_out(fixture: Fixture) -> None:
+    async with fixture.watching() as watching:
         chain = Chain(fixture.platform, 3)
         actions = actions_of(watching)
         answer = await actions.do("expel", "node3", confirmed=False)
@@ -145,14 +140,12 @@ def test_validators_are_voted_in_and_out(fixture: Fixture) -> None:
         answer = await actions.do("admit", "node4", confirmed=False)
         assert re.fullmatch("node4: validator as of block .*", answer["done"])
 
-    fixture.play(test)
 
-
-def test_votes_that_are_pending_are_shown(fixture: Fixture) -> None:
+async def test_votes_that_are_pending_are_shown(fixture: Fixture) -> None:
     def shown(watching: LiveNetwork) -> Any:
         return json.loads(watching.state())["votes"]
 
-    async def test(watching: LiveNetwork) -> None:
+    async with fixture.watching() as watching:
         assert shown(watching) is None  # no node tells
         chain = Chain(fixture.platform, 3)
         chain.votes[chain.of["node2"], chain.of["node4"]] = True
@@ -160,5 +153,3 @@ def test_votes_that_are_pending_are_shown(fixture: Fixture) -> None:
         await until(lambda: shown(watching) is not None)
         pending = [{"candidate": "node4", "admits": True, "voters": ["node2"]}]
         assert shown(watching) == {"validators": 3, "quorum": 2, "tolerated": 1, "needed": 2, "pending": pending}
-
-    fixture.play(test)

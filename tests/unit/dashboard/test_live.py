@@ -29,8 +29,8 @@ def level(watching: LiveNetwork) -> str:
     return str(json.loads(watching.state())["wellbeing"]["level"])
 
 
-def test_each_new_block_is_asked_for_once_and_of_one_node(fixture: Fixture) -> None:
-    async def test(watching: LiveNetwork) -> None:
+async def test_each_new_block_is_asked_for_once_and_of_one_node(fixture: Fixture) -> None:
+    async with fixture.watching() as watching:
         assert numbers(watching) == [0, 1, 2, 3, 4, 5]
         edition, _ = watching.blocks.since(0)
         fixture.chain.grow(2)
@@ -40,11 +40,9 @@ def test_each_new_block_is_asked_for_once_and_of_one_node(fixture: Fixture) -> N
         asked = [number for method, number, *_ in fixture.chain.asked if method == "eth_getBlockByNumber"]
         assert sorted(asked) == [hex(number) for number in range(8)]
 
-    fixture.play(test)
 
-
-def test_blocks_of_a_branch_that_was_given_up_are_replaced(fixture: Fixture) -> None:
-    async def test(watching: LiveNetwork) -> None:
+async def test_blocks_of_a_branch_that_was_given_up_are_replaced(fixture: Fixture) -> None:
+    async with fixture.watching() as watching:
         edition, _ = watching.blocks.since(0)
         fixture.chain.branches[3:] = ["b"] * 4
         fixture.platform.tell()
@@ -52,32 +50,26 @@ def test_blocks_of_a_branch_that_was_given_up_are_replaced(fixture: Fixture) -> 
         _, found = watching.blocks.since(edition)
         assert [block.hash for block in found] == [hash_of(number, "b") for number in (3, 4, 5, 6)]
 
-    fixture.play(test)
 
-
-def test_a_lower_chain_takes_the_place_of_a_higher_one(fixture: Fixture) -> None:
-    async def test(watching: LiveNetwork) -> None:
+async def test_a_lower_chain_takes_the_place_of_a_higher_one(fixture: Fixture) -> None:
+    async with fixture.watching() as watching:
         fixture.chain.branches[2:] = ["b"]
         fixture.platform.tell()
         await until(lambda: numbers(watching) == [0, 1, 2])
 
-    fixture.play(test)
 
-
-def test_only_the_newest_blocks_are_kept(fixture: Fixture, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_only_the_newest_blocks_are_kept(fixture: Fixture, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(blocks, "MAX_BLOCKS", 4)
 
-    async def test(watching: LiveNetwork) -> None:
+    async with fixture.watching() as watching:
         assert numbers(watching) == [2, 3, 4, 5]
         fixture.chain.grow(100)
         fixture.platform.tell()
         await until(lambda: numbers(watching) == [102, 103, 104, 105])
 
-    fixture.play(test)
 
-
-def test_a_stopped_network_is_told_so_and_followed_again_once_it_runs(fixture: Fixture) -> None:
-    async def test(watching: LiveNetwork) -> None:
+async def test_a_stopped_network_is_told_so_and_followed_again_once_it_runs(fixture: Fixture) -> None:
+    async with fixture.watching() as watching:
         await until(lambda: level(watching) == "good")
         fixture.platform.put(dict.fromkeys(fixture.platform.states, "stopped"))
         await until(lambda: level(watching) == "off")
@@ -85,23 +77,19 @@ def test_a_stopped_network_is_told_so_and_followed_again_once_it_runs(fixture: F
         fixture.platform.put(dict.fromkeys(fixture.platform.states, "running"))
         await until(lambda: level(watching) == "good" and 6 in numbers(watching))
 
-    fixture.play(test)
 
-
-def test_another_node_is_asked_where_one_is_gone(fixture: Fixture) -> None:
-    async def test(watching: LiveNetwork) -> None:
+async def test_another_node_is_asked_where_one_is_gone(fixture: Fixture) -> None:
+    async with fixture.watching() as watching:
         fixture.platform.put({"node4": "stopped"})  # the observer, which is asked first
         fixture.chain.grow()
         fixture.platform.tell()
         await until(lambda: 6 in numbers(watching))
 
-    fixture.play(test)
 
-
-def test_a_client_that_does_not_answer_is_asked_again(fixture: Fixture, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_client_that_does_not_answer_is_asked_again(fixture: Fixture, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(blocks, "_RETRY_DELAY", 0.01)
 
-    async def test(watching: LiveNetwork) -> None:
+    async with fixture.watching() as watching:
         fixture.chain.is_gone = True
         fixture.chain.grow()
         fixture.platform.tell()
@@ -110,13 +98,11 @@ def test_a_client_that_does_not_answer_is_asked_again(fixture: Fixture, monkeypa
         fixture.chain.is_gone = False
         await until(lambda: 6 in numbers(watching))
 
-    fixture.play(test)
 
-
-def test_what_nobody_expected_of_a_node_is_told_and_does_not_end_it(
+async def test_what_nobody_expected_of_a_node_is_told_and_does_not_end_it(
     fixture: Fixture, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    async def test(watching: LiveNetwork) -> None:
+    async with fixture.watching() as watching:
         fixture.platform.states["node9"] = "running"
         fixture.platform.behind = {"node1": "nonsense"}  # type: ignore[dict-item]
         fixture.platform.tell()
@@ -124,13 +110,11 @@ def test_what_nobody_expected_of_a_node_is_told_and_does_not_end_it(
         assert "following the nodes: TypeError" in json.loads(watching.state())["wellbeing"]["detail"]
         fixture.platform.behind = {}
         await until(lambda: level(watching) == "good")
-
-    fixture.play(test)
     assert "Traceback" in capsys.readouterr().err
 
 
-def test_a_directory_that_is_gone_is_told_so(fixture: Fixture) -> None:
-    async def test(watching: LiveNetwork) -> None:
+async def test_a_directory_that_is_gone_is_told_so(fixture: Fixture) -> None:
+    async with fixture.watching() as watching:
         text = fixture.directory.spec.read_text()
         fixture.directory.spec.unlink()
         fixture.platform.tell()
@@ -138,20 +122,16 @@ def test_a_directory_that_is_gone_is_told_so(fixture: Fixture) -> None:
         fixture.directory.spec.write_text(text)
         await until(lambda: level(watching) == "good")
 
-    fixture.play(test)
 
-
-def test_finality_is_told_where_there_is_any(fixture: Fixture) -> None:
+async def test_finality_is_told_where_there_is_any(fixture: Fixture) -> None:
     fixture.chain.final = 4
 
-    async def test(watching: LiveNetwork) -> None:
+    async with fixture.watching() as watching:
         await until(lambda: json.loads(watching.state())["final"] == 4)
 
-    fixture.play(test)
 
-
-def test_blocks_are_final_once_the_chain_says_so_or_else_its_rules(fixture: Fixture) -> None:
-    async def test(watching: LiveNetwork) -> None:
+async def test_blocks_are_final_once_the_chain_says_so_or_else_its_rules(fixture: Fixture) -> None:
+    async with fixture.watching() as watching:
         await until(lambda: watching.blocks.final == 3)  # of three validators with Clique, two have built on it
         fixture.chain.final = 5
         fixture.chain.grow(2)
@@ -166,5 +146,3 @@ def test_blocks_are_final_once_the_chain_says_so_or_else_its_rules(fixture: Fixt
         assert lags[6] is not None
         assert lags[7] == pytest.approx(time.time() - 1_000_007, abs=30)
         assert lags[8] is None
-
-    fixture.play(test)

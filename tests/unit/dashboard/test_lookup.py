@@ -11,7 +11,6 @@ import pytest
 
 from quorumkit.dashboard import blocks, lookup
 from quorumkit.dashboard.abis import read_interfaces
-from quorumkit.dashboard.live import LiveNetwork
 from quorumkit.dashboard.lookup import NothingFoundError
 from quorumkit.errors import UsageError
 from quorumkit.ethereum.abi import Interfaces
@@ -55,8 +54,8 @@ def fixture(generated: NetworkDirectory, monkeypatch: pytest.MonkeyPatch) -> Fix
     return fixture
 
 
-def test_what_somebody_types_is_known_by_its_form(fixture: Fixture) -> None:
-    async def test(watching: LiveNetwork) -> None:
+async def test_what_somebody_types_is_known_by_its_form(fixture: Fixture) -> None:
+    async with fixture.watching() as watching:
         for text, kind, name in (
             (" node2 ", "node", "node2"),
             ("3", "block", "3"),
@@ -76,16 +75,14 @@ def test_what_somebody_types_is_known_by_its_form(fixture: Fixture) -> None:
             with pytest.raises(NothingFoundError, match=message):
                 await watching.lookup.find(text)
 
-    fixture.play(test)
 
-
-def test_a_transaction_is_shown_with_its_call_and_logs_in_words(fixture: Fixture) -> None:
+async def test_a_transaction_is_shown_with_its_call_and_logs_in_words(fixture: Fixture) -> None:
     stored = "0x" + keccak256(b"Stored(address,uint256)").hex()
     log = {"address": CONTRACT, "topics": [stored, "0x" + "00" * 12 + SENDER[2:]], "data": STORED % 42}
     unknown = {"address": CONTRACT, "topics": [], "data": "0x" + "ff" * 100_000}
     fixture.chain.receipts[hash_of(1, "d")] = receipt(1, logs=[log, *[unknown] * 150])
 
-    async def test(watching: LiveNetwork) -> None:
+    async with fixture.watching() as watching:
         found = await watching.lookup.transaction(hash_of(1, "d"))
         assert (found["ok"], found["block"], found["value"]) == (True, 3, str(10**18))
         assert found["call"]["signature"] == "set(uint256)"
@@ -93,8 +90,6 @@ def test_a_transaction_is_shown_with_its_call_and_logs_in_words(fixture: Fixture
         assert found["logs"][0]["event"]["name"] == "Stored"
         assert (len(found["logs"]), found["log_count"]) == (100, 151)
         assert len(json.dumps(found)) < 1_000_000
-
-    fixture.play(test)
 
 
 @pytest.mark.parametrize(
@@ -120,38 +115,34 @@ def test_a_transaction_is_shown_with_its_call_and_logs_in_words(fixture: Fixture
         ("0x", 30_000, "it does not fail when called alone: an earlier transaction in the block caused this"),
     ],
 )
-def test_why_a_transaction_failed_is_found_out(fixture: Fixture, answer: object, used: int, why: str) -> None:
+async def test_why_a_transaction_failed_is_found_out(fixture: Fixture, answer: object, used: int, why: str) -> None:
     fixture.chain.receipts[hash_of(1, "d")] = receipt(1, status="0x0", gasUsed=hex(used))
     fixture.chain.answers["eth_call"] = answer
     amounts = [{"name": name, "type": "uint256"} for name in ("balance", "needed")]
     fixture.interfaces = Interfaces([[{"type": "error", "name": "InsufficientBalance", "inputs": amounts}]])
 
-    async def test(watching: LiveNetwork) -> None:
+    async with fixture.watching() as watching:
         found = await watching.lookup.transaction(hash_of(1, "d"))
         assert (found["ok"], found["failure"]) == (False, why)
 
-    fixture.play(test)
 
-
-def test_one_that_waits_has_no_outcome(fixture: Fixture) -> None:
+async def test_one_that_waits_has_no_outcome(fixture: Fixture) -> None:
     fixture.chain.transactions[3][0]["blockNumber"] = None
     del fixture.chain.receipts[hash_of(1, "d")]
 
-    async def test(watching: LiveNetwork) -> None:
+    async with fixture.watching() as watching:
         found = await watching.lookup.transaction(hash_of(1, "d"))
         assert (found["ok"], found["block"]) == (None, None)
         assert "logs" not in found
         with pytest.raises(NothingFoundError):
             await watching.lookup.transaction(hash_of(9, "d"))
 
-    fixture.play(test)
 
-
-def test_a_block_is_shown_a_page_at_a_time(fixture: Fixture) -> None:
+async def test_a_block_is_shown_a_page_at_a_time(fixture: Fixture) -> None:
     fixture.chain.transactions[4] = [transaction(number, to=None) for number in range(250)]
     fixture.chain.answers["eth_getBlockReceipts"] = [receipt(number, status="0x0") for number in range(250)]
 
-    async def test(watching: LiveNetwork) -> None:
+    async with fixture.watching() as watching:
         found = await watching.lookup.block("4", 200)
         assert (found["transactions"], found["first"], len(found["rows"])) == (250, 200, 50)
         assert found["rows"][0]["ok"] is False
@@ -160,15 +151,13 @@ def test_a_block_is_shown_a_page_at_a_time(fixture: Fixture) -> None:
             with pytest.raises(NothingFoundError):
                 await watching.lookup.block(name)
 
-    fixture.play(test)
 
-
-def test_the_newest_transactions_come_from_several_blocks_and_are_fetched_once(fixture: Fixture) -> None:
+async def test_the_newest_transactions_come_from_several_blocks_and_are_fetched_once(fixture: Fixture) -> None:
     fixture.chain.transactions[2] = [transaction(number) for number in range(10, 30)]
     for number in range(10, 30):
         fixture.chain.receipts[hash_of(number, "d")] = receipt(number, status="0x0")
 
-    async def test(watching: LiveNetwork) -> None:
+    async with fixture.watching() as watching:
         first, second = await asyncio.gather(watching.lookup.newest(), watching.lookup.newest())
         assert first == second
         assert [(row["block"], row["hash"]) for row in first["rows"][:3]] == [
@@ -179,15 +168,14 @@ def test_the_newest_transactions_come_from_several_blocks_and_are_fetched_once(f
         assert [row["ok"] for row in first["rows"]] == [True, *[False] * 11]
         assert sum(each[0] == "eth_getTransactionReceipt" for each in fixture.chain.asked) == lookup.NEWEST
 
-    fixture.play(test)
 
-
-def test_the_newest_transactions_stay_in_the_list_when_their_blocks_are_no_longer_kept(
+async def test_the_newest_transactions_stay_in_the_list_when_their_blocks_are_no_longer_kept(
     fixture: Fixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(blocks, "MAX_BLOCKS", 4)
 
-    async def test(watching: LiveNetwork) -> None:
+    async with fixture.watching() as watching:
+
         async def listed() -> list[int]:
             return [row["block"] for row in (await watching.lookup.newest())["rows"]]
 
@@ -199,15 +187,15 @@ def test_the_newest_transactions_stay_in_the_list_when_their_blocks_are_no_longe
             await until(lambda height=height: watching.blocks.newest.number == height)
             assert await listed() == expected
 
-    fixture.play(test)
 
-
-def test_an_address_is_shown_with_its_newest_transactions(fixture: Fixture, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_address_is_shown_with_its_newest_transactions(
+    fixture: Fixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(lookup, "_MAX_BLOCKS", 1)
     fixture.chain.answers |= {"eth_getBalance": hex(7), "eth_getTransactionCount": "0x2", "eth_getCode": "0x6001"}
     fixture.chain.transactions[2] = [transaction(2)]
 
-    async def test(watching: LiveNetwork) -> None:
+    async with fixture.watching() as watching:
         found = await watching.lookup.address(CONTRACT)
         assert (found["balance"], found["nonce"], found["code_size"]) == ("7", 2, 2)
         assert [row["method"] for row in found["rows"]] == ["set"]
@@ -215,10 +203,8 @@ def test_an_address_is_shown_with_its_newest_transactions(fixture: Fixture, monk
         with pytest.raises(NothingFoundError):
             await watching.lookup.address("0x12")
 
-    fixture.play(test)
 
-
-def test_what_is_private_is_shown_with_its_parties(fixture: Fixture) -> None:
+async def test_what_is_private_is_shown_with_its_parties(fixture: Fixture) -> None:
     """As each node's own client has it."""
     fixture.chain.transactions[3] = [transaction(1, "0x" + "ab" * 64) | {"v": "0x26"}]
     fixture.chain.answers |= {"eth_getBalance": "0x0", "eth_getTransactionCount": "0x1"}
@@ -227,7 +213,7 @@ def test_what_is_private_is_shown_with_its_parties(fixture: Fixture) -> None:
     of_another = BranchingChain()
     of_another.answers = {"eth_getQuorumPayload": "0x", "eth_getCode": "0x"}
 
-    async def test(watching: LiveNetwork) -> None:
+    async with fixture.watching() as watching:
         assert (await watching.lookup.transaction(hash_of(1, "d")))["parties"] is None  # there is no such network
         for status in watching._nodes.statuses:
             status.tm_key = "key"
@@ -238,10 +224,8 @@ def test_what_is_private_is_shown_with_its_parties(fixture: Fixture) -> None:
         assert (found["parties"], found["call"]["signature"]) == (["node2", "node3"], "set(uint256)")
         assert (await watching.lookup.address(CONTRACT))["parties"] == ["node2", "node3"]
 
-    fixture.play(test)
 
-
-def test_a_private_transaction_on_geth_is_shown_as_its_parties_see_it(fixture: Fixture) -> None:
+async def test_a_private_transaction_on_geth_is_shown_as_its_parties_see_it(fixture: Fixture) -> None:
     marker = transaction(1, "0x" + "ab" * 64, to=f"0x{0x7A:040x}")
     fixture.chain.transactions[3] = [marker]
     of_a_party, of_another = BranchingChain(), BranchingChain()
@@ -252,7 +236,7 @@ def test_a_private_transaction_on_geth_is_shown_as_its_parties_see_it(fixture: F
     }
     of_another.answers = dict.fromkeys(of_a_party.answers)
 
-    async def test(watching: LiveNetwork) -> None:
+    async with fixture.watching() as watching:
         for status in watching._nodes.statuses:
             status.tm_key = "key"
         await watching.lookup.transaction(hash_of(1, "d"))  # connects to a node that knows the blocks
@@ -260,8 +244,6 @@ def test_a_private_transaction_on_geth_is_shown_as_its_parties_see_it(fixture: F
             fixture.platform.clients[name] = (of_a_party if name in ("node2", "node3") else of_another).client
         found = await watching.lookup.transaction(hash_of(1, "d"))
         assert (found["parties"], found["to"], found["gas"], found["ok"]) == (["node2", "node3"], CONTRACT, 7, False)
-
-    fixture.play(test)
 
 
 ABI = [

@@ -50,10 +50,10 @@ def program(status: NodeStatus) -> HealthServer:
     return HealthServer(SPEC.name, lambda: [status], validators=validators)
 
 
-def test_it_knows_the_network_from_its_node_programs(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_it_knows_the_network_from_its_node_programs(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(nodes_at_urls, "POLL_INTERVAL", 0.01)
 
-    async def play() -> None:
+    async with asyncio.timeout(30):
         ports = free_ports(4)
         nodes = NodesByUrl({f"http://127.0.0.1:{port}": f"http://127.0.0.1:1{port % 1000}" for port in ports})
         watching = LiveNetwork(nodes, Interfaces())
@@ -87,8 +87,6 @@ def test_it_knows_the_network_from_its_node_programs(monkeypatch: pytest.MonkeyP
             with pytest.raises(RpcError, match="node4: has not answered yet"):
                 await nodes.connect("node4")
         following.cancel()
-
-    asyncio.run(asyncio.wait_for(play(), 30))
 
 
 def test_a_status_is_read_as_it_was_told() -> None:

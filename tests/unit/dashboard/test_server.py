@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Callable
 from typing import Any
 
 import pytest
@@ -35,12 +35,14 @@ class Served:
         return self.session.get(f"http://127.0.0.1:{self.port}{path}", headers=named)
 
 
-def serve(fixture: Fixture, test: Callable[[Served], Awaitable[None]]) -> None:
-    async def play(watching: LiveNetwork) -> None:
-        async with Server(watching).guard.listening(host="127.0.0.1") as port, ClientSession() as session:
-            await test(Served(watching, session, port))
-
-    fixture.play(play)
+@contextlib.asynccontextmanager
+async def serving(fixture: Fixture) -> AsyncIterator[Served]:
+    async with (
+        fixture.watching() as watching,
+        Server(watching).guard.listening(host="127.0.0.1") as port,
+        ClientSession() as session,
+    ):
+        yield Served(watching, session, port)
 
 
 async def events(answer: ClientResponse) -> AsyncIterator[tuple[str, Any]]:
@@ -60,8 +62,8 @@ async def wait_for(answer: ClientResponse, check: Callable[[str, Any], bool]) ->
     raise AssertionError("the stream ended")
 
 
-def test_the_page_may_load_and_ask_nothing_but_itself(fixture: Fixture) -> None:
-    async def test(served: Served) -> None:
+async def test_the_page_may_load_and_ask_nothing_but_itself(fixture: Fixture) -> None:
+    async with serving(fixture) as served:
         async with served.get("/") as answer:
             assert answer.status == 200
             assert "<title>" in await answer.text()
@@ -81,8 +83,6 @@ def test_the_page_may_load_and_ask_nothing_but_itself(fixture: Fixture) -> None:
         async with served.session.post(f"http://127.0.0.1:{served.port}/") as answer:
             assert answer.status == 405
 
-    serve(fixture, test)
-
 
 @pytest.mark.parametrize(
     ("headers", "path", "status"),
@@ -99,41 +99,35 @@ def test_the_page_may_load_and_ask_nothing_but_itself(fixture: Fixture) -> None:
         ({"Host": "localhost:4545"}, "/", 200),
     ],
 )
-def test_other_pages_are_refused(fixture: Fixture, headers: dict[str, str], path: str, status: int) -> None:
-    async def test(served: Served) -> None:
-        async with served.get(path, **headers) as answer:
-            assert answer.status == status
-
-    serve(fixture, test)
+async def test_other_pages_are_refused(fixture: Fixture, headers: dict[str, str], path: str, status: int) -> None:
+    async with serving(fixture) as served, served.get(path, **headers) as answer:
+        assert answer.status == status
 
 
-def test_a_viewer_is_told_what_is_and_what_changes(fixture: Fixture, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_viewer_is_told_what_is_and_what_changes(fixture: Fixture, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server, "UPDATE_INTERVAL", 0.001)
     monkeypatch.setattr(server, "SIGN_OF_LIFE", 0.1)
 
-    async def test(served: Served) -> None:
-        async with served.get("/live") as answer:
-            state = await wait_for(answer, lambda name, _: name == "state")
-            assert [node["name"] for node in state["nodes"]] == ["node1", "node2", "node3", "node4"]
-            assert state["names"][fixture.platform.plan.nodes[0].identity.account.lower()] == "node1"
-            first = await wait_for(answer, lambda name, _: name == "blocks")
-            assert [block["number"] for block in first["rows"]] == [0, 1, 2, 3, 4, 5]
-            fixture.chain.grow()
-            fixture.platform.tell()
-            second = await wait_for(answer, lambda name, _: name == "blocks")
-            assert [block["number"] for block in second["rows"]] == [6]
-            await wait_for(answer, lambda name, _: name == "still")
-
-    serve(fixture, test)
+    async with serving(fixture) as served, served.get("/live") as answer:
+        state = await wait_for(answer, lambda name, _: name == "state")
+        assert [node["name"] for node in state["nodes"]] == ["node1", "node2", "node3", "node4"]
+        assert state["names"][fixture.platform.plan.nodes[0].identity.account.lower()] == "node1"
+        first = await wait_for(answer, lambda name, _: name == "blocks")
+        assert [block["number"] for block in first["rows"]] == [0, 1, 2, 3, 4, 5]
+        fixture.chain.grow()
+        fixture.platform.tell()
+        second = await wait_for(answer, lambda name, _: name == "blocks")
+        assert [block["number"] for block in second["rows"]] == [6]
+        await wait_for(answer, lambda name, _: name == "still")
 
 
-def test_a_viewer_that_takes_nothing_is_cut_off_and_holds_nothing(
+async def test_a_viewer_that_takes_nothing_is_cut_off_and_holds_nothing(
     fixture: Fixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(server, "UPDATE_INTERVAL", 0.0)
     monkeypatch.setattr(server, "STALLED_AFTER", 0.2)
 
-    async def test(served: Served) -> None:
+    async with serving(fixture) as served:
         monkeypatch.setattr(served.watching, "state", lambda: b"%d" % served.watching.changes.count + b" " * 300_000)
         reader, writer = await asyncio.open_connection("127.0.0.1", served.port, limit=1024)
         writer.write(b"GET /live HTTP/1.1\r\nHost: localhost\r\n\r\n")
@@ -152,42 +146,34 @@ def test_a_viewer_that_takes_nothing_is_cut_off_and_holds_nothing(
         telling.cancel()
         writer.close()
 
-    serve(fixture, test)
 
-
-def test_there_are_so_many_viewers_and_no_more(fixture: Fixture, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_there_are_so_many_viewers_and_no_more(fixture: Fixture, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server, "MAX_VIEWERS", 2)
     monkeypatch.setattr(server, "SIGN_OF_LIFE", 0.01)
     monkeypatch.setattr(server, "UPDATE_INTERVAL", 0.001)
 
-    async def test(served: Served) -> None:
-        async with served.get("/live") as one, served.get("/live"):
-            await wait_for(one, lambda name, _: name == "state")
-            async with served.get("/live") as third:
-                assert third.status == 503
-                assert await third.text() == "2 pages are open already\n"
-            one.close()
+    async with serving(fixture) as served, served.get("/live") as one, served.get("/live"):
+        await wait_for(one, lambda name, _: name == "state")
+        async with served.get("/live") as third:
+            assert third.status == 503
+            assert await third.text() == "2 pages are open already\n"
+        one.close()
 
-            async def has_room() -> bool:
-                async with served.get("/live") as other:
-                    return int(other.status) == 200
+        async def has_room() -> bool:
+            async with served.get("/live") as other:
+                return int(other.status) == 200
 
-            while not await has_room():  # noqa: ASYNC110
-                await asyncio.sleep(0.01)
-
-    serve(fixture, test)
+        while not await has_room():  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
 
 
-def test_the_newest_transactions_are_served(fixture: Fixture) -> None:
-    async def test(served: Served) -> None:
-        async with served.get("/api/newest/transactions") as answer:
-            assert (answer.status, await answer.json()) == (200, {"rows": []})
-
-    serve(fixture, test)
+async def test_the_newest_transactions_are_served(fixture: Fixture) -> None:
+    async with serving(fixture) as served, served.get("/api/newest/transactions") as answer:
+        assert (answer.status, await answer.json()) == (200, {"rows": []})
 
 
-def test_errors_are_answers_too(fixture: Fixture) -> None:
-    async def test(served: Served) -> None:
+async def test_errors_are_answers_too(fixture: Fixture) -> None:
+    async with serving(fixture) as served:
         async with served.get("/api/find/nonsense") as answer:
             assert "not a block number" in (await answer.json())["error"]
         fixture.chain.is_gone = True
@@ -195,15 +181,10 @@ def test_errors_are_answers_too(fixture: Fixture) -> None:
             assert answer.status == 502
             assert "connection lost" in (await answer.json())["error"]
 
-    serve(fixture, test)
 
-
-def test_nobody_is_waited_for_at_the_end(fixture: Fixture) -> None:
-    async def test(watching: LiveNetwork) -> None:
-        async with ClientSession() as session:
-            async with Server(watching).guard.listening(host="127.0.0.1") as port:
-                answer = await session.get(f"http://127.0.0.1:{port}/live")
-                await until(lambda: not answer.content.at_eof())
-            answer.close()
-
-    fixture.play(test)
+async def test_nobody_is_waited_for_at_the_end(fixture: Fixture) -> None:
+    async with fixture.watching() as watching, ClientSession() as session:
+        async with Server(watching).guard.listening(host="127.0.0.1") as port:
+            answer = await session.get(f"http://127.0.0.1:{port}/live")
+            await until(lambda: not answer.content.at_eof())
+        answer.close()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import stat
 import tempfile
@@ -84,11 +83,13 @@ class Client:
     ("accounts", "opened", "sender"),
     [(["0xa"], "", "0xa"), (["0xa", "0xb"], "0xb", "0xb"), (["0xa", "0xb"], "0xa", "0xa"), (["0xa", "0xb"], "", "0xa")],
 )
-def test_a_node_sends_from_the_account_that_it_can_sign_with(accounts: list[str], opened: str, sender: str) -> None:
-    assert asyncio.run(own_account(cast(Rpc, Client(accounts, opened)))) == sender
+async def test_a_node_sends_from_the_account_that_it_can_sign_with(
+    accounts: list[str], opened: str, sender: str
+) -> None:
+    assert await own_account(cast(Rpc, Client(accounts, opened))) == sender
 
 
 @pytest.mark.parametrize("accounts", [[], None, "0xa", 7])
-def test_a_client_without_accounts_is_told(accounts: object) -> None:
+async def test_a_client_without_accounts_is_told(accounts: object) -> None:
     with pytest.raises(RpcError, match="no account"):
-        asyncio.run(own_account(cast(Rpc, Client(accounts))))
+        await own_account(cast(Rpc, Client(accounts)))

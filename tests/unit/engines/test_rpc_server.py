@@ -79,7 +79,7 @@ class TaskContext:
         raise AssertionError(name)
 
 
-def test_a_killed_node_answers_only_when_it_has_the_last_committed_block(tmp_path: Path) -> None:
+async def test_a_killed_node_answers_only_when_it_has_the_last_committed_block(tmp_path: Path) -> None:
     mark, remembered = tmp_path / CAUGHT_UP, tmp_path / COMMITTED_FILE
     (remembered.parent / "blockstore.db").mkdir(parents=True)
     mark.parent.mkdir()
@@ -87,27 +87,24 @@ def test_a_killed_node_answers_only_when_it_has_the_last_committed_block(tmp_pat
 
     remembered.write_text(json.dumps({"height": 5, "hash": header(5)["hash"]}))
 
-    async def play() -> None:
-        geth = FakeGeth(tmp_path / GETH_IPC)
-        head = 2
-        geth.instead["eth_getHeaderByNumber"] = lambda _: header(head)
-        context = TaskContext(tmp_path)
-        task = asyncio.create_task(recovery.serve(context))
-        try:
-            await until(lambda: context.is_ready)
-            assert not mark.exists()
-            remembered.write_text(json.dumps({"height": 1, "hash": header(1)["hash"]}))  # CometBFT replays old blocks
-            await geth.start()
-            await until(lambda: len(geth.calls) > 3)
-            assert not mark.exists()
-            head = 5
-            await until(mark.exists)
-            assert context.said == ["geth restarted at block 2: JSON-RPC opens once geth has caught up"]
-        finally:
-            task.cancel()
-            await geth.stop()
-
-    asyncio.run(play())
+    geth = FakeGeth(tmp_path / GETH_IPC)
+    head = 2
+    geth.instead["eth_getHeaderByNumber"] = lambda _: header(head)
+    context = TaskContext(tmp_path)
+    task = asyncio.create_task(recovery.serve(context))
+    try:
+        await until(lambda: context.is_ready)
+        assert not mark.exists()
+        remembered.write_text(json.dumps({"height": 1, "hash": header(1)["hash"]}))  # CometBFT replays old blocks
+        await geth.start()
+        await until(lambda: len(geth.calls) > 3)
+        assert not mark.exists()
+        head = 5
+        await until(mark.exists)
+        assert context.said == ["geth restarted at block 2: JSON-RPC opens once geth has caught up"]
+    finally:
+        task.cancel()
+        await geth.stop()
 
 
 def header(height: int) -> dict[str, str]:
@@ -115,10 +112,7 @@ def header(height: int) -> dict[str, str]:
     return {"number": hex(height), "hash": f"0x{height:064x}", "timestamp": "0x1", BEACON_ROOT: f"0x{height:064x}"}
 
 
-def test_a_new_node_answers_at_once(tmp_path: Path) -> None:
-    async def play() -> None:
-        task = asyncio.create_task(recovery.serve(TaskContext(tmp_path)))
-        await until((tmp_path / CAUGHT_UP).exists)
-        task.cancel()
-
-    asyncio.run(play())
+async def test_a_new_node_answers_at_once(tmp_path: Path) -> None:
+    task = asyncio.create_task(recovery.serve(TaskContext(tmp_path)))
+    await until((tmp_path / CAUGHT_UP).exists)
+    task.cancel()

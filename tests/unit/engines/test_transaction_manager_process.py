@@ -88,126 +88,102 @@ async def running(
         await asyncio.wait(waits[:1])
 
 
-def test_it_is_ready_when_it_says_so_and_ended_with_the_block(node: Path) -> None:
-    async def run() -> None:
-        log = Log()
-        (node / "answer").write_text("Database unavailable")
+async def test_it_is_ready_when_it_says_so_and_ended_with_the_block(node: Path) -> None:
+    log = Log()
+    (node / "answer").write_text("Database unavailable")
 
-        async def recover() -> None:
-            await until(lambda: log.lines.count("tm: asked") > 1)
-            (node / "answer").write_text("I'm up!")
+    async def recover() -> None:
+        await until(lambda: log.lines.count("tm: asked") > 1)
+        (node / "answer").write_text("I'm up!")
 
-        recovering = asyncio.create_task(recover())
-        async with running(node, log) as companion:
-            assert recovering.done()
-            assert companion.pid is not None and companion.returncode is None
-        assert companion.returncode == -signal.SIGTERM
-
-    asyncio.run(run())
+    recovering = asyncio.create_task(recover())
+    async with running(node, log) as companion:
+        assert recovering.done()
+        assert companion.pid is not None and companion.returncode is None
+    assert companion.returncode == -signal.SIGTERM
 
 
-def test_one_that_is_killed_is_started_again_though_its_socket_is_left(node: Path) -> None:
-    async def run() -> None:
-        log = Log()
-        async with running(node, log) as companion:
-            assert companion.pid is not None
-            os.kill(companion.pid, signal.SIGKILL)
-            await until(lambda: log.lines.count("tm: listening") == 2)
-            assert any("the transaction manager ended with -9" in line for line in log.lines)
-
-    asyncio.run(run())
+async def test_one_that_is_killed_is_started_again_though_its_socket_is_left(node: Path) -> None:
+    log = Log()
+    async with running(node, log) as companion:
+        assert companion.pid is not None
+        os.kill(companion.pid, signal.SIGKILL)
+        await until(lambda: log.lines.count("tm: listening") == 2)
+        assert any("the transaction manager ended with -9" in line for line in log.lines)
 
 
-def test_nobody_waits_for_one_that_is_not_wanted_any_more(node: Path) -> None:
-    async def run() -> None:
-        (node / "answer").write_text("")
-        log, unwanted = Log(), asyncio.Event()
+async def test_nobody_waits_for_one_that_is_not_wanted_any_more(node: Path) -> None:
+    (node / "answer").write_text("")
+    log, unwanted = Log(), asyncio.Event()
 
-        async def change() -> None:
-            await until(lambda: "tm: asked" in log.lines)
-            unwanted.set()
+    async def change() -> None:
+        await until(lambda: "tm: asked" in log.lines)
+        unwanted.set()
 
-        changing = asyncio.create_task(change())
-        with pytest.raises(NodeError, match="stopped before"):
-            async with running(node, log, unwanted):
-                raise AssertionError
-        await changing
-
-    asyncio.run(run())
+    changing = asyncio.create_task(change())
+    with pytest.raises(NodeError, match="stopped before"):
+        async with running(node, log, unwanted):
+            raise AssertionError
+    await changing
 
 
-def test_one_that_never_answers_is_given_up(node: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_one_that_never_answers_is_given_up(node: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Tessera, "ready_timeout", 0.3)
     (node / "answer").write_text("")
 
-    async def run() -> None:
-        with pytest.raises(NodeError, match=r"not ready in 0\.3 s"):
-            async with running(node, Log()):
-                raise AssertionError
-
-    asyncio.run(run())
+    with pytest.raises(NodeError, match=r"not ready in 0\.3 s"):
+        async with running(node, Log()):
+            raise AssertionError
 
 
-def test_one_in_a_container_of_its_own_is_waited_for_and_left_alone(node: Path) -> None:
-    async def run() -> None:
-        waiting = running(node, Log(), apart=True)
-        entering = asyncio.create_task(waiting.__aenter__())
-        await asyncio.sleep(0.2)
-        assert not entering.done()
-        async with running(node, Log()) as other:
-            companion = await entering
-            assert companion.pid is None
-            await waiting.__aexit__(None, None, None)
-            assert other.pid is not None and other.returncode is None
-
-    asyncio.run(run())
+async def test_one_in_a_container_of_its_own_is_waited_for_and_left_alone(node: Path) -> None:
+    waiting = running(node, Log(), apart=True)
+    entering = asyncio.create_task(waiting.__aenter__())
+    await asyncio.sleep(0.2)
+    assert not entering.done()
+    async with running(node, Log()) as other:
+        companion = await entering
+        assert companion.pid is None
+        await waiting.__aexit__(None, None, None)
+        assert other.pid is not None and other.returncode is None
 
 
-def test_a_line_of_any_length_ends_no_keeper(node: Path) -> None:
+async def test_a_line_of_any_length_ends_no_keeper(node: Path) -> None:
     """One of 200 kB ended it for good: the manager stayed without a reader, and nobody started it again."""
     program = node.parent / "tessera"
     program.write_text(program.read_text().replace('print("listening"', 'print("x" * 200_000 + "\\nlistening"'))
 
-    async def run() -> None:
-        log = Log()
-        async with running(node, log) as companion:
-            await until(lambda: "tm: listening" in log.lines)
-            first = companion.pid
-            assert first is not None
-            os.kill(first, signal.SIGKILL)
-            await until(lambda: companion.pid != first and log.lines.count("tm: listening") == 2)
-
-    asyncio.run(run())
+    log = Log()
+    async with running(node, log) as companion:
+        await until(lambda: "tm: listening" in log.lines)
+        first = companion.pid
+        assert first is not None
+        os.kill(first, signal.SIGKILL)
+        await until(lambda: companion.pid != first and log.lines.count("tm: listening") == 2)
 
 
-def test_a_keeper_that_fails_goes_on_and_says_so(node: Path) -> None:
+async def test_a_keeper_that_fails_goes_on_and_says_so(node: Path) -> None:
     told: list[str | None] = []
     (node / "tm/tm.ipc").mkdir()
 
-    async def run() -> None:
-        log = Log()
-        manager = running(node, log, told=told.append)
+    log = Log()
+    manager = running(node, log, told=told.append)
 
-        async def make_room() -> None:
-            await until(lambda: told)
-            (node / "tm/tm.ipc").rmdir()
+    async def make_room() -> None:
+        await until(lambda: told)
+        (node / "tm/tm.ipc").rmdir()
 
-        making = asyncio.create_task(make_room())
-        async with manager as companion:
-            assert making.done()
-            assert companion.pid is not None
-        assert any("Traceback" in line for line in log.lines)
-
-    asyncio.run(run())
+    making = asyncio.create_task(make_room())
+    async with manager as companion:
+        assert making.done()
+        assert companion.pid is not None
+    assert any("Traceback" in line for line in log.lines)
     assert "its transaction manager: " in str(told[0])
 
 
-def test_one_that_ends_again_and_again_is_given_up_with_its_own_words(node: Path) -> None:
+async def test_one_that_ends_again_and_again_is_given_up_with_its_own_words(node: Path) -> None:
     (node.parent / "tessera").write_text("#!/bin/sh\necho Error: tm/tm.conf: port: is taken\nexit 2\n")
 
-    async def run() -> None:
-        with pytest.raises(NodeError, match=r"before it is ready: tm/tm\.conf: port: is taken"):
-            async with running(node, Log()):
-                raise AssertionError
-
-    asyncio.run(run())
+    with pytest.raises(NodeError, match=r"before it is ready: tm/tm\.conf: port: is taken"):
+        async with running(node, Log()):
+            raise AssertionError

@@ -101,14 +101,11 @@ def notification(result: Any, subscription: str = "0x1") -> bytes:
 
 
 @pytest.mark.parametrize("head", [7, "x", [], {}, {"number": 7}, {"number": "0x"}, {"number": "0x" + "f" * 100}, True])
-def test_a_head_of_another_shape_is_told(head: Any) -> None:
-    async def run() -> None:
+async def test_a_head_of_another_shape_is_told(head: Any) -> None:
+    with pytest.raises(RpcError):
         answers = [b'{"id": 1, "result": "0x1"}', b'{"id": 2, "result": "0x5"}', notification(head)]
         async with speaking(*answers) as rpc:
             await all_heads(rpc)
-
-    with pytest.raises(RpcError):
-        asyncio.run(run())
 
 
 @pytest.mark.parametrize(
@@ -120,17 +117,14 @@ def test_a_head_of_another_shape_is_told(head: Any) -> None:
     ],
     ids=["nested", "endless", "unasked"],
 )
-def test_a_flood_ends_the_connection_and_nothing_else(flood: bytes, pythons_own_recursion_limit: None) -> None:
-    async def run() -> None:
+async def test_a_flood_ends_the_connection_and_nothing_else(flood: bytes, pythons_own_recursion_limit: None) -> None:
+    with pytest.raises(RpcError, match="connection lost"):
         async with speaking(flood) as rpc:
             await rpc.call("eth_x")
 
+
+async def test_notifications_that_nobody_takes_are_bounded() -> None:
     with pytest.raises(RpcError, match="connection lost"):
-        asyncio.run(run())
-
-
-def test_notifications_that_nobody_takes_are_bounded() -> None:
-    async def run() -> None:
         flood = b"\n".join([notification("0x1")] * 30_000)
         async with (
             speaking(b'{"id": 1, "result": "0x1"}', flood) as rpc,
@@ -140,33 +134,27 @@ def test_notifications_that_nobody_takes_are_bounded() -> None:
             await rpc.closed()
             assert sum([1 async for _ in items]) <= 10_000
 
-    with pytest.raises(RpcError, match="connection lost"):
-        asyncio.run(run())
 
+async def test_a_subscription_that_is_over_may_be_told_more_of_for_ever() -> None:
+    first = asyncio.Event()
 
-def test_a_subscription_that_is_over_may_be_told_more_of_for_ever() -> None:
-    async def run() -> Any:
-        first = asyncio.Event()
+    async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        await reader.readline()
+        writer.write(b'{"id": 1, "result": "0x1"}\n' + notification("0x1") + b"\n")
+        await first.wait()
+        writer.write(b"\n".join([notification("0x1")] * 1000) + b"\n")
+        await reader.readline()
+        writer.write(b'{"id": 2, "result": 7}\n')
 
-        async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            await reader.readline()
-            writer.write(b'{"id": 1, "result": "0x1"}\n' + notification("0x1") + b"\n")
-            await first.wait()
-            writer.write(b"\n".join([notification("0x1")] * 1000) + b"\n")
-            await reader.readline()
-            writer.write(b'{"id": 2, "result": 7}\n')
-
-        with tempfile.TemporaryDirectory() as folder:
-            server = await asyncio.start_unix_server(serve, Path(folder) / "s")
-            async with asyncio.timeout(20), await IpcRpc.connect(Path(folder) / "s") as rpc:
-                async with contextlib.aclosing(rpc.subscribe("x")) as items:
-                    await anext(items)
-                first.set()
-                answer = await rpc.call("eth_x")
-            server.close()
-            return answer
-
-    assert asyncio.run(run()) == 7
+    with tempfile.TemporaryDirectory() as folder:
+        server = await asyncio.start_unix_server(serve, Path(folder) / "s")
+        async with asyncio.timeout(20), await IpcRpc.connect(Path(folder) / "s") as rpc:
+            async with contextlib.aclosing(rpc.subscribe("x")) as items:
+                await anext(items)
+            first.set()
+            answer = await rpc.call("eth_x")
+        server.close()
+        assert answer == 7
 
 
 async def over_http(content: bytes, **headers: str) -> Any:
@@ -195,15 +183,15 @@ def test_no_answer_over_http_gives_more_than_an_rpc_error(lines: list[bytes]) ->
 
 
 @pytest.mark.parametrize("headers", [{"Content-Type": "application/json; charset=nonsense"}, {"Content-Type": "x"}])
-def test_odd_headers_are_odd_answers(headers: dict[str, str]) -> None:
+async def test_odd_headers_are_odd_answers(headers: dict[str, str]) -> None:
     with pytest.raises(RpcError):
-        asyncio.run(over_http(b"\xff", **headers))
+        await over_http(b"\xff", **headers)
 
 
-def test_an_http_answer_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_http_answer_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http, "MAX_RESPONSE_SIZE", 1000)
     with pytest.raises(RpcError, match="more than 1000 bytes"):
-        asyncio.run(over_http(b"1" * 2000))
+        await over_http(b"1" * 2000)
 
 
 @given(values)

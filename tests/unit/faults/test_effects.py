@@ -11,7 +11,7 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -132,32 +132,22 @@ def answers(line: socket.socket) -> bool:
     return False
 
 
-def run(test: Callable[[], Awaitable[None]]) -> None:
-    async def bounded() -> None:
-        async with asyncio.timeout(30):
-            await test()
-
-    asyncio.run(bounded())
-
-
 async def comes(condition: Callable[[], bool]) -> None:
     while not condition():  # noqa: ASYNC110
         await asyncio.sleep(0.01)
 
 
-def test_killed_ones_are_left_to_who_starts_them_again(node: Node) -> None:
-    async def test() -> None:
+async def test_killed_ones_are_left_to_who_starts_them_again(node: Node) -> None:
+    async with asyncio.timeout(30):
         await node.faults.put(Fault("kill", ("cometbft",)))
         assert node.processes["cometbft"].wait(10) == -signal.SIGKILL
         assert node.processes["geth"].poll() is None
         assert node.status.faults == {}
         assert node.asked == []
 
-    run(test)
 
-
-def test_a_killed_node_stays_down_for_its_time(node: Node) -> None:
-    async def test() -> None:
+async def test_a_killed_node_stays_down_for_its_time(node: Node) -> None:
+    async with asyncio.timeout(30):
         await node.faults.put(Fault("kill", seconds=0.3))
         assert [process.returncode for process in node.processes.values()] == [-signal.SIGKILL] * 2
         assert node.asked == ["stop"]
@@ -165,11 +155,9 @@ def test_a_killed_node_stays_down_for_its_time(node: Node) -> None:
         await comes(lambda: node.asked == ["stop", "start"])
         assert node.status.faults == {}
 
-    run(test)
 
-
-def test_a_killed_node_that_somebody_started_is_not_down(node: Node) -> None:
-    async def test() -> None:
+async def test_a_killed_node_that_somebody_started_is_not_down(node: Node) -> None:
+    async with asyncio.timeout(30):
         await node.faults.put(Fault("kill", seconds=60))
         node.begin("geth")
         node.faults.processes_changed()
@@ -177,11 +165,9 @@ def test_a_killed_node_that_somebody_started_is_not_down(node: Node) -> None:
         assert await node.faults.heal() == []
         assert node.asked == ["stop"]
 
-    run(test)
 
-
-def test_paused_ones_stand_still_until_they_are_healed(node: Node) -> None:
-    async def test() -> None:
+async def test_paused_ones_stand_still_until_they_are_healed(node: Node) -> None:
+    async with asyncio.timeout(30):
         await node.faults.put(Fault("pause"))
         await comes(lambda: node.state("geth") == node.state("cometbft") == psutil.STATUS_STOPPED)
         assert node.status.faults == {"pause": {"until": None}}
@@ -200,12 +186,10 @@ def test_paused_ones_stand_still_until_they_are_healed(node: Node) -> None:
         node.faults.processes_changed()
         assert node.status.faults == {}
 
-    run(test)
-
 
 @copied_or_lent
-def test_a_parted_node_hears_only_those_of_its_side(node: Node) -> None:
-    async def test() -> None:
+async def test_a_parted_node_hears_only_those_of_its_side(node: Node) -> None:
+    async with asyncio.timeout(30):
         friend, other, person = node.connect(), node.connect("cometbft"), node.connect(port=1)
         with friend, other, person:
             assert answers(friend)
@@ -229,8 +213,6 @@ def test_a_parted_node_hears_only_those_of_its_side(node: Node) -> None:
                 assert answers(new)
                 assert answers(anew)
 
-    run(test)
-
 
 def _reached(node: Node) -> bool:
     with contextlib.suppress(TimeoutError), node.connect("cometbft"):
@@ -239,8 +221,8 @@ def _reached(node: Node) -> bool:
 
 
 @copied_or_lent
-def test_nothing_that_was_dropped_is_lost_for_good(node: Node) -> None:
-    async def test() -> None:
+async def test_nothing_that_was_dropped_is_lost_for_good(node: Node) -> None:
+    async with asyncio.timeout(30):
         with node.connect() as line:
             await node.faults.put(Fault("partition"))
             line.send(b"kept")
@@ -248,12 +230,10 @@ def test_nothing_that_was_dropped_is_lost_for_good(node: Node) -> None:
             line.settimeout(10)
             assert await asyncio.to_thread(line.recv, 100) == b"kept"
 
-    run(test)
-
 
 @copied_or_lent
-def test_a_bad_line_loses_what_comes_at_times(node: Node) -> None:
-    async def test() -> None:
+async def test_a_bad_line_loses_what_comes_at_times(node: Node) -> None:
+    async with asyncio.timeout(30):
         with node.connect() as line:
             line.settimeout(20)
             line.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -270,12 +250,10 @@ def test_a_bad_line_loses_what_comes_at_times(node: Node) -> None:
             await comes(lambda: not node.status.faults)
             assert answers(line)
 
-    run(test)
-
 
 @copied_or_lent
-def test_over_a_long_line_each_answer_comes_late(node: Node) -> None:
-    async def test() -> None:
+async def test_over_a_long_line_each_answer_comes_late(node: Node) -> None:
+    async with asyncio.timeout(30):
         line, person = node.connect(), node.connect(port=1)
         line.settimeout(10)
         assert answers(line)
@@ -300,8 +278,6 @@ def test_over_a_long_line_each_answer_comes_late(node: Node) -> None:
         while await took(line) > 0.25:
             pass
 
-    run(test)
-
 
 WRITES = """
 import sys
@@ -313,7 +289,7 @@ while path := input():
 """
 
 
-def test_on_a_full_disk_no_write_comes_to_anything(node: Node, tmp_path: Path) -> None:
+async def test_on_a_full_disk_no_write_comes_to_anything(node: Node, tmp_path: Path) -> None:
     def begin() -> None:
         node.processes["geth"].kill()
         node.processes["geth"].wait(10)
@@ -330,7 +306,7 @@ def test_on_a_full_disk_no_write_comes_to_anything(node: Node, tmp_path: Path) -
         process.stdin.flush()
         return process.stdout.readline().strip()
 
-    async def test() -> None:
+    async with asyncio.timeout(30):
         begin()
         assert writes() == "written"
         await node.faults.put(Fault("disk-full"))
@@ -342,14 +318,12 @@ def test_on_a_full_disk_no_write_comes_to_anything(node: Node, tmp_path: Path) -
         assert writes() == "written"
         assert node.asked == ["start"]  # at once, and not when its next try is due
 
-    run(test)
 
-
-def test_a_damaged_database_is_whole_again_when_it_is_healed(node: Node, tmp_path: Path) -> None:
+async def test_a_damaged_database_is_whole_again_when_it_is_healed(node: Node, tmp_path: Path) -> None:
     files = [tmp_path / "chain" / f"MANIFEST-00000{number}" for number in (1, 2)]
     was = [bytes(range(256)) * 20, b"short"]
 
-    async def test() -> None:
+    async with asyncio.timeout(30):
         with pytest.raises(NodeError, match="has no database yet in chain"):
             await node.faults.put(Fault("corrupt"))
         node.begin("geth")
@@ -382,14 +356,12 @@ def test_a_damaged_database_is_whole_again_when_it_is_healed(node: Node, tmp_pat
         assert node.asked == []
         assert [path.name for path in tmp_path.iterdir()] == ["chain"]
 
-    run(test)
-
 
 TELLS_TIME = "import time\nwhile input(): print(time.time(), time.monotonic(), flush=True)"
 
 
-def test_of_two_that_are_put_at_once_nothing_is_left_once_they_are_healed(node: Node) -> None:
-    async def test() -> None:
+async def test_of_two_that_are_put_at_once_nothing_is_left_once_they_are_healed(node: Node) -> None:
+    async with asyncio.timeout(30):
         line = node.connect()
         await asyncio.gather(*(node.faults.put(Fault("loss")) for _ in range(2)))
         assert await node.faults.heal() == ["loss"]
@@ -397,11 +369,9 @@ def test_of_two_that_are_put_at_once_nothing_is_left_once_they_are_healed(node: 
         assert answers(line)
         assert [task for task in asyncio.all_tasks() if task.get_name() == "loss of node1"] == []
 
-    run(test)
 
-
-def test_who_is_interrupted_while_he_heals_can_heal_again(node: Node) -> None:
-    async def test() -> None:
+async def test_who_is_interrupted_while_he_heals_can_heal_again(node: Node) -> None:
+    async with asyncio.timeout(30):
         line = node.connect()
         await node.faults.put(Fault("partition"))
         healing = asyncio.create_task(node.faults.heal())
@@ -411,10 +381,8 @@ def test_who_is_interrupted_while_he_heals_can_heal_again(node: Node) -> None:
         assert await node.faults.heal() == ["partition"]
         assert answers(line)
 
-    run(test)
 
-
-def test_a_clock_is_set_wrong_for_one_process_alone(node: Node) -> None:
+async def test_a_clock_is_set_wrong_for_one_process_alone(node: Node) -> None:
     def begin() -> subprocess.Popen[str]:
         return subprocess.Popen(
             [sys.executable, "-c", TELLS_TIME], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
@@ -429,7 +397,7 @@ def test_a_clock_is_set_wrong_for_one_process_alone(node: Node) -> None:
         assert abs(steady - time.monotonic()) < 5
         return wall - time.time()
 
-    async def test() -> None:
+    async with asyncio.timeout(30):
         for name in ("geth", "cometbft"):
             node.processes[name].kill()
             node.processes[name].wait(10)
@@ -449,8 +417,6 @@ def test_a_clock_is_set_wrong_for_one_process_alone(node: Node) -> None:
         await comes(lambda: abs(ahead(node.processes["geth"]) + 3600) < 5)
         await node.faults.heal()
         assert abs(ahead(node.processes["geth"])) < 5
-
-    run(test)
 
 
 @pytest.mark.skipif(platform.machine() != "x86_64", reason="written for x86-64")
@@ -516,7 +482,7 @@ def test_where_clocks_cannot_be_set_it_is_said(monkeypatch: pytest.MonkeyPatch) 
 
 
 @pytest.mark.parametrize("fault", [Fault("partition"), Fault("delay", late=100)])
-def test_where_sockets_cannot_be_reached_nothing_is_cut_or_delayed(
+async def test_where_sockets_cannot_be_reached_nothing_is_cut_or_delayed(
     node: Node, monkeypatch: pytest.MonkeyPatch, fault: Fault
 ) -> None:
     """Not even of a node that has no connections now."""
@@ -530,19 +496,17 @@ def test_where_sockets_cannot_be_reached_nothing_is_cut_or_delayed(
     monkeypatch.setattr(ctypes, "CDLL", lambda *arguments, **options: Refusing())
     monkeypatch.setattr(ctypes, "get_errno", lambda: 1)
 
-    async def test() -> None:
+    # What was begun is undone by the same way, which is shut: it says the same.
+    async with asyncio.timeout(30):
         with pytest.raises(NodeError, match="does not let the node program reach its client's sockets"):
             await node.faults.put(fault)
-
-    # What was begun is undone by the same way, which is shut: it says the same.
-    run(test)
     assert node.status.faults == {}
 
 
-def test_what_the_control_socket_is_asked(node: Node) -> None:
+async def test_what_the_control_socket_is_asked(node: Node) -> None:
     requests = requests_about_faults({"node1": node.faults}.__getitem__)
 
-    async def test() -> None:
+    async with asyncio.timeout(30):
         fault = Fault("pause", ("geth",), 60.0).to_json()
         await requests["node_fault"]("node1", fault)
         assert [*node.status.faults] == ["pause"]
@@ -553,8 +517,6 @@ def test_what_the_control_socket_is_asked(node: Node) -> None:
             while not (links := await requests["node_links"]("node1")):  # noqa: ASYNC110
                 await asyncio.sleep(0.01)
             assert links == [(f"127.0.0.1:{node.ports['geth'][0]}", f"{host}:{port}")]
-
-    run(test)
 
 
 @pytest.mark.parametrize(
@@ -576,15 +538,13 @@ def test_what_is_no_fault_is_refused(wrong: dict[str, Any]) -> None:
         Fault.from_json(wrong)
 
 
-def test_a_process_that_does_not_run_is_named(node: Node) -> None:
-    async def test() -> None:
+async def test_a_process_that_does_not_run_is_named(node: Node) -> None:
+    async with asyncio.timeout(30):
         with pytest.raises(NodeError, match="no process tm runs, but geth, cometbft"):
             await node.faults.put(Fault("pause", ("tm",)))
         node.status.processes = {}
         with pytest.raises(NodeError, match="not running"):
             await node.faults.put(Fault("kill", seconds=1))
-
-    run(test)
 
 
 @copied_or_lent

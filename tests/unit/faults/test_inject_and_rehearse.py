@@ -81,30 +81,30 @@ def programs() -> NodePrograms:
     return NodePrograms(planned(spec_of(3, consensus={"kind": "bft"})))
 
 
-def test_no_clocks_are_set_ahead_that_would_take_the_chains_time_with_them() -> None:
+async def test_no_clocks_are_set_ahead_that_would_take_the_chains_time_with_them() -> None:
     programs = NodePrograms(planned(spec_of(4, consensus={"kind": "bft"})))
     platform = programs.platform
     for ahead in (-3600, 50):
-        assert len(asyncio.run(put_fault(platform, Fault("clock", ahead=ahead), ["1", "2", "3", "4"]))) == 4
-    assert asyncio.run(put_fault(platform, Fault("clock", ahead=3600), ["1"])) == ["node1"]
+        assert len(await put_fault(platform, Fault("clock", ahead=ahead), ["1", "2", "3", "4"])) == 4
+    assert await put_fault(platform, Fault("clock", ahead=3600), ["1"]) == ["node1"]
     with pytest.raises(UsageError, match="with 2 of 4 validators' clocks so far ahead") as refused:
-        asyncio.run(put_fault(platform, Fault("clock", ahead=3600), ["1", "2"]))
+        await put_fault(platform, Fault("clock", ahead=3600), ["1", "2"])
     assert "no more than 1 ahead" in str(refused.value.hint)
 
 
-def put(programs: NodePrograms, fault: Fault, *names: str) -> list[str]:
-    return asyncio.run(put_fault(programs.platform, fault, names))
+async def put(programs: NodePrograms, fault: Fault, *names: str) -> list[str]:
+    return await put_fault(programs.platform, fault, names)
 
 
-def test_a_fault_is_put_on_the_nodes_that_are_named(programs: NodePrograms) -> None:
-    assert put(programs, Fault("pause", ("geth",), 3.0), "2", "node3", "node2") == ["node2", "node3"]
+async def test_a_fault_is_put_on_the_nodes_that_are_named(programs: NodePrograms) -> None:
+    assert await put(programs, Fault("pause", ("geth",), 3.0), "2", "node3", "node2") == ["node2", "node3"]
     assert programs.present == dict.fromkeys(["node2", "node3"], Fault("pause", ("geth",), 3.0))
     with pytest.raises(UsageError, match="no node 'node7'"):
-        put(programs, Fault("pause"), "node7")
+        await put(programs, Fault("pause"), "node7")
 
 
-def test_a_partition_keeps_the_connections_of_each_side(programs: NodePrograms) -> None:
-    assert put(programs, Fault("partition", seconds=9.0), "node1") == ["node1"]
+async def test_a_partition_keeps_the_connections_of_each_side(programs: NodePrograms) -> None:
+    assert await put(programs, Fault("partition", seconds=9.0), "node1") == ["node1"]
     assert {name: fault.kept for name, fault in programs.present.items()} == {
         "node1": frozenset(),
         "node2": {("b:2", "c:2")},
@@ -118,17 +118,19 @@ def test_a_partition_keeps_the_connections_of_each_side(programs: NodePrograms) 
         "node3": frozenset(),
     }
     with pytest.raises(UsageError, match="these are all nodes"):
-        put(programs, Fault("partition"), "1", "2", "3")
+        await put(programs, Fault("partition"), "1", "2", "3")
 
 
-def test_where_one_node_refuses_none_has_it(programs: NodePrograms) -> None:
+async def test_where_one_node_refuses_none_has_it(programs: NodePrograms) -> None:
     programs.refused["node2"] = RpcError("it cannot be had")
     with pytest.raises(RpcError, match="it cannot be had"):
-        put(programs, Fault("partition"), "node1")
+        await put(programs, Fault("partition"), "node1")
     assert programs.present == {}
 
 
-def test_healing_one_side_of_a_partition_heals_both(programs: NodePrograms, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_healing_one_side_of_a_partition_heals_both(
+    programs: NodePrograms, monkeypatch: pytest.MonkeyPatch
+) -> None:
     platform = programs.platform
     status = platform._status
 
@@ -138,29 +140,26 @@ def test_healing_one_side_of_a_partition_heals_both(programs: NodePrograms, monk
         return found
 
     monkeypatch.setattr(platform, "_status", with_faults)
-    put(programs, Fault("partition"), "node1")
-    assert asyncio.run(heal(platform, ["node2"])) == {name: ["partition"] for name in LINKS}
-    put(programs, Fault("pause"), "node1", "node2")
-    assert asyncio.run(heal(platform, ["node2"])) == {"node2": ["pause"]}
-    assert asyncio.run(heal(platform)) == {"node1": ["pause"]}
+    await put(programs, Fault("partition"), "node1")
+    assert await heal(platform, ["node2"]) == {name: ["partition"] for name in LINKS}
+    await put(programs, Fault("pause"), "node1", "node2")
+    assert await heal(platform, ["node2"]) == {"node2": ["pause"]}
+    assert await heal(platform) == {"node1": ["pause"]}
     platform.put(dict.fromkeys(LINKS, "stopped"))
     with pytest.raises(NotRunningError):
-        asyncio.run(heal(platform))
+        await heal(platform)
     with pytest.raises(NotRunningError):
-        put(programs, Fault("partition"), "node1")
+        await put(programs, Fault("partition"), "node1")
 
 
-def test_whoever_is_interrupted_heals(programs: NodePrograms) -> None:
-    async def interrupted() -> None:
-        platform = programs.platform
-        holding = asyncio.create_task(hold_fault(platform, Fault("pause", seconds=60.0), ["1"], silent))
-        while not programs.present:  # noqa: ASYNC110
-            await asyncio.sleep(0)
-        await asyncio.sleep(0.01)
-        holding.cancel()
-        await asyncio.gather(holding, return_exceptions=True)
-
-    asyncio.run(interrupted())
+async def test_whoever_is_interrupted_heals(programs: NodePrograms) -> None:
+    platform = programs.platform
+    holding = asyncio.create_task(hold_fault(platform, Fault("pause", seconds=60.0), ["1"], silent))
+    while not programs.present:  # noqa: ASYNC110
+        await asyncio.sleep(0)
+    await asyncio.sleep(0.01)
+    holding.cancel()
+    await asyncio.gather(holding, return_exceptions=True)
     assert programs.present == {}
 
 

@@ -231,38 +231,32 @@ def test_where_nothing_is_private_no_such_load_is_sent(network: Network) -> None
         applied(private_network(1), FakeChain(), Load(kind="private"))
 
 
-def test_it_stops_while_connections_wait_for_more() -> None:
+async def test_it_stops_while_connections_wait_for_more() -> None:
     """All transactions are one account's, and so one connection's; and more than are signed beforehand."""
     work = (SentTransaction(f"0x{nonce:x}", "0x", 0, nonce, due=1e6) for nonce in range(2 * AHEAD))
 
-    async def stopped() -> None:
-        sending = Sending({"node1": HttpRpc("http://127.0.0.1:1", where="node1")}, work)
-        await sending.sign_ahead()
-        running = asyncio.create_task(sending.run(1.0))
-        for _ in range(10):  # each connection has begun
-            await asyncio.sleep(0)
-        sending.stopping.set()
-        await asyncio.wait_for(running, 5)
-
-    asyncio.run(stopped())
+    sending = Sending({"node1": HttpRpc("http://127.0.0.1:1", where="node1")}, work)
+    await sending.sign_ahead()
+    running = asyncio.create_task(sending.run(1.0))
+    for _ in range(10):  # each connection has begun
+        await asyncio.sleep(0)
+    sending.stopping.set()
+    await asyncio.wait_for(running, 5)
 
 
-def test_blocks_are_followed_on_another_node_where_one_does_not_run() -> None:
-    async def followed() -> None:
-        async def does_not_run() -> Rpc:
-            raise NotRunningError("node1: not running")
+async def test_blocks_are_followed_on_another_node_where_one_does_not_run() -> None:
+    async def does_not_run() -> Rpc:
+        raise NotRunningError("node1: not running")
 
-        async def runs() -> Rpc:
-            return cast("Rpc", Teller())
+    async def runs() -> Rpc:
+        return cast("Rpc", Teller())
 
-        blocks = Blocks([does_not_run, runs], {}, lambda: 0.0, finality=False)
-        async with background_tasks(blocks.follow()):
-            await blocks.ready(5)
-
-    asyncio.run(followed())
+    blocks = Blocks([does_not_run, runs], {}, lambda: 0.0, finality=False)
+    async with background_tasks(blocks.follow()):
+        await blocks.ready(5)
 
 
-def test_a_block_that_is_final_before_it_was_looked_at_counts_as_final() -> None:
+async def test_a_block_that_is_final_before_it_was_looked_at_counts_as_final() -> None:
     class Ahead(Teller):
         """Has a newer final block each time than the one that it told of."""
 
@@ -286,14 +280,11 @@ def test_a_block_that_is_final_before_it_was_looked_at_counts_as_final() -> None
     async def ahead() -> Rpc:
         return cast("Rpc", Ahead())
 
-    async def followed() -> None:
-        blocks = Blocks([ahead], sent, lambda: 1.0, finality=True)
-        async with background_tasks(blocks.follow()), asyncio.timeout(5):
-            while sent["4"].final is None:
-                blocks.changed.clear()
-                await blocks.changed.wait()
-
-    asyncio.run(followed())
+    blocks = Blocks([ahead], sent, lambda: 1.0, finality=True)
+    async with background_tasks(blocks.follow()), asyncio.timeout(5):
+        while sent["4"].final is None:
+            blocks.changed.clear()
+            await blocks.changed.wait()
     assert [one.final for one in sent.values()] == [1.0] * 3
 
 
@@ -304,9 +295,9 @@ def test_another_network_is_sent_nothing(network: Network) -> None:
     assert not chain.taken
 
 
-def test_a_network_that_does_not_run_is_sent_nothing(network: Network) -> None:
+async def test_a_network_that_does_not_run_is_sent_nothing(network: Network) -> None:
     with pytest.raises(NotRunningError) as caught:
-        asyncio.run(apply_load(FakeNetwork(network), Load(), silent))
+        await apply_load(FakeNetwork(network), Load(), silent)
     assert caught.value.hint == "start it: quorumkit up"
 
 

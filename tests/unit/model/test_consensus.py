@@ -3,7 +3,6 @@ halts or splits a chain much later."""
 
 from __future__ import annotations
 
-import asyncio
 from pathlib import Path
 from typing import Any, cast
 
@@ -182,7 +181,7 @@ class OneBranch:
 @pytest.mark.parametrize(
     ("theirs", "goes_over"), [(["0x00", "0xb1"], True), (["0x00", "0xd1", "0xd2"], False), (["0x00", "0xc1"], False)]
 )
-def test_a_node_goes_over_to_a_branch_that_wins_and_else_keeps_its_own(
+async def test_a_node_goes_over_to_a_branch_that_wins_and_else_keeps_its_own(
     theirs: list[str], goes_over: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("quorumkit.engines.clique.forks._SETTLED_FOR", 0.001)
@@ -193,12 +192,8 @@ def test_a_node_goes_over_to_a_branch_that_wins_and_else_keeps_its_own(
     search = CliqueDriver().fork_search(cast("Rpc", client), record_of(network, network.node(1)), tmp_path)
     assert search is not None
 
-    async def look() -> Head | None:
-        found = await search.search(str(network.node(2).enode))
-        await search.finish()
-        return found
-
-    found = asyncio.run(look())
+    found = await search.search(str(network.node(2).enode))
+    await search.finish()
     assert client.chain == (theirs if goes_over else own)
     assert (found is not None) is goes_over
     assert client.sent == (["raw tx 0xc1"] if goes_over else [])

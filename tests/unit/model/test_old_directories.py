@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import base64
 import json
 import tomllib
@@ -177,7 +176,7 @@ def test_what_the_exchange_kept_is_read(name: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", [name for name in FACTS if FACTS[name]["nodes"]["node1"]["tm_key"]])
-def test_transaction_managers_have_their_keys_and_payloads(name: str, tmp_path: Path) -> None:
+async def test_transaction_managers_have_their_keys_and_payloads(name: str, tmp_path: Path) -> None:
     network = NetworkDirectory(unpack(name, tmp_path, chain=False))
     payloads = {}
     for node in sorted(network.nodes.iterdir()):
@@ -188,7 +187,7 @@ def test_transaction_managers_have_their_keys_and_payloads(name: str, tmp_path: 
         assert others == {fact["tm_key"] for fact in FACTS[name]["nodes"].values()} - {own}
         store = Store(node / "tm/payloads.sqlite")
         payloads[node.name] = len(list(store.all()))
-        asyncio.run(store.close())
+        await store.close()
     # In most networks only `verify` created a private contract, of node1 and node2.
     assert [*payloads.values()] == ([29, 26, 22] if name == "private" else [1, 1, 0])
 

@@ -49,24 +49,21 @@ class Nodes:
         self._change = asyncio.Event()
 
 
-def run(path: Path, client: Callable[[Nodes], Awaitable[Any]]) -> Any:
-    async def both() -> Any:
-        nodes = Nodes()
-        methods: Methods = {
-            "node_status": nodes.status,
-            "node_start": nodes.start,
-            "node_stop": nodes.stop,
-            "supervisor_info": lambda: nodes.about["is"],
-        }
-        server = ControlServer(path, methods, nodes.next_change)
-        await server.listen()
-        try:
-            async with asyncio.timeout(20):
-                return await client(nodes)
-        finally:
-            await server.close()
-
-    return asyncio.run(both())
+async def run(path: Path, client: Callable[[Nodes], Awaitable[Any]]) -> Any:
+    nodes = Nodes()
+    methods: Methods = {
+        "node_status": nodes.status,
+        "node_start": nodes.start,
+        "node_stop": nodes.stop,
+        "supervisor_info": lambda: nodes.about["is"],
+    }
+    server = ControlServer(path, methods, nodes.next_change)
+    await server.listen()
+    try:
+        async with asyncio.timeout(20):
+            return await client(nodes)
+    finally:
+        await server.close()
 
 
 def asking(path: Path, *calls: tuple[Any, ...]) -> Callable[[Nodes], Awaitable[Any]]:
@@ -77,26 +74,26 @@ def asking(path: Path, *calls: tuple[Any, ...]) -> Callable[[Nodes], Awaitable[A
     return client
 
 
-def test_it_tells_the_status_of_every_node(tmp_path: Path) -> None:
-    answer, _ = run(tmp_path / "s", asking(tmp_path / "s", ("node_status",)))
+async def test_it_tells_the_status_of_every_node(tmp_path: Path) -> None:
+    answer, _ = await run(tmp_path / "s", asking(tmp_path / "s", ("node_status",)))
     assert answer == [{"name": "node1", "state": "running"}, {"name": "node2", "state": "running"}]
 
 
-def test_it_does_what_is_asked_at_once_or_in_time(tmp_path: Path) -> None:
+async def test_it_does_what_is_asked_at_once_or_in_time(tmp_path: Path) -> None:
     path = tmp_path / "s"
-    _, nodes = run(path, asking(path, ("node_stop", ["node1"]), ("node_start", ["node1"])))
+    _, nodes = await run(path, asking(path, ("node_stop", ["node1"]), ("node_start", ["node1"])))
     assert nodes.asked == ["node1 stopped", "node1 running"]
 
 
-def test_an_unknown_node_is_told(tmp_path: Path) -> None:
+async def test_an_unknown_node_is_told(tmp_path: Path) -> None:
     with pytest.raises(RpcError, match="no node node9 here"):
-        run(tmp_path / "s", asking(tmp_path / "s", ("node_stop", ["node9"])))
+        await run(tmp_path / "s", asking(tmp_path / "s", ("node_stop", ["node9"])))
 
 
 @pytest.mark.parametrize("call", [("node_explode",), ("node_stop",), ("node_stop", ["node1"], 2), ("node_stop", 5)])
-def test_a_wrong_request_is_answered_with_an_error(call: tuple[Any, ...], tmp_path: Path) -> None:
+async def test_a_wrong_request_is_answered_with_an_error(call: tuple[Any, ...], tmp_path: Path) -> None:
     with pytest.raises(RpcError):
-        run(tmp_path / "s", asking(tmp_path / "s", call))
+        await run(tmp_path / "s", asking(tmp_path / "s", call))
 
 
 @pytest.mark.parametrize(
@@ -115,7 +112,7 @@ def test_a_wrong_request_is_answered_with_an_error(call: tuple[Any, ...], tmp_pa
         "\xff",
     ],
 )
-def test_nonsense_harms_nobody_else(line: str, tmp_path: Path) -> None:
+async def test_nonsense_harms_nobody_else(line: str, tmp_path: Path) -> None:
     path = tmp_path / "s"
     trouble: list[dict[str, Any]] = []
 
@@ -129,11 +126,11 @@ def test_nonsense_harms_nobody_else(line: str, tmp_path: Path) -> None:
         async with await IpcRpc.connect(path) as rpc:
             return await rpc.call("node_status")
 
-    assert len(run(path, client)) == 2
+    assert len(await run(path, client)) == 2
     assert trouble == []
 
 
-def test_a_subscriber_gets_the_present_state_and_each_change(tmp_path: Path) -> None:
+async def test_a_subscriber_gets_the_present_state_and_each_change(tmp_path: Path) -> None:
     path = tmp_path / "s"
 
     async def client(nodes: Nodes) -> list[str]:
@@ -152,10 +149,10 @@ def test_a_subscriber_gets_the_present_state_and_each_change(tmp_path: Path) -> 
                     break
         return seen
 
-    assert run(path, client) == ["running", "stopped", "running"]
+    assert await run(path, client) == ["running", "stopped", "running"]
 
 
-def test_a_subscriber_that_goes_away_is_forgotten(tmp_path: Path) -> None:
+async def test_a_subscriber_that_goes_away_is_forgotten(tmp_path: Path) -> None:
     path = tmp_path / "s"
 
     async def client(nodes: Nodes) -> Any:
@@ -169,24 +166,24 @@ def test_a_subscriber_that_goes_away_is_forgotten(tmp_path: Path) -> None:
         async with await IpcRpc.connect(path) as rpc:
             return await rpc.call("node_status")
 
-    assert run(path, client)[0]["state"] == "stopped"
+    assert (await run(path, client))[0]["state"] == "stopped"
 
 
-def test_the_socket_is_its_owners_alone(tmp_path: Path) -> None:
+async def test_the_socket_is_its_owners_alone(tmp_path: Path) -> None:
     async def client(nodes: Nodes) -> int:
         return stat.S_IMODE((tmp_path / "s").stat().st_mode)
 
-    assert run(tmp_path / "s", client) == 0o600
+    assert await run(tmp_path / "s", client) == 0o600
     assert not (tmp_path / "s").exists()
 
 
-def test_a_socket_that_a_killed_program_left_is_replaced(tmp_path: Path) -> None:
+async def test_a_socket_that_a_killed_program_left_is_replaced(tmp_path: Path) -> None:
     (tmp_path / "s").write_text("left")
-    answer, _ = run(tmp_path / "s", asking(tmp_path / "s", ("supervisor_info",)))
+    answer, _ = await run(tmp_path / "s", asking(tmp_path / "s", ("supervisor_info",)))
     assert answer == {"network": "bank"}
 
 
-def test_it_listens_in_deep_directories(tmp_path: Path) -> None:
+async def test_it_listens_in_deep_directories(tmp_path: Path) -> None:
     directory = tmp_path.joinpath(*["some-directory"] * 20)
     directory.mkdir(parents=True)
     path = directory / "control.sock"
@@ -199,10 +196,10 @@ def test_it_listens_in_deep_directories(tmp_path: Path) -> None:
         writer.close()
         return answer
 
-    assert run(path, client) == {"jsonrpc": "2.0", "id": 1, "result": {"network": "bank"}}
+    assert await run(path, client) == {"jsonrpc": "2.0", "id": 1, "result": {"network": "bank"}}
 
 
-def test_a_method_that_fails_answers_at_once(tmp_path: Path) -> None:
+async def test_a_method_that_fails_answers_at_once(tmp_path: Path) -> None:
     async def client(nodes: Nodes) -> Any:
         nodes.about.clear()
         async with await IpcRpc.connect(tmp_path / "s", where="control") as rpc:
@@ -210,4 +207,4 @@ def test_a_method_that_fails_answers_at_once(tmp_path: Path) -> None:
                 await rpc.call("supervisor_info")
             return await rpc.call("node_status")
 
-    assert run(tmp_path / "s", client)
+    assert await run(tmp_path / "s", client)

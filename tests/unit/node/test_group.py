@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import re
 import signal
 import subprocess
 import sys
 import time
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -79,24 +80,20 @@ class Running:
             return await asyncio.shield(self.life)
 
 
-def run(directory: Path, specs: Sequence[PartSpec], play: Callable[[Running], Awaitable[None]]) -> Running:
+@contextlib.asynccontextmanager
+async def running_group(directory: Path, specs: Sequence[PartSpec]) -> AsyncIterator[Running]:
     """Plays with the group, and has it end if it has not by then. None of its processes outlives it."""
     running = Running(directory, specs)
-
-    async def both() -> None:
-        running.life = asyncio.create_task(running.group.run())
-        try:
-            async with asyncio.timeout(30):
-                await play(running)
-        finally:
-            pids = running.group.pids.values()
-            running.group.stop()
-            await asyncio.wait([running.life])
-            assert not running.group.pids
-            assert not any(map(is_alive, pids))
-
-    asyncio.run(both())
-    return running
+    running.life = asyncio.create_task(running.group.run())
+    try:
+        async with asyncio.timeout(30):
+            yield running
+    finally:
+        pids = running.group.pids.values()
+        running.group.stop()
+        await asyncio.wait([running.life])
+        assert not running.group.pids
+        assert not any(map(is_alive, pids))
 
 
 def is_alive(pid: int) -> bool:
@@ -106,165 +103,142 @@ def is_alive(pid: int) -> bool:
         return False
 
 
-def test_parts_start_in_order_and_stop_in_reverse(tmp_path: Path) -> None:
-    async def play(running: Running) -> None:
+async def test_parts_start_in_order_and_stop_in_reverse(tmp_path: Path) -> None:
+    async with running_group(tmp_path, three()) as running:
         await until(lambda: running.is_ready("c"))
         assert set(running.group.pids) == {"a", "b", "c"}
         running.group.stop()
         assert await running.ending() == GroupExit("stopped")
-
-    running = run(tmp_path, three(), play)
     assert running.events == ["start a", "start b", "start c", "end c", "end b", "end a"]
     assert "a: hello" in running.log.lines
 
 
-def test_an_exit_stops_the_whole_group(tmp_path: Path) -> None:
-    async def play(running: Running) -> None:
+async def test_an_exit_stops_the_whole_group(tmp_path: Path) -> None:
+    async with running_group(tmp_path, three()) as running:
         await until(lambda: running.is_ready("c"))
         running.kill("b")
         assert await running.ending() == GroupExit("its b: killed by SIGKILL")
+    assert running.events[3:] == ["end c", "end a"]
 
-    assert run(tmp_path, three(), play).events[3:] == ["end c", "end a"]
 
-
-def test_the_clients_exit_reason_is_the_nodes(tmp_path: Path) -> None:
-    async def play(running: Running) -> None:
+async def test_the_clients_exit_reason_is_the_nodes(tmp_path: Path) -> None:
+    async with running_group(tmp_path, three()) as running:
         await until(lambda: running.is_ready("c"))
         running.kill("c")
         assert await running.ending() == GroupExit("killed by SIGKILL")
 
-    run(tmp_path, three(), play)
 
-
-def test_the_logged_exit_reason_is_reported(tmp_path: Path) -> None:
+async def test_the_logged_exit_reason_is_reported(tmp_path: Path) -> None:
     (tmp_path / "b.does").write_text("dies")
 
-    async def play(running: Running) -> None:
+    async with running_group(tmp_path, three()) as running:
         assert await running.ending() == GroupExit("its b: it dies")
+    assert running.events == ["start a", "start b", "end a"]
 
-    assert run(tmp_path, three(), play).events == ["start a", "start b", "end a"]
 
-
-def test_a_part_that_restarts_alone_leaves_the_others_running(tmp_path: Path) -> None:
-    async def play(running: Running) -> None:
+async def test_a_part_that_restarts_alone_leaves_the_others_running(tmp_path: Path) -> None:
+    async with running_group(tmp_path, three(restarts_alone=True)) as running:
         await until(lambda: running.is_ready("c"))
         before = running.group.pids
         running.kill("a")
         await until(lambda: running.group.pids.get("a") not in (None, before["a"]))
         assert running.group.pids | {"a": 0} == before | {"a": 0}
         assert not running.life.done()
-
-    running = run(tmp_path, three(restarts_alone=True), play)
     assert "the a ended with -9; next start in 0.01 s" in running.log
 
 
-def test_a_process_that_keeps_exiting_before_it_is_ready_is_given_up(tmp_path: Path) -> None:
+async def test_a_process_that_keeps_exiting_before_it_is_ready_is_given_up(tmp_path: Path) -> None:
     (tmp_path / "a.does").write_text("dies")
 
-    async def play(running: Running) -> None:
+    async with running_group(tmp_path, three(restarts_alone=True)) as running:
         with pytest.raises(NodeError, match=r"the a .* before it is ready: it dies") as caught:
             await running.ending()
         assert caught.value.hint == "see its lines in the log"
+    assert running.events == ["start a"] * restarts.ALONE_MAX_CRASHES
 
-    assert run(tmp_path, three(restarts_alone=True), play).events == ["start a"] * restarts.ALONE_MAX_CRASHES
 
-
-def test_a_process_that_ignores_sigterm_is_killed(tmp_path: Path) -> None:
+async def test_a_process_that_ignores_sigterm_is_killed(tmp_path: Path) -> None:
     (tmp_path / "b.does").write_text("stubborn")
 
-    async def play(running: Running) -> None:
+    async with running_group(tmp_path, [one("c", "b"), one("b", "a", stop_timeout=0.1), one("a")]) as running:
         await until(lambda: running.is_ready("c"))
-
-    running = run(tmp_path, [one("c", "b"), one("b", "a", stop_timeout=0.1), one("a")], play)
     assert killed(running.log) == {"b"}
     assert running.events[3:] == ["end c", "end a"]
 
 
-def test_a_stop_during_a_start_works(tmp_path: Path) -> None:
+async def test_a_stop_during_a_start_works(tmp_path: Path) -> None:
     (tmp_path / "a.does").write_text("unready")
 
-    async def play(running: Running) -> None:
+    async with running_group(tmp_path, three()) as running:
         await until(lambda: running.events)
         running.group.stop()
         assert await running.ending() == GroupExit("stopped before its a was ready")
+    assert running.events == ["start a", "end a"]
 
-    assert run(tmp_path, three(), play).events == ["start a", "end a"]
 
-
-def test_a_stop_before_the_start_starts_nothing(tmp_path: Path) -> None:
-    async def play(running: Running) -> None:
+async def test_a_stop_before_the_start_starts_nothing(tmp_path: Path) -> None:
+    async with running_group(tmp_path, three()) as running:
         running.group.stop()
         assert (await running.ending()).reason == "stopped before it started"
-
-    assert run(tmp_path, three(), play).events == []
+    assert running.events == []
 
 
 @pytest.mark.parametrize("pause", [0, 0.001, 0.005, 0.02, 0.05])
-def test_a_stop_at_any_moment_leaves_nothing_behind(tmp_path: Path, pause: float) -> None:
-    async def play(running: Running) -> None:
+async def test_a_stop_at_any_moment_leaves_nothing_behind(tmp_path: Path, pause: float) -> None:
+    async with running_group(tmp_path, three()) as running:
         await asyncio.sleep(pause)
         running.group.stop()
         assert (await running.ending()).reason.startswith("stopped")
 
-    run(tmp_path, three(), play)
 
-
-def test_a_process_that_is_never_ready_is_given_up(tmp_path: Path) -> None:
+async def test_a_process_that_is_never_ready_is_given_up(tmp_path: Path) -> None:
     (tmp_path / "a.does").write_text("unready")
 
-    async def play(running: Running) -> None:
+    # On a busy machine it may be ended before it has noted anything.
+    async with running_group(tmp_path, three(ready_timeout=0.5)) as running:
         with pytest.raises(NodeError, match=r"the a was not ready in 0\.5 s"):
             await running.ending()
-
-    # On a busy machine it may be ended before it has noted anything.
-    assert {"start a", "end a"}.issuperset(run(tmp_path, three(ready_timeout=0.5), play).events)
+    assert {"start a", "end a"}.issuperset(running.events)
 
 
-def test_the_exit_code_of_a_short_process_is_not_lost(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_exit_code_of_a_short_process_is_not_lost(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The code is lost if the process is polled beside asyncio."""
     monkeypatch.setattr(subprocess.Popen, "poll", lambda _: pytest.fail("polled"))
 
-    async def play(running: Running) -> None:
+    async with running_group(tmp_path, three()) as running:
         await until(lambda: running.is_ready("c"))
         running.group.reload()
         running.group.stop()
         assert await running.ending() == GroupExit("stopped")
 
-    run(tmp_path, three(), play)
 
-
-def test_a_process_that_logs_a_hang_is_stopped(tmp_path: Path) -> None:
+async def test_a_process_that_logs_a_hang_is_stopped(tmp_path: Path) -> None:
     """As CometBFT does where it cannot write what it decided."""
 
-    async def play(running: Running) -> None:
+    says = {"exit_reason": lambda line: f"it says {line}", "is_hang_message": lambda line: line == "hello"}
+    async with running_group(tmp_path, [one("c", "b"), one("b", "a", **says), one("a")]) as running:
         with pytest.raises(NodeError, match="its b has stopped working: it says hello"):
             await running.ending()
-
-    says = {"exit_reason": lambda line: f"it says {line}", "is_hang_message": lambda line: line == "hello"}
-    assert run(tmp_path, [one("c", "b"), one("b", "a", **says), one("a")], play).events[-1] == "end a"
+    assert running.events[-1] == "end a"
 
 
-def test_reload_signals_only_processes_that_support_it(tmp_path: Path) -> None:
-    async def play(running: Running) -> None:
+async def test_reload_signals_only_processes_that_support_it(tmp_path: Path) -> None:
+    async with running_group(tmp_path, [one("c", "b"), one("b", "a", reload=None), one("a")]) as running:
         await until(lambda: running.is_ready("c"))
         running.group.reload()
         await until(lambda: len(running.events) == 5)
-
-    running = run(tmp_path, [one("c", "b"), one("b", "a", reload=None), one("a")], play)
     assert sorted(running.events[3:5]) == ["reload a", "reload c"]
 
 
-def test_a_log_line_of_any_length_is_harmless(tmp_path: Path) -> None:
+async def test_a_log_line_of_any_length_is_harmless(tmp_path: Path) -> None:
     (tmp_path / "a.does").write_text("chatter")
 
-    async def play(running: Running) -> None:
+    async with running_group(tmp_path, three()) as running:
         await until(lambda: running.is_ready("c"))
-
-    running = run(tmp_path, three(), play)
     assert " more bytes" in next(line for line in running.log.lines if line.startswith("a: xxx"))
 
 
-def test_the_log_reader_continues_after_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_log_reader_continues_after_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("quorumkit.node.log.FIRST_PAUSE", 0.01)
     calls = 0
 
@@ -274,85 +248,71 @@ def test_the_log_reader_continues_after_an_error(tmp_path: Path, monkeypatch: py
         if calls == 1:
             raise ValueError("no such line")
 
-    async def play(running: Running) -> None:
+    async with running_group(tmp_path, [one("c", "b", exit_reason=fails_once), one("b", "a"), one("a")]) as running:
         await until(lambda: calls >= 2)
         assert not running.life.done()
-
-    running = run(tmp_path, [one("c", "b", exit_reason=fails_once), one("b", "a"), one("a")], play)
     assert running.reporter[0] == "the log of its c: ValueError: no such line"
 
 
-def test_a_command_that_cannot_run_is_reported(tmp_path: Path) -> None:
-    async def play(running: Running) -> None:
+async def test_a_command_that_cannot_run_is_reported(tmp_path: Path) -> None:
+    async with running_group(tmp_path, [ProcessSpec("c", ("/nowhere",))]) as running:
         with pytest.raises(EngineError, match=r"/nowhere: cannot be run \(No such file or directory\)"):
             await running.ending()
 
-    run(tmp_path, [ProcessSpec("c", ("/nowhere",))], play)
 
-
-def test_a_part_that_restarts_alone_and_cannot_run_is_given_up(tmp_path: Path) -> None:
-    async def play(running: Running) -> None:
+async def test_a_part_that_restarts_alone_and_cannot_run_is_given_up(tmp_path: Path) -> None:
+    spec = ProcessSpec("c", ("/nowhere",), restarts_alone=True, ready=HttpReadinessProbe(Path("c.ipc")))
+    async with running_group(tmp_path, [spec]) as running:
         with pytest.raises(NodeError, match=r"the c .* before it is ready: /nowhere: cannot be run"):
             await running.ending()
-
-    spec = ProcessSpec("c", ("/nowhere",), restarts_alone=True, ready=HttpReadinessProbe(Path("c.ipc")))
-    running = run(tmp_path, [spec], play)
     assert "the c /nowhere: cannot be run" in running.log
 
 
-def test_a_stop_does_not_wait_for_the_next_restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_stop_does_not_wait_for_the_next_restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("quorumkit.node.log.FIRST_PAUSE", 1000.0)
     (tmp_path / "left").mkdir()
 
-    async def play(running: Running) -> None:
+    async with running_group(tmp_path, three(restarts_alone=True, unlink_first=(Path("left"),))) as running:
         await until(lambda: running.reporter)
         assert str(running.reporter[0]).startswith("the supervision of its a: ")
         running.group.stop()
         async with asyncio.timeout(5):
             assert await running.ending() == GroupExit("stopped before its a was ready")
 
-    run(tmp_path, three(restarts_alone=True, unlink_first=(Path("left"),)), play)
 
-
-def test_leftover_child_processes_are_stopped(tmp_path: Path) -> None:
+async def test_leftover_child_processes_are_stopped(tmp_path: Path) -> None:
     """A wrapper that does not `exec` its program ended, and the node never did: the program still held the output."""
     script = 'sleep 300 & echo $! > left; echo "c is ready"; wait'
 
-    async def play(running: Running) -> None:
+    async with running_group(tmp_path, [one("c", argv=("/bin/sh", "-c", script))]) as running:
         await until(lambda: running.is_ready("c") and (tmp_path / "left").read_text().strip())
         running.kill("c")
         assert await running.ending() == GroupExit("killed by SIGKILL")
         await until(lambda: not is_alive(int((tmp_path / "left").read_text())))
-
-    running = run(tmp_path, [one("c", argv=("/bin/sh", "-c", script))], play)
     assert "the c left a child process behind" in running.log
 
 
-def test_a_refusal_stops_the_group_and_is_reported(tmp_path: Path) -> None:
-    async def play(running: Running) -> None:
+async def test_a_refusal_stops_the_group_and_is_reported(tmp_path: Path) -> None:
+    async with running_group(tmp_path, three()) as running:
         await until(lambda: running.is_ready("c"))
         running.group.refuse("it is on another chain")
         running.group.refuse("and more")
         assert await running.ending() == GroupExit("it is on another chain")
+    assert running.events[3:] == ["end c", "end b", "end a"]
 
-    assert run(tmp_path, three(), play).events[3:] == ["end c", "end b", "end a"]
 
-
-def test_processes_without_a_probe_and_external_processes(tmp_path: Path) -> None:
-    async def play(running: Running) -> None:
+async def test_processes_without_a_probe_and_external_processes(tmp_path: Path) -> None:
+    specs = [one("c", "b"), one("b", "a", ready=None), one("a", ready=None, is_external=True)]
+    async with running_group(tmp_path, specs) as running:
         await until(lambda: len(running.events) == 2)
         assert set(running.group.pids) == {"b", "c"}
-
-    specs = [one("c", "b"), one("b", "a", ready=None), one("a", ready=None, is_external=True)]
-    assert sorted(run(tmp_path, specs, play).events[:2]) == ["start b", "start c"]
+    assert sorted(running.events[:2]) == ["start b", "start c"]
 
 
-def test_environment_and_working_directory_are_the_specs(tmp_path: Path) -> None:
-    async def play(running: Running) -> None:
-        assert await running.ending() == GroupExit("exit code 3")
-
+async def test_environment_and_working_directory_are_the_specs(tmp_path: Path) -> None:
     argv = ("/bin/sh", "-c", f"echo $COLOUR ${MARK} > seen; pwd >> seen; exit 3")
-    run(tmp_path, [ProcessSpec("c", argv, environment={"COLOUR": "red"})], play)
+    async with running_group(tmp_path, [ProcessSpec("c", argv, environment={"COLOUR": "red"})]) as running:
+        assert await running.ending() == GroupExit("exit code 3")
     assert (tmp_path / "seen").read_text().split() == ["red", "c", str(tmp_path)]
 
 
@@ -361,15 +321,13 @@ def with_task(**fields: Any) -> Sequence[PartSpec]:
     return [one("c", "b"), task("b", "a", **fields), one("a")]
 
 
-def test_a_task_is_a_part_of_the_group(tmp_path: Path) -> None:
-    async def play(running: Running) -> None:
+async def test_a_task_is_a_part_of_the_group(tmp_path: Path) -> None:
+    async with running_group(tmp_path, with_task()) as running:
         await until(lambda: running.is_ready("c"))
         assert set(running.group.pids) == {"a", "c"}
         running.group.reload()
         running.group.stop()
         assert await running.ending() == GroupExit("stopped")
-
-    running = run(tmp_path, with_task(), play)
     assert [event for event in running.events if "reload" not in event] == [
         "start a",
         "start b",
@@ -391,43 +349,44 @@ def test_a_task_is_a_part_of_the_group(tmp_path: Path) -> None:
         ("returns", GroupExit("its b: it ended unexpectedly")),
     ],
 )
-def test_a_task_that_returns_stops_the_group(tmp_path: Path, does: str, ending: GroupExit) -> None:
+async def test_a_task_that_returns_stops_the_group(tmp_path: Path, does: str, ending: GroupExit) -> None:
     (tmp_path / "b.does").write_text(does)
 
-    async def play(running: Running) -> None:
+    async with running_group(tmp_path, with_task()) as running:
         assert await running.ending() == ending
-
-    running = run(tmp_path, with_task(), play)
     assert running.events == ["start a", "start b", "end a"]
     assert running.reporter == (["its b: ValueError: no such value"] if does == "fails" else [])
     assert ("in run" in running.log) is (does == "fails")  # the traceback
 
 
-def test_a_task_that_is_never_ready_is_given_up(tmp_path: Path) -> None:
+async def test_a_task_that_is_never_ready_is_given_up(tmp_path: Path) -> None:
     (tmp_path / "b.does").write_text("unready")
 
-    async def play(running: Running) -> None:
+    async with running_group(tmp_path, with_task(ready_timeout=0.1)) as running:
         with pytest.raises(NodeError, match=r"the b was not ready in 0\.1 s"):
             await running.ending()
+    assert running.events == ["start a", "start b", "end b", "end a"]
 
-    assert run(tmp_path, with_task(ready_timeout=0.1), play).events == ["start a", "start b", "end b", "end a"]
 
-
-def test_a_task_that_does_not_end_is_abandoned(tmp_path: Path) -> None:
+async def test_a_task_that_does_not_end_is_abandoned(tmp_path: Path) -> None:
     """Nothing waits for it, the end of the event loop included."""
     (tmp_path / "b.does").write_text("stubborn")
 
-    async def play(running: Running) -> None:
+    async with running_group(tmp_path, with_task(stop_timeout=0.1)) as running:
         await until(lambda: running.is_ready("c"))
-
-    running = run(tmp_path, with_task(stop_timeout=0.1), play)
     said = [line for line in running.log.lines if "b: did not end in" in line]
     assert [line.endswith(" s and is left behind") for line in said] == [True]  # how many is by the machine's load
     assert running.events[3:] == ["end c", "end a"]
 
 
-def test_the_exit_of_a_dependency_is_named_as_the_cause(tmp_path: Path) -> None:
-    async def play(running: Running) -> None:
+async def test_the_exit_of_a_dependency_is_named_as_the_cause(tmp_path: Path) -> None:
+    async def falls(context: TaskContext) -> None:
+        context.ready()
+        while not (tmp_path / "fall").exists():  # noqa: ASYNC110
+            await asyncio.sleep(0)
+        raise EngineError("connection lost")
+
+    async with running_group(tmp_path, [one("c", "b"), TaskSpec("b", falls, after=("a",)), one("a")]) as running:
         await until(lambda: running.is_ready("c"))
         pid = running.group.pids["a"]
         os.kill(pid, signal.SIGKILL)
@@ -436,32 +395,23 @@ def test_the_exit_of_a_dependency_is_named_as_the_cause(tmp_path: Path) -> None:
         (tmp_path / "fall").touch()
         assert await running.ending() == GroupExit("its a: killed by SIGKILL")
 
-    async def falls(context: TaskContext) -> None:
-        context.ready()
-        while not (tmp_path / "fall").exists():  # noqa: ASYNC110
-            await asyncio.sleep(0)
-        raise EngineError("connection lost")
 
-    run(tmp_path, [one("c", "b"), TaskSpec("b", falls, after=("a",)), one("a")], play)
-
-
-def test_processes_that_ignore_sigterm_share_one_timeout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_processes_that_ignore_sigterm_share_one_timeout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("quorumkit.node.group.GROUP_STOP_TIMEOUT", 0.9)
     for name in ("a", "b", "c"):
         (tmp_path / f"{name}.does").write_text("stubborn")
 
-    async def play(running: Running) -> None:
+    async with running_group(tmp_path, three()) as running:
         await until(lambda: running.is_ready("c"))
         began = time.monotonic()
         running.group.stop()
         await running.ending()
         assert 0.8 < time.monotonic() - began < 5
-
-    assert killed(run(tmp_path, three(), play).log) == {"a", "b", "c"}
+    assert killed(running.log) == {"a", "b", "c"}
 
 
 @pytest.mark.parametrize("ready", [True, False])
-def test_a_process_is_ready_once_its_http_probe_succeeds(tmp_path: Path, ready: bool) -> None:
+async def test_a_process_is_ready_once_its_http_probe_succeeds(tmp_path: Path, ready: bool) -> None:
     status = "200 OK" if ready else "503 Not yet"
     script = (
         "import os, socket; s = socket.socket(socket.AF_UNIX); s.bind('rpc.sock'); s.listen()\n"
@@ -470,26 +420,23 @@ def test_a_process_is_ready_once_its_http_probe_succeeds(tmp_path: Path, ready: 
         f"    c.sendall(b'HTTP/1.0 {status}\\r\\n\\r\\n{{}}'); c.close()\n"
     )
 
-    async def play(running: Running) -> None:
+    check = HttpReadinessProbe(Path("rpc.sock"), "/health")
+    async with running_group(tmp_path, [one("c", argv=(sys.executable, "-c", script), ready=check)]) as running:
         await until((tmp_path / "asked").exists)
         if ready:
             await until(lambda: running.is_ready("c"))
         assert running.is_ready("c") is ready
-
-    check = HttpReadinessProbe(Path("rpc.sock"), "/health")
-    run(tmp_path, [one("c", argv=(sys.executable, "-c", script), ready=check)], play)
     assert (tmp_path / "asked").read_text() == "/health"
 
 
-def test_dependents_of_an_exited_part_stop_soon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_dependents_of_an_exited_part_stop_soon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """One that waits for the other, which waits for what has ended, does not hear its signal."""
     monkeypatch.setattr("quorumkit.node.group.ORPHANS_STOP_TIMEOUT", 0.2)
     (tmp_path / "c.does").write_text("stubborn")
 
-    async def play(running: Running) -> None:
+    async with running_group(tmp_path, with_task()) as running:
         await until(lambda: running.is_ready("c"))
         running.kill("a")
         async with asyncio.timeout(5):
             assert await running.ending() == GroupExit("its a: killed by SIGKILL")
-
-    assert killed(run(tmp_path, with_task(), play).log) == {"c"}
+    assert killed(running.log) == {"c"}

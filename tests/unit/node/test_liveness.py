@@ -9,7 +9,7 @@ import re
 import signal
 import sys
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -217,28 +217,25 @@ class Watched(Node):
         return Prepared([replace(client, argv=command)], genesis, client=client.name)
 
 
-def run(directory: Path, play: Callable[[Watched, list[tuple[State, str | None]]], Awaitable[None]]) -> None:
+@contextlib.asynccontextmanager
+async def watched_node(directory: Path) -> AsyncIterator[tuple[Watched, list[tuple[State, str | None]]]]:
     (directory / "data").mkdir()
-
-    async def both() -> None:
-        told: list[tuple[State, str | None]] = []
-        node = Watched(
-            directory,
-            override=None,
-            log=StandardOutput(""),
-            changed=lambda: told.append((node.status.state, node.status.error)),
-        )
-        async with carried(node, timeout=30):
-            await play(node, told)
-
-    asyncio.run(both())
+    told: list[tuple[State, str | None]] = []
+    node = Watched(
+        directory,
+        override=None,
+        log=StandardOutput(""),
+        changed=lambda: told.append((node.status.state, node.status.error)),
+    )
+    async with carried(node, timeout=30):
+        yield node, told
 
 
 @pytest.mark.usefixtures("quick")
-def test_a_silent_client_is_ended_and_started_again_with_its_reason_told(
+async def test_a_silent_client_is_ended_and_started_again_with_its_reason_told(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    async def play(node: Watched, told: list[tuple[State, str | None]]) -> None:
+    async with watched_node(tmp_path) as (node, told):
         deaths: list[tuple[float, float]] = []
         died = node._restarts.died
 
@@ -258,8 +255,6 @@ def test_a_silent_client_is_ended_and_started_again_with_its_reason_told(
         assert ("restarting", "its client has not answered for 0.2 s") in told
         [(ended, ran_for)] = deaths
         assert ran_for <= ended - began - silence.SILENT_AFTER  # the silence is no part of it
-
-    run(tmp_path, play)
     said = capsys.readouterr().out
     assert "its client has not answered for 0.2 s: stopping it" in said
     assert re.search(r"did not end in \S+ s and is killed", said)  # how many is by the machine's load
@@ -270,8 +265,8 @@ def has_died(node: Watched, times: int) -> bool:
 
 
 @pytest.mark.usefixtures("quick")
-def test_clients_that_fall_silent_again_and_again_wait_ever_longer(tmp_path: Path) -> None:
-    async def play(node: Watched, told: list[tuple[State, str | None]]) -> None:
+async def test_clients_that_fall_silent_again_and_again_wait_ever_longer(tmp_path: Path) -> None:
+    async with watched_node(tmp_path) as (node, _):
         node.start()
         for deaths in range(4):
             await until(lambda: node.status.pid)
@@ -281,12 +276,10 @@ def test_clients_that_fall_silent_again_and_again_wait_ever_longer(tmp_path: Pat
         assert node.status.state == "failed"
         assert node.status.error == "its client has not answered for 0.2 s"
 
-    run(tmp_path, play)
-
 
 @pytest.mark.usefixtures("quick")
-def test_a_client_that_somebody_stopped_is_not_ended(tmp_path: Path) -> None:
-    async def play(node: Watched, told: list[tuple[State, str | None]]) -> None:
+async def test_a_client_that_somebody_stopped_is_not_ended(tmp_path: Path) -> None:
+    async with watched_node(tmp_path) as (node, _):
         node.answers = 10**9
         node.start()
         await until(lambda: node.status.pid)
@@ -301,8 +294,6 @@ def test_a_client_that_somebody_stopped_is_not_ended(tmp_path: Path) -> None:
             os.kill(pid, signal.SIGCONT)
         await asyncio.sleep(0.3)
         assert node.status.pid == pid
-
-    run(tmp_path, play)
 
 
 @pytest.mark.usefixtures("quick")

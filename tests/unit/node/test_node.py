@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import signal
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -86,28 +87,22 @@ class Cared:
         await until(lambda: self.node.status.ready)
 
 
-def run(directory: Path, play: Callable[[Cared], Awaitable[None]]) -> Cared:
+@contextlib.asynccontextmanager
+async def supervised_node(directory: Path) -> AsyncIterator[Cared]:
     cared = Cared(directory)
-
-    async def both() -> None:
-        async with carried(cared.node, timeout=40):
-            await play(cared)
-        assert cared.node.status.processes == {}
-
-    asyncio.run(both())
-    return cared
+    async with carried(cared.node, timeout=40):
+        yield cared
+    assert cared.node.status.processes == {}
 
 
-def test_a_node_is_created_from_the_genesis_runs_and_stops(directory: Path) -> None:
-    async def play(cared: Cared) -> None:
+async def test_a_node_is_created_from_the_genesis_runs_and_stops(directory: Path) -> None:
+    async with supervised_node(directory) as cared:
         cared.node.start()
         await cared.is_running()
         status = cared.node.status
         assert set(status.processes) == {"engine", "store", "client"}
         assert status.pid == status.processes["client"]
         assert (status.role, status.peers, status.block_hash) == ("validator", 0, hex(status.block or 0))
-
-    cared = run(directory, play)
     assert cared.states == ["starting", "syncing", "running", "stopped"]
     assert cared.events == [f"start {name}" for name in ("engine", "store", "client")] + [
         f"end {name}" for name in ("client", "store", "engine")
@@ -116,8 +111,8 @@ def test_a_node_is_created_from_the_genesis_runs_and_stops(directory: Path) -> N
 
 
 @pytest.mark.parametrize(("name", "reason"), [("client", "killed by SIGKILL"), ("engine", "its engine: killed by")])
-def test_the_exit_of_a_required_process_restarts_the_group(directory: Path, name: str, reason: str) -> None:
-    async def play(cared: Cared) -> None:
+async def test_the_exit_of_a_required_process_restarts_the_group(directory: Path, name: str, reason: str) -> None:
+    async with supervised_node(directory) as cared:
         cared.node.start()
         await cared.is_running()
         before = cared.node.status.processes
@@ -125,14 +120,12 @@ def test_the_exit_of_a_required_process_restarts_the_group(directory: Path, name
         await until(lambda: cared.node.status.restarts == 1)
         await cared.is_running()
         assert before.items().isdisjoint(cared.node.status.processes.items())
-
-    cared = run(directory, play)
     assert f"node1 exited: {reason}" in cared.log
     assert cared.states[3:6] == ["restarting", "starting", "syncing"]
 
 
-def test_a_process_that_restarts_alone_leaves_the_node_running(directory: Path) -> None:
-    async def play(cared: Cared) -> None:
+async def test_a_process_that_restarts_alone_leaves_the_node_running(directory: Path) -> None:
+    async with supervised_node(directory) as cared:
         cared.node.start()
         await cared.is_running()
         before = dict(cared.node.status.processes)
@@ -140,13 +133,11 @@ def test_a_process_that_restarts_alone_leaves_the_node_running(directory: Path) 
         await until(lambda: cared.node.status.processes.get("store") not in (None, before["store"]))
         assert (cared.node.status.restarts, cared.node.status.pid) == (0, before["client"])
 
-    run(directory, play)
 
-
-def test_a_node_that_keeps_crashing_is_failed_until_it_is_repaired(directory: Path) -> None:
+async def test_a_node_that_keeps_crashing_is_failed_until_it_is_repaired(directory: Path) -> None:
     (directory / "store.does").write_text("dies")
 
-    async def play(cared: Cared) -> None:
+    async with supervised_node(directory) as cared:
         cared.node.start()
         await until(lambda: cared.node.status.state == "failed")
         assert cared.node.status.error == (
@@ -156,27 +147,24 @@ def test_a_node_that_keeps_crashing_is_failed_until_it_is_repaired(directory: Pa
         await cared.is_running()
         assert cared.node.status.error is None
 
-    run(directory, play)
 
-
-def test_a_stop_works_while_a_process_is_not_ready(directory: Path) -> None:
+async def test_a_stop_works_while_a_process_is_not_ready(directory: Path) -> None:
     (directory / "engine.does").write_text("unready")
 
-    async def play(cared: Cared) -> None:
+    async with supervised_node(directory) as cared:
         cared.node.start()
         await until(lambda: "engine: hello" in cared.log)
         async with asyncio.timeout(5):
             await cared.node.stop()
         assert (cared.node.status.state, cared.node.status.error) == ("stopped", None)
+    assert cared.events == ["start engine", "end engine"]
 
-    assert run(directory, play).events == ["start engine", "end engine"]
 
-
-def test_changed_files_reach_processes_and_driver(tmp_path: Path) -> None:
+async def test_changed_files_reach_processes_and_driver(tmp_path: Path) -> None:
     network = made(tmp_path, 2)
     directory = network.node("node1")
 
-    async def play(cared: Cared) -> None:
+    async with supervised_node(directory) as cared:
         cared.node.start()
         await cared.is_running()
         assert cared.node.status.peers == 1
@@ -190,13 +178,11 @@ def test_changed_files_reach_processes_and_driver(tmp_path: Path) -> None:
         cared.node.reload()  # it goes on with what it has
         assert cared.node.record == alone
 
-    run(directory, play)
 
-
-def test_a_node_waits_for_its_admission_and_passes_it_to_the_client(tmp_path: Path) -> None:
+async def test_a_node_waits_for_its_admission_and_passes_it_to_the_client(tmp_path: Path) -> None:
     network = made(tmp_path, 1, 1)
 
-    async def play(cared: Cared) -> None:
+    async with supervised_node(network.node("node2")) as cared:
         cared.node.start()
         await until(lambda: cared.node.status.state == "admitting")
         assert cared.node.needs_raft_membership()
@@ -206,8 +192,6 @@ def test_a_node_waits_for_its_admission_and_passes_it_to_the_client(tmp_path: Pa
         cared.node.admitted(await admitted_by(network.node("node1"), str(cared.node.record.node.enode)))
         await cared.is_running()
         assert not cared.node.needs_raft_membership()
-
-    run(network.node("node2"), play)
 
 
 async def admitted_by(directory: Path, enode: str) -> str:
@@ -229,8 +213,8 @@ class Locked:
         self.locked = asyncio.Event()
 
 
-def test_a_node_waits_for_its_start_condition_and_says_why(directory: Path) -> None:
-    async def play(cared: Cared) -> None:
+async def test_a_node_waits_for_its_start_condition_and_says_why(directory: Path) -> None:
+    async with supervised_node(directory) as cared:
         gate = cared.node.gate = Locked()
         cared.node.set_waiting("not wanted yet")
         assert cared.node.status.error is None
@@ -245,10 +229,8 @@ def test_a_node_waits_for_its_start_condition_and_says_why(directory: Path) -> N
         cared.node.set_waiting("late")
         assert cared.node.status.error is None
 
-    run(directory, play)
 
-
-def test_a_refusal_by_the_driver_stops_the_node_with_its_reason(
+async def test_a_refusal_by_the_driver_stops_the_node_with_its_reason(
     directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def refuses(self: driver.FakeMonitor, rpc: object) -> None:
@@ -256,16 +238,15 @@ def test_a_refusal_by_the_driver_stops_the_node_with_its_reason(
         self._report.refuse("the password is wrong")
         await asyncio.Event().wait()
 
-    async def play(cared: Cared) -> None:
+    monkeypatch.setattr(driver.FakeMonitor, "run", refuses)
+    async with supervised_node(directory) as cared:
         cared.node.start()
         await until(lambda: cared.node.status.state == "failed")
         assert cared.node.status.error == "the password is wrong"
-
-    monkeypatch.setattr(driver.FakeMonitor, "run", refuses)
-    assert "WARN" in run(directory, play).log
+    assert "WARN" in cared.log
 
 
-def test_a_failed_monitor_is_restarted(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_failed_monitor_is_restarted(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     original, calls = driver.FakeMonitor.run, 0
 
     async def fails_first(self: driver.FakeMonitor, rpc: Any) -> None:
@@ -275,19 +256,18 @@ def test_a_failed_monitor_is_restarted(directory: Path, monkeypatch: pytest.Monk
             raise ValueError("nobody thought of this")
         await original(self, rpc)
 
-    async def play(cared: Cared) -> None:
+    monkeypatch.setattr(driver.FakeMonitor, "run", fails_first)
+    async with supervised_node(directory) as cared:
         cared.node.start()
         await until(lambda: cared.node.status.trouble)
         assert cared.node.status.trouble == "the monitoring of its client: ValueError: nobody thought of this"
         await cared.is_running()
         await until(lambda: cared.node.status.trouble is None)
         assert (cared.node.status.restarts, calls) == (0, 3)
-
-    monkeypatch.setattr(driver.FakeMonitor, "run", fails_first)
-    assert any("Traceback" in line for line in run(directory, play).log.lines)
+    assert any("Traceback" in line for line in cared.log.lines)
 
 
-def test_the_monitor_reconnects_while_the_client_runs(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_monitor_reconnects_while_the_client_runs(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     original, calls = driver.FakeMonitor.run, 0
     monkeypatch.setattr("quorumkit.node.state._RETRY_DELAY", 0.01)
 
@@ -297,16 +277,14 @@ def test_the_monitor_reconnects_while_the_client_runs(directory: Path, monkeypat
         if calls > 1:
             await original(self, rpc)
 
-    async def play(cared: Cared) -> None:
+    monkeypatch.setattr(driver.FakeMonitor, "run", ends_first)
+    async with supervised_node(directory) as cared:
         cared.node.start()
         await cared.is_running()
         assert (cared.node.status.restarts, calls) == (0, 2)
 
-    monkeypatch.setattr(driver.FakeMonitor, "run", ends_first)
-    run(directory, play)
 
-
-def test_a_client_with_another_chain_is_stopped(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_client_with_another_chain_is_stopped(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     genesis = replace(read_genesis(directory), block_hash="0x12")
     monkeypatch.setattr("quorumkit.node.prepare.read_genesis", lambda _: genesis)
     connect = driver.FakeDriver.connect
@@ -321,20 +299,18 @@ def test_a_client_with_another_chain_is_stopped(directory: Path, monkeypatch: py
         rpc.call = call
         return rpc
 
-    async def play(cared: Cared) -> None:
+    monkeypatch.setattr(driver.FakeDriver, "connect", connected)
+    async with supervised_node(directory) as cared:
         cared.node.start()
         await until(lambda: cared.node.status.state == "failed")
         assert "node1: its client has another chain: block 0 is 0x34" in (cared.node.status.error or "")
         assert cared.node.status.block is None
 
-    monkeypatch.setattr(driver.FakeDriver, "connect", connected)
-    run(directory, play)
 
-
-def test_a_missing_file_is_reported_and_used_once_it_exists(directory: Path) -> None:
+async def test_a_missing_file_is_reported_and_used_once_it_exists(directory: Path) -> None:
     (directory / RECORD_NAME).rename(directory / "kept")
 
-    async def play(cared: Cared) -> None:
+    async with supervised_node(directory) as cared:
         cared.node.start()
         await until(lambda: cared.node.status.state == "failed")
         assert "node.json: there is no such file" in (cared.node.status.error or "")
@@ -344,40 +320,31 @@ def test_a_missing_file_is_reported_and_used_once_it_exists(directory: Path) -> 
         await cared.is_running()
         assert "127.0.0.1" in cared.node.host_names
 
-    run(directory, play)
 
-
-def test_an_unreadable_directory_is_reported(directory: Path) -> None:
+async def test_an_unreadable_directory_is_reported(directory: Path) -> None:
     (directory / "admission").mkdir()
     (directory / "client.does").mkdir()
 
-    async def play(cared: Cared) -> None:
+    async with supervised_node(directory) as cared:
         cared.node.start()
         await until(lambda: cared.node.status.state == "failed")
         assert cared.node.status.error == f"{directory}/admission: Is a directory"
 
-    run(directory, play)
+
+async def test_a_node_without_a_running_client_admits_no_other(directory: Path) -> None:
+    node = Cared(directory).node
+    node.load()
+    with pytest.raises(RpcError, match="node1: not reachable over its socket"):
+        await node.admit("enode://")
 
 
-def test_a_node_without_a_running_client_admits_no_other(directory: Path) -> None:
-    async def ask() -> None:
-        node = Cared(directory).node
-        node.load()
-        with pytest.raises(RpcError, match="node1: not reachable over its socket"):
-            await node.admit("enode://")
-
-    asyncio.run(ask())
-
-
-def test_a_missing_binary_is_reported_with_a_hint(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_missing_binary_is_reported_with_a_hint(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(install.FakeInstaller, "find", lambda *_, **__: None)
 
-    async def play(cared: Cared) -> None:
+    async with supervised_node(directory) as cared:
         cared.node.start()
         await until(lambda: cared.node.status.state == "failed")
         assert "fake 1.0.0 is not installed (`quorumkit up`" in (cared.node.status.error or "")
-
-    run(directory, play)
 
 
 @pytest.mark.parametrize("apart", [False, True])
@@ -392,7 +359,7 @@ def test_a_transaction_manager_is_one_more_process_of_the_group(apart: bool, tmp
     assert companion_parts(record.model_copy(update={"tm": None}), tmp_path, override=None) == []
 
 
-def test_a_client_waits_for_lost_payloads(tmp_path: Path) -> None:
+async def test_a_client_waits_for_lost_payloads(tmp_path: Path) -> None:
     asked = tmp_path / "tm/recover"
     asked.parent.mkdir()
     asked.touch()
@@ -401,20 +368,17 @@ def test_a_client_waits_for_lost_payloads(tmp_path: Path) -> None:
     assert payloads.after == (manager.name,)
     figures: dict[str, Any] = {}
 
-    async def waited() -> None:
-        services = TaskServices(with_manager, figures.__setitem__)
-        task = NodeTask(payloads, tmp_path, log := Log(), ErrorReporter(log, lambda _: None), services)
-        living = asyncio.create_task(task.live())
-        asked.write_text("http://node2:9001/")
-        await until(lambda: "from http://node2:9001/ (to start without" in figures.get("waits_for", ""))
-        assert not task.ready.is_set()
-        asked.unlink()
-        await until(task.ready.is_set)
-        assert figures == {"waits_for": None}
-        task.stop()
-        await living
-
-    asyncio.run(waited())
+    services = TaskServices(with_manager, figures.__setitem__)
+    task = NodeTask(payloads, tmp_path, log := Log(), ErrorReporter(log, lambda _: None), services)
+    living = asyncio.create_task(task.live())
+    asked.write_text("http://node2:9001/")
+    await until(lambda: "from http://node2:9001/ (to start without" in figures.get("waits_for", ""))
+    assert not task.ready.is_set()
+    asked.unlink()
+    await until(task.ready.is_set)
+    assert figures == {"waits_for": None}
+    task.stop()
+    await living
 
 
 def test_a_client_that_runs_late_payloads_too_starts_at_once(tmp_path: Path) -> None:
@@ -436,33 +400,30 @@ def with_manager(consensus: str = "qbft") -> NodeRecord:
     return record_of(network, network.node(1))
 
 
-def test_a_task_can_request_an_immediate_restart(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_task_can_request_an_immediate_restart(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """And no death is counted."""
     monkeypatch.setattr(process, "FIRST_RESTART_DELAY", 1000.0)
     (directory / "signer.does").write_text("restarts")
 
-    async def play(cared: Cared) -> None:
+    async with supervised_node(directory) as cared:
         cared.node.start()
         await cared.is_running()
         assert cared.node.status.restarts == 0
         assert cared.node.status.figures == {"answers": 42, "validators": 1}
-
-    cared = run(directory, play)
     assert cared.all_events.count("start signer") == 2
     assert "node1 restarts: its signer: it must begin anew" in cared.log
     assert cared.node.status.figures == {}
 
 
-def test_a_stop_ends_what_makes_the_chain(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_stop_ends_what_makes_the_chain(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     command = ["/bin/sh", "-c", "echo begun; exec sleep 300"]
     monkeypatch.setattr(ENGINE, "setup_commands", lambda *_: [command], raising=False)
 
-    async def play(cared: Cared) -> None:
+    async with supervised_node(directory) as cared:
         cared.node.start()
         await until(lambda: "begun" in cared.log)
         async with asyncio.timeout(4):
             await cared.node.stop()
         assert cared.node.status.state == "stopped"
-
-    assert "failed" not in run(directory, play).states
+    assert "failed" not in cared.states
     assert not (directory / "events").exists()

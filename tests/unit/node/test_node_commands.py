@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import signal
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator
 from functools import partial
 from pathlib import Path
 
@@ -64,17 +65,15 @@ class Sleeper(Node):
         os.kill(self.pid, signal.SIGKILL)
 
 
-def run(directory: Path, play: Callable[[Sleeper], Awaitable[None]]) -> None:
-    async def both() -> None:
-        node = Sleeper(directory, override=None, log=StandardOutput(""), changed=lambda: None)
-        async with carried(node, timeout=20):
-            await play(node)
-
-    asyncio.run(both())
+@contextlib.asynccontextmanager
+async def sleeping_node(directory: Path) -> AsyncIterator[Sleeper]:
+    node = Sleeper(directory, override=None, log=StandardOutput(""), changed=lambda: None)
+    async with carried(node, timeout=20):
+        yield node
 
 
-def test_a_stop_returns_although_a_start_follows_at_once(tmp_path: Path) -> None:
-    async def play(node: Sleeper) -> None:
+async def test_a_stop_returns_although_a_start_follows_at_once(tmp_path: Path) -> None:
+    async with sleeping_node(tmp_path) as node:
         node.start()
         await until(lambda: node.pid)
         first = node.pid
@@ -86,11 +85,9 @@ def test_a_stop_returns_although_a_start_follows_at_once(tmp_path: Path) -> None
         await until(lambda: node.pid and node.pid != first)
         assert node.status.restarts == 0  # it was told to: no death
 
-    run(tmp_path, play)
 
-
-def test_two_stops_and_a_start_end_with_a_client_that_runs(tmp_path: Path) -> None:
-    async def play(node: Sleeper) -> None:
+async def test_two_stops_and_a_start_end_with_a_client_that_runs(tmp_path: Path) -> None:
+    async with sleeping_node(tmp_path) as node:
         node.start()
         await until(lambda: node.pid)
         stops = [asyncio.create_task(node.stop()) for _ in range(2)]
@@ -99,11 +96,9 @@ def test_two_stops_and_a_start_end_with_a_client_that_runs(tmp_path: Path) -> No
         await asyncio.gather(*stops)
         await until(lambda: node.pid)
 
-    run(tmp_path, play)
 
-
-def test_a_stop_at_the_moment_of_the_start_works(tmp_path: Path) -> None:
-    async def play(node: Sleeper) -> None:
+async def test_a_stop_at_the_moment_of_the_start_works(tmp_path: Path) -> None:
+    async with sleeping_node(tmp_path) as node:
         for pause in (0, 0, 0.001, 0.002, 0.005):
             node.start()
             await asyncio.sleep(pause)
@@ -111,26 +106,21 @@ def test_a_stop_at_the_moment_of_the_start_works(tmp_path: Path) -> None:
                 await node.stop()
             assert node.pid is None and node.status.state == "stopped"
 
-    run(tmp_path, play)
+
+async def test_a_stop_before_the_node_is_supervised_works(tmp_path: Path) -> None:
+    node = Sleeper(tmp_path, override=None, log=StandardOutput(""), changed=lambda: None)
+    node.start()
+    running = asyncio.create_task(node.run())
+    async with asyncio.timeout(5):
+        await node.stop()
+    running.cancel()
+    assert node.starts == 0
 
 
-def test_a_stop_before_the_node_is_supervised_works(tmp_path: Path) -> None:
-    async def both() -> None:
-        node = Sleeper(tmp_path, override=None, log=StandardOutput(""), changed=lambda: None)
-        node.start()
-        running = asyncio.create_task(node.run())
-        async with asyncio.timeout(5):
-            await node.stop()
-        running.cancel()
-        assert node.starts == 0
-
-    asyncio.run(both())
-
-
-def test_a_crash_counts_after_a_stop_and_a_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_crash_counts_after_a_stop_and_a_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(process, "FIRST_RESTART_DELAY", 0.01)
 
-    async def play(node: Sleeper) -> None:
+    async with sleeping_node(tmp_path) as node:
         node.start()
         await until(lambda: node.pid)
         await node.stop()
@@ -141,18 +131,18 @@ def test_a_crash_counts_after_a_stop_and_a_start(tmp_path: Path, monkeypatch: py
         await until(lambda: node.status.restarts == 1)
         await until(lambda: node.pid)
 
-    run(tmp_path, play)
-
 
 def died_often(node: Sleeper, times: int) -> bool:
     return node.status.restarts == times
 
 
-def test_a_client_that_was_in_sync_restarts_without_back_off(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_client_that_was_in_sync_restarts_without_back_off(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(process, "FIRST_RESTART_DELAY", 0.01)
     monkeypatch.setattr(process, "MAX_RESTART_DELAY", 1000.0)
 
-    async def play(node: Sleeper) -> None:
+    async with sleeping_node(tmp_path) as node:
         node.start()
         for deaths in range(10):  # twice as long each time, that would be 10 s in the end
             await until(lambda: node.pid)
@@ -167,13 +157,11 @@ def test_a_client_that_was_in_sync_restarts_without_back_off(tmp_path: Path, mon
             await until(partial(died_often, node, deaths + 1))
             assert node.status.state != "failed"
 
-    run(tmp_path, play)
 
-
-def test_a_node_that_needs_admission_waits_for_it_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_node_that_needs_admission_waits_for_it_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Sleeper, "newcomer", True)
 
-    async def play(node: Sleeper) -> None:
+    async with sleeping_node(tmp_path) as node:
         node.start()
         await until(lambda: node.status.state == "admitting")
         await node.stop()  # while it waits
@@ -187,16 +175,14 @@ def test_a_node_that_needs_admission_waits_for_it_once(tmp_path: Path, monkeypat
         node.start()
         await until(lambda: node.pid)
         assert node.admission == "4"
-
-    run(tmp_path, play)
     assert (tmp_path / ADMISSION).read_text() == "4\n"
 
 
-def test_a_removed_node_waits_to_be_admitted_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_removed_node_waits_to_be_admitted_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     forgotten: list[Path] = []
     monkeypatch.setattr(engine_profile(fake_engine.KIND), "forget_admission", forgotten.append, raising=False)
 
-    async def play(node: Sleeper) -> None:
+    async with sleeping_node(tmp_path) as node:
         node.start()
         await until(lambda: node.pid)  # it was there from the start, and needed none
         node.dismissed()
@@ -212,14 +198,12 @@ def test_a_removed_node_waits_to_be_admitted_again(tmp_path: Path, monkeypatch: 
         await until(lambda: node.pid)
         assert node.admission == "5"
 
-    run(tmp_path, play)
 
-
-def test_a_start_resets_earlier_crashes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_start_resets_earlier_crashes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A node was called failed whose disk had room again, for one more end of what it had not written before."""
     monkeypatch.setattr(process, "FIRST_RESTART_DELAY", 0.01)
 
-    async def play(node: Sleeper) -> None:
+    async with sleeping_node(tmp_path) as node:
         node.start()
         for deaths in range(node_status.FAILED_AFTER):
             await until(lambda: node.pid)
@@ -228,8 +212,6 @@ def test_a_start_resets_earlier_crashes(tmp_path: Path, monkeypatch: pytest.Monk
             node.kill()
             await until(partial(died_often, node, deaths + 1))
             assert node.status.state != "failed"
-
-    run(tmp_path, play)
 
 
 class Failing(Sleeper):
@@ -243,27 +225,26 @@ class Failing(Sleeper):
         return await super()._prepare()
 
 
-def test_a_start_retries_a_failed_node_and_clears_its_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_start_retries_a_failed_node_and_clears_its_error(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """It waited for its next try, and `up` told the old error again although there was room by then."""
     monkeypatch.setattr(process, "MAX_RESTART_DELAY", 1000.0)
 
-    async def run() -> None:
-        node = Failing(tmp_path, override=None, log=StandardOutput(""), changed=lambda: None)
-        running = asyncio.create_task(node.run())
-        async with asyncio.timeout(20):
-            node.start()
-            await until(lambda: node.status.state == "failed")
-            assert f"{tmp_path}: no space left on the disk: write data/geth/LOCK" in (node.status.error or "")
-            node._restarts._backoff.pause = 500.0
-            await until(lambda: node._restarts._backoff.pause == 1000.0)
-            node.mended = True
-            node.start()
-            assert (node.status.state, node.status.error) == ("starting", None)
-            await until(lambda: node.pid)
-            await node.stop()
-        running.cancel()
-
-    asyncio.run(run())
+    node = Failing(tmp_path, override=None, log=StandardOutput(""), changed=lambda: None)
+    running = asyncio.create_task(node.run())
+    async with asyncio.timeout(20):
+        node.start()
+        await until(lambda: node.status.state == "failed")
+        assert f"{tmp_path}: no space left on the disk: write data/geth/LOCK" in (node.status.error or "")
+        node._restarts._backoff.pause = 500.0
+        await until(lambda: node._restarts._backoff.pause == 1000.0)
+        node.mended = True
+        node.start()
+        assert (node.status.state, node.status.error) == ("starting", None)
+        await until(lambda: node.pid)
+        await node.stop()
+    running.cancel()
 
 
 def test_repeated_lines_are_logged_once_and_counted() -> None:

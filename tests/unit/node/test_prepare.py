@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import hashlib
 import json
 from pathlib import Path
@@ -218,21 +217,21 @@ class Client:
         return self._block
 
 
-def test_a_client_on_the_networks_chain_is_let_alone(node: Path) -> None:
+async def test_a_client_on_the_networks_chain_is_let_alone(node: Path) -> None:
     genesis = read_genesis(node)
-    asyncio.run(check_first_block(cast(Rpc, Client({"hash": genesis.block_hash})), genesis, "node1", CHAIN))
+    await check_first_block(cast(Rpc, Client({"hash": genesis.block_hash})), genesis, "node1", CHAIN)
 
 
-def test_a_client_on_another_chain_is_refused(node: Path) -> None:
+async def test_a_client_on_another_chain_is_refused(node: Path) -> None:
     mainnet = "0xd4e56740f876aef8c010b86a40d5f56745a118d0906a34e69aec8c0db1cb8fa3"
     with pytest.raises(GenesisMismatchError, match=f"another chain: block 0 is {mainnet}"):
-        asyncio.run(check_first_block(cast(Rpc, Client({"hash": mainnet})), read_genesis(node), "node1", CHAIN))
+        await check_first_block(cast(Rpc, Client({"hash": mainnet})), read_genesis(node), "node1", CHAIN)
 
 
 @pytest.mark.parametrize("block", [None, 7, {}, [], "0x"])
-def test_a_client_that_answers_nonsense_is_no_client_on_the_chain(node: Path, block: Any) -> None:
+async def test_a_client_that_answers_nonsense_is_no_client_on_the_chain(node: Path, block: Any) -> None:
     with pytest.raises(RpcError, match="node1: unexpected answer"):
-        asyncio.run(check_first_block(cast(Rpc, Client(block)), read_genesis(node), "node1", CHAIN))
+        await check_first_block(cast(Rpc, Client(block)), read_genesis(node), "node1", CHAIN)
 
 
 CLIENT = """#!/bin/sh
@@ -252,32 +251,32 @@ class Prepared(Preparation):
         pass
 
 
-def calls(node: Path) -> int:
+async def calls(node: Path) -> int:
     """How often the client was called to make a chain, after the node was made ready once more."""
     (node / "client").write_text(CLIENT)
     (node / "client").chmod(0o755)
     preparation = Prepared(node, record(), log := StandardOutput(), ErrorReporter(log, lambda _: None))
-    asyncio.run(preparation.run(admission=None, override=node / "client", tm_override=None))
+    await preparation.run(admission=None, override=node / "client", tm_override=None)
     return len((node / "calls").read_text().splitlines())
 
 
-def test_a_chain_is_made_once_and_again_when_it_is_gone_and_never_from_another_genesis(node: Path) -> None:
-    assert [calls(node), calls(node)] == [1, 1]
+async def test_a_chain_is_made_once_and_again_when_it_is_gone_and_never_from_another_genesis(node: Path) -> None:
+    assert [await calls(node), await calls(node)] == [1, 1]
     (node / "data/geth/chaindata/CURRENT").unlink()
-    assert [calls(node), calls(node)] == [2, 2]
+    assert [await calls(node), await calls(node)] == [2, 2]
     genesis = json.loads((node / "genesis.json").read_bytes())
     (node / "genesis.json").write_text(json.dumps(genesis | {"timestamp": "0x7"}))
     with pytest.raises(GenesisMismatchError):
-        calls(node)
+        await calls(node)
     assert len((node / "calls").read_text().splitlines()) == 2
 
 
-def test_a_chain_whose_second_making_was_interrupted_is_made_once_more(node: Path) -> None:
+async def test_a_chain_whose_second_making_was_interrupted_is_made_once_more(node: Path) -> None:
     """The first one's marker must not vouch for it."""
-    assert calls(node) == 1
+    assert await calls(node) == 1
     (node / "data/geth/chaindata/CURRENT").unlink()
     (node / "full").touch()
     with pytest.raises(NodeError, match=r"rejected genesis\.json: exit code 1"):
-        calls(node)
+        await calls(node)
     (node / "full").unlink()
-    assert [calls(node), calls(node)] == [3, 3]
+    assert [await calls(node), await calls(node)] == [3, 3]

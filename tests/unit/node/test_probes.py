@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 from pathlib import Path
 from typing import Any
@@ -21,38 +20,37 @@ from quorumkit.model.node_status import NodeStatus, State
 from quorumkit.node.http_api import HealthServer
 
 
-def ask(statuses: list[NodeStatus], path: str) -> tuple[int, str]:
-    async def asking() -> tuple[int, str]:
-        server = HealthServer("bank", lambda: statuses)
-        port = await server.listen("127.0.0.1", 0)
-        try:
-            async with (
-                aiohttp.ClientSession() as session,
-                session.get(f"http://127.0.0.1:{port}{path}") as response,
-            ):
-                return response.status, await response.text()
-        finally:
-            await server.close()
-
-    return asyncio.run(asking())
+async def ask(statuses: list[NodeStatus], path: str) -> tuple[int, str]:
+    server = HealthServer("bank", lambda: statuses)
+    port = await server.listen("127.0.0.1", 0)
+    try:
+        async with (
+            aiohttp.ClientSession() as session,
+            session.get(f"http://127.0.0.1:{port}{path}") as response,
+        ):
+            return response.status, await response.text()
+    finally:
+        await server.close()
 
 
 @pytest.mark.parametrize(
     ("state", "code"), [("exchanging", 503), ("starting", 503), ("waiting", 200), ("running", 200)]
 )
-def test_startz_answers_once_the_client_is_up(state: State, code: int) -> None:
-    status, text = ask([NodeStatus("node1", state=state, error="waits for node2")], "/startz")
+async def test_startz_answers_once_the_client_is_up(state: State, code: int) -> None:
+    status, text = await ask([NodeStatus("node1", state=state, error="waits for node2")], "/startz")
     assert status == code
     assert text == f"node1: {state}, block -, 0 of 0 peers; waits for node2\n"
 
 
-def test_startz_waits_for_every_node_of_the_program() -> None:
-    assert ask([NodeStatus("node1", state="running"), NodeStatus("node2", state="starting")], "/startz")[0] == 503
+async def test_startz_waits_for_every_node_of_the_program() -> None:
+    assert (await ask([NodeStatus("node1", state="running"), NodeStatus("node2", state="starting")], "/startz"))[
+        0
+    ] == 503
 
 
-def test_status_is_one_line_so_that_several_can_be_read_together() -> None:
+async def test_status_is_one_line_so_that_several_can_be_read_together() -> None:
     nodes = [NodeStatus("node1", error="two\nlines"), NodeStatus("node2", block=7)]
-    code, text = ask(nodes, "/status")
+    code, text = await ask(nodes, "/status")
     assert code == 200
     assert text.count("\n") == 1 and text.endswith("\n")
     assert [NodeStatus.from_json(node) for node in json.loads(text)] == nodes
@@ -72,35 +70,32 @@ def test_verify_by_url_tells_which_one_does_not_answer(capsys: pytest.CaptureFix
     assert "http://127.0.0.1:1" in capsys.readouterr().err
 
 
-def test_a_client_that_is_only_just_starting_is_waited_for() -> None:
-    async def late() -> None:
-        calls: list[str] = []
+async def test_a_client_that_is_only_just_starting_is_waited_for() -> None:
+    calls: list[str] = []
 
-        async def handle(request: web.Request) -> web.Response:
-            calls.append(request.path)
-            if len(calls) == 1:
-                return web.Response(text="not up yet", status=503)
-            return web.json_response({"jsonrpc": "2.0", "id": 1, "result": "0x539"})
+    async def handle(request: web.Request) -> web.Response:
+        calls.append(request.path)
+        if len(calls) == 1:
+            return web.Response(text="not up yet", status=503)
+        return web.json_response({"jsonrpc": "2.0", "id": 1, "result": "0x539"})
 
-        app = web.Application()
-        app.router.add_post("/", handle)
-        runner = web.AppRunner(app)
-        await runner.setup()
-        site = web.TCPSite(runner, "127.0.0.1", 0)
-        await site.start()
-        try:
-            rpc = await connect_patiently(f"http://127.0.0.1:{runner.addresses[0][1]}", timeout=20)
-            assert len(calls) == 2
-            await rpc.close()
-        finally:
-            await runner.cleanup()
-
-    asyncio.run(late())
+    app = web.Application()
+    app.router.add_post("/", handle)
+    runner = web.AppRunner(app)
+    await runner.setup()
+    site = web.TCPSite(runner, "127.0.0.1", 0)
+    await site.start()
+    try:
+        rpc = await connect_patiently(f"http://127.0.0.1:{runner.addresses[0][1]}", timeout=20)
+        assert len(calls) == 2
+        await rpc.close()
+    finally:
+        await runner.cleanup()
 
 
-def test_a_client_that_never_answers_is_given_up() -> None:
+async def test_a_client_that_never_answers_is_given_up() -> None:
     with pytest.raises(RpcError, match=r"127\.0\.0\.1:1"):
-        asyncio.run(connect_patiently("http://127.0.0.1:1", timeout=0.2))
+        await connect_patiently("http://127.0.0.1:1", timeout=0.2)
 
 
 def test_json_rpc_answers_to_further_names(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

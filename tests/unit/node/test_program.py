@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import os
 import re
 import signal
 import sys
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
@@ -69,28 +70,25 @@ def options(network: NetworkDirectory, *names: str, **fields: Any) -> Options:
     return Options(nodes=nodes, state=network.path / ".state", logs=network.path / "logs", **fields)
 
 
-def run(network: NetworkDirectory, given: Options, play: Callable[[Controlled], Awaitable[None]]) -> None:
+@contextlib.asynccontextmanager
+async def running_program(network: NetworkDirectory, given: Options) -> AsyncIterator[Controlled]:
     given.state.mkdir(exist_ok=True)
-
-    async def both() -> None:
-        carrying = Program(given)
-        running = asyncio.create_task(carrying.run())
-        socket = given.state / SOCKET_NAME
-        await until(lambda: socket.exists() or running.done())
-        try:
-            async with asyncio.timeout(40), await IpcRpc.connect(socket) as rpc:
-                await play(Controlled(network, carrying, rpc))
-        finally:
-            carrying.shut_down()
-            await running
-        assert not any(status["processes"] for status in carrying.status())
-        assert not socket.exists() and not (given.state / INFO_NAME).exists()
-
-    asyncio.run(both())
+    carrying = Program(given)
+    running = asyncio.create_task(carrying.run())
+    socket = given.state / SOCKET_NAME
+    await until(lambda: socket.exists() or running.done())
+    try:
+        async with asyncio.timeout(40), await IpcRpc.connect(socket) as rpc:
+            yield Controlled(network, carrying, rpc)
+    finally:
+        carrying.shut_down()
+        await running
+    assert not any(status["processes"] for status in carrying.status())
+    assert not socket.exists() and not (given.state / INFO_NAME).exists()
 
 
-def test_its_nodes_are_started_stopped_and_started_again_by_name(network: NetworkDirectory) -> None:
-    async def play(asked: Controlled) -> None:
+async def test_its_nodes_are_started_stopped_and_started_again_by_name(network: NetworkDirectory) -> None:
+    async with running_program(network, options(network, stopped=frozenset({"node2"}))) as asked:
         await asked.are_running("node1")
         assert asked.state("node2") == "stopped"
         await asked.rpc.call("node_start", ["node2"])
@@ -103,16 +101,14 @@ def test_its_nodes_are_started_stopped_and_started_again_by_name(network: Networ
         assert {status["state"] for status in await asked.rpc.call("node_status")} == {"stopped"}
         with pytest.raises(RpcError, match="no node node9 here"):
             await asked.rpc.call("node_stop", ["node1", "node9"])
-
-    run(network, options(network, stopped=frozenset({"node2"})), play)
     log = (network.path / "logs/node2.log").read_text()
     assert log.count("client: client is ready") == 2
 
 
-def test_a_client_that_dies_comes_back_as_the_build_that_it_was(network: NetworkDirectory) -> None:
+async def test_a_client_that_dies_comes_back_as_the_build_that_it_was(network: NetworkDirectory) -> None:
     """Whatever its record says by then: only who stops and starts a node has it run another one."""
 
-    async def play(asked: Controlled) -> None:
+    async with running_program(network, options(network, stopped=frozenset({"node2"}))) as asked:
         await asked.are_running("node1")
         began = time.time() - 60
         record_build(network.node("node1"), ClientBuild("2.0.0", sys.executable))
@@ -129,8 +125,6 @@ def test_a_client_that_dies_comes_back_as_the_build_that_it_was(network: Network
         assert (status["client"], status["build"]["binary"]) == ("fake 2.0.0", sys.executable)
         assert began < configured < status["configured"], "it says since when it runs with its settings"
 
-    run(network, options(network, stopped=frozenset({"node2"})), play)
-
 
 def test_the_program_that_a_record_names_is_found_from_a_node_on_another_disk(network: NetworkDirectory) -> None:
     node, disk = network.node("node1"), network.path.parent / "disk"
@@ -142,8 +136,8 @@ def test_the_program_that_a_record_names_is_found_from_a_node_on_another_disk(ne
     assert preparation.find_binary(None).path == network.path / "bin/client"
 
 
-def test_it_takes_further_nodes_and_has_them_admitted(network: NetworkDirectory) -> None:
-    async def play(asked: Controlled) -> None:
+async def test_it_takes_further_nodes_and_has_them_admitted(network: NetworkDirectory) -> None:
+    async with running_program(network, options(network)) as asked:
         await asked.are_running("node1", "node2")
         for _ in range(2):  # carried already, it is left alone
             await asked.rpc.call("node_carry", [str(network.node("node3"))])
@@ -154,13 +148,11 @@ def test_it_takes_further_nodes_and_has_them_admitted(network: NetworkDirectory)
         await asked.rpc.call("node_reload", ["node1", "node2", "node3"])
         with pytest.raises(RpcError, match="generated together, not exchanged"):
             await asked.rpc.call("node_replace", "node1")
-
-    run(network, options(network), play)
     assert "reload client" in (network.node("node3") / "events").read_text()
 
 
-def test_its_nodes_are_asked_who_validates_and_vote(network: NetworkDirectory) -> None:
-    async def play(asked: Controlled) -> None:
+async def test_its_nodes_are_asked_who_validates_and_vote(network: NetworkDirectory) -> None:
+    async with running_program(network, options(network)) as asked:
         await asked.are_running("node1")
         candidate = "0x" + "5a" * 20
         for admits, validators in ((None, []), (True, [candidate]), (False, [])):
@@ -170,11 +162,12 @@ def test_its_nodes_are_asked_who_validates_and_vote(network: NetworkDirectory) -
         with pytest.raises(RpcError, match="no node node9 here"):
             await asked.rpc.call("node_propose", "node9", candidate, {}, True)
 
-    run(network, options(network), play)
 
-
-def test_it_says_where_it_is_and_how_its_nodes_are(network: NetworkDirectory) -> None:
-    async def play(asked: Controlled) -> None:
+async def test_it_says_where_it_is_and_how_its_nodes_are(network: NetworkDirectory) -> None:
+    names = frozenset({"bank.example"})
+    async with running_program(
+        network, options(network, "node1", health=("127.0.0.1", 0), health_names=names)
+    ) as asked:
         await asked.are_running("node1")
         info = await asked.rpc.call("supervisor_info")
         assert read_info(network.path / ".state") == info
@@ -187,38 +180,31 @@ def test_it_says_where_it_is_and_how_its_nodes_are(network: NetworkDirectory) ->
             async with session.get("/readyz", headers={"Host": "other.example"}) as answer:
                 assert answer.status != 200
 
-    names = frozenset({"bank.example"})
-    run(network, options(network, "node1", health=("127.0.0.1", 0), health_names=names), play)
 
-
-def test_a_change_is_told_to_whoever_follows(network: NetworkDirectory) -> None:
-    async def play(asked: Controlled) -> None:
+async def test_a_change_is_told_to_whoever_follows(network: NetworkDirectory) -> None:
+    async with running_program(network, options(network, "node1")) as asked:
         states = set()
         async for statuses in asked.rpc.subscribe(namespace="status"):
             states |= {status["state"] for status in statuses}
             if "running" in states:
                 break
 
-    run(network, options(network, "node1"), play)
 
-
-def test_one_node_that_cannot_run_keeps_no_other_from_it(network: NetworkDirectory) -> None:
+async def test_one_node_that_cannot_run_keeps_no_other_from_it(network: NetworkDirectory) -> None:
     (network.node("node1") / "node.json").write_text("torn")
 
-    async def play(asked: Controlled) -> None:
+    async with running_program(network, options(network)) as asked:
         await asked.are_running("node2")
         await until(lambda: asked.state("node1") == "failed")
 
-    run(network, options(network), play)
 
-
-def test_whoever_started_it_is_told_when_it_listens(network: NetworkDirectory) -> None:
+async def test_whoever_started_it_is_told_when_it_listens(network: NetworkDirectory) -> None:
     reader, writer = os.pipe()
 
-    async def play(asked: Controlled) -> None:
+    async with running_program(
+        network, options(network, stopped=frozenset({"node1", "node2"}), ready_descriptor=writer)
+    ):
         assert os.read(reader, 100) == b"ready\n"
-
-    run(network, options(network, stopped=frozenset({"node1", "node2"}), ready_descriptor=writer), play)
     os.close(reader)
 
 
@@ -252,18 +238,15 @@ def test_two_do_not_run_the_same_nodes(network: NetworkDirectory) -> None:
         program.run(given)
 
 
-def test_an_address_for_health_that_is_taken_is_told_and_nothing_is_left(network: NetworkDirectory) -> None:
-    async def taken() -> None:
-        server = await asyncio.start_server(lambda reader, writer: None, "127.0.0.1", 0)
-        port = server.sockets[0].getsockname()[1]
-        given = options(network, "node1", health=("127.0.0.1", port))
-        given.state.mkdir(exist_ok=True)
-        async with server:
-            with pytest.raises(PortError, match=f"health endpoint: 127.0.0.1:{port}: "):
-                await Program(given).run()
-        assert not (given.state / INFO_NAME).exists()
-
-    asyncio.run(taken())
+async def test_an_address_for_health_that_is_taken_is_told_and_nothing_is_left(network: NetworkDirectory) -> None:
+    server = await asyncio.start_server(lambda reader, writer: None, "127.0.0.1", 0)
+    port = server.sockets[0].getsockname()[1]
+    given = options(network, "node1", health=("127.0.0.1", port))
+    given.state.mkdir(exist_ok=True)
+    async with server:
+        with pytest.raises(PortError, match=f"health endpoint: 127.0.0.1:{port}: "):
+            await Program(given).run()
+    assert not (given.state / INFO_NAME).exists()
 
 
 @pytest.mark.parametrize("content", ["", "[]", "{}", json.dumps({"pid": "1", "created": 0})])

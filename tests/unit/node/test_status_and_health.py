@@ -53,59 +53,53 @@ def test_a_newer_programs_fields_are_passed_over() -> None:
     assert NodeStatus.from_json(status().to_json() | {"mood": "good"}) == status()
 
 
-def ask(statuses: list[NodeStatus], *paths: str) -> list[tuple[int, str]]:
-    async def asking() -> list[tuple[int, str]]:
-        server = HealthServer("bank", lambda: statuses)
-        port = await server.listen("127.0.0.1", 0)
-        try:
-            async with aiohttp.ClientSession(f"http://127.0.0.1:{port}") as session:
-                answers = []
-                for path in paths:
-                    async with session.get(path) as answer:
-                        answers.append((answer.status, await answer.text()))
-                return answers
-        finally:
-            await server.close()
-
-    return asyncio.run(asking())
+async def ask(statuses: list[NodeStatus], *paths: str) -> list[tuple[int, str]]:
+    server = HealthServer("bank", lambda: statuses)
+    port = await server.listen("127.0.0.1", 0)
+    try:
+        async with aiohttp.ClientSession(f"http://127.0.0.1:{port}") as session:
+            answers = []
+            for path in paths:
+                async with session.get(path) as answer:
+                    answers.append((answer.status, await answer.text()))
+            return answers
+    finally:
+        await server.close()
 
 
-def test_the_program_is_healthy_whatever_its_nodes_are() -> None:
-    assert ask([status(state="failed")], "/healthz") == [(200, "ok\n")]
+async def test_the_program_is_healthy_whatever_its_nodes_are() -> None:
+    assert await ask([status(state="failed")], "/healthz") == [(200, "ok\n")]
 
 
-def test_readiness_says_why() -> None:
+async def test_readiness_says_why() -> None:
     nodes = [status(1), status(2, "failed", peers=None, block=None, error="no such file")]
-    (whole, text), (one, _), (other, _), (unknown, _) = ask(
+    (whole, text), (one, _), (other, _), (unknown, _) = await ask(
         nodes, "/readyz", "/readyz/node1", "/readyz/node2", "/readyz/node9"
     )
     assert (whole, one, other, unknown) == (503, 200, 503, 404)
     assert text == "node1: running, block 7, 2 of 2 peers\nnode2: failed, block -, 0 of 2 peers; no such file\n"
 
 
-def test_all_ready_is_ready() -> None:
-    assert ask([status(1), status(2)], "/readyz")[0][0] == 200
+async def test_all_ready_is_ready() -> None:
+    assert (await ask([status(1), status(2)], "/readyz"))[0][0] == 200
 
 
-def test_health_can_only_be_read() -> None:
-    async def post() -> int:
-        server = HealthServer("bank", list)
-        port = await server.listen("127.0.0.1", 0)
-        try:
-            async with (
-                aiohttp.ClientSession() as session,
-                session.post(f"http://127.0.0.1:{port}/healthz") as answer,
-            ):
-                return answer.status
-        finally:
-            await server.close()
-
-    assert asyncio.run(post()) == 405
+async def test_health_can_only_be_read() -> None:
+    server = HealthServer("bank", list)
+    port = await server.listen("127.0.0.1", 0)
+    try:
+        async with (
+            aiohttp.ClientSession() as session,
+            session.post(f"http://127.0.0.1:{port}/healthz") as answer,
+        ):
+            assert answer.status == 405
+    finally:
+        await server.close()
 
 
-def test_metrics_are_prometheus_text() -> None:
+async def test_metrics_are_prometheus_text() -> None:
     nodes = [status(1, restarts=3), status(2, "starting", peers=None, block=None, pid=None)]
-    ((code, text),) = ask(nodes, "/metrics")
+    ((code, text),) = await ask(nodes, "/metrics")
     assert code == 200
     samples = {
         (sample.name, sample.labels.get("node")): sample.value
@@ -123,7 +117,7 @@ def test_metrics_are_prometheus_text() -> None:
     assert samples["quorumkit_client_restarts_total", "node1"] == 3
 
 
-def test_figures_and_what_processes_take_are_metrics() -> None:
+async def test_figures_and_what_processes_take_are_metrics() -> None:
     node = status(1, processes={"geth": os.getpid(), "cometbft": 2**22 + 1})
     node.figures = {
         "consensus_round": 2,
@@ -131,7 +125,7 @@ def test_figures_and_what_processes_take_are_metrics() -> None:
         "layer_peers": {"geth": 3, "cometbft": 1},
         "pruned": True,
     }
-    ((_, text),) = ask([node, status(2)], "/metrics")
+    ((_, text),) = await ask([node, status(2)], "/metrics")
     samples = {
         (
             sample.name,
@@ -185,30 +179,30 @@ class Watched:
         await asyncio.Event().wait()
 
 
-def wait(*steps: list[NodeStatus], timeout: float = 5) -> list[NodeStatus]:
+async def wait(*steps: list[NodeStatus], timeout: float = 5) -> list[NodeStatus]:
     waiting: Callable[..., Coroutine[Any, Any, list[NodeStatus]]] = wait_until_complete
-    return asyncio.run(waiting(Watched(*steps), silent, timeout=timeout))
+    return await waiting(Watched(*steps), silent, timeout=timeout)
 
 
-def test_waiting_ends_when_every_node_is_complete() -> None:
+async def test_waiting_ends_when_every_node_is_complete() -> None:
     done = [status(1), status(2)]
-    assert wait([status(1), status(2, "starting")], [status(1, peers=1), status(2)], done) == done
+    assert await wait([status(1), status(2, "starting")], [status(1, peers=1), status(2)], done) == done
 
 
-def test_waiting_ends_at_once_when_a_node_cannot_run() -> None:
+async def test_waiting_ends_at_once_when_a_node_cannot_run() -> None:
     with pytest.raises(NodeError, match="node2: no such file") as caught:
-        wait([status(1), status(2, "failed", error="no such file")])
+        await wait([status(1), status(2, "failed", error="no such file")])
     assert "quorumkit logs node2" in (caught.value.hint or "")
 
 
-def test_a_node_that_is_started_again_is_still_waited_for() -> None:
+async def test_a_node_that_is_started_again_is_still_waited_for() -> None:
     done = [status(1), status(2)]
-    assert wait([status(1), status(2, "restarting", error="killed")], done) == done
+    assert await wait([status(1), status(2, "restarting", error="killed")], done) == done
 
 
-def test_waiting_too_long_tells_who_misses_what() -> None:
+async def test_waiting_too_long_tells_who_misses_what() -> None:
     with pytest.raises(WaitTimeoutError) as caught:
-        wait([status(1), status(2, "waiting", peers=0, error="it broke")], timeout=0.1)
+        await wait([status(1), status(2, "waiting", peers=0, error="it broke")], timeout=0.1)
     assert "node2 is waiting with 0 of 2 peers (it broke)" in caught.value.message
     assert "node1" not in caught.value.message
 

@@ -33,45 +33,39 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(trouble, "RESOLVED_AFTER", 0.05)
 
 
-def test_what_fails_is_told_and_done_again_until_it_goes_well() -> None:
-    async def run() -> None:
-        log, told = Log(), list[str | None]()
-        reporter = ErrorReporter(log, told.append)
-        tries = 0
+async def test_what_fails_is_told_and_done_again_until_it_goes_well() -> None:
+    log, told = Log(), list[str | None]()
+    reporter = ErrorReporter(log, told.append)
+    tries = 0
 
-        async def work() -> None:
-            nonlocal tries
-            tries += 1
-            if tries < 3:
-                raise ValueError("a\x1b[2J\nb")
+    async def work() -> None:
+        nonlocal tries
+        tries += 1
+        if tries < 3:
+            raise ValueError("a\x1b[2J\nb")
 
-        await restart_on_error(work, "the care of peer 7", reporter)
-        assert tries == 3
-        assert told == ["the care of peer 7: ValueError: a?[2J b", None]
-        assert sum("Traceback" in line for line in log.lines) == 2
-        assert all(line.isprintable() for line in log.lines)
-
-    asyncio.run(run())
+    await restart_on_error(work, "the care of peer 7", reporter)
+    assert tries == 3
+    assert told == ["the care of peer 7: ValueError: a?[2J b", None]
+    assert sum("Traceback" in line for line in log.lines) == 2
+    assert all(line.isprintable() for line in log.lines)
 
 
-def test_a_trouble_is_over_once_it_has_gone_well_for_a_while() -> None:
-    async def run() -> None:
-        told: list[str | None] = []
-        tries = 0
+async def test_a_trouble_is_over_once_it_has_gone_well_for_a_while() -> None:
+    told: list[str | None] = []
+    tries = 0
 
-        async def work() -> None:
-            nonlocal tries
-            tries += 1
-            if tries == 1:
-                raise ValueError("x")
-            await asyncio.Event().wait()
+    async def work() -> None:
+        nonlocal tries
+        tries += 1
+        if tries == 1:
+            raise ValueError("x")
+        await asyncio.Event().wait()
 
-        task = asyncio.create_task(restart_on_error(work, "it", ErrorReporter(Log(), told.append)))
-        await until(lambda: told == ["it: ValueError: x", None])
-        assert not task.done()
-        task.cancel()
-
-    asyncio.run(run())
+    task = asyncio.create_task(restart_on_error(work, "it", ErrorReporter(Log(), told.append)))
+    await until(lambda: told == ["it: ValueError: x", None])
+    assert not task.done()
+    task.cancel()
 
 
 def test_several_troubles_are_told_together() -> None:
@@ -195,22 +189,19 @@ class Broken(Node):
         raise RuntimeError("nobody thought of this")
 
 
-def test_what_nobody_expected_ends_no_node() -> None:
-    async def run() -> None:
-        log = Log()
-        node = Broken(Path("/nowhere/node1"), override=None, log=log, changed=lambda: None)
-        running = asyncio.create_task(node.run())
-        node.start()
-        await until(lambda: node.status.restarts >= 2)
-        assert node.status.state == "restarting"
-        assert node.status.error == "RuntimeError: nobody thought of this"
-        assert "nobody thought of this" in (node.status.trouble or "")
-        assert any("Traceback" in line for line in log.lines)
-        async with asyncio.timeout(5):
-            await node.stop()
-        running.cancel()
-
-    asyncio.run(run())
+async def test_what_nobody_expected_ends_no_node() -> None:
+    log = Log()
+    node = Broken(Path("/nowhere/node1"), override=None, log=log, changed=lambda: None)
+    running = asyncio.create_task(node.run())
+    node.start()
+    await until(lambda: node.status.restarts >= 2)
+    assert node.status.state == "restarting"
+    assert node.status.error == "RuntimeError: nobody thought of this"
+    assert "nobody thought of this" in (node.status.trouble or "")
+    assert any("Traceback" in line for line in log.lines)
+    async with asyncio.timeout(5):
+        await node.stop()
+    running.cancel()
 
 
 class Exchanging:
@@ -261,26 +252,20 @@ async def with_program(state: Path, exchange: Exchanging, play: Callable[[Progra
 @pytest.mark.parametrize(
     ("error", "locked"), [(UnicodeEncodeError("ascii", "\xff", 0, 1, "x"), False), (NodeError("lost"), True)]
 )
-def test_an_exchange_that_fails_is_begun_again(tmp_path: Path, error: Exception, locked: bool) -> None:
-    async def run() -> None:
-        exchange = Exchanging(error, locked=locked)
+async def test_an_exchange_that_fails_is_begun_again(tmp_path: Path, error: Exception, locked: bool) -> None:
+    exchange = Exchanging(error, locked=locked)
 
-        async def play(program: Program) -> None:
-            await until(lambda: exchange.runs >= 3)
-            assert "the exchange: " in str(program.status()[0]["trouble"])
+    async def play(program: Program) -> None:
+        await until(lambda: exchange.runs >= 3)
+        assert "the exchange: " in str(program.status()[0]["trouble"])
 
-        await with_program(tmp_path, exchange, play)
-
-    asyncio.run(run())
+    await with_program(tmp_path, exchange, play)
 
 
-def test_an_exchange_that_cannot_begin_is_the_node_programs_error(tmp_path: Path) -> None:
-    async def run() -> None:
-        with pytest.raises(NodeError, match="another genesis"):
-            await with_program(
-                tmp_path,
-                Exchanging(NodeError("another genesis"), locked=False),
-                lambda _: asyncio.Event().wait(),
-            )
-
-    asyncio.run(run())
+async def test_an_exchange_that_cannot_begin_is_the_node_programs_error(tmp_path: Path) -> None:
+    with pytest.raises(NodeError, match="another genesis"):
+        await with_program(
+            tmp_path,
+            Exchanging(NodeError("another genesis"), locked=False),
+            lambda _: asyncio.Event().wait(),
+        )

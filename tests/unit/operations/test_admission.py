@@ -66,71 +66,68 @@ def quickly(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(admission, "_ADMISSION_POLL", 0.001)
 
 
-def admit(runtime: Runtime) -> None:
-    async def run() -> None:
-        async with asyncio.timeout(10):
-            await admit_newcomers(runtime)
-
-    asyncio.run(run())
+async def admit(runtime: Runtime) -> None:
+    async with asyncio.timeout(10):
+        await admit_newcomers(runtime)
 
 
-def test_who_waits_is_taken_in_by_the_first_member_that_can() -> None:
+async def test_who_waits_is_taken_in_by_the_first_member_that_can() -> None:
     network = network_of("raft", 3, 2)
     runtime = Runtime(network, leads_after=20)
     runtime.states |= {"node4": "admitting", "node5": "admitting"}
-    admit(runtime)
+    await admit(runtime)
     assert runtime.admitted == {"node4": "10", "node5": "11"}
     assert {enode for _, enode in runtime.asked} == {str(network.node(4).enode), str(network.node(5).enode)}
 
 
-def test_nobody_is_asked_where_nobody_waits() -> None:
+async def test_nobody_is_asked_where_nobody_waits() -> None:
     network = network_of("raft", 3, 1)
     runtime = Runtime(network)
-    admit(runtime)
+    await admit(runtime)
     assert runtime.asked == []
 
 
-def test_other_networks_have_nothing_to_do_with_it(tmp_path: Path) -> None:
+async def test_other_networks_have_nothing_to_do_with_it(tmp_path: Path) -> None:
     for network in (network_of("qbft", 3, 1), planned(spec_of(2, 1))):
         runtime = Runtime(network)
         runtime.states["node4"] = "admitting"
-        admit(runtime)
+        await admit(runtime)
         assert runtime.asked == []
 
 
-def test_any_voting_member_takes_a_node_off_the_list() -> None:
+async def test_any_voting_member_takes_a_node_off_the_list() -> None:
     network = network_of("raft", 3, 2)
     runtime = Runtime(network)
-    asyncio.run(remove_from_raft(runtime, "node2"))
+    await remove_from_raft(runtime, "node2")
     assert runtime.told == [("node1", "node_propose"), ("node3", "node_propose")]
     runtime.states |= {"node2": "stopped", "node3": "stopped"}
     with pytest.raises(RpcError, match="it has no leader"):
-        asyncio.run(remove_from_raft(runtime, "node3"))
+        await remove_from_raft(runtime, "node3")
     runtime.states["node1"] = "stopped"
     with pytest.raises(NodeError, match="no voting member is running"):
-        asyncio.run(remove_from_raft(runtime, "node3"))
+        await remove_from_raft(runtime, "node3")
 
 
-def test_who_votes_no_more_comes_in_anew_and_one_that_is_stopped_when_it_is_started(
+async def test_who_votes_no_more_comes_in_anew_and_one_that_is_stopped_when_it_is_started(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     network = network_of("raft", 3, 2)
     runtime = Runtime(network)
-    asyncio.run(keep_as_observer(runtime, "node3", silent))
+    await keep_as_observer(runtime, "node3", silent)
     assert runtime.told == [("node3", "node_dismissed"), ("node3", "node_restart")]
     assert runtime.admitted == {"node3": "10"}
     runtime.states["node4"] = "stopped"
-    asyncio.run(keep_as_observer(runtime, "node4", silent))
+    await keep_as_observer(runtime, "node4", silent)
     assert runtime.told[2:] == [("node4", "node_dismissed")]
     monkeypatch.setattr(waiting, "SYNC_TIMEOUT", 0.01)
     runtime.leads_after = 1000
     with pytest.raises(WaitTimeoutError, match="node5: not in sync after"):
-        asyncio.run(keep_as_observer(runtime, "node5", silent))
+        await keep_as_observer(runtime, "node5", silent)
 
 
-def test_other_kinds_keep_no_list() -> None:
+async def test_other_kinds_keep_no_list() -> None:
     network = network_of("qbft", 3, 2)
     runtime = Runtime(network)
-    asyncio.run(remove_from_raft(runtime, "node2"))
-    asyncio.run(keep_as_observer(runtime, "node2", silent))
+    await remove_from_raft(runtime, "node2")
+    await keep_as_observer(runtime, "node2", silent)
     assert runtime.told == []

@@ -140,46 +140,42 @@ def test_one_that_cannot_run_ends_the_waiting_and_the_rest_runs_on(case: Case) -
 
 @pytest.mark.parametrize("moment", ["starting", "agreeing"])
 @pytest.mark.parametrize("was_running", [False, True])
-def test_interrupted_what_was_started_is_stopped_and_what_ran_before_is_not(
+async def test_interrupted_what_was_started_is_stopped_and_what_ran_before_is_not(
     case: Case, moment: str, was_running: bool
 ) -> None:
     case.fake.runs = was_running
 
-    async def run() -> None:
-        forming = asyncio.create_task(case.form_async())
+    forming = asyncio.create_task(case.form_async())
 
-        def interrupt(*_: object) -> None:
-            forming.cancel()
+    def interrupt(*_: object) -> None:
+        forming.cancel()
 
-        if moment == "starting":
-            case.fake.on_start = interrupt
-        else:
-            case.fake.on_start = case.exchanging
-            case.fake.on_look = interrupt
-        with pytest.raises(asyncio.CancelledError):
-            await forming
-
-    asyncio.run(run())
+    if moment == "starting":
+        case.fake.on_start = interrupt
+    else:
+        case.fake.on_start = case.exchanging
+        case.fake.on_look = interrupt
+    with pytest.raises(asyncio.CancelledError):
+        await forming
     assert ("stop" in case.fake.calls) is not was_running
     assert ("interrupted: stopping what was started" in case.said) is not was_running
     assert case.fake.runs is was_running
 
 
-def test_interrupted_before_anything_started_nothing_is_stopped(case: Case, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def run() -> None:
-        forming = asyncio.create_task(case.form_async())
-        find = case.fake.check
+async def test_interrupted_before_anything_started_nothing_is_stopped(
+    case: Case, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    forming = asyncio.create_task(case.form_async())
+    find = case.fake.check
 
-        async def found() -> object:
-            forming.cancel()
-            await asyncio.sleep(0)
-            return await find()
+    async def found() -> object:
+        forming.cancel()
+        await asyncio.sleep(0)
+        return await find()
 
-        monkeypatch.setattr(case.fake, "check", found)
-        with pytest.raises(asyncio.CancelledError):
-            await forming
-
-    asyncio.run(run())
+    monkeypatch.setattr(case.fake, "check", found)
+    with pytest.raises(asyncio.CancelledError):
+        await forming
     assert case.fake.calls == [] and not case.directory.exists()
 
 
@@ -236,12 +232,12 @@ def test_init_is_refused_where_there_is_nothing_to_make_beforehand(case: Case) -
     assert not case.directory.path.exists()
 
 
-def test_who_was_started_by_hand_is_learnt_once_all_report(case: Case) -> None:
+async def test_who_was_started_by_hand_is_learnt_once_all_report(case: Case) -> None:
     write_before_start(case.fake, silent)
     case.exchanging()
-    assert not asyncio.run(record_nodes(case.fake))
+    assert not await record_nodes(case.fake)
     case.agree()
-    assert asyncio.run(record_nodes(case.fake))
+    assert await record_nodes(case.fake)
     assert [node.identity.account for node in case.fake.plan.nodes] == ACCOUNTS
     assert (case.directory.node("node3") / RECORD_NAME).exists()
 

@@ -95,7 +95,7 @@ def test_what_a_clique_can_still_replace_is_no_fork(tmp_path: Path) -> None:
     assert bank.check().is_broken
 
 
-def test_a_large_network_is_compared_with_few_questions() -> None:
+async def test_a_large_network_is_compared_with_few_questions() -> None:
     asked = 0
 
     async def hash_at(name: str, height: int) -> str:
@@ -103,7 +103,7 @@ def test_a_large_network_is_compared_with_few_questions() -> None:
         asked += 1
         return str(height)
 
-    assert asyncio.run(find_fork({f"node{n}": 100 + n for n in range(200)}, hash_at)) is None
+    assert await find_fork({f"node{n}": 100 + n for n in range(200)}, hash_at) is None
     assert asked < 400
 
 
@@ -226,7 +226,7 @@ def test_private_state_is_looked_at_once(tmp_path: Path, monkeypatch: pytest.Mon
     assert look().ok  # it is not asked again
 
 
-def test_whoever_watches_is_told_of_each_node(bank: Bank, capsys: pytest.CaptureFixture[str]) -> None:
+async def test_whoever_watches_is_told_of_each_node(bank: Bank, capsys: pytest.CaptureFixture[str]) -> None:
     def without(*names: str) -> Checked:
         return Checked(block=7, breaches=[Violation("peers", f"{name}: ended", (name,)) for name in names])
 
@@ -236,7 +236,7 @@ def test_whoever_watches_is_told_of_each_node(bank: Bank, capsys: pytest.Capture
 
     checker = bank.checker()
     checker.watch = looks  # type: ignore[method-assign]
-    asyncio.run(_watch(checker, as_json=False))
+    await _watch(checker, as_json=False)
     assert [line.split("  ")[1] for line in capsys.readouterr().out.splitlines()] == [
         "consistent at block 7",
         "peers: node2: ended",
@@ -245,7 +245,7 @@ def test_whoever_watches_is_told_of_each_node(bank: Bank, capsys: pytest.Capture
     ]
 
 
-def test_watching_ends_with_what_is_broken(bank: Bank, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_watching_ends_with_what_is_broken(bank: Bank, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(checking, "_WATCH_INTERVAL", 0.0)
 
     async def watch() -> list[Checked]:
@@ -256,7 +256,7 @@ def test_watching_ends_with_what_is_broken(bank: Bank, monkeypatch: pytest.Monke
                 bank.clients["node1"].fork_at = 5
         return seen
 
-    assert [checked.ok for checked in asyncio.run(watch())] == [True, True, False]
+    assert [checked.ok for checked in await watch()] == [True, True, False]
 
 
 def test_private_contracts_that_are_stopped_and_nodes_that_do_not_keep_up_are_named() -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 from pathlib import Path
 from typing import Any
@@ -79,13 +78,13 @@ def test_what_links_lead_to_stays_and_is_named(bank: NetworkDirectory, tmp_path:
     assert f"{place} was kept" in out
 
 
-def test_a_place_that_nobody_agreed_to_stays(bank: NetworkDirectory, tmp_path: Path) -> None:
+async def test_a_place_that_nobody_agreed_to_stays(bank: NetworkDirectory, tmp_path: Path) -> None:
     """A link that came between the question and the answer."""
     agreed = external_paths(bank)
     place = moved(bank.node("node2"), tmp_path / "disk/two")
     platform = FakeNetwork(bank.load())
     platform.directory = bank
-    left = asyncio.run(destroy_network(platform, silent, linked=agreed))
+    left = await destroy_network(platform, silent, linked=agreed)
     assert [one.target for one in left] == [place]
     assert (place / "password").exists()
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 from functools import partial
 from pathlib import Path
@@ -74,79 +73,81 @@ def bank(tmp_path: Path) -> tuple[NetworkDirectory, FakeNetwork, dict[str, Bank]
     return directory, platform, clients
 
 
-def given(bank: tuple[NetworkDirectory, FakeNetwork, Any], wei: int, **options: Any) -> FaucetPayment:
+async def given(bank: tuple[NetworkDirectory, FakeNetwork, Any], wei: int, **options: Any) -> FaucetPayment:
     _, platform, _ = bank
-    return asyncio.run(send_ether(platform, SOMEBODY, wei, **options))
+    return await send_ether(platform, SOMEBODY, wei, **options)
 
 
-def test_the_first_node_that_has_as_much_gives(bank: Any) -> None:
-    gift = given(bank, 10 * ETHER)
+async def test_the_first_node_that_has_as_much_gives(bank: Any) -> None:
+    gift = await given(bank, 10 * ETHER)
     (sent,) = bank[2]["node2"].chain.sent
     assert (sent["to"], int(sent["value"], 16)) == (SOMEBODY, 10 * ETHER)
     assert (gift.whose, gift.sender, gift.block, gift.balance) == ("node2's account", sent["from"], 5, 7 * ETHER)
     assert all(client.closed for client in bank[2].values())
 
 
-def test_a_developer_gives_where_no_node_can(bank: Any) -> None:
+async def test_a_developer_gives_where_no_node_can(bank: Any) -> None:
     directory, _, clients = bank
-    gift = given(bank, 60 * ETHER)
+    gift = await given(bank, 60 * ETHER)
     last = developer_accounts(directory)[-1].address
     assert (gift.whose, gift.sender) == ("a developer account", last)
     (raw,) = clients["node1"].raw
     assert Account.recover_transaction(raw) == last
 
 
-def test_a_nodes_account_that_somebody_uses_comes_last(bank: Any) -> None:
+async def test_a_nodes_account_that_somebody_uses_comes_last(bank: Any) -> None:
     directory, _, clients = bank
     clients["node2"].waits = True
-    assert given(bank, 10 * ETHER).whose == "a developer account"
+    assert (await given(bank, 10 * ETHER)).whose == "a developer account"
     for developer in developer_accounts(directory):
         clients["node1"].balances[developer.address.lower()] = 0
-    assert given(bank, 10 * ETHER).whose == "node2's account"
+    assert (await given(bank, 10 * ETHER)).whose == "node2's account"
 
 
-def test_more_than_anybody_has_is_refused(bank: Any) -> None:
+async def test_more_than_anybody_has_is_refused(bank: Any) -> None:
     with pytest.raises(NodeError, match="no account of bank holds 100 ether"):
-        given(bank, 100 * ETHER)
+        await given(bank, 100 * ETHER)
 
 
-def test_a_receiver_that_takes_none_is_told(bank: Any) -> None:
+async def test_a_receiver_that_takes_none_is_told(bank: Any) -> None:
     bank[2]["node1"].status = "0x0"
     with pytest.raises(RpcError, match="the receiver does not accept ether"):
-        given(bank, ETHER)
+        await given(bank, ETHER)
 
 
-def test_blocks_that_do_not_come_are_told(bank: Any) -> None:
+async def test_blocks_that_do_not_come_are_told(bank: Any) -> None:
     bank[2]["node1"].heights = (3,)
     with pytest.raises(WaitTimeoutError, match=r"was sent, but is not in a block after 0\.1 s") as late:
-        given(bank, ETHER, timeout=0.1)
+        await given(bank, ETHER, timeout=0.1)
     assert "Do not send it again" in str(late.value.hint)
 
 
-def test_a_client_that_is_never_ready_is_not_waited_for_for_ever(bank: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_client_that_is_never_ready_is_not_waited_for_for_ever(
+    bank: Any, monkeypatch: pytest.MonkeyPatch
+) -> None:
     def refuse(transaction: dict[str, Any]) -> None:
         raise RpcError("node1: eth_sendTransaction: nonce too low: next nonce 2")
 
     monkeypatch.setattr(bank[2]["node1"], "eth_sendTransaction", refuse)
     with pytest.raises(WaitTimeoutError, match=r"no client has taken the transaction within 0\.1 s"):
-        given(bank, ETHER, timeout=0.1)
+        await given(bank, ETHER, timeout=0.1)
 
 
-def test_a_network_that_does_not_run_or_answer_is_told(bank: Any) -> None:
+async def test_a_network_that_does_not_run_or_answer_is_told(bank: Any) -> None:
     _, platform, clients = bank
     for client in clients.values():
         client.broken = "eth_blockNumber"
     with pytest.raises(RpcError, match="no node's client can be reached"):
-        given(bank, ETHER)
+        await given(bank, ETHER)
     platform.put(dict.fromkeys(platform.states, "stopped"))
     with pytest.raises(NotRunningError):
-        given(bank, ETHER)
+        await given(bank, ETHER)
 
 
-def test_balances_are_asked_of_any_node(bank: Any) -> None:
+async def test_balances_are_asked_of_any_node(bank: Any) -> None:
     _, platform, clients = bank
     clients["node1"].broken = "eth_blockNumber"
-    found = asyncio.run(balances_now(platform, [SOMEBODY]))
+    found = await balances_now(platform, [SOMEBODY])
     assert found == {SOMEBODY: 7 * ETHER}
 
 

@@ -243,45 +243,47 @@ def test_hints_are_short_for_the_default_network(
     assert caught.value.hint == "see `quorumkit logs node2`; `quorumkit down` stops the rest"
 
 
-def verified(directory: NetworkDirectory, platform: FakeNetwork) -> Verification:
+async def verified(directory: NetworkDirectory, platform: FakeNetwork) -> Verification:
     platform.directory = directory
-    return asyncio.run(verify_network(platform, silent, 5))
+    return await verify_network(platform, silent, 5)
 
 
-def test_a_network_is_verified(network: Network, directory: NetworkDirectory) -> None:
-    result = verified(directory, with_clients(FakeNetwork(network, running=True)))
+async def test_a_network_is_verified(network: Network, directory: NetworkDirectory) -> None:
+    result = await verified(directory, with_clients(FakeNetwork(network, running=True)))
     assert result.ok
     assert result.reads == dict.fromkeys(("node1", "node2", "node3"), VALUE)
 
 
-def test_blocks_that_do_not_come_are_told_with_where_to_look(network: Network, directory: NetworkDirectory) -> None:
+async def test_blocks_that_do_not_come_are_told_with_where_to_look(
+    network: Network, directory: NetworkDirectory
+) -> None:
     platform = with_clients(FakeNetwork(network, running=True), heights=(3,))
     platform.directory = directory
     with pytest.raises(WaitTimeoutError) as caught:
-        asyncio.run(verify_network(platform, silent, 0.1))
+        await verify_network(platform, silent, 0.1)
     assert f"`quorumkit status '{directory.path}'`" in str(caught.value.hint)
 
 
-def test_what_does_not_run_is_not_verified(network: Network, directory: NetworkDirectory) -> None:
+async def test_what_does_not_run_is_not_verified(network: Network, directory: NetworkDirectory) -> None:
     with pytest.raises(NotRunningError) as caught:
-        verified(directory, FakeNetwork(network))
+        await verified(directory, FakeNetwork(network))
     assert caught.value.hint == f"start it: quorumkit up '{directory.path}'"
 
 
-def test_a_node_that_stops_beside_verify_is_named(network: Network, directory: NetworkDirectory) -> None:
+async def test_a_node_that_stops_beside_verify_is_named(network: Network, directory: NetworkDirectory) -> None:
     platform = with_clients(FakeNetwork(network, running=True))
     platform.states["node2"] = "stopped"
-    result = verified(directory, platform)
+    result = await verified(directory, platform)
     assert not result.ok
     assert list(result.errors) == ["node2"]
     assert (result.reads["node1"], result.reads["node2"]) == (VALUE, None)
 
 
-def test_a_network_that_stops_beside_verify_is_an_error(network: Network, directory: NetworkDirectory) -> None:
+async def test_a_network_that_stops_beside_verify_is_an_error(network: Network, directory: NetworkDirectory) -> None:
     """Its clients end between two requests."""
     platform = with_clients(FakeNetwork(network, running=True), broken="eth_chainId")
     with pytest.raises(RpcError, match="connection lost"):
-        verified(directory, platform)
+        await verified(directory, platform)
 
 
 @pytest.mark.parametrize(
@@ -306,15 +308,15 @@ def test_nodes_that_run_another_version_than_the_spec_names_are_told(directory: 
     assert outdated_nodes(directory, spec_of(2), statuses[1:]) == []
 
 
-def test_a_network_is_stopped_before_it_is_removed(generated: NetworkDirectory) -> None:
+async def test_a_network_is_stopped_before_it_is_removed(generated: NetworkDirectory) -> None:
     platform = FakeNetwork(generated.load(), running=True)
     platform.directory = generated
-    assert asyncio.run(destroy_network(platform, silent)) == []
+    assert await destroy_network(platform, silent) == []
     assert platform.calls == ["stop", "delete storage"]
     assert not generated.path.exists()
 
 
-def test_what_cannot_be_stopped_is_not_removed(generated: NetworkDirectory) -> None:
+async def test_what_cannot_be_stopped_is_not_removed(generated: NetworkDirectory) -> None:
     platform = FakeNetwork(generated.load(), running=True)
 
     async def refuse(*arguments: Any, **options: Any) -> bool:
@@ -324,15 +326,15 @@ def test_what_cannot_be_stopped_is_not_removed(generated: NetworkDirectory) -> N
 
     platform.stop = refuse  # type: ignore[method-assign]
     with pytest.raises(NodeError):
-        asyncio.run(destroy_network(platform, silent))
+        await destroy_network(platform, silent)
     assert generated.exists()
     generated.load()
 
 
 @pytest.mark.parametrize("change", ["stop", "start", "restart"])
-def test_nodes_are_changed_by_the_names_people_use(change: Change, network: Network) -> None:
+async def test_nodes_are_changed_by_the_names_people_use(change: Change, network: Network) -> None:
     platform = FakeNetwork(network, running=True)
-    assert asyncio.run(change_nodes(change, platform, ["3", "node1"])) == ["node3", "node1"]
+    assert await change_nodes(change, platform, ["3", "node1"]) == ["node3", "node1"]
     assert platform.calls == [(change, "node3", "node1")]
 
 
@@ -358,39 +360,36 @@ def test_a_console_is_a_running_clients(network: Network, directory: NetworkDire
     assert caught.value.hint is None
 
 
-def taken(watching: Callable[[], Any], count: int, after: Callable[[int], None]) -> list[list[NodeStatus]]:
+async def taken(watching: Callable[[], Any], count: int, after: Callable[[int], None]) -> list[list[NodeStatus]]:
     """That many of the statuses that are seen; `after` each of them something happens."""
 
-    async def take() -> list[list[NodeStatus]]:
-        seen: list[list[NodeStatus]] = []
-        async with asyncio.timeout(10):
-            async for statuses in watching():
-                seen.append(statuses)
-                after(len(seen))
-                if len(seen) == count:
-                    break
-        return seen
-
-    return asyncio.run(take())
+    seen: list[list[NodeStatus]] = []
+    async with asyncio.timeout(10):
+        async for statuses in watching():
+            seen.append(statuses)
+            after(len(seen))
+            if len(seen) == count:
+                break
+    return seen
 
 
-def test_each_change_is_seen(generated: NetworkDirectory) -> None:
+async def test_each_change_is_seen(generated: NetworkDirectory) -> None:
     platform = FakeNetwork(generated.load(), running=True)
-    seen = taken(lambda: watch_statuses(platform), 2, lambda count: platform.put({"node2": "restarting"}))
+    seen = await taken(lambda: watch_statuses(platform), 2, lambda count: platform.put({"node2": "restarting"}))
     assert [statuses[1].state for statuses in seen] == ["running", "restarting"]
 
 
-def test_watching_ends_when_the_network_does(generated: NetworkDirectory) -> None:
+async def test_watching_ends_when_the_network_does(generated: NetworkDirectory) -> None:
     platform = FakeNetwork(generated.load(), running=True)
     with pytest.raises(NotRunningError):
-        taken(
+        await taken(
             lambda: watch_statuses(platform),
             2,
             lambda count: platform.put(dict.fromkeys(platform.states, "stopped")),
         )
 
 
-def test_nodes_that_have_not_agreed_are_watched_until_they_have(
+async def test_nodes_that_have_not_agreed_are_watched_until_they_have(
     generated: NetworkDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(looking, "_POLL_INTERVAL", 0.01)
@@ -408,20 +407,20 @@ def test_nodes_that_have_not_agreed_are_watched_until_they_have(
             hidden.rename(record)
             platform.put(dict.fromkeys(platform.states, "running"))
 
-    seen = taken(lambda: watch_statuses(platform), 3, go_on)
+    seen = await taken(lambda: watch_statuses(platform), 3, go_on)
     assert [statuses[1].state for statuses in seen] == ["exchanging", "starting", "running"]
 
 
-def test_the_status_of_nodes_that_never_ran_says_so(network: Network, directory: NetworkDirectory) -> None:
+async def test_the_status_of_nodes_that_never_ran_says_so(network: Network, directory: NetworkDirectory) -> None:
     spec = spec_of(3, identities="exchanged")
     directory.path.mkdir()
     directory.spec.write_bytes(spec_to_yaml(spec))
     with pytest.raises(NotRunningError) as caught:
-        asyncio.run(statuses_of(OpenNetwork(directory, spec)))
+        await statuses_of(OpenNetwork(directory, spec))
     assert caught.value.hint == f"start it: quorumkit up '{directory.path}'"
 
 
-def test_other_nodes_sign_for_one_that_lost_its_disk(
+async def test_other_nodes_sign_for_one_that_lost_its_disk(
     network: Network, directory: NetworkDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(members, "_POLL_INTERVAL", 0.01)
@@ -444,7 +443,7 @@ def test_other_nodes_sign_for_one_that_lost_its_disk(
 
     monkeypatch.setattr(members, "record_nodes", record)
     monkeypatch.setattr(members, "_RECORD_TIMEOUT", 0.01)
-    collected = asyncio.run(approve_identity(platform, "node3", silent))
+    collected = await approve_identity(platform, "node3", silent)
     assert collected.failures == {"node1": "node1: not running"}
     assert [call for call in platform.calls if call[1] == "node_replace"] == [
         ("node1", "node_replace", "node3"),
@@ -455,14 +454,14 @@ def test_other_nodes_sign_for_one_that_lost_its_disk(
     known = True
     platform.states["node1"] = "running"
     for _ in range(2):  # the second finds it done
-        collected = asyncio.run(approve_identity(platform, "node3", silent))
+        collected = await approve_identity(platform, "node3", silent)
         assert chain.names == ["node1", "node2", "node3"]
         assert outcome(collected).endswith("it has replaced its old identity as a validator")
 
 
-def test_nobody_signs_in_a_network_that_does_not_run(network: Network, directory: NetworkDirectory) -> None:
+async def test_nobody_signs_in_a_network_that_does_not_run(network: Network, directory: NetworkDirectory) -> None:
     stopped = FakeNetwork(network)
     stopped.directory = directory
     with pytest.raises(NotRunningError) as caught:
-        asyncio.run(approve_identity(stopped, "node3", silent))
+        await approve_identity(stopped, "node3", silent)
     assert caught.value.hint == f"start the network: quorumkit up '{directory.path}'"

@@ -69,11 +69,11 @@ def genesis_and_keys(directory: NetworkDirectory, *but: str) -> dict[str, bytes]
     return {str(path): path.read_bytes() for path in files if not any(f"/{name}/" in str(path) for name in but)}
 
 
-def test_a_node_in_the_middle_leaves_its_place_empty(bank: tuple[NetworkDirectory, Here]) -> None:
+async def test_a_node_in_the_middle_leaves_its_place_empty(bank: tuple[NetworkDirectory, Here]) -> None:
     directory, platform = bank
     platform.chain.validators.append(platform.chain.of["node5"])
     before, ports = genesis_and_keys(directory, "node2"), read_record(directory.node("node3")).endpoints
-    left = asyncio.run(remove_node(directory, "2", silent))
+    left = await remove_node(directory, "2", silent)
     assert (left.node, left.voted_out, left.kept) == ("node2", True, str(directory.removed / "node2"))
     assert platform.chain.names == ["node1", "node3", "node4", "node5"]
     assert directory.read_spec().nodes == NodesSpec(validators=4, observers=2, removed=(2,))
@@ -85,36 +85,38 @@ def test_a_node_in_the_middle_leaves_its_place_empty(bank: tuple[NetworkDirector
     assert [peer.name for peer in read_record(directory.node("node6")).peers] == ["node1", "node3", "node4", "node5"]
     assert (directory.removed / "node2/password").exists()
 
-    again = asyncio.run(remove_node(directory, "node2", silent))
+    again = await remove_node(directory, "node2", silent)
     assert again.kept == left.kept
     with pytest.raises(UsageError, match="no node 'node9' in bank"):
-        asyncio.run(remove_node(directory, "node9", silent))
+        await remove_node(directory, "node9", silent)
 
 
-def test_a_node_whose_disk_is_lost_can_be_removed_and_is_voted_out_first(bank: tuple[NetworkDirectory, Here]) -> None:
+async def test_a_node_whose_disk_is_lost_can_be_removed_and_is_voted_out_first(
+    bank: tuple[NetworkDirectory, Here],
+) -> None:
     directory, platform = bank
     shutil.rmtree(directory.node("node3"))  # the first block names it
-    assert asyncio.run(remove_node(directory, "node3", silent, force=True)).voted_out
+    assert (await remove_node(directory, "node3", silent, force=True)).voted_out
     assert "node3" not in platform.chain.names
     shutil.rmtree(directory.node("node5"))  # nobody knows its address, and it is no validator
-    assert not asyncio.run(remove_node(directory, "node5", silent)).voted_out
+    assert not (await remove_node(directory, "node5", silent)).voted_out
     unknown = "0x" + "ab" * 20
     platform.chain.validators.append(unknown)
     shutil.rmtree(directory.node("node6"))  # it may be that one
     with pytest.raises(UsageError, match="node6: its record is lost"):
-        asyncio.run(remove_node(directory, "node6", silent))
+        await remove_node(directory, "node6", silent)
 
 
-def test_the_last_observers_place_can_be_had_again(bank: tuple[NetworkDirectory, Here]) -> None:
+async def test_the_last_observers_place_can_be_had_again(bank: tuple[NetworkDirectory, Here]) -> None:
     directory, _ = bank
-    asyncio.run(remove_node(directory, "node5", silent))
+    await remove_node(directory, "node5", silent)
     assert directory.read_spec().nodes == NodesSpec(validators=4, observers=2, removed=(5,))
-    asyncio.run(remove_node(directory, "node6", silent))
+    await remove_node(directory, "node6", silent)
     assert directory.read_spec().nodes == NodesSpec(validators=4, observers=0)
     assert add_places(directory, 1) == ["node5"]
     assert add_places(directory, 2) == ["node5", "node6"]  # the first was never made
     generate(directory, directory.read_spec(), fixed_addresses, silent)
-    asyncio.run(remove_node(directory, "node5", silent))
+    await remove_node(directory, "node5", silent)
     assert sorted(path.name for path in directory.removed.iterdir()) == ["node5", "node5.2", "node6"]
 
 
@@ -150,15 +152,15 @@ def test_a_dry_run_tells_it_and_changes_nothing(
 
 
 @pytest.mark.parametrize("killed_in", ["_move_to_removed", "apply_nodes"])
-def test_a_removal_that_was_killed_is_finished(
+async def test_a_removal_that_was_killed_is_finished(
     bank: tuple[NetworkDirectory, Here], monkeypatch: pytest.MonkeyPatch, killed_in: str
 ) -> None:
     directory, _ = bank
     with monkeypatch.context() as patched:
         patched.setattr(members, killed_in, killed)
         with pytest.raises(KeyboardInterrupt):
-            asyncio.run(remove_node(directory, "node6", silent))
-    left = asyncio.run(remove_node(directory, "node6", silent))
+            await remove_node(directory, "node6", silent)
+    left = await remove_node(directory, "node6", silent)
     assert left.kept == str(directory.removed / "node6")
     assert [node.name for node in directory.load().nodes] == [f"node{n}" for n in range(1, 6)]
     assert not directory.node("node6").exists()
@@ -168,18 +170,20 @@ def killed(*arguments: Any, **options: Any) -> None:
     raise KeyboardInterrupt
 
 
-def test_a_lost_validator_gets_new_keys_and_its_old_identity_is_voted_out(bank: tuple[NetworkDirectory, Here]) -> None:
+async def test_a_lost_validator_gets_new_keys_and_its_old_identity_is_voted_out(
+    bank: tuple[NetworkDirectory, Here],
+) -> None:
     directory, platform = bank
     before, old = genesis_and_keys(directory, "node3"), platform.chain.of["node3"]
     with pytest.raises(NodeError, match="node3 is running, so it still has its keys"):
-        asyncio.run(replace_lost(directory, "node3", silent))
+        await replace_lost(directory, "node3", silent)
     shutil.rmtree(directory.node("node3"))
     platform.put({"node3": "failed"})
     with pytest.raises(CorruptFileError) as lost:
         generate(directory, directory.read_spec(), fixed_addresses, silent)
     assert "quorumkit node replace node3" in str(lost.value.hint)
 
-    left = asyncio.run(replace_lost(directory, "3", silent))
+    left = await replace_lost(directory, "3", silent)
     assert (left.voted_out, left.kept) == (True, None)
     assert old not in platform.chain.validators
     assert platform.chain.of["node3"] == str(left.account).lower() != old
@@ -187,12 +191,12 @@ def test_a_lost_validator_gets_new_keys_and_its_old_identity_is_voted_out(bank: 
     assert genesis_and_keys(directory, "node3") == before
     assert directory.load().node(3).role == "observer"  # as the first block has it
 
-    asyncio.run(remove_node(directory, "node3", silent, force=True))
+    await remove_node(directory, "node3", silent, force=True)
     assert genesis_and_keys(directory) == before
 
 
 @pytest.mark.parametrize("killed_in", ["apply_nodes", "wait_until_synced", "change_validators"])
-def test_a_replacement_that_was_killed_is_finished_with_the_keys_that_it_made(
+async def test_a_replacement_that_was_killed_is_finished_with_the_keys_that_it_made(
     bank: tuple[NetworkDirectory, Here], monkeypatch: pytest.MonkeyPatch, killed_in: str
 ) -> None:
     directory, platform = bank
@@ -201,43 +205,43 @@ def test_a_replacement_that_was_killed_is_finished_with_the_keys_that_it_made(
     with monkeypatch.context() as patched:
         patched.setattr(members, killed_in, killed)
         with pytest.raises(KeyboardInterrupt):
-            asyncio.run(replace_lost(directory, "node3", silent))
+            await replace_lost(directory, "node3", silent)
     made = read_record(directory.node("node3")).identity.account if directory.node("node3").exists() else None
-    left = asyncio.run(replace_lost(directory, "node3", silent))
+    left = await replace_lost(directory, "node3", silent)
     assert made in (None, left.account)
     assert old not in platform.chain.validators
     assert len(list(directory.removed.iterdir())) == 1
 
 
-def test_an_observer_is_replaced_without_votes_and_one_that_stays_away_is_told(
+async def test_an_observer_is_replaced_without_votes_and_one_that_stays_away_is_told(
     bank: tuple[NetworkDirectory, Here], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     directory, platform = bank
     platform.put({"node6": "stopped"})
-    left = asyncio.run(replace_lost(directory, "node6", silent))
+    left = await replace_lost(directory, "node6", silent)
     assert (left.voted_out, left.kept) == (False, str(directory.removed / "node6"))
     assert not [call for call in platform.calls if call[1:2] == ("node_propose",)]
     platform.put({"node6": "stopped"})
     platform.becomes["node6"] = "waiting"
     monkeypatch.setattr(waiting, "SYNC_TIMEOUT", 0.05)
     with pytest.raises(WaitTimeoutError, match=r"node6: not in sync after 0.05 s: node6: waiting"):
-        asyncio.run(replace_lost(directory, "node6", silent))
+        await replace_lost(directory, "node6", silent)
 
 
-def test_what_cannot_be_done_is_refused_before_anything_changes(
+async def test_what_cannot_be_done_is_refused_before_anything_changes(
     bank: tuple[NetworkDirectory, Here], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     directory, platform = bank
     with pytest.raises(UsageError, match="no node 'node9'"):
-        asyncio.run(replace_lost(directory, "node9", silent))
+        await replace_lost(directory, "node9", silent)
     platform.put(dict.fromkeys(platform.states, "stopped"))
     for do in (remove_node, replace_lost):
         with pytest.raises(NotRunningError, match="bank: not running"):
-            asyncio.run(do(directory, "node1", silent))
+            await do(directory, "node1", silent)
     monkeypatch.setattr(NetworkDirectory, "read_spec", lambda _: spec_of(4, 2, identities="exchanged"))
     for name in ("node2", "node5"):
         with pytest.raises(UsageError, match="only the last observer can be removed") as refused:
-            asyncio.run(remove_node(directory, name, silent))
+            await remove_node(directory, name, silent)
         assert f"quorumkit members deny {name}" in str(refused.value.hint)
 
 
@@ -292,9 +296,9 @@ def test_only_nodes_that_there_were_can_be_removed(nodes: dict[str, Any], proble
         parse_spec({"name": "bank", "identities": "exchanged", "nodes": {"removed": [2]}})
 
 
-def test_founders_must_be_known_where_some_are_gone(bank: tuple[NetworkDirectory, Here]) -> None:
+async def test_founders_must_be_known_where_some_are_gone(bank: tuple[NetworkDirectory, Here]) -> None:
     directory, _ = bank
-    asyncio.run(remove_node(directory, "node4", silent, force=True))
+    await remove_node(directory, "node4", silent, force=True)
     genesis_validators = directory.genesis_validators.read_bytes()
     for spoil in (directory.genesis_validators.unlink, lambda: directory.genesis_validators.write_text("{}")):
         spoil()

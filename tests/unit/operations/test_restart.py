@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import time
 from dataclasses import replace
@@ -125,12 +124,12 @@ def test_an_upgrade_and_a_new_network_need_none(tmp_path: Path) -> None:
     assert needed_restart(new, SPEC, [status("node1", before)]) is None
 
 
-def test_nodes_restart_one_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_nodes_restart_one_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
     platform = FakeNetwork(planned(SPEC), running=True)
-    asyncio.run(restart_in_turn(platform, ["node1", "node2", "node3"], silent))
+    await restart_in_turn(platform, ["node1", "node2", "node3"], silent)
     version = SPEC.engine.version
     assert platform.calls == [("upgrade", name, version) for name in ("node3", "node2", "node1")]
     platform.becomes["node3"] = "failed"
     with pytest.raises(NodeError, match="node3 did not start again"):
-        asyncio.run(restart_in_turn(platform, ["node1", "node3"], silent))
+        await restart_in_turn(platform, ["node1", "node3"], silent)
     assert platform.calls[3:] == [("upgrade", "node3", version)], "the others go on"

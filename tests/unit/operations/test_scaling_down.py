@@ -57,49 +57,46 @@ def pods_of(validators: int, observers: int, **fields: Any) -> Pods:
     return Pods(platform, Chain(platform, validators))
 
 
-def leave(pods: Pods, *names: str) -> list[str]:
-    async def vote_out() -> list[str]:
-        async with asyncio.timeout(20):
-            changes = await vote_out_last_nodes(pods, pods.platform.plan.spec, names, silent)
-            return [change.node for change in changes if change.changed]
-
-    return asyncio.run(vote_out())
+async def leave(pods: Pods, *names: str) -> list[str]:
+    async with asyncio.timeout(20):
+        changes = await vote_out_last_nodes(pods, pods.platform.plan.spec, names, silent)
+        return [change.node for change in changes if change.changed]
 
 
-def test_validators_that_go_are_voted_out_first_and_observers_take_no_vote() -> None:
+async def test_validators_that_go_are_voted_out_first_and_observers_take_no_vote() -> None:
     pods = pods_of(6, 1)
-    assert leave(pods, "node5", "node6", "node7") == ["node6", "node5"]
+    assert await leave(pods, "node5", "node6", "node7") == ["node6", "node5"]
     assert pods.chain.names == ["node1", "node2", "node3", "node4"]
     pods.platform.calls.clear()
-    assert leave(pods, "node5", "node6", "node7") == []
+    assert await leave(pods, "node5", "node6", "node7") == []
     assert not pods.platform.calls, "it takes no key"
 
 
-def test_those_that_go_are_not_taken_in_again_where_members_keep_a_list() -> None:
+async def test_those_that_go_are_not_taken_in_again_where_members_keep_a_list() -> None:
     """Nor could they be: a pod's node program takes nothing but votes from the chart's hook."""
     pods = pods_of(5, 0, engine={"kind": "goquorum"}, consensus={"kind": "raft"})
-    assert leave(pods, "node5") == ["node5"]
+    assert await leave(pods, "node5") == ["node5"]
     assert {call[1] for call in pods.platform.calls} == {"node_validators", "node_propose"}
 
 
-def test_what_would_leave_too_few_is_refused_before_anybody_votes() -> None:
+async def test_what_would_leave_too_few_is_refused_before_anybody_votes() -> None:
     pods = pods_of(5, 0)
     with pytest.raises(NodeError, match="node3 is not removed: with 2 validators none may fail") as refused:
-        leave(pods, "node3", "node4", "node5")
+        await leave(pods, "node3", "node4", "node5")
     assert "force.scaleDown=true" in str(refused.value.hint)
     assert len(pods.chain.names) == 5
 
 
-def test_one_that_does_not_answer_may_be_a_validator() -> None:
+async def test_one_that_does_not_answer_may_be_a_validator() -> None:
     pods = pods_of(5, 1)
     pods.silent = {"node5"}
     with pytest.raises(NodeError, match="node5 does not answer, but may be the validator 0x"):
-        leave(pods, "node5", "node6")
+        await leave(pods, "node5", "node6")
     pods.chain.validators.remove(pods.chain.of["node5"])
-    assert leave(pods, "node5", "node6") == []
+    assert await leave(pods, "node5", "node6") == []
 
 
-def test_a_node_votes_for_who_has_its_own_key_and_for_nobody_else(
+async def test_a_node_votes_for_who_has_its_own_key_and_for_nobody_else(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     keys = tmp_path / "keys"
@@ -137,6 +134,6 @@ def test_a_node_votes_for_who_has_its_own_key_and_for_nobody_else(
         async with remote_control(remote, methods, log=lambda level, text: said.append(text)):
             assert "no such key" in said[-1], "the node runs all the same"
 
-    asyncio.run(play())
+    await play()
     (keys / "short").write_text("guess me")
     assert read_key(keys / "short") is None

@@ -88,8 +88,8 @@ class Node:
             await asyncio.sleep(0)
 
 
-def chosen(*nodes: Node) -> Any:
-    return asyncio.run(choose_sender(connections(*nodes), "node1"))
+async def chosen(*nodes: Node) -> Any:
+    return await choose_sender(connections(*nodes), "node1")
 
 
 def connections(*nodes: Node) -> Mapping[str, Rpc]:
@@ -118,8 +118,8 @@ def funding(funder: Node, node: Node) -> None:
     funder.eth_sendTransaction = sending  # type: ignore[method-assign]
 
 
-def test_an_idle_account_sends_by_itself() -> None:
-    sender = chosen(Node(1), Node(2))
+async def test_an_idle_account_sends_by_itself() -> None:
+    sender = await chosen(Node(1), Node(2))
     assert isinstance(sender, AccountSender)
     assert sender.address == Node(1).account
 
@@ -134,11 +134,11 @@ def test_an_idle_account_sends_by_itself() -> None:
         (busy, {"txpool_contentFrom", "txpool_inspect"}),  # which tells of nobody's queue
     ],
 )
-def test_an_account_in_use_is_left_alone(use: Any, without: set[str]) -> None:
+async def test_an_account_in_use_is_left_alone(use: Any, without: set[str]) -> None:
     first, second, third = use(Node(1)), busy(Node(2)), Node(3)
     first.without = without
     funding(third, first)
-    sender = chosen(first, second, third)
+    sender = await chosen(first, second, third)
     assert isinstance(sender, KeySender)
     assert first.sent == second.sent == []
     (given,) = third.sent
@@ -147,75 +147,75 @@ def test_an_account_in_use_is_left_alone(use: Any, without: set[str]) -> None:
     assert "nonce" not in given
 
 
-def test_an_account_that_sent_a_moment_ago_is_in_use() -> None:
+async def test_an_account_that_sent_a_moment_ago_is_in_use() -> None:
     first, second = Node(1), Node(2)
     first.sent_lately = 1
     funding(second, first)
-    assert isinstance(chosen(first, second), KeySender)
+    assert isinstance(await chosen(first, second), KeySender)
 
 
-def test_an_account_without_ether_is_given_some_by_another() -> None:
+async def test_an_account_without_ether_is_given_some_by_another() -> None:
     observer, validator = Node(1, balance=0), Node(2)
     funding(validator, observer)
-    assert isinstance(chosen(observer, validator), KeySender)
+    assert isinstance(await chosen(observer, validator), KeySender)
 
 
-def test_where_gas_is_free_nobodys_account_is_used() -> None:
+async def test_where_gas_is_free_nobodys_account_is_used() -> None:
     node = Node(1, price=0, balance=0)
-    sender = chosen(node)
+    sender = await chosen(node)
     assert isinstance(sender, KeySender)
-    assert asyncio.run(sender.send(to=None, data="0x00", gas=21_000)) == "0xe2"
+    assert await sender.send(to=None, data="0x00", gas=21_000) == "0xe2"
     assert node.sent == []
     assert len(node.raw) == 1
 
 
-def test_the_only_account_is_shared() -> None:
-    assert isinstance(chosen(busy(Node(1))), AccountSender)
+async def test_the_only_account_is_shared() -> None:
+    assert isinstance(await chosen(busy(Node(1))), AccountSender)
 
 
-def test_where_nobody_can_pay_it_is_told() -> None:
+async def test_where_nobody_can_pay_it_is_told() -> None:
     with pytest.raises(RpcError, match="node1: no node's account has enough ether") as caught:
-        chosen(Node(1, balance=0), Node(2, balance=5))
+        await chosen(Node(1, balance=0), Node(2, balance=5))
     assert "genesis.free_gas" in (caught.value.hint or "")
 
 
-def test_a_nonce_that_another_took_is_not_the_last() -> None:
+async def test_a_nonce_that_another_took_is_not_the_last() -> None:
     """Whoever else sends from the account gets its nonces from the client too."""
     node = Node(1)
     node.errors = ["replacement transaction underpriced", "nonce too low: next nonce 3", "authentication needed: x"]
-    hash_ = asyncio.run(AccountSender(cast(Rpc, node), node.account, node="node1").send(to=None, data="0x00", gas=1))
+    hash_ = await AccountSender(cast(Rpc, node), node.account, node="node1").send(to=None, data="0x00", gas=1)
     assert hash_ == "0xd1"
     assert [set(sent) for sent in node.sent] == [{"from", "gas", "data", "value"}]
 
 
-def test_what_a_client_refuses_is_told() -> None:
+async def test_what_a_client_refuses_is_told() -> None:
     node = Node(1)
     node.errors = ["exceeds block gas limit"]
     with pytest.raises(RpcError, match="exceeds block gas limit"):
-        asyncio.run(AccountSender(cast(Rpc, node), node.account, node="node1").send(to=None, data="0x00", gas=1))
+        await AccountSender(cast(Rpc, node), node.account, node="node1").send(to=None, data="0x00", gas=1)
 
 
-def test_a_key_that_was_just_given_ether_is_tried_until_the_pool_knows() -> None:
+async def test_a_key_that_was_just_given_ether_is_tried_until_the_pool_knows() -> None:
     node = Node(1)
     node.errors = ["insufficient funds for gas * price + value"] * 2
     sender = KeySender(cast(Rpc, node), AccountKey(b"\1" * 32), chain_id=1337, gas_price=1)
-    assert asyncio.run(sender.send(to=None, data="0x00", gas=1)) == "0xe2"
+    assert await sender.send(to=None, data="0x00", gas=1) == "0xe2"
 
 
-def test_what_a_pool_dropped_is_sent_again() -> None:
+async def test_what_a_pool_dropped_is_sent_again() -> None:
     node = Node(1, price=0)
     sender = KeySender(cast(Rpc, node), AccountKey(b"\1" * 32), chain_id=1337, gas_price=0)
-    asyncio.run(sender.send(to=None, data="0x00", gas=1))
+    await sender.send(to=None, data="0x00", gas=1)
     node.errors = ["already known"]
-    asyncio.run(sender.send_again())
-    asyncio.run(sender.send_again())
+    await sender.send_again()
+    await sender.send_again()
     assert len(set(node.raw)) == 1
     assert len(node.raw) == 2
 
 
-def test_a_private_contract_comes_from_a_node_whose_account_waits_for_nothing() -> None:
-    assert asyncio.run(first_free(connections(stuck(Node(1)), Node(2)))) == "node2"
-    assert asyncio.run(first_free(connections(stuck(Node(1)), busy(Node(2))))) == "node1"
+async def test_a_private_contract_comes_from_a_node_whose_account_waits_for_nothing() -> None:
+    assert await first_free(connections(stuck(Node(1)), Node(2))) == "node2"
+    assert await first_free(connections(stuck(Node(1)), busy(Node(2)))) == "node1"
 
 
 @given(

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 from pathlib import Path
 from typing import Any, cast
@@ -65,13 +64,13 @@ def nodes_of(network: Network, *clients: DebugApi) -> Nodes:
     return Nodes(network, dict(zip(names, clients * 2, strict=False)), Path("genesis.json"))
 
 
-def exported(network: Network, nodes: Nodes, to: str | None = "a.state", **more: Any) -> Exported:
+async def exported(network: Network, nodes: Nodes, to: str | None = "a.state", **more: Any) -> Exported:
     path = Path(to) if to else None
-    return asyncio.run(export_state(nodes.platform, path, silent, **more))
+    return await export_state(nodes.platform, path, silent, **more)
 
 
-def test_all_accounts_and_slots_are_in_the_file_with_the_root_of_the_block(network: Network) -> None:
-    found = exported(network, nodes_of(network, DebugApi(SOME)), None)
+async def test_all_accounts_and_slots_are_in_the_file_with_the_root_of_the_block(network: Network) -> None:
+    found = await exported(network, nodes_of(network, DebugApi(SOME)), None)
     assert (found.node, found.block, found.accounts, found.slots) == ("node1", 5, 10, 12)
     assert found.file == str(Path("bank-5.state").absolute())
     rows = list(read_rows(Path("bank-5.state")))
@@ -82,7 +81,7 @@ def test_all_accounts_and_slots_are_in_the_file_with_the_root_of_the_block(netwo
 
 
 @pytest.mark.parametrize("has_next", [True, False])
-def test_every_client_gives_the_same_file(network: Network, has_next: bool) -> None:
+async def test_every_client_gives_the_same_file(network: Network, has_next: bool) -> None:
     geth, goquorum = DebugApi(SOME), DebugApi(SOME, page=256)
     geth.has_next = goquorum.has_next = has_next
     goquorum.as_goquorum = True
@@ -91,40 +90,42 @@ def test_every_client_gives_the_same_file(network: Network, has_next: bool) -> N
     rows = []
     for kind, client in ((GethState, geth), (GoQuorumState, goquorum)):
         reader = kind(cast("Rpc", client), record, Path("genesis.json"))
-        start = asyncio.run(reader.begin(None))
+        start = await reader.begin(None)
         assert start is not None
-        rows.append(asyncio.run(reader.read(start.position)).rows)
+        rows.append((await reader.read(start.position)).rows)
     assert rows[0] == rows[1]
     assert ("debug_storageRangeAt" in geth.calls) is has_next
 
 
-def test_a_part_ends_anywhere_and_the_next_goes_on_there(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
-    whole = exported(network, nodes_of(network, DebugApi(SOME)))
+async def test_a_part_ends_anywhere_and_the_next_goes_on_there(
+    network: Network, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    whole = await exported(network, nodes_of(network, DebugApi(SOME)))
     monkeypatch.setattr("quorumkit.engines.geth_common.state._PART_SIZE", 1)
     nodes = nodes_of(network, DebugApi(SOME))
-    exported(network, nodes, "b.state")
+    await exported(network, nodes, "b.state")
     assert Path("a.state").read_bytes() == Path("b.state").read_bytes()
     assert len(nodes.platform.calls) > whole.accounts
 
 
-def test_what_one_node_does_not_know_another_tells(network: Network) -> None:
+async def test_what_one_node_does_not_know_another_tells(network: Network) -> None:
     """The first has no preimages, and the next block changes the contract: its slots are left out."""
     forgetful = DebugApi(SOME)
     forgetful.forgotten, forgetful.changed_next = {address(21)}, {address(21)}
-    assert exported(network, nodes_of(network, forgetful, DebugApi(SOME))).node == "node2"
+    assert (await exported(network, nodes_of(network, forgetful, DebugApi(SOME)))).node == "node2"
     with pytest.raises(NodeError, match=f"not know the whole state after block 5: .*{hash_of(address(21))}"):
-        exported(network, nodes_of(network, forgetful, DebugApi(SOME)), "b.state", node="node1")
+        await exported(network, nodes_of(network, forgetful, DebugApi(SOME)), "b.state", node="node1")
     assert not Path("b.state").exists()
 
 
-def test_addresses_that_no_client_remembers_are_found_in_blocks(network: Network) -> None:
+async def test_addresses_that_no_client_remembers_are_found_in_blocks(network: Network) -> None:
     """All were killed before they wrote them down: of the contracts their storage cannot be read without."""
     client = DebugApi(SOME)
     client.forgotten = {address(1), address(2), address(21)}
     client.changed_next = {address(20)}
     nodes = nodes_of(network, client)
     with pytest.raises(NodeError, match="not know the whole state"):
-        exported(network, nodes)
+        await exported(network, nodes)
 
     class Blocks:
         async def __aenter__(self) -> Blocks:
@@ -140,15 +141,15 @@ def test_addresses_that_no_client_remembers_are_found_in_blocks(network: Network
             return [sent] if params == ("0x7",) else None
 
     nodes.platform.clients = dict.fromkeys(("node1", "node2"), lambda: cast("Rpc", Blocks()))
-    assert exported(network, nodes).slots == 12
+    assert (await exported(network, nodes)).slots == 12
     named = {row.account: row.fields.get("address") for row in read_rows(Path("a.state")) if not row.slot}
     assert [named[hash_of(address(number))] for number in (1, 2, 21)] == [address(1), None, address(21)]
 
 
-def test_an_account_without_preimage_stands_by_its_hash_unless_the_genesis_names_it(network: Network) -> None:
+async def test_an_account_without_preimage_stands_by_its_hash_unless_the_genesis_names_it(network: Network) -> None:
     client = DebugApi(SOME)
     client.forgotten = {address(1), address(20)}
-    exported(network, nodes_of(network, client))
+    await exported(network, nodes_of(network, client))
     named = {row.account: row.fields.get("address") for row in read_rows(Path("a.state")) if not row.slot}
     assert named[hash_of(address(1))] is None
     assert named[hash_of(address(20))] == address(20)
@@ -158,12 +159,12 @@ def test_an_account_without_preimage_stands_by_its_hash_unless_the_genesis_names
     ]
     assert keys == ["0x" + "00" * 32, None]
     with pytest.raises(NodeError, match=r"does not remember .* and a genesis needs it"):
-        exported(network, nodes_of(network, client), "alloc.json", form="alloc")
+        await exported(network, nodes_of(network, client), "alloc.json", form="alloc")
     assert sorted(path.name for path in Path().iterdir()) == ["a.state", "genesis.json"]
 
 
-def test_the_accounts_of_a_state_can_begin_another_network(network: Network) -> None:
-    found = exported(network, nodes_of(network, DebugApi(SOME)), None, form="alloc")
+async def test_the_accounts_of_a_state_can_begin_another_network(network: Network) -> None:
+    found = await exported(network, nodes_of(network, DebugApi(SOME)), None, form="alloc")
     assert found.file == str(Path("bank-5.alloc.json").absolute())
     alloc = json.loads(Path(found.file).read_text())
     spec = spec_of(1, genesis={"alloc": alloc})
@@ -175,10 +176,10 @@ def test_the_accounts_of_a_state_can_begin_another_network(network: Network) -> 
     assert {int(key, 16): int(value, 16) for key, value in contract.storage.items()} == {0: 42, 1: 7}
 
 
-def test_a_new_network_is_made_with_them(network: Network, capsys: pytest.CaptureFixture[str]) -> None:
+async def test_a_new_network_is_made_with_them(network: Network, capsys: pytest.CaptureFixture[str]) -> None:
     """Twice does no harm; and a well-known contract that came along is not put there once more."""
     multicall = "0xcA11bde05977b3631167028862bE2a173976CA11"
-    exported(
+    await exported(
         network,
         nodes_of(network, DebugApi(SOME | {multicall.lower(): Account(nonce=1, code=b"\1")})),
         "old.json",
@@ -198,27 +199,27 @@ def test_a_new_network_is_made_with_them(network: Network, capsys: pytest.Captur
     assert "other.json: alloc.0x1: " in capsys.readouterr().err
 
 
-def test_what_stands_in_the_way_is_said_and_leaves_nothing(network: Network) -> None:
+async def test_what_stands_in_the_way_is_said_and_leaves_nothing(network: Network) -> None:
     nodes = nodes_of(network, DebugApi(SOME))
     Path("there").touch()
     with pytest.raises(UsageError, match="there already exists"):
-        exported(network, nodes, "there")
+        await exported(network, nodes, "there")
     with pytest.raises(NodeError, match="node1 has no block 9 yet"):
-        exported(network, nodes, height=9)
+        await exported(network, nodes, height=9)
 
     def gone(*asked: object) -> None:
         raise RpcError("missing trie node")
 
     nodes.platform.answers["node_state_read"] = gone
     with pytest.raises(NodeError, match="node1 no longer has the whole state after block 5: missing trie"):
-        exported(network, nodes)
+        await exported(network, nodes)
     nodes.platform.put({"node1": "stopped", "node2": "stopped"})
     with pytest.raises(NotRunningError, match="bank: not running"):
-        exported(network, nodes)
+        await exported(network, nodes)
     assert sorted(path.name for path in Path().iterdir()) == ["genesis.json", "there"]
 
 
-def test_contracts_that_every_block_changes_are_read_by_keys_that_anybody_knows(network: Network) -> None:
+async def test_contracts_that_every_block_changes_are_read_by_keys_that_anybody_knows(network: Network) -> None:
     ring = "0x0000f90827f1c53a10cb7a02335b175320002935"
     state = {ring: Account(nonce=1, storage={4: 9, 8190: 10})}
     client = DebugApi(state)
@@ -230,12 +231,12 @@ def test_contracts_that_every_block_changes_are_read_by_keys_that_anybody_knows(
 
     client.eth_getStorageValues = values  # type: ignore[attr-defined]
     reader = BftState(cast("Any", client), record_of(network, network.nodes[0]), Path("genesis.json"))
-    found = asyncio.run(reader.remembered_slots("0x" + "b1" * 32, hash_of(ring), ring))
+    found = await reader.remembered_slots("0x" + "b1" * 32, hash_of(ring), ring)
     assert {int(key, 16): value for key, value in found.items()} == state[ring].storage
 
 
-def test_a_file_that_was_changed_is_found_out(network: Network) -> None:
-    exported(network, nodes_of(network, DebugApi(SOME)))
+async def test_a_file_that_was_changed_is_found_out(network: Network) -> None:
+    await exported(network, nodes_of(network, DebugApi(SOME)))
     lines = Path("a.state").read_text().splitlines(keepends=True)
     first_slot = next(place for place, line in enumerate(lines) if line.startswith('{"slot"'))
 

@@ -37,23 +37,22 @@ def network_of(validators: int, observers: int = 2, **fields: Any) -> tuple[Netw
     return network, platform, Chain(platform, validators)
 
 
-def changed(network: Network, platform: FakeNetwork, *names: str, admits: bool = True, **options: Any) -> list[Change]:
+async def changed(
+    network: Network, platform: FakeNetwork, *names: str, admits: bool = True, **options: Any
+) -> list[Change]:
     candidates = [candidate_of(network, name, admits=admits) for name in names]
 
-    async def change() -> list[Change]:
-        async with asyncio.timeout(20):
-            return await change_validators(platform, candidates, silent, admits=admits, **options)
-
-    return asyncio.run(change())
+    async with asyncio.timeout(20):
+        return await change_validators(platform, candidates, silent, admits=admits, **options)
 
 
 def voters(platform: FakeNetwork) -> list[str]:
     return [call[0] for call in platform.calls if call[1] == "node_propose" and call[-1] is not None]
 
 
-def test_as_many_vote_as_it_takes_and_the_next_ones_turn_comes_when_it_is_done() -> None:
+async def test_as_many_vote_as_it_takes_and_the_next_ones_turn_comes_when_it_is_done() -> None:
     network, platform, chain = network_of(4)
-    first, second = changed(network, platform, "node5", "6", "node5")
+    first, second = await changed(network, platform, "node5", "6", "node5")
     assert (first.node, first.validates, first.changed, first.voters) == (
         "node5",
         True,
@@ -65,63 +64,63 @@ def test_as_many_vote_as_it_takes_and_the_next_ones_turn_comes_when_it_is_done()
     assert chain.names == [f"node{n}" for n in range(1, 7)]
     assert voters(platform) == ["node1", "node2", "node3"] * 2
 
-    (again,) = changed(network, platform, "node6")
+    (again,) = await changed(network, platform, "node6")
     assert not again.changed
     assert len(voters(platform)) == 6  # nobody voted again
 
-    changed(network, platform, "node6", "node1", admits=False)
+    await changed(network, platform, "node6", "node1", admits=False)
     assert chain.names == ["node2", "node3", "node4", "node5"]
     assert chain.votes == {}
 
 
-def test_one_that_is_to_go_is_asked_last_and_one_that_cannot_vote_is_stood_in_for() -> None:
+async def test_one_that_is_to_go_is_asked_last_and_one_that_cannot_vote_is_stood_in_for() -> None:
     network, platform, chain = network_of(5)
     chain.refuses = {"node2": "it cannot"}
-    (change,) = changed(network, platform, "node1", admits=False)
+    (change,) = await changed(network, platform, "node1", admits=False)
     assert change.voters == ("node3", "node4", "node5")
     assert voters(platform) == ["node2", "node3", "node4", "node5"]
     chain.refuses = dict.fromkeys(["node2", "node3", "node4"], "its rules allow it not")
     with pytest.raises(NodeError, match=r"node1: a change needs 3 votes, but only 1 of 4 .* can vote: its rules allow"):
-        changed(network, platform, "node1")
+        await changed(network, platform, "node1")
     chain.next_block()
     assert chain.votes == {}
 
 
-def test_votes_that_came_into_no_block_are_made_up_for(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_votes_that_came_into_no_block_are_made_up_for(monkeypatch: pytest.MonkeyPatch) -> None:
     network, platform, chain = network_of(4)
     monkeypatch.setattr(vote, "_VOTE_TIMEOUT", 0.0)
     monkeypatch.setattr(vote, "_PERIODS_WITHIN", 0.0)
     chain.deaf = {"node1"}
-    (change,) = changed(network, platform, "node5")
+    (change,) = await changed(network, platform, "node5")
     assert "node4" in change.voters
 
 
-def test_a_change_that_waits_behind_another_one_gets_one_more_vote() -> None:
+async def test_a_change_that_waits_behind_another_one_gets_one_more_vote() -> None:
     network, platform, chain = network_of(4)
     chain.passes_over = 1
-    changed(network, platform, "node5")
+    await changed(network, platform, "node5")
     assert chain.names[-1] == "node5"
     assert len(voters(platform)) == 4
 
 
-def test_what_would_halt_the_network_or_leave_it_weaker_is_refused() -> None:
+async def test_what_would_halt_the_network_or_leave_it_weaker_is_refused() -> None:
     network, platform, chain = network_of(3, consensus={"kind": "clique"})
     with pytest.raises(NodeError, match="node3 is not removed: with 2 validators none may fail; now 1 may"):
-        changed(network, platform, "node3", admits=False)
+        await changed(network, platform, "node3", admits=False)
     platform.put({"node5": "stopped"})
     with pytest.raises(NodeError, match="node5 is not added: node5 is stopped, and a stopped validator"):
-        changed(network, platform, "node4", "node5")
+        await changed(network, platform, "node4", "node5")
     platform.put({"node3": "stopped"})
     with pytest.raises(NodeError, match="then 1 of 2 validators would be running, but blocks need 2"):
-        changed(network, platform, "node2", admits=False)
+        await changed(network, platform, "node2", admits=False)
     assert voters(platform) == []
-    changed(network, platform, "node3", admits=False, force=True)
+    await changed(network, platform, "node3", admits=False, force=True)
     with pytest.raises(NodeError, match="node1 is the last validator"):
-        changed(network, platform, "node2", "node1", admits=False, force=True)
+        await changed(network, platform, "node2", "node1", admits=False, force=True)
     assert chain.names == ["node1", "node2"]
 
 
-def test_votes_are_taken_back_when_it_is_given_up_or_interrupted() -> None:
+async def test_votes_are_taken_back_when_it_is_given_up_or_interrupted() -> None:
     network, platform, chain = network_of(4)
     chain.validators.append("0x" + "f" * 40)  # of another operator, who does not want it
     chain.validators.append("0x" + "e" * 40)
@@ -129,31 +128,28 @@ def test_votes_are_taken_back_when_it_is_given_up_or_interrupted() -> None:
     with pytest.raises(
         WaitTimeoutError, match=r"node5: not voted in after 0.3 s; a change needs 4 votes, and 4 were cast"
     ):
-        changed(network, platform, "node5", timeout=0.3)
+        await changed(network, platform, "node5", timeout=0.3)
     chain.next_block()
     assert chain.votes == {}
 
-    async def interrupted() -> None:
-        said: list[str] = []
-        task = asyncio.current_task()
-        assert task is not None
-        chain.when_block = lambda: chain.votes and task.cancel()  # type: ignore[assignment]
-        with pytest.raises(asyncio.CancelledError):
-            await change_validators(
-                platform,
-                [candidate_of(network, "node5", admits=True)],
-                lambda text, *count: said.append(text),
-                admits=True,
-            )
-        chain.when_block = lambda: None
-        assert said[-1] == "interrupted: withdrawing the votes"
-
-    asyncio.run(interrupted())
+    said: list[str] = []
+    task = asyncio.current_task()
+    assert task is not None
+    chain.when_block = lambda: chain.votes and task.cancel()  # type: ignore[assignment]
+    with pytest.raises(asyncio.CancelledError):
+        await change_validators(
+            platform,
+            [candidate_of(network, "node5", admits=True)],
+            lambda text, *count: said.append(text),
+            admits=True,
+        )
+    chain.when_block = lambda: None
+    assert said[-1] == "interrupted: withdrawing the votes"
     chain.next_block()
     assert chain.votes == {}
 
 
-def test_what_another_command_had_decided_meanwhile_is_no_failure() -> None:
+async def test_what_another_command_had_decided_meanwhile_is_no_failure() -> None:
     network, platform, chain = network_of(4)
 
     def is_decided(name: str, *rest: object) -> None:
@@ -165,39 +161,39 @@ def test_what_another_command_had_decided_meanwhile_is_no_failure() -> None:
         raise RpcError("it is so already")
 
     platform.answers["node_propose"] = is_decided
-    (change,) = changed(network, platform, "node5")
+    (change,) = await changed(network, platform, "node5")
     assert change.outcome == f"node5: validator as of block {change.block}"
 
 
-def test_the_same_command_finishes_what_was_killed_and_the_opposite_one_undoes_it() -> None:
+async def test_the_same_command_finishes_what_was_killed_and_the_opposite_one_undoes_it() -> None:
     network, platform, chain = network_of(4)
     address = chain.of["node5"]
     chain.votes = {(chain.of[name], address): True for name in ("node1", "node2")}
-    (change,) = changed(network, platform, "node5")
+    (change,) = await changed(network, platform, "node5")
     assert change.voters == ("node3",)
 
     chain.votes = {(chain.of["node1"], chain.of["node6"]): True}
-    (change,) = changed(network, platform, "node6", admits=False)
+    (change,) = await changed(network, platform, "node6", admits=False)
     assert not change.changed
     chain.next_block()
     assert chain.votes == {}
 
 
-def test_it_says_so_where_no_blocks_come_after_the_change(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_it_says_so_where_no_blocks_come_after_the_change(monkeypatch: pytest.MonkeyPatch) -> None:
     network, platform, chain = network_of(4)
     monkeypatch.setattr(vote, "_NEXT_BLOCKS_TIMEOUT", -4.9)
     chain.ends_at = 9
     with pytest.raises(
         WaitTimeoutError, match=r"node5: voted in at block 9, but fewer than 3 blocks followed in 0.1 s"
     ):
-        changed(network, platform, "node5")
+        await changed(network, platform, "node5")
 
 
-def test_one_whose_node_is_gone_is_named_by_its_address() -> None:
+async def test_one_whose_node_is_gone_is_named_by_its_address() -> None:
     network, platform, chain = network_of(5)
     lost = "0x" + "ab" * 20
     chain.validators.append(lost)
-    (change,) = changed(network, platform, lost.upper().replace("X", "x"), admits=False)
+    (change,) = await changed(network, platform, lost.upper().replace("X", "x"), admits=False)
     assert (change.node.lower(), change.changed) == (lost, True)
     assert lost not in chain.validators
     with pytest.raises(UsageError, match="not a node of bank"):
@@ -218,30 +214,27 @@ def test_one_whose_record_is_lost_is_named_by_its_address_too() -> None:
         candidate_of(network, "3", admits=False)
 
 
-def test_one_that_is_still_catching_up_is_to_be_waited_for() -> None:
+async def test_one_that_is_still_catching_up_is_to_be_waited_for() -> None:
     network, platform, _ = network_of(4)
     platform.put({"node5": "syncing"})
     with pytest.raises(NodeError, match="node5 is syncing") as refused:
-        changed(network, platform, "node5")
+        await changed(network, platform, "node5")
     assert "try again when `quorumkit status` shows it running" in str(refused.value.hint)
 
 
-def test_whoever_answers_is_asked() -> None:
+async def test_whoever_answers_is_asked() -> None:
     _, platform, _ = network_of(4)
     platform.put({"node1": "failed"})
 
-    async def ask() -> None:
-        assert (await load_validators(platform)).states["node1"] == "failed"
-        platform.answers["node_validators"] = lambda name, *rest: {"a": 1}
-        with pytest.raises(RpcError, match="unexpected answer"):
-            await load_validators(platform)
-        with pytest.raises(RpcError, match="no running node to ask"):
-            await ask_any(platform, [])
-        platform.put(dict.fromkeys(platform.states, "stopped"))
-        with pytest.raises(NotRunningError):
-            await preview_change(platform, [Candidate("node5", "0x")], admits=True)
-
-    asyncio.run(ask())
+    assert (await load_validators(platform)).states["node1"] == "failed"
+    platform.answers["node_validators"] = lambda name, *rest: {"a": 1}
+    with pytest.raises(RpcError, match="unexpected answer"):
+        await load_validators(platform)
+    with pytest.raises(RpcError, match="no running node to ask"):
+        await ask_any(platform, [])
+    platform.put(dict.fromkeys(platform.states, "stopped"))
+    with pytest.raises(NotRunningError):
+        await preview_change(platform, [Candidate("node5", "0x")], admits=True)
 
 
 Capture = pytest.CaptureFixture[str]
@@ -289,11 +282,11 @@ def test_commands_say_what_happened_or_what_would(chain: Chain, capsys: Capture)
     printed(capsys, "add", "node99", code=2)
 
 
-def test_a_lost_identity_is_voted_out_of_four_that_were_three() -> None:
+async def test_a_lost_identity_is_voted_out_of_four_that_were_three() -> None:
     """While both count one may fail, and afterwards none, as before."""
     _, platform, chain = network_of(3, 1, engine={"kind": "goquorum"}, consensus={"kind": "qbft"})
     lost = chain.of["node3"]
-    asyncio.run(replace_validator(platform, "node4", [lost], silent))
+    await replace_validator(platform, "node4", [lost], silent)
     assert chain.names == ["node1", "node2", "node4"]
 
 

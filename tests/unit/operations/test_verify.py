@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncGenerator, Callable
 from typing import Any
 
@@ -17,7 +16,7 @@ from quorumkit.util.reporting import silent
 from support.fake_storage_node import CONTRACT, SENDER, Chain, FakeNode, hash_of
 
 
-def run(*nodes: FakeNode | RpcError, timeout: float = 5) -> Verification:
+async def run(*nodes: FakeNode | RpcError, timeout: float = 5) -> Verification:
     def connect(node: FakeNode | RpcError) -> Callable[[], Any]:
         async def connecting() -> FakeNode:
             if isinstance(node, RpcError):
@@ -26,16 +25,14 @@ def run(*nodes: FakeNode | RpcError, timeout: float = 5) -> Verification:
 
         return connecting
 
-    result = asyncio.run(
-        verify({f"node{n}": connect(node) for n, node in enumerate(nodes, start=1)}, silent, timeout=timeout)
-    )
+    result = await verify({f"node{n}": connect(node) for n, node in enumerate(nodes, start=1)}, silent, timeout=timeout)
     assert all(node.closed for node in nodes if isinstance(node, FakeNode))
     return result
 
 
-def test_nodes_that_agree_are_verified() -> None:
+async def test_nodes_that_agree_are_verified() -> None:
     chain = Chain()
-    answer = run(FakeNode(chain), FakeNode(chain), FakeNode(chain)).to_json()
+    answer = (await run(FakeNode(chain), FakeNode(chain), FakeNode(chain))).to_json()
     seconds = answer.pop("seconds")
     assert seconds >= 0
     assert answer == {
@@ -50,9 +47,9 @@ def test_nodes_that_agree_are_verified() -> None:
     }
 
 
-def test_the_transaction_deploys_the_contract_with_its_value() -> None:
+async def test_the_transaction_deploys_the_contract_with_its_value() -> None:
     chain = Chain()
-    run(FakeNode(chain))
+    await run(FakeNode(chain))
     (create,) = chain.sent
     assert create["from"] == SENDER
     assert create["data"] == storage_contract().bytecode + f"{42:064x}"
@@ -61,25 +58,25 @@ def test_the_transaction_deploys_the_contract_with_its_value() -> None:
 
 
 @pytest.mark.parametrize("value", [41, 0, -1, 2**256 - 1])
-def test_another_value_is_not_ok(value: int) -> None:
+async def test_another_value_is_not_ok(value: int) -> None:
     chain = Chain()
-    answer = run(FakeNode(chain), FakeNode(chain, value=value))
+    answer = await run(FakeNode(chain), FakeNode(chain, value=value))
     assert answer.ok is False
     assert answer.reads == {"node1": 42, "node2": max(value, 0)}
     assert answer.hashes_equal is True
 
 
-def test_another_block_at_that_height_is_not_ok() -> None:
+async def test_another_block_at_that_height_is_not_ok() -> None:
     chain = Chain()
-    answer = run(FakeNode(chain), FakeNode(chain, fork="other"), timeout=0.2)
+    answer = await run(FakeNode(chain), FakeNode(chain, fork="other"), timeout=0.2)
     assert answer.ok is False
     assert answer.hashes_equal is False
     assert answer.reads == {"node1": 42, "node2": 42}
 
 
-def test_a_node_that_cannot_be_reached_is_not_ok() -> None:
+async def test_a_node_that_cannot_be_reached_is_not_ok() -> None:
     chain = Chain()
-    answer = run(FakeNode(chain), RpcError("node2: not reachable"), FakeNode(chain))
+    answer = await run(FakeNode(chain), RpcError("node2: not reachable"), FakeNode(chain))
     assert answer.ok is False
     assert answer.reads == {"node1": 42, "node2": None, "node3": 42}
     assert answer.errors == {"node2": "node2: not reachable"}
@@ -87,22 +84,22 @@ def test_a_node_that_cannot_be_reached_is_not_ok() -> None:
 
 
 @pytest.mark.parametrize("method", ["eth_getBlockByNumber", "eth_call"])
-def test_a_node_that_is_lost_meanwhile_is_not_ok(method: str) -> None:
+async def test_a_node_that_is_lost_meanwhile_is_not_ok(method: str) -> None:
     chain = Chain()
-    answer = run(FakeNode(chain), FakeNode(chain, broken=method))
+    answer = await run(FakeNode(chain), FakeNode(chain, broken=method))
     assert answer.ok is False
     assert answer.reads == {"node1": 42, "node2": None}
     assert list(answer.errors) == ["node2"]
 
 
-def test_a_node_that_stays_behind_costs_no_others_answer() -> None:
+async def test_a_node_that_stays_behind_costs_no_others_answer() -> None:
     chain = Chain()
-    answer = run(FakeNode(chain), FakeNode(chain, heights=(2, 3)), FakeNode(chain), timeout=0.2)
+    answer = await run(FakeNode(chain), FakeNode(chain, heights=(2, 3)), FakeNode(chain), timeout=0.2)
     assert answer.ok is False
     assert answer.reads == {"node1": 42, "node2": None, "node3": 42}
 
 
-def test_a_node_whose_block_is_taken_away_again_is_waited_for() -> None:
+async def test_a_node_whose_block_is_taken_away_again_is_waited_for() -> None:
     """A chain that is shorter and heavier makes the height fall."""
 
     class Falling(FakeNode):
@@ -112,28 +109,28 @@ def test_a_node_whose_block_is_taken_away_again_is_waited_for() -> None:
                 yield told
 
     chain = Chain()
-    answer = run(FakeNode(chain), Falling(chain))
+    answer = await run(FakeNode(chain), Falling(chain))
     assert answer.ok is True
 
 
-def test_without_the_first_node_there_is_nothing_to_verify() -> None:
+async def test_without_the_first_node_there_is_nothing_to_verify() -> None:
     with pytest.raises(RpcError, match="node1, which is to send the transaction: node1: not reachable"):
-        run(RpcError("node1: not reachable"), FakeNode(Chain()))
+        await run(RpcError("node1: not reachable"), FakeNode(Chain()))
 
 
-def test_a_first_node_without_an_account_is_told() -> None:
+async def test_a_first_node_without_an_account_is_told() -> None:
     with pytest.raises(RpcError, match="has no account"):
-        run(FakeNode(Chain(), accounts=()))
+        await run(FakeNode(Chain(), accounts=()))
 
 
-def test_a_transaction_that_fails_is_told() -> None:
+async def test_a_transaction_that_fails_is_told() -> None:
     with pytest.raises(RpcError, match="failed in its block"):
-        run(FakeNode(Chain(), status="0x0"))
+        await run(FakeNode(Chain(), status="0x0"))
 
 
-def test_blocks_that_do_not_come_are_told() -> None:
+async def test_blocks_that_do_not_come_are_told() -> None:
     with pytest.raises(WaitTimeoutError, match="did not get into a block within") as caught:
-        run(FakeNode(Chain(), heights=(3,)), timeout=0.1)
+        await run(FakeNode(Chain(), heights=(3,)), timeout=0.1)
     assert caught.value.hint == "blocks may have stopped: see its log and its peers"
 
 

@@ -75,17 +75,17 @@ class Node:
             await asyncio.sleep(0)
 
 
-def verified(
+async def verified(
     *reads: int | None, network: Network | None = None, always: Sequence[str] = (), **of_first: Any
 ) -> PrivateVerification:
     network = network or Network()
     nodes = {f"node{n}": Node(network, reads=read, **(of_first if n == 1 else {})) for n, read in enumerate(reads, 1)}
-    return asyncio.run(verify_private(cast("dict[str, Rpc]", nodes), KEYS, 42, always))
+    return await verify_private(cast("dict[str, Rpc]", nodes), KEYS, 42, always)
 
 
-def test_its_parties_read_it_and_nobody_else() -> None:
+async def test_its_parties_read_it_and_nobody_else() -> None:
     network = Network()
-    result = verified(42, 42, None, network=network)
+    result = await verified(42, 42, None, network=network)
     assert result.ok
     assert (result.parties, result.reads) == (["node1", "node2"], {"node1": 42, "node2": 42, "node3": None})
     assert result.payloads == {"node1": True, "node2": True, "node3": False}
@@ -93,79 +93,76 @@ def test_its_parties_read_it_and_nobody_else() -> None:
     assert (sent["privateFrom"], sent["privateFor"]) == ("key1", ["key2"])
 
 
-def test_parties_of_every_contract_read_it_too() -> None:
-    assert verified(42, 42, 42, always=["node3"]).ok
-    assert not verified(42, 42, None, always=["node3"]).ok
+async def test_parties_of_every_contract_read_it_too() -> None:
+    assert (await verified(42, 42, 42, always=["node3"])).ok
+    assert not (await verified(42, 42, None, always=["node3"])).ok
 
 
 @pytest.mark.parametrize("reads", [(42, 42, 42), (42, None, None), (42, 41, None), (None, 42, None)])
-def test_anything_else_is_not_ok(reads: tuple[int | None, ...]) -> None:
-    assert not verified(*reads).ok
+async def test_anything_else_is_not_ok(reads: tuple[int | None, ...]) -> None:
+    assert not (await verified(*reads)).ok
 
 
-def test_a_node_that_is_in_use_does_not_send() -> None:
-    assert verified(None, 42, 42, busy=True).parties == ["node2", "node3"]
+async def test_a_node_that_is_in_use_does_not_send() -> None:
+    assert (await verified(None, 42, 42, busy=True)).parties == ["node2", "node3"]
 
 
-def test_the_caller_can_name_the_sender() -> None:
+async def test_the_caller_can_name_the_sender() -> None:
     nodes = {f"node{number}": Node(Network(), reads=read) for number, read in enumerate((None, 42, 42), start=1)}
-    result = asyncio.run(verify_private(cast("dict[str, Rpc]", nodes), KEYS, 42, sender="node2"))
+    result = await verify_private(cast("dict[str, Rpc]", nodes), KEYS, 42, sender="node2")
     assert (result.ok, result.parties) == (True, ["node2", "node3"])
 
 
-def test_managers_are_given_time_to_hear_of_each_other(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_managers_are_given_time_to_hear_of_each_other(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(verify, "_RETRY_DELAY", 0.001)
-    assert verified(42, 42, None, network=Network(refusals=3)).ok
+    assert (await verified(42, 42, None, network=Network(refusals=3))).ok
     monkeypatch.setattr(verify, "_MANAGERS_TIMEOUT", 0.01)
     with pytest.raises(RpcError, match="Recipient not found"):
-        verified(42, 42, None, network=Network(refusals=10_000))
+        await verified(42, 42, None, network=Network(refusals=10_000))
 
 
-def test_a_transaction_that_the_minter_overlooked_is_followed_by_another() -> None:
+async def test_a_transaction_that_the_minter_overlooked_is_followed_by_another() -> None:
     network = Network(overlooked=1)
-    assert verified(42, 42, None, network=network).ok
+    assert (await verified(42, 42, None, network=network)).ok
     assert [("privateFor" in one) for one in network.sent] == [True, False]
 
 
-def test_a_node_that_sends_no_blocks_is_an_error() -> None:
+async def test_a_node_that_sends_no_blocks_is_an_error() -> None:
     with pytest.raises(RpcError, match="reports no more blocks"):
-        verified(42, 42, None, ends=True)
+        await verified(42, 42, None, ends=True)
 
 
-def asked(*states: State, timeout: float = 5, body: Any = None) -> dict[str, str]:
+async def asked(*states: State, timeout: float = 5, body: Any = None) -> dict[str, str]:
     """What a node program answers that is in one of these states after another."""
 
-    async def ask() -> dict[str, str]:
-        left = list(states)
+    left = list(states)
 
-        async def status(request: web.Request) -> web.Response:
-            state = left.pop(0) if len(left) > 1 else left[0]
-            one = NodeStatus("node1", 1, state=state, tm_key="key1" if state == "running" else None)
-            return web.json_response([one.to_json()] if body is None else body)
+    async def status(request: web.Request) -> web.Response:
+        state = left.pop(0) if len(left) > 1 else left[0]
+        one = NodeStatus("node1", 1, state=state, tm_key="key1" if state == "running" else None)
+        return web.json_response([one.to_json()] if body is None else body)
 
-        application = web.Application()
-        application.router.add_get("/status", status)
-        runner = web.AppRunner(application)
-        await runner.setup()
-        site = web.TCPSite(runner, "127.0.0.1", 0)
-        await site.start()
-        host, port = runner.addresses[0][:2]
-        try:
-            return await ask_tm_keys({"node1": f"http://{host}:{port}/"}, timeout=timeout)
-        finally:
-            await runner.cleanup()
-
-    return asyncio.run(ask())
+    application = web.Application()
+    application.router.add_get("/status", status)
+    runner = web.AppRunner(application)
+    await runner.setup()
+    site = web.TCPSite(runner, "127.0.0.1", 0)
+    await site.start()
+    host, port = runner.addresses[0][:2]
+    try:
+        return await ask_tm_keys({"node1": f"http://{host}:{port}/"}, timeout=timeout)
+    finally:
+        await runner.cleanup()
 
 
-def test_a_node_program_gives_its_managers_key_once_its_client_is_up(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_node_program_gives_its_managers_key_once_its_client_is_up(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(verify, "_RETRY_DELAY", 0.001)
-    assert asked("starting", "starting", "running") == {"node1": "key1"}
-    assert asked("waiting") == {}  # it has no transaction manager
+    assert await asked("starting", "starting", "running") == {"node1": "key1"}
+    assert await asked("waiting") == {}  # it has no transaction manager
 
 
 @pytest.mark.parametrize("body", [None, [], {}, [1], "x"])
-def test_a_node_program_that_does_not_answer_is_an_error(body: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_node_program_that_does_not_answer_is_an_error(body: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(verify, "_RETRY_DELAY", 0.001)
     with pytest.raises(RpcError, match="does not report its node's state"):
-        asked("starting", timeout=0.05, body=body)
+        await asked("starting", timeout=0.05, body=body)

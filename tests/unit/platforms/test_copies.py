@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import os
 import sys
 from pathlib import Path
@@ -41,30 +40,30 @@ def test_what_leads_out_of_the_directory_is_refused(node: Path, tmp_path: Path) 
     assert sorted(entry.name for entry in tmp_path.iterdir()) == ["node1", "secret"]
 
 
-def copied_by(script: str, to: Path) -> None:
-    asyncio.run(copy_through([sys.executable, "-c", script], to, what="node1: file"))
+async def copied_by(script: str, to: Path) -> None:
+    await copy_through([sys.executable, "-c", script], to, what="node1: file")
 
 
-def test_what_a_command_writes_is_taken_when_it_is_whole(tmp_path: Path) -> None:
+async def test_what_a_command_writes_is_taken_when_it_is_whole(tmp_path: Path) -> None:
     to = tmp_path / "copy"
-    copied_by(r"import os; os.write(1, b'6\n'); os.write(1, b'a\n\x00b\n\n')", to)
+    await copied_by(r"import os; os.write(1, b'6\n'); os.write(1, b'a\n\x00b\n\n')", to)
     assert to.read_bytes() == b"a\n\x00b\n\n"
     to.unlink()
     with pytest.raises(NodeError, match="cut off after 3 of 6 bytes"):
-        copied_by(r"import os; os.write(1, b'6\nabc')", to)
+        await copied_by(r"import os; os.write(1, b'6\nabc')", to)
     with pytest.raises(NodeError, match="cannot be copied: gone"):
-        copied_by(
+        await copied_by(
             "import sys; print(6); sys.stdout.write('abcdef'); sys.exit('gone\\ncommand terminated with exit code 1')",
             to,
         )
     with pytest.raises(NodeError, match="no reason given"):
-        copied_by("", to)
+        await copied_by("", to)
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_command_that_is_missing_is_named(tmp_path: Path) -> None:
+async def test_a_command_that_is_missing_is_named(tmp_path: Path) -> None:
     with pytest.raises(RuntimeUnavailableError, match="no-such-program is not on PATH"):
-        asyncio.run(copy_through(["no-such-program"], tmp_path / "copy", what="node1: file"))
+        await copy_through(["no-such-program"], tmp_path / "copy", what="node1: file")
 
 
 def test_the_file_is_named_to_the_shell_and_not_written_into_its_script() -> None:

@@ -143,55 +143,52 @@ class Nodes:
 
 @pytest.mark.skipif(shutil.which("haproxy") is None, reason="no haproxy on PATH: apt-get install haproxy")
 @pytest.mark.parametrize("observers", [0, 1])
-def test_a_client_stays_with_its_node_until_that_is_gone(tmp_path: Path, observers: int) -> None:
+async def test_a_client_stays_with_its_node_until_that_is_gone(tmp_path: Path, observers: int) -> None:
     (port,) = free_ports(1)
     spec = spec_of(3, observers, gateway=True)
     path, log = tmp_path / "haproxy.cfg", Log()
 
-    async def play() -> None:
-        async with Nodes(3 + observers) as nodes, ClientSession() as session:
-            health = f'"${{{HEALTH_PORT_VARIABLE}}}"'
-            bind = Endpoint("127.0.0.1", port)
-            path.write_bytes(gateway_config(spec, bind, nodes.places, health_port=health, in_container=False))
-            gateway = Gateway(path, tmp_path, nodes.health, log)
+    async with Nodes(3 + observers) as nodes, ClientSession() as session:
+        health = f'"${{{HEALTH_PORT_VARIABLE}}}"'
+        bind = Endpoint("127.0.0.1", port)
+        path.write_bytes(gateway_config(spec, bind, nodes.places, health_port=health, in_container=False))
+        gateway = Gateway(path, tmp_path, nodes.health, log)
 
-            async def led_to(program: str = "") -> str:
-                async with session.post(f"http://127.0.0.1:{port}/{program}") as answer:
-                    return await answer.text()
+        async def led_to(program: str = "") -> str:
+            async with session.post(f"http://127.0.0.1:{port}/{program}") as answer:
+                return await answer.text()
 
-            async def is_up() -> bool:
-                with contextlib.suppress(ClientError):
-                    return "node" in await led_to()
-                return False
+        async def is_up() -> bool:
+            with contextlib.suppress(ClientError):
+                return "node" in await led_to()
+            return False
 
-            async def leads_to(*texts: str) -> None:
-                async with asyncio.timeout(30):
-                    while not re.search("|".join(texts), await led_to()):  # noqa: ASYNC110
-                        await asyncio.sleep(0.05)
+        async def leads_to(*texts: str) -> None:
+            async with asyncio.timeout(30):
+                while not re.search("|".join(texts), await led_to()):  # noqa: ASYNC110
+                    await asyncio.sleep(0.05)
 
-            try:
-                async with asyncio.timeout(30):
-                    while not await is_up():  # noqa: ASYNC110
-                        await asyncio.sleep(0.01)
-                first = await led_to()
-                assert {await led_to() for _ in range(5)} == {first}
-                others = {await led_to(program) for program in ("a", "b", "c", "a")}
-                assert others == ({"node4"} if observers else {"node1", "node2", "node3"})
-                assert "the gateway has no private URLs" in await led_to("private/node2")
-                async with session.ws_connect(f"http://127.0.0.1:{port}") as socket:
-                    assert await socket.receive_str() == first
-                nodes.ready[first] = False
-                await nodes.stop(first)
-                second = await led_to()  # no request fails, though nobody has looked yet whether it is ready
-                assert second in {"node1", "node2", "node3"} - {first}, "\n".join(log.lines)
-                nodes.ready[second] = False
-                await leads_to(*{"node1", "node2", "node3"} - {first, second})
-                nodes.ready = dict.fromkeys(nodes.ready, False)
-                await leads_to('"message":"no node is ready"')
-            finally:
-                await gateway.close()
-
-    asyncio.run(play())
+        try:
+            async with asyncio.timeout(30):
+                while not await is_up():  # noqa: ASYNC110
+                    await asyncio.sleep(0.01)
+            first = await led_to()
+            assert {await led_to() for _ in range(5)} == {first}
+            others = {await led_to(program) for program in ("a", "b", "c", "a")}
+            assert others == ({"node4"} if observers else {"node1", "node2", "node3"})
+            assert "the gateway has no private URLs" in await led_to("private/node2")
+            async with session.ws_connect(f"http://127.0.0.1:{port}") as socket:
+                assert await socket.receive_str() == first
+            nodes.ready[first] = False
+            await nodes.stop(first)
+            second = await led_to()  # no request fails, though nobody has looked yet whether it is ready
+            assert second in {"node1", "node2", "node3"} - {first}, "\n".join(log.lines)
+            nodes.ready[second] = False
+            await leads_to(*{"node1", "node2", "node3"} - {first, second})
+            nodes.ready = dict.fromkeys(nodes.ready, False)
+            await leads_to('"message":"no node is ready"')
+        finally:
+            await gateway.close()
 
 
 def test_its_container_is_confined_and_made_anew_when_nodes_come() -> None:
@@ -250,7 +247,7 @@ class _Installer:
     def install(self, *_: Any, **__: Any) -> None: ...
 
 
-def test_it_runs_beside_the_nodes_and_is_started_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_it_runs_beside_the_nodes_and_is_started_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A small program stands for it."""
     program = tmp_path / "haproxy"
     program.write_text(
@@ -261,24 +258,21 @@ def test_it_runs_beside_the_nodes_and_is_started_again(tmp_path: Path, monkeypat
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     log = Log()
 
-    async def play() -> None:
-        gateway = Gateway(tmp_path / "haproxy.cfg", tmp_path, 4711, log)
-        try:
-            await until(lambda: log.lines == [f"-W -db -f {tmp_path}/haproxy.cfg 4711"])
-            gateway.reload()
-            await until(lambda: "reloaded" in log.lines)
-        finally:
-            await gateway.close()
-
-    asyncio.run(play())
+    gateway = Gateway(tmp_path / "haproxy.cfg", tmp_path, 4711, log)
+    try:
+        await until(lambda: log.lines == [f"-W -db -f {tmp_path}/haproxy.cfg 4711"])
+        gateway.reload()
+        await until(lambda: "reloaded" in log.lines)
+    finally:
+        await gateway.close()
 
 
-def test_one_that_does_not_answer_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_one_that_does_not_answer_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(waiting, "_TIMEOUT", 0.0)
-    asyncio.run(waiting.wait_for_gateway(spec_of()))  # there is none
+    await waiting.wait_for_gateway(spec_of())  # there is none
     spec = spec_of(gateway=True, ports={"gateway": free_ports(1)[0]})
     with pytest.raises(NodeError, match="the nodes run, but their gateway does not answer"):
-        asyncio.run(waiting.wait_for_gateway(spec))
+        await waiting.wait_for_gateway(spec)
 
 
 def test_people_and_tools_are_told_of_it(

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import re
 import shutil
@@ -43,20 +42,17 @@ BFT_FIGURES = {
 }
 
 
-def running(tmp_path: Path) -> NodeStatus:
+async def running(tmp_path: Path) -> NodeStatus:
     """A node whose client has just seen its 200th block."""
     record = record_of(network := planned(spec_of(4)), network.node(1))
     status = NodeStatus("node1")
     status.describe(record)
 
-    async def see() -> None:
-        state = RunningState(status, lambda state, error: None)
-        state.begin(record)
-        for number in (199, 200, 201):
-            state.on_head(number, f"0x{number:064x}".replace("0x00", "0xab"))
-        state._restart_stall_timer(record)
-
-    asyncio.run(see())
+    state = RunningState(status, lambda state, error: None)
+    state.begin(record)
+    for number in (199, 200, 201):
+        state.on_head(number, f"0x{number:064x}".replace("0x00", "0xab"))
+    state._restart_stall_timer(record)
     status.figures = dict(BFT_FIGURES)
     return status
 
@@ -69,9 +65,9 @@ def told(status: NodeStatus, **more: Any) -> dict[str, tuple[float, dict[str, st
     return {sample.name: (sample.value, sample.labels) for family in families for sample in family.samples}
 
 
-def test_a_node_tells_what_the_alerts_need(tmp_path: Path) -> None:
+async def test_a_node_tells_what_the_alerts_need(tmp_path: Path) -> None:
     ca = authority(tmp_path / "ca") / "ca.pem"
-    status = running(tmp_path)
+    status = await running(tmp_path)
     metrics = told(status, directories=lambda: {"node1": tmp_path}, certificate=ca)
     assert metrics["quorumkit_block_number"][0] == 201
     assert metrics["quorumkit_checkpoint_number"][0] == 200
@@ -88,9 +84,9 @@ def test_a_node_tells_what_the_alerts_need(tmp_path: Path) -> None:
     assert 86_000 < metrics["quorumkit_certificate_expiry_timestamp_seconds"][0] - time.time() < 2 * 86_400 + 60
 
 
-def test_alerts_and_dashboard_name_only_what_there_is(tmp_path: Path) -> None:
+async def test_alerts_and_dashboard_name_only_what_there_is(tmp_path: Path) -> None:
     ca = authority(tmp_path / "ca") / "ca.pem"
-    there = set(told(running(tmp_path), directories=lambda: {"node1": tmp_path}, certificate=ca))
+    there = set(told(await running(tmp_path), directories=lambda: {"node1": tmp_path}, certificate=ca))
     there |= {"quorumkit_process_cpu_seconds_total"}
     for text in (shared_file("rules.yaml").decode(), shared_file("dashboard.json").decode()):
         expressions = re.sub(r"\w+\.md|\"(uid|tags|name)\": .*", "", text)

@@ -156,39 +156,39 @@ def apart(tmp_path: Path) -> tuple[NetworkDirectory, NetworkSpec]:
     return directory, spec_of(3, identities="exchanged")
 
 
-def test_one_program_is_asked_for_all_nodes(generated: NetworkDirectory, programs: list[Program]) -> None:
+async def test_one_program_is_asked_for_all_nodes(generated: NetworkDirectory, programs: list[Program]) -> None:
     network = OpenNetwork(generated, generated.read_spec())
     nodes = network.platform
-    assert {status.state for status in asyncio.run(network.status())} == {"stopped"}
-    assert [status.role for status in asyncio.run(network.look())] == ["validator"] * 3 + ["observer"]
-    assert asyncio.run(nodes.start(None, silent)) is True
+    assert {status.state for status in await network.status()} == {"stopped"}
+    assert [status.role for status in await network.look()] == ["validator"] * 3 + ["observer"]
+    assert await nodes.start(None, silent) is True
     (program,) = programs
     program.carried.remove("node4")
-    states = [status.state for status in asyncio.run(network.status())]
+    states = [status.state for status in await network.status()]
     assert states == ["running"] * 3 + ["stopped"]
-    asyncio.run(nodes.stop(["node2", "node3"], silent))
+    await nodes.stop(["node2", "node3"], silent)
     assert program.calls[-1] == ("node_stop", ["node2", "node3"])
 
 
-def test_a_program_that_runs_takes_new_nodes_in_and_refuses_a_smaller_spec(
+async def test_a_program_that_runs_takes_new_nodes_in_and_refuses_a_smaller_spec(
     generated: NetworkDirectory, programs: list[Program]
 ) -> None:
     nodes = open_platform(generated, generated.read_spec())
     (program,) = programs
     program.runs = True
     program.carried = ["node1", "node2", "node3"]
-    assert asyncio.run(nodes.start(None, silent)) is False
+    assert await nodes.start(None, silent) is False
     reload, carry, start = program.calls[1:]
     assert reload == ("node_reload", ["node1", "node2", "node3"])
     assert carry == ("node_carry", [str(generated.node("node4").absolute())])
     assert start == ("node_start", ["node1", "node2", "node3", "node4"])
     program.carried = [f"node{number}" for number in range(1, 6)]
     with pytest.raises(NodeError, match=r"5 nodes .* 4"):
-        asyncio.run(nodes.start(None, silent))
+        await nodes.start(None, silent)
 
 
 @pytest.mark.parametrize("exchanged", [False, True])
-def test_interrupted_while_programs_start_they_are_ended(
+async def test_interrupted_while_programs_start_they_are_ended(
     exchanged: bool, tmp_path: Path, programs: list[Program]
 ) -> None:
     """The thread that starts one goes on when its command is interrupted, and must not outlive it unseen."""
@@ -197,22 +197,19 @@ def test_interrupted_while_programs_start_they_are_ended(
     generate(directory, spec, fixed_addresses, silent)
     nodes = open_platform(directory, spec)
 
-    async def run() -> None:
-        starting = asyncio.create_task(nodes.start(None, silent))
-        loop = asyncio.get_running_loop()
+    starting = asyncio.create_task(nodes.start(None, silent))
+    loop = asyncio.get_running_loop()
 
-        def interrupt() -> None:
-            loop.call_soon_threadsafe(starting.cancel)
+    def interrupt() -> None:
+        loop.call_soon_threadsafe(starting.cancel)
 
-        programs[0].on_spawn = interrupt
-        with pytest.raises(asyncio.CancelledError):
-            await starting
-
-    asyncio.run(run())
+    programs[0].on_spawn = interrupt
+    with pytest.raises(asyncio.CancelledError):
+        await starting
     assert programs[0].spawned and not any(program.runs for program in programs)
 
 
-def test_watching_tells_each_change_and_that_the_program_ended(
+async def test_watching_tells_each_change_and_that_the_program_ended(
     generated: NetworkDirectory, programs: list[Program]
 ) -> None:
     network = OpenNetwork(generated, generated.read_spec())
@@ -227,35 +224,35 @@ def test_watching_tells_each_change_and_that_the_program_ended(
                 seen.append([error.message, str(error.hint)])
         return seen
 
-    ((said, hint),) = asyncio.run(watch())
+    ((said, hint),) = await watch()
     assert said.endswith("not running") and "quorumkit up" in hint
     (program,) = programs
     program.runs = True
     program.carried = ["node1", "node2", "node3"]  # the spec has had node4 since
     program.reports = [program.status()]
-    *_, (said, hint) = asyncio.run(watch())
+    *_, (said, hint) = await watch()
     assert said.endswith("have stopped") and "supervisor.log" in hint
 
 
-def test_each_node_of_its_own_is_asked_by_its_own_program(
+async def test_each_node_of_its_own_is_asked_by_its_own_program(
     apart: tuple[NetworkDirectory, NetworkSpec], programs: list[Program]
 ) -> None:
     network = OpenNetwork(*apart)
     nodes = network.platform
     assert [program.names for program in programs] == [["node1"], ["node2"], ["node3"], ["node4"]]
     programs[1].runs = True
-    assert [status.state for status in asyncio.run(network.look())] == ["stopped", "running", "stopped"]
-    assert asyncio.run(network.call("node2", "node_replace", "node1")) is None
+    assert [status.state for status in await network.look()] == ["stopped", "running", "stopped"]
+    assert await network.call("node2", "node_replace", "node1") is None
     assert list(programs[1].calls[-1]) == ["node_replace", "node1"]
     with pytest.raises(NotRunningError):
-        asyncio.run(network.call("node1", "node_status"))
-    asyncio.run(nodes.restart(["node2"]))
+        await network.call("node1", "node_status")
+    await nodes.restart(["node2"])
     assert list(programs[1].calls[-1]) == ["node_restart", ["node2"]]
-    assert asyncio.run(nodes.stop(None, silent)) is True
-    assert asyncio.run(nodes.stop(None, silent)) is False
+    assert await nodes.stop(None, silent) is True
+    assert await nodes.stop(None, silent) is False
 
 
-def test_a_method_that_a_running_release_0_1_0_lacks_is_answered_with_the_way_out(
+async def test_a_method_that_a_running_release_0_1_0_lacks_is_answered_with_the_way_out(
     generated: NetworkDirectory, programs: list[Program], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     network = OpenNetwork(generated, generated.read_spec())
@@ -267,11 +264,11 @@ def test_a_method_that_a_running_release_0_1_0_lacks_is_answered_with_the_way_ou
 
     monkeypatch.setattr(program, "call", refuse)
     with pytest.raises(RpcError, match=r"node1: node_fault: .* 0\.1\.0") as caught:
-        asyncio.run(network.call("node1", "node_fault", "node1", {}))
+        await network.call("node1", "node_fault", "node1", {})
     assert "quorumkit down, then quorumkit up" in str(caught.value.hint)
 
 
-def test_a_container_of_release_0_1_0_is_named_as_too_old(
+async def test_a_container_of_release_0_1_0_is_named_as_too_old(
     generated: NetworkDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its command line has no `node call`."""
@@ -282,19 +279,19 @@ def test_a_container_of_release_0_1_0_is_named_as_too_old(
     monkeypatch.setattr(platform, "route", lambda _: Route())
     monkeypatch.setattr(platform, "command", lambda *_: Command(["echo", answer], generated.path), raising=False)
     with pytest.raises(RpcError, match=r"node1: the node's image is older .* node_validators") as caught:
-        asyncio.run(call_program(platform, "node1", "node_validators", "node1"))
+        await call_program(platform, "node1", "node_validators", "node1")
     assert "image build" in str(caught.value.hint)
 
 
-def test_what_agrees_is_started_with_what_it_needs_and_what_the_spec_has_no_more_is_ended(
+async def test_what_agrees_is_started_with_what_it_needs_and_what_the_spec_has_no_more_is_ended(
     apart: tuple[NetworkDirectory, NetworkSpec], programs: list[Program]
 ) -> None:
     directory, _ = apart
     platform = open_platform(*apart)
     programs[3].runs = True
-    assert asyncio.run(platform.check()).running
+    assert (await platform.check()).running
     platform.write_files(None)
-    asyncio.run(platform.start(None, silent))
+    await platform.start(None, silent)
     assert [program.runs for program in programs] == [True, True, True, False]
     secret = directory.path / "join-secret"
     assert secret.stat().st_mode & 0o777 == 0o600
@@ -306,33 +303,30 @@ def test_what_agrees_is_started_with_what_it_needs_and_what_the_spec_has_no_more
     assert words[words.index("--exchange-bind") + 1] == peers[1] and len(set(peers)) == 3
 
 
-def test_interrupted_while_nodes_start_what_ran_before_runs_on(
+async def test_interrupted_while_nodes_start_what_ran_before_runs_on(
     apart: tuple[NetworkDirectory, NetworkSpec], programs: list[Program]
 ) -> None:
     nodes = open_platform(*apart)
     programs[0].runs = True
 
-    async def run() -> None:
-        starting = asyncio.create_task(nodes.start(None, silent))
-        programs[0].on_call = starting.cancel
-        with pytest.raises(asyncio.CancelledError):
-            await starting
-
-    asyncio.run(run())
+    starting = asyncio.create_task(nodes.start(None, silent))
+    programs[0].on_call = starting.cancel
+    with pytest.raises(asyncio.CancelledError):
+        await starting
     assert programs[0].runs
 
 
-def test_a_program_that_ended_is_told_in_its_own_words(
+async def test_a_program_that_ended_is_told_in_its_own_words(
     apart: tuple[NetworkDirectory, NetworkSpec], programs: list[Program]
 ) -> None:
     network = OpenNetwork(*apart)
-    asyncio.run(network.platform.start(None, silent))
-    assert {status.state for status in asyncio.run(network.look())} == {"running"}
+    await network.platform.start(None, silent)
+    assert {status.state for status in await network.look()} == {"running"}
     programs[2].runs = False
     programs[2].log_path.write_text("starting\nerror: no space left on the disk\nbye\n")
-    status = asyncio.run(network.look())[2]
+    status = (await network.look())[2]
     assert status.state == "failed" and str(status.error).endswith(": no space left on the disk")
-    assert {status.state for status in asyncio.run(OpenNetwork(*apart).look())} == {"running", "stopped"}
+    assert {status.state for status in await OpenNetwork(*apart).look()} == {"running", "stopped"}
 
 
 class Known(FakeInstaller):
@@ -344,7 +338,7 @@ class Known(FakeInstaller):
         return Binary(override or Path(f"/cache/{version}"), version, f"digest of {override or version}")
 
 
-def test_a_node_is_started_anew_with_another_build(
+async def test_a_node_is_started_anew_with_another_build(
     generated: NetworkDirectory, programs: list[Program], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(processes, "installer_of", lambda *_: Known())
@@ -352,23 +346,23 @@ def test_a_node_is_started_anew_with_another_build(
     nodes = network.platform
     programs[0].runs = True
     with pytest.raises(NotRunningError, match="from an earlier Quorumkit"):
-        asyncio.run(network.builds())
+        await network.builds()
     old = ClientBuild("1.13.14", "../../old", digest="old")
     monkeypatch.setattr(programs[0], "status", partial(programs[0].status, build=old))
-    assert asyncio.run(network.builds())["node1"] == old
+    assert (await network.builds())["node1"] == old
     assert nodes.install(None).digest == "digest of 1.13.15"
     for build in (old, nodes.install(None)):
-        asyncio.run(nodes.restart(["node1"], build))
+        await nodes.restart(["node1"], build)
         assert programs[0].calls[-1] == ("node_restart", ["node1"])
         engine = read_record(generated.node("node1")).engine
         assert (engine.version, engine.binary) == (build.version, build.binary)
     assert '"binary"' not in (generated.node("node1") / "node.json").read_text()
     programs[0].spawned = ["--engine-binary", "other"]
     with pytest.raises(NodeError, match="for this start only"):
-        asyncio.run(network.builds())
+        await network.builds()
 
 
-def test_a_node_of_its_own_gets_another_build_from_its_program(
+async def test_a_node_of_its_own_gets_another_build_from_its_program(
     apart: tuple[NetworkDirectory, NetworkSpec], programs: list[Program], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(processes, "installer_of", lambda *_: Known())
@@ -376,31 +370,31 @@ def test_a_node_of_its_own_gets_another_build_from_its_program(
     nodes = network.platform
     programs[1].runs = True
     for build, path in ((nodes.install(None), "/cache/1.13.15"), (ClientBuild("1.13.14", "/old"), "/old")):
-        asyncio.run(nodes.restart(["node2"], build))
+        await nodes.restart(["node2"], build)
         assert programs[1].spawned[-2:] == ["--engine-binary", path]
     for binary, named in (("/old", "/old"), (str(cache_directory() / "engines/geth"), None)):
         ran = partial(programs[1].status, build=ClientBuild("1.13.14", binary))
         with monkeypatch.context() as patched:
             patched.setattr(programs[1], "status", ran)
-            assert asyncio.run(network.builds())["node2"].binary == named
+            assert (await network.builds())["node2"].binary == named
     directory, spec = apart
     theirs = changed_spec(spec, {"engine.binary": "/theirs"})
     assert open_platform(directory, theirs).install(None).binary == "/theirs"
 
 
-def test_a_node_whose_peers_know_it_by_another_key_lost_its_disk(
+async def test_a_node_whose_peers_know_it_by_another_key_lost_its_disk(
     apart: tuple[NetworkDirectory, NetworkSpec], programs: list[Program]
 ) -> None:
     directory, spec = apart
     host, network = open_platform(*apart), planned(spec)
-    assert asyncio.run(host.check()).lost == []  # they have yet to agree
+    assert (await host.check()).lost == []  # they have yet to agree
     for node in network.nodes[:2]:
         (directory.node(node.name) / RECORD_NAME).write_text(record_of(network, node).model_dump_json())
-    assert asyncio.run(host.check()).lost == ["node3"]
+    assert (await host.check()).lost == ["node3"]
     write_secrets(directory.node("node3"), generate_secrets())
-    assert asyncio.run(host.check()).lost == ["node3"]  # with the keys that it made since
+    assert (await host.check()).lost == ["node3"]  # with the keys that it made since
     own = load_identity(directory.node("node3"))
     network = replace(network, nodes=(*network.nodes[:2], replace(network.nodes[2], identity=own)))
     for node in network.nodes[:2]:
         (directory.node(node.name) / RECORD_NAME).write_text(record_of(network, node).model_dump_json())
-    assert asyncio.run(host.check()).lost == []  # its record alone is gone
+    assert (await host.check()).lost == []  # its record alone is gone

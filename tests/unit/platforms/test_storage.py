@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import io
 import os
 import re
@@ -52,8 +51,8 @@ def node(tmp_path: Path) -> Path:
     return place
 
 
-def put(inside: Inside, node: Path) -> None:
-    asyncio.run(copy_to_storage(inside, node, name="node1", volume="its volume"))
+async def put(inside: Inside, node: Path) -> None:
+    await copy_to_storage(inside, node, name="node1", volume="its volume")
 
 
 def read(
@@ -67,8 +66,8 @@ def read(
     return {entry.name: (entry.private, entry.content()) for entry in entries(stream)}
 
 
-def test_what_is_put_on_a_volume_is_read_from_it(inside: Inside, node: Path, volume: Path) -> None:
-    put(inside, node)
+async def test_what_is_put_on_a_volume_is_read_from_it(inside: Inside, node: Path, volume: Path) -> None:
+    await put(inside, node)
     (volume / "lost+found").mkdir()
     found = read(VolumeFiles(inside, "node1"))
     assert found == read(Tree(node, follows_links=False), lambda path: path.parts[0] != ".state")
@@ -78,8 +77,8 @@ def test_what_is_put_on_a_volume_is_read_from_it(inside: Inside, node: Path, vol
     assert read(VolumeFiles(inside, "node1"), lambda path: False) == {}
 
 
-def test_a_file_that_goes_once_it_was_listed_is_left_out(inside: Inside, node: Path, volume: Path) -> None:
-    put(inside, node)
+async def test_a_file_that_goes_once_it_was_listed_is_left_out(inside: Inside, node: Path, volume: Path) -> None:
+    await put(inside, node)
 
     def wanted(path: PurePosixPath) -> bool:
         (volume / "password").unlink(missing_ok=True)
@@ -89,31 +88,31 @@ def test_a_file_that_goes_once_it_was_listed_is_left_out(inside: Inside, node: P
     assert "nodes/node1/password" not in read(VolumeFiles(inside, "node1"))
 
 
-def test_a_node_that_is_there_is_not_written_over(inside: Inside, node: Path, volume: Path) -> None:
-    put(inside, node)
+async def test_a_node_that_is_there_is_not_written_over(inside: Inside, node: Path, volume: Path) -> None:
+    await put(inside, node)
     (volume / "data/large").write_text("it has gone on")
-    put(inside, node)
+    await put(inside, node)
     assert (volume / "data/large").read_text() == "it has gone on"
     (volume / KEY).write_text("another")
     with pytest.raises(NodeError, match="its volume already has another node"):
-        put(inside, node)
+        await put(inside, node)
 
 
-def test_what_was_cut_off_is_no_node_and_is_done_again(inside: Inside, node: Path, volume: Path) -> None:
+async def test_what_was_cut_off_is_no_node_and_is_done_again(inside: Inside, node: Path, volume: Path) -> None:
     def cut(command: Sequence[str]) -> list[str]:
         return ["sh", "-c", 'head -c 2000000 | "$@"', "sh", *inside(command)]
 
     with pytest.raises(NodeError, match="node1: its files cannot be copied"):
-        put(cut, node)
+        await put(cut, node)
     assert (volume / "data").exists()
     assert not (volume / KEY).exists()
-    put(inside, node)
+    await put(inside, node)
     assert (volume / "data/large").read_bytes() == (node / "data/large").read_bytes()
     assert [path.name for path in volume.rglob("*.partial")] == []
 
 
-def test_links_and_what_fails_are_told(inside: Inside, node: Path, volume: Path) -> None:
-    put(inside, node)
+async def test_links_and_what_fails_are_told(inside: Inside, node: Path, volume: Path) -> None:
+    await put(inside, node)
     (volume / "link").symlink_to("/etc/passwd")
     with pytest.raises(NodeError, match="'link' is not a regular file"):
         read(VolumeFiles(inside, "node1"))

@@ -23,7 +23,7 @@ def status(name: str, block: int = 0) -> NodeStatus:
     return NodeStatus(name, block=block)
 
 
-def test_polling_tells_changes_alone_and_ends_with_what_the_check_raises() -> None:
+async def test_polling_tells_changes_alone_and_ends_with_what_the_check_raises() -> None:
     blocks = iter([1, 1, 1, 2, 2, 3])
 
     async def look() -> list[NodeStatus]:
@@ -35,13 +35,10 @@ def test_polling_tells_changes_alone_and_ends_with_what_the_check_raises() -> No
 
     seen: list[int | None] = []
 
-    async def run() -> None:
+    with pytest.raises(NotRunningError):
         async with asyncio.timeout(10):
             async for statuses in poll(look, every=0, check=check):
                 seen.append(statuses[0].block)
-
-    with pytest.raises(NotRunningError):
-        asyncio.run(run())
     assert seen == [1, 2]
 
 
@@ -91,11 +88,11 @@ class Platform:
         return dict.fromkeys(("node1", "node2", "node3"), Unit("unknown")) if self.program.runs else {}
 
 
-def watched(monkeypatch: pytest.MonkeyPatch, after: Callable[[Program, int], None]) -> list[str]:
+async def watched(monkeypatch: pytest.MonkeyPatch, after: Callable[[Program, int], None]) -> list[str]:
     """The states that are seen until the network has stopped; `after` each of them something happens."""
     seen: list[str] = []
 
-    async def watch() -> None:
+    with pytest.raises(NotRunningError):
         program = Program()
         monkeypatch.setattr(IpcRpc, "connect", program.connect)
         monkeypatch.setattr(nodes, "RECONNECT", 0.001)
@@ -107,22 +104,19 @@ def watched(monkeypatch: pytest.MonkeyPatch, after: Callable[[Program, int], Non
                 seen.append("/".join(dict.fromkeys(status.state for status in statuses)))
                 after(program, len(seen))
                 program.reports.set()
-
-    with pytest.raises(NotRunningError):
-        asyncio.run(watch())
     return seen
 
 
-def test_each_change_is_told_until_the_network_has_stopped(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_each_change_is_told_until_the_network_has_stopped(monkeypatch: pytest.MonkeyPatch) -> None:
     def go_on(program: Program, count: int) -> None:
         program.state = "stalled"
         if count == 2:
             program.runs = program.answers = False
 
-    assert watched(monkeypatch, go_on) == ["running", "stalled"]
+    assert await watched(monkeypatch, go_on) == ["running", "stalled"]
 
 
-def test_a_program_that_is_too_busy_to_answer_has_not_ended(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_program_that_is_too_busy_to_answer_has_not_ended(monkeypatch: pytest.MonkeyPatch) -> None:
     """On a machine with much to do `up` said so of one that was starting."""
 
     def go_on(program: Program, count: int) -> None:
@@ -135,4 +129,4 @@ def test_a_program_that_is_too_busy_to_answer_has_not_ended(monkeypatch: pytest.
     def answer_again(program: Program) -> None:
         program.state, program.answers = "stalled", True
 
-    assert watched(monkeypatch, go_on) == ["running", "stalled"]
+    assert await watched(monkeypatch, go_on) == ["running", "stalled"]

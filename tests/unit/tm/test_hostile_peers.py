@@ -121,12 +121,12 @@ async def try_everything(content: bytes) -> list[str | None]:
 
 
 @pytest.mark.parametrize("case", RAW)
-def test_raw_answers(case: str, caplog: pytest.LogCaptureFixture) -> None:
-    asyncio.run(try_everything(RAW[case]))
+async def test_raw_answers(case: str, caplog: pytest.LogCaptureFixture) -> None:
+    await try_everything(RAW[case])
     assert not caplog.records
 
 
-def test_mangled_answers(caplog: pytest.LogCaptureFixture) -> None:
+async def test_mangled_answers(caplog: pytest.LogCaptureFixture) -> None:
     chance = random.Random(11)
     whole = [
         http(body=encode_party_info(PartyInfo("http://a:1/", ((THEIRS.public, "http://a:1/"),), ("http://a:1/",)))),
@@ -137,7 +137,7 @@ def test_mangled_answers(caplog: pytest.LogCaptureFixture) -> None:
         mangled = bytearray(chance.choice(whole))
         for _ in range(chance.randint(1, 6)):
             mangled[chance.randrange(len(mangled))] = chance.choice([0, 10, 13, 32, 58, 127, 128, 255])
-        asyncio.run(try_everything(bytes(mangled)))
+        await try_everything(bytes(mangled))
     assert not caplog.records
 
 
@@ -149,7 +149,7 @@ def test_mangled_answers(caplog: pytest.LogCaptureFixture) -> None:
     ],
     ids=["headers", "interim answers", "one line", "a body"],
 )
-def test_answers_without_end(drop: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_answers_without_end(drop: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(peers, "_EXCHANGE_TIMEOUT", 0.5)
 
     async def flood(_: str, writer: asyncio.StreamWriter) -> None:
@@ -158,33 +158,27 @@ def test_answers_without_end(drop: bytes, monkeypatch: pytest.MonkeyPatch) -> No
             writer.write(drop)
             await writer.drain()
 
-    async def run() -> None:
-        async with peer_that(flood) as (client, peer):
-            assert await outcome(client.ask(peer)) is not None
-
-    asyncio.run(run())
+    async with peer_that(flood) as (client, peer):
+        assert await outcome(client.ask(peer)) is not None
 
 
-def test_a_redirect_is_not_followed() -> None:
+async def test_a_redirect_is_not_followed() -> None:
     reached = []
 
-    async def run() -> None:
-        async def inner(_: str, writer: asyncio.StreamWriter) -> None:
-            reached.append(writer)
+    async def inner(_: str, writer: asyncio.StreamWriter) -> None:
+        reached.append(writer)
 
-        async with peer_that(inner) as (_, elsewhere):
+    async with peer_that(inner) as (_, elsewhere):
 
-            async def send(_: str, writer: asyncio.StreamWriter) -> None:
-                writer.write(http(b"307 x", b"Location: %spartyinfo\r\n" % elsewhere.url.encode()))
+        async def send(_: str, writer: asyncio.StreamWriter) -> None:
+            writer.write(http(b"307 x", b"Location: %spartyinfo\r\n" % elsewhere.url.encode()))
 
-            async with peer_that(send) as (client, peer):
-                assert "307" in str(await outcome(client.ask(peer)))
-
-    asyncio.run(run())
+        async with peer_that(send) as (client, peer):
+            assert "307" in str(await outcome(client.ask(peer)))
     assert not reached
 
 
-def test_a_flood_of_keys_is_a_few_lines_in_the_log(caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_flood_of_keys_is_a_few_lines_in_the_log(caplog: pytest.LogCaptureFixture) -> None:
     """And what it says of others, or of URLs that are none, counts for nothing."""
 
     async def claim(url: str, writer: asyncio.StreamWriter) -> None:
@@ -196,17 +190,14 @@ def test_a_flood_of_keys_is_a_few_lines_in_the_log(caplog: pytest.LogCaptureFixt
             http(body=encode_party_info(PartyInfo("http://10.0.0.1/", (*keys, *odd), ("http://[::1]/",) * 99)))
         )
 
-    async def run() -> None:
-        async with peer_that(claim) as (client, peer):
-            peer.dialect = Dialect.CLASSIC
-            assert await outcome(client.ask(peer)) is None
-            assert peer.keys == {THEIRS.public}
-
-    asyncio.run(run())
+    async with peer_that(claim) as (client, peer):
+        peer.dialect = Dialect.CLASSIC
+        assert await outcome(client.ask(peer)) is None
+        assert peer.keys == {THEIRS.public}
     assert 0 < len(caplog.records) < 10
 
 
-def test_a_surprise_in_the_care_of_one_peer_is_told_and_the_others_are_asked_again(
+async def test_a_surprise_in_the_care_of_one_peer_is_told_and_the_others_are_asked_again(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(peers, "_REFRESH_FIRST", 0.05)
@@ -214,35 +205,32 @@ def test_a_surprise_in_the_care_of_one_peer_is_told_and_the_others_are_asked_aga
     caplog.set_level(logging.INFO)
     calls = []
 
-    async def run() -> None:
-        async def send(_: str, writer: asyncio.StreamWriter) -> None:
-            writer.write(http(headers=b"Connection: close\r\n", body=number(0) * 3))
+    async def send(_: str, writer: asyncio.StreamWriter) -> None:
+        writer.write(http(headers=b"Connection: close\r\n", body=number(0) * 3))
 
-        def answered(peer: Peer) -> None:
-            calls.append(peer)
-            peer.answered = False  # so that it is asked again at once
-            if len(calls) == 3:
-                raise asyncio.CancelledError
-            raise UnicodeEncodeError("ascii", "\udcff", 0, 1, "surprise")
+    def answered(peer: Peer) -> None:
+        calls.append(peer)
+        peer.answered = False  # so that it is asked again at once
+        if len(calls) == 3:
+            raise asyncio.CancelledError
+        raise UnicodeEncodeError("ascii", "\udcff", 0, 1, "surprise")
 
-        async with peer_that(send) as (client, _):
-            with contextlib.suppress(asyncio.CancelledError):
-                async with asyncio.timeout(5):
-                    await client.keep_asking(answered)
-
-    asyncio.run(run())
+    async with peer_that(send) as (client, _):
+        with contextlib.suppress(asyncio.CancelledError):
+            async with asyncio.timeout(5):
+                await client.keep_asking(answered)
     assert len(calls) == 3
     assert any("does not answer" in record.getMessage() for record in caplog.records)
 
 
-def test_a_librarys_surprise_is_a_failure_of_that_peer(
+async def test_a_librarys_surprise_is_a_failure_of_that_peer(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def surprise(*_: object) -> None:
         raise UnicodeEncodeError("ascii", "\udcff\x1b", 0, 1, "surprise")
 
     monkeypatch.setattr(PeerHttp, "_posted", surprise)
-    told = asyncio.run(try_everything(b""))
+    told = await try_everything(b"")
     assert all(each and "cannot be read (UnicodeEncodeError)" in each for each in told)
     assert "UnicodeEncodeError at peers.py:" in caplog.messages[0]
 

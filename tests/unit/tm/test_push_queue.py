@@ -65,64 +65,52 @@ async def send_at_once(sender: Running, party: Running) -> list[bool]:
     ]
 
 
-def test_concurrent_pushes_share_requests(tmp_path: Path, served: list[api.Api]) -> None:
-    async def run() -> None:
-        async with network(tmp_path, 2) as (first, second):
-            await first.send(b"", second)
-            calls = counted(served[1])
-            assert all(await send_at_once(first, second))
-            assert calls["/push"] + calls["/pushmany"] < COUNT / 3
-            assert calls["/pushmany"]
-
-    asyncio.run(run())
+async def test_concurrent_pushes_share_requests(tmp_path: Path, served: list[api.Api]) -> None:
+    async with network(tmp_path, 2) as (first, second):
+        await first.send(b"", second)
+        calls = counted(served[1])
+        assert all(await send_at_once(first, second))
+        assert calls["/push"] + calls["/pushmany"] < COUNT / 3
+        assert calls["/pushmany"]
 
 
-def test_pushes_to_an_earlier_version(tmp_path: Path, served: list[api.Api]) -> None:
-    async def run() -> None:
-        async with network(tmp_path, 2) as (first, second):
-            del served[1]._routes["POST", "/pushmany"]
-            calls = counted(served[1])
-            assert all(await send_at_once(first, second))
-            assert calls["/push"] == COUNT
-
-    asyncio.run(run())
+async def test_pushes_to_an_earlier_version(tmp_path: Path, served: list[api.Api]) -> None:
+    async with network(tmp_path, 2) as (first, second):
+        del served[1]._routes["POST", "/pushmany"]
+        calls = counted(served[1])
+        assert all(await send_at_once(first, second))
+        assert calls["/push"] == COUNT
 
 
-def test_a_refused_payload_fails_alone_and_with_its_reason(
+async def test_a_refused_payload_fails_alone_and_with_its_reason(
     tmp_path: Path, served: list[api.Api], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def run() -> None:
-        async with network(tmp_path, 2) as (first, second):
-            take = second.manager.take
+    async with network(tmp_path, 2) as (first, second):
+        take = second.manager.take
 
-            async def choosy(payload: Any) -> bytes:
-                if second.manager.enclave.open(payload) == b"7":
-                    raise RefusedError("not this one")
-                return await take(payload)
+        async def choosy(payload: Any) -> bytes:
+            if second.manager.enclave.open(payload) == b"7":
+                raise RefusedError("not this one")
+            return await take(payload)
 
-            monkeypatch.setattr(second.manager, "take", choosy)
+        monkeypatch.setattr(second.manager, "take", choosy)
 
-            async def send(number: int) -> tuple[int, Any]:
-                payload = base64.b64encode(b"%d" % number).decode()
-                return await first.call("POST", "/send", {"payload": payload, "to": [second.key]})
+        async def send(number: int) -> tuple[int, Any]:
+            payload = base64.b64encode(b"%d" % number).decode()
+            return await first.call("POST", "/send", {"payload": payload, "to": [second.key]})
 
-            answers = await asyncio.gather(*map(send, range(COUNT)))
-            assert [number for number, (status, _) in enumerate(answers) if status != 200] == [7]
-            assert "refused the payload: 403 not this one" in answers[7][1]
-
-    asyncio.run(run())
+        answers = await asyncio.gather(*map(send, range(COUNT)))
+        assert [number for number, (status, _) in enumerate(answers) if status != 200] == [7]
+        assert "refused the payload: 403 not this one" in answers[7][1]
 
 
-def test_wrong_lists_of_payloads_are_refused(tmp_path: Path) -> None:
-    async def run() -> None:
-        async with network(tmp_path, 1) as (only,), aiohttp.ClientSession() as session:
+async def test_wrong_lists_of_payloads_are_refused(tmp_path: Path) -> None:
+    async with network(tmp_path, 1) as (only,), aiohttp.ClientSession() as session:
 
-            async def push(body: bytes) -> tuple[int, bytes]:
-                async with session.post(only.place.url + "pushmany", data=body) as response:
-                    return response.status, await response.read()
+        async def push(body: bytes) -> tuple[int, bytes]:
+            async with session.post(only.place.url + "pushmany", data=body) as response:
+                return response.status, await response.read()
 
-            assert await push(encode_payloads([b"", b"x", bytes(500)])) == (200, encode_payloads([]))
-            for wrong in (b"", bytes(7), encode_payloads([b""] * 101), encode_payloads([b"x"]) + b"x", b"\xff" * 16):
-                assert (await push(wrong))[0] == 400
-
-    asyncio.run(run())
+        assert await push(encode_payloads([b"", b"x", bytes(500)])) == (200, encode_payloads([]))
+        for wrong in (b"", bytes(7), encode_payloads([b""] * 101), encode_payloads([b"x"]) + b"x", b"\xff" * 16):
+            assert (await push(wrong))[0] == 400

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from pathlib import Path
 from typing import cast
 
@@ -22,26 +21,23 @@ class Resends:
     async def ask_to_resend(self, peer: Peer, key: bytes, enclave: Enclave) -> None: ...
 
 
-def test_all_are_asked_again_and_one_that_is_gone_for_good_is_waited_for_until_it_is_off_the_list(
+async def test_all_are_asked_again_and_one_that_is_gone_for_good_is_waited_for_until_it_is_off_the_list(
     tmp_path: Path,
 ) -> None:
-    async def recovered() -> None:
-        enclave, store = Enclave([generate_key_pair()]), Store(tmp_path / "payloads.sqlite")
-        asked = tmp_path / "recover"
-        for url in (B, C):
-            await store.mark_recovered_from(url)  # before the backup
-        parties = Parties(A, enclave.keys, [B, C], {})
-        recovery = Recovery(enclave, store, parties, cast("PeerClient", Resends()))
-        await recovery.begin()
-        assert store.recovered_from(B)
-        asked.touch()
-        await recovery.begin()
-        assert asked.read_text() == f"{B}, {C}"
-        recovery.recover_from(parties.peers[B])
-        await until(lambda: asked.read_text() == C)
-        parties.relist([B], {})
-        recovery.tell()
-        assert not asked.exists()
-        await store.close()
-
-    asyncio.run(recovered())
+    enclave, store = Enclave([generate_key_pair()]), Store(tmp_path / "payloads.sqlite")
+    asked = tmp_path / "recover"
+    for url in (B, C):
+        await store.mark_recovered_from(url)  # before the backup
+    parties = Parties(A, enclave.keys, [B, C], {})
+    recovery = Recovery(enclave, store, parties, cast("PeerClient", Resends()))
+    await recovery.begin()
+    assert store.recovered_from(B)
+    asked.touch()
+    await recovery.begin()
+    assert asked.read_text() == f"{B}, {C}"
+    recovery.recover_from(parties.peers[B])
+    await until(lambda: asked.read_text() == C)
+    parties.relist([B], {})
+    recovery.tell()
+    assert not asked.exists()
+    await store.close()

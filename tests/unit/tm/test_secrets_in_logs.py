@@ -22,7 +22,7 @@ def fail(*_: object, **__: object) -> None:
     raise ValueError(f"cannot handle {PAYLOAD}")
 
 
-def test_a_failed_request(caplog: pytest.LogCaptureFixture) -> None:
+async def test_a_failed_request(caplog: pytest.LogCaptureFixture) -> None:
     async def handler(_: web.BaseRequest, body: bytes) -> web.Response:
         fail(body)
         return web.Response()
@@ -34,20 +34,17 @@ def test_a_failed_request(caplog: pytest.LogCaptureFixture) -> None:
             response = await client.post("/send", data=PAYLOAD)
             return response.status, await response.text()
 
-    assert asyncio.run(ask()) == (500, "internal error\n")
+    assert await ask() == (500, "internal error\n")
     assert PAYLOAD not in caplog.text
     assert re.fullmatch(r"POST /send: ValueError at api\.py:\d+ > .*test_secrets_in_logs\.py:\d+", caplog.messages[0])
 
 
-def test_an_error_that_no_code_handles(caplog: pytest.LogCaptureFixture) -> None:
-    async def run() -> None:
-        loop = asyncio.get_running_loop()
-        loop.set_exception_handler(log_unhandled)
-        loop.call_soon(fail, PAYLOAD)
-        await asyncio.sleep(0)
-        await asyncio.sleep(0)
-
-    asyncio.run(run())
+async def test_an_error_that_no_code_handles(caplog: pytest.LogCaptureFixture) -> None:
+    loop = asyncio.get_running_loop()
+    loop.set_exception_handler(log_unhandled)
+    loop.call_soon(fail, PAYLOAD)
+    await asyncio.sleep(0)
+    await asyncio.sleep(0)
     assert PAYLOAD not in caplog.text
     assert "unhandled error: ValueError at " in caplog.text
 

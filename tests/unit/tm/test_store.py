@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import sqlite3
 import stat
 from dataclasses import replace
@@ -20,15 +21,13 @@ def payload(number: int) -> EncryptedPayload:
     return EncryptedPayload(b"s" * 32, number.to_bytes(20, "big"), b"n" * 24, (b"b" * 48,), b"r" * 24, (b"k" * 32,))
 
 
-def run(path, work):
-    async def opened():
-        store = Store(path)
-        try:
-            return await work(store)
-        finally:
-            await store.close()
-
-    return asyncio.run(opened())
+@contextlib.asynccontextmanager
+async def open_store(path):
+    store = Store(path)
+    try:
+        yield store
+    finally:
+        await store.close()
 
 
 @pytest.fixture
@@ -36,7 +35,7 @@ def path(tmp_path):
     return tmp_path / "new" / "payloads.sqlite"
 
 
-def test_what_was_put_is_there_after_reopening(path):
+async def test_what_was_put_is_there_after_reopening(path):
     async def put(store):
         await asyncio.gather(*(store.put(payload(number)) for number in range(300)))
 
@@ -45,23 +44,29 @@ def test_what_was_put_is_there_after_reopening(path):
         assert all(store.get(payload(number).hash) == payload(number) for number in range(300))
         assert list(store.all()) == [payload(number) for number in range(300)]
 
-    run(path, put)
-    run(path, read)
+    async with open_store(path) as store:
+        await put(store)
+    async with open_store(path) as store:
+        await read(store)
 
 
 @pytest.mark.parametrize("short", [0, 65_536])
-def test_many_are_read_together_in_the_order_asked_for(path, monkeypatch, short):
+async def test_many_are_read_together_in_the_order_asked_for(path, monkeypatch, short):
     monkeypatch.setattr(store_module, "_SHORT", short)
 
-    async def work(store):
+    async with open_store(path) as store:
         await asyncio.gather(*(store.put(payload(number)) for number in range(5)))
         await store.put(payload(5), awaits_parties=True)
-        return list(store.get_many([payload(number).hash for number in (3, 7, 0, 3, 5)]))
+        assert list(store.get_many([payload(number).hash for number in (3, 7, 0, 3, 5)])) == [
+            payload(3),
+            None,
+            payload(0),
+            payload(3),
+            None,
+        ]
 
-    assert run(path, work) == [payload(3), None, payload(0), payload(3), None]
 
-
-def test_a_whole_payload_takes_the_place_of_a_part_that_was_resent(path):
+async def test_a_whole_payload_takes_the_place_of_a_part_that_was_resent(path):
     whole = replace(payload(1), recipient_boxes=(b"b" * 48, b"c" * 48), recipient_keys=(b"k" * 32, b"l" * 32))
 
     async def work(store):
@@ -70,11 +75,12 @@ def test_a_whole_payload_takes_the_place_of_a_part_that_was_resent(path):
         await store.put(payload(1))
         return store.get(whole.hash), len(list(store.all()))
 
-    assert run(path, work) == (whole, 1)
+    async with open_store(path) as store:
+        assert await work(store) == (whole, 1)
 
 
-def test_many_puts_share_a_commit(path):
-    async def put(store):
+async def test_many_puts_share_a_commit(path):
+    async with open_store(path) as store:
         commits = []
         commit = store._commit
 
@@ -84,25 +90,20 @@ def test_many_puts_share_a_commit(path):
 
         store._commit = counted
         await asyncio.gather(*(store.put(payload(number)) for number in range(100)))
-        return commits
-
-    commits = run(path, put)
     assert sum(commits) == 100
     assert len(commits) <= 3
 
 
-def test_the_first_of_two_with_one_hash_stays(path):
-    async def put(store):
+async def test_the_first_of_two_with_one_hash_stays(path):
+    async with open_store(path) as store:
         await store.put(payload(1))
         other = EncryptedPayload(b"x" * 32, payload(1).cipher_text, b"n" * 24, (b"b" * 48,), b"r" * 24)
         await store.put(other)
-        return store.get(payload(1).hash)
-
-    assert run(path, put) == payload(1)
+        assert store.get(payload(1).hash) == payload(1)
 
 
-def test_a_payload_awaiting_its_parties_is_not_there_yet(path):
-    async def work(store):
+async def test_a_payload_awaiting_its_parties_is_not_there_yet(path):
+    async with open_store(path) as store:
         await store.put(payload(1), awaits_parties=True)
         assert store.get(payload(1).hash) is None
         assert list(store.all()) == []
@@ -111,36 +112,28 @@ def test_a_payload_awaiting_its_parties_is_not_there_yet(path):
         assert store.get(payload(1).hash) == payload(1)
         assert store.get_awaiting_parties(payload(1).hash) is None
 
-    run(path, work)
 
-
-def test_recovery_is_remembered_until_forgotten(path):
-    async def mark(store):
+async def test_recovery_is_remembered_until_forgotten(path):
+    async with open_store(path) as store:
         assert not store.recovered_from("http://b:1/")
         await store.mark_recovered_from("http://b:1/")
         await store.mark_recovered_from("http://b:1/")
-
-    async def forget(store):
+    async with open_store(path) as store:
         assert store.recovered_from("http://b:1/")
         await store.forget_recovery()
         assert not store.recovered_from("http://b:1/")
 
-    run(path, mark)
-    run(path, forget)
 
-
-def test_a_failed_commit_fails_every_put_in_it(path):
-    async def put(store):
+async def test_a_failed_commit_fails_every_put_in_it(path):
+    async with open_store(path) as store:
         store._writer.execute("DROP TABLE payload")
         outcomes = await asyncio.gather(*(store.put(payload(number)) for number in range(5)), return_exceptions=True)
         assert all(isinstance(outcome, StoreError) for outcome in outcomes)
         with pytest.raises(StoreError):
             store.get(payload(1).hash)
 
-    run(path, put)
 
-
-def test_a_put_whose_caller_went_away_is_kept_and_harms_no_other(path):
+async def test_a_put_whose_caller_went_away_is_kept_and_harms_no_other(path):
     async def put(store):
         gone = asyncio.create_task(store.put(payload(1)))
         stays = asyncio.create_task(store.put(payload(2)))
@@ -149,26 +142,26 @@ def test_a_put_whose_caller_went_away_is_kept_and_harms_no_other(path):
         await stays
         return store.get(payload(1).hash), store.get(payload(2).hash)
 
-    assert run(path, put) == (payload(1), payload(2))
+    async with open_store(path) as store:
+        assert await put(store) == (payload(1), payload(2))
 
 
-def test_the_files_are_private(path):
-    async def put(store):
+async def test_the_files_are_private(path):
+    async with open_store(path) as store:
         await store.put(payload(1))
-        return {each.name: stat.S_IMODE(each.stat().st_mode) for each in path.parent.iterdir()}
-
-    modes = run(path, put)
+        modes = {each.name: stat.S_IMODE(each.stat().st_mode) for each in path.parent.iterdir()}
     assert "payloads.sqlite-wal" in modes
     assert set(modes.values()) == {0o600}
     assert stat.S_IMODE(path.parent.stat().st_mode) == 0o700
 
 
-def test_every_commit_is_synced(path):
+async def test_every_commit_is_synced(path):
     async def ask(store):
         synchronous = store._writer.execute("PRAGMA synchronous").fetchone()[0]
         return synchronous, store._writer.execute("PRAGMA journal_mode").fetchone()[0]
 
-    assert run(path, ask) == (2, "wal")
+    async with open_store(path) as store:
+        assert await ask(store) == (2, "wal")
 
 
 def test_another_programs_database_is_refused(path):
@@ -179,11 +172,9 @@ def test_another_programs_database_is_refused(path):
         Store(path)
 
 
-def test_a_store_of_a_newer_version_is_refused(path, monkeypatch):
-    async def nothing(_):
+async def test_a_store_of_a_newer_version_is_refused(path, monkeypatch):
+    async with open_store(path):
         pass
-
-    run(path, nothing)
     monkeypatch.setattr(store_module, "_FORMAT", 0)
     with pytest.raises(NewerFormatError):
         Store(path)

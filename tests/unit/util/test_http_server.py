@@ -9,7 +9,7 @@ import socket
 import ssl
 import subprocess
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
 
@@ -30,13 +30,11 @@ async def hello(_: web.BaseRequest) -> web.Response:
     return web.Response(text="hello")
 
 
-def guarded(test: Callable[[LimitedServer, int], Awaitable[None]], bounds: ServerLimits = BOUNDS) -> None:
-    async def run() -> None:
-        guard = LimitedServer(hello, bounds)
-        async with guard.listening(host="127.0.0.1", port=0) as port:
-            await test(guard, port)
-
-    asyncio.run(run())
+@contextlib.asynccontextmanager
+async def limited_server(bounds: ServerLimits = BOUNDS) -> AsyncIterator[tuple[LimitedServer, int]]:
+    guard = LimitedServer(hello, bounds)
+    async with guard.listening(host="127.0.0.1", port=0) as port:
+        yield guard, port
 
 
 async def said(port: int, *parts: bytes, pause: float = 0.0) -> bytes:
@@ -58,28 +56,24 @@ async def said(port: int, *parts: bytes, pause: float = 0.0) -> bytes:
 
 
 @pytest.mark.parametrize("parts", [[], [b"G"], [b"GET / HTTP/1.1\r\n"], [b"G", b"E", b"T", b" ", b"/", b" ", b"H"]])
-def test_a_connection_that_sends_no_request_is_cut_off(parts: list[bytes]) -> None:
-    async def test(guard: LimitedServer, port: int) -> None:
+async def test_a_connection_that_sends_no_request_is_cut_off(parts: list[bytes]) -> None:
+    async with limited_server() as (_, port):
         assert await said(port, *parts, pause=0.1) == b""
 
-    guarded(test)
 
-
-def test_an_idle_connection_is_closed_even_with_half_a_header() -> None:
-    async def test(guard: LimitedServer, port: int) -> None:
+async def test_an_idle_connection_is_closed_even_with_half_a_header() -> None:
+    async with limited_server() as (_, port):
         began = time.monotonic()
         for later in (b"", b"GET / HTTP/1.1\r\nX-"):
             assert (await said(port, REQUEST, later)).count(b"hello") == 1
         assert time.monotonic() - began < 4
 
-    guarded(test)
 
-
-def test_many_connections_do_not_block_new_ones() -> None:
+async def test_many_connections_do_not_block_new_ones() -> None:
     """Neither those that say nothing, nor those that asked once and stay."""
     wait_for_start = replace(BOUNDS, first_request=60, resting=60)
 
-    async def test(guard: LimitedServer, port: int) -> None:
+    async with limited_server(wait_for_start) as (_, port):
         held = []
         for place in range(30):
             reader, writer = await asyncio.open_connection("127.0.0.1", port)
@@ -95,13 +89,11 @@ def test_many_connections_do_not_block_new_ones() -> None:
         for _, writer in held:
             writer.close()
 
-    guarded(test, wait_for_start)
 
-
-def test_closed_connections_do_not_count() -> None:
+async def test_closed_connections_do_not_count() -> None:
     wait_for_start = replace(BOUNDS, resting=60)
 
-    async def test(guard: LimitedServer, port: int) -> None:
+    async with limited_server(wait_for_start) as (_, port):
         stays, its = await asyncio.open_connection("127.0.0.1", port)
         its.write(REQUEST)
         await stays.readuntil(b"hello")
@@ -115,36 +107,29 @@ def test_closed_connections_do_not_count() -> None:
         assert b" 200 " in await stays.readuntil(b"hello")
         its.close()
 
-    guarded(test, wait_for_start)
+
+async def test_a_trusted_connection_is_never_dropped() -> None:
+    async def trust(request: web.BaseRequest) -> web.Response:
+        if request.path == "/member":
+            guard.trust(request.protocol)
+        return web.Response(text="hello")
+
+    guard = LimitedServer(trust, replace(BOUNDS, resting=60))
+    async with guard.listening(host="127.0.0.1", port=0) as port:
+        member, its = await asyncio.open_connection("127.0.0.1", port)
+        its.write(REQUEST.replace(b"GET /", b"GET /member"))
+        await member.readuntil(b"hello")
+        held = [await asyncio.open_connection("127.0.0.1", port) for _ in range(30)]
+        its.write(REQUEST)
+        assert b" 200 " in await member.readuntil(b"hello")
+        for _, writer in [*held, (member, its)]:
+            writer.close()
 
 
-def test_a_trusted_connection_is_never_dropped() -> None:
-    async def trusting() -> None:
-        async def trust(request: web.BaseRequest) -> web.Response:
-            if request.path == "/member":
-                guard.trust(request.protocol)
-            return web.Response(text="hello")
-
-        guard = LimitedServer(trust, replace(BOUNDS, resting=60))
-        async with guard.listening(host="127.0.0.1", port=0) as port:
-            member, its = await asyncio.open_connection("127.0.0.1", port)
-            its.write(REQUEST.replace(b"GET /", b"GET /member"))
-            await member.readuntil(b"hello")
-            held = [await asyncio.open_connection("127.0.0.1", port) for _ in range(30)]
-            its.write(REQUEST)
-            assert b" 200 " in await member.readuntil(b"hello")
-            for _, writer in [*held, (member, its)]:
-                writer.close()
-
-    asyncio.run(trusting())
-
-
-def test_invalid_http_is_answered_and_not_logged(capfd: pytest.CaptureFixture[str]) -> None:
-    async def test(guard: LimitedServer, port: int) -> None:
+async def test_invalid_http_is_answered_and_not_logged(capfd: pytest.CaptureFixture[str]) -> None:
+    async with limited_server() as (_, port):
         for rubbish in (b"\xff\x00", b"GET / HTTP/9.9", b"GET / HTTP/1.1\r\nContent-Length: -1"):
             assert b" 200 " not in await said(port, rubbish + b"\r\n\r\n")
-
-    guarded(test)
     captured = capfd.readouterr()
     assert "Traceback" not in captured.out + captured.err
 
@@ -187,23 +172,20 @@ async def health_says(host: str, server: HealthServer) -> bytes:
 
 
 @pytest.mark.parametrize(("host", "status"), [("10.1.2.3:9545", 200), ("bank-0.peers", 200), ("evil.example", 421)])
-def test_the_health_server_accepts_only_its_own_names(host: str, status: int) -> None:
-    answer = asyncio.run(health_says(host, HealthServer("bank", list, lambda: {"bank-0.peers"})))
+async def test_the_health_server_accepts_only_its_own_names(host: str, status: int) -> None:
+    answer = await health_says(host, HealthServer("bank", list, lambda: {"bank-0.peers"}))
     assert answer.startswith(b"HTTP/1.1 %d " % status)
 
 
-def test_the_health_server_closes_connections_without_requests(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_health_server_closes_connections_without_requests(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http_api, "BOUNDS", replace(http_api.BOUNDS, first_request=0.2))
 
-    async def run() -> bytes:
-        server = HealthServer("bank", list)
-        port = await server.listen("127.0.0.1", 0)
-        try:
-            return await said(port)
-        finally:
-            await server.close()
-
-    assert asyncio.run(run()) == b""
+    server = HealthServer("bank", list)
+    port = await server.listen("127.0.0.1", 0)
+    try:
+        assert await said(port) == b""
+    finally:
+        await server.close()
 
 
 @pytest.fixture(params=["http", "https"])
@@ -223,7 +205,7 @@ def ends(request: pytest.FixtureRequest, tmp_path: Path) -> tuple[ssl.SSLContext
 
 
 @pytest.mark.parametrize("turns", range(8))
-def test_a_connection_during_shutdown_is_not_answered(
+async def test_a_connection_during_shutdown_is_not_answered(
     ends: tuple[ssl.SSLContext, ssl.SSLContext] | None, turns: int
 ) -> None:
     """It was accepted, so many turns of the loop ago, and with TLS has not shaken hands. A client that were answered
@@ -241,17 +223,14 @@ def test_a_connection_during_shutdown_is_not_answered(
             stream.sendall(REQUEST)
             return stream.recv(100)
 
-    async def run() -> None:
-        guard = LimitedServer(late, replace(BOUNDS, first_request=60))
-        async with guard.listening(host="127.0.0.1", port=0, tls=ends[0] if ends else None) as port:
-            comer = socket.create_connection(("127.0.0.1", port))
-            for _ in range(turns):
-                await asyncio.sleep(0)
-        with comer, contextlib.suppress(ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnError):
-            assert await asyncio.to_thread(ask, comer) == b""
-        assert not asked
-
-    asyncio.run(run())
+    guard = LimitedServer(late, replace(BOUNDS, first_request=60))
+    async with guard.listening(host="127.0.0.1", port=0, tls=ends[0] if ends else None) as port:
+        comer = socket.create_connection(("127.0.0.1", port))
+        for _ in range(turns):
+            await asyncio.sleep(0)
+    with comer, contextlib.suppress(ConnectionError, ssl.SSLEOFError, ssl.SSLZeroReturnError):
+        assert await asyncio.to_thread(ask, comer) == b""
+    assert not asked
 
 
 @given(st.lists(st.floats(0, 10), max_size=200))

@@ -45,7 +45,7 @@ def own(*, age: float = 900.0, fetches: bool = False) -> CometStatus:
         (own(), (1400, 1400, 1400), 0, False),  # nobody gives it any: a new start would cost it connections
     ],
 )
-def test_one_that_is_far_behind_is_started_again(
+async def test_one_that_is_far_behind_is_started_again(
     status: CometStatus | None,
     others: tuple[int | None, ...],
     gets: int,
@@ -74,14 +74,11 @@ def test_one_that_is_far_behind_is_started_again(
     monkeypatch.setattr(behind, "height_of", lambda directory: 500 + gets * next(looks))
     monkeypatch.setattr(CometRpc, "status", own_status)
 
-    async def test() -> None:
-        record: Any = Record()
-        noticing = asyncio.create_task(behind.restart_when_behind(Path(), lambda: record, ask))
-        await asyncio.wait([noticing], timeout=5 if restarts else 0.02)
-        assert noticing.done() == restarts
-        if restarts:
-            with pytest.raises(RestartNeededError, match="the node is 900 blocks behind"):
-                await noticing
-        noticing.cancel()
-
-    asyncio.run(test())
+    record: Any = Record()
+    noticing = asyncio.create_task(behind.restart_when_behind(Path(), lambda: record, ask))
+    await asyncio.wait([noticing], timeout=5 if restarts else 0.02)
+    assert noticing.done() == restarts
+    if restarts:
+        with pytest.raises(RestartNeededError, match="the node is 900 blocks behind"):
+            await noticing
+    noticing.cancel()

@@ -469,7 +469,7 @@ def test_one_whose_geth_was_interrupted_by_a_fetched_state_fetches_one_anew(tmp_
         prepare(directory, Members({}))
 
 
-def test_new_blocks_are_followed_from_one_to_the_next_and_verified(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_new_blocks_are_followed_from_one_to_the_next_and_verified(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(light, "_OLD", 1e12)
     members = Members({"http://a": (33, 1), "http://b": (26, 1)})
     blocks = NewBlocks(GENESIS, ["http://a", "http://b", "http://dead"], members.ask, named={})
@@ -478,18 +478,18 @@ def test_new_blocks_are_followed_from_one_to_the_next_and_verified(monkeypatch: 
         found = [await blocks.next() for _ in range(2)]
         return [block.height if block else None for block in found]
 
-    assert asyncio.run(heights()) == [33, 34]
+    assert await heights() == [33, 34]
     monkeypatch.setattr(light, "_OLD", 0.0)  # a line over which they come slower than they are made
     members.heights = {"http://a": (16, 1)}
     blocks = NewBlocks(GENESIS, ["http://a"], members.ask, named={})
-    assert asyncio.run(heights()) == [16, None]
+    assert await heights() == [16, None]
     members.heights = {"http://a": (33, 1)}
-    assert asyncio.run(heights()) == [33, None]
+    assert await heights() == [33, None]
     forged = json.loads(json.dumps(RECORDED["blocks"]["34"]))
     forged["commit"]["signed_header"]["header"]["app_hash"] = "AA" * 32
     members.liars = dict.fromkeys(members.heights, lambda method, _: forged[method])
     blocks = NewBlocks(GENESIS, ["http://a"], members.ask, named={})
-    assert asyncio.run(heights()) == [None, None]
+    assert await heights() == [None, None]
 
 
 def test_who_is_out_of_reach() -> None:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import hashlib
 import itertools
 import socket
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
@@ -59,15 +60,12 @@ def test_members_are_read_out_of_a_record() -> None:
     assert validator_address(key(12)) == hashlib.sha256(bytes.fromhex(key(12))).hexdigest()[:40].upper()
 
 
-def test_what_cometbft_refuses_is_an_error(tmp_path: Path) -> None:
-    async def play() -> None:
-        async with FakeComet().listening(tmp_path / "rpc.sock"):
-            with pytest.raises(RpcError, match="CometBFT: nonsense: Method not found"):
-                await CometRpc(tmp_path / "rpc.sock").call("nonsense", text="a b&c=d")
-        with pytest.raises(RpcError, match="not reachable"):
-            await CometRpc(tmp_path / "rpc.sock").call("status")
-
-    asyncio.run(play())
+async def test_what_cometbft_refuses_is_an_error(tmp_path: Path) -> None:
+    async with FakeComet().listening(tmp_path / "rpc.sock"):
+        with pytest.raises(RpcError, match="CometBFT: nonsense: Method not found"):
+            await CometRpc(tmp_path / "rpc.sock").call("nonsense", text="a b&c=d")
+    with pytest.raises(RpcError, match="not reachable"):
+        await CometRpc(tmp_path / "rpc.sock").call("status")
 
 
 class Dialled:
@@ -104,37 +102,33 @@ def names(monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
     return known
 
 
-def dial(tmp_path: Path, own: NodeRecord, play: Callable[[Dialled], Awaitable[None]]) -> None:
-    async def run() -> None:
-        comet = FakeComet()
-        dialled = Dialled(tmp_path / "rpc.sock", comet, own)
-        keeping = asyncio.create_task(dialled.dialing.maintain())  # before CometBFT listens
-        async with comet.listening(tmp_path / "rpc.sock"):
-            try:
-                async with asyncio.timeout(20):
-                    await play(dialled)
-            finally:
-                keeping.cancel()
-                await asyncio.gather(keeping, return_exceptions=True)
-
-    asyncio.run(run())
+@contextlib.asynccontextmanager
+async def dialing_peers(tmp_path: Path, own: NodeRecord) -> AsyncIterator[Dialled]:
+    comet = FakeComet()
+    dialled = Dialled(tmp_path / "rpc.sock", comet, own)
+    keeping = asyncio.create_task(dialled.dialing.maintain())  # before CometBFT listens
+    async with comet.listening(tmp_path / "rpc.sock"):
+        try:
+            async with asyncio.timeout(20):
+                yield dialled
+        finally:
+            keeping.cancel()
+            await asyncio.gather(keeping, return_exceptions=True)
 
 
 @pytest.mark.usefixtures("names")
-def test_those_that_are_connected_are_counted_and_left_alone(tmp_path: Path) -> None:
-    async def play(dialled: Dialled) -> None:
+async def test_those_that_are_connected_are_counted_and_left_alone(tmp_path: Path) -> None:
+    async with dialing_peers(tmp_path, record()) as dialled:
         dialled.comet.connected = {peer(2), peer(3), peer(4), "a stranger"}
         await until(lambda: len(dialled.counts) > 20)
         assert dialled.comet.dialled == []
 
-    dial(tmp_path, record(), play)
 
-
-def test_one_that_came_back_elsewhere_is_dialled_there(tmp_path: Path, names: dict[str, str]) -> None:
+async def test_one_that_came_back_elsewhere_is_dialled_there(tmp_path: Path, names: dict[str, str]) -> None:
     """As a pod does, under the same name."""
     names["bank-2.bank"] = "10.0.0.7"
 
-    async def play(dialled: Dialled) -> None:
+    async with dialing_peers(tmp_path, record({3: "bank-2.bank"})) as dialled:
         dialled.comet.connected = {peer(2), peer(4)}
         await until(lambda: dialled.peers)
         both = {f"{peer(2)}@127.0.0.1:5002", f"{peer(4)}@127.0.0.1:5004"}
@@ -151,10 +145,8 @@ def test_one_that_came_back_elsewhere_is_dialled_there(tmp_path: Path, names: di
         assert dialled.peers[1] == both | {f"{peer(3)}@10.0.0.8:5003"}
         await until(lambda: dialled.said == ["updated peer addresses in CometBFT: 10.0.0.8:5003"])
 
-    dial(tmp_path, record({3: "bank-2.bank"}), play)
 
-
-def test_of_two_nodes_that_start_one_has_the_other_dialled_soon(
+async def test_of_two_nodes_that_start_one_has_the_other_dialled_soon(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, names: dict[str, str]
 ) -> None:
     """A pod's name is known only when that runs."""
@@ -162,7 +154,7 @@ def test_of_two_nodes_that_start_one_has_the_other_dialled_soon(
     monkeypatch.setattr(cometbft, "REDIAL_DELAY", 1000.0)
     early, late = (number for number in (2, 3, 4) if peer(6) < peer(number))
 
-    async def play(dialled: Dialled) -> None:
+    async with dialing_peers(tmp_path, record({late: "late.bank"})) as dialled:
         await until(lambda: len(dialled.counts) > 20)
         names["late.bank"] = "10.0.0.7"
         await until(lambda: len(dialled.comet.dialled) == 2)
@@ -172,38 +164,32 @@ def test_of_two_nodes_that_start_one_has_the_other_dialled_soon(
             {"peers": [f"{peer(late)}@10.0.0.7:{5000 + late}"] * cometbft.DIAL_REQUESTS},
         ]
 
-    dial(tmp_path, record({late: "late.bank"}), play)
-
 
 @pytest.mark.usefixtures("names")
-def test_one_that_stays_away_is_dialled_now_and_then(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_one_that_stays_away_is_dialled_now_and_then(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     looks = itertools.count()
     monkeypatch.setattr(cometbft, "time", SimpleNamespace(monotonic=lambda: float(next(looks))))
     monkeypatch.setattr(cometbft, "REDIAL_DELAY", 10.0)
     monkeypatch.setattr(cometbft, "FIRST_DIAL_AFTER", 10.0)
 
-    async def play(dialled: Dialled) -> None:
+    async with dialing_peers(tmp_path, record()) as dialled:
         await until(lambda: len(dialled.peers) == 2)
         assert len(dialled.counts) > 8
 
-    dial(tmp_path, record(), play)
-
 
 @pytest.mark.usefixtures("names")
-def test_a_member_that_is_new_is_dialled_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_member_that_is_new_is_dialled_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cometbft, "FIRST_DIAL_AFTER", 1000.0)
     monkeypatch.setattr(cometbft, "REDIAL_DELAY", 1000.0)
     monkeypatch.setattr(cometbft, "MAX_PAUSE", 1000.0)
 
-    async def play(dialled: Dialled) -> None:
+    async with dialing_peers(tmp_path, record(members=3)) as dialled:
         dialled.comet.connected = {peer(2), peer(3)}
         await until(lambda: dialled.counts)
         dialled.dialing.update_record(record())
         await until(lambda: dialled.peers)
         assert f"{peer(4)}@127.0.0.1:5004" in dialled.peers[0]
         await until(lambda: dialled.said == ["updated peer addresses in CometBFT: 127.0.0.1:5004"])
-
-    dial(tmp_path, record(members=3), play)
 
 
 class Reported:
@@ -222,22 +208,20 @@ class Reported:
         self.figures[name] = value
 
 
-def follow(
-    tmp_path: Path, comet: FakeComet, own: NodeRecord, play: Callable[[Reported, Progress], Awaitable[None]]
-) -> None:
-    async def run() -> None:
-        reported = Reported()
-        following = Progress(CometRpc(tmp_path / "rpc.sock"), own, cast("ClientEvents", reported))
-        task = asyncio.create_task(following.follow())
-        async with comet.listening(tmp_path / "rpc.sock"):
-            try:
-                async with asyncio.timeout(20):
-                    await play(reported, following)
-            finally:
-                task.cancel()
-                await asyncio.gather(task, return_exceptions=True)
-
-    asyncio.run(run())
+@contextlib.asynccontextmanager
+async def following_progress(
+    tmp_path: Path, comet: FakeComet, own: NodeRecord
+) -> AsyncIterator[tuple[Reported, Progress]]:
+    reported = Reported()
+    following = Progress(CometRpc(tmp_path / "rpc.sock"), own, cast("ClientEvents", reported))
+    task = asyncio.create_task(following.follow())
+    async with comet.listening(tmp_path / "rpc.sock"):
+        try:
+            async with asyncio.timeout(20):
+                yield reported, following
+        finally:
+            task.cancel()
+            await asyncio.gather(task, return_exceptions=True)
 
 
 @pytest.fixture
@@ -250,10 +234,10 @@ def comet(monkeypatch: pytest.MonkeyPatch) -> FakeComet:
 
 
 @pytest.mark.parametrize("power", [1, 0])
-def test_its_part_in_consensus_is_what_cometbft_says(tmp_path: Path, comet: FakeComet, power: int) -> None:
+async def test_its_part_in_consensus_is_what_cometbft_says(tmp_path: Path, comet: FakeComet, power: int) -> None:
     comet.power = power
 
-    async def play(reported: Reported, _: Progress) -> None:
+    async with following_progress(tmp_path, comet, record()) as (reported, _):
         await until(lambda: reported.standings)
         assert reported.standings == [ConsensusStatus(validates=power == 1, validators=4)]
         assert reported.figures["consensus_proposer"] == "node2"
@@ -261,13 +245,11 @@ def test_its_part_in_consensus_is_what_cometbft_says(tmp_path: Path, comet: Fake
         assert reported.figures["waits_for"] is None
         assert "validators" not in comet.asked  # only where a height takes long
 
-    follow(tmp_path, comet, record(), play)
 
-
-def test_one_that_fetches_blocks_is_not_in_step(tmp_path: Path, comet: FakeComet) -> None:
+async def test_one_that_fetches_blocks_is_not_in_step(tmp_path: Path, comet: FakeComet) -> None:
     comet.catching_up = True
 
-    async def play(reported: Reported, _: Progress) -> None:
+    async with following_progress(tmp_path, comet, record()) as (reported, _):
         await until(lambda: reported.standings)
         comet.catching_up = False
         await until(lambda: len(reported.standings) == 2)
@@ -275,8 +257,6 @@ def test_one_that_fetches_blocks_is_not_in_step(tmp_path: Path, comet: FakeComet
             "fetching blocks from other nodes",
             None,
         ]
-
-    follow(tmp_path, comet, record(), play)
 
 
 def test_it_is_told_how_far_a_node_is_that_fetches() -> None:
@@ -294,7 +274,7 @@ def test_it_is_told_how_far_a_node_is_that_fetches() -> None:
     assert cometbft.fetching(False) == "fetching blocks from other nodes"
 
 
-def test_one_that_takes_old_blocks_one_by_one_is_not_in_step_either(
+async def test_one_that_takes_old_blocks_one_by_one_is_not_in_step_either(
     tmp_path: Path, comet: FakeComet, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(cometbft, "POLL_INTERVAL", 0.02)
@@ -316,32 +296,33 @@ def test_one_that_takes_old_blocks_one_by_one_is_not_in_step_either(
         comet.block_age = 1.0
         await until(lambda: reported.standings[-1].trouble is None)
 
-    follow(tmp_path, comet, record(period=1), play)
+    async with following_progress(tmp_path, comet, record(period=1)) as (reported, _):
+        await play(reported, _)
 
 
-def test_new_blocks_with_an_old_time_are_no_old_blocks(
+async def test_new_blocks_with_an_old_time_are_no_old_blocks(
     tmp_path: Path, comet: FakeComet, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The validators' clocks are slow, or were set back."""
     monkeypatch.setattr(cometbft, "GAIN_TIMEOUT", -2.9)  # with a period of 1 s: 0.1 s
     comet.where, comet.block_age = "8/0/1", 300.0
 
-    async def play(reported: Reported, _: Progress) -> None:
+    async with following_progress(tmp_path, comet, record(period=1)) as (reported, _):
         for height in range(9, 60, 3):
             comet.where = f"{height}/0/1"
             await until(lambda height=height: reported.figures.get("consensus_height") == height)  # type: ignore[misc]
             await asyncio.sleep(0.01)
         assert reported.standings[-1].trouble is None
 
-    follow(tmp_path, comet, record(period=1), play)
 
-
-def test_it_is_told_why_a_height_takes_long(tmp_path: Path, comet: FakeComet, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_it_is_told_why_a_height_takes_long(
+    tmp_path: Path, comet: FakeComet, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(cometbft, "SLOW_AFTER", -1.0)  # with a period of 1 s: at once
     comet.where = "8/2/4"
     why = "height 8, round 2: 2 of 4 validators have given their first vote, not node4, validator DD"
 
-    async def play(reported: Reported, following: Progress) -> None:
+    async with following_progress(tmp_path, comet, record(period=1)) as (reported, following):
         await until(lambda: reported.figures.get("waits_for"))
         assert reported.figures["waits_for"] == why
         assert reported.standings[-1].trouble is None  # the node is in sync as far as anybody knows
@@ -355,10 +336,8 @@ def test_it_is_told_why_a_height_takes_long(tmp_path: Path, comet: FakeComet, mo
         following.head_came()
         await until(lambda: reported.standings[-1].trouble is None and reported.figures["waits_for"] is None)
 
-    follow(tmp_path, comet, record(period=1), play)
 
-
-def test_a_store_that_is_gone_everywhere_is_named(
+async def test_a_store_that_is_gone_everywhere_is_named(
     tmp_path: Path, comet: FakeComet, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(cometbft, "SLOW_AFTER", -1.0)
@@ -369,24 +348,20 @@ def test_a_store_that_is_gone_everywhere_is_named(
             assert method == "eth_blockNumber"
             return "0x12"
 
-    async def play(reported: Reported, following: Progress) -> None:
+    async with following_progress(tmp_path, comet, record(period=1)) as (reported, following):
         following._geth = cast("Any", Geth())
         await until(lambda: "geth still has 18 blocks" in (reported.figures.get("waits_for") or ""))
 
-    follow(tmp_path, comet, record(period=1), play)
 
-
-def test_a_chain_on_demand_that_waits_for_transactions_lacks_nothing(
+async def test_a_chain_on_demand_that_waits_for_transactions_lacks_nothing(
     tmp_path: Path, comet: FakeComet, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(cometbft, "SLOW_AFTER", -1.0)
     monkeypatch.setattr(cometbft, "ON_DEMAND_TIMEOUT", 0.0)
     comet.where = "8/0/2"
 
-    async def play(reported: Reported, _: Progress) -> None:
+    async with following_progress(tmp_path, comet, record(period=0, blocks_on_demand=True)) as (reported, _):
         await until(lambda: comet.asked.count("status") > 3)
         assert [standing.trouble for standing in reported.standings] == [None]
         comet.where = "8/0/4"
         await until(lambda: reported.standings[-1].trouble)
-
-    follow(tmp_path, comet, record(period=0, blocks_on_demand=True), play)

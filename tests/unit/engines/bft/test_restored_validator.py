@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import shutil
 from collections.abc import Mapping
@@ -87,34 +86,34 @@ def members(able: set[int]) -> Ask:
     return ask
 
 
-def learn(directory: Path, record: NodeRecord, able: set[int], timeout: float = 5.0) -> list[str]:
+async def learn(directory: Path, record: NodeRecord, able: set[int], timeout: float = 5.0) -> list[str]:
     ask = members(able)
     said: list[str] = []
-    asyncio.run(find_last_signed_height(directory, record, lambda level, text: said.append(text), ask, timeout=timeout))
+    await find_last_signed_height(directory, record, lambda level, text: said.append(text), ask, timeout=timeout)
     return said
 
 
 @pytest.mark.parametrize("lost", [False, True])
-def test_it_notes_what_the_others_prove(lost: bool, tmp_path: Path, record: NodeRecord) -> None:
+async def test_it_notes_what_the_others_prove(lost: bool, tmp_path: Path, record: NodeRecord) -> None:
     if lost:  # with all of CometBFT's data
         shutil.rmtree((tmp_path / SIGNED).parent)
-    assert learn(tmp_path, record, {21002, 21003})[-1] == "the node votes from height 12 on"
+    assert (await learn(tmp_path, record, {21002, 21003}))[-1] == "the node votes from height 12 on"
     assert json.loads((tmp_path / SIGNED).read_text()) == {"height": "11", "round": (1 << 31) - 1, "step": 3}
     assert oct((tmp_path / SIGNED).stat().st_mode & 0o777) == "0o600"
-    assert learn(tmp_path, record, set()) == []  # from then on it asks nobody
+    assert await learn(tmp_path, record, set()) == []  # from then on it asks nobody
 
 
-def test_it_waits_while_too_few_answer(tmp_path: Path, record: NodeRecord) -> None:
+async def test_it_waits_while_too_few_answer(tmp_path: Path, record: NodeRecord) -> None:
     with pytest.raises(NodeError, match="may vote only once enough other nodes"):
-        learn(tmp_path, record, {21004}, timeout=0.1)
+        await learn(tmp_path, record, {21004}, timeout=0.1)
     assert (tmp_path / SIGNED).read_bytes() == signing_state(LAST_HEIGHT)
 
 
 @pytest.mark.parametrize("content", ["", "{}", "[]", '{"height": "x"}'])
-def test_a_note_that_is_none_ends_it(content: str, tmp_path: Path, record: NodeRecord) -> None:
+async def test_a_note_that_is_none_ends_it(content: str, tmp_path: Path, record: NodeRecord) -> None:
     (tmp_path / SIGNED).write_text(content)
     with pytest.raises(CorruptFileError, match="record of the validator's last signature"):
-        learn(tmp_path, record, set())
+        await learn(tmp_path, record, set())
 
 
 def lose_chain(directory: Path, *, height: int, base: int = 1) -> Path:
@@ -127,60 +126,60 @@ def lose_chain(directory: Path, *, height: int, base: int = 1) -> Path:
     return store
 
 
-def find(directory: Path, record: NodeRecord, able: set[int]) -> str:
+async def find(directory: Path, record: NodeRecord, able: set[int]) -> str:
     said: list[str] = []
-    asyncio.run(find_blocks(directory, record, lambda level, text: said.append(text), members(able), timeout=0.1))
+    await find_blocks(directory, record, lambda level, text: said.append(text), members(able), timeout=0.1)
     return " ".join(said)
 
 
-def test_geth_is_filled_again_from_a_store_that_has_all_blocks(tmp_path: Path, record: NodeRecord) -> None:
+async def test_geth_is_filled_again_from_a_store_that_has_all_blocks(tmp_path: Path, record: NodeRecord) -> None:
     store = lose_chain(tmp_path, height=9)
-    assert "from CometBFT's store" in find(tmp_path, record, {21002, 21003, 21004})
+    assert "from CometBFT's store" in await find(tmp_path, record, {21002, 21003, 21004})
     assert store.exists()
     assert not (tmp_path / CHAIN_LOST).exists()
 
 
-def test_a_long_chain_that_others_have_comes_from_them(
+async def test_a_long_chain_that_others_have_comes_from_them(
     tmp_path: Path, record: NodeRecord, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("quorumkit.engines.bft.sync.MIN_STATE_SYNC_BLOCKS", 8)
     store = lose_chain(tmp_path, height=9)
-    assert "from CometBFT's store" in find(tmp_path, record, {21002})  # state sync takes two
+    assert "from CometBFT's store" in await find(tmp_path, record, {21002})  # state sync takes two
     assert store.exists()
     lose_chain(tmp_path, height=9)
-    assert "joining the network again" in find(tmp_path, record, {21002, 21003})
+    assert "joining the network again" in await find(tmp_path, record, {21002, 21003})
     assert not store.exists()
 
 
-def test_a_store_without_the_first_blocks_is_kept_until_another_node_shows_the_chain(
+async def test_a_store_without_the_first_blocks_is_kept_until_another_node_shows_the_chain(
     tmp_path: Path, record: NodeRecord
 ) -> None:
     for height, able in ((9, set[int]()), (11, {21002, 21003})):  # nobody answers, or none that is as far
         store = lose_chain(tmp_path, height=height, base=5)
         with pytest.raises(NodeError, match="only the blocks from height 5 on, and no other node"):
-            find(tmp_path, record, able)
+            await find(tmp_path, record, able)
         assert store.exists()
         assert (tmp_path / CHAIN_LOST).exists()
     lose_chain(tmp_path, height=10, base=5)
-    assert "joining the network again" in find(tmp_path, record, {21004})
+    assert "joining the network again" in await find(tmp_path, record, {21004})
     assert not store.exists()
 
 
-def test_nodes_that_lost_all_blocks_start_no_new_chain(tmp_path: Path, record: NodeRecord) -> None:
+async def test_nodes_that_lost_all_blocks_start_no_new_chain(tmp_path: Path, record: NodeRecord) -> None:
     lose_chain(tmp_path, height=9).rmdir()
     with pytest.raises(NodeError, match="CometBFT has no blocks, and no other node"):
-        find(tmp_path, record, set())
+        await find(tmp_path, record, set())
     assert (tmp_path / CHAIN_LOST).exists()
-    find(tmp_path, record, {21004})
+    await find(tmp_path, record, {21004})
     assert not (tmp_path / CHAIN_LOST).exists()
     lose_chain(tmp_path, height=0).rmdir()
     (tmp_path / SIGNED).write_bytes(signing_state(0))  # there was no chain yet
-    find(tmp_path, record, set())
+    await find(tmp_path, record, set())
     assert not (tmp_path / CHAIN_LOST).exists()
 
 
-def test_a_node_that_lost_nothing_asks_nobody(tmp_path: Path, record: NodeRecord) -> None:
+async def test_a_node_that_lost_nothing_asks_nobody(tmp_path: Path, record: NodeRecord) -> None:
     store = lose_chain(tmp_path, height=9, base=5)
     (tmp_path / CHAIN_LOST).unlink()
-    assert find(tmp_path, record, set()) == ""
+    assert await find(tmp_path, record, set()) == ""
     assert store.exists()

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import socket
 import stat
 import sys
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
@@ -278,13 +279,11 @@ def made(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return directory
 
 
-def with_signer(directory: Path, client: Callable[[SigningNode], Awaitable[Any]]) -> Any:
-    async def both() -> Any:
-        node = SigningNode(directory, chain_id=CHAIN)
-        async with asyncio.timeout(20), node.signing():
-            return await client(node)
-
-    return asyncio.run(both())
+@contextlib.asynccontextmanager
+async def running_signer(directory: Path) -> AsyncIterator[SigningNode]:
+    node = SigningNode(directory, chain_id=CHAIN)
+    async with asyncio.timeout(20), node.signing():
+        yield node
 
 
 @pytest.fixture
@@ -304,21 +303,19 @@ def directory(made: Path, tmp_path: Path) -> Path:
     return path
 
 
-def test_its_socket_is_the_owners_and_goes_with_it(directory: Path) -> None:
-    async def client(node: SigningNode) -> None:
+async def test_its_socket_is_the_owners_and_goes_with_it(directory: Path) -> None:
+    async with running_signer(directory) as node:
         assert stat.S_IMODE((directory / SOCKET).stat().st_mode) == 0o600
         async with await IpcRpc.connect(directory / SOCKET) as rpc:
             assert await rpc.call("account_list") == [node.account]
             with pytest.raises(RpcError, match="is for chain 1337, and this is chain 9"):
                 node.chain_id = 9  # its files were written again
                 await rpc.call("account_signTransaction", arguments(**{"from": node.account}))
-
-    with_signer(directory, client)
     assert not (directory / SOCKET).exists()
 
 
-def test_many_ask_at_once(directory: Path) -> None:
-    async def client(node: SigningNode) -> None:
+async def test_many_ask_at_once(directory: Path) -> None:
+    async with running_signer(directory) as node:
         async with await IpcRpc.connect(directory / SOCKET) as rpc:
             signed = await asyncio.gather(
                 *(
@@ -329,13 +326,11 @@ def test_many_ask_at_once(directory: Path) -> None:
         assert [int(one["tx"]["nonce"], 16) for one in signed] == list(range(500))
         assert len({one["raw"] for one in signed}) == 500
 
-    with_signer(directory, client)
 
-
-def test_one_who_misbehaves_is_in_nobodys_way(directory: Path) -> None:
+async def test_one_who_misbehaves_is_in_nobodys_way(directory: Path) -> None:
     """One sends half a request, one takes no answers, one sends bytes, one more than is read, and many come."""
 
-    async def client(node: SigningNode) -> None:
+    async with running_signer(directory) as node:
         with short_socket_path(directory / SOCKET) as name:
             _, half = await asyncio.open_unix_connection(name)
             half.write(b'{"jsonrpc":"2.0","id":1,"method":')
@@ -364,34 +359,30 @@ def test_one_who_misbehaves_is_in_nobodys_way(directory: Path) -> None:
                 writer.close()
         deaf.transport.abort()
 
-    with_signer(directory, client)
+
+async def test_it_can_be_begun_again_where_one_runs_on(directory: Path) -> None:
+    async with asyncio.timeout(20):
+        node = SigningNode(directory, chain_id=CHAIN)
+        async with node.signing():
+            rpc = await IpcRpc.connect(directory / SOCKET)
+        await rpc.closed()
+        await rpc.close()
+        async with node.signing(), await IpcRpc.connect(directory / SOCKET) as rpc:
+            assert await rpc.call("account_list") == [node.account]
 
 
-def test_it_can_be_begun_again_where_one_runs_on(directory: Path) -> None:
-    async def client() -> None:
-        async with asyncio.timeout(20):
-            node = SigningNode(directory, chain_id=CHAIN)
-            async with node.signing():
-                rpc = await IpcRpc.connect(directory / SOCKET)
-            await rpc.closed()
-            await rpc.close()
-            async with node.signing(), await IpcRpc.connect(directory / SOCKET) as rpc:
-                assert await rpc.call("account_list") == [node.account]
-
-    asyncio.run(client())
-
-
-def test_a_wrong_password_is_told(directory: Path) -> None:
-    async def nobody(_: SigningNode) -> None: ...
+async def test_a_wrong_password_is_told(directory: Path) -> None:
 
     (directory / PASSWORD).write_bytes(b"\xffanother\n")
     with pytest.raises(NodeError, match="could not decrypt key with given password") as raised:
-        with_signer(directory, nobody)
+        async with running_signer(directory):
+            pass
     assert raised.value.hint == "restore the node's `password` file from a backup"
     assert "another" not in raised.value.message
     (directory / PASSWORD).unlink()
     with pytest.raises(CorruptFileError, match="password is missing"):
-        with_signer(directory, nobody)
+        async with running_signer(directory):
+            pass
 
 
 def test_a_keystore_with_anothers_key_is_told(directory: Path) -> None:
@@ -403,10 +394,9 @@ def test_a_keystore_with_anothers_key_is_told(directory: Path) -> None:
         load_account_key(directory, account)
 
 
-def test_what_keeps_it_from_listening_is_told(directory: Path) -> None:
-    async def nobody(_: SigningNode) -> None: ...
-
+async def test_what_keeps_it_from_listening_is_told(directory: Path) -> None:
     (directory / SOCKET).unlink()
     (directory / SOCKET).mkdir()
     with pytest.raises(NodeError, match="the signer cannot listen there"):
-        with_signer(directory, nobody)
+        async with running_signer(directory):
+            ...

@@ -109,45 +109,39 @@ def maintain(client: Client, keeping: PeerUpdater, may_have: asyncio.Event) -> A
     return doing(keeping.maintain(cast("IpcRpc", client), may_have))
 
 
-def test_a_client_that_must_seal_first_gets_its_peers_after_that_and_however_slow_it_is(
+async def test_a_client_that_must_seal_first_gets_its_peers_after_that_and_however_slow_it_is(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(peers, "RETRY_DELAY", 0.01)
     client, said, may_have = Client(knows_peers=False), list[str](), asyncio.Event()
     client.fails = 2
 
-    async def play() -> None:
-        async with maintain(
-            client, PeerUpdater(cast("Any", client), record(), lambda _, text: said.append(text)), may_have
-        ):
-            await asyncio.sleep(0.02)
-            assert client.done == []
-            may_have.set()
-            await until(lambda: len(client.done) == 2)
-            assert client.done == ["+127.0.0.1:20002", "+127.0.0.1:20003"]
-            assert said == []  # they are its first
-
-    asyncio.run(play())
+    async with maintain(
+        client, PeerUpdater(cast("Any", client), record(), lambda _, text: said.append(text)), may_have
+    ):
+        await asyncio.sleep(0.02)
+        assert client.done == []
+        may_have.set()
+        await until(lambda: len(client.done) == 2)
+        assert client.done == ["+127.0.0.1:20002", "+127.0.0.1:20003"]
+        assert said == []  # they are its first
 
 
-def test_geth_dials_the_rest_of_its_peers_later_but_not_a_peer_that_left(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_geth_dials_the_rest_of_its_peers_later_but_not_a_peer_that_left(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(peers, "RETRY_DELAY", 0.01)
     client, may_have, before = Client(), asyncio.Event(), record()
     client.dials_in_two_steps, client.fails = True, 1
     may_have.set()
 
-    async def play() -> None:
-        keeping, began = PeerUpdater(cast("Any", client), before, lambda *_: None), time.monotonic()
-        async with maintain(client, keeping, may_have):
-            keeping.update_record(before.model_copy(update={"peers": before.peers[1:]}))
-            await until(lambda: len(client.done) == 2)
-            assert client.done == ["-127.0.0.1:20002", "+127.0.0.1:20003"]
-            assert time.monotonic() - began >= peers.SECOND_DIAL_DELAY
-
-    asyncio.run(play())
+    keeping, began = PeerUpdater(cast("Any", client), before, lambda *_: None), time.monotonic()
+    async with maintain(client, keeping, may_have):
+        keeping.update_record(before.model_copy(update={"peers": before.peers[1:]}))
+        await until(lambda: len(client.done) == 2)
+        assert client.done == ["-127.0.0.1:20002", "+127.0.0.1:20003"]
+        assert time.monotonic() - began >= peers.SECOND_DIAL_DELAY
 
 
-def test_a_peer_that_moved_is_dialled_anew_once_it_is_away_and_one_that_left_is_dropped(
+async def test_a_peer_that_moved_is_dialled_anew_once_it_is_away_and_one_that_left_is_dropped(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(peers, "OLD_ADDRESS_INTERVAL", 0.01)
@@ -156,22 +150,19 @@ def test_a_peer_that_moved_is_dialled_anew_once_it_is_away_and_one_that_left_is_
     client.connected = {before.peers[0].enode.key}
     may_have.set()
 
-    async def play() -> None:
-        keeping = PeerUpdater(cast("Any", client), before, lambda _, text: said.append(text))
-        async with maintain(client, keeping, may_have):
-            keeping.update_record(moved(before, "10.0.0.9"))
-            await asyncio.sleep(0.05)
-            assert client.done == []  # it found its way by itself
-            client.connected = set()
-            await until(lambda: client.done)
-            assert client.done == ["-127.0.0.1:20002", "+10.0.0.9:20002"]
-            assert said == ["updated peer addresses in the running client: 10.0.0.9:20002"]
-            keeping.update_record(before.model_copy(update={"peers": before.peers[1:]}))
-            await until(lambda: len(client.done) == 3)
-            assert client.done[2] == "-10.0.0.9:20002"
-
     assert before.peers[0].enode.endpoint == Endpoint("127.0.0.1", 20002)
-    asyncio.run(play())
+    keeping = PeerUpdater(cast("Any", client), before, lambda _, text: said.append(text))
+    async with maintain(client, keeping, may_have):
+        keeping.update_record(moved(before, "10.0.0.9"))
+        await asyncio.sleep(0.05)
+        assert client.done == []  # it found its way by itself
+        client.connected = set()
+        await until(lambda: client.done)
+        assert client.done == ["-127.0.0.1:20002", "+10.0.0.9:20002"]
+        assert said == ["updated peer addresses in the running client: 10.0.0.9:20002"]
+        keeping.update_record(before.model_copy(update={"peers": before.peers[1:]}))
+        await until(lambda: len(client.done) == 3)
+        assert client.done[2] == "-10.0.0.9:20002"
 
 
 class Subscribed:
@@ -194,17 +185,17 @@ class Subscribed:
 
 
 @pytest.mark.parametrize("torn", [{"number": "0x7"}, {"number": None, "hash": "0x07"}, None])
-def test_heads_are_followed_until_the_connection_ends_or_speaks_nonsense(torn: object) -> None:
+async def test_heads_are_followed_until_the_connection_ends_or_speaks_nonsense(torn: object) -> None:
     report = Reported()
     rpc = Subscribed({"number": "0x6", "hash": "0x06"}, torn, {"number": "0x8", "hash": "0x08"})
-    asyncio.run(follow_heads(cast("IpcRpc", rpc), cast("ClientEvents", report)))
+    await follow_heads(cast("IpcRpc", rpc), cast("ClientEvents", report))
     assert report.seen == [("on_first_head", (5, "0x05")), ("on_head", (6, "0x06"))]
 
 
-def test_peers_are_counted_at_each_event_and_in_between(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_peers_are_counted_at_each_event_and_in_between(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(peers, "MIN_PEER_PAUSE", 0.01)
     report = Reported()
-    asyncio.run(follow_peers(cast("IpcRpc", Subscribed("added", "dropped")), report.on_peers))
+    await follow_peers(cast("IpcRpc", Subscribed("added", "dropped")), report.on_peers)
     assert [values for _, values in report.seen][:2] == [(0,), (2,)]
 
 
@@ -231,7 +222,7 @@ class Opening:
         ("wrong", ("refuse", ("could not decrypt key",))),
     ],
 )
-def test_an_account_is_opened_or_its_client_refused(
+async def test_an_account_is_opened_or_its_client_refused(
     password: str, outcome: tuple[str, object], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(driver, "_RETRY_DELAY", 0.01)
@@ -240,7 +231,7 @@ def test_an_account_is_opened_or_its_client_refused(
     report, client = Reported(), Opening()
     caring = CliqueMonitor(CliqueDriver(), tmp_path, record(), cast("ClientEvents", report))
     caring._client = cast("Any", client)
-    asyncio.run(caring._open_account(cast("IpcRpc", client)))
+    await caring._open_account(cast("IpcRpc", client))
     assert report.seen == [outcome]
 
 
@@ -330,20 +321,16 @@ def test_else_nothing_is_looked_at(case: str, monkeypatch: pytest.MonkeyPatch) -
 
 
 @pytest.mark.parametrize(("ahead", "reported"), [(7200, True), (3, False), (-7200, False), (10**18, False)])
-def test_a_block_from_the_future_is_named_as_what_stops_the_chain(ahead: int, reported: bool) -> None:
+async def test_a_block_from_the_future_is_named_as_what_stops_the_chain(ahead: int, reported: bool) -> None:
     class Chain:
         is_open = True
 
         async def call(self, *_: object) -> dict[str, str]:
             return {"timestamp": hex(int(time.time()) + ahead)}
 
-    async def first_text() -> object:
-        report = Reported()
-        async with doing(heads.report_future_block(cast("IpcRpc", Chain()), cast("ClientEvents", report))):
-            await until(lambda: bool(report.seen))
-        [(_, (name, text))] = report.seen
-        assert name == "waits_for"
-        return text
-
-    text = asyncio.run(first_text())
+    report = Reported()
+    async with doing(heads.report_future_block(cast("IpcRpc", Chain()), cast("ClientEvents", report))):
+        await until(lambda: bool(report.seen))
+    [(_, (name, text))] = report.seen
+    assert name == "waits_for"
     assert ("no block can follow before" in str(text)) == reported

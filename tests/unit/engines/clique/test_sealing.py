@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Any
 
@@ -109,23 +109,21 @@ def quickly(monkeypatch: pytest.MonkeyPatch) -> None:
                 monkeypatch.setattr(module, name, value)
 
 
-def play(node: Node, scene: Callable[[], Awaitable[None]]) -> None:
-    async def both() -> None:
-        running = asyncio.create_task(node.sealing.run())
-        try:
-            async with asyncio.timeout(10):
-                await scene()
-        finally:
-            assert not running.done(), running.exception()
-            running.cancel()
-            with contextlib.suppress(asyncio.CancelledError):
-                await running
-
-    asyncio.run(both())
+@contextlib.asynccontextmanager
+async def sealing_loop(node: Node) -> AsyncIterator[None]:
+    running = asyncio.create_task(node.sealing.run())
+    try:
+        async with asyncio.timeout(10):
+            yield
+    finally:
+        assert not running.done(), running.exception()
+        running.cancel()
+        with contextlib.suppress(asyncio.CancelledError):
+            await running
 
 
 @pytest.mark.parametrize("kind", ["clique", "qbft", "ibft"])
-def test_a_node_seals_while_it_is_in_the_validator_set_and_its_role_says_so(kind: str) -> None:
+async def test_a_node_seals_while_it_is_in_the_validator_set_and_its_role_says_so(kind: str) -> None:
     """Whatever its files call it."""
     observer = record(kind, role="observer")
     own = observer.identity.account
@@ -134,7 +132,7 @@ def test_a_node_seals_while_it_is_in_the_validator_set_and_its_role_says_so(kind
     client = Client(["0x" + "12" * 20])
     node = Node(client, observer, peers=3)
 
-    async def scene() -> None:
+    async with sealing_loop(node):
         await until(lambda: node.account_open)
         assert (node.status.role, client.seals) == ("observer", False)
         client.validators = [*client.validators, own.lower()]
@@ -149,47 +147,41 @@ def test_a_node_seals_while_it_is_in_the_validator_set_and_its_role_says_so(kind
         # A machine that is busy for the 0.3 s of `STALL_TIMEOUT` has it say that it lags, too.
         await until(lambda: len([text for text in node.said if "is behind its peers" not in text]) == 2)
 
-    play(node, scene)
-
 
 @pytest.mark.parametrize("kind", ["clique", "qbft"])
-def test_a_validator_that_was_voted_out_does_not_begin_to_seal(kind: str) -> None:
+async def test_a_validator_that_was_voted_out_does_not_begin_to_seal(kind: str) -> None:
     client = Client(["0x" + "12" * 20])
     node = Node(client, record(kind), peers=3)
 
-    async def scene() -> None:
+    async with sealing_loop(node):
         await until(lambda: node.account_open)
         await asyncio.sleep(0.1)
         assert client.told == []
         assert node.status.role == "observer"
 
-    play(node, scene)
-
 
 @pytest.mark.parametrize("kind", ["qbft", "ibft"])
-def test_who_is_voted_on_is_ready_to_hear_the_others_before_it_is_a_validator(kind: str) -> None:
+async def test_who_is_voted_on_is_ready_to_hear_the_others_before_it_is_a_validator(kind: str) -> None:
     """One that was not dropped them for half a minute, and a network that needed its vote stood still."""
     observer = record(kind, role="observer")
     client = Client(["0x" + "12" * 20])
     node = Node(client, observer, peers=3)
 
-    async def scene() -> None:
+    async with sealing_loop(node):
         client.tally = {observer.identity.node_address.lower(): {"authorize": True, "votes": 1}}
         await until(lambda: client.seals)
         assert node.status.role == "observer"
         client.tally = {}  # it came to nothing
         await until(lambda: not client.seals)
 
-    play(node, scene)
 
-
-def test_a_validator_opens_its_account_once_it_has_what_its_peers_have() -> None:
+async def test_a_validator_opens_its_account_once_it_has_what_its_peers_have() -> None:
     validator = record()
     client = Client([validator.identity.account, "0x" + "12" * 20, "0x" + "34" * 20])
     client.syncing = True
     node = Node(client, validator, peers=3)
 
-    async def scene() -> None:
+    async with sealing_loop(node):
         for number in range(8):  # blocks come in for longer than it would bear to get none
             node.state.on_head(number, hex(number))
             await asyncio.sleep(0.05)
@@ -199,106 +191,88 @@ def test_a_validator_opens_its_account_once_it_has_what_its_peers_have() -> None
         await until(lambda: client.told[-2:] == ["miner_setExtra", "miner_start"])
         assert node.account_open
 
-    play(node, scene)
 
-
-def test_a_peer_that_claims_blocks_and_gives_none_does_not_keep_it_from_sealing_for_ever() -> None:
+async def test_a_peer_that_claims_blocks_and_gives_none_does_not_keep_it_from_sealing_for_ever() -> None:
     validator = record()
     client = Client([validator.identity.account, "0x" + "12" * 20])
     client.syncing = True
     node = Node(client, validator, peers=3)
 
-    async def scene() -> None:
+    async with sealing_loop(node):
         await until(lambda: client.told[-2:] == ["miner_setExtra", "miner_start"])
         assert any("is behind its peers" in text for text in node.said)
 
-    play(node, scene)
 
-
-def test_a_validator_waits_for_as_many_peers_as_todays_validators_need() -> None:
+async def test_a_validator_waits_for_as_many_peers_as_todays_validators_need() -> None:
     """Not for as many as the genesis's did: here there are five by now."""
     validator = record()
     client = Client([validator.identity.account, *("0x" + str(digit) * 40 for digit in range(1, 5))])
     node = Node(client, validator, peers=1)
 
-    async def scene() -> None:
+    async with sealing_loop(node):
         await asyncio.sleep(0.3)
         assert not node.account_open
         node.state.on_peers(2)
         await until(lambda: node.account_open)
 
-    play(node, scene)
 
-
-def test_raft_says_when_it_cannot_go_on_and_when_it_has_removed_the_node() -> None:
+async def test_raft_says_when_it_cannot_go_on_and_when_it_has_removed_the_node() -> None:
     node = Node(Client([]), record("raft"), peers=3)
 
-    async def scene() -> None:
-        node.state.on_account_unlocked()
-        node.state.on_head(0, "0x0")
-        assert not node.status.ready  # before raft was asked
-        node.state.on_consensus_status(ConsensusStatus(True, 3, members=3))
-        assert node.status.ready
-        assert node.status.expected_peers == 2
-        node.state.on_consensus_status(ConsensusStatus(True, 3, members=3, trouble="raft knows no leader"))
-        assert (node.status.state, node.status.error) == ("stalled", "raft knows no leader")
-        node.state.on_consensus_status(ConsensusStatus(True, 3, members=3))
-        assert node.status.ready and node.status.error is None
-        node.state.on_consensus_status(ConsensusStatus(False, 0, members=1, trouble="removed", removed=True))
-        assert (node.status.state, node.status.ready, node.status.started) == ("removed", False, True)
-
-    asyncio.run(scene())
+    node.state.on_account_unlocked()
+    node.state.on_head(0, "0x0")
+    assert not node.status.ready  # before raft was asked
+    node.state.on_consensus_status(ConsensusStatus(True, 3, members=3))
+    assert node.status.ready
+    assert node.status.expected_peers == 2
+    node.state.on_consensus_status(ConsensusStatus(True, 3, members=3, trouble="raft knows no leader"))
+    assert (node.status.state, node.status.error) == ("stalled", "raft knows no leader")
+    node.state.on_consensus_status(ConsensusStatus(True, 3, members=3))
+    assert node.status.ready and node.status.error is None
+    node.state.on_consensus_status(ConsensusStatus(False, 0, members=1, trouble="removed", removed=True))
+    assert (node.status.state, node.status.ready, node.status.started) == ("removed", False, True)
 
 
-def test_a_client_that_does_not_answer_makes_no_ready_node() -> None:
+async def test_a_client_that_does_not_answer_makes_no_ready_node() -> None:
     node = Node(Client([]), record("raft"), peers=3)
 
-    async def scene() -> None:
-        consensus_status = ConsensusStatus(True, 3, members=3)
-        node.state.on_account_unlocked()
-        node.state.on_head(0, "0x0")
-        node.state.on_consensus_status(consensus_status)
-        node.state.on_no_answer()
-        assert (node.status.state, node.status.error) == ("stalled", "its client does not answer")
-        node.state.on_consensus_status(consensus_status)
-        assert node.status.ready
-
-    asyncio.run(scene())
+    consensus_status = ConsensusStatus(True, 3, members=3)
+    node.state.on_account_unlocked()
+    node.state.on_head(0, "0x0")
+    node.state.on_consensus_status(consensus_status)
+    node.state.on_no_answer()
+    assert (node.status.state, node.status.error) == ("stalled", "its client does not answer")
+    node.state.on_consensus_status(consensus_status)
+    assert node.status.ready
 
 
-def test_a_block_that_is_no_higher_than_one_before_ends_no_stall() -> None:
+async def test_a_block_that_is_no_higher_than_one_before_ends_no_stall() -> None:
     node = Node(Client([]), record(), peers=3)
 
-    async def scene() -> None:
-        node.state.on_account_unlocked()
-        for number in (4, 5):
-            node.state.on_head(number, hex(number))
-        node.state._stalled()
-        assert node.status.state == "stalled"
-        node.state.on_head(5, "0xb")
-        assert node.status.state == "stalled"
-        node.state.on_head(6, "0xc")
-        assert node.status.state != "stalled"
-
-    asyncio.run(scene())
+    node.state.on_account_unlocked()
+    for number in (4, 5):
+        node.state.on_head(number, hex(number))
+    node.state._stalled()
+    assert node.status.state == "stalled"
+    node.state.on_head(5, "0xb")
+    assert node.status.state == "stalled"
+    node.state.on_head(6, "0xc")
+    assert node.status.state != "stalled"
 
 
-def test_a_node_that_joins_and_fetches_a_state_is_not_stalled() -> None:
+async def test_a_node_that_joins_and_fetches_a_state_is_not_stalled() -> None:
     node = Node(Client([]), record(), peers=3)
 
-    async def scene() -> None:
-        node.state.on_head(0, "0x0")
-        node.state.on_consensus_status(ConsensusStatus(False, 3, trouble="it fetches the state", fetches=True))
-        node.state._stalled()
-        assert (node.status.state, node.status.error) == ("syncing", "it fetches the state")
-        node.state.on_consensus_status(ConsensusStatus(False, 3, trouble="height 8: nobody votes"))
-        assert node.status.state == "stalled"
-
-    asyncio.run(scene())
+    node.state.on_head(0, "0x0")
+    node.state.on_consensus_status(ConsensusStatus(False, 3, trouble="it fetches the state", fetches=True))
+    node.state._stalled()
+    assert (node.status.state, node.status.error) == ("syncing", "it fetches the state")
+    node.state.on_consensus_status(ConsensusStatus(False, 3, trouble="height 8: nobody votes"))
+    assert node.status.state == "stalled"
 
 
 @pytest.mark.parametrize("kind", ["clique", "qbft"])
-def test_nodes_that_all_lost_their_chains_begin_no_new_one(kind: str, tmp_path: Path) -> None:
+async def test_nodes_that_all_lost_their_chains_begin_no_new_one(kind: str, tmp_path: Path) -> None:
     made = record(kind)
     own = made.identity.account if kind == "clique" else made.identity.node_address
     client = Client([own])
@@ -307,7 +281,7 @@ def test_nodes_that_all_lost_their_chains_begin_no_new_one(kind: str, tmp_path: 
     lost.parent.mkdir()
     lost.touch()
 
-    async def scene() -> None:
+    async with sealing_loop(node):
         await until(lambda: "the chain is lost" in (node.status.error or ""))
         assert node.sealing.may_have_peers.is_set()
         assert not node.account_open
@@ -319,5 +293,3 @@ def test_nodes_that_all_lost_their_chains_begin_no_new_one(kind: str, tmp_path: 
         await until(lambda: node.account_open and client.seals)
         await until(lambda: node.status.error is None)
         assert not lost.exists()
-
-    play(node, scene)

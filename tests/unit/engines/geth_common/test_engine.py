@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import os
 import shutil
@@ -584,7 +583,7 @@ def peer(eth: object) -> list[dict[str, Any]]:
     return [{"protocols": {"eth": eth}}]
 
 
-def test_sealing_begins_once_every_peer_hears_of_blocks_and_the_stop_came_through() -> None:
+async def test_sealing_begins_once_every_peer_hears_of_blocks_and_the_stop_came_through() -> None:
     client = FakeClient(
         {
             "admin_peers": [peer("handshake"), peer("handshake"), peer({"version": 68})],
@@ -592,7 +591,7 @@ def test_sealing_begins_once_every_peer_hears_of_blocks_and_the_stop_came_throug
         }
     )
     network = planned(spec_of(2))
-    asyncio.run(CliqueDriver().seal(cast("Rpc", client), record_of(network, network.node(1))))
+    await CliqueDriver().seal(cast("Rpc", client), record_of(network, network.node(1)))
     assert client.asked == [
         *["admin_peers"] * 3,
         "miner_stop",
@@ -606,13 +605,13 @@ async def unlock(client: FakeClient, password: str) -> None:
     await CliqueDriver().open_account(cast("Rpc", client), "0x12", password)
 
 
-def test_a_wrong_password_is_told_apart_from_a_client_that_is_slow() -> None:
+async def test_a_wrong_password_is_told_apart_from_a_client_that_is_slow() -> None:
     refusal = RpcError("node1: personal_unlockAccount: could not decrypt key with given password")
     with pytest.raises(EngineError, match="could not decrypt key"):
-        asyncio.run(unlock(FakeClient({"personal_unlockAccount": [refusal]}), "wrong"))
+        await unlock(FakeClient({"personal_unlockAccount": [refusal]}), "wrong")
     slow = RpcError("node1: personal_unlockAccount: no answer in 10 s")
     with pytest.raises(RpcError, match="no answer"):
-        asyncio.run(unlock(FakeClient({"personal_unlockAccount": [slow]}), "right"))
+        await unlock(FakeClient({"personal_unlockAccount": [slow]}), "right")
 
 
 @pytest.mark.parametrize(
@@ -625,11 +624,11 @@ def test_a_wrong_password_is_told_apart_from_a_client_that_is_slow() -> None:
         ({"currentBlock": "0x0", "highestBlock": "0x0", "txIndexRemainingBlocks": "0x1"}, True),
     ],
 )
-def test_a_client_that_only_indexes_is_level(syncing: object, level: bool) -> None:
+async def test_a_client_that_only_indexes_is_level(syncing: object, level: bool) -> None:
     client = FakeClient({"admin_peers": [peer({"version": 68})], "eth_syncing": [syncing]})
-    assert asyncio.run(CliqueDriver().is_synced(cast("Rpc", client))) is level
+    assert await CliqueDriver().is_synced(cast("Rpc", client)) is level
     client = FakeClient({"admin_peers": [peer("handshake")], "eth_syncing": [False]})
-    assert not asyncio.run(CliqueDriver().is_synced(cast("Rpc", client)))
+    assert not await CliqueDriver().is_synced(cast("Rpc", client))
 
 
 @pytest.mark.parametrize("nodes", [1, 2, 3, 10])

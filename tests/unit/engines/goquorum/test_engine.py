@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import tomllib
 from dataclasses import replace
@@ -63,23 +62,23 @@ class Asked:
         return self.answers.get(method)
 
 
-def test_clique_seals_as_geths_does() -> None:
+async def test_clique_seals_as_geths_does() -> None:
     for name in ("accept_blocks", "open_account", "stop_sealing"):
         assert getattr(GoQuorumDriver, name) is getattr(CliqueDriver, name)
     network = network_of("clique", 2)
     record, asked = record_of(network, network.node(1)), []
     for driver in (GoQuorumDriver(), CliqueDriver()):
         client = Asked({"admin_peers": [], "eth_mining": False})
-        asyncio.run(driver.seal(cast("Rpc", client), record))
+        await driver.seal(cast("Rpc", client), record)
         asked.append(client.asked)
     assert asked[0] == asked[1]
 
 
 @pytest.mark.parametrize("kind", ["qbft", "ibft"])
-def test_bft_validators_begin_without_a_stop(kind: str) -> None:
+async def test_bft_validators_begin_without_a_stop(kind: str) -> None:
     """A stop would have peers' messages refused, and the peers dropped."""
     network, client = network_of(kind, 2), Asked({})
-    asyncio.run(GoQuorumDriver().seal(cast("Rpc", client), record_of(network, network.node(1))))
+    await GoQuorumDriver().seal(cast("Rpc", client), record_of(network, network.node(1)))
     assert client.asked == ["miner_start"]
 
 
@@ -110,7 +109,7 @@ def test_a_raft_node_is_asked_nothing_before_it_has_read_its_members() -> None:
         assert client.ready.matches(started) is (kind == "raft")
 
 
-def test_a_client_with_less_difficulty_than_a_peer_lags() -> None:
+async def test_a_client_with_less_difficulty_than_a_peer_lags() -> None:
     def peers(*eth: object) -> list[dict[str, Any]]:
         return [{"protocols": {"eth": each}} for each in eth]
 
@@ -122,7 +121,7 @@ def test_a_client_with_less_difficulty_than_a_peer_lags() -> None:
         ([], True),
     ):
         client = Asked({"admin_peers": told, "eth_getBlockByNumber": head})
-        assert asyncio.run(GoQuorumDriver().is_synced(cast("Rpc", client))) is level
+        assert await GoQuorumDriver().is_synced(cast("Rpc", client)) is level
 
 
 @pytest.mark.parametrize("kind", KINDS)
@@ -229,49 +228,49 @@ def quickly(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("quorumkit.engines.goquorum.driver.RAFT_CHANGE_TIMEOUT", 0.5)
 
 
-def test_the_leader_takes_a_node_in_and_tells_its_id_once_raft_has_applied_it() -> None:
+async def test_the_leader_takes_a_node_in_and_tells_its_id_once_raft_has_applied_it() -> None:
     network = network_of("raft", 3, 1)
     leader = Member("minter", [node.identity.enode_key for node in network.nodes[:3]])
-    assert asyncio.run(DRIVER.admit(rpc(leader), str(network.node(4).enode))) == "4"
+    assert await DRIVER.admit(rpc(leader), str(network.node(4).enode)) == "4"
     assert leader.proposed
     proposed = len(leader.proposed)
-    assert asyncio.run(DRIVER.admit(rpc(leader), str(network.node(4).enode))) == "4"  # twice does no harm
+    assert await DRIVER.admit(rpc(leader), str(network.node(4).enode)) == "4"  # twice does no harm
     assert len(leader.proposed) == proposed
 
 
-def test_a_lost_member_is_taken_off_the_list_before_the_node_in_its_place_comes_in() -> None:
+async def test_a_lost_member_is_taken_off_the_list_before_the_node_in_its_place_comes_in() -> None:
     network = network_of("raft", 3, 1)
     leader = Member("minter", [node.identity.enode_key for node in network.nodes[:3]])
     new = f"enode://{network.node(4).identity.enode_key}@node3:30303?discport=0&raftport=50400"
-    assert asyncio.run(DRIVER.admit(rpc(leader), new)) == "4"
+    assert await DRIVER.admit(rpc(leader), new) == "4"
     assert leader.removed == {3}
 
 
-def test_who_gives_another_members_place_for_his_own_puts_nobody_out() -> None:
+async def test_who_gives_another_members_place_for_his_own_puts_nobody_out() -> None:
     """Whoever has the join secret can come as an observer and say what host and port he likes."""
     network = network_of("raft", 3, 1)
     keys = [node.identity.enode_key for node in network.nodes[:3]]
     leader = Member("minter", keys)
     thief = f"enode://{network.node(4).identity.enode_key}@node3:30303?discport=0&raftport=50400"
     with pytest.raises(NodeError, match="was not replaced"):
-        asyncio.run(DRIVER.admit(rpc(leader), thief, replaced={keys[1]}))
+        await DRIVER.admit(rpc(leader), thief, replaced={keys[1]})
     assert not leader.removed
     assert not leader.proposed
-    assert asyncio.run(DRIVER.admit(rpc(leader), thief, replaced={keys[2]})) == "4"
+    assert await DRIVER.admit(rpc(leader), thief, replaced={keys[2]}) == "4"
     assert leader.removed == {3}
 
 
 @pytest.mark.parametrize("role", ["verifier", "learner", ""])
-def test_nobody_but_the_leader_takes_a_node_in(role: str) -> None:
+async def test_nobody_but_the_leader_takes_a_node_in(role: str) -> None:
     network = network_of("raft", 3, 1)
     member = Member(role, [node.identity.enode_key for node in network.nodes[:3]])
     with pytest.raises(NodeError, match="not the raft leader"):
-        asyncio.run(DRIVER.admit(rpc(member), str(network.node(4).enode)))
+        await DRIVER.admit(rpc(member), str(network.node(4).enode))
     assert not member.proposed
 
 
-def test_a_proposal_that_is_never_applied_is_told() -> None:
+async def test_a_proposal_that_is_never_applied_is_told() -> None:
     network = network_of("raft", 3, 1)
     leader = Member("minter", [], applies_after=-1)
     with pytest.raises(NodeError, match="did not add the node"):
-        asyncio.run(DRIVER.admit(rpc(leader), str(network.node(4).enode)))
+        await DRIVER.admit(rpc(leader), str(network.node(4).enode))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from typing import Any
 
 import pytest
@@ -67,21 +66,21 @@ class Leaderless(Removed):
         raise RpcError(self.refusal)
 
 
-def test_a_removed_member_is_told_apart_from_one_that_is_only_starting() -> None:
+async def test_a_removed_member_is_told_apart_from_one_that_is_only_starting() -> None:
     gone = Removed("node1: raft_promoteToPeer: node not part of raft cluster. operations not allowed")
-    assert asyncio.run(raft_status(gone, "key1")).removed  # type: ignore[arg-type]
+    assert (await raft_status(gone, "key1")).removed  # type: ignore[arg-type]
     new = Removed("node1: raft_promoteToPeer: 0 is not a learner. only learner can be promoted to peer")
-    assert not asyncio.run(raft_status(new, "key1")).removed  # type: ignore[arg-type]
+    assert not (await raft_status(new, "key1")).removed  # type: ignore[arg-type]
 
 
-def test_one_that_knows_no_leader_is_not_asked_for_its_members() -> None:
+async def test_one_that_knows_no_leader_is_not_asked_for_its_members() -> None:
     new = Leaderless("node1: raft_promoteToPeer: 0 is not a learner. only learner can be promoted to peer")
-    assert "has no leader" in str(asyncio.run(raft_status(new, "key1")).trouble)  # type: ignore[arg-type]
+    assert "has no leader" in str((await raft_status(new, "key1")).trouble)  # type: ignore[arg-type]
     gone = Leaderless("node1: raft_promoteToPeer: node not part of raft cluster. operations not allowed")
-    assert asyncio.run(raft_status(gone, "key1")).removed  # type: ignore[arg-type]
+    assert (await raft_status(gone, "key1")).removed  # type: ignore[arg-type]
 
 
-def test_the_members_are_not_asked_for_again_while_the_leader_stays() -> None:
+async def test_the_members_are_not_asked_for_again_while_the_leader_stays() -> None:
     class Client:
         leader, asked = "key1", 0
 
@@ -105,4 +104,4 @@ def test_the_members_are_not_asked_for_again_while_the_leader_stays() -> None:
             assert (await raft_status(client, "key1")).trouble is not None
             assert client.asked == asked
 
-    asyncio.run(scene(Client()))
+    await scene(Client())

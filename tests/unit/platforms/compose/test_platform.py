@@ -199,11 +199,13 @@ def test_a_container_that_comes_later_is_told_how_many_nodes_made_the_network(
         assert [*told.values()] == [None] * NODES + [str(NODES)] * observers
 
 
-def test_containers_that_were_started_by_hand_made_the_network_too(directory: NetworkDirectory, engine: Engine) -> None:
+async def test_containers_that_were_started_by_hand_made_the_network_too(
+    directory: NetworkDirectory, engine: Engine
+) -> None:
     write_before_start(OpenNetwork(directory, APART), silent)
     engine.put("node1")
     platform = open_platform(directory, spec_of(NODES, 1, runtime="compose", identities="exchanged"))
-    asyncio.run(platform.check())
+    await platform.check()
     platform.write_files(None)
     services = YAML(typ="safe").load(directory.compose)["services"]
     assert services["node4"]["environment"]["QUORUMKIT_AGREED_NODES"] == str(NODES)
@@ -335,39 +337,37 @@ def mapped(directory: NetworkDirectory, engine: Engine, monkeypatch: pytest.Monk
     return directory
 
 
-def test_mapped_containers_are_started_and_watched_by_their_state(mapped: NetworkDirectory, engine: Engine) -> None:
+async def test_mapped_containers_are_started_and_watched_by_their_state(
+    mapped: NetworkDirectory, engine: Engine
+) -> None:
     network = OpenNetwork(mapped, MAPPED)
     platform = network.platform
     with pytest.raises(NotRunningError):
-        asyncio.run(platform.stop(["node1"], silent))
+        await platform.stop(["node1"], silent)
     said: list[str] = []
 
     def say(text: str, done: int | None = None, total: int | None = None) -> None:
         said.append(f"{text} {done}")
 
-    assert asyncio.run(platform.start(None, say)) is True
+    assert await platform.start(None, say) is True
     assert said[-1] == "starting containers 3"
-    assert asyncio.run(platform.start(None, silent)) is False
+    assert await platform.start(None, silent) is False
 
-    async def watch() -> list[str]:
-        """How all are at first, and then until one has failed."""
-        seen: list[str] = []
-        async with asyncio.timeout(10), contextlib.aclosing(network.watch()) as changes:
-            async for statuses in changes:
-                seen.append(" ".join(status.state for status in statuses))
-                if "failed" in seen[-1]:
-                    break
-                engine.log = "error: /node is full\n"
-                engine.put("node2", Status="exited", Running=False, ExitCode=1)
-        return seen
-
-    seen = asyncio.run(watch())
+    """How all are at first, and then until one has failed."""
+    seen: list[str] = []
+    async with asyncio.timeout(10), contextlib.aclosing(network.watch()) as changes:
+        async for statuses in changes:
+            seen.append(" ".join(status.state for status in statuses))
+            if "failed" in seen[-1]:
+                break
+            engine.log = "error: /node is full\n"
+            engine.put("node2", Status="exited", Running=False, ExitCode=1)
     assert seen[0] == "starting starting starting" and seen[-1] == "starting failed starting"
-    status = asyncio.run(network.look())[1]
+    status = (await network.look())[1]
     assert status.error == f"{mapped.node('node2')} is full", "in terms of where it lies outside"
 
 
-def test_interrupted_while_containers_start_they_are_stopped_and_those_that_ran_are_not(
+async def test_interrupted_while_containers_start_they_are_stopped_and_those_that_ran_are_not(
     mapped: NetworkDirectory, engine: Engine
 ) -> None:
     platform = open_platform(mapped, MAPPED)
@@ -378,11 +378,11 @@ def test_interrupted_while_containers_start_they_are_stopped_and_those_that_ran_
 
     engine.on_up = interrupt
     with pytest.raises(asyncio.CancelledError):
-        asyncio.run(platform.start(None, silent))
+        await platform.start(None, silent)
     assert engine.containers == {}
     engine.put("node1")
     with pytest.raises(asyncio.CancelledError):
-        asyncio.run(platform.start(None, silent))
+        await platform.start(None, silent)
     assert [*engine.containers] == ["node1"]
 
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
-from collections.abc import Callable, Coroutine
 from dataclasses import replace
 from typing import Any
 
@@ -126,429 +125,349 @@ class Node:
         return answer
 
 
-def run(test: Callable[[], Coroutine[Any, Any, None]]) -> None:
-    asyncio.run(test())
+async def test_a_proposal_that_this_node_voted_for_before_a_restart_is_never_too_old() -> None:
+    node = Node()
+    txs = await node.prepared(1)
+    node.clock.time += 3600
+    assert not await node.accepts(1, *txs, block=b"another")
+    assert "s too early" in node.said[-1]
+    assert await node.accepts(1, *txs, block=b"signed")
 
 
-def test_a_proposal_that_this_node_voted_for_before_a_restart_is_never_too_old() -> None:
-    async def test() -> None:
-        node = Node()
-        txs = await node.prepared(1)
-        node.clock.time += 3600
-        assert not await node.accepts(1, *txs, block=b"another")
-        assert "s too early" in node.said[-1]
-        assert await node.accepts(1, *txs, block=b"signed")
-
-    run(test)
-
-
-def test_a_height_goes_from_proposal_to_commit() -> None:
-    async def test() -> None:
-        node = Node()
-        (data,) = await node.prepared(1)
-        assert decode_proposal(data).timestamp == START
-        assert await node.accepts(1, data)
-        answer = await node.decided(1, data)
-        assert answer.app_hash.hex() == block_hash(1)[2:]
-        assert [(each.code, each.gas_used) for each in answer.tx_results] == [(0, 0x5208)]
-        assert node.geth.asked == [
-            "take",
-            "commit",
-        ]  # it has executed what it built: nobody waits for it to do so again
-        info = await node.app.info(abci.RequestInfo())
-        assert (info.last_block_height, info.last_block_app_hash.hex()) == (1, block_hash(1)[2:])
-
-    run(test)
+async def test_a_height_goes_from_proposal_to_commit() -> None:
+    node = Node()
+    (data,) = await node.prepared(1)
+    assert decode_proposal(data).timestamp == START
+    assert await node.accepts(1, data)
+    answer = await node.decided(1, data)
+    assert answer.app_hash.hex() == block_hash(1)[2:]
+    assert [(each.code, each.gas_used) for each in answer.tx_results] == [(0, 0x5208)]
+    assert node.geth.asked == [
+        "take",
+        "commit",
+    ]  # it has executed what it built: nobody waits for it to do so again
+    info = await node.app.info(abci.RequestInfo())
+    assert (info.last_block_height, info.last_block_app_hash.hex()) == (1, block_hash(1)[2:])
 
 
-def test_geth_is_moved_in_commit_and_not_before() -> None:
-    async def test() -> None:
-        node = Node()
-        (data,) = await node.prepared(1)
-        await node.app.finalize_block(abci.RequestFinalizeBlock(height=1, time=node.time(), txs=[data]))
-        assert node.geth.asked == ["take"]
-
-    run(test)
+async def test_geth_is_moved_in_commit_and_not_before() -> None:
+    node = Node()
+    (data,) = await node.prepared(1)
+    await node.app.finalize_block(abci.RequestFinalizeBlock(height=1, time=node.time(), txs=[data]))
+    assert node.geth.asked == ["take"]
 
 
-def test_a_replayed_block_is_answered_the_same_whatever_the_clock_says() -> None:
-    async def test() -> None:
-        one, other = Node(), Node()
-        one.geth.changes = other.geth.changes = [(b"\x02" * 32, 1), (b"\x01" * 32, 1), (b"\x02" * 32, 0)]
-        (data,) = await one.prepared(1)
-        assert await one.accepts(1, data)
-        first = await one.decided(1, data)
-        other.clock.time += 1e6
-        assert await other.decided(1, data) == first
-        assert [(each.pub_key.ed25519, each.power) for each in first.validator_updates] == [
-            (b"\x01" * 32, 10),
-            (b"\x02" * 32, 0),
-        ]
-
-    run(test)
+async def test_a_replayed_block_is_answered_the_same_whatever_the_clock_says() -> None:
+    one, other = Node(), Node()
+    one.geth.changes = other.geth.changes = [(b"\x02" * 32, 1), (b"\x01" * 32, 1), (b"\x02" * 32, 0)]
+    (data,) = await one.prepared(1)
+    assert await one.accepts(1, data)
+    first = await one.decided(1, data)
+    other.clock.time += 1e6
+    assert await other.decided(1, data) == first
+    assert [(each.pub_key.ed25519, each.power) for each in first.validator_updates] == [
+        (b"\x01" * 32, 10),
+        (b"\x02" * 32, 0),
+    ]
 
 
-def test_what_a_hostile_proposer_sends_is_refused_and_told() -> None:
-    async def test() -> None:
-        node = Node()
-        (data,) = await node.prepared(1)
-        for txs in ([], [data, data], [b""], [b"rubbish"], [data + b"\x00"], [data[:-1]]):
-            assert not await node.accepts(1, *txs)
-        assert "judge" not in node.geth.asked
-        assert node.app.figures.rejected == 6
-        assert node.app.figures.rejected_because is not None
-        assert all("rejected" in line for line in node.said)
-        assert await node.accepts(1, data)
-
-    run(test)
+async def test_what_a_hostile_proposer_sends_is_refused_and_told() -> None:
+    node = Node()
+    (data,) = await node.prepared(1)
+    for txs in ([], [data, data], [b""], [b"rubbish"], [data + b"\x00"], [data[:-1]]):
+        assert not await node.accepts(1, *txs)
+    assert "judge" not in node.geth.asked
+    assert node.app.figures.rejected == 6
+    assert node.app.figures.rejected_because is not None
+    assert all("rejected" in line for line in node.said)
+    assert await node.accepts(1, data)
 
 
-def test_what_geth_finds_invalid_is_refused() -> None:
-    async def test() -> None:
-        node = Node()
-        node.geth.verdict = "INVALID: wrong state root"
-        assert not await node.accepts(1, encode_proposal(node.geth.block(1, START)))
-        assert "wrong state root" in str(node.app.figures.rejected_because)
-
-    run(test)
+async def test_what_geth_finds_invalid_is_refused() -> None:
+    node = Node()
+    node.geth.verdict = "INVALID: wrong state root"
+    assert not await node.accepts(1, encode_proposal(node.geth.block(1, START)))
+    assert "wrong state root" in str(node.app.figures.rejected_because)
 
 
-def test_a_block_from_the_future_is_refused_until_that_is_the_only_way() -> None:
-    async def test() -> None:
-        node = Node()
-        late = encode_proposal(node.geth.block(1, START + 3_600))
+async def test_a_block_from_the_future_is_refused_until_that_is_the_only_way() -> None:
+    node = Node()
+    late = encode_proposal(node.geth.block(1, START + 3_600))
+    assert not await node.accepts(1, late)
+    for _ in range(5):
         assert not await node.accepts(1, late)
-        for _ in range(5):
-            assert not await node.accepts(1, late)
-        assert await node.accepts(1, encode_proposal(node.geth.block(1, START - 1)))
-
-    run(test)
+    assert await node.accepts(1, encode_proposal(node.geth.block(1, START - 1)))
 
 
-def test_a_later_round_brings_the_block_again_that_was_checked_already() -> None:
+async def test_a_later_round_brings_the_block_again_that_was_checked_already() -> None:
     """Once: should the others refuse it, the next one is new."""
 
-    async def test() -> None:
-        node = Node()
-        node.clock.time += 2
-        first = encode_proposal(node.geth.block(1, START + 1, transactions=3))
-        assert await node.accepts(1, first)
-        (again,) = await node.prepared(1)
-        assert decode_proposal(again).fields == decode_proposal(first).fields
-        assert decode_proposal(again).mark == node.clock.time
-        assert await node.accepts(1, again)
-        assert node.geth.asked == ["judge"]
-        (new,) = await node.prepared(1)
-        assert decode_proposal(new).fields["transactions"] == []
-        assert node.geth.asked == ["judge"]
-        await node.decided(1, again)
-        node.clock.time += 2
-        (next_,) = await node.prepared(2)
-        assert decode_proposal(next_).number == 2
-
-    run(test)
+    node = Node()
+    node.clock.time += 2
+    first = encode_proposal(node.geth.block(1, START + 1, transactions=3))
+    assert await node.accepts(1, first)
+    (again,) = await node.prepared(1)
+    assert decode_proposal(again).fields == decode_proposal(first).fields
+    assert decode_proposal(again).mark == node.clock.time
+    assert await node.accepts(1, again)
+    assert node.geth.asked == ["judge"]
+    (new,) = await node.prepared(1)
+    assert decode_proposal(new).fields["transactions"] == []
+    assert node.geth.asked == ["judge"]
+    await node.decided(1, again)
+    node.clock.time += 2
+    (next_,) = await node.prepared(2)
+    assert decode_proposal(next_).number == 2
 
 
-def test_another_block_under_the_hash_of_one_that_was_checked_is_checked_too() -> None:
+async def test_another_block_under_the_hash_of_one_that_was_checked_is_checked_too() -> None:
     """Who proposes writes the hash there himself. Were it taken at its word, all would decide what none can execute."""
 
-    async def test() -> None:
-        node = Node()
-        node.clock.time += 2
-        block = node.geth.block(1, START + 1, transactions=3)
-        assert await node.accepts(1, encode_proposal(block))
-        node.geth.verdict = "INVALID: another hash"
-        for changed in ({"transactions": ["0x02f8"]}, {"logsBloom": "0x" + "01" * 256}, {"gasUsed": "0x0"}):
-            assert not await node.accepts(1, encode_proposal(replace(block, fields={**block.fields, **changed})))
-        assert not await node.accepts(1, encode_proposal(replace(block, requests=("0x01",))))
-        assert await node.accepts(1, encode_proposal(replace(block, mark=block.mark + 1)))
-
-    run(test)
+    node = Node()
+    node.clock.time += 2
+    block = node.geth.block(1, START + 1, transactions=3)
+    assert await node.accepts(1, encode_proposal(block))
+    node.geth.verdict = "INVALID: another hash"
+    for changed in ({"transactions": ["0x02f8"]}, {"logsBloom": "0x" + "01" * 256}, {"gasUsed": "0x0"}):
+        assert not await node.accepts(1, encode_proposal(replace(block, fields={**block.fields, **changed})))
+    assert not await node.accepts(1, encode_proposal(replace(block, requests=("0x01",))))
+    assert await node.accepts(1, encode_proposal(replace(block, mark=block.mark + 1)))
 
 
-def test_no_block_of_geths_means_that_another_one_proposes() -> None:
-    async def test() -> None:
-        node = Node()
-        node.geth.none = True
-        assert await node.prepared(1) == []
-
-    run(test)
+async def test_no_block_of_geths_means_that_another_one_proposes() -> None:
+    node = Node()
+    node.geth.none = True
+    assert await node.prepared(1) == []
 
 
-def test_a_block_that_is_too_large_is_not_proposed() -> None:
-    async def test() -> None:
-        node = Node()
-        request = abci.RequestPrepareProposal(height=1, time=node.time(), max_tx_bytes=100)
-        assert not (await node.app.prepare_proposal(request)).txs
-        assert "too large" in node.said[0]
-
-    run(test)
+async def test_a_block_that_is_too_large_is_not_proposed() -> None:
+    node = Node()
+    request = abci.RequestPrepareProposal(height=1, time=node.time(), max_tx_bytes=100)
+    assert not (await node.app.prepare_proposal(request)).txs
+    assert "too large" in node.said[0]
 
 
-def test_what_was_decided_and_is_no_block_ends_the_node() -> None:
-    async def test() -> None:
-        with pytest.raises(ExecutionError, match="height 1"):
-            await Node().decided(1, b"rubbish")
-        with pytest.raises(ExecutionError, match="has not decided"):
-            await Node().app.commit(abci.RequestCommit())
-
-    run(test)
+async def test_what_was_decided_and_is_no_block_ends_the_node() -> None:
+    with pytest.raises(ExecutionError, match="height 1"):
+        await Node().decided(1, b"rubbish")
+    with pytest.raises(ExecutionError, match="has not decided"):
+        await Node().app.commit(abci.RequestCommit())
 
 
-def test_on_demand_a_height_without_transactions_has_no_block() -> None:
-    async def test() -> None:
-        node = Node(empty_blocks=False)
-        assert await node.prepared(1) == []
-        assert await node.accepts(1)
-        answer = await node.decided(1)
-        assert answer.app_hash.hex() == block_hash(0)[2:]
-        assert not answer.tx_results
-        # Geth keeps the height of its last block: from there CometBFT replays.
-        assert (await node.app.info(abci.RequestInfo())).last_block_height == 0
-        node.geth.pool = 2
-        (data,) = await node.prepared(2)
-        assert await node.accepts(2, data)
-        assert (await node.decided(2, data)).app_hash.hex() == block_hash(1)[2:]
-
-    run(test)
+async def test_on_demand_a_height_without_transactions_has_no_block() -> None:
+    node = Node(empty_blocks=False)
+    assert await node.prepared(1) == []
+    assert await node.accepts(1)
+    answer = await node.decided(1)
+    assert answer.app_hash.hex() == block_hash(0)[2:]
+    assert not answer.tx_results
+    # Geth keeps the height of its last block: from there CometBFT replays.
+    assert (await node.app.info(abci.RequestInfo())).last_block_height == 0
+    node.geth.pool = 2
+    (data,) = await node.prepared(2)
+    assert await node.accepts(2, data)
+    assert (await node.decided(2, data)).app_hash.hex() == block_hash(1)[2:]
 
 
-def test_without_a_period_blocks_follow_each_other_at_once() -> None:
-    async def test() -> None:
-        node = Node(empty_blocks=False, period=0)
-        node.geth.pool = 1
-        async with asyncio.timeout(5):  # the clock stands still
-            for height in range(1, 21):
-                (data,) = await node.prepared(height)
-                assert await node.accepts(height, data)
-                await node.decided(height, data)
-        assert node.geth.head.timestamp >= START + 19
-
-    run(test)
+async def test_without_a_period_blocks_follow_each_other_at_once() -> None:
+    node = Node(empty_blocks=False, period=0)
+    node.geth.pool = 1
+    async with asyncio.timeout(5):  # the clock stands still
+        for height in range(1, 21):
+            (data,) = await node.prepared(height)
+            assert await node.accepts(height, data)
+            await node.decided(height, data)
+    assert node.geth.head.timestamp >= START + 19
 
 
-def test_on_demand_a_block_without_transactions_is_refused() -> None:
-    async def test() -> None:
-        node = Node(empty_blocks=False)
-        assert not await node.accepts(1, encode_proposal(node.geth.block(1, START)))
-        assert "no transactions" in str(node.app.figures.rejected_because)
-        assert await node.accepts(1, encode_proposal(node.geth.block(1, START, transactions=1)))
-
-    run(test)
+async def test_on_demand_a_block_without_transactions_is_refused() -> None:
+    node = Node(empty_blocks=False)
+    assert not await node.accepts(1, encode_proposal(node.geth.block(1, START)))
+    assert "no transactions" in str(node.app.figures.rejected_because)
+    assert await node.accepts(1, encode_proposal(node.geth.block(1, START, transactions=1)))
 
 
-def test_on_demand_heights_without_anything_follow_each_other_a_period_apart_however_often_somebody_rings() -> None:
-    async def test() -> None:
-        node = Node(empty_blocks=False)
-        await node.decided(1)
-        preparing = asyncio.ensure_future(node.prepared(2))
-        await asyncio.sleep(0.1)
-        assert not preparing.done()
+async def test_on_demand_heights_without_anything_follow_each_other_a_period_apart_however_often_somebody_rings() -> (
+    None
+):
+    node = Node(empty_blocks=False)
+    await node.decided(1)
+    preparing = asyncio.ensure_future(node.prepared(2))
+    await asyncio.sleep(0.1)
+    assert not preparing.done()
+    node.clock.time += 1
+    async with asyncio.timeout(5):
+        assert await preparing == []
+    await node.decided(2)
+    preparing = asyncio.ensure_future(node.prepared(3))
+    await asyncio.sleep(0.1)
+    node.geth.pool = 1
+    async with asyncio.timeout(5):
+        assert len(await preparing) == 1
+
+
+async def test_doorbells_are_taken_on_demand_alone_and_until_their_height_is_done() -> None:
+    node = Node(empty_blocks=False)
+
+    async def taken(data: bytes) -> bool:
+        return (await node.app.check_tx(abci.RequestCheckTx(tx=data))).code == 0
+
+    assert await taken(wake_up(0))
+    assert not await taken(b"anything else")
+    await node.decided(1)
+    await node.decided(2)
+    assert not await taken(wake_up(0))
+    assert (await Node().app.check_tx(abci.RequestCheckTx(tx=wake_up(0)))).code != 0
+
+
+async def test_members_alone_may_connect() -> None:
+    node = Node()
+
+    async def code(path: str) -> int:
+        return int((await node.app.query(abci.RequestQuery(path=path))).code)
+
+    assert await code(f"/p2p/filter/id/{MEMBER}") == 0
+    assert await code("/p2p/filter/addr/10.0.0.1:26656") == 0
+    assert await code(f"/p2p/filter/id/{'cd' * 20}") != 0
+    assert await code("/p2p/filter/id/") != 0
+    assert await code("/store/anything") != 0
+    assert "unknown peer" in node.said[0]
+    # CometBFT would take a second one for the first, were both to come at once.
+    assert await code(f"/p2p/filter/id/{MEMBER}") != 0
+    assert len(node.said) == 2
+
+
+async def test_a_chain_that_starts_anew_on_a_geth_with_blocks_is_refused() -> None:
+    node = Node(Geth(Head(5, block_hash(5), START, 5)))
+    with pytest.raises(ExecutionError, match="5 blocks"):
+        await node.app.init_chain(abci.RequestInitChain(chain_id="other"))
+    answer = await Node().app.init_chain(abci.RequestInitChain())
+    assert answer.app_hash.hex() == block_hash(0)[2:]
+
+
+async def test_old_blocks_are_dropped_where_pruned() -> None:
+    for pruned in (True, False):
+        node = Node(pruned=pruned)
+        node.geth.retain = 77
+        (data,) = await node.prepared(1)
+        await node.app.finalize_block(abci.RequestFinalizeBlock(height=1, time=node.time(), txs=[data]))
+        assert (await node.app.commit(abci.RequestCommit())).retain_height == (77 if pruned else 0)
+
+
+async def test_snapshots_are_blocks_whose_hash_can_be_proved() -> None:
+    node = Node()
+
+    async def heights() -> list[int]:
+        answer = await node.app.snapshots.list_snapshots(abci.RequestListSnapshots())
+        return [int(each.height) for each in answer.snapshots]
+
+    for height in range(1, 90):
         node.clock.time += 1
-        async with asyncio.timeout(5):
-            assert await preparing == []
-        await node.decided(2)
-        preparing = asyncio.ensure_future(node.prepared(3))
-        await asyncio.sleep(0.1)
-        node.geth.pool = 1
-        async with asyncio.timeout(5):
-            assert len(await preparing) == 1
-
-    run(test)
+        await node.decided(height, encode_proposal(node.geth.block(height, int(node.clock.time))))
+        assert all(each <= height - 2 for each in await heights())
+    assert await heights() == [48, 64, 80]
 
 
-def test_doorbells_are_taken_on_demand_alone_and_until_their_height_is_done() -> None:
-    async def test() -> None:
-        node = Node(empty_blocks=False)
+async def test_a_node_that_joins_takes_the_block_that_the_validators_signed_for() -> None:
+    node = Node()
+    result = abci.ResponseOfferSnapshot.Result
+    right = bytes.fromhex("cc" * 32)
 
-        async def taken(data: bytes) -> bool:
-            return (await node.app.check_tx(abci.RequestCheckTx(tx=data))).code == 0
+    async def offered(app_hash: bytes = right, **changes: Any) -> int:
+        fields: dict[str, Any] = {"height": 32, "format": 1, "chunks": 1, "hash": right} | changes
+        request = abci.RequestOfferSnapshot(snapshot=abci.Snapshot(**fields), app_hash=app_hash)
+        return (await node.app.snapshots.offer_snapshot(request)).result
 
-        assert await taken(wake_up(0))
-        assert not await taken(b"anything else")
-        await node.decided(1)
-        await node.decided(2)
-        assert not await taken(wake_up(0))
-        assert (await Node().app.check_tx(abci.RequestCheckTx(tx=wake_up(0)))).code != 0
-
-    run(test)
-
-
-def test_members_alone_may_connect() -> None:
-    async def test() -> None:
-        node = Node()
-
-        async def code(path: str) -> int:
-            return int((await node.app.query(abci.RequestQuery(path=path))).code)
-
-        assert await code(f"/p2p/filter/id/{MEMBER}") == 0
-        assert await code("/p2p/filter/addr/10.0.0.1:26656") == 0
-        assert await code(f"/p2p/filter/id/{'cd' * 20}") != 0
-        assert await code("/p2p/filter/id/") != 0
-        assert await code("/store/anything") != 0
-        assert "unknown peer" in node.said[0]
-        # CometBFT would take a second one for the first, were both to come at once.
-        assert await code(f"/p2p/filter/id/{MEMBER}") != 0
-        assert len(node.said) == 2
-
-    run(test)
+    assert await offered(format=2) == result.REJECT_FORMAT
+    assert await offered(chunks=2) == result.REJECT
+    assert await offered(hash=b"\xdd" * 32) == result.REJECT
+    assert await offered(app_hash=b"", hash=b"") == result.REJECT
+    assert await offered() == result.ACCEPT
+    answer = await node.app.apply_snapshot_chunk(abci.RequestApplySnapshotChunk(chunk=b"\x01"))
+    assert answer.result == abci.ResponseApplySnapshotChunk.Result.ACCEPT
+    info = await node.app.info(abci.RequestInfo())
+    assert (info.last_block_height, info.last_block_app_hash) == (32, right)
 
 
-def test_a_chain_that_starts_anew_on_a_geth_with_blocks_is_refused() -> None:
-    async def test() -> None:
-        node = Node(Geth(Head(5, block_hash(5), START, 5)))
-        with pytest.raises(ExecutionError, match="5 blocks"):
-            await node.app.init_chain(abci.RequestInitChain(chain_id="other"))
-        answer = await Node().app.init_chain(abci.RequestInitChain())
-        assert answer.app_hash.hex() == block_hash(0)[2:]
-
-    run(test)
-
-
-def test_old_blocks_are_dropped_where_pruned() -> None:
-    async def test() -> None:
-        for pruned in (True, False):
-            node = Node(pruned=pruned)
-            node.geth.retain = 77
-            (data,) = await node.prepared(1)
-            await node.app.finalize_block(abci.RequestFinalizeBlock(height=1, time=node.time(), txs=[data]))
-            assert (await node.app.commit(abci.RequestCommit())).retain_height == (77 if pruned else 0)
-
-    run(test)
-
-
-def test_snapshots_are_blocks_whose_hash_can_be_proved() -> None:
-    async def test() -> None:
-        node = Node()
-
-        async def heights() -> list[int]:
-            answer = await node.app.snapshots.list_snapshots(abci.RequestListSnapshots())
-            return [int(each.height) for each in answer.snapshots]
-
-        for height in range(1, 90):
-            node.clock.time += 1
-            await node.decided(height, encode_proposal(node.geth.block(height, int(node.clock.time))))
-            assert all(each <= height - 2 for each in await heights())
-        assert await heights() == [48, 64, 80]
-
-    run(test)
-
-
-def test_a_node_that_joins_takes_the_block_that_the_validators_signed_for() -> None:
-    async def test() -> None:
-        node = Node()
-        result = abci.ResponseOfferSnapshot.Result
-        right = bytes.fromhex("cc" * 32)
-
-        async def offered(app_hash: bytes = right, **changes: Any) -> int:
-            fields: dict[str, Any] = {"height": 32, "format": 1, "chunks": 1, "hash": right} | changes
-            request = abci.RequestOfferSnapshot(snapshot=abci.Snapshot(**fields), app_hash=app_hash)
-            return (await node.app.snapshots.offer_snapshot(request)).result
-
-        assert await offered(format=2) == result.REJECT_FORMAT
-        assert await offered(chunks=2) == result.REJECT
-        assert await offered(hash=b"\xdd" * 32) == result.REJECT
-        assert await offered(app_hash=b"", hash=b"") == result.REJECT
-        assert await offered() == result.ACCEPT
-        answer = await node.app.apply_snapshot_chunk(abci.RequestApplySnapshotChunk(chunk=b"\x01"))
-        assert answer.result == abci.ResponseApplySnapshotChunk.Result.ACCEPT
-        info = await node.app.info(abci.RequestInfo())
-        assert (info.last_block_height, info.last_block_app_hash) == (32, right)
-
-    run(test)
-
-
-def test_a_snapshot_that_nobody_has_any_more_is_passed_over() -> None:
+async def test_a_snapshot_that_nobody_has_any_more_is_passed_over() -> None:
     class Away(Geth):
         async def adopt(self, block_hash: str) -> Head:
             raise ExecutionError(f"no peer gives geth block {block_hash}")
 
-    async def test() -> None:
-        node = Node(Away())
-        snapshot = abci.Snapshot(height=32, format=1, chunks=1, hash=b"\xcc" * 32)
-        await node.app.snapshots.offer_snapshot(abci.RequestOfferSnapshot(snapshot=snapshot, app_hash=b"\xcc" * 32))
-        answer = await node.app.apply_snapshot_chunk(abci.RequestApplySnapshotChunk(chunk=b"\x01"))
-        assert answer.result == abci.ResponseApplySnapshotChunk.Result.REJECT_SNAPSHOT
-
-    run(test)
+    node = Node(Away())
+    snapshot = abci.Snapshot(height=32, format=1, chunks=1, hash=b"\xcc" * 32)
+    await node.app.snapshots.offer_snapshot(abci.RequestOfferSnapshot(snapshot=snapshot, app_hash=b"\xcc" * 32))
+    answer = await node.app.apply_snapshot_chunk(abci.RequestApplySnapshotChunk(chunk=b"\x01"))
+    assert answer.result == abci.ResponseApplySnapshotChunk.Result.REJECT_SNAPSHOT
 
 
-def test_a_clock_that_is_wrong_by_thirty_seconds_is_no_objection_once_blocks_were_seen() -> None:
+async def test_a_clock_that_is_wrong_by_thirty_seconds_is_no_objection_once_blocks_were_seen() -> None:
     """Its proposals bear network time, and it judges by that."""
 
-    async def test() -> None:
-        right, wrong = Node(), Node()
-        wrong.clock.time += 30
-        for height in range(1, 8):
-            for node in (right, wrong):
-                node.clock.time += 1
-            time = abci.Time(seconds=int(right.clock.time))
-            for proposer, other in ((right, wrong), (wrong, right)):
-                answer = await proposer.app.prepare_proposal(
-                    abci.RequestPrepareProposal(height=height, time=time, max_tx_bytes=10**7)
-                )
-                request = abci.RequestProcessProposal(height=height, time=time, txs=answer.txs)
-                accepted = (await other.app.process_proposal(request)).status
-                if height > 3:
-                    assert accepted == abci.ResponseProcessProposal.Status.ACCEPT
-                    assert abs(decode_proposal(answer.txs[0]).timestamp - right.clock.time) <= 2
-            data = encode_proposal(
-                dataclasses.replace(right.geth.block(height, int(right.clock.time)), mark=right.clock.time)
+    right, wrong = Node(), Node()
+    wrong.clock.time += 30
+    for height in range(1, 8):
+        for node in (right, wrong):
+            node.clock.time += 1
+        time = abci.Time(seconds=int(right.clock.time))
+        for proposer, other in ((right, wrong), (wrong, right)):
+            answer = await proposer.app.prepare_proposal(
+                abci.RequestPrepareProposal(height=height, time=time, max_tx_bytes=10**7)
             )
-            for node in (right, wrong):
-                await node.app.finalize_block(abci.RequestFinalizeBlock(height=height, time=time, txs=[data]))
-                await node.app.commit(abci.RequestCommit())
-
-    run(test)
-
-
-def test_a_proposal_whose_consensus_time_is_far_ahead_is_refused_and_teaches_nothing(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    async def test() -> None:
-        node = Node()
-        monkeypatch.setattr(asyncio, "sleep", node.clock.sleep)
-        for height in (1, 2, 3):
-            node.clock.time += 1
-            (data,) = await node.prepared(height)
-            assert await node.accepts(height, data)
-            await node.decided(height, data)
-        data = encode_proposal(node.geth.block(4, int(node.clock.time) + 7_200))
-        fast = abci.Time(seconds=int(node.clock.time) + 7_200)
-        request = abci.RequestProcessProposal(height=4, time=fast, txs=[data])
-        assert (await node.app.process_proposal(request)).status == abci.ResponseProcessProposal.Status.REJECT
-        assert "consensus time is 72" in str(node.app.figures.rejected_because)
-        (data,) = await node.prepared(4)
-        assert abs(decode_proposal(data).timestamp - node.clock.time) <= 2
-        assert await node.accepts(4, data)
-
-    run(test)
-
-
-def test_the_pace_goes_on_when_all_clocks_are_set_back(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def test() -> None:
-        node = Node()
-        monkeypatch.setattr(asyncio, "sleep", node.clock.sleep)
-        for height in range(1, 4):
-            node.clock.time += 1
-            (data,) = await node.prepared(height)
-            assert await node.accepts(height, data)
-            await node.decided(height, data)
-        last = node.clock.time
-        node.clock.wrong = -7_200.0
-        for height in range(4, 7):
-            node.clock.time += 1
-            # CometBFT dates votes a millisecond after the block, where the clock shows less (consensus/state.go).
-            time = abci.Time(seconds=int(last), nanos=height * 10**6)
-            asked = abci.RequestPrepareProposal(height=height, time=time, max_tx_bytes=10**7)
-            (data,) = (await node.app.prepare_proposal(asked)).txs
-            request = abci.RequestProcessProposal(height=height, time=time, txs=[data])
-            assert (await node.app.process_proposal(request)).status == abci.ResponseProcessProposal.Status.ACCEPT
+            request = abci.RequestProcessProposal(height=height, time=time, txs=answer.txs)
+            accepted = (await other.app.process_proposal(request)).status
+            if height > 3:
+                assert accepted == abci.ResponseProcessProposal.Status.ACCEPT
+                assert abs(decode_proposal(answer.txs[0]).timestamp - right.clock.time) <= 2
+        data = encode_proposal(
+            dataclasses.replace(right.geth.block(height, int(right.clock.time)), mark=right.clock.time)
+        )
+        for node in (right, wrong):
             await node.app.finalize_block(abci.RequestFinalizeBlock(height=height, time=time, txs=[data]))
             await node.app.commit(abci.RequestCommit())
-        assert node.app.figures.clock_ahead == pytest.approx(-7_200, abs=5)
 
-    run(test)
+
+async def test_a_proposal_whose_consensus_time_is_far_ahead_is_refused_and_teaches_nothing(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    node = Node()
+    monkeypatch.setattr(asyncio, "sleep", node.clock.sleep)
+    for height in (1, 2, 3):
+        node.clock.time += 1
+        (data,) = await node.prepared(height)
+        assert await node.accepts(height, data)
+        await node.decided(height, data)
+    data = encode_proposal(node.geth.block(4, int(node.clock.time) + 7_200))
+    fast = abci.Time(seconds=int(node.clock.time) + 7_200)
+    request = abci.RequestProcessProposal(height=4, time=fast, txs=[data])
+    assert (await node.app.process_proposal(request)).status == abci.ResponseProcessProposal.Status.REJECT
+    assert "consensus time is 72" in str(node.app.figures.rejected_because)
+    (data,) = await node.prepared(4)
+    assert abs(decode_proposal(data).timestamp - node.clock.time) <= 2
+    assert await node.accepts(4, data)
+
+
+async def test_the_pace_goes_on_when_all_clocks_are_set_back(monkeypatch: pytest.MonkeyPatch) -> None:
+    node = Node()
+    monkeypatch.setattr(asyncio, "sleep", node.clock.sleep)
+    for height in range(1, 4):
+        node.clock.time += 1
+        (data,) = await node.prepared(height)
+        assert await node.accepts(height, data)
+        await node.decided(height, data)
+    last = node.clock.time
+    node.clock.wrong = -7_200.0
+    for height in range(4, 7):
+        node.clock.time += 1
+        # CometBFT dates votes a millisecond after the block, where the clock shows less (consensus/state.go).
+        time = abci.Time(seconds=int(last), nanos=height * 10**6)
+        asked = abci.RequestPrepareProposal(height=height, time=time, max_tx_bytes=10**7)
+        (data,) = (await node.app.prepare_proposal(asked)).txs
+        request = abci.RequestProcessProposal(height=height, time=time, txs=[data])
+        assert (await node.app.process_proposal(request)).status == abci.ResponseProcessProposal.Status.ACCEPT
+        await node.app.finalize_block(abci.RequestFinalizeBlock(height=height, time=time, txs=[data]))
+        await node.app.commit(abci.RequestCommit())
+    assert node.app.figures.clock_ahead == pytest.approx(-7_200, abs=5)
 
 
 async def pass_height(node: Node, height: int, consensus_time: float, *, proposes: bool = False) -> float:
@@ -567,34 +486,30 @@ async def pass_height(node: Node, height: int, consensus_time: float, *, propose
 
 
 @pytest.mark.parametrize("empty_blocks", [True, False])
-def test_a_node_that_catches_up_neither_waits_nor_blames_its_clock(
+async def test_a_node_that_catches_up_neither_waits_nor_blames_its_clock(
     monkeypatch: pytest.MonkeyPatch, empty_blocks: bool
 ) -> None:
-    async def test() -> None:
-        node = Node(empty_blocks=empty_blocks)
-        monkeypatch.setattr(asyncio, "sleep", node.clock.sleep)
-        for height in range(1, 5):
-            node.clock.time += 1
-            await pass_height(node, height, START + height - 1)
-        node.clock.time += 60  # cut off from the others
-        for height in range(5, 50):
-            node.clock.time += 0.05
-            assert await pass_height(node, height, START + height - 1, proposes=height % 4 == 0) == 0
-            assert node.app.figures.clock_ahead == 0
-
-    run(test)
+    node = Node(empty_blocks=empty_blocks)
+    monkeypatch.setattr(asyncio, "sleep", node.clock.sleep)
+    for height in range(1, 5):
+        node.clock.time += 1
+        await pass_height(node, height, START + height - 1)
+    node.clock.time += 60  # cut off from the others
+    for height in range(5, 50):
+        node.clock.time += 0.05
+        assert await pass_height(node, height, START + height - 1, proposes=height % 4 == 0) == 0
+        assert node.app.figures.clock_ahead == 0
 
 
 @pytest.mark.parametrize("wrong", [0, 3600, -30])
-def test_a_node_in_sync_keeps_the_period_and_reports_its_clock(monkeypatch: pytest.MonkeyPatch, wrong: int) -> None:
-    async def test() -> None:
-        node = Node()
-        monkeypatch.setattr(asyncio, "sleep", node.clock.sleep)
-        await pass_height(node, 1, START - 1)
-        for height in range(2, 12):
-            if height == 5:
-                node.clock.wrong = wrong
-            assert await pass_height(node, height, node.clock.time, proposes=True) >= 1
-        assert node.app.figures.clock_ahead == wrong
-
-    run(test)
+async def test_a_node_in_sync_keeps_the_period_and_reports_its_clock(
+    monkeypatch: pytest.MonkeyPatch, wrong: int
+) -> None:
+    node = Node()
+    monkeypatch.setattr(asyncio, "sleep", node.clock.sleep)
+    await pass_height(node, 1, START - 1)
+    for height in range(2, 12):
+        if height == 5:
+            node.clock.wrong = wrong
+        assert await pass_height(node, height, node.clock.time, proposes=True) >= 1
+    assert node.app.figures.clock_ahead == wrong

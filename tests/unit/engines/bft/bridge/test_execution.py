@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
@@ -78,16 +78,14 @@ async def started(directory: Path, blocks: int = 0) -> AsyncIterator[Node]:
         await node.execution.close()
 
 
-def on_node(directory: Path, test: Callable[[Node], Awaitable[None]], blocks: int = 0) -> None:
-    async def run() -> None:
-        async with asyncio.timeout(20), started(directory, blocks) as node:
-            await test(node)
-
-    asyncio.run(run())
+@contextlib.asynccontextmanager
+async def running_node(directory: Path, blocks: int = 0) -> AsyncIterator[Node]:
+    async with asyncio.timeout(20), started(directory, blocks) as node:
+        yield node
 
 
-def test_blocks_are_built_judged_taken_and_committed(tmp_path: Path) -> None:
-    async def test(node: Node) -> None:
+async def test_blocks_are_built_judged_taken_and_committed(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node:
         assert node.geth.gas_price == 0
         await node.make(3)
         assert node.geth.head == 3
@@ -95,11 +93,10 @@ def test_blocks_are_built_judged_taken_and_committed(tmp_path: Path) -> None:
         assert node.execution.head.height == 3
         assert CommittedFile(tmp_path / "committed.json").last is not None
 
-    on_node(tmp_path, test)
 
+async def test_a_block_that_was_checked_is_executed_again_only_where_geth_may_have_lost_it(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node:
 
-def test_a_block_that_was_checked_is_executed_again_only_where_geth_may_have_lost_it(tmp_path: Path) -> None:
-    async def test(node: Node) -> None:
         async def executions(payload: Payload, *, lose: bool = False) -> int:
             assert await node.execution.validate(payload) is None
             if lose:
@@ -119,8 +116,6 @@ def test_a_block_that_was_checked_is_executed_again_only_where_geth_may_have_los
             await node.execution.take(changed)
         assert node.geth.head == 2
 
-    on_node(tmp_path, test)
-
 
 @pytest.mark.parametrize("after", [False, True])
 @pytest.mark.parametrize(
@@ -133,8 +128,10 @@ def test_a_block_that_was_checked_is_executed_again_only_where_geth_may_have_los
         "miner_setGasPrice",
     ],
 )
-def test_a_geth_that_ends_at_any_step_and_comes_back_is_asked_again(tmp_path: Path, method: str, after: bool) -> None:
-    async def test(node: Node) -> None:
+async def test_a_geth_that_ends_at_any_step_and_comes_back_is_asked_again(
+    tmp_path: Path, method: str, after: bool
+) -> None:
+    async with running_node(tmp_path, blocks=2) as node:
         if method == "miner_setGasPrice":
             ends_once(node.geth, "eth_getHeaderByNumber")
         ends_once(node.geth, method, after=after)
@@ -142,13 +139,13 @@ def test_a_geth_that_ends_at_any_step_and_comes_back_is_asked_again(tmp_path: Pa
         assert node.geth.head == 4
         assert node.geth.gas_price == 0
 
-    on_node(tmp_path, test, blocks=2)
-
 
 @pytest.mark.parametrize("keep_blocks", [False, True])
 @pytest.mark.parametrize("lost_to", [0, 1, 59, 69])
-def test_what_geth_lost_it_gets_again_while_consensus_goes_on(tmp_path: Path, lost_to: int, keep_blocks: bool) -> None:
-    async def test(node: Node) -> None:
+async def test_what_geth_lost_it_gets_again_while_consensus_goes_on(
+    tmp_path: Path, lost_to: int, keep_blocks: bool
+) -> None:
+    async with running_node(tmp_path, blocks=70) as node:
         payload = await node.build()
         await node.geth.stop()
         node.geth.fall_back(lost_to, keep_blocks=keep_blocks)
@@ -157,11 +154,9 @@ def test_what_geth_lost_it_gets_again_while_consensus_goes_on(tmp_path: Path, lo
         await node.decide(payload)
         assert node.geth.head == 71
 
-    on_node(tmp_path, test, blocks=70)
 
-
-def test_a_block_that_geth_has_without_its_state_is_executed_again_before_the_next(tmp_path: Path) -> None:
-    async def test(node: Node) -> None:
+async def test_a_block_that_geth_has_without_its_state_is_executed_again_before_the_next(tmp_path: Path) -> None:
+    async with running_node(tmp_path, blocks=8) as node:
         node.geth.without_state.add(node.geth.chain[4])
         payload = await node.build()
         await node.geth.stop()
@@ -174,11 +169,9 @@ def test_a_block_that_geth_has_without_its_state_is_executed_again_before_the_ne
         assert await node.execution.validate(payload) is None
         assert node.geth.head == 8
 
-    on_node(tmp_path, test, blocks=8)
 
-
-def test_what_geth_lost_before_a_start_cometbft_replays(tmp_path: Path) -> None:
-    async def test(node: Node) -> None:
+async def test_what_geth_lost_before_a_start_cometbft_replays(tmp_path: Path) -> None:
+    async with running_node(tmp_path, blocks=10) as node:
         node.geth.fall_back(4)
         head = await node.anew().start()
         assert (head.number, head.height) == (4, 4)
@@ -187,21 +180,17 @@ def test_what_geth_lost_before_a_start_cometbft_replays(tmp_path: Path) -> None:
             await node.execution.commit(node.store.decided[height], height)
         assert node.geth.head == 10
 
-    on_node(tmp_path, test, blocks=10)
 
-
-def test_blocks_that_outlived_the_head_are_taken_again_at_a_start(tmp_path: Path) -> None:
-    async def test(node: Node) -> None:
+async def test_blocks_that_outlived_the_head_are_taken_again_at_a_start(tmp_path: Path) -> None:
+    async with running_node(tmp_path, blocks=37) as node:
         node.geth.fall_back(0, keep_blocks=True)
         node.geth.synced = False
         assert (await node.anew().start()).number == 37
         assert node.geth.head == 37
 
-    on_node(tmp_path, test, blocks=37)
 
-
-def test_a_start_with_an_older_copy_of_cometbfts_store_answers_its_height(tmp_path: Path) -> None:
-    async def test(node: Node) -> None:
+async def test_a_start_with_an_older_copy_of_cometbfts_store_answers_its_height(tmp_path: Path) -> None:
+    async with running_node(tmp_path, blocks=5) as node:
         older = (tmp_path / "committed.json").read_bytes()
         await node.make(5)
         (tmp_path / "committed.json").write_bytes(older)
@@ -217,12 +206,12 @@ def test_a_start_with_an_older_copy_of_cometbfts_store_answers_its_height(tmp_pa
         assert node.geth.head == 8
         assert node.execution.head.hash == node.geth.head_hash
 
-    on_node(tmp_path, test, blocks=5)
-
 
 @pytest.mark.parametrize("left", [False, True], ids=["its note too", "its note left"])
-def test_an_empty_store_of_cometbft_begins_at_the_first_block_whatever_geth_has(tmp_path: Path, left: bool) -> None:
-    async def test(node: Node) -> None:
+async def test_an_empty_store_of_cometbft_begins_at_the_first_block_whatever_geth_has(
+    tmp_path: Path, left: bool
+) -> None:
+    async with running_node(tmp_path, blocks=5) as node:
         CommittedFile(tmp_path / "committed.json").drop_below(3)
         if not left:
             (tmp_path / "committed.json").unlink()
@@ -234,11 +223,9 @@ def test_an_empty_store_of_cometbft_begins_at_the_first_block_whatever_geth_has(
         (tmp_path / "blockstore.db").mkdir()
         assert (await node.anew().start()).number == 0
 
-    on_node(tmp_path, test, blocks=5)
 
-
-def test_where_cometbfts_stores_are_gone_everywhere_geths_chain_stays(tmp_path: Path) -> None:
-    async def test(node: Node) -> None:
+async def test_where_cometbfts_stores_are_gone_everywhere_geths_chain_stays(tmp_path: Path) -> None:
+    async with running_node(tmp_path, blocks=5) as node:
         decided = dict(node.store.decided)
         (tmp_path / "blockstore.db").rmdir()
         for _ in range(2):
@@ -260,20 +247,16 @@ def test_where_cometbfts_stores_are_gone_everywhere_geths_chain_stays(tmp_path: 
         await node.make(1)
         assert node.geth.head == 6
 
-    on_node(tmp_path, test, blocks=5)
-
 
 @pytest.mark.parametrize("content", [b"", b"{}", b'{"height": 3, "hash": "0x12"}', b"[]"])
-def test_where_what_was_committed_is_forgotten_geths_own_head_counts(tmp_path: Path, content: bytes) -> None:
-    async def test(node: Node) -> None:
+async def test_where_what_was_committed_is_forgotten_geths_own_head_counts(tmp_path: Path, content: bytes) -> None:
+    async with running_node(tmp_path, blocks=5) as node:
         (tmp_path / "committed.json").write_bytes(content)
         assert (await node.anew().start()).number == 5
 
-    on_node(tmp_path, test, blocks=5)
 
-
-def test_blocks_that_cometbft_dropped_come_from_peers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    async def test(node: Node) -> None:
+async def test_blocks_that_cometbft_dropped_come_from_peers(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with running_node(tmp_path, blocks=10) as node:
         CommittedFile(tmp_path / "committed.json").drop_below(8)
         node.geth.peers_have = set(node.geth.chain)
         node.geth.fall_back(2)
@@ -286,11 +269,9 @@ def test_blocks_that_cometbft_dropped_come_from_peers(tmp_path: Path, monkeypatc
             await node.anew().start()
         assert "let the node join again" in (caught.value.hint or "")
 
-    on_node(tmp_path, test, blocks=10)
 
-
-def test_a_geth_that_snap_syncs_with_its_head_there_ends_the_node(tmp_path: Path) -> None:
-    async def test(node: Node) -> None:
+async def test_a_geth_that_snap_syncs_with_its_head_there_ends_the_node(tmp_path: Path) -> None:
+    async with running_node(tmp_path, blocks=3) as node:
         payload = await node.build()
         node.geth.snap_syncing = True
         with pytest.raises(ExecutionError, match="snap sync") as caught:
@@ -299,11 +280,9 @@ def test_a_geth_that_snap_syncs_with_its_head_there_ends_the_node(tmp_path: Path
         with pytest.raises(ExecutionError, match="snap sync"):
             await node.execution.take(payload)
 
-    on_node(tmp_path, test, blocks=3)
 
-
-def test_valid_is_not_believed_when_the_head_did_not_move(tmp_path: Path) -> None:
-    async def test(node: Node) -> None:
+async def test_valid_is_not_believed_when_the_head_did_not_move(tmp_path: Path) -> None:
+    async with running_node(tmp_path, blocks=3) as node:
         payload = await node.build()
         assert await node.execution.validate(payload) is None
         valid = {"payloadStatus": {"status": "VALID", "validationError": None}, "payloadId": None}
@@ -312,11 +291,9 @@ def test_valid_is_not_believed_when_the_head_did_not_move(tmp_path: Path) -> Non
             await node.decide(payload)
         assert node.execution.head.number == 3
 
-    on_node(tmp_path, test, blocks=3)
 
-
-def test_a_proposal_that_geth_finds_invalid_or_cannot_read_is_objected_to(tmp_path: Path) -> None:
-    async def test(node: Node) -> None:
+async def test_a_proposal_that_geth_finds_invalid_or_cannot_read_is_objected_to(tmp_path: Path) -> None:
+    async with running_node(tmp_path, blocks=3) as node:
         payload = await node.build()
         wrong = replace(payload, fields={**payload.fields, "timestamp": "0x99"})
         assert await node.execution.validate(wrong) == "INVALID: blockhash mismatch"
@@ -331,11 +308,9 @@ def test_a_proposal_that_geth_finds_invalid_or_cannot_read_is_objected_to(tmp_pa
         node.geth.instead["engine_newPayloadV4"] = lambda *_: other
         assert "0x7777" in str(await node.execution.validate(payload))
 
-    on_node(tmp_path, test, blocks=3)
 
-
-def test_a_decided_block_that_geth_finds_invalid_ends_the_node(tmp_path: Path) -> None:
-    async def test(node: Node) -> None:
+async def test_a_decided_block_that_geth_finds_invalid_ends_the_node(tmp_path: Path) -> None:
+    async with running_node(tmp_path, blocks=3) as node:
         payload = await node.build()
         wrong = replace(payload, fields={**payload.fields, "timestamp": "0x99"})
         with pytest.raises(ExecutionError, match=r"finds block 4 0x\w+ invalid, but the validators decided"):
@@ -345,16 +320,12 @@ def test_a_decided_block_that_geth_finds_invalid_ends_the_node(tmp_path: Path) -
             await node.execution.take(stray)
         assert node.geth.head == 3
 
-    on_node(tmp_path, test, blocks=3)
 
-
-def test_a_geth_that_is_too_old_is_refused(tmp_path: Path) -> None:
-    async def test(node: Node) -> None:
+async def test_a_geth_that_is_too_old_is_refused(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node:
         node.geth.methods.discard("engine_getPayloadV5")
         with pytest.raises(ExecutionError, match=r"too old .* engine_getPayloadV5"):
             await node.anew().start()
-
-    on_node(tmp_path, test)
 
 
 def test_a_block_has_no_more_than_validators_pass_on_at_once_and_no_more_gas_than_keeps_it_free() -> None:
@@ -367,18 +338,16 @@ def test_a_block_has_no_more_than_validators_pass_on_at_once_and_no_more_gas_tha
     assert fitting_count([], used=0, max_gas=10) == 0
 
 
-def test_a_geth_that_cannot_build_at_once_builds_in_the_way_of_the_engine_api(tmp_path: Path) -> None:
-    async def test(node: Node) -> None:
+async def test_a_geth_that_cannot_build_at_once_builds_in_the_way_of_the_engine_api(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node:
         node.geth.without.add("testing_buildBlockV1")
         await node.make(2)
         assert node.geth.head == 2
         assert "engine_getPayloadV5" in node.geth.calls
 
-    on_node(tmp_path, test)
 
-
-def test_transactions_that_went_into_no_block_wake_nobody_until_something_changes(tmp_path: Path) -> None:
-    async def test(node: Node) -> None:
+async def test_transactions_that_went_into_no_block_wake_nobody_until_something_changes(tmp_path: Path) -> None:
+    async with running_node(tmp_path, blocks=1) as node:
         own = node.geth.testing_buildBlockV1
 
         def empty(*params: Any) -> Any:
@@ -396,11 +365,9 @@ def test_transactions_that_went_into_no_block_wake_nobody_until_something_change
         node.geth.pool = 4
         assert await node.execution.pending() == 4
 
-    on_node(tmp_path, test, blocks=1)
 
-
-def test_a_snapshot_is_adopted_from_peers_and_remembered(tmp_path: Path) -> None:
-    async def test(node: Node) -> None:
+async def test_a_snapshot_is_adopted_from_peers_and_remembered(tmp_path: Path) -> None:
+    async with running_node(tmp_path, blocks=30) as node:
         target = node.geth.head_hash
         node.geth.peers_have = set(node.geth.chain)
         node.geth.fall_back(0)
@@ -411,13 +378,11 @@ def test_a_snapshot_is_adopted_from_peers_and_remembered(tmp_path: Path) -> None
         assert last is not None
         assert (last.height, last.hash, last.base) == (30, target, 31)
 
-    on_node(tmp_path, test, blocks=30)
 
-
-def test_a_node_that_joins_names_newer_blocks_to_geth_as_the_chain_goes_on(tmp_path: Path) -> None:
+async def test_a_node_that_joins_names_newer_blocks_to_geth_as_the_chain_goes_on(tmp_path: Path) -> None:
     """Peers no longer have the state at the block that it began with."""
 
-    async def test(node: Node) -> None:
+    async with running_node(tmp_path, blocks=30) as node:
         chain = list(node.geth.chain)
         node.geth.peers_have = set(chain[25:])
         node.geth.fall_back(0)
@@ -437,14 +402,14 @@ def test_a_node_that_joins_names_newer_blocks_to_geth_as_the_chain_goes_on(tmp_p
             await node.execution.commit(node.store.decided[height], height)
         assert node.geth.head == 30
 
-    on_node(tmp_path, test, blocks=30)
 
-
-def test_a_node_that_joins_has_fetched_all_that_it_was_told_of(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_a_node_that_joins_has_fetched_all_that_it_was_told_of(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Otherwise its head would go back while CometBFT hands it the same blocks."""
     monkeypatch.setattr(application, "_SNAPSHOT_POLL", 0.02)
 
-    async def test(node: Node) -> None:
+    async with running_node(tmp_path, blocks=30) as node:
         chain = list(node.geth.chain)
         node.geth.peers_have = {chain[25]}
         node.geth.fall_back(0)
@@ -468,25 +433,21 @@ def test_a_node_that_joins_has_fetched_all_that_it_was_told_of(tmp_path: Path, m
         assert (await node.execution.adopt(chain[20])).number == 20
         assert node.geth.head == 28
 
-    on_node(tmp_path, test, blocks=30)
 
-
-def test_a_geth_that_is_ahead_of_the_snapshot_goes_on_at_once(tmp_path: Path) -> None:
+async def test_a_geth_that_is_ahead_of_the_snapshot_goes_on_at_once(tmp_path: Path) -> None:
     """Only CometBFT lost its blocks."""
 
-    async def test(node: Node) -> None:
+    async with running_node(tmp_path, blocks=30) as node:
         async with asyncio.timeout(5):
             assert (await node.execution.adopt(node.geth.chain[20])).number == 20
         assert node.geth.head == 30
 
-    on_node(tmp_path, test, blocks=30)
 
-
-def test_state_that_grows_is_progress(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_state_that_grows_is_progress(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(application, "_SNAPSHOT_POLL", 0.02)
     monkeypatch.setattr(execution, "_SNAPSHOT_TIMEOUT", 0.2)
 
-    async def test(node: Node) -> None:
+    async with running_node(tmp_path, blocks=3) as node:
         target, accounts = node.geth.head_hash, 0
 
         def syncing() -> dict[str, str]:
@@ -509,23 +470,19 @@ def test_state_that_grows_is_progress(tmp_path: Path, monkeypatch: pytest.Monkey
                     await node.execution.adopt(target)
             assert accounts == 20
 
-    on_node(tmp_path, test, blocks=3)
 
-
-def test_a_chain_that_stands_still_after_a_start_can_be_joined(tmp_path: Path) -> None:
-    async def test(node: Node) -> None:
+async def test_a_chain_that_stands_still_after_a_start_can_be_joined(tmp_path: Path) -> None:
+    async with running_node(tmp_path, blocks=5) as node:
         block = await node.execution.provable()
         assert block is not None
         assert block.height == node.execution.head.height - 2
 
-    on_node(tmp_path, test, blocks=5)
 
-
-def test_cometbft_may_drop_what_geth_will_never_lose(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_cometbft_may_drop_what_geth_will_never_lose(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert execution.kept_blocks(200) == 1000
     monkeypatch.setattr(execution, "MIN_KEPT_BLOCKS", 10)
 
-    async def test(node: Node) -> None:
+    async with running_node(tmp_path, blocks=30) as node:
         assert await node.execution.retain_height(5) == 0
         await node.make(50 - 30)
         assert await node.execution.retain_height(5) == 40
@@ -536,11 +493,9 @@ def test_cometbft_may_drop_what_geth_will_never_lose(tmp_path: Path, monkeypatch
         assert last is not None
         assert last.base == 72
 
-    on_node(tmp_path, test, blocks=30)
 
-
-def test_changes_of_the_validators_are_read_from_a_taken_blocks_events(tmp_path: Path) -> None:
-    async def test(node: Node) -> None:
+async def test_changes_of_the_validators_are_read_from_a_taken_blocks_events(tmp_path: Path) -> None:
+    async with running_node(tmp_path, blocks=2) as node:
         payload = node.geth.payload(2)
         assert await node.execution.validator_changes(payload) == []
         assert "eth_getLogs" not in node.geth.calls
@@ -555,24 +510,18 @@ def test_changes_of_the_validators_are_read_from_a_taken_blocks_events(tmp_path:
         with pytest.raises(ExecutionError, match="block 2 may change the validators"):
             await node.execution.validator_changes(full)
 
-    on_node(tmp_path, test, blocks=2)
 
-
-def test_a_second_start_beside_other_questions_leaves_them_their_head(tmp_path: Path) -> None:
-    async def test(node: Node) -> None:
+async def test_a_second_start_beside_other_questions_leaves_them_their_head(tmp_path: Path) -> None:
+    async with running_node(tmp_path, blocks=3) as node:
         built = asyncio.gather(*(node.build() for _ in range(5)))
         heads = await asyncio.gather(*(node.execution.start() for _ in range(5)))
         assert {head.number for head in heads} == {3}
         assert {payload.number for payload in await built} == {4}
 
-    on_node(tmp_path, test, blocks=3)
 
-
-def test_where_gas_is_free_a_block_leaves_out_what_would_give_it_a_price(tmp_path: Path) -> None:
-    async def test(node: Node) -> None:
+async def test_where_gas_is_free_a_block_leaves_out_what_would_give_it_a_price(tmp_path: Path) -> None:
+    async with running_node(tmp_path) as node:
         node.geth.pool = 30_000
         payload = await node.build()
         used = int(payload.fields["gasUsed"], 16)
         assert used <= GAS_LIMIT // 2 < used + 2 * GAS_OF_EACH
-
-    on_node(tmp_path, test)

@@ -80,141 +80,123 @@ async def relaying(directory: Path) -> AsyncIterator[tuple[Pool, Relay, Others]]
         yield pool, relay, others
 
 
-def test_what_a_block_left_out_is_given_to_the_others_and_given_again_later(
+async def test_what_a_block_left_out_is_given_to_the_others_and_given_again_later(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(mempool, "GOSSIP", 0.1)
     monkeypatch.setattr(mempool, "_FIRST_RESEND_DELAY", 0.3)
     included, late, gone, fresh = signed(0), signed(0, BOB), signed(1), signed(1, BOB)
 
-    async def test() -> None:
-        async with relaying(tmp_path) as (pool, relay, others):
-            told = b"".join(notification(one[0]) for one in (included, late, gone))
-            for at in range(0, len(told), 50):  # in pieces
-                relay.on_pool_event(told[at : at + 50])
-            pool.take(late, fresh)
-            await asyncio.sleep(0.12)
-            relay.on_pool_event(notification(fresh[0]))
-            pool.blocks.append([included[0]["hash"]])
-            relay.decided(1, released=time.monotonic())
-            await until(lambda: others.packs)
-            assert others.given == [late[1]]
+    async with relaying(tmp_path) as (pool, relay, others):
+        told = b"".join(notification(one[0]) for one in (included, late, gone))
+        for at in range(0, len(told), 50):  # in pieces
+            relay.on_pool_event(told[at : at + 50])
+        pool.take(late, fresh)
+        await asyncio.sleep(0.12)
+        relay.on_pool_event(notification(fresh[0]))
+        pool.blocks.append([included[0]["hash"]])
+        relay.decided(1, released=time.monotonic())
+        await until(lambda: others.packs)
+        assert others.given == [late[1]]
 
-            pool.blocks += [[], [fresh[0]["hash"]], []]  # it is in one that nobody looked at
-            await asyncio.sleep(0.35)
-            relay.decided(2, released=time.monotonic())
-            await until(lambda: len(others.packs) > 1)
-            assert others.given == [late[1], late[1]]
-
-    asyncio.run(test())
+        pool.blocks += [[], [fresh[0]["hash"]], []]  # it is in one that nobody looked at
+        await asyncio.sleep(0.35)
+        relay.decided(2, released=time.monotonic())
+        await until(lambda: len(others.packs) > 1)
+        assert others.given == [late[1], late[1]]
 
 
-def test_once_one_was_left_out_those_that_come_after_it_are_given_at_once(
+async def test_once_one_was_left_out_those_that_come_after_it_are_given_at_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(mempool, "GOSSIP", 0.05)
     monkeypatch.setattr(mempool, "_WARY_FOR", 5.0)
     late, fresh = signed(0), signed(0, BOB)
 
-    async def test() -> None:
-        async with relaying(tmp_path) as (pool, relay, others):
-            pool.take(late, fresh)
-            relay.on_pool_event(notification(late[0]))
-            await asyncio.sleep(0.06)
-            assert others.packs == []
-            pool.blocks.append([])
-            relay.decided(1, released=time.monotonic())
-            await until(lambda: others.packs)
-            relay.on_pool_event(notification(fresh[0]))
-            await until(lambda: len(others.packs) > 1)
-            assert others.given == [late[1], fresh[1]]
-
-    asyncio.run(test())
+    async with relaying(tmp_path) as (pool, relay, others):
+        pool.take(late, fresh)
+        relay.on_pool_event(notification(late[0]))
+        await asyncio.sleep(0.06)
+        assert others.packs == []
+        pool.blocks.append([])
+        relay.decided(1, released=time.monotonic())
+        await until(lambda: others.packs)
+        relay.on_pool_event(notification(fresh[0]))
+        await until(lambda: len(others.packs) > 1)
+        assert others.given == [late[1], fresh[1]]
 
 
-def test_nothing_is_given_while_blocks_are_full(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_nothing_is_given_while_blocks_are_full(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(mempool, "GOSSIP", 0.0)
     monkeypatch.setattr(mempool, "_MAX_LATE", 2)
 
-    async def test() -> None:
-        async with relaying(tmp_path) as (pool, relay, others):
-            several = [signed(nonce) for nonce in range(3)]
-            pool.take(*several)
-            relay.on_pool_event(b"".join(notification(told) for told, _ in several))
-            pool.blocks.append([])
-            relay.decided(1, released=time.monotonic())
-            await until(lambda: "eth_getBlockByNumber" in pool.asked)
-            await asyncio.sleep(0.05)
-            assert others.packs == []
-            pool.blocks.append([several[0][0]["hash"]])
-            relay.decided(2, released=time.monotonic())
-            await until(lambda: others.packs)
-            assert others.given == [raw for _, raw in several[1:]]
-
-    asyncio.run(test())
+    async with relaying(tmp_path) as (pool, relay, others):
+        several = [signed(nonce) for nonce in range(3)]
+        pool.take(*several)
+        relay.on_pool_event(b"".join(notification(told) for told, _ in several))
+        pool.blocks.append([])
+        relay.decided(1, released=time.monotonic())
+        await until(lambda: "eth_getBlockByNumber" in pool.asked)
+        await asyncio.sleep(0.05)
+        assert others.packs == []
+        pool.blocks.append([several[0][0]["hash"]])
+        relay.decided(2, released=time.monotonic())
+        await until(lambda: others.packs)
+        assert others.given == [raw for _, raw in several[1:]]
 
 
-def test_what_another_gave_first_is_not_given_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_what_another_gave_first_is_not_given_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(mempool, "GOSSIP", 0.0)
     first, second = signed(0), signed(0, BOB)
 
-    async def test() -> None:
-        async with relaying(tmp_path) as (pool, relay, others):
-            pool.take(first, second)
-            relay.on_pool_event(notification(first[0]) + notification(second[0]))
-            [pack] = pack_transactions([bytes.fromhex(first[1][2:])])
-            assert relay.take(pack)
-            pool.blocks.append([])
-            relay.decided(1, released=time.monotonic())
-            await until(lambda: others.packs)
-            assert others.given == [second[1]]
-            pool.offered.clear()
-            assert relay.take(others.packs[0]), "CometBFT asks about its own, too"
-            await asyncio.sleep(0.05)
-            assert pool.offered == []
-
-    asyncio.run(test())
+    async with relaying(tmp_path) as (pool, relay, others):
+        pool.take(first, second)
+        relay.on_pool_event(notification(first[0]) + notification(second[0]))
+        [pack] = pack_transactions([bytes.fromhex(first[1][2:])])
+        assert relay.take(pack)
+        pool.blocks.append([])
+        relay.decided(1, released=time.monotonic())
+        await until(lambda: others.packs)
+        assert others.given == [second[1]]
+        pool.offered.clear()
+        assert relay.take(others.packs[0]), "CometBFT asks about its own, too"
+        await asyncio.sleep(0.05)
+        assert pool.offered == []
 
 
-def test_what_others_give_goes_to_geth_and_a_hostile_one_costs_little(tmp_path: Path) -> None:
-    async def test() -> None:
-        async with relaying(tmp_path) as (pool, relay, _):
-            [pack] = pack_transactions([b"one", b"two"])
-            assert relay.take(pack)
-            assert not relay.take(b"else")
-            await until(lambda: pool.offered)
-            assert pool.offered == ["0x" + raw.hex() for raw in (b"two", b"one")]  # the fake one begins at the end
+async def test_what_others_give_goes_to_geth_and_a_hostile_one_costs_little(tmp_path: Path) -> None:
+    async with relaying(tmp_path) as (pool, relay, _):
+        [pack] = pack_transactions([b"one", b"two"])
+        assert relay.take(pack)
+        assert not relay.take(b"else")
+        await until(lambda: pool.offered)
+        assert pool.offered == ["0x" + raw.hex() for raw in (b"two", b"one")]  # the fake one begins at the end
 
-            [many] = pack_transactions([b"a"] * 1000)
-            assert [relay.take(many) for _ in range(3)] == [True, False, False]
-            relay.decided(1, released=time.monotonic())
-            assert relay.take(many)
-            nonsense = MARK + b"\0\0\0\1a" * 5000
-            assert not any(relay.take(nonsense) for _ in range(10))
-            assert not relay.take(pack), "it has cost enough in this height"
-
-    asyncio.run(test())
+        [many] = pack_transactions([b"a"] * 1000)
+        assert [relay.take(many) for _ in range(3)] == [True, False, False]
+        relay.decided(1, released=time.monotonic())
+        assert relay.take(many)
+        nonsense = MARK + b"\0\0\0\1a" * 5000
+        assert not any(relay.take(nonsense) for _ in range(10))
+        assert not relay.take(pack), "it has cost enough in this height"
 
 
-def test_it_waits_for_a_geth_that_is_started_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_it_waits_for_a_geth_that_is_started_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(mempool, "_RETRY_DELAY", 0.02)
 
-    async def test() -> None:
-        async with relaying(tmp_path) as (pool, relay, _):
-            [pack] = pack_transactions([b"one"])
-            relay.take(pack)
-            await until(lambda: pool.offered)
-            await pool.end()
-            relay.take(pack)
-            await asyncio.sleep(0.1)
-            await pool.start()
-            relay.take(pack)
-            await until(lambda: len(pool.offered) > 1)
-
-    asyncio.run(test())
+    async with relaying(tmp_path) as (pool, relay, _):
+        [pack] = pack_transactions([b"one"])
+        relay.take(pack)
+        await until(lambda: pool.offered)
+        await pool.end()
+        relay.take(pack)
+        await asyncio.sleep(0.1)
+        await pool.start()
+        relay.take(pack)
+        await until(lambda: len(pool.offered) > 1)
 
 
-def test_a_bridge_that_ended_hears_no_more_of_the_pool(tmp_path: Path) -> None:
+async def test_a_bridge_that_ended_hears_no_more_of_the_pool(tmp_path: Path) -> None:
     settings = BridgeSettings(
         directory=tmp_path,
         period=1,
@@ -225,12 +207,9 @@ def test_a_bridge_that_ended_hears_no_more_of_the_pool(tmp_path: Path) -> None:
         free_gas=True,
     )
 
-    async def test() -> None:
-        listeners: list[Callable[[bytes], None]] = []
-        bridge = asyncio.create_task(run_bridge(settings, listeners, log=lambda level, text: None, ready=lambda: None))
-        await until(lambda: listeners)
-        bridge.cancel()
-        await asyncio.wait({bridge})
-        assert listeners == []
-
-    asyncio.run(test())
+    listeners: list[Callable[[bytes], None]] = []
+    bridge = asyncio.create_task(run_bridge(settings, listeners, log=lambda level, text: None, ready=lambda: None))
+    await until(lambda: listeners)
+    bridge.cancel()
+    await asyncio.wait({bridge})
+    assert listeners == []

@@ -189,121 +189,101 @@ def written(directory: Path, one: tuple[dict[str, Any], str] | None = None) -> b
     return (one[0]["hash"].encode() if one else b"") in found and bool(found)
 
 
-def test_a_geth_that_lost_its_pool_is_given_what_is_in_no_block(tmp_path: Path) -> None:
+async def test_a_geth_that_lost_its_pool_is_given_what_is_in_no_block(tmp_path: Path) -> None:
     said: list[str] = []
     early, late, gapped, mined = signed(0), signed(1), signed(9, BOB), signed(0, BOB)
 
-    async def test() -> None:
-        async with kept(tmp_path, said) as pool:
-            await pool.followed.wait()
-            pool.take(early, mined)
-            pool.queued[gapped[0]["hash"]] = gapped
-            await until(lambda: written(tmp_path) and not pool.offered)
-            pool.take(late)
-            journal = tmp_path / JOURNAL / "kept"
-            await until(lambda: journal.exists() and len(journal.read_bytes().splitlines()) == 4)
-            assert not pool.offered  # it has them
-            assert pool.looked_for <= {
-                gapped[0]["hash"]
-            }  # and was asked for those alone that its counts do not tell of
-            await pool.end()
-            pool.nonces[BOB.address.lower()] = "0x1"
-            await pool.start()
-            await until(lambda: len(set(pool.offered)) == 3)
-            assert set(pool.offered) == {early[1], late[1], gapped[1]}
-            pool.nonces |= {BOB.address.lower(): "0xa", ALICE.address.lower(): "0x2"}
-            await until(lambda: not written(tmp_path))
-
-    asyncio.run(test())
+    async with kept(tmp_path, said) as pool:
+        await pool.followed.wait()
+        pool.take(early, mined)
+        pool.queued[gapped[0]["hash"]] = gapped
+        await until(lambda: written(tmp_path) and not pool.offered)
+        pool.take(late)
+        journal = tmp_path / JOURNAL / "kept"
+        await until(lambda: journal.exists() and len(journal.read_bytes().splitlines()) == 4)
+        assert not pool.offered  # it has them
+        assert pool.looked_for <= {gapped[0]["hash"]}  # and was asked for those alone that its counts do not tell of
+        await pool.end()
+        pool.nonces[BOB.address.lower()] = "0x1"
+        await pool.start()
+        await until(lambda: len(set(pool.offered)) == 3)
+        assert set(pool.offered) == {early[1], late[1], gapped[1]}
+        pool.nonces |= {BOB.address.lower(): "0xa", ALICE.address.lower(): "0x2"}
+        await until(lambda: not written(tmp_path))
     assert any("that it had lost: 3" in line for line in said)
 
 
-def test_queued_transactions_of_a_large_pool_are_stored_unless_their_account_may_have_too_much(
+async def test_queued_transactions_of_a_large_pool_are_stored_unless_their_account_may_have_too_much(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(transaction_journal, "_MAX_QUERIED_POOL", 2)
     small = [signed(nonce) for nonce in range(1, 6)]
     large = [signed(nonce, BOB, gas=1_000_000) for nonce in range(1, 4)]
 
-    async def test() -> None:
-        async with kept(tmp_path, []) as pool:
-            pool.queued = {one[0]["hash"]: one for one in large + small}
-            await until(lambda: all(written(tmp_path, one) for one in small))
-            assert not any(written(tmp_path, one) for one in large)
-            assert "txpool_content" not in pool.asked
-
-    asyncio.run(test())
+    async with kept(tmp_path, []) as pool:
+        pool.queued = {one[0]["hash"]: one for one in large + small}
+        await until(lambda: all(written(tmp_path, one) for one in small))
+        assert not any(written(tmp_path, one) for one in large)
+        assert "txpool_content" not in pool.asked
 
 
-def test_a_geth_that_fetches_a_state_is_not_asked_for_nonces(tmp_path: Path) -> None:
+async def test_a_geth_that_fetches_a_state_is_not_asked_for_nonces(tmp_path: Path) -> None:
     """It has none then, and logs a warning for each."""
 
-    async def test() -> None:
-        async with kept(tmp_path, []) as pool:
-            pool.fetches = True
-            await pool.followed.wait()
-            pool.take(signed(0))
-            await until(lambda: "eth_syncing" in pool.asked and written(tmp_path))
-            await asyncio.sleep(0.1)
-            assert "eth_getTransactionCount" not in pool.asked
-            pool.fetches = False
-            await until(lambda: "eth_getTransactionCount" in pool.asked)
-
-    asyncio.run(test())
+    async with kept(tmp_path, []) as pool:
+        pool.fetches = True
+        await pool.followed.wait()
+        pool.take(signed(0))
+        await until(lambda: "eth_syncing" in pool.asked and written(tmp_path))
+        await asyncio.sleep(0.1)
+        assert "eth_getTransactionCount" not in pool.asked
+        pool.fetches = False
+        await until(lambda: "eth_getTransactionCount" in pool.asked)
 
 
-def test_what_geth_tells_last_is_written_down_too(tmp_path: Path) -> None:
+async def test_what_geth_tells_last_is_written_down_too(tmp_path: Path) -> None:
     last = signed(0)
 
-    async def test() -> None:
-        async with kept(tmp_path, []) as pool:
-            await pool.followed.wait()
-            await pool.end_and_tell(last)
-            await until(lambda: written(tmp_path, last))
-
-    asyncio.run(test())
+    async with kept(tmp_path, []) as pool:
+        await pool.followed.wait()
+        await pool.end_and_tell(last)
+        await until(lambda: written(tmp_path, last))
 
 
-def test_the_pool_is_stored_before_geth_stops(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_the_pool_is_stored_before_geth_stops(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     untold, told = signed(0), signed(1)
 
-    async def test() -> None:
-        async with kept(tmp_path, []) as pool:
-            await pool.followed.wait()
-            await until(lambda: "txpool_status" in pool.asked)
-            pool.take(untold, tell=False)
-            await store_pool(tmp_path)
-            assert written(tmp_path, untold)
-            monkeypatch.setattr(transaction_journal, "_MAX_QUERIED_POOL", 1)
-            pool.take(told)
-            await store_pool(tmp_path)
-            assert written(tmp_path, told)
-            await pool.end()
-            await store_pool(tmp_path)  # there is nobody to be asked
-            await pool.start()
-
-    asyncio.run(test())
+    async with kept(tmp_path, []) as pool:
+        await pool.followed.wait()
+        await until(lambda: "txpool_status" in pool.asked)
+        pool.take(untold, tell=False)
+        await store_pool(tmp_path)
+        assert written(tmp_path, untold)
+        monkeypatch.setattr(transaction_journal, "_MAX_QUERIED_POOL", 1)
+        pool.take(told)
+        await store_pool(tmp_path)
+        assert written(tmp_path, told)
+        await pool.end()
+        await store_pool(tmp_path)  # there is nobody to be asked
+        await pool.start()
 
 
-def test_what_came_before_it_followed_is_found_and_what_is_refused_for_long_given_up(
+async def test_what_came_before_it_followed_is_found_and_what_is_refused_for_long_given_up(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(transaction_journal, "_MAX_REFUSALS", 3)
 
-    async def test() -> None:
-        async with kept(tmp_path, []) as pool:
-            early = signed(0)
-            pool.take(early, tell=False)
-            await until(lambda: written(tmp_path, early))
-            pool.refuses = True
-            pool.pending.clear()
-            await until(lambda: not written(tmp_path))
-            assert 3 <= len(pool.offered) <= 5
-
-    asyncio.run(test())
+    async with kept(tmp_path, []) as pool:
+        early = signed(0)
+        pool.take(early, tell=False)
+        await until(lambda: written(tmp_path, early))
+        pool.refuses = True
+        pool.pending.clear()
+        await until(lambda: not written(tmp_path))
+        assert 3 <= len(pool.offered) <= 5
 
 
-def test_a_disk_that_takes_nothing_is_told_once_and_written_to_soon_after_there_is_room(
+async def test_a_disk_that_takes_nothing_is_told_once_and_written_to_soon_after_there_is_room(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(transaction_journal, "_MAX_RESEND_DELAY", 60.0)
@@ -311,13 +291,10 @@ def test_a_disk_that_takes_nothing_is_told_once_and_written_to_soon_after_there_
     (tmp_path / JOURNAL.parent).mkdir()
     (tmp_path / JOURNAL).write_text("in the way")
 
-    async def test() -> None:
-        async with kept(tmp_path, said) as pool:
-            await until(lambda: said)
-            await asyncio.sleep(0.1)
-            (tmp_path / JOURNAL).unlink()
-            await pool.followed.wait()
-
-    asyncio.run(test())
+    async with kept(tmp_path, said) as pool:
+        await until(lambda: said)
+        await asyncio.sleep(0.1)
+        (tmp_path / JOURNAL).unlink()
+        await pool.followed.wait()
     assert len(said) == 1
     assert "cannot be stored on disk" in said[0]
