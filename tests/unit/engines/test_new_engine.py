@@ -6,8 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from quorumkit.engines.base import driver_of, installer_of
 from quorumkit.errors import SpecError
 from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.engine import engine_profile, engine_profiles, kinds
 from quorumkit.model.node_record import read_record
 from quorumkit.model.spec_file import parse_spec, read_spec
 from quorumkit.operations.create import generate
@@ -61,3 +63,14 @@ def test_it_takes_one_folder_of_three_parts() -> None:
         '            process("store", "engine", python=python, restarts_alone=True),'
         in (FOLDER / "engine.py").read_text()
     )
+
+
+@pytest.mark.parametrize("kind", kinds())
+def test_each_engine_has_a_profile_a_driver_and_an_installer(kind: str) -> None:
+    for profile in engine_profiles(kind):
+        assert profile.kind == kind
+        assert profile.consensus
+        for consensus in profile.consensus:
+            assert engine_profile(kind, consensus) is profile
+            assert driver_of(kind, consensus)
+            assert installer_of(kind, consensus)

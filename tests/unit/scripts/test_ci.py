@@ -1,77 +1,13 @@
-"""What CI says at its end: which tests are flaky, and whether enough is covered."""
+"""The scripts that CI uses: the coverage floor and the search for a newer Python."""
 
 from __future__ import annotations
 
-import subprocess
-import sys
-import time
 from pathlib import Path
 
 import pytest
 
 import coverage_floor
-import flaky
 import newest_python
-from support.paths import ROOT
-
-TESTS = """
-import os, pathlib
-def test_now_and_then(tmp_path):
-    seen = pathlib.Path(os.environ["SEEN"])
-    first = not seen.exists()
-    seen.touch()
-    assert not first, "the port was taken"
-def test_never():
-    raise ValueError("no way")
-def test_always():
-    pass
-"""
-
-
-def run(folder: Path, report: str, *more: str, **variables: str) -> int:
-    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:xdist", "-o", "junit_family=xunit1", "--rootdir=."]
-    done = subprocess.run(
-        [*command, f"--junit-xml={report}", "test_them.py", *more],
-        cwd=folder,
-        capture_output=True,
-        env={"PATH": "", "SEEN": str(folder / "seen"), **variables},
-        check=False,
-    )
-    return done.returncode
-
-
-def test_what_fails_once_is_told_as_flaky_and_what_fails_twice_too(tmp_path: Path) -> None:
-    (tmp_path / "test_them.py").write_text(TESTS)
-    assert run(tmp_path, "first.xml") == 1
-    assert run(tmp_path, "again.xml", "--last-failed") == 1
-    assert flaky.report([(tmp_path / "first.xml", tmp_path / "again.xml")]) == [
-        "failed twice: test_them.py::test_never: ValueError: no way",
-        "flaky: test_them.py::test_now_and_then, first failure: AssertionError: the port was taken",
-    ]
-
-
-def test_a_second_run_that_never_came_makes_nothing_flaky(tmp_path: Path) -> None:
-    (tmp_path / "test_them.py").write_text(TESTS)
-    assert run(tmp_path, "first.xml") == 1
-    lines = flaky.report([(tmp_path / "first.xml", tmp_path / "again.xml")])
-    assert [line.partition(":")[0] for line in lines] == ["failed", "failed"]
-
-
-@pytest.mark.parametrize(
-    ("left", "lines"), [(-1, ["not run for lack of time: 1 of the first tests: test_them.py (1)"]), (3600, [])]
-)
-def test_tests_after_the_deadline_are_listed(tmp_path: Path, left: int, lines: list[str]) -> None:
-    (tmp_path / "test_them.py").write_text(TESTS)
-    variables = {"PYTHONPATH": str(ROOT / "tests"), "QUORUMKIT_TEST_DEADLINE": str(time.time() + left)}
-    assert run(tmp_path, "first.xml", "-p", "support.deadline", "-k", "always", **variables) == 0
-    assert flaky.report([(tmp_path / "first.xml", tmp_path / "again.xml")]) == lines
-
-
-def test_nothing_is_told_where_nothing_ran_or_all_passed(tmp_path: Path) -> None:
-    (tmp_path / "first.xml").write_text('<testsuites><testcase name="a" file="b.py"/></testsuites>')
-    assert (
-        flaky.report([(tmp_path / "first.xml", tmp_path / "no.xml"), (tmp_path / "no.xml", tmp_path / "no.xml")]) == []
-    )
 
 
 @pytest.mark.parametrize(
