@@ -1,13 +1,16 @@
 """Builds the wheel quorumkit-clients: geth for each consensus kind, CometBFT and the JSON-RPC server, ready to run.
 
-    make clients                                             # into dist
-    .venv/bin/python scripts/clients_wheel.py DIRECTORY
+    make clients                       # for this machine's processor, into dist
+    make clients MACHINE=aarch64
+    .venv/bin/python scripts/clients_wheel.py [--machine aarch64] [DIRECTORY]
 
-Takes the programs from the user's cache, and compiles those that are missing there. Needs Go and a C compiler.
+Takes the programs from the user's cache, and compiles the missing programs. Needs Go and a C compiler; for another
+processor Debian's cross-compiler, such as the packages gcc-aarch64-linux-gnu and libc6-dev-arm64-cross.
 """
 
 from __future__ import annotations
 
+import argparse
 import json
 import os
 import platform
@@ -27,7 +30,7 @@ from quorumkit.engines.bft.install import COMET, GETH
 from quorumkit.engines.binaries import CLIENTS_LIST, CLIENTS_PACKAGE, go_modules, packaged_name
 from quorumkit.engines.clique.install import GETH as CLIQUE_GETH
 from quorumkit.engines.geth_common.install import SERVER
-from quorumkit.engines.go_build import GoProgram, build, lacks_c, program_path, read_kept
+from quorumkit.engines.go_build import GO_ARCHITECTURES, GoProgram, build, c_compiler, lacks_c, links_c, read_kept
 from quorumkit.errors import EngineError
 from quorumkit.util.files import to_json
 from quorumkit.util.reporting import silent
@@ -107,27 +110,42 @@ class SourceModule:
     folder: Path
 
 
-def build_clients(folder: Path) -> Path:
-    """Builds the wheel into `folder`.
+def build_clients(folder: Path, machine: str = platform.machine()) -> Path:
+    """Builds the wheel for Linux on that processor into `folder`.
 
     Raises:
         EngineError: a program cannot be built, or not as it should be in the wheel.
         subprocess.CalledProcessError: Go or Hatchling failed.
     """
-    build([*PROGRAMS], silent)
-    binaries = {program: _built(program) for program in PROGRAMS}
+    programs = [program.for_linux(machine) for program in PROGRAMS]
+    _check_c_compiler(programs[0])
+    build(programs, silent)
+    binaries = {program: _built(program.for_linux(machine)) for program in PROGRAMS}
     modules = {program: source_modules(program, binary.path) for program, binary in binaries.items()}
     with tempfile.TemporaryDirectory(prefix="quorumkit-clients-") as project:
         write_project(Path(project), binaries, modules, [*toolchain_licences(), *c_library_licences()])
         command = [sys.executable, "-m", "hatchling", "build", "-t", "wheel", "-d", str(folder.absolute())]
         subprocess.run(command, cwd=project, check=True, stdout=subprocess.DEVNULL, timeout=600)
-    (wheel,) = folder.glob(f"{CLIENTS_PACKAGE}-{VERSION}-*.whl")
+    (wheel,) = folder.glob(f"{CLIENTS_PACKAGE}-{VERSION}-*_{machine}.whl")
     return wheel
+
+
+def _check_c_compiler(program: GoProgram) -> None:
+    """Fails before a build that would take minutes and give slow programs."""
+    with tempfile.TemporaryDirectory() as folder:
+        if links_c(Path(folder), program.machine):
+            return
+    packages = "gcc and libc6-dev"
+    if machine := program.machine:
+        packages = f"gcc-{machine.replace('_', '-')}-linux-gnu and libc6-dev-{GO_ARCHITECTURES[machine]}-cross"
+    raise EngineError(
+        f"{c_compiler(program.machine)} is missing, or cannot link static programs", hint=f"install {packages}"
+    )
 
 
 def _built(program: GoProgram) -> Binary:
     """Returns the program that was built here, not one from an installed package."""
-    binary = read_kept(program_path(program.name, program.version))
+    binary = read_kept(program.path)
     if binary is None:
         raise EngineError(
             f"{program.title} is not in the cache", hint="try again without the package quorumkit-clients"
@@ -135,7 +153,7 @@ def _built(program: GoProgram) -> Binary:
     if lacks_c(program, binary):
         raise EngineError(
             f"{program.title} was built without a C compiler, so it is slow",
-            hint=f"install gcc and libc6-dev, remove {binary.path.parent}, and try again",
+            hint=f"remove {binary.path.parent}, and try again",
         )
     return binary
 
@@ -273,10 +291,13 @@ def _is_licence(path: Path) -> bool:
 
 
 def main() -> None:
-    folder = Path(sys.argv[1]) if sys.argv[1:] else ROOT / "dist"
-    folder.mkdir(parents=True, exist_ok=True)
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("directory", nargs="?", type=Path, default=ROOT / "dist")
+    parser.add_argument("--machine", choices=sorted(GO_ARCHITECTURES), default=platform.machine())
+    arguments = parser.parse_args()
+    arguments.directory.mkdir(parents=True, exist_ok=True)
     try:
-        wheel = build_clients(folder)
+        wheel = build_clients(arguments.directory, arguments.machine)
     except EngineError as error:
         sys.exit(f"error: {error.message}\n{error.hint or ''}")
     print(f"{wheel}: {wheel.stat().st_size / 1e6:.0f} MB")

@@ -121,6 +121,8 @@ def build(
         print_done(f"{built.tag}: {built.size / 1e6:.0f} MB, {built.id[:19]}")
         if built.also:
             print_line(f"also tagged {built.also}, the name in compose.yaml")
+        if built.chart_tag not in (None, built.tag):
+            print_line(f"also tagged {built.chart_tag}, the name in the Helm chart")
 
 
 @image.command(hidden=True)

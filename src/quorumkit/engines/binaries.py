@@ -245,6 +245,11 @@ class GoInstaller:
         self._check_helper = check_beside
         self.build_room: int | None = client.room + sum(program.room for program in helpers)
 
+    def for_linux(self, machine: str) -> GoInstaller:
+        """Returns an installer of the same programs for Linux on that processor."""
+        client, *helpers = (program.for_linux(machine) for program in (self._client, *self._helpers))
+        return GoInstaller(client, helpers, self._check_named, self._check_helper, what_for=self._what_for)
+
     def findings(self) -> list[Finding]:
         programs = [self._client, *self._helpers]
         return [*(_state_of(program, self._what_for) for program in programs), _go(programs)]
@@ -297,8 +302,9 @@ class GoInstaller:
 
 
 def _find(program: GoProgram, version: str) -> Binary | None:
-    """Looks in the installed package first, then in the cache."""
-    return take_packaged(program, version) or find_built(program, version)
+    """Looks in the installed package first, then in the cache. The package has programs only for this machine."""
+    packaged = None if program.machine else take_packaged(program, version)
+    return packaged or find_built(program, version)
 
 
 def _state_of(program: GoProgram, what_for: str) -> Finding:

@@ -16,7 +16,7 @@ import time
 import zipfile
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from importlib.resources import files
 from importlib.resources.abc import Traversable
 from pathlib import Path
@@ -33,6 +33,8 @@ _UNUSED = 7 * _DAY
 """Seconds after which a program in the cache counts as unused."""
 _MOST_CORES = 8
 """More cores than these hardly shorten a build, as packages wait for each other."""
+GO_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
+"""Go's and Docker's names of processors, by the names that Linux and Python wheels use."""
 
 
 @dataclass(frozen=True)
@@ -75,6 +77,22 @@ class GoProgram:
     profile: GoProfile | None = None
     source: str | None = None
     """Python package with the program's Go files, for programs that belong to Quorumkit; `package` is `.` then."""
+    machine: str | None = None
+    """Processor of the Linux system that the program is cross-compiled for; None if it is built for this machine."""
+
+    def for_linux(self, machine: str) -> GoProgram:
+        """Returns the same program for Linux on that processor, such as `aarch64`."""
+        return replace(self, machine=None if is_this_machine(machine) else machine)
+
+    @property
+    def path(self) -> Path:
+        """Path of the built program in the cache."""
+        return program_path(self.name, self.version, machine=self.machine)
+
+
+def is_this_machine(machine: str) -> bool:
+    """Returns whether this machine is Linux on that processor."""
+    return sys.platform == "linux" and platform.machine() == machine
 
 
 def source_of(program: GoProgram) -> dict[str, bytes]:
@@ -101,16 +119,17 @@ def _go_files(folder: Traversable, path: str = "") -> Iterator[tuple[str, bytes]
 def find_built(program: GoProgram, version: str) -> Binary | None:
     """Returns a program from the cache: the one built here, or else one from an installed package. Ignores files that
     have changed since."""
-    built = program_path(program.name, version)
+    built = program_path(program.name, version, machine=program.machine)
     packaged = sorted(built.parent.parent.glob(f"{built.parent.name}-*/{program.name}"))
     return next((found for path in (built, *packaged) if (found := read_kept(path))), None)
 
 
-def program_path(name: str, version: str, sha256: str = "") -> Path:
+def program_path(name: str, version: str, sha256: str = "", *, machine: str | None = None) -> Path:
     """Returns the path of a program in the cache. The path of a program built here has no digest, so that the program
     is found whatever flags it was built with."""
     build = f"-{sha256[:12]}" if sha256 else ""
-    return cache_directory() / "engines" / f"{name}-{version}{build}" / name
+    folder = f"engines-linux-{machine}" if machine else "engines"
+    return cache_directory() / folder / f"{name}-{version}{build}" / name
 
 
 def read_kept(path: Path) -> Binary | None:
@@ -168,7 +187,7 @@ def remove_unused(program: GoProgram) -> None:
     may need a version that can no longer be built."""
     if program.source is None:
         return
-    for record in (cache_directory() / "engines").glob(f"{program.name}-*/{program.name}.json"):
+    for record in program.path.parent.parent.glob(f"{program.name}-*/{program.name}.json"):
         with suppress(OSError):
             descriptor = os.open(record.parent, os.O_RDONLY)
             try:
@@ -196,9 +215,8 @@ def build(programs: Sequence[GoProgram], progress: Progress) -> None:
 
     with ExitStack() as locks:
         for program in programs:  # always in the same order, to avoid deadlocks between two commands
-            path = program_path(program.name, program.version)
-            path.parent.mkdir(parents=True, exist_ok=True)
-            locks.enter_context(FileLock(path.with_suffix(".lock")))
+            program.path.parent.mkdir(parents=True, exist_ok=True)
+            locks.enter_context(FileLock(program.path.with_suffix(".lock")))
         # Another process may have built a program while this process waited.
         missing = [program for program in programs if find_built(program, program.version) is None]
         if missing:
@@ -229,7 +247,7 @@ def _build_with_download(programs: Sequence[GoProgram], progress: Progress) -> N
 
 
 def _check_room(programs: Sequence[GoProgram]) -> None:
-    folder = program_path(programs[0].name, programs[0].version).parent
+    folder = programs[0].path.parent
     needed, free = sum(program.room for program in programs), shutil.disk_usage(folder).free
     if free < needed:
         takes = f"building {_names(programs)} takes {needed / 1e9:.1f} GB of disk"
@@ -245,7 +263,8 @@ def _build_all(programs: Sequence[GoProgram], toolchain: GoToolchain, progress: 
     counts = [first.packages, *(each.packages_after_client or each.packages for each in others)]
     versions = [f"{program.title} {program.version}" for program in programs]
     names = " and ".join(filter(None, [", ".join(versions[:-1]), versions[-1]]))
-    what = f"building {names} with {toolchain.version} (once, {_duration(sum(counts))})"
+    target = f" for Linux on {first.machine}" if first.machine else ""
+    what = f"building {names}{target} with {toolchain.version} (once, {_duration(sum(counts))})"
     for number, program in enumerate(programs):
 
         def tell(compiled: int, before: int = sum(counts[:number]), maximum: int = counts[number]) -> None:
@@ -267,13 +286,18 @@ def _build_one(program: GoProgram, toolchain: GoToolchain, tell: Callable[[int],
             **{"version": program.version, "sha256": sha256_of(output)},
             **{"go": toolchain.version, "package": program.package, "c": c},
         }
-        keep(program_path(program.name, program.version), output, record)
+        keep(program.path, output, record)
         remove_unused(program)
 
 
-def links_c(folder: Path) -> bool:
+def c_compiler(machine: str | None) -> str:
+    """Returns the C compiler for this machine, or the cross-compiler for Linux on another processor."""
+    return f"{machine}-linux-gnu-gcc" if machine else os.environ.get("CC") or "cc"
+
+
+def links_c(folder: Path, machine: str | None = None) -> bool:
     """Returns whether the C compiler can create static binaries, which needs the C library's static version too."""
-    command = [os.environ.get("CC") or "cc", "-static", "-x", "c", "-", "-o", str(folder / "tried")]
+    command = [c_compiler(machine), "-static", "-x", "c", "-", "-o", str(folder / "tried")]
     source = b"int main(void) { return 0; }"
     try:
         done = subprocess.run(command, input=source, capture_output=True, timeout=60, check=False)
@@ -289,7 +313,7 @@ def _compile(
     tell: Callable[[int], None],
 ) -> tuple[Path, bool]:
     """Compiles a program. Returns the binary, and whether it has the parts in C."""
-    if program.faster_with_c and links_c(folder):
+    if program.faster_with_c and links_c(folder, program.machine):
         # If the C parts do not compile, build without them.
         with suppress(EngineError):
             return _compile_with(program, toolchain, folder, tell, c=True), True
@@ -352,6 +376,8 @@ def flags_for(program: GoProgram, toolchain: GoToolchain, folder: Path, *, c: bo
     ones, so all programs have the same."""
     # Ignore the user's flags, so that the same source gives the same binary.
     environment = toolchain.environment | {"CGO_ENABLED": str(int(c)), "GOFLAGS": "-mod=readonly", "GOWORK": "off"}
+    if machine := program.machine:
+        environment |= {"GOOS": "linux", "GOARCH": GO_ARCHITECTURES.get(machine, machine), "CC": c_compiler(machine)}
     # Go itself looks up names and users: the C library cannot do that in a static binary.
     flags = ["-trimpath", "-buildvcs=false", "-tags=netgo,osusergo"]
     if program.profile and (profile := _find_profile(program.profile, toolchain, environment, folder)):

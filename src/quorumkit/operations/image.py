@@ -11,7 +11,8 @@ from quorumkit.model.directory import NetworkDirectory, default_directory
 from quorumkit.model.engine import kinds
 from quorumkit.model.spec_file import parse_spec
 from quorumkit.platforms.compose.project import Project
-from quorumkit.platforms.image import Image, build_image, find_image, image_tag
+from quorumkit.platforms.image import Image, build_image, chart_image_tag, find_image, image_tag
+from quorumkit.platforms.image_target import image_machine, install_clients
 from quorumkit.util.commands import docker
 from quorumkit.util.reporting import Progress
 
@@ -29,7 +30,7 @@ def build_node_image(
 ) -> Image:
     """Builds the node image for the network in `directory`, or for the newest version of an engine and consensus kind,
     which have defaults. `again` builds it even if nothing changed. If the network's Compose project names a missing
-    image, the new image gets that name too.
+    image, the new image gets that name too. Without `tag` it also gets the name that the Helm chart uses by default.
 
     Raises:
         UsageError: the network has another engine or consensus kind.
@@ -52,11 +53,14 @@ def build_node_image(
     else:
         chosen = {"consensus": {"kind": consensus}} if consensus else {}
         spec = parse_spec({"name": "image", "engine": {"kind": engine or kinds()[0]}, **chosen})
-    wanted, profile = spec.engine, spec.engine_profile
-    installer = installer_of(profile.kind, spec.consensus.kind)
-    binary = installer.install(wanted.version, override=override, image=wanted.image, progress=progress)
-    tag = tag or image_tag(wanted.kind, wanted.version)
-    built = build_image(tag, profile, binary, progress, base=base, again=again)
+    machine = image_machine()
+    binary = install_clients(spec, machine, override, progress)
+    name = tag or image_tag(spec.engine.kind, spec.engine.version)
+    built = build_image(name, spec.engine_profile, binary, progress, base=base, again=again, machine=machine)
+    if tag is None:
+        chart_tag = chart_image_tag(spec.engine.kind, spec.engine.version)
+        docker("tag", built.tag, chart_tag)
+        built = replace(built, chart_tag=chart_tag)
     named = Project(network, spec).image() if network and not spec.compose.image else None
     if named is None or find_image(named):
         return built

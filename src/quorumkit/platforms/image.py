@@ -50,11 +50,12 @@ _ENGINE_LABEL = "org.quorumkit.engine"
 _BASE_LABEL = "org.quorumkit.base"
 _BASE_NAME = "org.opencontainers.image.base.name"
 _VERSION_LABEL = "org.opencontainers.image.version"
-_IMAGE_PYTHON = {"python_version": PYTHON, "python_full_version": f"{PYTHON}.0"}
+_IMAGE_PYTHON = {"python_version": PYTHON, "python_full_version": f"{PYTHON}.0", "sys_platform": "linux"}
 """Environment for markers: the image's Python, not the Python that runs this code."""
 _LEFT_OUT = {"pip", "pygments"}
 """pip is not needed, as the packages are installed already; pygments only colours source code for rich."""
 _REPOSITORY = "quorumkit/node"
+_NOT_IN_IMAGE = shutil.ignore_patterns("__pycache__", "*.pyc", "*_test.go", "testdata", "chart", COMMIT_NAME)
 _NEWEST_GLIBC = 36  # Debian 12's is 2.36
 
 
@@ -73,6 +74,8 @@ class Image:
     """Version of the client."""
     also: str | None = None
     """Second name of the image, for a Compose project."""
+    chart_tag: str | None = None
+    """Name by which the Helm chart's default values find the image; None if the image does not have that name."""
 
     def to_json(self) -> dict[str, Any]:
         return asdict(self)
@@ -81,6 +84,11 @@ class Image:
 def image_tag(engine: str, engine_version: str) -> str:
     """Returns the tag for `image build` and for rendered files."""
     return f"{_REPOSITORY}:{__version__.replace('+', '-')}-{engine}{engine_version}"
+
+
+def chart_image_tag(engine: str, engine_version: str) -> str:
+    """Returns the tag that the Helm chart uses by default. It lacks the commit, which the chart cannot know."""
+    return f"{_REPOSITORY}:{__version__.partition('+')[0]}-{engine}{engine_version}"
 
 
 def engine_version(labels: Mapping[str, str] | None) -> str | None:
@@ -117,10 +125,18 @@ def find_image(tag: str) -> Image | None:
 
 
 def build_image(
-    tag: str, engine: EngineProfile, binary: Binary, progress: Progress, *, base: str | None = None, again: bool = False
+    tag: str,
+    engine: EngineProfile,
+    binary: Binary,
+    progress: Progress,
+    *,
+    base: str | None = None,
+    again: bool = False,
+    machine: str = platform.machine(),
 ) -> Image:
     """Returns the image with that tag. Builds it if it is missing, outdated, or with `again`. Without `base`, uses the
-    existing image's base, so that a mirror needs to be given only once.
+    existing image's base, so that a mirror needs to be given only once. `machine` is the processor that Docker builds
+    for, and `binary` must be a program for it.
 
     Raises:
         RuntimeUnavailableError: a package could not be downloaded, or the build failed.
@@ -132,7 +148,7 @@ def build_image(
     if present and present.inputs == inputs and not again:
         return present
     settled = resolve_base_image(base, progress, accept=is_named)
-    site = _locked_packages(progress)
+    site = _locked_packages(progress, machine)
     with tempfile.TemporaryDirectory(prefix="quorumkit-image-") as folder:
         context = Path(folder)
         shutil.copytree(site, context / "site")
@@ -221,16 +237,16 @@ def _build(
         raise refusal(command, "".join(output))
 
 
-def _locked_packages(progress: Progress) -> Path:
-    """Returns a directory with the packages of requirements.lock that a node needs, unpacked for the image's Python.
-    Cached in the user's cache.
+def _locked_packages(progress: Progress, machine: str) -> Path:
+    """Returns a directory with the packages of requirements.lock that a node needs, unpacked for the image's Python
+    and processor. Cached in the user's cache.
 
     Raises:
         RuntimeUnavailableError: the packages cannot be downloaded.
     """
     lock = files(__package__).joinpath("requirements.lock").read_text(encoding="utf-8")
     needed = needed_requirements(lock)
-    digest = hashlib.sha256(f"{PYTHON} {platform.machine()}\n{needed}".encode()).hexdigest()[:16]
+    digest = hashlib.sha256(f"{PYTHON} {machine}\n{needed}".encode()).hexdigest()[:16]
     site = cache_directory() / "image" / f"site-{digest}"
     if site.is_dir():
         return site
@@ -243,7 +259,6 @@ def _locked_packages(progress: Progress) -> Path:
     command += ["--require-hashes", "--only-binary", ":all:", "--no-compile", "--target", str(partial)]
     command += ["--python-version", PYTHON, "--implementation", "cp", "--requirement", str(requirements)]
     command += [argument for abi in ("cp311", "abi3", "none") for argument in ("--abi", abi)]
-    machine = platform.machine()
     tags = [f"manylinux_2_{minor}_{machine}" for minor in range(_NEWEST_GLIBC, 4, -1)]
     command += [argument for tag in [*tags, f"manylinux2014_{machine}"] for argument in ("--platform", tag)]
     fetched = subprocess.run(
@@ -306,12 +321,16 @@ def _package_root() -> Path:
 
 
 def _own_files() -> list[Path]:
+    """Returns the files of this package that go into the image. Follows links, as the Go module is a link in a
+    checkout."""
     root = _package_root()
-    return [
-        path.relative_to(root)
-        for path in root.rglob("*")
-        if path.is_file() and "__pycache__" not in path.parts and path.suffix != ".pyc"
-    ]
+    found: list[Path] = []
+    for folder, folders, names in os.walk(root, followlinks=True):
+        ignored = _NOT_IN_IMAGE(folder, [*folders, *names])
+        folders[:] = [name for name in folders if name not in ignored]
+        found += [Path(folder, name).relative_to(root) for name in names if name not in ignored]
+    # A checkout may have compiled programs in the Go module.
+    return [path for path in found if "rpc_module" not in path.parts or path.suffix in (".go", ".mod", ".sum")]
 
 
 def _copy_own_package(site: Path) -> None:

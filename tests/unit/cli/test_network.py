@@ -347,16 +347,14 @@ def test_the_image_of_a_network_is_built_with_its_client(
         built.append((tag, profile.kind, binary, options))
         return Image(tag=tag, id="sha256:0123456789abcdef", size=140_000_000, inputs="", base="debian:12")
 
-    class Installer:
-        def install(self, version: str, *, override: Path | None, **options: Any) -> tuple[str, Path | None]:
-            return version, override
-
     monkeypatch.setattr(image, "build_image", build)
-    monkeypatch.setattr(image, "installer_of", lambda kind, consensus: Installer())
+    monkeypatch.setattr(image, "docker", lambda *arguments: "")
+    monkeypatch.setattr(image, "image_machine", lambda: "x86_64")
+    monkeypatch.setattr(image, "install_clients", lambda spec, machine, override, _: (spec.engine.version, override))
     assert printed(capsys, "image", "build", "--dir", str(generated.path), "--tag", "bank:1") == (
         "bank:1: 140 MB, sha256:0123456789ab\n"
     )
-    assert built[0] == ("bank:1", "geth", ("1.13.15", None), {"base": None, "again": False})
+    assert built[0] == ("bank:1", "geth", ("1.13.15", None), {"base": None, "again": False, "machine": "x86_64"})
     binary = Path("client").absolute()
     answer = json.loads(
         printed(capsys, "image", "build", "--engine", "goquorum", "--engine-binary", "client", "--json")

@@ -109,6 +109,13 @@ def test_the_digest_follows_base_and_client_and_own_files(tmp_path: Path, monkey
     assert len({first, *changed}) == 7
 
 
+def test_image_has_the_go_module_but_not_the_chart() -> None:
+    """Both are links in a checkout. The node program reads the module for the JSON-RPC server's version."""
+    own = {str(path) for path in build._own_files()}
+    assert {"engines/rpc_module/go.mod", "engines/rpc_module/main.go"} <= own
+    assert not [path for path in own if path.startswith("platforms/chart") or path.endswith("_test.go")]
+
+
 def test_what_runs_beside_the_client_is_in_the_image_too(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     built: dict[str, Any] = {}
 
@@ -121,7 +128,7 @@ def test_what_runs_beside_the_client_is_in_the_image_too(monkeypatch: pytest.Mon
 
     (tmp_path / "site").mkdir()
     monkeypatch.setattr(build, "resolve_base_image", lambda name, progress, accept: Base(name, "sha256:1", None))
-    monkeypatch.setattr(build, "_locked_packages", lambda progress: tmp_path / "site")
+    monkeypatch.setattr(build, "_locked_packages", lambda progress, machine: tmp_path / "site")
     monkeypatch.setattr(build, "find_image", lambda tag: Image(tag, "sha256:1", "", BASE, 1))
     monkeypatch.setattr(build, "docker", lambda *arguments: "")
     monkeypatch.setattr(build, "_build", look)
@@ -155,7 +162,7 @@ def test_two_first_builds_at_once_share_their_packages(monkeypatch: pytest.Monke
 
     monkeypatch.setenv("QUORUMKIT_CACHE", str(tmp_path))
     monkeypatch.setattr(subprocess, "run", overtaken_pip)
-    site = build._locked_packages(silent)
+    site = build._locked_packages(silent, "x86_64")
     assert list(tmp_path.glob("image/*/*")) == [site / "click"]
 
 
@@ -169,7 +176,7 @@ def builds(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[Sequence[str
     """The bases that images were built in; nothing is built."""
     made: list[Sequence[str]] = []
     monkeypatch.setattr(build, "resolve_base_image", lambda name, progress, accept: Base(name, "sha256:1", None))
-    monkeypatch.setattr(build, "_locked_packages", lambda progress: tmp_path)
+    monkeypatch.setattr(build, "_locked_packages", lambda progress, machine: tmp_path)
     monkeypatch.setattr(build, "_copy_own_package", lambda site: None)
     monkeypatch.setattr(
         build, "_build", lambda context, tag, arguments, labels, progress, again: made.append(arguments["BASE"])
@@ -226,11 +233,8 @@ def earlier_project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[tup
     told: list[tuple[str, ...]] = []
     monkeypatch.chdir(unpack("compose", tmp_path))
 
-    class Installer:
-        def install(self, *_: Any, **__: Any) -> Binary:
-            return BINARY
-
-    monkeypatch.setattr(build_image_stage, "installer_of", lambda *_: Installer())
+    monkeypatch.setattr(build_image_stage, "image_machine", lambda: "x86_64")
+    monkeypatch.setattr(build_image_stage, "install_clients", lambda *_: BINARY)
     monkeypatch.setattr(build_image_stage, "build_image", lambda tag, *_, **__: Image(tag, "sha256:1", "", BASE, 1))
     monkeypatch.setattr(build_image_stage, "find_image", lambda tag: None)
     monkeypatch.setattr(build_image_stage, "docker", lambda *words: told.append(words))
@@ -241,7 +245,7 @@ def test_the_image_gets_the_name_that_an_earlier_project_has_for_it(earlier_proj
     result = CliRunner().invoke(image, ["build", "--json"])
     new = image_tag("geth", "1.13.15")
     assert json.loads(result.stdout)["also"] == "quorumkit/node:0.1.0-geth1.13.15"
-    assert earlier_project == [("tag", new, "quorumkit/node:0.1.0-geth1.13.15")]
+    assert ("tag", new, "quorumkit/node:0.1.0-geth1.13.15") in earlier_project
 
 
 def test_an_image_that_is_there_keeps_its_name(
@@ -249,7 +253,7 @@ def test_an_image_that_is_there_keeps_its_name(
 ) -> None:
     monkeypatch.setattr(build_image_stage, "find_image", lambda tag: Image(tag, "sha256:2", "", BASE, 1))
     assert CliRunner().invoke(image, ["build", "--dir", "."]).exit_code == 0
-    assert earlier_project == []
+    assert [words[2] for words in earlier_project] == [build.chart_image_tag("geth", "1.13.15")]
 
 
 @pytest.mark.parametrize(

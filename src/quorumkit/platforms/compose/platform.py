@@ -11,7 +11,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from quorumkit.engines.base import engine_of, installer_of
+from quorumkit.engines.base import engine_of
 from quorumkit.engines.transaction_managers import manager_of
 from quorumkit.errors import NodeError, NotRunningError, PortError, RuntimeUnavailableError
 from quorumkit.model.consensus import consensus_of
@@ -42,6 +42,7 @@ from quorumkit.platforms.compose.volumes import (
 from quorumkit.platforms.copies import check_no_copy_uses
 from quorumkit.platforms.identities import ensure_join_secret, has_node_records
 from quorumkit.platforms.image import build_image, find_image, image_tag, is_of_first_release
+from quorumkit.platforms.image_target import image_machine, install_clients
 from quorumkit.platforms.nodes import call_program
 from quorumkit.platforms.ports import choose_each, container_endpoints, held_ports
 from quorumkit.platforms.reservations import open_reservations
@@ -90,7 +91,7 @@ class ComposePlatform:
 
     def _install(self, progress: Progress) -> None:
         compose_command()
-        manager, requested = self._spec.transaction_manager, self._spec.engine
+        manager = self._spec.transaction_manager
         if image := manager_of(manager.kind).image(manager) if manager else None:
             ensure_image(
                 image,
@@ -100,10 +101,9 @@ class ComposePlatform:
                 hint="load it with `docker load`, or set transaction_manager.image to another image",
             )
         if not self._spec.compose.image:
-            binary = installer_of(requested.kind, self._spec.consensus.kind).install(
-                requested.version, override=self._binary, image=requested.image, progress=progress
-            )
-            build_image(self._image, self._engine, binary, progress)
+            machine = image_machine()
+            binary = install_clients(self._spec, machine, self._binary, progress)
+            build_image(self._image, self._engine, binary, progress, machine=machine)
         elif find_image(self._image) is None:
             raise RuntimeUnavailableError(
                 f"compose.image: {self._image} is missing",
