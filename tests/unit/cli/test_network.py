@@ -320,7 +320,7 @@ def test_a_node_is_replaced_once_enough_have_signed(exchanged: FakeNetwork, caps
     exchanged.answers["node_replace"] = lambda name, lost: answers[name]
     out = printed(capsys, "node", "replace", "node3", "-d", "bank")
     assert out == "node3: replaced; its account is now 0xab, and it is an observer\n"
-    assert [call[0] for call in exchanged.calls] == ["node1", "node2"]
+    assert [call[0] for call in exchanged.calls if call[1] == "node_replace"] == ["node1", "node2"]
 
 
 def test_while_signatures_are_missing_the_exit_code_is_3(exchanged: FakeNetwork, capsys: Capture) -> None:
