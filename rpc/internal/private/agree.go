@@ -130,7 +130,7 @@ func (x *Executor) hearOthers(ctx context.Context) {
 			cursor, again = skippedAfter, nil
 		default:
 		}
-		next, digests, err := x.manager.told(ctx, cursor)
+		next, digests, err := x.manager.receivedDigests(ctx, cursor)
 		if err != nil {
 			select {
 			case <-time.After(lookEvery):

@@ -220,7 +220,7 @@ func (x *Executor) handOne(ctx context.Context, address common.Address) error {
 			if err != nil {
 				return err
 			}
-			return x.manager.sendLabelled(ctx, text, own, asked.Party, labelOf(address, number))
+			return x.manager.sendLabelled(ctx, text, own, []string{asked.Party}, labelOf(address, number))
 		}
 		if stated.Parts = 0; own == asked.Provider {
 			err = stateParts(snapshot, asked.Contract, block, func(part *statePart) error {

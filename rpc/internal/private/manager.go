@@ -25,21 +25,24 @@ import (
 
 const (
 	payloadVersion = 1
-	payloadsAtOnce = 1000             // that the transaction manager takes in one request
-	managerTimeout = 60 * time.Second // of a request; sending waits for the parties
-	sentTogether   = 100              // payloads in one request
-	longestShared  = 16 << 10         // bytes of a payload that shares a request, which may have 3 MiB in Base64
-	sendsAtOnce    = 2                // requests for the same parties: while one waits for their disks, the other is on its way
-	mostIdle       = 32               // connections
-	idleFor        = 5 * time.Second  // the transaction manager closes a connection without a request after 10 s
-	identityLasts  = 5 * time.Second
+	latestVersion  = 1 // highest payload version that this executor runs
 )
 
-// manager is the node's transaction manager, behind its own socket.
+const (
+	maxNamesPerRequest  = 1000             // limit of /receivemany
+	managerTimeout      = 60 * time.Second // sending waits for the parties
+	maxSendBatch        = 100              // limit of /sendmany
+	maxBatchablePayload = 16 << 10         // bytes; a request may have 3 MiB in Base64
+	concurrentSends     = 2                // for the same parties: one request waits for their disks while the next is sent
+	maxIdleConns        = 32
+	idleConnTimeout     = 5 * time.Second // the transaction manager closes a connection without a request after 10 s
+)
+
+// manager is a client of the node's transaction manager.
 type manager struct {
-	http  http.Client
-	known atomic.Pointer[identity]
-	sends combine.Queue[outgoing, []byte]
+	http   http.Client
+	cached atomic.Pointer[identity]
+	sends  combine.Queue[outgoing, []byte]
 }
 
 // outgoing is a payload on its way to its parties.
@@ -53,17 +56,18 @@ func newManager(socket string) *manager {
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "unix", socket)
 	}
-	transport := &http.Transport{DialContext: dial, MaxIdleConnsPerHost: mostIdle, IdleConnTimeout: idleFor}
+	transport := &http.Transport{DialContext: dial, MaxIdleConnsPerHost: maxIdleConns, IdleConnTimeout: idleConnTimeout}
 	m := &manager{http: http.Client{Transport: transport, Timeout: managerTimeout}}
-	m.sends = combine.Queue[outgoing, []byte]{Send: m.sendAll, MaxInFlight: sendsAtOnce, MaxSize: sentTogether, Timeout: managerTimeout}
+	m.sends = combine.Queue[outgoing, []byte]{Send: m.sendAll, MaxInFlight: concurrentSends, MaxSize: maxSendBatch, Timeout: managerTimeout}
 	return m
 }
 
-// sealed is a payload as the transaction manager has it.
+// sealed is a decrypted payload from the transaction manager.
 type sealed struct {
 	Payload []byte   `json:"payload"`
 	Sender  string   `json:"sender"`
 	Parties []string `json:"parties"` // of a signed transaction, whose payload is bare data
+	Terms   []byte   `json:"terms"`   // of a signed transaction; see sendSigned
 }
 
 // payload is the JSON in the payload of a marker.
@@ -77,13 +81,13 @@ type payload struct {
 	Parties []string        `json:"parties"`
 }
 
-// payloads returns the payloads with these names, in order. A nil says for certain that this node is not a party, or that the
-// payload has not arrived.
+// payloads returns the payloads with these names, in order. An element is nil if this node is not a party, or if the payload has
+// not arrived.
 func (m *manager) payloads(ctx context.Context, names [][]byte) ([]*sealed, error) {
 	all := make([]*sealed, 0, len(names))
 	for len(all) < len(names) {
 		var answer struct{ Payloads []*sealed }
-		request := map[string]any{"keys": names[len(all):min(len(all)+payloadsAtOnce, len(names))]}
+		request := map[string]any{"keys": names[len(all):min(len(all)+maxNamesPerRequest, len(names))]}
 		if err := m.ask(ctx, http.MethodPost, "/receivemany", request, &answer); err != nil {
 			return nil, err
 		}
@@ -98,7 +102,7 @@ func (m *manager) payloads(ctx context.Context, names [][]byte) ([]*sealed, erro
 // send gives a payload to the parties, and returns its hash. Only payloads for the same parties share a request, so a party that
 // is away delays no others.
 func (m *manager) send(ctx context.Context, payload []byte, from string, to []string) ([]byte, error) {
-	if len(payload) <= longestShared {
+	if len(payload) <= maxBatchablePayload {
 		return m.sends.Do(ctx, from+" "+strings.Join(to, " "), outgoing{payload, from, to})
 	}
 	hashes, err := m.sendAll(ctx, []outgoing{{payload, from, to}})
@@ -124,49 +128,35 @@ func (m *manager) sendAll(ctx context.Context, all []outgoing) ([][]byte, error)
 	return answer.Keys, err
 }
 
-// sendSigned gives a stored payload to the parties of a public transaction whose data is the payload's hash.
-func (m *manager) sendSigned(ctx context.Context, hash []byte, transaction common.Hash, to []string) error {
-	request := map[string]any{"hash": hash, "transaction": transaction[:], "to": to}
+// sendSigned gives a stored payload to the parties of a public transaction whose data is the payload's hash. The terms reach
+// the parties unchanged; they must be nil if a party runs only payload version 1. The first complete list of parties is final.
+func (m *manager) sendSigned(ctx context.Context, hash []byte, transaction common.Hash, to []string, terms []byte) error {
+	request := map[string]any{"hash": hash, "transaction": transaction[:], "to": to, "terms": terms}
 	return m.ask(ctx, http.MethodPost, "/sendsignedtx", request, nil)
 }
 
-// sendLabelled gives a payload to one party, which finds it by its sender and label.
-func (m *manager) sendLabelled(ctx context.Context, payload []byte, from, to string, label common.Hash) error {
+// sendLabelled gives a payload to parties that find it by its sender and label. More than one party needs payload version 2.
+func (m *manager) sendLabelled(ctx context.Context, payload []byte, from string, to []string, label common.Hash) error {
 	request := map[string]any{"payload": payload, "from": from, "to": to, "label": label[:]}
 	return m.ask(ctx, http.MethodPost, "/sendlabelled", request, nil)
 }
 
-// nameOf is what /receivemany and /arrivals call a payload of sendLabelled. The latest with that name counts.
+// Recipients returns all parties of a payload, sorted and with its sender. It returns nil if this node does not have the
+// payload, or has only stored it for a transaction that is not sent yet.
+func (x *Executor) Recipients(ctx context.Context, hash []byte) ([]string, error) {
+	var answer struct{ Parties []string }
+	err := x.manager.ask(ctx, http.MethodPost, "/recipients", map[string]any{"hash": hash}, &answer)
+	return answer.Parties, err
+}
+
+// nameOf returns the name of a labelled payload in /receivemany and /arrivals. The latest payload with that name counts.
 func nameOf(from string, label common.Hash) []byte {
 	hash := sha3.Sum512(append([]byte(from), label[:]...))
 	return append(hash[:], label[:]...)
 }
 
-// identity tells which keys the transaction manager has, and to which it sends every payload.
-type identity struct {
-	Keys   []string // the first is the default
-	Always []string
-	until  time.Time
-}
-
-// identity is asked for again after some seconds, as the transaction manager may have been started with other settings.
-func (m *manager) identity(ctx context.Context) (*identity, error) {
-	if known := m.known.Load(); known != nil && time.Now().Before(known.until) {
-		return known, nil
-	}
-	answer := &identity{until: time.Now().Add(identityLasts)}
-	if err := m.ask(ctx, http.MethodGet, "/parties", nil, answer); err != nil {
-		return nil, err
-	}
-	if len(answer.Keys) == 0 {
-		return nil, errors.New("the transaction manager has no key")
-	}
-	m.known.Store(answer)
-	return answer, nil
-}
-
-// arrivals returns the hashes of the payloads that have come since, and how to ask for the next ones. Without a cursor there
-// are none.
+// arrivals returns the hashes of the payloads that were stored after a cursor, and the next cursor. Without a cursor it
+// returns only the present one.
 func (m *manager) arrivals(ctx context.Context, after *uint64) (cursor uint64, hashes [][]byte, err error) {
 	path := "/arrivals"
 	if after != nil {
@@ -185,21 +175,22 @@ func (m *manager) arrivals(ctx context.Context, after *uint64) (cursor uint64, h
 	return *answer.Cursor, answer.Keys, nil
 }
 
-// digest is the digest of a contract after a block, as its parties tell each other.
+// digest is the digest of a contract after a block, as its parties exchange it.
 type digest struct {
 	Contract common.Address `json:"contract"`
 	Block    uint64         `json:"block"`
 	Digest   common.Hash    `json:"digest"`
-	Parties  []string       `json:"parties,omitempty"` // who is told
-	Party    string         `json:"party,omitempty"`   // who tells
+	Parties  []string       `json:"parties,omitempty"` // recipients
+	Party    string         `json:"party,omitempty"`   // sender
 }
 
+// tell sends digests to their contracts' other parties.
 func (m *manager) tell(ctx context.Context, digests []digest) error {
 	return m.ask(ctx, http.MethodPost, "/digests", map[string]any{"digests": digests}, nil)
 }
 
-// told waits some seconds for digests from other parties.
-func (m *manager) told(ctx context.Context, after uint64) (cursor uint64, digests []digest, err error) {
+// receivedDigests returns the digests from other parties after a cursor. It waits some seconds if there are none.
+func (m *manager) receivedDigests(ctx context.Context, after uint64) (cursor uint64, digests []digest, err error) {
 	var answer struct {
 		Cursor  uint64
 		Digests []digest
@@ -208,7 +199,7 @@ func (m *manager) told(ctx context.Context, after uint64) (cursor uint64, digest
 	return answer.Cursor, answer.Digests, err
 }
 
-// ask sends a request. Any status but 200 is an error: no answer is ever taken for "not a party".
+// ask sends a request. Any status but 200 is an error, so that a failure is never mistaken for "not a party".
 func (m *manager) ask(ctx context.Context, method, path string, body, into any) error {
 	var text []byte
 	if body != nil {
@@ -223,7 +214,7 @@ func (m *manager) ask(ctx context.Context, method, path string, body, into any) 
 	if err != nil {
 		var failure *url.Error
 		if errors.As(err, &failure) {
-			err = failure.Err // the rest is an address that nobody knows
+			err = failure.Err // without the placeholder URL
 		}
 		return fmt.Errorf("transaction manager: %w", err)
 	}

@@ -73,7 +73,7 @@ func (x *Executor) SealSigned(ctx context.Context, tx *types.Transaction, to []s
 	if err != nil {
 		return err
 	}
-	return x.manager.sendSigned(ctx, tx.Data(), tx.Hash(), without(parties, from))
+	return x.manager.sendSigned(ctx, tx.Data(), tx.Hash(), without(parties, from), nil)
 }
 
 // PartiesOfNew returns all parties that a contract would have if `from` created it for these recipients.

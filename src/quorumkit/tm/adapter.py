@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from quorumkit.engines.transaction_managers import TM_SOCKET, manager_process, tm_url
 from quorumkit.tm.config import DATABASE, OLD_NAMES
 from quorumkit.tm.errors import TmConfigError
+from quorumkit.tm.members import MEMBERS_FILE, render_members
 
 if TYPE_CHECKING:
     from quorumkit.engines.process_spec import ProcessSpec
@@ -116,9 +117,9 @@ class Builtin:
         """Accepts any directory: the socket has a short name even in a deep directory."""
 
     def files(self, network: Network, node: Node) -> dict[str, bytes]:
-        """Returns tm.conf, in Constellation's format.
+        """Returns tm.conf, in Constellation's format, and then members.json.
 
-        It lists the key of every other transaction manager, so that no other node can claim one of these keys.
+        tm.conf lists the key of every other transaction manager, so that no other node can claim one of these keys.
         """
 
         own, bind = node.endpoints.tm, node.endpoints.tm_bind
@@ -138,10 +139,16 @@ class Builtin:
             other_nodes=[tm_url(endpoint) for endpoint, _ in others],
             other_keys=[key for _, key in others],
         )
-        return {self.config: content}
+        members = {each.name: each for each in network.members}
+        named = [
+            (each.name, each.identity.tm_key, each.name not in members)
+            for each in ({each.name: each for each in network.nodes} | members).values()
+            if each.identity.tm_key
+        ]
+        always_for = network.spec.transaction_manager.always_for if network.spec.transaction_manager else ()
+        return {self.config: content, f"tm/{MEMBERS_FILE}": render_members(named, always_for)}
 
     def keep(self, present: bytes, rendered: bytes, *, source: Path) -> bytes:
-
         return keep_fields(present, rendered, source=source)
 
     def process(self, program: Path | None, *, apart: bool = False) -> ProcessSpec:

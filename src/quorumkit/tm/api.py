@@ -11,21 +11,18 @@ from __future__ import annotations
 
 import asyncio
 import base64
-import binascii
 import json
 import logging
-import re
 from collections.abc import Awaitable, Callable, Iterable
-from typing import Any
-from urllib.parse import unquote
 
 from aiohttp import web
 from multidict import CIMultiDict
 
 from quorumkit import __version__
 from quorumkit.errors import QuorumkitError
-from quorumkit.model.tm_keys import KEY_BYTES, NONCE_BYTES, TmKeyError, format_public_key, parse_public_key
-from quorumkit.tm.digests import MAX_BLOCK, MAX_DIGESTS, SharedDigest
+from quorumkit.model.tm_keys import KEY_BYTES, NONCE_BYTES, format_public_key
+from quorumkit.tm.content import LABEL_BYTES, MAX_TERMS
+from quorumkit.tm.digests import MAX_BLOCK
 from quorumkit.tm.errors import (
     BadRequestError,
     OverloadedError,
@@ -38,11 +35,22 @@ from quorumkit.tm.errors import (
     kind_and_place,
 )
 from quorumkit.tm.manager import TransactionManager
+from quorumkit.tm.parsing import (
+    cursor_in,
+    digests_in,
+    hash_in_path,
+    json_body,
+    key_header,
+    key_in,
+    keys_header,
+    octets_in,
+    payload_hash_in,
+)
+from quorumkit.tm.recovery import MAX_VERSION
 from quorumkit.tm.wire import (
     BODY_TIMEOUT,
     BOX_BYTES,
     HASH_BYTES,
-    LABEL_BYTES,
     MAC_BYTES,
     MAX_BODIES,
     MAX_BODY,
@@ -50,7 +58,6 @@ from quorumkit.tm.wire import (
     MAX_PUSHED_TOGETHER,
     TRANSACTION_BYTES,
     EncryptedPayload,
-    Labelled,
     decode_party_info,
     decode_payload,
     decode_payloads,
@@ -96,15 +103,15 @@ class Api:
                 self._bodies -= len(body)
         except TmError as error:
             if error.status >= 500:
-                log.warning("%s: %s", _asked(request), error.message)
+                log.warning("%s: %s", _request_line(request), error.message)
             return failure(error.status, error.message)
         except QuorumkitError as error:
-            log.error("%s: %s", _asked(request), error.message)
+            log.error("%s: %s", _request_line(request), error.message)
             return failure(500, error.message)
         except (asyncio.CancelledError, ConnectionError):
             raise
         except Exception as error:
-            log.error("%s: %s", _asked(request), kind_and_place(error))
+            log.error("%s: %s", _request_line(request), kind_and_place(error))
             return failure(500, "internal error")
 
     def _find(self, request: web.BaseRequest) -> _Handler:
@@ -144,11 +151,11 @@ class Api:
         return bytes(body)
 
 
-def private_api(manager: TransactionManager) -> Api:
-    """Creates the API for the node's own client."""
+def private_api(manager: TransactionManager, reload_members: Callable[[], Awaitable[None]]) -> Api:
+    """Creates the API for the node's own client. `reload_members` runs before the members are listed."""
     api = Api(_refuse_web_pages)
     _add_common(api)
-    calls = PrivateCalls(manager)
+    calls = PrivateCalls(manager, reload_members)
     api.route("POST", "/send", calls.send)
     api.route("POST", "/sendmany", calls.send_many)
     api.route("POST", "/sendraw", calls.send_raw)
@@ -156,7 +163,7 @@ def private_api(manager: TransactionManager) -> Api:
     api.route("GET POST", "/receiveraw", calls.receive_raw)
     api.route("POST", "/receivemany", calls.receive_many)
     api.route("GET", "/arrivals", calls.arrivals)
-    api.route("POST", "/digests", calls.tell_digests)
+    api.route("POST", "/digests", calls.send_digests)
     api.route("GET", "/digests", calls.digests)
     api.route("POST", "/storeraw", calls.store_raw)
     api.route("POST", "/sendsignedtx", calls.send_signed)
@@ -168,7 +175,9 @@ def private_api(manager: TransactionManager) -> Api:
     api.route("POST", "/encodedpayload/create", calls.create)
     api.route("POST", "/encodedpayload/decrypt", calls.decrypt)
     api.route("GET", "/groups/resident", calls.groups)
-    api.route("GET", "/parties", calls.parties)
+    api.route("GET POST", "/parties", calls.parties)
+    api.route("POST", "/recipients", calls.recipients)
+    api.route("POST", "/compare", calls.compare)
     api.route("GET", "/keys", calls.keys)
     api.route("GET", "/partyinfo/keys", calls.party_keys)
     return api
@@ -184,6 +193,7 @@ def public_api(manager: TransactionManager, refusal: Callable[[web.BaseRequest],
     api.route("POST", "/partyinfo", calls.party_info)
     api.route("POST", "/resend", calls.resend)
     api.route("POST", "/digests", calls.digests)
+    api.route("POST", "/compare", calls.compare)
     return api
 
 
@@ -192,7 +202,7 @@ def version() -> str:
     return f"quorumkit-{__version__}"
 
 
-def _asked(request: web.BaseRequest) -> str:
+def _request_line(request: web.BaseRequest) -> str:
     return one_line(f"{request.method} {request.rel_url.raw_path}", max_length=200)
 
 
@@ -208,14 +218,14 @@ def _add_common(api: Api) -> None:
     async def upcheck(_: web.BaseRequest, __: bytes) -> web.Response:
         return web.Response(text="I'm up!")
 
-    async def tell_version(_: web.BaseRequest, __: bytes) -> web.Response:
+    async def report_version(_: web.BaseRequest, __: bytes) -> web.Response:
         return web.Response(text=own_version)
 
     async def api_versions(_: web.BaseRequest, __: bytes) -> web.Response:
         return json_answer(API_VERSIONS)
 
     api.route("GET", "/upcheck", upcheck)
-    api.route("GET", "/version", tell_version)
+    api.route("GET", "/version", report_version)
     api.route("GET", "/version/api", api_versions)
 
 
@@ -225,8 +235,9 @@ def _add_common(api: Api) -> None:
 class PrivateCalls:
     """Handlers of the private API. Each takes the request and its body."""
 
-    def __init__(self, manager: TransactionManager) -> None:
+    def __init__(self, manager: TransactionManager, reload_members: Callable[[], Awaitable[None]]) -> None:
         self._manager = manager
+        self._reload_members = reload_members
 
     async def send(self, _: web.BaseRequest, body: bytes) -> web.Response:
         fields = json_body(body)
@@ -259,7 +270,10 @@ class PrivateCalls:
             fields.refuse_enhanced_privacy()
             payload_hash = payload_hash_in(fields.octets("hash"))
             transaction = fields.octets("transaction", TRANSACTION_BYTES) if fields.has("transaction") else None
-            return self._sent(await self._manager.send_stored(payload_hash, fields.keys("to"), transaction))
+            terms = fields.octets("terms") if fields.has("terms") else b""
+            if len(terms) > MAX_TERMS:
+                raise BadRequestError(f"terms has {len(terms)} bytes; {MAX_TERMS} can be sent")
+            return self._sent(await self._manager.send_stored(payload_hash, fields.keys("to"), transaction, terms))
         sent = await self._manager.send_stored(payload_hash_in(body), keys_header(request, "c11n-to"))
         headers = CIMultiDict(tesseraSender=format_public_key(sent.sender))
         for key in self._manager.managed(sent):
@@ -267,13 +281,13 @@ class PrivateCalls:
         return web.Response(text=to_base64(sent.hash), headers=headers)
 
     async def send_labelled(self, _: web.BaseRequest, body: bytes) -> web.Response:
-        """Sends a payload that its recipient finds by sender and label. GoQuorum does not call this."""
+        """Sends a payload that its recipients find by sender and label. GoQuorum does not call this."""
         fields = json_body(body)
-        payload = Labelled(fields.octets("label", LABEL_BYTES), fields.octets("payload"))
-        sender, party = fields.key("from"), fields.key("to")
-        if sender is None or party is None:
+        label, payload = fields.octets("label", LABEL_BYTES), fields.octets("payload")
+        sender, parties = fields.key("from"), fields.one_or_more_keys("to")
+        if sender is None or not parties:
             raise BadRequestError("from and to are needed")
-        await self._manager.send_labelled(payload, sender, party)
+        await self._manager.send_labelled(label, payload, sender, parties)
         return json_answer({})
 
     async def receive(self, _: web.BaseRequest, body: bytes) -> web.Response:
@@ -298,6 +312,8 @@ class PrivateCalls:
                 answer = {"payload": to_base64(each.payload), "sender": format_public_key(each.sender)}
                 if each.parties:
                     answer["parties"] = sorted(map(format_public_key, each.parties))
+                if each.terms:
+                    answer["terms"] = to_base64(each.terms)
             payloads.append(answer)
         return json_answer({"payloads": payloads})
 
@@ -306,9 +322,22 @@ class PrivateCalls:
         cursor, hashes = self._manager.arrivals(cursor_in(request))
         return json_answer({"cursor": cursor, "keys": list(map(to_base64, hashes))})
 
-    async def tell_digests(self, _: web.BaseRequest, body: bytes) -> web.Response:
+    async def send_digests(self, _: web.BaseRequest, body: bytes) -> web.Response:
         """Takes digests of private contracts for the other parties. GoQuorum does not call this."""
-        await self._manager.digests.tell(digests_in(json_body(body)))
+        fields = json_body(body)
+        await self._manager.digests.tell(digests_in(fields))
+        if fields.has("withdraw"):
+            await self._manager.digests.withdraw(fields.number("withdraw", MAX_BLOCK))
+        return json_answer({})
+
+    async def recipients(self, _: web.BaseRequest, body: bytes) -> web.Response:
+        """Returns all parties of a payload, or null. GoQuorum does not call this."""
+        parties = self._manager.recipients(payload_hash_in(json_body(body).octets("hash")))
+        return json_answer({"parties": parties and sorted(map(format_public_key, parties))})
+
+    async def compare(self, _: web.BaseRequest, body: bytes) -> web.Response:
+        """Starts a comparison of payloads with some members. GoQuorum does not call this."""
+        self._manager.recovery.compare_again(json_body(body).keys("parties"))
         return json_answer({})
 
     async def digests(self, request: web.BaseRequest, _: bytes) -> web.Response:
@@ -390,9 +419,17 @@ class PrivateCalls:
         """Returns an empty list: resident groups belong to multiple private states, which are not offered."""
         return json_answer([])
 
-    async def parties(self, _: web.BaseRequest, __: bytes) -> web.Response:
-        """Returns the known members and their keys, for the node's operator. GoQuorum does not call this."""
-        parties = self._manager.parties
+    async def parties(self, request: web.BaseRequest, body: bytes) -> web.Response:
+        """Returns the members and their keys. With POST, the executor declares its payload version, and may have some
+        members asked for theirs. GoQuorum does not call this."""
+        await self._reload_members()
+        parties, recovery = self._manager.parties, self._manager.recovery
+        cursors = {}
+        if request.method == "POST":
+            fields = json_body(body)
+            await recovery.declare_version(fields.number("version", MAX_VERSION))
+            await recovery.ask_versions(fields.keys("ask"))
+            cursors = {"fetched": self._manager.arrivals(None)[0], "clock": self._manager.digests.clock()}
         return json_answer(
             {
                 "url": parties.own_url,
@@ -406,6 +443,19 @@ class PrivateCalls:
                     }
                     for peer in parties.peers.values()
                 ],
+                "members": [
+                    {
+                        "key": format_public_key(each.key),
+                        "name": each.name,
+                        "member": each.is_member,
+                        "denied": each.is_denied,
+                        "version": each.version,
+                        **recovery.progress(each.key),
+                    }
+                    for each in self._manager.members.all()
+                ],
+                "alwaysFor": self._manager.members.always_for,
+                **cursors,
             }
         )
 
@@ -467,7 +517,9 @@ class PublicCalls:
 
     async def party_info(self, _: web.BaseRequest, body: bytes) -> web.Response:
         info, dialect = decode_party_info(body)
-        return web.Response(body=encode_party_info(self._manager.meet(info), dialect), content_type=OCTETS)
+        return web.Response(
+            body=encode_party_info(self._manager.exchange_party_info(info), dialect), content_type=OCTETS
+        )
 
     async def resend(self, request: web.BaseRequest, body: bytes) -> web.Response:
         fields = json_body(body)
@@ -494,6 +546,9 @@ class PublicCalls:
     async def digests(self, _: web.BaseRequest, body: bytes) -> web.Response:
         await self._manager.digests.take(body)
         return web.Response(text="")
+
+    async def compare(self, _: web.BaseRequest, body: bytes) -> web.Response:
+        return web.Response(body=await self._manager.recovery.answer(body), content_type=OCTETS)
 
 
 # Responses of the two APIs, and the encoding of bytes and keys in them.
@@ -526,151 +581,3 @@ def failure(status: int, message: str) -> web.Response:
         # Close the connection, as the rest of the request's body is not read.
         response.force_close()
     return response
-
-
-# Parsing of requests to the two APIs. All functions raise BadRequestError, which names the field.
-
-
-_CURSOR_DIGITS = 18
-"""Enough for microseconds since 1970, and less than SQLite's 64 bits."""
-
-
-def json_body(body: bytes) -> JsonObject:
-    """Parses a request body with a JSON object."""
-    try:
-        document = json.loads(body)
-    except (ValueError, RecursionError) as error:
-        raise BadRequestError("the body is not JSON") from error
-    return JsonObject(document, "the body")
-
-
-class JsonObject:
-    """A JSON object. Null fields count as absent, as Go encodes empty lists as null."""
-
-    def __init__(self, document: object, name: str) -> None:
-        if not isinstance(document, dict):
-            raise BadRequestError(f"{name} is not a JSON object")
-        self._document: dict[str, Any] = document
-
-    def text(self, name: str) -> str:
-        value = self._document.get(name)
-        if not isinstance(value, str):
-            raise BadRequestError(f"{name} must be a string")
-        return value
-
-    def octets(self, name: str, *sizes: int) -> bytes:
-        return octets_in(self.text(name), name, *sizes)
-
-    def octet_list(self, name: str, *sizes: int) -> tuple[bytes, ...]:
-        return tuple(octets_in(item, name, *sizes) for item in self._texts(name))
-
-    def has(self, name: str) -> bool:
-        return self._document.get(name) is not None
-
-    def key(self, name: str) -> bytes | None:
-        return key_in(self.text(name), name) if self._document.get(name) else None
-
-    def keys(self, name: str) -> list[bytes]:
-        return [key_in(item, name) for item in self._texts(name)]
-
-    def hexadecimal(self, name: str, size: int) -> bytes:
-        """Returns the bytes in a string like `0x12ab`."""
-        text = self.text(name)
-        if not re.fullmatch(rf"0x[0-9a-fA-F]{{{2 * size}}}", text):
-            raise BadRequestError(f"{name} must be 0x and {2 * size} hexadecimal digits")
-        return bytes.fromhex(text[2:])
-
-    def number(self, name: str, highest: int) -> int:
-        value = self._document.get(name)
-        if type(value) is not int or not 0 <= value <= highest:
-            raise BadRequestError(f"{name} must be a number from 0 to {highest}")
-        return value
-
-    def objects(self, name: str) -> list[JsonObject]:
-        return [JsonObject(item, f"an item of {name}") for item in self._list(name)]
-
-    def refuse_enhanced_privacy(self) -> None:
-        for name in ("privacyFlag", "affectedContractTransactions", "execHash", "mandatoryRecipients"):
-            if self._document.get(name):
-                raise BadRequestError(f"{name}: only standard private transactions are offered")
-
-    def _texts(self, name: str) -> list[str]:
-        value = self._list(name)
-        if not all(isinstance(item, str) for item in value):
-            raise BadRequestError(f"{name} must be a list of strings")
-        return value
-
-    def _list(self, name: str) -> list[Any]:
-        value = self._document.get(name) or []
-        if not isinstance(value, list):
-            raise BadRequestError(f"{name} must be a list")
-        return value
-
-
-def digests_in(body: JsonObject) -> list[SharedDigest]:
-    """Returns the digests in the field `digests`."""
-    documents = body.objects("digests")
-    if len(documents) > MAX_DIGESTS:
-        raise BadRequestError(f"{len(documents)} digests; {MAX_DIGESTS} can be sent at once")
-    return [
-        SharedDigest(
-            contract=each.hexadecimal("contract", 20),
-            block=each.number("block", MAX_BLOCK),
-            digest=each.hexadecimal("digest", 32),
-            parties=each.keys("parties"),
-        )
-        for each in documents
-    ]
-
-
-def octets_in(text: str, name: str, *sizes: int) -> bytes:
-    """Decodes the base64 in `text`; `name` is the field's name, `sizes` are the accepted numbers of bytes."""
-    try:
-        content = base64.b64decode(text, validate=True)
-    except (binascii.Error, ValueError) as error:
-        raise BadRequestError(f"{name} is not base64") from error
-    if sizes and len(content) not in sizes:
-        raise BadRequestError(f"{name} has {len(content)} bytes, not {' or '.join(map(str, sizes))}")
-    return content
-
-
-def key_in(text: str, name: str) -> bytes:
-    """Parses a TM public key; `name` is the field's name."""
-    try:
-        return parse_public_key(text)
-    except TmKeyError as error:
-        raise BadRequestError(f"{name}: {error.message}") from error
-
-
-def payload_hash_in(content: bytes) -> bytes:
-    """Returns `content` if it has the length of a payload hash."""
-    if len(content) != HASH_BYTES:
-        raise BadRequestError(f"a payload hash has {HASH_BYTES} bytes, not {len(content)}")
-    return content
-
-
-def hash_in_path(request: web.BaseRequest) -> bytes:
-    """Returns the payload hash from the path `/transaction/HASH`."""
-    return payload_hash_in(octets_in(unquote(request.rel_url.raw_path.split("/")[2]), "the payload hash"))
-
-
-def cursor_in(request: web.BaseRequest) -> int | None:
-    """Returns the cursor in the parameter `after`, or None if it is missing."""
-    text = request.rel_url.query.get("after")
-    if text is None:
-        return None
-    if not (text.isascii() and text.isdecimal() and len(text) <= _CURSOR_DIGITS):
-        raise BadRequestError("after must be a cursor from an earlier response")
-    return int(text)
-
-
-def key_header(request: web.BaseRequest, name: str) -> bytes | None:
-    """Returns the TM public key in a header, or None if the header is empty or missing."""
-    text = request.headers.get(name, "")
-    return key_in(text, name) if text else None
-
-
-def keys_header(request: web.BaseRequest, name: str) -> list[bytes]:
-    """Returns all TM public keys in the headers with this name, separated by commas."""
-    texts = (text for value in request.headers.getall(name, []) for text in value.split(","))
-    return [key_in(text, name) for text in texts if text.strip()]

@@ -389,7 +389,7 @@ def _modernise(document: dict[str, Any], source: Path) -> dict[str, Any]:
     for old, name in OLD_NAMES.items():
         if name and old in document:
             if name != old and name in document:
-                raise TmConfigError(f"{source}: {old}: stands there as {name} too", hint=f"leave {name} alone in it")
+                raise TmConfigError(f"{source}: {old}: is also set as {name}", hint=f"keep only {name}")
             value = document[old]
             modern[name] = [value] if old.endswith("KeyPath") else f"dir:{value}" if old == "storagePath" else value
     if "archivalPublicKeyPath" in document:

@@ -98,9 +98,23 @@ class Digests:
         self._deliver({party for party, *_ in for_parties})
 
     async def tell_again(self, party: bytes) -> None:
-        """Sends all digests to a party that has lost its store. Raises StoreError."""
+        """Sends all digests to a party that may have lost some. Raises StoreError."""
         await self._store.forget_delivery(party)
+        if pausing := self._delivering.pop(party, None):
+            pausing.cancel()
         self._deliver([party])
+
+    def clock(self) -> int:
+        """Returns a value for `withdraw` that spares all digests from now on."""
+        return self._store.next_number()
+
+    async def withdraw(self, before: int) -> None:
+        """Withdraws the digests that the executor has not repeated since its start: it no longer has their contracts.
+
+        Raises StoreError.
+        """
+        await self._store.withdraw_digests(before)
+        self.begin()
 
     async def take(self, message: bytes) -> None:
         """Stores digests from another member.

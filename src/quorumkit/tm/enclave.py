@@ -18,6 +18,7 @@ import os
 import time
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import replace
+from functools import partial
 
 from nacl.bindings import (
     crypto_box_afternm,
@@ -30,6 +31,7 @@ from nacl.exceptions import CryptoError
 
 from quorumkit.model.tm_keys import KEY_BYTES, NONCE_BYTES, KeyPair, format_public_key
 from quorumkit.tm.errors import BadRequestError, PayloadNotFoundError, UnknownPartyError, WireError
+from quorumkit.tm.signatures import Signer
 from quorumkit.tm.wire import MAC_BYTES, EncryptedPayload
 
 _MAX_SHARED_KEYS = 10_000
@@ -45,6 +47,7 @@ class Enclave:
     def __init__(self, key_pairs: Sequence[KeyPair]) -> None:
         """`key_pairs` must not be empty; the first pair is used if a request names no sender."""
         self._private = {pair.public: pair.private for pair in key_pairs}
+        self._signers = {pair.public: Signer(pair.private) for pair in key_pairs}
         self._shared: dict[tuple[bytes, bytes], bytes] = {}
         self.default_key = key_pairs[0].public
 
@@ -85,14 +88,20 @@ class Enclave:
         master, _ = self._master_key(payload, to)
         return _open_with(master, payload)
 
-    def open_pushed(self, payload: EncryptedPayload) -> tuple[bytes, bytes]:
-        """Returns the decrypted payload, and the key that it is addressed to: a key of the node or, if the node sent
-        it, its first party.
+    def open_with_origin(
+        self, payload: EncryptedPayload
+    ) -> tuple[bytes, bytes, Callable[[Iterable[bytes]], bytes | None]]:
+        """Returns the decrypted payload, the recipient whose box opened it, and `named_sender` for this payload.
 
         Raises PayloadNotFoundError if the node is no party to the payload, or cannot decrypt it.
         """
         master, recipient = self._master_key(payload, None)
-        return _open_with(master, payload), recipient
+        return _open_with(master, payload), recipient, partial(_origin_among, payload.nonce, master)
+
+    def sign(self, key: bytes, message: bytes) -> bytes:
+        """Signs a message. Raises BadRequestError if `key` is not a key of this node."""
+        self._require_own(key)
+        return self._signers[key].sign(message)
 
     def named_sender(self, payload: EncryptedPayload, keys: Iterable[bytes]) -> bytes | None:
         """Returns which of the keys first sealed the payload, or None if the payload names none of them.
@@ -100,9 +109,9 @@ class Enclave:
         Raises PayloadNotFoundError if the node is no party to the payload.
         """
         master, _ = self._master_key(payload, None)
-        return next((key for key in keys if _nonce_of(key, master) == payload.nonce), None)
+        return _origin_among(payload.nonce, master, keys)
 
-    def seal_message(self, sender: bytes, recipient: bytes, content: bytes) -> bytes:
+    def seal_message(self, sender: bytes, recipient: bytes, content: bytes, purpose: bytes = _MESSAGE) -> bytes:
         """Encrypts a message from `sender`, a key of this node, to another transaction manager.
 
         Raises UnknownPartyError (`recipient` cannot be a TM public key).
@@ -110,10 +119,10 @@ class Enclave:
         nonce = os.urandom(NONCE_BYTES)
         # Both sides share one secret, so the sender's key shows the direction: nobody can send a message back as its
         # recipient's. The purpose separates messages from recipient boxes.
-        box = crypto_box_afternm(_MESSAGE + sender + content, nonce, self._shared_key(sender, recipient))
+        box = crypto_box_afternm(purpose + sender + content, nonce, self._shared_key(sender, recipient))
         return sender + recipient + nonce + box
 
-    def open_message(self, message: bytes) -> tuple[bytes, bytes]:
+    def open_message(self, message: bytes, purpose: bytes = _MESSAGE) -> tuple[bytes, bytes]:
         """Returns the sender and the content of a message from `seal_message`.
 
         Raises WireError if it is not a message from that sender to this node.
@@ -122,9 +131,9 @@ class Enclave:
         opened = None
         if len(box) >= MAC_BYTES and self.holds(recipient):
             opened = self._open_box(box, nonce, recipient, sender)
-        if opened is None or not opened.startswith(_MESSAGE + sender):
-            raise WireError("this is no message from a transaction manager to this one")
-        return sender, opened[len(_MESSAGE + sender) :]
+        if opened is None or not opened.startswith(purpose + sender):
+            raise WireError("the message is not encrypted for this transaction manager")
+        return sender, opened[len(purpose + sender) :]
 
     def mac(self, own: bytes, other: bytes, message: bytes) -> bytes:
         """Returns the HMAC-SHA256 of `message` under the secret that only `own`, a key of this node, and `other` share.
@@ -133,11 +142,14 @@ class Enclave:
         """
         return hmac.digest(self._shared_key(own, other), message, "sha256")
 
+    def _require_own(self, sender: bytes) -> None:
+        if not self.holds(sender):
+            raise BadRequestError(f"the sender {format_public_key(sender)} is not a key of this transaction manager")
+
     def _address(
         self, sender: bytes, cipher_text: bytes, nonce: bytes, master: bytes, parties: Sequence[bytes]
     ) -> EncryptedPayload:
-        if not self.holds(sender):
-            raise BadRequestError(f"the sender {format_public_key(sender)} is not a key of this transaction manager")
+        self._require_own(sender)
         recipient_nonce = os.urandom(NONCE_BYTES)
         boxes = tuple(crypto_box_afternm(master, recipient_nonce, self._shared_key(sender, party)) for party in parties)
         return EncryptedPayload(sender, cipher_text, nonce, boxes, recipient_nonce, tuple(parties))
@@ -191,6 +203,10 @@ def for_recipient(payload: EncryptedPayload, recipient: bytes) -> EncryptedPaylo
 
 def _nonce_of(sender: bytes, master: bytes) -> bytes:
     return hashlib.sha256(_SENDER + sender + master).digest()[:NONCE_BYTES]
+
+
+def _origin_among(nonce: bytes, master: bytes, keys: Iterable[bytes]) -> bytes | None:
+    return next((key for key in keys if _nonce_of(key, master) == nonce), None)
 
 
 def _open_with(master: bytes, payload: EncryptedPayload) -> bytes:

@@ -58,7 +58,7 @@ _REFRESH_COMPLETE = 300.0
 While a peer has not answered, the pause starts at `_REFRESH_FIRST` and doubles up to `_REFRESH_SLOWEST_MISSING`.
 """
 
-_REFUSALS_TOLD = 3
+_MAX_LOGGED_REFUSALS = 3
 """Refused keys that are logged for each answer of a peer."""
 
 
@@ -87,7 +87,7 @@ class PeerClient:
         Retries if the recipient is briefly unreachable. Raises UnknownPartyError, PartyUnreachableError naming the
         party.
         """
-        name = format_public_key(recipient)
+        name = self._parties.describe(recipient)
         peer = await self._peer_of(recipient)
         loop = asyncio.get_running_loop()
         deadline = loop.time() + PUSH_DEADLINE
@@ -120,7 +120,7 @@ class PeerClient:
             async with asyncio.timeout(_PUSH_ATTEMPT):
                 await self._push_once(peer, [payload], recipient)
         except (aiohttp.ClientError, TimeoutError, OSError, RefusedError, WireError) as error:
-            raise PartyUnreachableError(f"{peer.url} did not take what it asked for: {describe(error)}") from error
+            raise PartyUnreachableError(f"{peer.url} did not accept the resent payloads: {describe(error)}") from error
 
     async def tell(self, holder: bytes, path: str, message: bytes) -> None:
         """Sends a message to the transaction manager that holds a key, once.
@@ -129,6 +129,10 @@ class PeerClient:
         """
         peer = await self._peer_of(holder)
         await self._http.post(peer, path, message, limit=MAX_PARTY_INFO, timeout=_MESSAGE_TIMEOUT)
+
+    async def request(self, peer: Peer, path: str, message: bytes, *, limit: int, timeout: float) -> bytes:
+        """Sends a request once, and returns the response. Raises the errors of `PeerHttp.post`."""
+        return (await self._http.post(peer, path, message, limit=limit, timeout=timeout))[1]
 
     async def ask(self, peer: Peer) -> None:
         """Exchanges party information with `peer`. Concurrent calls for the same peer share one request.
@@ -156,7 +160,7 @@ class PeerClient:
         if peer is not None and not peer.answered:
             self._wake.set()
 
-    def listed_anew(self) -> None:
+    def members_changed(self) -> None:
         """Schedules requests to new members, after the list of members has changed."""
         self._wake.set()
 
@@ -248,6 +252,8 @@ class PeerClient:
         if peer is None:
             missing = [other.url for other in self._parties.peers.values() if not other.answered]
             reason = f"; not heard from yet: {', '.join(missing[:5])}" if missing else ""
+            if key in self._parties.names:
+                raise UnknownPartyError(f"party {self._parties.describe(key)} is no longer a member of the network")
             raise UnknownPartyError(f"no transaction manager of this network holds {format_public_key(key)}{reason}")
         return peer
 
@@ -263,10 +269,10 @@ class PeerClient:
         body = encode_party_info(info, peer.dialect or Dialect.CLASSIC)
         _, answer = await self._http.post(peer, "partyinfo", body, limit=MAX_PARTY_INFO, timeout=_EXCHANGE_TIMEOUT)
         refused = self._parties.learn(peer, *decode_party_info(answer))
-        for sentence in refused[:_REFUSALS_TOLD]:
+        for sentence in refused[:_MAX_LOGGED_REFUSALS]:
             log.warning("%s", sentence)
-        if len(refused) > _REFUSALS_TOLD:
-            log.warning("%s: %d more keys refused", peer.url, len(refused) - _REFUSALS_TOLD)
+        if len(refused) > _MAX_LOGGED_REFUSALS:
+            log.warning("%s: %d more keys refused", peer.url, len(refused) - _MAX_LOGGED_REFUSALS)
 
     async def _push_once(self, peer: Peer, payloads: Sequence[EncryptedPayload], recipient: bytes) -> None:
         if peer.dialect is None:
@@ -296,13 +302,13 @@ class PeerClient:
         endpoint.
         """
         stored: Sequence[bytes] = ()
-        if len(pushes) > 1 and peer.takes_many:
+        if len(pushes) > 1 and peer.supports_push_many:
             body = encode_payloads([push.payload for push in pushes])
             try:
                 _, answer = await self._http.post(peer, "pushmany", body, limit=MAX_PARTY_INFO, timeout=_PUSH_ATTEMPT)
                 stored = decode_payloads(answer)
             except (RefusedError, WireError, FailedError):
-                peer.takes_many = False
+                peer.supports_push_many = False
         alone = [push for push in pushes if push.payload_hash not in stored]
         outcomes = await asyncio.gather(
             *(self._push_alone(peer, push.payload, push.payload_hash) for push in alone), return_exceptions=True
@@ -397,9 +403,15 @@ class PeerHttp:
             challenge = response.headers.get("WWW-Authenticate", "")
             if response.status == 401 and challenge.startswith(SCHEME):
                 raise ChallengedError(reason, challenge)
+            if response.status == 404:
+                raise NoSuchEndpointError(reason)
             if response.status < 500 and response.status not in (408, 429):
                 raise RefusedError(reason)
             raise FailedError(reason)
+
+
+class NoSuchEndpointError(RefusedError):
+    """The peer answers 404, as an earlier release does to a newer request."""
 
 
 class ChallengedError(RefusedError):
@@ -442,7 +454,7 @@ class Peer:
     """Whether it has sent its keys since this transaction manager started."""
     dialect: Dialect | None = None
     """The peer's encoding; None before its first answer."""
-    takes_many: bool = False
+    supports_push_many: bool = False
     """Whether it stores several payloads from one request. Earlier versions and other programs do not."""
     keys: set[bytes] = field(default_factory=set)
 
@@ -457,6 +469,8 @@ class Parties:
         self.own_url = own_url
         self.own_keys = tuple(own_keys)
         self.peers: dict[str, Peer] = {}
+        self.names: dict[bytes, str] = {}
+        """Node names by key, also of former members."""
         self._pinned = False
         self._url_of: dict[bytes, str] = {}
         self.relist(other_nodes, other_keys)
@@ -480,6 +494,11 @@ class Parties:
     def keys(self) -> tuple[bytes, ...]:
         """Returns all known keys of the network, this transaction manager's first."""
         return (*self.own_keys, *self._url_of)
+
+    def describe(self, key: bytes) -> str:
+        """Formats a key for a message, after its node's name if that is known."""
+        name = self.names.get(key)
+        return f"{name} ({format_public_key(key)})" if name else format_public_key(key)
 
     def peer_at(self, url: str) -> Peer | None:
         """Returns the member with this URL, which need not be normalised, or None."""
@@ -513,7 +532,7 @@ class Parties:
                 self._url_of[key] = peer.url
                 peer.keys.add(key)
         peer.dialect = dialect
-        peer.takes_many = dialect is Dialect.CLASSIC  # try again: it may be a newer version now
+        peer.supports_push_many = dialect is Dialect.CLASSIC  # try again: it may be a newer version now
         peer.answered = True
         return refused
 

@@ -22,8 +22,10 @@ from quorumkit.tm.api import Api, private_api, public_api
 from quorumkit.tm.config import IpAddress, TlsConfig, TmConfig, read_config
 from quorumkit.tm.enclave import Enclave
 from quorumkit.tm.errors import TmConfigError, kind_and_place
-from quorumkit.tm.manager import RECOVER, TransactionManager
+from quorumkit.tm.manager import TransactionManager
+from quorumkit.tm.members import MEMBERS_FILE, read_members
 from quorumkit.tm.peers import Parties, PeerClient
+from quorumkit.tm.recovery import RECOVER
 from quorumkit.tm.store import Store
 from quorumkit.tm.wire import FIRST_REQUEST_TIMEOUT, KEEPALIVE, MAX_CONNECTIONS, MAX_HEADER
 from quorumkit.util.files import SECRET_MODE, write_atomic
@@ -75,13 +77,15 @@ async def serving(config: TmConfig) -> AsyncIterator[TransactionManager]:
         stack.push_async_callback(peers.close)
         manager = TransactionManager(enclave, store, parties, peers, always_send_to, config.classic_resend)
         stack.push_async_callback(manager.close)
+        members = MembersWatcher(config.source, manager)
+        await members.load()
         await manager.begin()
         await stack.enter_async_context(
             _listening(public_api(manager, _refuse_unlisted(config.ip_whitelist)), public_socket, tls_server)
         )
         asking = asyncio.create_task(manager.run())
         stack.push_async_callback(_cancelled, asking)
-        private = private_api(manager)
+        private = private_api(manager, members.reload_if_changed)
         if config.private_port is not None:
             private_socket = stack.enter_context(_bind("127.0.0.1", config.private_port, "privateport"))
             # Accept only `localhost` and IP addresses in `Host`: a web page can reach the loopback interface through
@@ -93,6 +97,40 @@ async def serving(config: TmConfig) -> AsyncIterator[TransactionManager]:
             await stack.enter_async_context(_listening(private, unix_socket, None))
         stack.callback(manager.digests.end_waits)
         yield manager
+
+
+class MembersWatcher:
+    """Applies changes of members.json without a signal, so that no new contract misses a change of `always_for`."""
+
+    def __init__(self, config: Path, manager: TransactionManager) -> None:
+        self._config = config
+        self._path = config.with_name(MEMBERS_FILE)
+        self._manager = manager
+        self._stamp: tuple[int, int] | None = None
+
+    async def load(self) -> None:
+        """Reads members.json, if there is such a file. Raises StoreError."""
+        self._stamp = self._current_stamp()
+        try:
+            file = read_members(self._path)
+        except TmConfigError as error:
+            log.error("keeping the current node names: %s", error.message)
+            return
+        if file is not None:
+            await self._manager.members.apply(file)
+
+    async def reload_if_changed(self) -> None:
+        """Also reloads the peers from tm.conf, which Quorumkit writes first. Raises StoreError."""
+        if self._current_stamp() != self._stamp:
+            _relist(self._config, self._manager)
+            await self.load()
+
+    def _current_stamp(self) -> tuple[int, int] | None:
+        try:
+            found = self._path.stat()
+        except OSError:
+            return None
+        return found.st_ino, found.st_mtime_ns
 
 
 class PrintableLines(logging.Formatter):
@@ -135,10 +173,10 @@ def _relist(source: Path, manager: TransactionManager) -> None:
     try:
         config = read_config(source)
     except TmConfigError as error:
-        log.error("tm.conf is not what it should be, so the network's list stays as it was: %s", error.message)
+        log.error("invalid tm.conf; keeping the current peers: %s", error.message)
         return
     manager.relist(config.other_nodes, config.other_keys)
-    log.warning("read again: %d other transaction managers", len(config.other_nodes))
+    log.warning("reloaded tm.conf: %d other transaction managers", len(config.other_nodes))
 
 
 async def _cancelled(task: asyncio.Task[None]) -> None:
@@ -173,7 +211,7 @@ def _bind(interface: str, port: int, field: str) -> Iterator[socket.socket]:
         except OSError as error:
             raise PortError(
                 f"the transaction manager cannot listen on {interface} {field} {port}: {error.strerror}",
-                hint="another process has it" if error.errno == errno.EADDRINUSE else None,
+                hint="another process uses this port" if error.errno == errno.EADDRINUSE else None,
             ) from error
         yield listener
 
@@ -188,7 +226,7 @@ def _bind_unix(path: Path) -> Iterator[socket.socket]:
     try:
         bound = bound_socket(path)
     except OSError as error:
-        raise NodeError(f"no socket can be made at {path}: {error.strerror}") from error
+        raise NodeError(f"cannot create a socket at {path}: {error.strerror}") from error
     with bound as listener:
         made = path.stat().st_ino
         try:
@@ -206,7 +244,7 @@ def _remove_stale(path: Path) -> None:
     except FileNotFoundError:
         return
     if not stat.S_ISSOCK(mode):
-        raise NodeError(f"{path} is there and is not a socket", hint="name another path in tm.conf: socket")
+        raise NodeError(f"{path} exists and is not a socket", hint="name another path in tm.conf: socket")
     with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
         probe.settimeout(1)
         try:
@@ -216,7 +254,7 @@ def _remove_stale(path: Path) -> None:
             path.unlink()
             return
         except OSError as error:
-            raise NodeError(f"{path} cannot be tried: {error.strerror}") from error
+            raise NodeError(f"cannot connect to {path}: {error.strerror}") from error
     raise NodeError(f"another transaction manager listens on {path}")
 
 

@@ -4,8 +4,10 @@ One SQLite file (write-ahead log, synchronous = FULL). Payloads are stored encry
 writes. Requests that arrive while it waits for the disk share the next transaction, and so one sync.
 
 Rows are numbered by the time in microseconds, so that numbers keep rising if the store is lost or restored from a
-backup. Readers use the last number they have seen as a cursor.
+backup. Readers use the last number they have seen as a cursor. A payload gets a new number if its recipients change.
 """
+
+# ruff: noqa: S608  queries are composed of constants only
 
 from __future__ import annotations
 
@@ -13,7 +15,7 @@ import asyncio
 import os
 import sqlite3
 import time
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -31,7 +33,10 @@ _SHORT = 65_536
 """Bytes up to which payloads are read together with others, to bound the memory."""
 
 _PUT = "INSERT INTO payload (id, hash, awaits_parties, encoded) VALUES (?, ?, ?, ?) ON CONFLICT (hash) DO NOTHING"
-_PUT_WHOLE = _PUT.replace("NOTHING", "UPDATE SET encoded = excluded.encoded")
+_PUT_WHOLE = _PUT.replace("NOTHING", "UPDATE SET id = excluded.id, encoded = excluded.encoded")
+_PUT_RENUMBERED = _PUT.replace("NOTHING", "UPDATE SET id = excluded.id")
+_IS_SENT = "(awaits_parties = 0 OR EXISTS (SELECT 1 FROM holder WHERE holder.hash = payload.hash))"
+"""A store from an old backup learns from a recipient that a payload was sent."""
 
 _SCHEMA = f"""
 BEGIN;
@@ -75,6 +80,25 @@ CREATE TABLE IF NOT EXISTS digest_received (
     UNIQUE (party, contract)
 );
 CREATE INDEX IF NOT EXISTS received_from ON digest_received (party, id);
+CREATE TABLE IF NOT EXISTS holder ( -- members that have handed a bare payload back or on
+    hash BLOB NOT NULL,
+    party BLOB NOT NULL,
+    PRIMARY KEY (hash, party)
+) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS offer (id INTEGER PRIMARY KEY, party BLOB NOT NULL, hash BLOB NOT NULL);
+CREATE INDEX IF NOT EXISTS offer_to ON offer (party, id);
+CREATE TABLE IF NOT EXISTS compared (
+    own_key BLOB NOT NULL,
+    party BLOB NOT NULL,
+    cursor INTEGER NOT NULL, -- the party's last offer that this store has taken
+    PRIMARY KEY (own_key, party)
+) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS member (
+    key BLOB PRIMARY KEY,
+    name TEXT NOT NULL DEFAULT '',
+    version INTEGER NOT NULL DEFAULT 0
+) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS setting (name TEXT PRIMARY KEY, value INTEGER NOT NULL) WITHOUT ROWID;
 COMMIT;
 """
 """Tables that stores of earlier versions lack. Earlier versions ignore them, so the format stays the same."""
@@ -119,11 +143,11 @@ class Store:
             raise StoreError(f"{path}: the payload store cannot be opened: {error}") from error
         self._last_number: int = self._select(
             "SELECT max((SELECT coalesce(max(id), 0) FROM payload), (SELECT coalesce(max(id), 0) FROM digest_to_send), "
-            "(SELECT coalesce(max(id), 0) FROM digest_received))",
+            "(SELECT coalesce(max(id), 0) FROM digest_received), (SELECT coalesce(max(id), 0) FROM offer))",
             (),
         )[0][0]
         self._thread = ThreadPoolExecutor(max_workers=1, thread_name_prefix="tm-store")
-        self._waiting: list[tuple[_Statement, asyncio.Future[None]]] = []
+        self._waiting: list[tuple[Sequence[_Statement], asyncio.Future[None]]] = []
         self._flush: asyncio.Task[None] | None = None
 
     async def put(self, *payloads: EncryptedPayload, awaits_parties: bool = False, is_whole: bool = False) -> None:
@@ -132,7 +156,7 @@ class Store:
         StoreError."""
         await self._write(
             _PUT_WHOLE if is_whole else _PUT,
-            *((self._next_number(), each.hash, int(awaits_parties), encode_payload(each)) for each in payloads),
+            *((self.next_number(), each.hash, int(awaits_parties), encode_payload(each)) for each in payloads),
         )
 
     async def put_named(self, payload: EncryptedPayload, name: bytes, *, is_whole: bool = False) -> None:
@@ -141,8 +165,21 @@ class Store:
         The name of a list of parties is the hash of the payload that it belongs to, followed by the transaction's hash.
         Raises StoreError.
         """
-        await self._write("INSERT OR IGNORE INTO party_list (hash, name) VALUES (?, ?)", (payload.hash, name))
-        await self.put(payload, is_whole=is_whole)
+        await self._write_all(
+            ("INSERT OR IGNORE INTO party_list (hash, name) VALUES (?, ?)", [(payload.hash, name)]),
+            (_PUT_WHOLE if is_whole else _PUT, [(self.next_number(), payload.hash, 0, encode_payload(payload))]),
+        )
+
+    async def put_with_holder(self, payload: EncryptedPayload, party: bytes) -> None:
+        """Like `put`, and records that another party has the payload. Raises StoreError."""
+        await self._write_all(
+            ("INSERT OR IGNORE INTO holder (hash, party) VALUES (?, ?)", [(payload.hash, party)]),
+            (_PUT_RENUMBERED, [(self.next_number(), payload.hash, 0, encode_payload(payload))]),
+        )
+
+    def holders(self, payload_hash: bytes) -> frozenset[bytes]:
+        """Returns the parties from `put_with_holder`. Raises StoreError."""
+        return frozenset(party for (party,) in self._select("SELECT party FROM holder WHERE hash = ?", (payload_hash,)))
 
     def named(self, name: bytes) -> list[EncryptedPayload]:
         """Returns the payloads stored under this name by `put_named`, the latest first. Raises StoreError."""
@@ -153,9 +190,10 @@ class Store:
         return [decode_payload(encoded) for (encoded,) in rows]
 
     def party_lists_of(self, payload_hash: bytes) -> list[EncryptedPayload]:
-        """Returns the payloads with the parties of all transactions that refer to a payload. Raises StoreError."""
+        """Returns the lists of parties that refer to a payload, the latest first. Raises StoreError."""
         rows = self._select(
-            "SELECT encoded FROM party_list JOIN payload USING (hash) WHERE name BETWEEN ? AND ? LIMIT ?",
+            "SELECT encoded FROM party_list JOIN payload USING (hash) WHERE name BETWEEN ? AND ? "
+            "ORDER BY id DESC LIMIT ?",
             (payload_hash, payload_hash + b"\xff" * TRANSACTION_BYTES, _PAGE),
         )
         return [decode_payload(encoded) for (encoded,) in rows]
@@ -163,20 +201,20 @@ class Store:
     async def complete(self, payload: EncryptedPayload) -> None:
         """Replaces a payload that awaited its parties with the version sent to them. Raises StoreError."""
         await self._write(
-            "UPDATE payload SET awaits_parties = 0, encoded = ? WHERE hash = ?",
-            (encode_payload(payload), payload.hash),
+            "UPDATE payload SET id = ?, awaits_parties = 0, encoded = ? WHERE hash = ?",
+            (self.next_number(), encode_payload(payload), payload.hash),
         )
 
     def get(self, payload_hash: bytes) -> EncryptedPayload | None:
         """Returns the payload with this hash, or None if it is missing or awaits its parties. Raises StoreError."""
-        return self._get(payload_hash, awaits_parties=False)
+        return self._get(payload_hash, _IS_SENT)
 
     def get_many(self, hashes: Sequence[bytes]) -> Iterator[EncryptedPayload | None]:
         """Yields for each hash what `get` returns; reads all short payloads at once. Raises StoreError."""
         marks = ", ".join("?" * len(hashes))
         rows = self._select(
-            f"SELECT hash, CASE WHEN length(encoded) <= {_SHORT} THEN encoded END FROM payload "  # noqa: S608
-            f"WHERE hash IN ({marks}) AND awaits_parties = 0",
+            f"SELECT hash, CASE WHEN length(encoded) <= {_SHORT} THEN encoded END FROM payload "
+            f"WHERE hash IN ({marks}) AND {_IS_SENT}",
             tuple(hashes),
         )
         found = dict(rows)
@@ -193,23 +231,24 @@ class Store:
 
     def get_awaiting_parties(self, payload_hash: bytes) -> EncryptedPayload | None:
         """Returns the payload with this hash if it awaits its parties, otherwise None. Raises StoreError."""
-        return self._get(payload_hash, awaits_parties=True)
+        return self._get(payload_hash, "awaits_parties = 1")
 
     def all(self) -> Iterator[EncryptedPayload]:
-        """Yields all payloads except those that await their parties, oldest first.
+        """Yields all payloads except those that await their parties, oldest first. Raises StoreError."""
+        return (payload for _, payload in self.numbered(0))
 
-        Holds only `_PAGE` payloads in memory at a time. Raises StoreError.
-        """
-        last = 0
-        while rows := self._select(
-            "SELECT id, encoded FROM payload WHERE id > ? AND awaits_parties = 0 ORDER BY id LIMIT ?", (last, _PAGE)
-        ):
-            for last, encoded in rows:  # noqa: B007  the next page starts after the last one
-                yield decode_payload(encoded)
+    def numbered(self, after: int) -> Iterator[tuple[int, EncryptedPayload]]:
+        """Like `all`, with the payloads' numbers and from a number on. Holds only `_PAGE` payloads in memory."""
+        query = f"SELECT id, encoded FROM payload WHERE id > ? AND {_IS_SENT} ORDER BY id LIMIT ?"
+        while rows := self._select(query, (after, _PAGE)):
+            for number, encoded in rows:
+                yield number, decode_payload(encoded)
+            after = rows[-1][0]
 
     def last_payload(self) -> int:
-        """Returns the number of the latest payload, 0 if there is none. Raises StoreError."""
-        return int(self._select("SELECT coalesce(max(id), 0) FROM payload", ())[0][0])
+        """Returns the number of the last payload of `all`, 0 if there is none. Raises StoreError."""
+        rows = self._select(f"SELECT id FROM payload WHERE {_IS_SENT} ORDER BY id DESC LIMIT 1", ())
+        return int(rows[0][0]) if rows else 0
 
     def hashes_after(self, number: int, limit: int) -> list[tuple[int, bytes]]:
         """Returns the number and hash of the next payloads after a number, except those that await their parties.
@@ -219,7 +258,7 @@ class Store:
         """
         return self._select(
             "SELECT id, coalesce(substr(name, 1, ?), hash) FROM payload LEFT JOIN party_list USING (hash) "
-            "WHERE id > ? AND awaits_parties = 0 ORDER BY id LIMIT ?",
+            f"WHERE id > ? AND {_IS_SENT} ORDER BY id LIMIT ?",
             (HASH_BYTES, number, limit),
         )
 
@@ -232,8 +271,58 @@ class Store:
         await self._write("INSERT OR IGNORE INTO recovered (url) VALUES (?)", (url,))
 
     async def forget_recovery(self) -> None:
-        """Clears these records, so that all other transaction managers are asked again. Raises StoreError."""
-        await self._write("DELETE FROM recovered", ())
+        """Clears these records and all cursors, so that all members are asked for everything. Raises StoreError."""
+        await self._write_all(("DELETE FROM recovered", [()]), ("DELETE FROM compared", [()]))
+
+    async def put_offers(self, offers: Iterable[tuple[bytes, bytes]]) -> None:
+        """Records that parties may fetch payloads, each as party and payload hash. Raises StoreError."""
+        rows = ((self.next_number(), *each) for each in offers)
+        await self._write("INSERT INTO offer (id, party, hash) VALUES (?, ?, ?)", *rows)
+
+    def offers(self, party: bytes, after: int, limit: int) -> list[tuple[int, bytes]]:
+        """Returns the number and payload hash of the next offers to a party.
+
+        Starts from the first offer if `after` is not the number of an offer: this store was then lost or restored, and
+        its clock may have been set back. Raises StoreError.
+        """
+        if not self._select("SELECT 1 FROM offer WHERE id = ? AND party = ?", (after, party)):
+            after = 0
+        return self._select(
+            "SELECT id, hash FROM offer WHERE party = ? AND id > ? ORDER BY id LIMIT ?", (party, after, limit)
+        )
+
+    def cursor(self, own_key: bytes, party: bytes) -> int:
+        """Returns the party's last offer that this store has taken, or 0. Raises StoreError."""
+        rows = self._select("SELECT cursor FROM compared WHERE own_key = ? AND party = ?", (own_key, party))
+        return int(rows[0][0]) if rows else 0
+
+    async def put_cursor(self, own_key: bytes, party: bytes, cursor: int) -> None:
+        await self._write("REPLACE INTO compared (own_key, party, cursor) VALUES (?, ?, ?)", (own_key, party, cursor))
+
+    def members(self) -> list[tuple[bytes, str, int]]:
+        """Returns key, name and payload version of all keys that were ever recorded. Raises StoreError."""
+        return self._select("SELECT key, name, version FROM member ORDER BY length(name), name", ())
+
+    async def put_names(self, names: Mapping[bytes, str]) -> None:
+        await self._write(
+            "INSERT INTO member (key, name) VALUES (?, ?) ON CONFLICT (key) DO UPDATE SET name = excluded.name",
+            *names.items(),
+        )
+
+    async def put_version(self, key: bytes, version: int) -> None:
+        await self._write(
+            "INSERT INTO member (key, version) VALUES (?, ?) "
+            "ON CONFLICT (key) DO UPDATE SET version = excluded.version",
+            (key, version),
+        )
+
+    def setting(self, name: str) -> int:
+        """Returns the value of a setting, 0 by default. Raises StoreError."""
+        rows = self._select("SELECT value FROM setting WHERE name = ?", (name,))
+        return int(rows[0][0]) if rows else 0
+
+    async def put_setting(self, name: str, value: int) -> None:
+        await self._write("REPLACE INTO setting (name, value) VALUES (?, ?)", (name, value))
 
     async def put_digests_to_send(self, digests: Iterable[tuple[bytes, bytes, bytes, int, bytes]]) -> None:
         """Stores digests, each as party, own key, contract, block and digest. They replace earlier digests for the same
@@ -242,7 +331,15 @@ class Store:
             "INSERT INTO digest_to_send (id, party, own_key, contract, block, digest) VALUES (?, ?, ?, ?, ?, ?) "
             "ON CONFLICT (party, contract) DO UPDATE SET id = excluded.id, own_key = excluded.own_key, "
             "block = excluded.block, digest = excluded.digest, delivered = 0",
-            *((self._next_number(), *each) for each in digests),
+            *((self.next_number(), *each) for each in digests),
+        )
+
+    async def withdraw_digests(self, before: int) -> None:
+        """Replaces the digests with lower numbers by the digest of no state at block 0. Raises StoreError."""
+        stale = self._select("SELECT id FROM digest_to_send WHERE id < ? AND block > 0", (before,))
+        await self._write(
+            "UPDATE digest_to_send SET id = ?, block = 0, digest = zeroblob(32), delivered = 0 WHERE id = ?",
+            *((self.next_number(), number) for (number,) in stale),
         )
 
     def parties_without_digests(self) -> list[bytes]:
@@ -269,7 +366,7 @@ class Store:
     async def put_received_digests(self, digests: Sequence[StoredDigest]) -> None:
         """Stores digests, except those that are older than the stored ones. Raises StoreError."""
         rows = [
-            (self._next_number(), each.party, each.contract, each.block, each.digest, each.number) for each in digests
+            (self.next_number(), each.party, each.contract, each.block, each.digest, each.number) for each in digests
         ]
         await self._write(
             "INSERT INTO digest_received (id, party, contract, block, digest, number) VALUES (?, ?, ?, ?, ?, ?) "
@@ -303,13 +400,12 @@ class Store:
         self._reader.close()
         self._writer.close()
 
-    def _get(self, payload_hash: bytes, *, awaits_parties: bool) -> EncryptedPayload | None:
-        rows = self._select(
-            "SELECT encoded FROM payload WHERE hash = ? AND awaits_parties = ?", (payload_hash, int(awaits_parties))
-        )
+    def _get(self, payload_hash: bytes, condition: str) -> EncryptedPayload | None:
+        rows = self._select(f"SELECT encoded FROM payload WHERE hash = ? AND {condition}", (payload_hash,))
         return decode_payload(rows[0][0]) if rows else None
 
-    def _next_number(self) -> int:
+    def next_number(self) -> int:
+        """Returns a number that is higher than all earlier numbers."""
         self._last_number = max(self._last_number + 1, time.time_ns() // 1000)
         return self._last_number
 
@@ -322,8 +418,12 @@ class Store:
 
     async def _write(self, sql: str, *rows: tuple[object, ...]) -> None:
         """Executes the statement once for each row, all in one transaction."""
+        await self._write_all((sql, rows))
+
+    async def _write_all(self, *statements: _Statement) -> None:
+        """Executes several statements in one transaction."""
         done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._waiting.append(((sql, rows), done))
+        self._waiting.append((statements, done))
         if self._flush is None:
             self._flush = asyncio.create_task(self._flush_all())
         await done
@@ -331,7 +431,7 @@ class Store:
     async def _flush_all(self) -> None:
         while self._waiting:
             batch, self._waiting = self._waiting, []
-            statements = [statement for statement, _ in batch]
+            statements = [statement for request, _ in batch for statement in request]
             failure = await asyncio.get_running_loop().run_in_executor(self._thread, self._commit, statements)
             for _, done in batch:
                 if done.done():  # the caller was cancelled

@@ -13,13 +13,12 @@ from __future__ import annotations
 
 import enum
 import hashlib
-import json
 import struct
 from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import cached_property
 
-from quorumkit.model.tm_keys import KEY_BYTES, NONCE_BYTES, TmKeyError, format_public_key, parse_public_key
+from quorumkit.model.tm_keys import KEY_BYTES, NONCE_BYTES
 from quorumkit.tm.errors import WireError
 
 MAC_BYTES = 16
@@ -31,9 +30,6 @@ TRANSACTION_BYTES = 32
 
 _NUMBER = struct.Struct(">q")
 _STANDARD_PRIVATE = b"\x00"
-_PARTY_LIST = b"quorumkit tm parties v1"
-_LABELLED = b"quorumkit tm labelled v1"
-LABEL_BYTES = 32
 
 
 class Dialect(enum.Enum):
@@ -67,38 +63,6 @@ class EncryptedPayload:
     def hash(self) -> bytes:
         """Payload hash, 64 bytes. The public transaction contains it in place of the payload."""
         return hashlib.sha3_512(self.cipher_text).digest()
-
-
-@dataclass(frozen=True)
-class PartyList:
-    """The parties of a public transaction whose data is the hash of a stored payload.
-
-    A client that signs such a transaction itself seals neither parties nor nonce into the payload. The list is the
-    content of a second payload.
-    """
-
-    payload_hash: bytes
-    transaction: bytes
-    """Hash of the public transaction, 32 bytes."""
-    parties: tuple[bytes, ...]
-    """TM public keys, the sender's included."""
-
-    @property
-    def name(self) -> bytes:
-        """The two hashes, under which the list is stored."""
-        return self.payload_hash + self.transaction
-
-
-@dataclass(frozen=True)
-class Labelled:
-    """A payload that its recipient finds by sender and label, without its hash."""
-
-    label: bytes
-    content: bytes
-
-    def name(self, sender: bytes) -> bytes:
-        """Returns the name under which the payload is stored, of the same length as the name of a party list."""
-        return hashlib.sha3_512(format_public_key(sender).encode() + self.label).digest() + self.label
 
 
 @dataclass(frozen=True)
@@ -150,19 +114,6 @@ def decode_payload(data: bytes) -> EncryptedPayload:
     return payload
 
 
-def parties_in(content: bytes) -> frozenset[bytes]:
-    """Returns the parties that the content of a payload names: a private transaction on geth, or a list of parties.
-
-    GoQuorum's payloads name none.
-    """
-    if party_list := decode_party_list(content):
-        return frozenset(party_list.parties)
-    try:
-        return frozenset(map(parse_public_key, json.loads(content)["parties"]))
-    except (ValueError, TypeError, LookupError, AttributeError, RecursionError, TmKeyError):
-        return frozenset()
-
-
 def encode_party_info(info: PartyInfo, dialect: Dialect = Dialect.CLASSIC) -> bytes:
     """Encodes party information for `/partyinfo`. Without recipients, all dialects give the same bytes."""
     parts = [_field(info.url.encode()), _number(len(info.recipients))]
@@ -207,34 +158,6 @@ def decode_payloads(data: bytes) -> tuple[bytes, ...]:
     if len(payloads) > MAX_PUSHED_TOGETHER:
         raise WireError(f"{len(payloads)} payloads; {MAX_PUSHED_TOGETHER} can be pushed at once")
     return payloads
-
-
-def encode_party_list(parties: PartyList) -> bytes:
-    """Encodes a list of parties as the content of a payload."""
-    return b"".join((_PARTY_LIST, parties.payload_hash, parties.transaction, *parties.parties))
-
-
-def decode_party_list(content: bytes) -> PartyList | None:
-    """Decodes a list of parties; returns None for the content of any other payload."""
-    start = len(_PARTY_LIST)
-    name = start + HASH_BYTES + TRANSACTION_BYTES
-    if not content.startswith(_PARTY_LIST) or len(content) <= name or (len(content) - name) % KEY_BYTES:
-        return None
-    parties = tuple(content[at : at + KEY_BYTES] for at in range(name, len(content), KEY_BYTES))
-    return PartyList(content[start : start + HASH_BYTES], content[start + HASH_BYTES : name], parties)
-
-
-def encode_labelled(payload: Labelled) -> bytes:
-    """Encodes a label and its payload as the content of a payload."""
-    return _LABELLED + payload.label + payload.content
-
-
-def decode_labelled(content: bytes) -> Labelled | None:
-    """Decodes a payload with a label; returns None for the content of any other payload."""
-    start = len(_LABELLED) + LABEL_BYTES
-    if not content.startswith(_LABELLED) or len(content) < start:
-        return None
-    return Labelled(content[len(_LABELLED) : start], content[start:])
 
 
 def _read_payload(reader: _Reader, keys_reader: _Reader) -> EncryptedPayload:

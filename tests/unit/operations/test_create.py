@@ -116,7 +116,7 @@ def test_private_transactions_that_come_later_add_keys_and_change_no_other(tmp_p
     (directory.node("node2") / "tm/tm.key").touch()  # of a run that was killed
     network = make(directory, addressing=bft_addresses(directory.read_spec()))
     new = {path.split("/", 2)[2] for path in contents(directory).keys() - before.keys()}
-    assert new == {"tm/tm.key", "tm/tm.pub", "tm/tm.conf"}
+    assert new == {"tm/tm.key", "tm/tm.pub", "tm/tm.conf", "tm/members.json"}
     changed = {path for path, content in before.items() if contents(directory)[path] != content}
     assert changed == {"quorumkit.yaml", "nodes/node1/node.json", "nodes/node2/node.json"}
     for node in network.nodes:

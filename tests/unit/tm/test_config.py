@@ -335,7 +335,7 @@ def test_a_directory_named_memory_can_be_meant():
 
 
 def test_a_field_under_both_its_names_is_refused():
-    with pytest.raises(TmConfigError, match=r"tm.conf: socketPath: stands there as socket too"):
+    with pytest.raises(TmConfigError, match=r"tm.conf: socketPath: is also set as socket"):
         parse('socket = "tm.ipc"', base=SEED_OLD)
 
 

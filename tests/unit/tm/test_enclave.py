@@ -92,14 +92,14 @@ def test_the_sender_reads_what_it_sent():
     alice = Enclave([ALICE])
     sealed = alice.seal(b"payload", ALICE.public, [BOB.public])
     assert alice.open(sealed) == b"payload"
-    assert alice.open_pushed(sealed)[1] == BOB.public
+    assert alice.open_with_origin(sealed)[1] == BOB.public
 
 
 def test_a_payload_without_keys_opens_for_its_recipient():
     sealed = Enclave([ALICE]).seal(b"payload", ALICE.public, [BOB.public])
     bare = replace(sealed, recipient_keys=())
     assert Enclave([CAROL, BOB]).open(bare) == b"payload"
-    assert Enclave([CAROL, BOB]).open_pushed(bare)[1] == BOB.public
+    assert Enclave([CAROL, BOB]).open_with_origin(bare)[1] == BOB.public
 
 
 def test_a_payload_for_the_sender_alone():

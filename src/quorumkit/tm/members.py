@@ -1,0 +1,118 @@
+"""The nodes' names and payload versions.
+
+Quorumkit writes the names to `members.json`, next to tm.conf, because transaction managers of earlier releases refuse
+unknown fields in tm.conf. The store keeps the names of keys that have left, for messages.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
+
+from quorumkit.model.tm_keys import TmKeyError, parse_public_key
+from quorumkit.tm.errors import TmConfigError
+from quorumkit.util.files import to_json
+from quorumkit.util.text import UnreadableTextError, read_text
+
+if TYPE_CHECKING:
+    from quorumkit.tm.peers import Parties
+    from quorumkit.tm.store import Store
+
+MEMBERS_FILE = "members.json"
+
+_EXECUTOR_VERSION = "executor_version"
+
+
+@dataclass(frozen=True)
+class MembersFile:
+    """Content of `members.json`."""
+
+    names: dict[bytes, str]
+    """Node names by TM public key, this node's and the denied nodes' included."""
+    denied: frozenset[bytes]
+    always_for: tuple[str, ...]
+    """Names of the nodes that are parties of every new private contract."""
+
+
+def render_members(nodes: Iterable[tuple[str, str, bool]], always_for: Sequence[str]) -> bytes:
+    """Returns the content of `members.json`. Each node is its name, its key in base64, and whether it is denied."""
+    members = [{"name": name, "key": key, "denied": denied} for name, key, denied in nodes]
+    return to_json({"members": members, "always_for": list(always_for)})
+
+
+def read_members(path: Path) -> MembersFile | None:
+    """Reads `members.json`; returns None if there is no such file. Raises TmConfigError."""
+    try:
+        document = json.loads(read_text(path))
+        members = {parse_public_key(each["key"]): each for each in document["members"]}
+        return MembersFile(
+            names={key: str(each["name"]) for key, each in members.items()},
+            denied=frozenset(key for key, each in members.items() if each["denied"]),
+            always_for=tuple(map(str, document["always_for"])),
+        )
+    except FileNotFoundError:
+        return None
+    except (OSError, ValueError, LookupError, TypeError, AttributeError, TmKeyError, UnreadableTextError) as error:
+        raise TmConfigError(f"{path}: cannot be read: {error}", hint="`quorumkit up` writes it again") from error
+
+
+class Member(NamedTuple):
+    """A key of the network, present or former."""
+
+    key: bytes
+    name: str
+    """Empty if unknown."""
+    is_member: bool
+    is_denied: bool
+    version: int
+    """Highest payload version that the node's executor runs; 0 if unknown."""
+
+
+class Members:
+    """The names and payload versions of the network's keys. All methods can raise StoreError."""
+
+    def __init__(self, parties: Parties, store: Store) -> None:
+        self._parties = parties
+        self._store = store
+        self._denied: frozenset[bytes] = frozenset()
+        self._versions = {key: version for key, _, version in store.members()}
+        parties.names = {key: name for key, name, _ in store.members() if name}
+        self.always_for: tuple[str, ...] | None = None
+        """None without `members.json`."""
+        self.own_version = store.setting(_EXECUTOR_VERSION)
+        """Highest payload version of this node's executor; 0 if no executor has used the store."""
+
+    async def apply(self, file: MembersFile) -> None:
+        self._denied, self.always_for = file.denied, file.always_for
+        changed = {key: name for key, name in file.names.items() if self._parties.names.get(key) != name}
+        self._parties.names |= changed
+        if changed:
+            await self._store.put_names(changed)
+
+    async def set_own_version(self, version: int) -> None:
+        if version != self.own_version:
+            self.own_version = version
+            await self._store.put_setting(_EXECUTOR_VERSION, version)
+
+    async def set_version(self, key: bytes, version: int) -> None:
+        """Records a member's payload version, unless it is 0: the member's executor is still starting."""
+        if version and version != self._versions.get(key):
+            self._versions[key] = version
+            await self._store.put_version(key, version)
+
+    def all(self) -> list[Member]:
+        """Returns this node's keys, the other members' keys, and the named keys that have left."""
+        present = dict.fromkeys(self._parties.keys())
+        return [
+            Member(
+                key,
+                self._parties.names.get(key, ""),
+                is_member=key in present,
+                is_denied=key in self._denied and key not in present,
+                version=self.own_version if key in self._parties.own_keys else self._versions.get(key, 0),
+            )
+            for key in present | dict.fromkeys(self._parties.names)
+        ]
