@@ -163,6 +163,9 @@ class Manager:
         assert answer.status in (200, 404), answer
         return base64.b64decode(answer.json["payload"]) if answer.status == 200 else None
 
+    def has_compared(self) -> bool:
+        return all(each.get("comparison", "done") == "done" for each in self.call("GET", "/parties").json["members"])
+
     def knows(self, *others: Manager) -> bool:
         peers = {peer["url"]: peer for peer in self.call("GET", "/parties").json["peers"]}
         return all(other.key in peers[other.url]["keys"] and peers[other.url]["answered"] for other in others)

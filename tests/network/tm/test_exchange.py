@@ -80,8 +80,9 @@ def test_a_transaction_signed_elsewhere(network):
     assert sent.headers["tesseraManagedParties"] == one.key
     assert [manager.reads(key) for manager in (one, two, three)] == [b"later"] * 3
     assert one.transaction(key, "?isRaw=true").json["payload"] == b64(b"later")
-    again = one.call("POST", "/sendsignedtx", base64.b64decode(key), {"c11n-to": two.key})
+    again = one.call("POST", "/sendsignedtx", base64.b64decode(key), {"c11n-to": f"{three.key},{two.key}"})
     assert again.text == key
+    assert one.call("POST", "/sendsignedtx", base64.b64decode(key), {"c11n-to": two.key}).status == 400
 
 
 def test_a_transaction_signed_elsewhere_in_json(network):

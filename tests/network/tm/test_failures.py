@@ -30,6 +30,7 @@ def stored(manager) -> int:
 
 def test_an_unreachable_party_makes_the_send_fail_with_its_name(network):
     one, two, three = network.start(3)
+    until(one.has_compared, what="the comparison, which would fetch the copy of the second party")
     three.stop()
     start = time.monotonic()
     answer = one.send(b"payload", two.key, three.key)
@@ -132,6 +133,7 @@ def test_a_push_with_many_boxes_is_refused(network):
 @pytest.mark.parametrize("pinned", [True, False])
 def test_what_strangers_say_changes_nothing(network, pinned):
     one, two = network.start(2, pinned=pinned)
+    until(one.has_compared, what="the comparison")
     before = one.call("GET", "/parties").json
     unknown = generate_key_pair().public
     for url in ("http://127.0.0.1:1/", two.url, one.url):

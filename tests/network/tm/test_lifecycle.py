@@ -168,7 +168,7 @@ def test_at_a_hangup_it_reads_the_networks_list_again(network):
     assert one.send(b"x", two.key).status == 200
     conf.write_text("no TOML at all")
     one.process.send_signal(signal.SIGHUP)
-    until(lambda: "stays as it was" in one.log, what="the complaint")
+    until(lambda: "keeping the current peers" in one.log, what="the complaint")
     assert one.send(b"y", two.key).status == 200
     conf.write_text(whole)
     one.process.send_signal(signal.SIGHUP)
