@@ -18,7 +18,9 @@ import (
 	"time"
 
 	"quorumkit.invalid/rpc/internal/geth"
+	"quorumkit.invalid/rpc/internal/logindex"
 	"quorumkit.invalid/rpc/internal/methods"
+	"quorumkit.invalid/rpc/internal/overload"
 	"quorumkit.invalid/rpc/internal/private"
 	"quorumkit.invalid/rpc/internal/privateapi"
 	"quorumkit.invalid/rpc/internal/server"
@@ -31,13 +33,14 @@ const (
 
 // options are the command's flags.
 type options struct {
-	config, geth, signer, socket, modules, openOnce, alwaysFor string
+	config, geth, signer, socket, modules, openOnce, alwaysFor, logIndex string
 
 	freeGas, graphQL, allowUnprotected bool
 
 	batch        methods.BatchLimits
 	maxBodyMiB   int64
 	rangeLimit   uint64
+	pool         overload.Limits
 	privateState private.Settings
 }
 
@@ -55,6 +58,9 @@ func parseFlags(args []string) (o options) {
 	f.IntVar(&o.batch.MaxResponseSize, "rpc.batch-response-max-size", 25_000_000, "maximum size of a batch's response, in bytes")
 	f.Int64Var(&o.maxBodyMiB, "rpc.http-body-limit", 5, "maximum size of an HTTP request, in MiB")
 	f.Uint64Var(&o.rangeLimit, "rpc.rangelimit", 0, "geth's limit for the blocks of a log query; 0 means no limit")
+	f.StringVar(&o.logIndex, "log-index", "", "the directory of an index that replaces geth's log index; all blocks must be final")
+	f.IntVar(&o.pool.Pending, "max-pending", 0, "geth's limit for transactions that can run; 0 forwards all transactions")
+	f.IntVar(&o.pool.Queued, "max-queued", 0, "geth's limit for transactions that wait for an earlier nonce")
 	f.BoolVar(&o.allowUnprotected, "rpc.allow-unprotected-txs", false, "publish transactions without a chain ID")
 	f.StringVar(&o.privateState.Manager, "tm", "", "the socket of the node's transaction manager; enables private transactions")
 	f.StringVar(&o.privateState.Store, "private-state", "data/private", "the directory of the private contracts' state")
@@ -106,6 +112,15 @@ func run(ctx context.Context, o options) error {
 		return nil
 	}
 
+	if o.logIndex != "" {
+		if index, stop, err := logindex.Start(ctx, o.logIndex, o.geth); err != nil {
+			fmt.Printf("WARN queries for the logs of many blocks will be slow: %v\n", err)
+		} else {
+			defer stop()
+			client.LogIndex = index
+			table.IndexFilterLogs()
+		}
+	}
 	modules := splitList(o.modules)
 	if o.privateState.Manager != "" {
 		api, stop, err := privateapi.Start(ctx, client, o.privateState)
@@ -116,6 +131,9 @@ func run(ctx context.Context, o options) error {
 		api.FreeGas, api.AllowUnprotected = o.freeGas, o.allowUnprotected
 		api.Register(table)
 		modules = append(modules, "quorumkit")
+	}
+	if o.pool.Pending > 0 {
+		overload.NewGuard(client, o.pool, o.freeGas).Register(table)
 	}
 	socket, err := server.ListenUnix(o.socket)
 	if err != nil {

@@ -33,6 +33,8 @@ type Client struct {
 	Signer *Client
 	// RangeLimit is geth's limit for the blocks of a log query, or 0 if geth has no limit.
 	RangeLimit uint64
+	// LogIndex replaces geth's own log index, if it is set.
+	LogIndex LogIndex
 
 	path     string
 	idle     chan *conn

@@ -24,7 +24,7 @@ func (c *Client) GetLogs(ctx context.Context, req *jsonrpc.Request) ([]json.RawM
 		err := c.Forward(ctx, &logs, req)
 		return logs, err
 	}
-	head, err := c.BlockNumber(ctx)
+	head, err := c.lastBlock(ctx, query)
 	if err != nil {
 		return nil, err
 	}
@@ -45,18 +45,15 @@ func (c *Client) longRange(req *jsonrpc.Request) (query map[string]any, from, to
 	}
 	from, hasFrom := ParseBlockNumber(query["fromBlock"])
 	to, hasTo := ParseBlockNumber(query["toBlock"])
-	if query["toBlock"] == nil || query["toBlock"] == "latest" {
+	if query["toBlock"] == nil || query["toBlock"] == "latest" || c.LogIndex != nil && isFinalTag(query["toBlock"]) {
 		to, hasTo = ^uint64(0), true
 	}
 	return query, from, to, hasFrom && hasTo && to > from && to-from >= firstPageSize
 }
 
-// Logs returns the logs of the blocks from `from` to `to` that match a query of eth_getLogs. The query's toBlock must name the
-// same last block, or be a value that geth refuses.
-//
-// Logs reads the range in pages. geth finishes a request even if its client has left (rpc/handler.go, close), and so finishes
-// only one page.
-func (c *Client) Logs(ctx context.Context, query map[string]any, from, to uint64) ([]json.RawMessage, error) {
+// pagedLogs is like [Client.Logs], and reads all blocks of the range in pages. geth finishes a request even if its client has
+// left (rpc/handler.go, close), and so finishes only one page.
+func (c *Client) pagedLogs(ctx context.Context, query map[string]any, from, to uint64) ([]json.RawMessage, error) {
 	query = maps.Clone(query)
 	toBlock := query["toBlock"]
 	logs := []json.RawMessage{}

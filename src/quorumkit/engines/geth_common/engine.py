@@ -39,9 +39,9 @@ RESERVED_FLAGS = (
 )
 """Flags, without dashes, that Quorumkit sets, or that would undo its settings."""
 
-_POOL = {"accountslots": 2048, "globalslots": 8192, "accountqueue": 2048, "globalqueue": 2048}
+POOL_LIMITS = {"accountslots": 2048, "globalslots": 8192, "accountqueue": 2048, "globalqueue": 2048}
 
-POOL_FLAGS = tuple(word for name, size in _POOL.items() for word in (f"--txpool.{name}", str(size)))
+POOL_FLAGS = tuple(word for name, size in POOL_LIMITS.items() for word in (f"--txpool.{name}", str(size)))
 """Limits of the transaction pool. geth's defaults (16, 5120, 64, 1024) are for a public network: of a burst of 10,000
 transactions, geth silently drops half, after it has returned their hashes. The limits are not higher, because gas may
 be free, and as many transactions of the largest size (320 MiB) must fit into a container's memory (`node.program`).

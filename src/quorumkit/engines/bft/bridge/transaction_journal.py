@@ -25,7 +25,8 @@ from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 import orjson
 
 from quorumkit.engines.bft.bridge.engine_api import GETH_RETRY, geth_rpc
-from quorumkit.engines.bft.bridge.expiry import DEFAULT_LIFETIME, expired, pool_lifetime
+from quorumkit.engines.bft.bridge.expiry import expired
+from quorumkit.engines.bft.client_arguments import DEFAULT_LIFETIME, pool_lifetime
 from quorumkit.engines.bft.cometbft_files import GETH_IPC
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.accounts import TRANSFER_GAS

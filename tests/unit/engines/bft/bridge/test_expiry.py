@@ -9,7 +9,6 @@ import time
 import pytest
 
 from quorumkit.engines.bft.bridge import transaction_journal
-from quorumkit.engines.bft.bridge.expiry import DEFAULT_LIFETIME, pool_lifetime
 from quorumkit.engines.bft.bridge.transaction_journal import JOURNAL, Journal, PoolTransaction, TransactionKeeper, note
 from support.geth_pool import ALICE, BOB, Pool, beside_pool, notification, signed
 from support.waiting import until
@@ -39,21 +38,6 @@ def kept(directory):
 
 def keeping(directory, pool, lifetime=LIFETIME):
     return beside_pool(pool, TransactionKeeper(directory, lambda level, text: None, lifetime=lifetime).run())
-
-
-@pytest.mark.parametrize(
-    ("arguments", "seconds"),
-    [
-        ([], DEFAULT_LIFETIME),
-        (["--txpool.lifetime=10s"], 10),
-        (["--txpool.lifetime=1m", "--txpool.globalqueue=5", "--txpool.lifetime=1h30m"], 5400),
-        (["--txpool.lifetime=1.5m500ms"], 90.5),
-        (["--txpool.lifetime=0"], DEFAULT_LIFETIME),
-        (["--txpool.lifetime=-5s"], DEFAULT_LIFETIME),
-    ],
-)
-def test_lifetime_follows_the_flag_of_geth(arguments, seconds):
-    assert pool_lifetime(arguments) == seconds
 
 
 async def test_evicted_transaction_is_not_sent_again_after_its_gap_is_closed(tmp_path):

@@ -1,0 +1,82 @@
+package methods
+
+import (
+	"context"
+	"encoding/json"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"quorumkit.invalid/rpc/internal/geth"
+	"quorumkit.invalid/rpc/internal/jsonrpc"
+)
+
+const (
+	filterLifetime   = 5 * time.Minute // geth keeps a filter at least this long after it was last polled
+	maxLongFilters   = 1000
+	maxLongFilterLen = 16 << 10 // bytes of its query
+)
+
+// longFilters remembers the queries of geth's filters over many blocks. geth answers for all other filters.
+type longFilters struct {
+	geth *geth.Client
+
+	mu   sync.Mutex
+	byID map[string]longFilter
+}
+
+type longFilter struct {
+	query   *jsonrpc.Request
+	expires time.Time
+}
+
+// IndexFilterLogs makes eth_getFilterLogs use the log index, as eth_getLogs does.
+func (t *Table) IndexFilterLogs() {
+	f := &longFilters{geth: t.geth, byID: map[string]longFilter{}}
+	t.Add("eth_newFilter", Method{Amend: f.remember})
+	t.Add("eth_getFilterChanges", Method{Route: f.renew})
+	t.Add("eth_uninstallFilter", Method{Route: f.forget})
+	t.Add("eth_getFilterLogs", Method{Route: f.logs})
+}
+
+func (f *longFilters) remember(_ context.Context, req *jsonrpc.Request, response []byte, start time.Time) []byte {
+	query := &jsonrpc.Request{Version: "2.0", Method: "eth_getLogs", ID: json.RawMessage("1"), Params: slices.Clone(req.Params)}
+	var id string
+	if len(req.Params) > maxLongFilterLen || !f.geth.IsLongLogQuery(query) || jsonrpc.DecodeResult(response, &id) != nil {
+		return response
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	maps.DeleteFunc(f.byID, func(_ string, filter longFilter) bool { return filter.expires.Before(start) })
+	if len(f.byID) < maxLongFilters {
+		f.byID[id] = longFilter{query, start.Add(filterLifetime)}
+	}
+	return response
+}
+
+func (f *longFilters) renew(req *jsonrpc.Request) (Handler, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if id, now := req.FirstParam().Str, time.Now(); f.byID[id].expires.After(now) {
+		f.byID[id] = longFilter{f.byID[id].query, now.Add(filterLifetime)}
+	}
+	return nil, nil
+}
+
+func (f *longFilters) forget(req *jsonrpc.Request) (Handler, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	delete(f.byID, req.FirstParam().Str)
+	return nil, nil
+}
+
+func (f *longFilters) logs(req *jsonrpc.Request) (Handler, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	filter := f.byID[req.FirstParam().Str]
+	if req.NumParams() != 1 || !filter.expires.After(time.Now()) {
+		return nil, nil
+	}
+	return func(ctx context.Context) (any, error) { return f.geth.GetLogs(ctx, filter.query) }, nil
+}

@@ -1,0 +1,42 @@
+"""The node follows the user's own flags for geth."""
+
+from __future__ import annotations
+
+import pytest
+
+from quorumkit.engines.bft.client_arguments import DEFAULT_LIFETIME, pool_lifetime, pool_limit, uses_geth_log_index
+
+
+@pytest.mark.parametrize(
+    ("arguments", "seconds"),
+    [
+        ([], DEFAULT_LIFETIME),
+        (["--txpool.lifetime=10s"], 10),
+        (["--txpool.lifetime=1m", "--txpool.globalqueue=5", "--txpool.lifetime=1h30m"], 5400),
+        (["--txpool.lifetime=1.5m500ms"], 90.5),
+        (["--txpool.lifetime=0"], DEFAULT_LIFETIME),
+        (["--txpool.lifetime=-5s"], DEFAULT_LIFETIME),
+    ],
+)
+def test_lifetime_follows_the_flag_of_geth(arguments, seconds):
+    assert pool_lifetime(arguments) == seconds
+
+
+def test_pool_limit_is_the_users_or_the_default():
+    assert pool_limit(["--txpool.globalslots=20000"], "globalslots", 8192) == 20000
+    assert pool_limit(["--txpool.globalslots=20000"], "globalqueue", 2048) == 2048
+
+
+@pytest.mark.parametrize(
+    ("arguments", "uses"),
+    [
+        ([], False),
+        (["--graphql"], True),
+        (["--graphql=false"], False),
+        (["--graphql", "--history.logs.disable"], False),
+        (["--history.logs=0"], True),
+        (["--history.logs.disable=false"], True),
+    ],
+)
+def test_geth_keeps_its_log_index_only_on_request_or_for_graphql(arguments, uses):
+    assert uses_geth_log_index(arguments) == uses
