@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import asdict
 from typing import TYPE_CHECKING
 
 import click
@@ -209,6 +210,37 @@ def _command(name: str, about: str, *, admits: bool) -> click.Command:
                 print_done(change.outcome)
 
     return command
+
+
+@validators.command()
+@directory_option
+@click.option("--dry-run", is_flag=True, help="Only run the checks, and show which validators halt the chain.")
+@click.option("--force", is_flag=True, help="Skip the checks. The chain splits if a silent node has a newer block.")
+@json_option
+def resume(directory: NetworkDirectory, dry_run: bool, force: bool, as_json: bool) -> None:
+    """Continue a chain that halts because validators lost the record of their last vote, or were restored.
+
+    Such a validator does not vote at a height at which it may have voted before. This command checks that all
+    validators answer and none is ahead. It then lets as many vote again as needed, restarts them, and waits for blocks.
+    Make sure first that no second copy of these nodes runs.
+
+    \b
+    quorumkit validators resume
+    """
+    from quorumkit.operations.network import load_network
+    from quorumkit.operations.resume import resume_validators
+
+    network = load_network(directory)
+    with ProgressLine(quiet=as_json) as progress:
+        resumed = asyncio.run(resume_validators(network, progress, force=force, dry_run=dry_run))
+    if as_json:
+        print_json({"network": network.spec.name, "resumed": [asdict(each) for each in resumed]})
+    elif not resumed:
+        print_done(f"{network.spec.name}: no validator here halts the chain, so nothing was changed")
+    elif dry_run:
+        print_line(f"{', '.join(each.node for each in resumed)}: may vote again from height {resumed[0].height} on")
+    else:
+        print_done(f"{', '.join(each.node for each in resumed)}: voting again from height {resumed[0].height} on")
 
 
 def _describe(validator_overview: ValidatorOverview) -> str:

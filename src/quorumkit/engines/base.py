@@ -6,7 +6,7 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
 from quorumkit.model.engine import EngineProfile, engine_module, engine_package
 
@@ -233,6 +233,20 @@ class Driver(Protocol):
         ...
 
 
+@runtime_checkable
+class VoteResumer(Protocol):
+    """A driver whose validators can halt the chain rather than risk a second vote (`ConsensusStatus.halted`)."""
+
+    async def resume_voting(self, directory: Path, record: NodeRecord, *, force: bool, dry_run: bool) -> int | None:
+        """Allows the validator to vote after its next start. Returns the first height at which it votes; None if it
+        does not halt the chain. `force` skips the checks, and `dry_run` changes nothing.
+
+        Raises:
+            NodeError: a validator does not answer, or a node is ahead.
+        """
+        ...
+
+
 class Installer(Protocol):
     """Installs the client's binary: finds it, builds it, or copies it from an image."""
 
@@ -321,6 +335,8 @@ class ConsensusStatus:
     """Reason why the node cannot stay in sync although its client runs, if consensus knows it."""
     fetches: bool = False
     """Whether the node is fetching blocks from its peers, so that its head may not move for a while."""
+    halted: bool = False
+    """Whether blocks cannot continue until the operator acts; `trouble` has the reason and the remedy."""
     removed: bool = False
     """Whether the members permanently removed the node."""
     is_voted_on: bool = False

@@ -129,5 +129,6 @@ def check_state_scheme(engine: Engine, requested: str, nodes: Iterable[Path]) ->
             raise GenesisMismatchError(
                 f"engine.state: {requested}: the chain of {node.name} was created with {' or '.join(states)},"
                 f" and {engine.kind} cannot change that",
-                hint=f"restore `state: {states[0]}`, or create a new network",
+                hint=f"restore `state: {states[0]}`, or create a new network. If you did not change it, the database is"
+                f" damaged: move {node / engine.chain} away, and the node fetches the chain again",
             )

@@ -173,6 +173,9 @@ def clock_words(status: NodeStatus) -> str | None:
     )
 
 
+HALTED = "halted_because"
+"""Figure of a node that knows that blocks cannot continue until the operator acts: the reason and the remedy."""
+
 STOPPED_CONTRACTS = "stopped_private_contracts"
 """Figure of a node with private transactions: the block at which a party's state differed, by contract."""
 OTHER_PARTIES = "disagreeing_parties"

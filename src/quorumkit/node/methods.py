@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
-from quorumkit.engines.base import driver_of
+from quorumkit.engines.base import VoteResumer, driver_of
 from quorumkit.node.node import Node
 from quorumkit.node.prepare import genesis_of
 
@@ -67,8 +67,28 @@ def voting_methods(node_of: Callable[[str], Node]) -> dict[str, Callable[..., Aw
         async with await driver.connect(node.directory, node.record) as rpc:
             await driver.propose(rpc, node.directory, node.record, candidate, keys, admits=admits)
 
+    async def resume_voting(name: str, force: bool = False, dry_run: bool = False) -> int | None:
+        """See `VoteResumer.resume_voting`. Restarts the node if it may vote again."""
+        node = node_of(name)
+        driver = driver_of(node.record.engine.kind, node.record.consensus.kind)
+        if not isinstance(driver, VoteResumer):
+            return None
+        height = await driver.resume_voting(node.directory, node.record, force=force, dry_run=dry_run)
+        if height is not None and not dry_run:
+            node.log("WARN", f"the operator allowed the node to vote from height {height} on")
+            try:
+                await node.stop()
+            finally:  # even if the caller has disconnected
+                node.start()
+        return height
+
     async def dismissed(name: str) -> None:
         """See `Node.dismissed`."""
         node_of(name).dismissed()
 
-    return {"node_validators": validators, "node_propose": propose, "node_dismissed": dismissed}
+    return {
+        "node_validators": validators,
+        "node_propose": propose,
+        "node_resume_voting": resume_voting,
+        "node_dismissed": dismissed,
+    }

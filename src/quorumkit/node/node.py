@@ -403,10 +403,14 @@ _ROOM = re.compile(
     re.IGNORECASE,
 )
 _DAMAGE = re.compile(
-    r"on-disk corruption|malformed manifest|manifest corrupted|leveldb/table: corruption|corrupted or incomplete",
+    r"on-disk corruption|malformed manifest|manifest corrupted|leveldb/table: corruption|corrupted or incomplete"
+    r"|could not open manifest file|unknown to the objstorage provider|database entry point either missing"
+    r"|gap between state|gap in the chain between ancients|ancient chain segments already extracted",
     re.IGNORECASE,
 )
-"""Messages of Pebble and LevelDB about corrupted files."""
+"""Messages of Pebble, LevelDB and the clients about corrupted or missing files."""
+_EXPLAINED = "database is damaged"
+"""Words in a reason for which the engine has given the remedy."""
 
 
 def explain_disk_problem(reason: str, directory: Path, *, free: int, chain: Path | None) -> str:
@@ -414,7 +418,7 @@ def explain_disk_problem(reason: str, directory: Path, *, free: int, chain: Path
     chain directory if the node can sync the chain again from its peers."""
     if _ROOM.search(reason) or free < MIN_FREE_SPACE:
         return f"{directory}: no space left on the disk: {reason} (free some space and run `quorumkit up` again)"
-    if _DAMAGE.search(reason):
+    if _DAMAGE.search(reason) and _EXPLAINED not in reason:
         remedy = "restore it from a backup, or replace the node: quorumkit node replace"
         if chain is not None:
             remedy = f"stop the node, move {chain} away and start the node: it then syncs the chain from its peers"

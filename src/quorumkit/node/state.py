@@ -13,7 +13,7 @@ from quorumkit.engines.base import ClientEvents, ConsensusStatus, driver_of
 from quorumkit.errors import GenesisMismatchError, RpcError
 from quorumkit.ethereum.rpc import Rpc
 from quorumkit.model.node_record import NodeRecord
-from quorumkit.model.node_status import CHECKPOINT_INTERVAL, NodeStatus, State
+from quorumkit.model.node_status import CHECKPOINT_INTERVAL, HALTED, NodeStatus, State
 from quorumkit.node.prepare import Genesis, check_first_block
 from quorumkit.util.reporting import LogFunction, one_line
 
@@ -127,6 +127,8 @@ class RunningState:
             return
         self._consensus, self._is_silent = consensus, False
         self.publish("validators", consensus.validators)
+        if consensus.halted or HALTED in self._status.figures:
+            self.publish(HALTED, consensus.trouble if consensus.halted else None)
         self._status.role, self._status.expected_peers = role, peers
         self._update_state()
 
@@ -196,7 +198,7 @@ class RunningState:
             self._set_state("removed", "the other nodes deny its connections (to undo: quorumkit members allow)")
         elif consensus is not None and consensus.removed:
             self._set_state("removed", problem)
-        elif (self._is_stalled and not is_joining) or (problem and self._was_ready):
+        elif (self._is_stalled and not is_joining) or (problem and self._was_ready) or (consensus and consensus.halted):
             self._set_state("stalled", problem)
         elif in_sync and self._account_open and self._all_ready and not problem:
             self._was_ready = True

@@ -12,7 +12,7 @@ from quorumkit.errors import (
     WaitTimeoutError,
 )
 from quorumkit.ethereum.rpc import connect_patiently
-from quorumkit.model.node_status import NodeStatus
+from quorumkit.model.node_status import HALTED, NodeStatus
 from quorumkit.model.spec import NetworkSpec, gateway_url
 from quorumkit.platforms.base import NodeAccess
 from quorumkit.platforms.nodes import OpenNetwork
@@ -40,7 +40,7 @@ async def wait_until_complete(
     node that fetches blocks or a state, for at most `MAX_FETCHING`.
 
     Raises:
-        NodeError: a node cannot run; the message says why.
+        NodeError: a node cannot run, or blocks cannot continue; the message says why.
         WaitTimeoutError: the time is over; the message names the late nodes and what they lack.
     """
     statuses: list[NodeStatus] = []
@@ -67,6 +67,8 @@ async def wait_until_complete(
                         hint=f"see `quorumkit logs {failed[0].name}{option}`; "
                         f"`quorumkit down{argument}` stops the rest",
                     )
+                if reason := next(filter(None, (status.figures.get(HALTED) for status in statuses)), None):
+                    raise NodeError(reason, hint=f"the nodes keep running; `quorumkit down{argument}` stops them")
                 if ready == total:
                     return statuses
     except TimeoutError:

@@ -14,7 +14,7 @@ import ipaddress
 import json
 import socket
 import time
-from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence, Set
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence, Set
 from dataclasses import dataclass
 from datetime import datetime
 from enum import IntEnum
@@ -263,10 +263,26 @@ def fetching(syncing: Mapping[str, str] | bool) -> str:
     return "fetching blocks from other nodes"
 
 
+@dataclass(frozen=True)
+class VotingPause:
+    """The reason why a validator does not vote at the next height."""
+
+    text: str
+    halts: bool = False
+    """Whether blocks cannot continue without the operator."""
+
+
+FindPause = Callable[["NodeRecord", int], Awaitable[VotingPause | None]]
+"""Returns the voting pause of a validator, given the height of its last block. Raises RpcError."""
+
+
 class Progress:
     """Follows CometBFT from height to height, for one run of the node's processes."""
 
-    def __init__(self, comet: CometRpc, record: NodeRecord, report: ClientEvents) -> None:
+    def __init__(
+        self, comet: CometRpc, record: NodeRecord, report: ClientEvents, find_pause: FindPause | None = None
+    ) -> None:
+        self._find_pause = find_pause
         self._comet = comet
         self._record = record
         self._report = report
@@ -314,13 +330,16 @@ class Progress:
         self._missed.look(state)
         self._is_behind = status.fetches or self._follows_old_blocks(status, seconds)
         waits_for = await self._waiting_reason(state, seconds) if not self._is_behind else None
+        halted = False
         if self._is_behind:
             trouble: str | None = fetching(await self._geth.call("eth_syncing") if self._geth else False)
+        elif status.power and self._find_pause and (pause := await self._find_pause(self._record, status.height)):
+            trouble, halted = pause.text, pause.halts
         else:
             trouble = waits_for if self._is_stalled(seconds) else None
         self._publish(state, seconds, waits_for)
         self._standing = ConsensusStatus(
-            status.power > 0, len(state.prevotes), trouble=trouble, fetches=self._is_behind
+            status.power > 0, len(state.prevotes), trouble=trouble, fetches=self._is_behind, halted=halted
         )
         self._report.on_consensus_status(self._standing)
         self.is_known.set()
@@ -526,23 +545,25 @@ def waiting_reason(state: RoundState, validators: Sequence[str], names: Mapping[
     if state.step == Step.COMMIT:
         return f"{where}: decided, but the block has not arrived or is not executed yet"
     if state.step <= Step.PROPOSE:
-        return f"{where}: {_name(state.proposer, names)} has to propose a block"
+        return f"{where}: {validator_name(state.proposer, names)} has to propose a block"
     votes, which = (state.prevotes, "first") if state.step <= Step.PREVOTE_WAIT else (state.precommits, "second")
     missing = [address for address, voted in zip(validators, votes, strict=False) if not voted]
     if not missing:
         return f"{where}: the validators do not agree on a block"
     count = f"{sum(votes)} of {len(votes)} validators have given their {which} vote"
-    return f"{where}: {count}, not {_listed([_name(address, names) for address in missing])}"
+    return f"{where}: {count}, not {listed([validator_name(address, names) for address in missing])}"
 
 
-def _name(address: str, names: Mapping[str, str]) -> str:
+def validator_name(address: str, names: Mapping[str, str]) -> str:
+    """Returns the name of the validator's node, or else the start of its address."""
     return names.get(address, f"validator {address[:12]}")
 
 
 _MAX_NAMED = 8
 
 
-def _listed(names: Sequence[str]) -> str:
+def listed(names: Sequence[str]) -> str:
+    """Lists the first names, and counts the others."""
     further = len(names) - _MAX_NAMED
     return ", ".join(names[:_MAX_NAMED]) + (f" and {further} more" if further > 0 else "")
 

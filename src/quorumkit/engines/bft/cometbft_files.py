@@ -84,6 +84,16 @@ def signing_state(height: int) -> bytes:
     )
 
 
+def skips_up_to(directory: Path) -> int:
+    """Returns the height up to which the node's validator was told not to sign (`signing_state`); 0 if it has signed
+    since, or the record cannot be read."""
+    try:
+        signed = json.loads((directory / SIGNED).read_bytes())
+        return int(signed["height"]) if signed["round"] == _LAST_ROUND else 0
+    except (OSError, ValueError, KeyError, TypeError):
+        return 0
+
+
 def has_signed(directory: Path, block: bytes) -> bool:
     """Returns whether the last vote of the node's validator was for the block with that hash."""
     try:
@@ -287,6 +297,15 @@ def light_urls(record: NodeRecord) -> list[str]:
     """Returns the URLs at which the node's peers serve signed headers. Leaves out peers whose port is not in the
     record."""
     return [f"http://{endpoint}" for peer in record.peers if (endpoint := endpoint_of(peer, LIGHT_PORT)) is not None]
+
+
+def validator_keys_by_url(record: NodeRecord) -> dict[str, str]:
+    """Returns the validator keys (in hex) of the peers in `light_urls`, by URL."""
+    return {
+        f"http://{endpoint}": peer.further_keys[VALIDATOR]
+        for peer in record.peers
+        if VALIDATOR in peer.further_keys and (endpoint := endpoint_of(peer, LIGHT_PORT)) is not None
+    }
 
 
 def named_members(record: NodeRecord) -> Powers:

@@ -15,6 +15,7 @@ from quorumkit.engines.base import ClientEvents, ClientMonitor, Driver, Validato
 from quorumkit.engines.bft.bridge.engine_api import BEACON_ROOT, Geth, Payload, beacon_root
 from quorumkit.engines.bft.cometbft import CometRpc, PeerDialer, Progress
 from quorumkit.engines.bft.cometbft_files import GETH_IPC, RPC_SOCKET, VALIDATOR, peer_names_of, validator_address
+from quorumkit.engines.bft.halts import resume_voting, voting_pause
 from quorumkit.engines.bft.light_client import FLAG_COMMIT
 from quorumkit.engines.bft.validator_contract import (
     ADDRESS,
@@ -30,6 +31,7 @@ from quorumkit.engines.bft.validator_contract import (
     votes_call,
     withdraw_call,
 )
+from quorumkit.engines.geth_common.engine import GethEngine
 from quorumkit.engines.geth_common.heads import follow_heads
 from quorumkit.engines.geth_common.peers import Connections, GethPeers, PeerUpdater, follow_peers
 from quorumkit.engines.geth_common.state import GethState
@@ -73,6 +75,9 @@ class BftDriver:
     ) -> None:
         await propose(rpc, directory, record, candidate, keys, admits=admits)
 
+    async def resume_voting(self, directory: Path, record: NodeRecord, *, force: bool, dry_run: bool) -> int | None:
+        return await resume_voting(directory, record, force=force, dry_run=dry_run)
+
     def state(self, rpc: Rpc, record: NodeRecord, genesis: Path) -> StateReader:
         return BftState(rpc, record, genesis)
 
@@ -109,7 +114,7 @@ class BftMonitor:
             log=report.log,
             on_connected=connections.of(COMETBFT, lambda: peer_names_of(self._record)),
         )
-        self._progress = Progress(comet, record, report)
+        self._progress = Progress(comet, record, report, partial(voting_pause, directory))
         self._json_rpc = directory / record.engine_profile.ipc
         self._heads = _Heads(report, self._progress)
 
@@ -355,7 +360,7 @@ async def validators_of(rpc: Rpc, directory: Path, *, blocks: int) -> ValidatorS
         threshold = read_number(needed)
     since, made, signed, checked = {}, Counter[str](), Counter[str](), 0
     if blocks:
-        since = await _since(rpc, current)
+        since = await _since(rpc, directory, current)
         made, signed, checked = await _who_signed(CometRpc(directory / RPC_SOCKET), blocks)
     names = {seat.account.lower(): validator_address(seat.key.hex()) for seat in current}
     return ValidatorSet(
@@ -433,13 +438,17 @@ async def _read(rpc: Rpc, data: str, block: str = "latest") -> str:
     return str(await rpc.call("eth_call", {"to": ADDRESS, "data": data}, block))
 
 
-async def _since(rpc: Rpc, current: list[Seat]) -> dict[str, int]:
+async def _since(rpc: Rpc, directory: Path, current: list[Seat]) -> dict[str, int]:
     """Returns the block of each validator's last change, by account. Empty if the client does not have the logs of all
     blocks."""
     updates = {"fromBlock": "0x0", "toBlock": "latest", "address": ADDRESS, "topics": [UPDATE_TOPIC]}
     since = {seat.account.lower(): 0 for seat in current}
     try:
-        logs = await rpc.call("eth_getLogs", updates)
+        async with contextlib.AsyncExitStack() as connections:
+            with contextlib.suppress(RpcError):  # the JSON-RPC server has the log index; geth would read all blocks
+                server = await IpcRpc.connect(directory / GethEngine.ipc, where="the JSON-RPC server")
+                rpc = await connections.enter_async_context(server)
+            logs = await rpc.call("eth_getLogs", updates)
     except RpcError:
         return {}
     with expecting("geth: eth_getLogs"):

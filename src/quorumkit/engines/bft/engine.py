@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Coroutine, Mapping, Sequence
+from dataclasses import replace
 from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from quorumkit.engines.base import BackupRules, Binary, Engine
 from quorumkit.engines.bft.bridge.block_size import check_time
+from quorumkit.engines.bft.client_arguments import pool_limit, uses_geth_log_index
 from quorumkit.engines.bft.cometbft_files import (
     CAUGHT_UP,
     GETH_IPC,
@@ -27,6 +29,7 @@ from quorumkit.engines.bft.validator_contract import MAX_VALIDATORS
 from quorumkit.engines.geth_common.engine import (
     EXCLUDED,
     POOL_FLAGS,
+    POOL_LIMITS,
     PRICE_HISTORY,
     RESERVED_FLAGS,
     SPEC_FIELD_OF_FLAG,
@@ -57,7 +60,11 @@ if TYPE_CHECKING:
 _STORE = Path("cometbft/data")
 _DECIDED = ("blockstore.db", "state.db", "evidence.db", "committed.json")
 """Databases in CometBFT's store that are the same on every node."""
-_CLIENT_CHAIN = (Path("data/geth/chaindata"), Path("data/geth/triedb"), Path("data/genesis.sha256"))
+_STATE_JOURNAL = Path("data/geth/triedb")
+_CLIENT_CHAIN = (Path("data/geth/chaindata"), _STATE_JOURNAL, Path("data/genesis.sha256"))
+
+_LOG_INDEX = Path("data/log-index")
+"""The JSON-RPC server builds it again from the chain if it is missing."""
 
 _PREIMAGES = "--cache.preimages"
 """Makes geth store the addresses and storage keys behind its hashes. Without them, the state can be exported and
@@ -149,19 +156,25 @@ class BftEngine(GethEngine):
         return True
 
     def chain_damage(self, directory: Path) -> str | None:
-        """Checks for the marker of Pebble's manifest. Without it, Pebble creates a new database (cockroachdb/pebble,
-        vfs/atomicfs)."""
-        if self.has_chain(directory) and not any((directory / self.chain).glob("marker.manifest.*")):
+        """Checks for the marker of Pebble's manifest, without which Pebble creates a new database (cockroachdb/pebble,
+        vfs/atomicfs), and for the folder of old blocks, which `geth init` creates."""
+        if not self.has_chain(directory):
+            return None
+        if not any((directory / self.chain).glob("marker.manifest.*")):
             return f"{self.chain} is damaged: its file marker.manifest is missing"
+        if not (directory / self.chain / "ancient").is_dir():
+            return f"{self.chain} is damaged: its folder ancient is missing"
         return None
 
     def state_scheme(self, directory: Path) -> tuple[str, ...]:
         """Returns the values of `engine.state` for the existing chain. Archives store the state in another way, and
         geth converts neither to the other: `incompatible state scheme` (core/rawdb/accessors_trie.go,
-        ParseStateScheme). Only the path scheme has a folder for past states."""
-        if not self.has_chain(directory):
-            return ()
-        return ("pruned", "history") if (directory / self.chain / "ancient" / "state").is_dir() else ("archive",)
+        ParseStateScheme). Only the path scheme has a folder for past states, and a journal of recent ones. If the
+        files disagree or are incomplete, the scheme is unknown, and the start reports the damage."""
+        ancient = directory / self.chain / "ancient"
+        if (ancient / "state").is_dir():
+            return ("pruned", "history")
+        return ("archive",) if ancient.is_dir() and not (directory / _STATE_JOURNAL).exists() else ()
 
     def keeps_blocks(self, directory: Path) -> bool:
         """Returns whether CometBFT still has all blocks. It may have dropped the oldest."""
@@ -175,7 +188,7 @@ class BftEngine(GethEngine):
         from quorumkit.engines.bft.cometbft_files import COMMITTED_FILE
 
         shared = [*_CLIENT_CHAIN, *(_STORE / name for name in _DECIDED)]
-        excluded = (*EXCLUDED, PRIVATE_STATE, Path("data/geth/blobpool"), _STORE)
+        excluded = (*EXCLUDED, PRIVATE_STATE, _LOG_INDEX, Path("data/geth/blobpool"), _STORE)
         return BackupRules(shared=tuple(shared), height_files=(COMMITTED_FILE,), excluded=excluded)
 
     def chain_height(self, directory: Path) -> int:
@@ -196,6 +209,7 @@ class BftEngine(GethEngine):
 
         signer = None if record.public else SIGNER_SOCKET
         server = json_rpc_server(binary, record, self, open_once=CAUGHT_UP, signer=signer)
+        server = replace(server, argv=(*server.argv, *_server_flags(record.engine.client_arguments)))
         return node_processes(binary, record, [*self._flags(record), *record.engine.client_arguments], server)
 
     def _flags(self, record: NodeRecord) -> list[str]:
@@ -227,6 +241,9 @@ class BftEngine(GethEngine):
             # Skips the setup for blobs, which are not used: it takes one core three seconds at each start. Contracts
             # can still trigger it.
             flags.append("--crypto.kzg.lazy")
+        if not uses_geth_log_index(record.engine.client_arguments):
+            # geth writes the newest part of its log index again with each block: megabytes, on a chain with few logs.
+            flags.append("--history.logs.disable")
         if record.tm is not None:
             # For private transactions that are signed in GoQuorum's way, without a chain id. The JSON-RPC server
             # refuses public ones.
@@ -236,6 +253,14 @@ class BftEngine(GethEngine):
         if record.engine.verbosity:
             flags += ["--verbosity", str(record.engine.verbosity)]
         return flags
+
+
+def _server_flags(client_arguments: Sequence[str]) -> list[str]:
+    """Returns the flags of the JSON-RPC server that only `bft` uses: the limits of geth's pool, and the log index."""
+    limits = {name: pool_limit(client_arguments, name, default) for name, default in POOL_LIMITS.items()}
+    queued = min(limits["globalqueue"], limits["accountqueue"])
+    flags = ["--max-pending", str(limits["globalslots"]), "--max-queued", str(queued)]
+    return flags if uses_geth_log_index(client_arguments) else [*flags, "--log-index", str(_LOG_INDEX)]
 
 
 def _state_flags(record: NodeRecord) -> list[str]:
@@ -298,6 +323,9 @@ _PANIC = re.compile(
 )
 """Does not match other errors in the log, as CometBFT continues after them."""
 
+_DAMAGED_STORE = re.compile(r"corrupt|(Store|State)BlockHeight \(\d+\) >|could not find (validator set|block)")
+"""Errors of a damaged LevelDB, and of databases that do not fit together (consensus/replay.go)."""
+
 
 def node_processes(
     binary: Binary, record: NodeRecord, geth_flags: Sequence[str], json_rpc_server: ProcessSpec
@@ -359,4 +387,10 @@ def _task(module: str, *arguments: Any, function: str = "serve") -> Callable[[Ta
 
 def _exit_reason(line: str) -> str | None:
     match = _PANIC.search(line)
-    return next((text.replace('\\"', '"') for text in match.groupdict().values() if text), None) if match else None
+    reason = next((text.replace('\\"', '"') for text in match.groupdict().values() if text), None) if match else None
+    if reason is None or not _DAMAGED_STORE.search(reason):
+        return reason
+    return (
+        f"its database is damaged: {reason} (stop the node, move everything in {_STORE} away except {SIGNED.name}, and"
+        " start the node: it then fetches the blocks from other nodes; without other nodes, restore a backup)"
+    )

@@ -42,6 +42,8 @@ class Height:
 
     latest: int
     earliest: int
+    skips_up_to: int = 0
+    """Height up to which the member does not vote (`cometbft_files.skips_up_to`)."""
 
 
 @dataclass(frozen=True)
@@ -145,7 +147,8 @@ async def heights_of(chain_id: str, urls: Sequence[str], ask: Ask) -> dict[str, 
             info = status["sync_info"]
             if status["node_info"]["network"] != chain_id:
                 return None
-            return Height(int(info["latest_block_height"]), max(1, int(info["earliest_block_height"])))
+            earliest = max(1, int(info["earliest_block_height"]))
+            return Height(int(info["latest_block_height"]), earliest, int(status.get("skips_up_to", 0)))
         except (RpcError, TimeoutError, KeyError, TypeError, ValueError):
             return None
 

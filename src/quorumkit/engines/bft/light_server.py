@@ -56,7 +56,11 @@ class _Refused(Exception):
 class LightServer:
     """Answers requests on behalf of the CometBFT with the RPC socket `socket`."""
 
-    def __init__(self, socket: Path, rate_limiter: RateLimiter | None = None) -> None:
+    def __init__(
+        self, socket: Path, rate_limiter: RateLimiter | None = None, *, skips_up_to: Callable[[], int] = lambda: 0
+    ) -> None:
+        """`skips_up_to` returns the height up to which the node does not vote, for its status (see `halts`)."""
+        self._skips_up_to = skips_up_to
         self._socket = socket
         self._request_lock = asyncio.Lock()
         self._rate_limiter = rate_limiter or RateLimiter(_REQUESTS_PER_SECOND, _MAX_REQUESTS_PER_ADDRESS)
@@ -112,7 +116,7 @@ class LightServer:
                 # Pass on the error text: the client uses it to recognise a height that is too high, or no longer
                 # available.
                 raise _Refused(_INTERNAL, one_line(error.get("data") or error.get("message")))
-            return _status(answer["result"]) if method == "status" else answer["result"]
+            return _status(answer["result"], self._skips_up_to()) if method == "status" else answer["result"]
         except (RpcError, KeyError, TypeError, AttributeError):
             raise _Refused(_INTERNAL, "CometBFT does not answer now") from None
 
@@ -135,10 +139,11 @@ def _parse_request(body: bytes) -> tuple[Any, str, dict[str, str]]:
     return number, method, {name: str(value) for name, value in known.items()}
 
 
-def _status(status: Mapping[str, Any]) -> dict[str, Any]:
+def _status(status: Mapping[str, Any], skips_up_to: int) -> dict[str, Any]:
     """Returns the part of CometBFT's status that joining nodes need."""
     names = ("latest_block_height", "earliest_block_height", "catching_up")
     return {
         "node_info": {"network": status["node_info"]["network"]},
         "sync_info": {name: status["sync_info"][name] for name in names},
+        **({"skips_up_to": str(skips_up_to)} if skips_up_to else {}),
     }

@@ -21,6 +21,7 @@ import random
 import statistics
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -39,11 +40,11 @@ from quorumkit.engines.bft.cometbft_files import (
     GENESIS,
     LIGHT_PORT,
     RPC_SOCKET,
-    SIGNED,
     CommittedFile,
     Powers,
     light_urls,
     named_members,
+    skips_up_to,
 )
 from quorumkit.engines.bft.light_client import (
     Ask,
@@ -58,7 +59,12 @@ from quorumkit.engines.bft.light_client import (
     latest_blocks,
 )
 from quorumkit.engines.bft.light_server import LightServer
-from quorumkit.engines.bft.signing_height import ASK_INTERVAL, find_last_signed_height, has_signed_before
+from quorumkit.engines.bft.signing_height import (
+    ASK_INTERVAL,
+    find_last_signed_height,
+    last_signed,
+    restart_when_height_is_known,
+)
 from quorumkit.engines.geth_common.engine import toml_lines
 from quorumkit.errors import NodeError, QuorumkitError, RestartNeededError, RpcError
 from quorumkit.util.addresses import Endpoint
@@ -323,13 +329,14 @@ async def serve(context: TaskContext) -> None:
     """
 
     record = context.record()
-    await find_last_signed_height(context.directory, record, context.log)
+    may_vote = await find_last_signed_height(context.directory, record, context.log)
     await find_blocks(context.directory, record, context.log)
     await prepare(context.directory, record, context.log)
     bind = Endpoint(record.endpoints.p2p_bind.host, record.endpoints.ports[LIGHT_PORT])
-    server = LightServer(context.directory / RPC_SOCKET)
+    server = LightServer(context.directory / RPC_SOCKET, skips_up_to=partial(skips_up_to, context.directory))
+    asking = [] if may_vote else [restart_when_height_is_known(context.directory, record, context.log)]
     await run_until_first_exit(
-        server.serve(bind, ready=context.ready), restart_when_behind(context.directory, context.record)
+        server.serve(bind, ready=context.ready), restart_when_behind(context.directory, context.record), *asking
     )
 
 
@@ -379,6 +386,14 @@ async def _behind(comet: CometRpc, record: NodeRecord, ask: Ask) -> int:
     return statistics.median_low(each.latest for each in heights.values()) - status.height if heights else 0
 
 
+# Decides from where a node gets its blocks after its geth lost the chain.
+#
+# CometBFT stores the decided blocks: all of them, or the last 10,000. If it has all blocks, it can send them to geth
+# again without other nodes. Otherwise, or if that would be much slower, the node joins again by state sync, for which
+# CometBFT's databases are deleted. So the other nodes must first show that they have the same blocks: if geth lost the
+# chain on all nodes at the same time, these databases are the only copy left.
+
+
 _TIMEOUT = 30.0  # seconds; less than the time limit for this task to become ready (`processes`)
 _MIN_STATE_SYNC_MEMBERS = 2
 """Number of members that state sync needs."""
@@ -401,7 +416,7 @@ async def find_blocks(
         return
     if remembered.is_empty:
         # Without this check, nodes that all lost everything would start a chain in which their validators may not vote.
-        if has_signed_before(directory / SIGNED):
+        if last_signed(directory):
             missing = "CometBFT has no blocks"
             await _wait_for_other_node(1, missing, directory, record, ask, timeout)
     elif last is not None:

@@ -15,10 +15,14 @@ from quorumkit.engines.base import CHAIN_LOST
 from quorumkit.engines.bft.cometbft_files import COMMITTED_FILE, LAST_HEIGHT, SIGNED, VALIDATOR, signing_state
 from quorumkit.engines.bft.cometbft_files import GENESIS as GENESIS_FILE
 from quorumkit.engines.bft.light_client import Ask, LightBlock, parse
-from quorumkit.engines.bft.signing_height import find_last_signed_height, last_height_signed
+from quorumkit.engines.bft.signing_height import (
+    find_last_signed_height,
+    last_height_signed,
+    restart_when_height_is_known,
+)
 from quorumkit.engines.bft.sync import find_blocks
 from quorumkit.engines.node_files import record_of
-from quorumkit.errors import CorruptFileError, NodeError, RpcError
+from quorumkit.errors import NodeError, RestartNeededError, RpcError
 from quorumkit.model.network import Network, plan
 from quorumkit.model.node_record import NodeRecord
 from quorumkit.model.spec_file import parse_spec
@@ -110,10 +114,19 @@ async def test_it_waits_while_too_few_answer(tmp_path: Path, record: NodeRecord)
 
 
 @pytest.mark.parametrize("content", ["", "{}", "[]", '{"height": "x"}'])
-async def test_a_note_that_is_none_ends_it(content: str, tmp_path: Path, record: NodeRecord) -> None:
+async def test_damaged_record_counts_as_lost(content: str, tmp_path: Path, record: NodeRecord) -> None:
     (tmp_path / SIGNED).write_text(content)
-    with pytest.raises(CorruptFileError, match="record of the validator's last signature"):
-        await learn(tmp_path, record, set())
+    assert (await learn(tmp_path, record, {21002, 21003}))[-1] == "the node votes from height 12 on"
+
+
+async def test_node_with_blocks_starts_without_voting_and_restarts_once_others_answer(tmp_path, record):
+    (tmp_path / SIGNED).unlink()
+    (tmp_path / SIGNED).with_name("blockstore.db").mkdir()
+    await learn(tmp_path, record, set(), timeout=0.1)
+    assert (tmp_path / SIGNED).read_bytes() == signing_state(LAST_HEIGHT)
+    with pytest.raises(RestartNeededError):
+        await restart_when_height_is_known(tmp_path, record, print, members({21002, 21003}))
+    assert (tmp_path / SIGNED).read_bytes() == signing_state(11)
 
 
 def lose_chain(directory: Path, *, height: int, base: int = 1) -> Path:

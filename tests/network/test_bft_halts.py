@@ -1,0 +1,103 @@
+"""Nodes that lost files say why they cannot continue, and the way out that they name works."""
+
+from __future__ import annotations
+
+import shutil
+
+import pytest
+
+from quorumkit.engines.bft.cometbft_files import SIGNED
+from support.networks import eventually, quorumkit
+
+pytestmark = [pytest.mark.network, pytest.mark.usefixtures("bft")]
+
+REASON = "blocks cannot continue"
+REMEDY = "quorumkit validators resume"
+
+
+def expect_halt(network):
+    result = quorumkit("up", network.path)
+    assert result.code != 0
+    assert REASON in result.err and REMEDY in result.err, result.err
+
+
+def resume(network, *arguments):
+    return [each["node"] for each in network.on_node("validators resume", "--json", *arguments).json["resumed"]]
+
+
+def test_one_of_two_validators_with_an_empty_record_halts_the_chain_until_it_is_resumed(new_network):
+    network = new_network()
+    network.up("-n", "2")
+    network.on_node("node stop", "node2")
+    (network.node(2) / SIGNED).write_text("")
+    expect_halt(network)
+    node2 = network.status()["node2"]
+    assert node2["state"] == "stalled"
+    assert "needs the vote of node2" in node2["error"]
+    check = quorumkit("check", network.path, "--timeout", "1")
+    assert check.code != 0
+    assert REMEDY in check.out + check.err
+
+    record = (network.node(2) / SIGNED).read_bytes()
+    assert resume(network, "--dry-run") == ["node2"]
+    assert (network.node(2) / SIGNED).read_bytes() == record
+    assert resume(network) == ["node2"]
+    network.verify()
+    assert resume(network) == []
+
+
+@pytest.mark.slow
+def test_two_of_four_validators_without_their_stores_resume_only_if_all_validators_answer(new_network):
+    network = new_network()
+    network.up("-n", "4")
+    for name in ("node3", "node4"):
+        network.on_node("node stop", name)
+    for number in (3, 4):
+        shutil.rmtree((network.node(number) / SIGNED).parent)
+    expect_halt(network)
+    eventually(lambda: all(REASON in (network.reported()[name]["error"] or "") for name in ("node3", "node4")), "halt")
+    network.on_node("node stop", "node1")
+    assert "no answer from node1" in network.on_node("validators resume", code=1).err
+    expect_halt(network)
+    assert resume(network) == ["node3"]
+    network.all_holds()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("validators", "empty_blocks"), [(1, "true"), (2, "false")])
+def test_chain_resumes_after_all_validators_lost_their_records(new_network, validators, empty_blocks):
+    network = new_network()
+    network.path.mkdir()
+    spec = f"name: bank\nnodes: {{validators: {validators}}}\nconsensus: {{empty_blocks: {empty_blocks}}}\n"
+    (network.path / "quorumkit.yaml").write_text(spec)
+    network.up("--verify")
+    network.down()
+    for number in range(1, validators + 1):
+        (network.node(number) / SIGNED).unlink()
+    expect_halt(network)
+    assert resume(network)
+    network.verify()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("deleted", "remedy"),
+    [
+        ("data/geth/chaindata/ancient", "data/geth/chaindata"),
+        ("data/geth/chaindata/ancient/state", "data/geth/chaindata"),
+        ("cometbft/data/state.db", "cometbft/data"),
+    ],
+)
+def test_node_with_a_damaged_database_runs_again_after_the_advice_is_followed(new_network, deleted, remedy):
+    network = new_network()
+    network.up("-n", "2", "--verify")
+    network.down()
+    shutil.rmtree(network.node(2) / deleted)
+    error = quorumkit("up", network.path).err
+    assert remedy in error and "away" in error and "created with" not in error, error
+    network.on_node("node stop", "node2")
+    record = (network.node(2) / SIGNED).read_bytes()
+    shutil.rmtree(network.node(2) / remedy)
+    (network.node(2) / SIGNED).parent.mkdir(exist_ok=True)
+    (network.node(2) / SIGNED).write_bytes(record)
+    network.up("--verify")
