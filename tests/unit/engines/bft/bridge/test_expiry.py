@@ -9,7 +9,8 @@ import time
 import pytest
 
 from quorumkit.engines.bft.bridge import transaction_journal
-from quorumkit.engines.bft.bridge.transaction_journal import JOURNAL, Journal, PoolTransaction, TransactionKeeper, note
+from quorumkit.engines.bft.bridge.pool_transaction import PoolTransaction
+from quorumkit.engines.bft.bridge.transaction_journal import JOURNAL, Journal, TransactionKeeper, note
 from support.geth_pool import ALICE, BOB, Pool, beside_pool, notification, signed
 from support.waiting import until
 
