@@ -42,6 +42,7 @@ type options struct {
 	rangeLimit   uint64
 	pool         overload.Limits
 	privateState private.Settings
+	access       accessOptions
 }
 
 func parseFlags(args []string) (o options) {
@@ -65,6 +66,7 @@ func parseFlags(args []string) (o options) {
 	f.StringVar(&o.privateState.Manager, "tm", "", "the socket of the node's transaction manager; enables private transactions")
 	f.StringVar(&o.privateState.Store, "private-state", "data/private", "the directory of the private contracts' state")
 	f.StringVar(&o.alwaysFor, "always-for", "", "keys of the parties of every private contract, separated by commas")
+	o.access.define(f)
 	f.Parse(args)
 	o.privateState.Geth, o.privateState.Always = o.geth, splitList(o.alwaysFor)
 	return o
@@ -92,17 +94,18 @@ func run(ctx context.Context, o options) error {
 		client.Signer = geth.NewClient(o.signer)
 	}
 	table := methods.NewTable(client, o.freeGas)
-	port := server.New(server.Config{
-		Settings: settings, Table: server.AtRoot(table), Batch: o.batch, MaxBodySize: o.maxBodyMiB << 20,
-	})
+	config := server.Config{Settings: settings, Table: server.AtRoot(table), Batch: o.batch, MaxBodySize: o.maxBodyMiB << 20}
+	if err := setUpAccess(ctx, o.access, &config, table); err != nil {
+		return err
+	}
+	port := server.New(config)
 
 	// Bind the port before geth runs, so that no other program takes it in the meantime.
 	listener, err := net.Listen("tcp", net.JoinHostPort(settings.HTTPHost, strconv.Itoa(settings.HTTPPort)))
 	if err != nil {
 		return err
 	}
-	httpServer := port.HTTPServer()
-	go httpServer.Serve(listener)
+	httpServer := port.Start(listener)
 	defer func() {
 		ctx, cancel := context.WithTimeout(context.Background(), shutdownTimeout)
 		defer cancel()
@@ -129,7 +132,13 @@ func run(ctx context.Context, o options) error {
 		}
 		defer stop()
 		api.FreeGas, api.AllowUnprotected = o.freeGas, o.allowUnprotected
+		if !o.allowUnprotected { // geth accepts such transactions on this network, as signed private transactions need that
+			table.Add("eth_sendRawTransaction", methods.Method{Route: methods.RefuseUnprotected})
+			table.Add("eth_sendRawTransactionSync", methods.Method{Route: methods.RefuseUnprotected})
+		}
 		api.Register(table)
+	}
+	if o.privateState.Manager != "" || config.Auth != nil {
 		modules = append(modules, "quorumkit")
 	}
 	if o.pool.Pending > 0 {

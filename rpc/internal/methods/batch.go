@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"quorumkit.invalid/rpc/internal/auth"
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 )
@@ -43,6 +44,7 @@ func (t *Table) AnswerBatch(ctx context.Context, reqs []*jsonrpc.Request, module
 		if item.forwarded {
 			item.response = t.amend(ctx, item.req, item.response, start)
 		}
+		logWrite(auth.FromContext(ctx), item.req, item.response)
 		if !item.req.IsNotification() {
 			responses[i] = item.response
 		}
@@ -82,7 +84,7 @@ func (t *Table) runBatch(ctx context.Context, reqs []*jsonrpc.Request, modules [
 		if maxSize > 0 && size > maxSize {
 			err = jsonrpc.Errorf(jsonrpc.CodeResponseTooLarge, "response too large")
 		} else {
-			item.handler, err = t.resolve(req, modules)
+			item.handler, err = t.resolve(ctx, req, modules)
 		}
 		if err != nil {
 			item.response = req.Response(nil, err)

@@ -7,6 +7,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/ethereum/go-ethereum/common/hexutil"
+	"github.com/ethereum/go-ethereum/core/types"
+
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/subscription"
@@ -96,4 +99,14 @@ func unsubscribe(req *jsonrpc.Request) (Handler, error) {
 		}
 		return true, nil
 	}, nil
+}
+
+// RefuseUnprotected is a route that refuses a signed transaction without a chain ID, as geth does by default.
+func RefuseUnprotected(req *jsonrpc.Request) (Handler, error) {
+	var raw hexutil.Bytes
+	var tx types.Transaction
+	if req.DecodeParams(&raw) == nil && tx.UnmarshalBinary(raw) == nil && !tx.Protected() {
+		return nil, errors.New("only replay-protected (EIP-155) transactions allowed over RPC")
+	}
+	return nil, nil
 }

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"quorumkit.invalid/rpc/internal/auth"
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 )
@@ -37,7 +38,7 @@ type Method struct {
 	Amend func(ctx context.Context, req *jsonrpc.Request, response []byte, start time.Time) []byte
 	// Concurrent is set if requests do not affect each other, so that neighbours in a batch can run concurrently.
 	Concurrent bool
-	// Private is set if Route handles private fields. All other methods refuse a request with such a field.
+	// Private is set if the method handles private fields or data. All other methods refuse a request with such a field.
 	Private bool
 	// Module is the API module that enables the method, if that is not the prefix of its name.
 	Module string
@@ -54,6 +55,7 @@ type Table struct {
 type entry struct {
 	Method
 	routes []Route
+	added  []Method
 }
 
 // Clone returns a copy of the table, to which other methods can be added.
@@ -61,10 +63,24 @@ func (t *Table) Clone() *Table {
 	return &Table{geth: t.geth, methods: maps.Clone(t.methods), hasPrivate: t.hasPrivate}
 }
 
+// WithoutPrivate returns a copy of the table without the private methods. It answers as a node that is no party of any contract.
+func (t *Table) WithoutPrivate() *Table {
+	public := &Table{geth: t.geth, methods: map[string]entry{}}
+	for name, e := range t.methods {
+		for _, m := range e.added {
+			if !m.Private {
+				public.Add(name, m)
+			}
+		}
+	}
+	return public
+}
+
 // Add adds a method. If the name is in the table already, the new route is asked before the earlier routes, and the new Amend
 // is called after the earlier Amend.
 func (t *Table) Add(name string, m Method) {
 	e := t.methods[name]
+	e.added = append(slices.Clip(e.added), m)
 	if m.Route != nil {
 		e.routes = append([]Route{m.Route}, e.routes...)
 	}
@@ -87,11 +103,12 @@ func (t *Table) Add(name string, m Method) {
 // Answer returns the response to a request from a client that may use these API modules. It returns nil for a notification.
 func (t *Table) Answer(ctx context.Context, req *jsonrpc.Request, modules []string) []byte {
 	start := time.Now()
-	handler, err := t.resolve(req, modules)
+	handler, err := t.resolve(ctx, req, modules)
 	response := run(ctx, req, handler, err)
 	if response == nil {
 		response = t.amend(ctx, req, t.forward(ctx, req), start)
 	}
+	logWrite(auth.FromContext(ctx), req, response)
 	if req.IsNotification() {
 		return nil
 	}
@@ -99,12 +116,15 @@ func (t *Table) Answer(ctx context.Context, req *jsonrpc.Request, modules []stri
 }
 
 // resolve checks a request and returns its handler. It returns nil, nil if geth is to answer.
-func (t *Table) resolve(req *jsonrpc.Request, modules []string) (Handler, error) {
+func (t *Table) resolve(ctx context.Context, req *jsonrpc.Request, modules []string) (Handler, error) {
 	if !req.IsValid() {
 		return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidRequest, "invalid request")
 	}
 	if len(req.Method) > maxMethodLength {
 		return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidRequest, "method name too long: %d > %d", len(req.Method), maxMethodLength)
+	}
+	if err := authorizeRequest(auth.FromContext(ctx), req); err != nil {
+		return nil, err
 	}
 	e := t.methods[req.Method]
 	if !e.Private {

@@ -116,7 +116,7 @@ func route(t *testing.T, message string) (response, sent string) {
 	if err != nil {
 		return string(jsonrpc.ErrorResponse(err)), ""
 	}
-	handler, err := NewTable(geth.NewClient(""), true).resolve(reqs[0], []string{"eth", "admin"})
+	handler, err := NewTable(geth.NewClient(""), true).resolve(t.Context(), reqs[0], []string{"eth", "admin"})
 	if response := run(t.Context(), reqs[0], handler, err); response != nil {
 		return string(response), ""
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/graph-gophers/graphql-go"
 
+	"quorumkit.invalid/rpc/internal/auth"
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
@@ -53,8 +54,29 @@ func (s *Server) EnableGraphQL(ctx context.Context, client *geth.Client) error {
 	if err != nil {
 		return fmt.Errorf("GraphQL: %w", err)
 	}
-	s.graphQL = newGraphQLProxy(&url.URL{Scheme: "http", Host: address.String()}, s.config.Table("/"))
+	s.graphQL = newGraphQLProxy(&url.URL{Scheme: "http", Host: address.String()}, func(key *auth.Key) *methods.Table {
+		table, _ := s.tableFor(key, "/")
+		return table
+	})
 	return nil
+}
+
+func (s *Server) serveGraphQL(w http.ResponseWriter, r *http.Request) {
+	if r.Method == http.MethodOptions && r.ContentLength == 0 { // a CORS preflight has no credentials
+		s.graphQL.ServeHTTP(w, r)
+		return
+	}
+	key, ok := s.authenticate(w, r)
+	if !ok {
+		return
+	}
+	if err := methods.Authorize(key, auth.Read); err != nil {
+		writeError(w, http.StatusForbidden, err)
+		return
+	}
+	r.Header.Del("Authorization")
+	r.URL.RawQuery = ""
+	s.graphQL.ServeHTTP(w, r.WithContext(auth.NewContext(r.Context(), key)))
 }
 
 // graphQLProxy forwards queries to geth. It runs the mutation sendRawTransaction itself, as eth_sendRawTransaction.
@@ -69,7 +91,7 @@ type graphQLRequest struct {
 	Variables     json.RawMessage `json:"variables"`
 }
 
-func newGraphQLProxy(target *url.URL, table *methods.Table) *graphQLProxy {
+func newGraphQLProxy(target *url.URL, table func(*auth.Key) *methods.Table) *graphQLProxy {
 	return &graphQLProxy{target, graphql.MustParseSchema(mutationSchema, &mutationResolver{table}, graphql.MaxDepth(maxGraphQLDepth))}
 }
 
@@ -125,12 +147,14 @@ func (p *graphQLProxy) mutate(ctx context.Context, req graphQLRequest, response 
 	return err
 }
 
-type mutationResolver struct{ table *methods.Table }
+type mutationResolver struct {
+	table func(*auth.Key) *methods.Table
+}
 
 func (m *mutationResolver) SendRawTransaction(ctx context.Context, args struct{ Data hexutil.Bytes }) (hash common.Hash, err error) {
 	req, err := jsonrpc.NewRequest("eth_sendRawTransaction", args.Data)
 	if err == nil {
-		err = jsonrpc.DecodeResult(m.table.Answer(ctx, req, []string{"eth"}), &hash)
+		err = jsonrpc.DecodeResult(m.table(auth.FromContext(ctx)).Answer(ctx, req, []string{"eth"}), &hash)
 	}
 	return hash, err
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 
+	"quorumkit.invalid/rpc/internal/auth"
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
@@ -39,7 +40,7 @@ func TestGraphQLMutationUsesMethodTable(t *testing.T) {
 		sent++
 		return methods.Constant(hash)(req)
 	}})
-	proxy := newGraphQLProxy(target, table)
+	proxy := newGraphQLProxy(target, func(*auth.Key) *methods.Table { return table })
 
 	for _, tc := range []struct{ host, body, expected string }{
 		{"localhost", `{"query":"{block{number}}"}`, "from geth"},

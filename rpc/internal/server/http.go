@@ -15,6 +15,7 @@ import (
 	"github.com/klauspost/compress/gzhttp"
 	"github.com/rs/cors"
 
+	"quorumkit.invalid/rpc/internal/auth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 )
 
@@ -52,12 +53,12 @@ func allowHosts(names []string, next http.Handler) http.Handler {
 }
 
 func (s *Server) serveJSONRPC(w http.ResponseWriter, r *http.Request) {
+	if r.Method == http.MethodGet && r.ContentLength == 0 && r.URL.RawQuery == "" && s.config.Table(r.URL.Path) != nil {
+		return // a load balancer's health check
+	}
 	endpoint, ok := s.endpointFor(w, r, s.config.HTTPModules)
 	if !ok {
 		return
-	}
-	if r.Method == http.MethodGet && r.ContentLength == 0 && r.URL.RawQuery == "" {
-		return // a load balancer's health check
 	}
 	if status, message := s.validate(r); message != "" {
 		http.Error(w, message, status)
@@ -76,7 +77,7 @@ func (s *Server) serveJSONRPC(w http.ResponseWriter, r *http.Request) {
 		w.Write(jsonrpc.ErrorResponse(err))
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), s.config.Timeout-timeoutMargin)
+	ctx, cancel := context.WithTimeout(auth.NewContext(r.Context(), endpoint.key), s.config.Timeout-timeoutMargin)
 	defer cancel()
 	w.Write(endpoint.answer(ctx, reqs, isBatch))
 }

@@ -3,6 +3,7 @@ package server
 
 import (
 	"context"
+	"net"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -10,10 +11,13 @@ import (
 
 	"github.com/gorilla/websocket"
 
+	"quorumkit.invalid/rpc/internal/auth"
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
 )
+
+const readTimeout = 30 * time.Second
 
 const notReadyMessage = "the node is starting, and answers once it is at its last block again: try again in a moment"
 
@@ -21,7 +25,12 @@ const notReadyMessage = "the node is starting, and answers once it is at its las
 type Config struct {
 	Settings
 	// Table returns the methods that are served at a URL's path, or nil for an unknown path.
-	Table       func(path string) *methods.Table
+	Table func(path string) *methods.Table
+	// Auth authenticates clients. If it is nil, every client may do everything.
+	Auth *auth.Authenticator
+	// Certificate is nil if the port has no TLS.
+	Certificate *Certificate
+
 	Batch       methods.BatchLimits
 	MaxBodySize int64         // bytes of an HTTP request
 	Timeout     time.Duration // of an HTTP request; 0 means geth's
@@ -29,10 +38,11 @@ type Config struct {
 
 // A Server serves the node's JSON-RPC port. It responds with status 503 until [Server.Open] is called.
 type Server struct {
-	config  Config
-	http    http.Handler
-	graphQL http.Handler // nil if GraphQL is off
-	isOpen  atomic.Bool
+	config   Config
+	http     http.Handler
+	graphQL  http.Handler   // nil if GraphQL is off
+	nonParty *methods.Table // for API keys without the right "private"
+	isOpen   atomic.Bool
 }
 
 // New returns a server that serves HTTP and WebSocket on one port, as geth does (node/rpcstack.go).
@@ -45,27 +55,33 @@ func New(config Config) *Server {
 	return s
 }
 
-// Open lets the server answer requests.
-func (s *Server) Open() { s.isOpen.Store(true) }
+// Open lets the server answer requests. The tables must be complete.
+func (s *Server) Open() {
+	s.nonParty = s.config.Table("/").WithoutPrivate()
+	s.isOpen.Store(true)
+}
 
-// HTTPServer returns an HTTP server for s, with geth's timeouts (rpc/http.go, DefaultHTTPTimeouts).
-func (s *Server) HTTPServer() *http.Server {
-	return &http.Server{
-		Handler: s, ReadTimeout: 30 * time.Second, ReadHeaderTimeout: 30 * time.Second, IdleTimeout: 120 * time.Second,
+// Start serves a listener in the background, and returns the HTTP server to shut down.
+func (s *Server) Start(listener net.Listener) *http.Server {
+	if s.config.Certificate != nil {
+		listener = newTLSListener(listener, s.config.Certificate)
+	}
+	httpServer := &http.Server{ // with geth's timeouts (rpc/http.go, DefaultHTTPTimeouts)
+		Handler: s, ReadTimeout: readTimeout, ReadHeaderTimeout: readTimeout, IdleTimeout: 120 * time.Second,
 		// There is time for the request, for a transaction that is being sent at the deadline, and for the response.
 		WriteTimeout: 3 * s.config.Timeout,
 	}
+	go httpServer.Serve(listener)
+	return httpServer
 }
 
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	switch {
 	case !s.isOpen.Load():
-		w.Header().Set("Content-Type", "application/json")
 		w.Header().Set("Retry-After", "1")
-		w.WriteHeader(http.StatusServiceUnavailable)
-		w.Write(jsonrpc.ErrorResponse(jsonrpc.Errorf(jsonrpc.CodeServer, notReadyMessage)))
+		writeError(w, http.StatusServiceUnavailable, jsonrpc.Errorf(jsonrpc.CodeServer, notReadyMessage))
 	case s.graphQL != nil && strings.HasPrefix(r.URL.Path, graphQLPath):
-		s.graphQL.ServeHTTP(w, r)
+		s.serveGraphQL(w, r)
 	case s.config.WSHost != "" && websocket.IsWebSocketUpgrade(r):
 		s.serveWebSocket(w, r)
 	default:
@@ -78,15 +94,22 @@ type endpoint struct {
 	table   *methods.Table
 	modules []string
 	batch   methods.BatchLimits
+	key     *auth.Key
 }
 
-// endpointFor returns the endpoint at the request's path. If there is none, it responds with status 404 and returns false.
+// endpointFor returns the endpoint for a request's client and path. If there is none, it responds and returns false.
 func (s *Server) endpointFor(w http.ResponseWriter, r *http.Request, modules []string) (endpoint, bool) {
-	table := s.config.Table(r.URL.Path)
-	if table == nil {
+	key, ok := s.authenticate(w, r)
+	if !ok {
+		return endpoint{}, false
+	}
+	table, err := s.tableFor(key, r.URL.Path)
+	if err != nil {
+		writeError(w, http.StatusForbidden, err)
+	} else if table == nil {
 		http.Error(w, "not found", http.StatusNotFound)
 	}
-	return endpoint{table, modules, s.config.Batch}, table != nil
+	return endpoint{table, modules, s.config.Batch, key}, table != nil
 }
 
 // answer returns the response to a parsed message, or nil if the client expects none.

@@ -19,9 +19,9 @@ type stream interface {
 	Close() error
 }
 
-// serveStream answers a client's messages, in any order, until the connection ends.
+// serveStream answers a client's messages, in any order, until the connection ends or its key is no longer valid.
 func (e endpoint) serveStream(conn stream) {
-	ctx, cancel := context.WithCancel(context.Background())
+	ctx, cancel := e.key.WhileValid()
 	defer cancel()
 	context.AfterFunc(ctx, func() { conn.Close() })
 

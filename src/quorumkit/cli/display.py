@@ -53,7 +53,7 @@ def network_json(directory: NetworkDirectory, network: Network) -> dict[str, Any
                 "account": node.identity.account,
                 "validator_address": address_to_vote_for(network.spec.consensus.kind, node.identity),
                 "tm_public_key": node.identity.tm_key,
-                "rpc_url": node.endpoints.rpc_url,
+                "rpc_url": network.spec.rpc.for_users(node.endpoints.rpc_url),
             }
             for node in network.nodes
         ],

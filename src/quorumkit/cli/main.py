@@ -58,6 +58,7 @@ _COMMANDS = {
         "members:members",
         "Show which nodes may connect, and deny or allow them without a restart.",
     ),
+    "api-key": ("api_keys:api_key", "Add, list and remove the API keys of JSON-RPC."),
     "fault": (
         "faults:fault",
         "Inject faults into nodes: kill, pause or disconnect them, add packet loss or latency, and heal them.",

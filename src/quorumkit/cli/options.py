@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import ipaddress
 import math
 import os
 import sys
@@ -252,6 +253,13 @@ def spec_options(command: Callable[..., Any]) -> Callable[..., Any]:
                 help="A client binary to use instead of building one.",
             ),
             click.option(
+                "--api-keys",
+                "rpc__api_keys",
+                is_flag=True,
+                default=None,
+                help="Require an API key for JSON-RPC; see `quorumkit api-key`.",
+            ),
+            click.option(
                 "--private",
                 is_flag=True,
                 default=None,
@@ -296,7 +304,12 @@ def network_from_options(directory: NetworkDirectory, given: dict[str, Any]) -> 
         if is_new:
             raise SpecError(problem)
         warn(problem)
-    for name in spec.public_parties:
+    if spec.rpc.public and not spec.rpc.api_keys and not ipaddress.ip_address(spec.rpc.address).is_loopback:
+        warn(
+            f"the observers' JSON-RPC listens on {spec.rpc.address} without authentication; to require keys, "
+            "set rpc.api_keys"
+        )
+    for name in () if spec.rpc.api_keys else spec.public_parties:
         warn(
             f"{name} is public (rpc.public) and a party of every private contract, so all its callers can read "
             "them; name a validator in transaction_manager.always_for"

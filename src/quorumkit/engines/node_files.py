@@ -21,6 +21,7 @@ from quorumkit.model.node_record import (
     TmRecord,
     record_bytes,
 )
+from quorumkit.model.rpc_access import AccessRecord
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.util.files import to_json
 
@@ -48,6 +49,7 @@ def record_of(network: Network, node: Node) -> NodeRecord:
         gas_price=spec.genesis.gas_price or None,
         public=spec.is_public(node.ordinal),
         denied=node.ordinal in spec.nodes.denied,
+        access=_access(spec, node),
         engine=EngineRecord(
             kind=spec.engine.kind,
             version=client.version,
@@ -98,6 +100,14 @@ def _client_path(spec: NetworkSpec) -> str | None:
     if named is None or not spec.is_for_this_machine_alone:
         return None
     return named if named.startswith("~") else str(PurePosixPath("../..", named))
+
+
+def _access(spec: NetworkSpec, node: Node) -> AccessRecord | None:
+    rpc, jwt = spec.rpc, spec.rpc.jwt
+    if jwt:
+        audience = jwt.audience.replace("{network}", spec.name).replace("{node}", node.name)
+        jwt = jwt.model_copy(update={"audience": audience})
+    return AccessRecord(api_keys=rpc.api_keys, jwt=jwt, tls=rpc.tls) if rpc.is_protected else None
 
 
 def _peer(node: Node) -> PeerRecord:

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import itertools
 import json
+import os
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterator, Sequence
 from pathlib import Path
@@ -386,14 +387,28 @@ _HEAD_POLL = 0.1  # seconds; HTTP has no notifications
 _RETRY_DELAY = 0.3  # seconds between two tries to reach a client that is starting
 
 
-class HttpRpc:
-    """A connection to a client by URL."""
+UNAUTHORIZED = 4100
+"""Error code of a node that requires an API key, a right, or TLS."""
 
-    def __init__(self, url: str, *, where: str | None = None) -> None:
+KeySource = Callable[[str | None], Awaitable[str | None]]
+"""Returns the API key to try after a node has refused the given key, or a request without a key."""
+
+
+async def key_from_environment(refused: str | None) -> str | None:
+    """Returns the API key for nodes that are given by URL."""
+    return os.environ.get("QUORUMKIT_API_KEY", "").strip() or os.environ.get("QUORUMKIT_OPERATOR_API_KEY") or None
+
+
+class HttpRpc:
+    """A connection to a client by URL. Sends an API key only if the node asks for it."""
+
+    def __init__(self, url: str, *, where: str | None = None, key_source: KeySource = key_from_environment) -> None:
         self._url = url
         self._where = where or shown_urls([url])[url]
         self._ids = itertools.count(1)
         self._session: aiohttp.ClientSession | None = None
+        self._key_source = key_source
+        self._key: str | None = None
 
     async def call(self, method: str, *params: Any, timeout: float = CALL_TIMEOUT) -> Any:
         request = {"jsonrpc": "2.0", "id": next(self._ids), "method": method, "params": list(params)}
@@ -426,17 +441,27 @@ class HttpRpc:
         return results
 
     async def _post(self, request: Any, method: str, timeout: float) -> Any:
+        refused = self._key
+        status, answer = await self._post_once(request, method, timeout)
+        # Credentials in the URL are the user's choice.
+        if status == 401 and "@" not in self._url and (key := await self._key_source(refused)) not in (None, refused):
+            self._key = key
+            status, answer = await self._post_once(request, method, timeout)
+        return answer
+
+    async def _post_once(self, request: Any, method: str, timeout: float) -> tuple[int, Any]:
         import aiohttp
 
+        headers = {"Authorization": f"Bearer {self._key}"} if self._key else None
         if self._session is None:
             # A restarted container may have another address.
             self._session = aiohttp.ClientSession(connector=aiohttp.TCPConnector(use_dns_cache=False))
         try:
             async with self._session.post(
-                self._url, json=request, timeout=aiohttp.ClientTimeout(total=timeout)
+                self._url, json=request, headers=headers, timeout=aiohttp.ClientTimeout(total=timeout)
             ) as response:
                 content = await bounded_body(response, MAX_RESPONSE_SIZE)
-                return _json(content, response.status)
+                return response.status, _json(content, response.status)
         except TimeoutError:
             raise RpcError(f"{self._where}: {method}: no answer in {timeout:g} s") from None
         except (aiohttp.ClientError, ValueError, OSError) as error:
@@ -493,9 +518,10 @@ async def connect_patiently(url: str, *, timeout: float) -> HttpRpc:
         rpc = HttpRpc(url)
         try:
             await rpc.call("eth_chainId")
-        except BaseException:
-            await rpc.close()
-            raise
+        except BaseException as error:
+            if not (isinstance(error, RpcError) and error.code == UNAUTHORIZED):  # a refusal is an answer too
+                await rpc.close()
+                raise
         return rpc
 
     return await connect_when_up(connect, timeout=timeout, every=_RETRY_DELAY)

@@ -22,6 +22,7 @@ from quorumkit.errors import CorruptFileError, NewerFormatError, NodeError
 from quorumkit.model.engine import EngineProfile, engine_profile
 from quorumkit.model.network import Node, NodeEndpoints, Role
 from quorumkit.model.node_keys import PublicIdentity
+from quorumkit.model.rpc_access import AccessRecord
 from quorumkit.model.values import StrictModel
 from quorumkit.util.addresses import Enode, HttpUrl
 from quorumkit.util.files import read_json, to_json, write_atomic
@@ -118,6 +119,8 @@ class NodeRecord(StrictModel):
     """Whether JSON-RPC is open to the public. The node's account is then locked, so that nobody can sign with it."""
     denied: bool = False
     """Whether the other nodes refuse connections from this node."""
+    access: AccessRecord | None = None
+    """Authentication and TLS of JSON-RPC. An earlier release refuses a record with it, and so opens no port."""
     engine: EngineRecord
     consensus: ConsensusRecord
     tm: TmRecord | None = None
@@ -126,9 +129,9 @@ class NodeRecord(StrictModel):
 
     @model_serializer(mode="wrap")
     def _omit_empty(self, rest: SerializerFunctionWrapHandler) -> dict[str, Any]:
-        """Omits `public` and `denied` if they are false, for the same reason as `PeerRecord`."""
+        """Omits `public`, `denied` and `access` if they are not set, for the same reason as `PeerRecord`."""
         fields: dict[str, Any] = rest(self)
-        return {name: value for name, value in fields.items() if value or name not in ("public", "denied")}
+        return {name: value for name, value in fields.items() if value or name not in ("public", "denied", "access")}
 
     @field_serializer("node", mode="wrap")
     def _omit_empty_keys(self, node: Node, rest: SerializerFunctionWrapHandler) -> dict[str, Any]:
@@ -177,7 +180,8 @@ def record_bytes(record: NodeRecord, *, first_format: bool = False) -> bytes:
     """
     if not first_format:
         return to_json(record.model_dump())
-    for setting, is_set in {"rpc.public": record.public, "nodes.denied": record.denied}.items():
+    settings = {"rpc.public": record.public, "nodes.denied": record.denied, "rpc.api_keys or rpc.tls": record.access}
+    for setting, is_set in settings.items():
         if is_set:
             raise unknown_to_first_release(f"{record.name}: {setting}")
     return to_json(_as_first_format(record))

@@ -31,6 +31,7 @@ from quorumkit.model.spec_sections import (
     PortsSpec,
     RpcSpec,
     TransactionManagerSpec,
+    access_problem,
     arguments_problem,
     rpc_problem,
 )
@@ -135,6 +136,7 @@ class NetworkSpec(Part):
         problems = (
             engine_problem(self),
             rpc_problem(self.rpc, self.engine_profile),
+            access_problem(self.rpc, self.engine_profile),
             gateway_problem(self),
             dashboard_problem(self),
         )
@@ -494,6 +496,8 @@ def gateway_problem(spec: NetworkSpec) -> str | None:
         return f"gateway: on Kubernetes the Service {spec.name}-rpc already leads to all ready nodes; remove this field"
     if spec.runtime == "process" and spec.identities == "exchanged":
         return "gateway: not with runtime process and exchanged identities; runtime compose supports both"
+    if spec.rpc.tls:
+        return "gateway: not with rpc.tls, as the gateway has no certificate"
     if spec.transaction_manager is not None:
         return "gateway: not with a transaction manager, as private data is only on the nodes of its parties"
     return None

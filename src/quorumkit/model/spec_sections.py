@@ -19,6 +19,7 @@ from pydantic import (
 from quorumkit.ethereum.contracts import NAMES, predeploys
 from quorumkit.ethereum.hashing import checksum_address
 from quorumkit.model.engine import EngineProfile, engine_profile, kinds
+from quorumkit.model.rpc_access import JwtSpec, TlsSpec
 from quorumkit.model.values import (
     OneOf,
     Part,
@@ -117,6 +118,10 @@ class WebSocketSpec(_Served):
         return developer if self.enabled is None else self.enabled
 
 
+def _on_or_off(value: Any) -> Any:
+    return {} if value is True else None if value is False else value
+
+
 class RpcSpec(StrictModel):
     """JSON-RPC settings of each client. The runtime decides on which address it listens."""
 
@@ -141,6 +146,22 @@ class RpcSpec(StrictModel):
     """Modules beyond `eth`, `net`, `web3` and `txpool` that you agree to serve. Everyone who reaches JSON-RPC can then
     stop the node with `admin`, read and rewind its chain with `debug`, use its keys with `personal`, or vote with
     `clique`."""
+    api_keys: bool = False
+    """Whether every request needs an API key (`quorumkit api-key`), or a token of `jwt`. See
+    docs/how-to/api-keys.md."""
+    jwt: JwtSpec | None = None
+    """An identity provider whose tokens work like API keys. Needs `api_keys`."""
+    tls: Annotated[TlsSpec | None, BeforeValidator(_on_or_off)] = None
+    """Serves JSON-RPC with TLS: `true` or `{}` is enough if the files have their default names."""
+
+    @property
+    def is_protected(self) -> bool:
+        """Whether JSON-RPC refuses a plain request without a key."""
+        return self.api_keys or self.tls is not None
+
+    def for_users(self, url: str) -> str:
+        """Returns a node's http:// URL with the scheme that users need."""
+        return re.sub(r"^http:", "https:", url) if self.tls else url
 
 
 def arguments_problem(arguments: Sequence[str], profile: EngineProfile) -> str | None:
@@ -153,6 +174,15 @@ def arguments_problem(arguments: Sequence[str], profile: EngineProfile) -> str |
             instead = profile.spec_field_of_flag.get(flag) or profile.spec_field_of_flag.get(family)
             see = f": see {instead}" if instead else ""
             return f"engine.client_arguments.{index}: --{flag} is set by Quorumkit{see}"
+    return None
+
+
+def access_problem(rpc: RpcSpec, profile: EngineProfile) -> str | None:
+    """The first error in the settings for API keys and TLS; None if there is none."""
+    if rpc.is_protected and profile.ipc == profile.client_ipc:  # the client serves JSON-RPC itself
+        return f"rpc.{'api_keys' if rpc.api_keys else 'tls'}: not with {profile.kind}; use engine.kind geth"
+    if rpc.jwt and not rpc.api_keys:
+        return "rpc.jwt: needs `api_keys: true`, which makes the nodes require a key or token"
     return None
 
 

@@ -20,6 +20,7 @@ from filelock import FileLock, Timeout
 
 from quorumkit.errors import NodeError, PortError, QuorumkitError
 from quorumkit.model.node_status import NodeStatus
+from quorumkit.node.access import access_methods
 from quorumkit.node.control import (
     INFO_NAME,
     LOCK_NAME,
@@ -202,6 +203,7 @@ class Program:
             "supervisor_shutdown": self.shut_down,
             **voting_methods(node_of),
             **state_methods(node_of),
+            **access_methods(node_of),
         }
         for extension in self._options.extensions:
             methods.update(extension.methods(node_of))

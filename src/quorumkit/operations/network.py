@@ -79,7 +79,7 @@ async def connect_as_user(network: OpenNetwork, node: Node) -> HttpRpc:
         chain = int(await http.call("eth_chainId"), 16)
         is_ours = chain == network.spec.chain_id
     else:
-        http = HttpRpc(node.endpoints.rpc_url, where=node.name)
+        http = network.over_http(node)
         async with own:
             try:
                 first = [await rpc.call("eth_getBlockByNumber", "0x0", False) for rpc in (own, http)]

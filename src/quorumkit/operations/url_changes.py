@@ -35,7 +35,7 @@ def recorded_urls(directory: NetworkDirectory) -> dict[str, str]:
     except (QuorumkitError, OSError):
         return {}
     return {
-        node.name: node.endpoints.rpc_url
+        node.name: network.spec.rpc.for_users(node.endpoints.rpc_url)
         for node in network.nodes
         if (directory.node(node.name) / RECORD_NAME).exists()
     }

@@ -10,7 +10,7 @@ import re
 from asyncio.subprocess import PIPE, STDOUT, Process
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +23,7 @@ from quorumkit.errors import (
     UsageError,
 )
 from quorumkit.ethereum.contracts import console_script
-from quorumkit.ethereum.rpc import HttpRpc, IpcRpc, Rpc
+from quorumkit.ethereum.rpc import HttpRpc, IpcRpc, KeySource, Rpc
 from quorumkit.model.directory import NetworkDirectory, not_running
 from quorumkit.model.network import Network, Node, node_names
 from quorumkit.model.node_record import (
@@ -105,6 +105,7 @@ class OpenNetwork:
         self.binary, self.tm_binary = binary, tm_binary
         self.platform = open_platform(directory, spec, binary=binary, tm_binary=tm_binary)
         self._new_tunnels = asyncio.Semaphore(_MAX_NEW_TUNNELS)
+        self._operator_keys: dict[str, str] = {}
 
     @cached_property
     def plan(self) -> Network:
@@ -252,6 +253,7 @@ class OpenNetwork:
             _identify(status, known)
         elif unit and unit.rpc_url:
             status.rpc_url = unit.rpc_url
+        status.rpc_url = self.spec.rpc.for_users(status.rpc_url)
         return status
 
     def _check_record(self, status: NodeStatus, *, is_silent: bool) -> None:
@@ -338,14 +340,25 @@ class OpenNetwork:
             return await IpcRpc.connect(route.client_socket, where=node.name)
         if route.tunnel:
             async with self._new_tunnels:
-                return await TunnelRpc.open(route.tunnel, where=node.name)
-        return HttpRpc(node.endpoints.rpc_url, where=node.name)
+                return await TunnelRpc.open(route.tunnel, where=node.name, key_source=partial(self._key, node.name))
+        return self.over_http(node)
+
+    def over_http(self, node: Node) -> HttpRpc:
+        """Returns a connection to a node's own URL. It uses the operator's key if the node requires a key."""
+        return HttpRpc(node.endpoints.rpc_url, where=node.name, key_source=partial(self._key, node.name))
+
+    async def _key(self, name: str, refused: str | None) -> str:
+        """Returns a node's operator key, which changes when the node restarts."""
+        if self._operator_keys.get(name, refused) == refused:
+            self._operator_keys[name] = await self.call(name, "node_operator_key", name)
+        return self._operator_keys[name]
 
     def tunnel(self, node: Node) -> Tunnel | None:
         """Returns the command that forwards the node's JSON-RPC to this machine; None if the node's URL can be reached
         from here."""
         tunnel = self.platform.route(node.name).tunnel
-        return Tunnel([*tunnel, str(RPC_PORT)], f"http://{LOOPBACK}:{RPC_PORT}") if tunnel else None
+        url = self.spec.rpc.for_users(f"http://{LOOPBACK}:{RPC_PORT}")
+        return Tunnel([*tunnel, str(RPC_PORT)], url) if tunnel else None
 
     # Commands for the user's terminal. Each first checks that the network's name is not another network's.
 
@@ -362,7 +375,9 @@ class OpenNetwork:
             "QUORUMKIT_NODE": node.name,
             "QUORUMKIT_ENODE": str(node.enode),
             "QUORUMKIT_ACCOUNT": node.identity.account,
-            "QUORUMKIT_RPC_URL": node.endpoints.rpc_url if ipc else f"http://{LOOPBACK}:{RPC_PORT}",
+            "QUORUMKIT_RPC_URL": self.spec.rpc.for_users(
+                node.endpoints.rpc_url if ipc else f"http://{LOOPBACK}:{RPC_PORT}"
+            ),
             "QUORUMKIT_IPC": str(ipc or Path("/node") / self.spec.engine_profile.ipc),
         }
         # `exec` can only allocate a terminal if we have one.
@@ -437,12 +452,12 @@ _FORWARDING = re.compile(rb"Forwarding from 127\.0\.0\.1:(\d+) ")
 class TunnelRpc(HttpRpc):
     """JSON-RPC through a command that forwards a local port, which ends when the connection is closed."""
 
-    def __init__(self, process: Process, port: int, *, where: str) -> None:
-        super().__init__(f"http://{LOOPBACK}:{port}", where=where)
+    def __init__(self, process: Process, port: int, *, where: str, key_source: KeySource) -> None:
+        super().__init__(f"http://{LOOPBACK}:{port}", where=where, key_source=key_source)
         self._process = process
 
     @classmethod
-    async def open(cls, tunnel: Sequence[str], *, where: str) -> TunnelRpc:
+    async def open(cls, tunnel: Sequence[str], *, where: str, key_source: KeySource) -> TunnelRpc:
         """Starts the command and connects. `tunnel` is as in `Route`.
 
         Raises:
@@ -462,7 +477,7 @@ class TunnelRpc(HttpRpc):
         if match is None:
             await end(process)
             raise RpcError(f"{where}: {line.decode('utf-8', 'replace').strip() or 'port-forward ended'}")
-        return cls(process, int(match[1]), where=where)
+        return cls(process, int(match[1]), where=where, key_source=key_source)
 
     async def close(self) -> None:
         await super().close()

@@ -12,11 +12,13 @@ from typing import TYPE_CHECKING, Any
 from quorumkit.engines.base import Binary, Engine
 from quorumkit.engines.geth_common.log_messages import exit_reason
 from quorumkit.engines.transaction_managers import TM_SOCKET
+from quorumkit.model.api_keys import API_KEYS_NAME
 
 if TYPE_CHECKING:
     from quorumkit.engines.process_spec import ProcessSpec
     from quorumkit.model.network import Node
     from quorumkit.model.node_record import NodeRecord, TmRecord
+    from quorumkit.model.rpc_access import AccessRecord
     from quorumkit.model.spec import NetworkSpec
 
 
@@ -101,6 +103,7 @@ def json_rpc_server(
             *(("--signer", str(signer)) if signer else ()),
             *(("--free-gas",) if record.free_gas else ()),
             *(_private_flags(record.tm) if record.tm else ()),
+            *(_access_flags(record.access) if record.access else ()),
             *filter(_RPC_SERVER_FLAGS.fullmatch, record.engine.client_arguments),
         ),
         ready=LogReadinessProbe(lambda line: line.startswith("INFO ready")),
@@ -111,6 +114,16 @@ def json_rpc_server(
         unlink_first=(engine.ipc,),
         stop_timeout=5.0,
     )
+
+
+def _access_flags(access: AccessRecord) -> list[str]:
+    """Returns the flags for API keys, tokens and TLS."""
+    flags = [f"--api-keys={API_KEYS_NAME}"] if access.api_keys else []
+    if jwt := access.jwt:
+        flags += [f"--jwt-issuer={jwt.issuer}", f"--jwt-audience={jwt.audience}", f"--jwks-url={jwt.jwks_url}"]
+    if tls := access.tls:
+        flags += [f"--tls-cert={tls.certificate}", f"--tls-key={tls.key}"]
+    return flags
 
 
 def _private_flags(manager: TmRecord) -> list[str]:

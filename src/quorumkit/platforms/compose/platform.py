@@ -14,18 +14,22 @@ from pathlib import Path
 from quorumkit.engines.base import engine_of
 from quorumkit.engines.transaction_managers import manager_of
 from quorumkit.errors import NodeError, NotRunningError, PortError, RuntimeUnavailableError
+from quorumkit.model.api_keys import new_secret
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.directory import NetworkDirectory, ensure_network_id, read_network_id
 from quorumkit.model.network import Network, NodeEndpoints, node_name, node_names
 from quorumkit.model.node_record import ClientBuild, record_build
+from quorumkit.model.rpc_access import OPERATOR_KEY_VARIABLE
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import SPEC_NAME
 from quorumkit.node.control import SOCKET_NAME
 from quorumkit.platforms.base import CONTAINERS_POLL, Command, PlatformTerms, Route, Storage, Unit
 from quorumkit.platforms.compose.project import Container, Project, ProjectSubnet, is_running, project_lock, unit_of
 from quorumkit.platforms.compose.render import (
+    OPERATOR_KEY_FILE,
     chown_tree,
     container_user,
+    needs_operator_key,
     render_compose,
     render_exchanged_compose,
     services_of,
@@ -50,6 +54,7 @@ from quorumkit.platforms.storage import Inventory, find_lost_storage, restored_n
 from quorumkit.platforms.subnets import address, manager_address
 from quorumkit.util.addresses import HttpUrl
 from quorumkit.util.commands import compose_command, docker, ensure_image, inspect_image
+from quorumkit.util.files import SECRET_MODE, write_atomic
 from quorumkit.util.reporting import Progress
 
 _STARTED = re.compile(r"Container (\S+) +(?:Started|Running)|(?:Creating|Recreating|Starting) (\S+) +\.\.\. .*done")
@@ -218,6 +223,8 @@ class ComposePlatform:
                 images=images,
                 agreed=self._agreed(is_running=found is not None and found.running),
             )
+        if needs_operator_key(self._spec) and not (path := self._directory.path / OPERATOR_KEY_FILE).exists():
+            write_atomic(path, f"{OPERATOR_KEY_VARIABLE}={new_secret()[0]}\n".encode(), mode=SECRET_MODE)
         write_project(self._directory.path, files, (uid, gid))
 
     def _agreed(self, *, is_running: bool) -> int | None:

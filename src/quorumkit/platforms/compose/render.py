@@ -160,6 +160,7 @@ def _optional_services(spec: NetworkSpec, image: str, user: str, names: Sequence
         services[DASHBOARD_SERVICE] = {
             **_pulled(spec),
             **dashboard_service(image, names),
+            **_operator_key(spec),
             "ports": [_quoted(f"{endpoint}:{DASHBOARD_PORT}")],
         }
     return {name: {**common, **service} for name, service in services.items()}
@@ -201,6 +202,7 @@ def _shared(spec: NetworkSpec, image: str, user: str) -> dict[str, Any]:
         "image": image,
         **_pulled(spec),
         **_confined(spec, user),
+        **_operator_key(spec),
         "stop_grace_period": STOP_GRACE,
         "healthcheck": {
             "test": ["CMD", "wget", "-q", "-O", "-", f"http://127.0.0.1:{HEALTH_PORT}/readyz"],
@@ -211,6 +213,19 @@ def _shared(spec: NetworkSpec, image: str, user: str) -> dict[str, Any]:
         },
         "logging": _logging(),
     }
+
+
+OPERATOR_KEY_FILE = "operator-key.env"
+"""File in the network directory with the key that the dashboard's container uses for the nodes."""
+
+
+def needs_operator_key(spec: NetworkSpec) -> bool:
+    """Returns whether the project needs `OPERATOR_KEY_FILE`."""
+    return spec.dashboard and spec.rpc.is_protected
+
+
+def _operator_key(spec: NetworkSpec) -> dict[str, Any]:
+    return {"env_file": [OPERATOR_KEY_FILE]} if needs_operator_key(spec) else {}
 
 
 def _pulled(spec: NetworkSpec) -> dict[str, Any]:

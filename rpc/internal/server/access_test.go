@@ -1,0 +1,270 @@
+package server_test
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/base64"
+	"encoding/json"
+	"encoding/pem"
+	"fmt"
+	"maps"
+	"math/big"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/go-jose/go-jose/v4"
+	"github.com/go-jose/go-jose/v4/jwt"
+	"github.com/gorilla/websocket"
+
+	"quorumkit.invalid/rpc/internal/auth"
+	"quorumkit.invalid/rpc/internal/geth"
+	"quorumkit.invalid/rpc/internal/methods"
+	"quorumkit.invalid/rpc/internal/rpctest"
+	"quorumkit.invalid/rpc/internal/server"
+)
+
+// keyedNode is a server with API keys. Each key's text is its name.
+type keyedNode struct {
+	fake   *rpctest.FakeGeth
+	config server.Config
+	path   string
+}
+
+func newKeyedNode(t *testing.T) *keyedNode {
+	n := &keyedNode{fake: rpctest.StartGeth(t), path: filepath.Join(t.TempDir(), "api-keys.json")}
+	party := methods.NewTable(geth.NewClient(n.fake.Path), false)
+	party.Add("eth_call", methods.Method{Route: methods.Constant("private state"), Private: true})
+	n.config = rpctest.Config(party)
+	n.config.Table = func(string) *methods.Table { return party }
+	n.config.HTTPModules = []string{"eth", "debug", "admin"}
+	n.config.Auth = &auth.Authenticator{OperatorKey: "operator", Keys: auth.NewKeyFile(n.path)}
+	n.setKeys(t, map[string]string{
+		"reader": `"rights":["read"]`, "party": `"rights":["read","private"]`, "sender": `"rights":["send"]`,
+		"signer": `"rights":["sign"]`, "debugger": `"rights":["debug"]`, "limited": `"rights":["read"],"rate":3`,
+	})
+	return n
+}
+
+func (n *keyedNode) setKeys(t *testing.T, keys map[string]string) {
+	var entries []string
+	for name, fields := range keys {
+		entries = append(entries, fmt.Sprintf(`{"name":%q,"sha256":"%x",%s}`, name, sha256.Sum256([]byte(name)), fields))
+	}
+	os.WriteFile(n.path, []byte(`{"format":1,"keys":[`+strings.Join(entries, ",")+`]}`), 0o600)
+	if err := n.config.Auth.Keys.Reload(); err != nil {
+		t.Fatal(err)
+	}
+}
+
+var readRequest = rpctest.Request(1, "eth_blockNumber", "[]")
+
+func TestWaysToSendKey(t *testing.T) {
+	url := rpctest.Serve(t, newKeyedNode(t).config).URL
+	basic := func(text string) string { return "Basic " + base64.StdEncoding.EncodeToString([]byte(text)) }
+	for _, tc := range []struct {
+		query, header string
+		status        int
+	}{
+		{"", "Bearer reader", 200}, {"", "bearer  reader", 200}, {"", basic("app:reader"), 200}, {"", basic("reader:"), 200},
+		{"?key=reader", "", 200}, {"", "Bearer operator", 200},
+		{"", "", 401}, {"", "Bearer s3cret", 401}, {"?key=", "", 401}, {"", basic(":"), 401},
+	} {
+		response, text := rpctest.Post(t, url+tc.query, readRequest, "Authorization", tc.header)
+		if response.StatusCode != tc.status || strings.Contains(text, "s3cret") {
+			t.Error(tc, response.Status, text)
+		}
+	}
+	if _, response, err := websocket.DefaultDialer.Dial("ws"+strings.TrimPrefix(url, "http"), nil); err == nil || response.StatusCode != 401 {
+		t.Error("a WebSocket without a key:", err)
+	}
+}
+
+func TestRights(t *testing.T) {
+	url := rpctest.Serve(t, newKeyedNode(t).config).URL
+	allowed := map[string]string{
+		"eth_getBalance": "reader party", "eth_sendRawTransaction": "sender", "eth_sendTransaction": "signer", "eth_sign": "signer",
+		"debug_traceCall": "debugger", "debug_setHead": "", "admin_peers": "", "eth_unlisted": "",
+	}
+	for _, key := range []string{"reader", "party", "sender", "signer", "debugger", "operator"} {
+		ws := rpctest.Dial(t, url+"?key="+key)
+		for method, keys := range allowed {
+			request, expected := rpctest.Request(1, method, "[]"), strings.Contains(keys+" operator", key)
+			_, single := rpctest.Post(t, url+"?key="+key, request)
+			_, batch := rpctest.Post(t, url+"?key="+key, "["+request+"]")
+			responses := []string{single, batch}
+			if strings.HasPrefix(method, "eth_") { // the only module of the WebSocket
+				responses = append(responses, ws.Send(request))
+			}
+			for _, response := range responses {
+				if strings.Contains(response, `"result"`) != expected {
+					t.Error(key, method, response)
+				}
+			}
+		}
+	}
+}
+
+func TestKeyWithoutPrivateRightIsNoParty(t *testing.T) {
+	n := newKeyedNode(t)
+	url := rpctest.Serve(t, n.config).URL
+	call := rpctest.Request(1, "eth_call", "[{}]")
+	for key, expected := range map[string]string{"party": "private state", "reader": `"result":"eth_call"`} {
+		if _, text := rpctest.Post(t, url+"?key="+key, call); !strings.Contains(text, expected) {
+			t.Error(key, text)
+		}
+	}
+	if _, text := rpctest.Post(t, url+"?key=signer", privateRequest); !strings.Contains(text, `lacks the right \"private\"`) {
+		t.Error(text)
+	}
+	send := rpctest.Request(1, "eth_sendTransaction", "[{}]")
+	if response, text := rpctest.Post(t, url+"/private/node2?key=signer", send); response.StatusCode != http.StatusForbidden {
+		t.Error(text)
+	}
+	if strings.Contains(n.fake.Methods(), "send") {
+		t.Error("geth got", n.fake.Methods())
+	}
+}
+
+func TestRateLimitCountsRequestsOfBatch(t *testing.T) {
+	url := rpctest.Serve(t, newKeyedNode(t).config).URL
+	_, text := rpctest.Post(t, url+"?key=limited", "["+strings.Repeat(readRequest+",", 39)+readRequest+"]")
+	if answered := strings.Count(text, `"result"`); answered < 3 || answered > 20 || strings.Count(text, "-32005") != 40-answered {
+		t.Error(text)
+	}
+}
+
+func TestRemovedKeyLosesItsWebSockets(t *testing.T) {
+	n := newKeyedNode(t)
+	url := rpctest.Serve(t, n.config).URL
+	removed, changed, kept := rpctest.Dial(t, url+"?key=limited"), rpctest.Dial(t, url+"?key=party"), rpctest.Dial(t, url+"?key=reader")
+	n.setKeys(t, map[string]string{"reader": `"rights":["read"]`, "party": `"rights":["read"]`})
+	for _, ws := range []*rpctest.WebSocket{removed, changed} {
+		if _, _, err := ws.ReadMessage(); err == nil || os.IsTimeout(err) {
+			t.Error("the connection stayed open:", err)
+		}
+	}
+	if text := kept.Send(readRequest); !strings.Contains(text, `"result"`) {
+		t.Error(text)
+	}
+
+	os.WriteFile(n.path, []byte("{"), 0o600)
+	if err := n.config.Auth.Keys.Reload(); err == nil {
+		t.Error("a damaged file gave no error")
+	}
+	if response, _ := rpctest.Post(t, url+"?key=reader", readRequest); response.StatusCode != http.StatusUnauthorized {
+		t.Error("a damaged file:", response.Status)
+	}
+}
+
+func TestTokensOfIdentityProvider(t *testing.T) {
+	providerKey, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	otherKey, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	var fetches atomic.Int32
+	provider := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fetches.Add(1)
+		json.NewEncoder(w).Encode(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{{Key: &providerKey.PublicKey, KeyID: "1"}}})
+	}))
+	defer provider.Close()
+	n := newKeyedNode(t)
+	n.config.Auth.Tokens = auth.NewTokenVerifier("https://id.example", "bank/node1", provider.URL)
+	url := rpctest.Serve(t, n.config).URL
+
+	token := func(algorithm jose.SignatureAlgorithm, key any, keyID string, changes map[string]any) string {
+		claims := map[string]any{
+			"iss": "https://id.example", "aud": "bank/node1", "sub": "app", "exp": time.Now().Add(time.Hour).Unix(),
+			"scope": "openid quorumkit:read",
+		}
+		maps.Copy(claims, changes)
+		signer, _ := jose.NewSigner(jose.SigningKey{Algorithm: algorithm, Key: key}, new(jose.SignerOptions).WithHeader("kid", keyID))
+		text, _ := jwt.Signed(signer).Claims(claims).Serialize()
+		return text
+	}
+	with := func(name string, value any) string {
+		return token(jose.ES256, providerKey, "1", map[string]any{name: value})
+	}
+	for expected, text := range map[string]string{
+		`"result"`:                 with("sub", "app"),
+		`"eth_blockNumber"`:        token(jose.ES256, providerKey, "1", map[string]any{"scope": nil, "scp": []string{"quorumkit:read"}}),
+		`lacks the right \"read\"`: with("scope", "read quorumkit:send"),
+		"issuer":                   with("iss", "https://other.example"),
+		"audience":                 with("aud", "bank/node2"),
+		"has expired":              with("exp", time.Now().Add(-time.Second).Unix()),
+		"no expiry":                with("exp", nil),
+		"not valid yet":            with("nbf", time.Now().Add(30*time.Minute).Unix()),
+		"signature or its claims":  token(jose.ES256, otherKey, "1", nil),
+		"key ID":                   token(jose.ES256, otherKey, "2", nil),
+		"no JWT":                   token(jose.HS256, make([]byte, 32), "1", nil),
+	} {
+		if _, got := rpctest.Post(t, url, readRequest, "Authorization", "Bearer "+text); !strings.Contains(got, expected) {
+			t.Errorf("%s: %s", expected, got)
+		}
+	}
+	if fetches.Load() > 2 {
+		t.Error("fetches of the provider's keys:", fetches.Load())
+	}
+	ws := rpctest.Dial(t, url+"?key="+with("exp", time.Now().Add(4*time.Second).Unix()))
+	if _, _, err := ws.ReadMessage(); err == nil || os.IsTimeout(err) {
+		t.Error("the connection outlived its token:", err)
+	}
+}
+
+// writeCertificate writes a new self-signed certificate for 127.0.0.1, and returns a client that trusts only it.
+func writeCertificate(t *testing.T, certFile, keyFile string) *http.Client {
+	key, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: time.Now().Add(time.Hour), IPAddresses: []net.IP{{127, 0, 0, 1}}}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, &key.PublicKey, key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	keyDER, _ := x509.MarshalPKCS8PrivateKey(key)
+	cert := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
+	os.WriteFile(certFile, cert, 0o600)
+	os.WriteFile(keyFile, pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}), 0o600)
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(cert)
+	return &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, DisableKeepAlives: true}}
+}
+
+func TestTLS(t *testing.T) {
+	certFile, keyFile := filepath.Join(t.TempDir(), "tls.crt"), filepath.Join(t.TempDir(), "tls.key")
+	first := writeCertificate(t, certFile, keyFile)
+	n := newKeyedNode(t)
+	var err error
+	if n.config.Certificate, err = server.LoadCertificate(certFile, keyFile); err != nil {
+		t.Fatal(err)
+	}
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := server.New(n.config)
+	s.Open()
+	defer s.Start(listener).Close()
+	works := func(client *http.Client, scheme, key string) bool {
+		response, err := client.Post(scheme+listener.Addr().String()+"?key="+key, "application/json", strings.NewReader(readRequest))
+		return err == nil && response.Body.Close() == nil && response.StatusCode == http.StatusOK
+	}
+	if !works(first, "https://", "reader") || works(first, "http://", "reader") || !works(first, "http://", "operator") {
+		t.Error("only the operator may go without TLS")
+	}
+
+	second := writeCertificate(t, certFile, keyFile)
+	if err := n.config.Certificate.Reload(); err != nil || !works(second, "https://", "reader") || works(first, "https://", "reader") {
+		t.Error("the new certificate is not in use:", err)
+	}
+	os.WriteFile(keyFile, []byte("half a file"), 0o600)
+	if err := n.config.Certificate.Reload(); err == nil || !works(second, "https://", "reader") {
+		t.Error("a damaged file must keep the last certificate:", err)
+	}
+}

@@ -1,0 +1,106 @@
+"""`quorumkit api-key` on a network that does not run, and the spec's settings for keys and TLS."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import stat
+
+import pytest
+
+from quorumkit.cli.main import run
+from quorumkit.errors import SpecError
+from quorumkit.model.node_record import read_record
+from quorumkit.model.spec_file import parse_spec
+
+JWT = {"issuer": "https://id.example", "jwks_url": "https://id.example/keys"}
+
+
+@pytest.fixture
+def network(tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    assert run(["init", "-n", "2", "--api-keys", "--private"]) == 0
+    capsys.readouterr()
+    return tmp_path / "mynet"
+
+
+def run_json(capsys, *arguments):
+    assert run(["api-key", *arguments, "--json"]) == 0
+    return json.loads(capsys.readouterr().out)
+
+
+def test_node_stores_only_the_hash(network, capsys):
+    added = run_json(capsys, "add", "App", "--node", "2", "--rights", "Private, READ", "--rate", "5")
+    path = network / "nodes/node2/api-keys.json"
+    assert added["key"] not in path.read_text()
+    assert hashlib.sha256(added["key"].encode()).hexdigest() in path.read_text()
+    assert stat.S_IMODE(path.stat().st_mode) == 0o600
+    (listed,) = run_json(capsys, "list")["keys"]
+    assert (listed["name"], listed["node"], listed["rights"], listed["rate"]) == (
+        "app",
+        "node2",
+        ["read", "private"],
+        5,
+    )
+
+
+def test_removing_twice_does_no_harm(network, capsys):
+    run_json(capsys, "add", "app", "--node", "1", "--node", "2")
+    assert run_json(capsys, "remove", "app")["removed_from"] == ["node1", "node2"]
+    assert run_json(capsys, "remove", "app")["removed_from"] == []
+
+
+@pytest.mark.parametrize(
+    ("arguments", "reason"),
+    [
+        (["app", "--node", "1"], "has a key named app"),
+        (["other"], "belongs to a node"),
+        (["other", "--node", "9"], "no node"),
+        (["other", "--node", "1", "--rights", "write"], "not a right"),
+        (["other", "--node", "1", "--rights", "private"], "allow no request"),
+        (["a b", "--node", "1"], "not a name"),
+        (["qk_1234", "--node", "1"], "this is a key"),
+    ],
+)
+def test_bad_key_is_refused_without_a_change(network, capsys, arguments, reason):
+    run_json(capsys, "add", "app", "--node", "1")
+    before = run_json(capsys, "list")
+    assert run(["api-key", "add", *arguments]) == 2
+    assert reason in capsys.readouterr().err
+    assert run_json(capsys, "list") == before
+
+
+def test_damaged_file_is_not_overwritten(network, capsys):
+    path = network / "nodes/node1/api-keys.json"
+    path.write_text('{"format": 1, "keys": [{}]}')
+    assert run(["api-key", "add", "app", "--node", "1"]) == 1
+    assert "not a file of API keys" in capsys.readouterr().err
+    assert path.read_text() == '{"format": 1, "keys": [{}]}'
+
+
+def test_key_is_refused_where_none_is_required(tmp_path, capsys):
+    assert run(["init", "-n", "1", str(tmp_path / "open")]) == 0
+    assert run(["api-key", "add", "app", "--dir", str(tmp_path / "open")]) == 2
+    assert "api_keys: true" in capsys.readouterr().err
+    assert "access" not in json.loads((tmp_path / "open/nodes/node1/node.json").read_text())
+
+
+def test_each_node_requires_its_own_audience(tmp_path):
+    spec = {"name": "bank", "nodes": {"validators": 2}, "rpc": {"api_keys": True, "jwt": JWT}}
+    (tmp_path / "quorumkit.yaml").write_text(json.dumps(spec))
+    assert run(["init", str(tmp_path)]) == 0
+    assert read_record(tmp_path / "nodes/node2").access.jwt.audience == "bank/node2"
+
+
+@pytest.mark.parametrize(
+    ("fields", "reason"),
+    [
+        ({"rpc": {"jwt": JWT}}, "needs `api_keys: true`"),
+        ({"rpc": {"api_keys": True, "jwt": JWT | {"jwks_url": "http://id.example"}}}, "not an https"),
+        ({"rpc": {"api_keys": True}, "engine": {"kind": "goquorum"}}, "not with goquorum"),
+        ({"rpc": {"tls": True}, "gateway": True}, "no certificate"),
+    ],
+)
+def test_unsupported_settings_are_refused(fields, reason):
+    with pytest.raises(SpecError, match=reason):
+        parse_spec({"name": "bank", **fields}, source="test")
