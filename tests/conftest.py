@@ -1,4 +1,4 @@
-"""What all tests share."""
+"""Settings for all tests."""
 
 from __future__ import annotations
 
@@ -8,12 +8,11 @@ import signal
 import pytest
 from hypothesis import settings
 
-# How long an example takes says more about what else the machine does than about the code.
+# No deadline: the time of an example depends more on the machine's load than on the code.
 settings.register_profile("quorumkit", deadline=None, derandomize=True)
 settings.load_profile("quorumkit")
 
-# A shell has what it starts in the background ignore Ctrl-C, and all that is started from there too: tests of it would
-# wait for ever.
+# A shell makes background jobs and their children ignore Ctrl-C, so tests of Ctrl-C would wait forever.
 if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 

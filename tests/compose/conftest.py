@@ -49,7 +49,7 @@ _made: dict[str, list[Project]] = {}
 def _leave_nothing_of(names: Iterable[str]) -> None:
     for name in names:
         for project in _made.pop(name):
-            project.leave_nothing()
+            project.remove()
 
 
 @pytest.fixture(scope="session")

@@ -15,7 +15,7 @@ import pytest
 
 from support.commands import COMMAND
 from support.compose_projects import Bank, Project, complete, eventually, quorumkit
-from support.node_files import copied
+from support.node_files import read_node_file
 
 pytestmark = pytest.mark.compose
 
@@ -81,7 +81,7 @@ def test_logs_of_one_node_and_of_all(bank: Project) -> None:
 
 
 def test_a_file_is_copied_out_of_a_nodes_directory(bank: Project) -> None:
-    assert copied(bank.path, "node2", "node.json") == (bank.path / "nodes/node2/node.json").read_bytes()
+    assert read_node_file(bank.path, "node2", "node.json") == (bank.path / "nodes/node2/node.json").read_bytes()
 
 
 def test_exec_runs_in_the_nodes_container_and_tells_it_which_node_it_is(bank: Project) -> None:

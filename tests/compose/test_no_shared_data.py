@@ -12,7 +12,7 @@ import pytest
 from support.clique import CLIQUE
 from support.commands import COMMAND
 from support.compose_projects import Project, docker, eventually, quorumkit
-from support.node_files import copied
+from support.node_files import read_node_file
 
 pytestmark = pytest.mark.compose
 
@@ -69,9 +69,9 @@ def test_a_container_that_comes_back_with_another_address_is_found_again(project
 
 
 def test_a_node_restarts_with_all_others_down(project: Project) -> None:
-    key = copied(project.path, "node3", "data/geth/nodekey")
+    key = read_node_file(project.path, "node3", "data/geth/nodekey")
     project.compose("docker compose", "stop")
-    assert copied(project.path, "node3", "data/geth/nodekey") == key and len(key) == 64, "read from its volume"
+    assert read_node_file(project.path, "node3", "data/geth/nodekey") == key and len(key) == 64, "read from its volume"
     project.compose("docker compose", "start", "node3")
     eventually(lambda: "IPC endpoint opened" in docker("logs", "--tail", "200", project.container(3)["Id"]), "node3 up")
     project.compose("docker compose", "start")

@@ -12,7 +12,7 @@ import pytest
 from support.clique import CLIQUE
 from support.compose_projects import Project, docker, eventually
 from support.goquorum import GOQUORUM, needs_goquorum
-from support.validator_outages import UP_TO_F_AND_MORE, goes_on, settled
+from support.validator_outages import UP_TO_F_AND_MORE, settled, wait_for_blocks
 
 pytestmark = pytest.mark.compose
 
@@ -64,5 +64,5 @@ def test_blocks_go_on_after_up_to_f_validators_were_restarted_or_created_again_a
             project.until_complete()
             assert {project.block_hash(number, known) for number in NODES} == {known_hash}
             if consensus != "raft":  # makes blocks for transactions alone
-                goes_on(project.height, NODES, eventually, f"{send_away.__name__} {victims}: blocks go on")
+                wait_for_blocks(project.height, NODES, eventually, f"{send_away.__name__} {victims}: blocks go on")
     project.verify()

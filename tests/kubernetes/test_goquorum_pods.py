@@ -20,7 +20,7 @@ from quorumkit.platforms.image import build_image, image_tag
 from quorumkit.util.reporting import silent
 from support.cluster import LOADER, TIMEOUT, Release, command
 from support.goquorum import GOQUORUM, needs_goquorum
-from support.pod_outages import go_away_and_come_back
+from support.pod_outages import check_outages
 
 pytestmark = needs_goquorum
 ENGINE = parse_spec({"name": "bank", "engine": {"kind": "goquorum"}}).engine
@@ -72,7 +72,7 @@ def test_validators_that_end_at_once_come_back(release: Release, goquorum_image:
     kinds = f"network.engine.kind=goquorum,network.consensus.kind={consensus}"
     release.install("--set", f"image.tag={goquorum_image.rpartition(':')[2]},replicaCount=4,{kinds}")
     release.whole(4)
-    go_away_and_come_back(release, blocks_on_demand=consensus == "raft")
+    check_outages(release, blocks_on_demand=consensus == "raft")
 
 
 def test_the_command_line_verifies_a_private_contract(

@@ -17,7 +17,7 @@ from quorumkit.errors import NodeError
 from support.clique import CLIQUE, on_clique
 from support.cluster import TIMEOUT, Release, command, eventually
 from support.commands import COMMAND
-from support.node_files import copied
+from support.node_files import read_node_file
 
 
 class Network:
@@ -111,10 +111,10 @@ def test_verify_and_console_and_logs_and_exec(network: Network) -> None:
 
 
 def test_a_file_is_copied_out_of_a_pod(network: Network) -> None:
-    record = json.loads(copied(network.path, "node2", "node.json"))
+    record = json.loads(read_node_file(network.path, "node2", "node.json"))
     assert record["node"]["identity"]["account"] == network.ask("status")["nodes"][1]["account"]
     with pytest.raises(NodeError, match=r"node2: gone\.json: cannot be copied: .*gone\.json"):
-        copied(network.path, "node2", "gone.json")
+        read_node_file(network.path, "node2", "gone.json")
 
 
 def test_up_on_a_network_that_runs_starts_a_stopped_node_and_changes_no_pod(network: Network) -> None:

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from support.cluster import Release
-from support.pod_outages import go_away_and_come_back
+from support.pod_outages import check_outages
 
 
 def test_blocks_go_on_after_pods_were_deleted_and_clients_killed_at_once(release: Release) -> None:
     release.install("--set", "replicaCount=4")
     release.whole(4)
-    go_away_and_come_back(release)
+    check_outages(release)

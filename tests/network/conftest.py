@@ -17,14 +17,16 @@ from support.networks import RunningNetwork, destroy
 
 @pytest.fixture(scope="session")
 def geth() -> Binary:
-    """The client, in the user's own cache: built by the first test run that needs it."""
+    """The Clique client in the user's cache, built by the first run that needs it."""
     return installer_of("geth", "clique").install(engine_profile("geth", "clique").default_version, progress=silent)
 
 
 @pytest.fixture(scope="session")
 def bft() -> Binary:
-    """Current geth, and CometBFT beside it: what QUORUMKIT_BFT_GETH names, else likewise. Where they cannot be had,
-    tests that need them are skipped; not in CI, where all is to be tried."""
+    """Current geth and CometBFT, from QUORUMKIT_BFT_GETH or the cache.
+
+    If they are unavailable, tests are skipped, or fail in CI.
+    """
     named = os.environ.get("QUORUMKIT_BFT_GETH")
     try:
         return installer_of("geth", "bft").install(
@@ -38,7 +40,7 @@ def bft() -> Binary:
 
 @pytest.fixture
 def new_network(geth: Binary, tmp_path: Path) -> Iterator[Callable[[str], RunningNetwork]]:
-    """Makes networks of the test's own, which are gone when it ends. Nothing is in their directories yet."""
+    """Returns a factory for empty network directories, which are destroyed after the test."""
     made: list[Path] = []
 
     def make(name: str = "bank") -> RunningNetwork:

@@ -1,4 +1,4 @@
-"""Nodes that are added to a network that runs, on real clients."""
+"""Adding nodes to a running network, with real clients."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ def pids(network: RunningNetwork) -> dict[str, int]:
     return {name: client.pid for name, client in network.clients().items()}
 
 
-def test_observers_join_without_a_restart_of_anybody(new_network: Callable[[str], RunningNetwork]) -> None:
+def test_observers_join_without_restarts(new_network: Callable[[str], RunningNetwork]) -> None:
     network = new_network("bank")
     network.up(*CLIQUE, "-n", "3")
-    neighbour = new_network("neighbour")  # likely right behind it, so that the new ports lie elsewhere
+    neighbour = new_network("neighbour")  # probably takes the next ports, so that the new nodes get another block
     neighbour.up(*CLIQUE, "-n", "1")
     before, supervisor = pids(network), network.supervisor.pid
     rpc = {name: node["rpc_url"] for name, node in network.status().items()}
@@ -47,7 +47,7 @@ def test_observers_join_without_a_restart_of_anybody(new_network: Callable[[str]
     assert len(network.verify()["reads"]) == 5
 
 
-def test_growth_that_is_interrupted_is_finished_by_the_next_up(new_network: Callable[[str], RunningNetwork]) -> None:
+def test_interrupted_growth_is_finished_by_the_next_up(new_network: Callable[[str], RunningNetwork]) -> None:
     network = new_network("bank")
     network.up(*CLIQUE, "-n", "3")
     ask_for(network, 1)
@@ -59,7 +59,7 @@ def test_growth_that_is_interrupted_is_finished_by_the_next_up(new_network: Call
     assert network.complete()
 
 
-def test_fewer_nodes_than_run_are_refused(new_network: Callable[[str], RunningNetwork]) -> None:
+def test_lower_node_count_is_refused(new_network: Callable[[str], RunningNetwork]) -> None:
     network = new_network("bank")
     network.up(*CLIQUE, "-n", "2", "--observers", "1")
     ask_for(network, 0)

@@ -53,7 +53,7 @@ def environment(work: Path) -> dict[str, str]:
 
 
 def nothing_left(work: Path) -> bool:
-    """Whether no process has this directory on its command line or works in it, and no temporary network is there."""
+    """Returns whether no process uses this directory and no temporary network remains in it."""
     for process in psutil.process_iter():
         try:
             if process.cwd().startswith(str(work)) or str(work) in " ".join(process.cmdline()):
@@ -63,8 +63,8 @@ def nothing_left(work: Path) -> bool:
     return not list((work / "tmp").glob("quorumkit-*"))
 
 
-def test_the_examples_with_pytest(work: Path) -> None:
-    assert ARTIFACT["source"] in PAGE  # it is what was compiled
+def test_pytest_examples(work: Path) -> None:
+    assert ARTIFACT["source"] in PAGE  # the page shows the compiled source
     artifact = work / "out/Counter.sol/Counter.json"
     artifact.parent.mkdir(parents=True)
     artifact.write_text(json.dumps(ARTIFACT))
@@ -76,7 +76,7 @@ def test_the_examples_with_pytest(work: Path) -> None:
     assert "3 passed" in run(work, "-m", "pytest", "-q", "-p", "no:cacheprovider")
 
 
-def test_the_examples_of_scripts(work: Path) -> None:
+def test_script_examples(work: Path) -> None:
     first, second = (example for example in EXAMPLES if "start_network" in example and "pytest" not in example)
     assert run(work, "-c", first).startswith("http://127.0.0.1:")
     states = run(work, "-c", second)
@@ -85,7 +85,7 @@ def test_the_examples_of_scripts(work: Path) -> None:
 
 
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM, signal.SIGINT])
-def test_nothing_is_left_of_a_program_that_was_ended(work: Path, number: signal.Signals) -> None:
+def test_killed_program_leaves_nothing_behind(work: Path, number: signal.Signals) -> None:
     program = subprocess.Popen(
         [sys.executable, "-c", WAITS], env=environment(work), stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
     )

@@ -1,4 +1,4 @@
-"""A network is backed up while it makes blocks, and comes back. A validator that comes back never votes twice."""
+"""Backup of a running network, and restore. A restored validator never votes twice."""
 
 from __future__ import annotations
 
@@ -30,19 +30,19 @@ def bank(bft: Binary, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Runn
 
 @pytest.fixture(scope="module")
 def backup(bank: RunningNetwork) -> tuple[Path, str, int]:
-    """Its file, a contract that was made before, and the number of the block that it was in."""
+    """The backup file, a contract created before it, and the contract's block number."""
     verified = bank.verify()
     file = bank.path.parent / "bank.backup"
     before = bank.height()
     made = quorumkit("backup", bank.path, "--to", file, "--online", "--json", env=ENVIRONMENT)
     assert made.code == 0, made.err
     assert (made.json["stopped"], made.json["stood_still"], made.json["warning"]) == (["node4"], False, None)
-    assert bank.height() > before + 1  # blocks went on
+    assert bank.height() > before + 1  # blocks continued
     return file, verified["contract"], verified["block"]
 
 
 def signed(network: RunningNetwork) -> int:
-    """The last height at which node 3 signed, by its own note."""
+    """Returns the last height that node 3 signed, from its signing state."""
     return int(json.loads((network.node(3) / SIGNED).read_text())["height"])
 
 
@@ -51,22 +51,22 @@ def comet(network: RunningNetwork, number: int, method: str, **parameters: Any) 
 
 
 def latest(network: RunningNetwork) -> int:
-    """The height that was decided last, as node 1 has it."""
+    """Returns the last decided height according to node 1."""
     return int(comet(network, 1, "status")["sync_info"]["latest_block_height"])
 
 
 def signs(network: RunningNetwork, address: str) -> bool:
-    """Whether the newest block was voted for by that validator."""
+    """Returns whether that validator signed the newest block."""
     commit = comet(network, 1, "commit")["signed_header"]["commit"]
     return any(each["validator_address"] == address for each in commit["signatures"])
 
 
-def test_a_lost_validator_comes_back_and_votes_at_no_height_where_it_may_have(
-    bank: RunningNetwork, backup: tuple[Path, str, int]
-) -> None:
-    """Two of four are stopped, so that consensus stands at a height where the third has voted. Then that one loses its
-    disk. With the note of what it signed as it is in the backup it would vote there once more, as was tried: its peers
-    then log a conflicting vote."""
+def test_restored_validator_never_votes_twice(bank: RunningNetwork, backup: tuple[Path, str, int]) -> None:
+    """Two of four are stopped, so consensus halts at a height where node 3 has voted.
+
+    Then node 3 loses its disk. With the signing state from the backup it would vote there again, and its peers would
+    log a conflicting vote.
+    """
     address = validator_address(read_record(bank.node(3)).identity.further_keys[VALIDATOR])
     bank.on_node("node stop", "node2", "node4")
     eventually(lambda: signed(bank) == latest(bank) + 1, "it has voted")
@@ -85,12 +85,10 @@ def test_a_lost_validator_comes_back_and_votes_at_no_height_where_it_may_have(
 
     bank.up()  # with the fourth the others decide this height
     eventually(lambda: signs(bank, address), "it votes again")
-    assert not [each for each in log.parent.glob("*.log") if "conflicting vote" in each.read_text()]
+    assert not [path for path in log.parent.glob("*.log") if "conflicting vote" in path.read_text()]
 
 
-def test_the_whole_network_goes_on_at_another_place_from_where_it_was(
-    bank: RunningNetwork, backup: tuple[Path, str, int]
-) -> None:
+def test_whole_network_is_restored_elsewhere_and_continues(bank: RunningNetwork, backup: tuple[Path, str, int]) -> None:
     file, contract, block = backup
     copy = RunningNetwork(bank.path.parent / "copy")
     restored = quorumkit("restore", file, copy.path, env=ENVIRONMENT)

@@ -38,7 +38,7 @@ Rubbish = Callable[[abci.ResponsePrepareProposal], None]
 
 
 class Tampered(Application):
-    """Answers as it should until it is told otherwise."""
+    """An application that behaves correctly until the test tampers with it."""
 
     made: dict[str, Tampered] = {}  # noqa: RUF012
 
@@ -46,7 +46,7 @@ class Tampered(Application):
         super().__init__(*args, fee_recipient=fee_recipient, now=self._wrong, **kwargs)
         self.clock_is_off_by = 0.0
         self.rubbish: list[Rubbish] = []
-        """What its next proposals are made to."""
+        """Corruptions for its next proposals."""
         self.made[fee_recipient] = self
 
     def _wrong(self) -> Instant:
@@ -81,7 +81,7 @@ RUBBISH = {
     "2 payloads": twice,
     "0 payloads": none,
 }
-"""By what the others say of it."""
+"""Corruptions, by the error that the other validators log."""
 
 
 def tampered(node: BftNode) -> Tampered:
@@ -89,15 +89,15 @@ def tampered(node: BftNode) -> Tampered:
 
 
 async def released(node: BftNode, count: int) -> list[float]:
-    """When so many blocks came there."""
+    """Returns the arrival times of that many blocks."""
     number, times = await node.number(), []
-    for each in range(number + 1, number + 1 + count):
-        await node.reached(each, 10)
+    for index in range(number + 1, number + 1 + count):
+        await node.reached(index, 10)
         times.append(time.monotonic())
     return times
 
 
-async def test_the_pace_is_kept_and_who_proposes_rubbish_is_outvoted(binaries: dict[str, Any], tmp_path: Path) -> None:
+async def test_pace_is_kept_and_invalid_proposals_are_outvoted(binaries: dict[str, Any], tmp_path: Path) -> None:
     network = BftNetwork(tmp_path, **binaries, validators=4, observers=1)
     hostile, wrong, *_ = network.nodes
     for node in (hostile, wrong):
@@ -105,7 +105,7 @@ async def test_the_pace_is_kept_and_who_proposes_rubbish_is_outvoted(binaries: d
     async with network:
         await network.nodes[-1].reached(3)
         times = await released(hostile, STEADY_BLOCKS)
-        # How exact it is benchmarks tell: here the machine may be busy, and some of them seen late.
+        # Benchmarks measure the precision. Here the machine may be busy, and blocks may be seen late.
         assert 0.9 < statistics.median(after - before for before, after in pairwise(times)) < 3, times
         block = await hostile.block()
         assert abs(int(block["timestamp"], 16) - time.time()) < 10
@@ -116,14 +116,14 @@ async def test_the_pace_is_kept_and_who_proposes_rubbish_is_outvoted(binaries: d
         heard: set[str] = set()
 
         async def all_refused() -> bool:
-            said = " ".join(line for node in network.validators for line in node.said)
-            heard.update(words for words in RUBBISH if words in said)
+            message = " ".join(line for node in network.validators for line in node.messages)
+            heard.update(words for words in RUBBISH if words in message)
             return len(heard) == len(RUBBISH)
 
         await until(all_refused, what="rubbish is refused")
         after = await hostile.number()
         assert after - before >= 3 * (len(RUBBISH) - 1)  # the three others in between
-        proposers = {(await hostile.block(each))["miner"] for each in range(before + 2, after + 1)}
+        proposers = {(await hostile.block(index))["miner"] for index in range(before + 2, after + 1)}
         assert hostile.settings.fee_recipient not in proposers
         assert wrong.settings.fee_recipient in proposers
         block = await hostile.block()
@@ -140,17 +140,17 @@ async def stranger_is_refused(network: BftNetwork) -> None:
     try:
         await unknown.start()
 
-        async def told() -> bool:
-            return any("unknown peer" in line and unknown.node_id in line for line in network.nodes[0].said)
+        async def logged() -> bool:
+            return any("unknown peer" in line and unknown.node_id in line for line in network.nodes[0].messages)
 
-        await until(told, what="an unknown peer is rejected")
+        await until(logged, what="an unknown peer is rejected")
         assert (await network.nodes[0].consensus("net_info"))["n_peers"] == str(len(network.nodes) - 1)
         assert await unknown.number() == 0
     finally:
         await unknown.kill()
 
 
-def test_on_demand_a_transaction_from_idle_is_final_at_once(binaries: dict[str, Any], tmp_path: Path) -> None:
+def test_on_demand_transaction_is_final_at_once_after_idling(binaries: dict[str, Any], tmp_path: Path) -> None:
     account = Account.from_key(FUNDED.secret)
 
     async def run() -> None:
@@ -175,7 +175,7 @@ def test_on_demand_a_transaction_from_idle_is_final_at_once(binaries: dict[str, 
                 await node.call("eth_sendRawTransaction", "0x" + raw.hex().removeprefix("0x"))
                 await node.reached(nonce + 1)
                 took.append(time.monotonic() - since)
-            # What else the machine does comes on top: so the quickest counts, which waited for no period.
+            # Other load adds to the time, so check that the quickest transaction waited for no period.
             assert min(took) < 0.9, took
             # Nothing but the transactions made blocks.
             for node in network.nodes:
@@ -193,7 +193,7 @@ async def connected(node: BftNode, peers: int) -> bool:
 
 
 async def idle(network: BftNetwork) -> bool:
-    """Whether the last block is a period old and all have decided the height after it, which has none."""
+    """Returns whether the last block is a period old and all nodes have decided the empty height after it."""
     blocks = [await node.block() for node in network.nodes]
     heights = [node.figures.get("height", 0) for node in network.nodes]
     last = int(blocks[0]["parentBeaconBlockRoot"], 16) if blocks[0]["number"] != "0x0" else 0

@@ -1,4 +1,5 @@
-"""Current geth without CometBFT, whose part the test plays: killed between any two steps, ahead, behind, fallen."""
+"""Current geth with the test in CometBFT's role: killed between any two steps, ahead, behind, and after losing
+blocks."""
 
 from __future__ import annotations
 
@@ -24,7 +25,7 @@ STEPS = ("build", "judge", "take", "commit", "after")
 
 
 class Node:
-    """A geth, what of the bridge asks it, and what the validators decided."""
+    """A geth, the bridge's execution side, and the decided blocks."""
 
     def __init__(self, geth: RealGeth) -> None:
         self.geth = geth
@@ -33,7 +34,7 @@ class Node:
         self.height = 0
         self.data = geth.directory / "cometbft"
         (self.data / "blockstore.db").mkdir(parents=True)
-        self.said: list[str] = []
+        self.messages: list[str] = []
         self.execution = self.anew()
 
     def anew(self) -> Execution:
@@ -41,7 +42,7 @@ class Node:
             self.geth.ipc,
             store=self,
             remembered=self.data / "committed.json",
-            log=lambda _, text: self.said.append(text),
+            log=lambda _, text: self.messages.append(text),
         )
         return self.execution
 
@@ -61,7 +62,7 @@ class Node:
         await self.start_geth()
 
     async def step(self, *, kill_before: str = "") -> Payload:
-        """The next block, from its building to its commit."""
+        """Builds and commits the next block."""
         execution, height = self.execution, self.height + 1
 
         async def reached(step: str) -> None:
@@ -86,11 +87,11 @@ class Node:
         payload = await self.execution.build(
             timestamp=timestamp, height=height, fee_recipient="0x" + "00" * 20, wait=0.2
         )
-        assert payload is not None, self.said
+        assert payload is not None, self.messages
         return payload
 
     async def decide(self) -> None:
-        """The next block, which this geth has yet to get."""
+        """Decides the next block without giving it to this geth."""
         self.height += 1
         self.decided[self.height] = await self._built(self.height)
 
@@ -99,7 +100,7 @@ class Node:
             await self.step()
 
     async def replay(self, first: int, last: int) -> None:
-        """As CometBFT does before it takes up its work, and cannot be asked."""
+        """Replays blocks as CometBFT does at its start, before it answers requests."""
         self.cometbft_answers = False
         for height in range(first, last + 1):
             await self.execution.take(self.decided[height])
@@ -140,7 +141,7 @@ def run(test: Callable[[], Awaitable[None]]) -> None:
     asyncio.run(bounded())
 
 
-def test_a_geth_killed_between_any_two_steps_goes_on_with_what_was_decided(new_node: Callable[..., Node]) -> None:
+def test_geth_killed_between_any_two_steps_continues_the_decided_chain(new_node: Callable[..., Node]) -> None:
     async def test() -> None:
         node = new_node("hash")
         await node.start_geth()
@@ -161,7 +162,7 @@ def test_a_geth_killed_between_any_two_steps_goes_on_with_what_was_decided(new_n
         (node.data / "committed.json").write_bytes(older)
         assert (await node.anew().start()).height == was
         await node.replay(was + 1, was + 3)
-        # From here on others are decided: all nodes had older copies.
+        # From here on other blocks are decided: all nodes had older copies.
         node.height = was + 3
         await node.step()
         assert await node.head() == was + 4
@@ -177,7 +178,7 @@ def test_pruned_state_loses_128_blocks_to_a_kill_and_gets_them_again(new_node: C
         await node.make(150)
         payload = await node.step(kill_before="commit")
         assert payload.number == 151
-        assert any("CometBFT sends the missing blocks" in line for line in node.said)
+        assert any("CometBFT sends the missing blocks" in line for line in node.messages)
         await node.killed()
         head = await node.anew().start()
         assert 0 < head.height < 151
@@ -187,7 +188,7 @@ def test_pruned_state_loses_128_blocks_to_a_kill_and_gets_them_again(new_node: C
     run(test)
 
 
-def test_the_snap_sync_trap_is_told_and_left_by_a_restart_of_geth(
+def test_snap_sync_trap_is_reported_and_ended_by_a_restart(
     new_node: Callable[..., Node], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     own = engine_api.Geth.forkchoice
@@ -195,7 +196,7 @@ def test_the_snap_sync_trap_is_told_and_left_by_a_restart_of_geth(
     async def never_final(
         self: engine_api.Geth, head: str, *, final: bool = True, attributes: dict[str, object] | None = None
     ) -> engine_api.Verdict:
-        """So that the freezer takes no blocks: with it, whether geth is caught depends on the moment of the kill."""
+        """Keeps blocks out of the freezer, with which the trap depends on the moment of the kill."""
         return await own(self, head, final=False, attributes=attributes)
 
     async def test() -> None:
@@ -205,7 +206,7 @@ def test_the_snap_sync_trap_is_told_and_left_by_a_restart_of_geth(
         with monkeypatch.context() as patched:
             patched.setattr(engine_api.Geth, "forkchoice", never_final)
             await node.make(40)
-            await node.decide()  # known blocks it takes also when it is caught
+            await node.decide()  # a trapped geth still accepts known blocks
         await node.killed()
         head = await node.anew().start()
         with pytest.raises(ExecutionError, match="snap sync"):

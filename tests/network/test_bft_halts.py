@@ -60,7 +60,7 @@ def test_two_of_four_validators_without_their_stores_resume_only_if_all_validato
     assert "no answer from node1" in network.on_node("validators resume", code=1).err
     expect_halt(network)
     assert resume(network) == ["node3"]
-    network.all_holds()
+    network.assert_invariants()
 
 
 @pytest.mark.slow

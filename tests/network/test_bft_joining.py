@@ -1,5 +1,4 @@
-"""A node that has nothing joins members that are far ahead: CometBFT's own light client and state sync, by what members
-tell it."""
+"""An empty node joins members that are far ahead, through CometBFT's light client and state sync."""
 
 from __future__ import annotations
 
@@ -38,7 +37,7 @@ PACE = application.Application._until
 
 @pytest.fixture
 def hurrying(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Blocks come as fast as an observer can follow, with times ahead of the clock, which nobody minds."""
+    """Makes blocks as fast as an observer can follow, and tolerates timestamps ahead of the clock."""
 
     async def soon(*_: object) -> None:
         await asyncio.sleep(0)
@@ -48,19 +47,19 @@ def hurrying(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("hurrying")
-def test_a_node_with_an_empty_disk_trusts_what_the_validators_signed(
+def test_node_with_an_empty_disk_trusts_what_the_validators_signed(
     tmp_path: Path, binaries: dict[str, Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def main() -> None:
         network = BftNetwork(tmp_path, **binaries, validators=1, observers=2)
-        # A proposer hears nobody while it makes a block: between two blocks it hands on those that an observer lacks.
+        # A proposer reads no messages while it builds; it forwards missing blocks to an observer between two blocks.
         network.config["consensus"] = {"timeout_commit": "150ms"}
         network.write_files()
         *members, joiner = network.nodes
         try:
             await network.start(*members)
             await asyncio.gather(*(member.reached(MAX_BLOCKS_BEHIND + 16, timeout=120) for member in members))
-            # From here on at the network's pace; that the times are ahead of the clock goes on to be nobody's trouble.
+            # From here on at the normal pace. Timestamps ahead of the clock are still tolerated.
             monkeypatch.setattr(application.Application, "_until", PACE)
             monkeypatch.setattr(sync, "MIN_STATE_SYNC_BLOCKS", MAX_BLOCKS_BEHIND)
             monkeypatch.setattr(sync, "TRUSTED_DISTANCE", MAX_BLOCKS_BEHIND - 8)

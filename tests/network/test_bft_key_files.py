@@ -1,4 +1,4 @@
-"""The keys that are made for CometBFT, as it reads them itself."""
+"""CometBFT reads the keys that Quorumkit generates."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from quorumkit.model.node_keys import generate_secrets, write_secrets
 pytestmark = pytest.mark.network
 
 
-def test_cometbft_takes_them_for_its_own(bft: Binary, tmp_path: Path) -> None:
+def test_cometbft_accepts_the_generated_keys(bft: Binary, tmp_path: Path) -> None:
     program = str(bft.helpers["cometbft"].path)
     secrets = generate_secrets(further=KEYS)
     write_secrets(tmp_path, secrets)

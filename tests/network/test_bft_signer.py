@@ -1,4 +1,4 @@
-"""Accounts of current geth, which asks the signer. There is no consensus, so what geth takes stays in its pool."""
+"""Current geth with the external signer. There is no consensus, so transactions stay in the pool."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ def node(bft_geth: str, tmp_path: Path) -> SigningNode:
 
 @contextlib.asynccontextmanager
 async def running(geth: str, node: SigningNode) -> AsyncIterator[IpcRpc]:
-    """Its geth runs inside the block, and is asked over its own socket. The signer must be there already."""
+    """Runs geth during the block and connects to its socket. The signer must be running."""
     flags = "--datadir data --ipcpath data/geth.ipc --signer signer.ipc --nodiscover --port 0 --maxpeers 0"
     process = await asyncio.create_subprocess_exec(
         geth,
@@ -95,7 +95,8 @@ async def running(geth: str, node: SigningNode) -> AsyncIterator[IpcRpc]:
 
 
 async def sent_alone(rpc: IpcRpc, transfer: dict[str, str]) -> None:
-    """geth may give a nonce again before its pool has counted the transaction that has it: then it is the same one."""
+    """Sends one transaction. geth may reuse a nonce before its pool has counted the previous transaction, which gives
+    the same transaction."""
     while True:
         try:
             await rpc.call("eth_sendTransaction", transfer)
@@ -106,7 +107,7 @@ async def sent_alone(rpc: IpcRpc, transfer: dict[str, str]) -> None:
             return
 
 
-async def test_accounts_sign_and_send_as_they_did(bft_geth: str, node: SigningNode) -> None:
+async def test_accounts_sign_and_send(bft_geth: str, node: SigningNode) -> None:
     async with asyncio.timeout(60), node.signing(), running(bft_geth, node) as rpc:
         assert await rpc.call("eth_accounts") == [node.account]
         signature = await rpc.call("eth_sign", node.account, "0x1234")
@@ -139,7 +140,7 @@ async def test_accounts_sign_and_send_as_they_did(bft_geth: str, node: SigningNo
         found.append(await rpc.call("eth_getTransactionByHash", json.loads(output)))
         assert found[-1]["nonce"] == "0x4"
 
-        # Many at once, whose nonces geth gives.
+        # Many at once, with nonces from geth.
         transfer = {"from": node.account, "to": OTHER, "gas": "0x5208"}
         await asyncio.gather(*(sent_alone(rpc, transfer) for _ in range(200)))
         assert await rpc.call("eth_getTransactionCount", node.account, "pending") == hex(205)
@@ -152,12 +153,12 @@ async def test_accounts_sign_and_send_as_they_did(bft_geth: str, node: SigningNo
         blob = {"blobs": ["0x" + "00" * 131072], "maxFeePerBlobGas": "0x1", "maxFeePerGas": "0x1"}
         blob |= {"maxPriorityFeePerGas": "0x0", "nonce": "0x0"}
         with pytest.raises(RpcError, match="this chain has no blob transactions"):
-            # geth makes ready for blobs now, which takes seconds of a core.
+            # geth now prepares for blobs, which takes seconds of processor time.
             await rpc.call("eth_signTransaction", {**transfer, **blob}, timeout=60)
-    assert node.said == []
+    assert node.messages == []
 
 
-async def test_a_signer_that_was_away_is_found_again(bft_geth: str, node: SigningNode) -> None:
+async def test_geth_reconnects_to_a_restarted_signer(bft_geth: str, node: SigningNode) -> None:
     """geth gets an answer or an error each time, and never waits."""
 
     async with asyncio.timeout(60), contextlib.AsyncExitStack() as stack:

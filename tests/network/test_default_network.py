@@ -1,4 +1,4 @@
-"""What README.md shows, on the consensus that is the default: no test here names one."""
+"""The README's commands, with the default consensus."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ import pytest
 from quorumkit.engines.base import Binary
 from quorumkit.errors import RpcError
 from quorumkit.platforms.addons import prometheus_config, shared_file
-from support.networks import RunningNetwork, brought_up, eventually, left_of, quorumkit
+from support.networks import RunningNetwork, brought_up, eventually, processes_of, quorumkit
 from support.ports import free_ports
 from support.private_requests import nothing_private_is_published
 
@@ -28,21 +28,21 @@ NAMES = [f"node{number}" for number in range(1, 6)]
 
 
 @pytest.mark.smoke
-def test_five_nodes_are_started_verified_asked_stopped_and_go_on(
-    bft: Binary, new_network: Callable[[str], RunningNetwork]
-) -> None:
+def test_five_nodes_start_verify_stop_and_continue(bft: Binary, new_network: Callable[[str], RunningNetwork]) -> None:
     network = new_network("mynet")
     answer = network.run("up", "-n", "5", "--verify", "--json").json
     assert answer["verify"]["ok"] is True
     assert answer["verify"]["reads"] == dict.fromkeys(NAMES, 42)
-    told = network.status()
-    assert [(node["role"], node["state"], node["peers"]) for node in told.values()] == [("validator", "running", 4)] * 5
+    statuses = network.status()
+    assert [(node["role"], node["state"], node["peers"]) for node in statuses.values()] == [
+        ("validator", "running", 4)
+    ] * 5
     assert network.on_node("logs node2", "--lines", "1").out
     assert network.on_node("console node4", "--exec", "storage.last().get()").out.split() == ["42"]
 
     known = network.verify()
     assert network.down() is True
-    assert left_of(network.path) == []
+    assert processes_of(network.path) == []
     for number in range(1, 6):  # CometBFT still has every block, except on node5
         shutil.rmtree(network.node(number) / "data/geth/chaindata")
     shutil.rmtree(network.node(5) / "cometbft/data")
@@ -66,10 +66,10 @@ def observed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningNetwor
         yield network
 
 
-def test_an_observer_follows(observed: RunningNetwork) -> None:
-    told = observed.status()
-    assert [node["role"] for node in told.values()] == ["validator"] * 4 + ["observer"]
-    assert told["node5"]["peers"] == 4
+def test_observer_follows(observed: RunningNetwork) -> None:
+    statuses = observed.status()
+    assert [node["role"] for node in statuses.values()] == ["validator"] * 4 + ["observer"]
+    assert statuses["node5"]["peers"] == 4
     assert observed.verify()["reads"]["node5"] == 42
 
 
@@ -79,11 +79,13 @@ def test_nodes_keep_the_state_of_every_block(observed: RunningNetwork) -> None:
         assert kept == {"disabled": False, "oldestBlock": "0x0"}, "without a number of blocks after which it goes"
 
 
-def test_all_of_a_load_is_in_final_blocks(observed: RunningNetwork, tmp_path: Path) -> None:
+def test_whole_load_is_in_final_blocks(observed: RunningNetwork, tmp_path: Path) -> None:
     page = tmp_path / "load.html"
-    told = observed.run("load", "--burst", "300", "--kind", "erc20", "--accounts", "20", "--html", page, "--json").json
-    assert told["lost"] == {}
-    assert told["counts"]["finalized"] == 300
+    report = observed.run(
+        "load", "--burst", "300", "--kind", "erc20", "--accounts", "20", "--html", page, "--json"
+    ).json
+    assert report["lost"] == {}
+    assert report["counts"]["finalized"] == 300
     assert "In blocks so far" in page.read_text(encoding="utf-8")
 
 
@@ -94,7 +96,7 @@ def test_nothing_private_is_published(observed: RunningNetwork) -> None:
 @pytest.mark.parametrize(
     "price", [{}, {"gasPrice": "0x0"}, {"maxFeePerGas": "0x0", "maxPriorityFeePerGas": "0x0"}], ids=str
 )
-def test_the_price_that_a_node_suggests_it_also_takes(observed: RunningNetwork, price: dict[str, str]) -> None:
+def test_node_accepts_the_gas_price_it_suggests(observed: RunningNetwork, price: dict[str, str]) -> None:
     assert observed.ask_http(1, "eth_gasPrice") == "0x0"
     account = observed.ask_http(1, "eth_accounts")[0]
     transaction = {"from": account, "to": account, **price}
@@ -110,28 +112,28 @@ def test_the_price_that_a_node_suggests_it_also_takes(observed: RunningNetwork, 
         assert observed.ask_http(1, "eth_sendRawTransaction", signed["raw"]) == signed["tx"]["hash"]
 
 
-def test_all_nodes_tell_one_state(observed: RunningNetwork, tmp_path: Path) -> None:
-    """It is laid down by path, and the contracts that each block changes are in it."""
+def test_all_nodes_export_the_same_state(observed: RunningNetwork, tmp_path: Path) -> None:
+    """The state uses the path scheme, and includes the contracts that every block changes."""
     height = observed.height()
     for name in ("node1", "node5"):
-        told = observed.on_node(
+        report = observed.on_node(
             f"export state --node {name}", "--height", str(height), "--to", tmp_path / name, "--json"
         )
-        assert told.json["state_root"] == observed.ask(1, "eth_getBlockByNumber", hex(height), False)["stateRoot"]
+        assert report.json["state_root"] == observed.ask(1, "eth_getBlockByNumber", hex(height), False)["stateRoot"]
     assert quorumkit("diff", tmp_path / "node1", tmp_path / "node5", "--all").code == 0
 
 
 def expressions() -> list[str]:
-    """What Grafana asks Prometheus for the dashboard, with what it would put into them."""
+    """Returns the Grafana dashboard's queries, with variables filled in."""
     panels = json.loads(shared_file("dashboard.json"))["panels"]
     asked = [target["expr"] for panel in panels for target in panel["targets"]]
     return [each.replace("$network", "mynet").replace("$__rate_interval", "5s") for each in asked]
 
 
 @pytest.mark.skipif(shutil.which("prometheus") is None, reason="needs prometheus (Debian's package)")
-def test_prometheus_reads_it_and_no_alert_fires(observed: RunningNetwork, tmp_path: Path) -> None:
-    told = json.loads((observed.path / ".state/supervisor.json").read_text())
-    config = prometheus_config([f"127.0.0.1:{told['health_port']}"], "rules.yaml")
+def test_prometheus_scrapes_the_nodes_and_no_alert_fires(observed: RunningNetwork, tmp_path: Path) -> None:
+    report = json.loads((observed.path / ".state/supervisor.json").read_text())
+    config = prometheus_config([f"127.0.0.1:{report['health_port']}"], "rules.yaml")
     config["global"] = {"scrape_interval": "1s", "evaluation_interval": "1s"}
     (tmp_path / "prometheus.yml").write_text(json.dumps(config))
     (tmp_path / "rules.yaml").write_bytes(shared_file("rules.yaml"))
@@ -176,7 +178,7 @@ def test_prometheus_reads_it_and_no_alert_fires(observed: RunningNetwork, tmp_pa
         process.wait(30)
 
 
-def test_a_killed_node_answers_only_from_its_last_block_on(observed: RunningNetwork) -> None:
+def test_killed_node_answers_only_from_its_last_block_on(observed: RunningNetwork) -> None:
     """The last test here: it starts the observer again."""
     before, height = observed.status()["node5"], int(observed.ask_http(5, "eth_blockNumber"), 16)
     psutil.Process(before["pid"]).kill()

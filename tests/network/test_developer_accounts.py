@@ -18,7 +18,7 @@ CHAIN_ID = "0x3408e470"
 """Multicall3's `getChainId()`."""
 
 
-def test_a_new_network_can_be_built_on(new_network: Callable[[str], RunningNetwork]) -> None:
+def test_new_network_has_accounts_faucet_and_predeploys(new_network: Callable[[str], RunningNetwork]) -> None:
     network = new_network("mynet")
     network.up("-n", "1")
     first, *others = network.on_node("accounts", "--json", "--show-keys").json["accounts"]
@@ -29,8 +29,7 @@ def test_a_new_network_can_be_built_on(new_network: Callable[[str], RunningNetwo
     sent = network.ask_http(1, "eth_sendRawTransaction", "0x" + raw.hex())
     eventually(lambda: network.ask_http(1, "eth_getTransactionReceipt", sent), "a developer's transaction in a block")
 
-    # From the node's account, and what that has not, from a developer's.
-    # It passes over the node's account also where that has sent a moment ago.
+    # The faucet pays from the node's account, or from a developer account if the node lacks the ether or has just sent.
     for ether, whose, total in [
         (2, {"node1's account", "a developer account"}, 3),
         (2, {"node1's account", "a developer account"}, 5),

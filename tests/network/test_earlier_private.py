@@ -102,4 +102,4 @@ def test_contracts_keep_their_state_and_take_further_writes(network: RunningNetw
     network.up("--timeout", str(3 * int(TIMEOUT)))
     wait_for_values(network, contracts)
     check_receipts(network)
-    network.all_holds()
+    network.assert_invariants()

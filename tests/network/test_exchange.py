@@ -15,18 +15,18 @@ import pytest
 
 from quorumkit.engines.base import Binary
 from support.clique import CLIQUE
-from support.isolated_nodes import Loner, Party
+from support.isolated_nodes import IsolatedNetwork, IsolatedNode
 from support.networks import TIMEOUT, RunningNetwork, eventually, quorumkit
 
 pytestmark = pytest.mark.network
 
 
 @pytest.fixture
-def party(geth: Binary, tmp_path: Path) -> Iterator[Callable[[int], Party]]:
-    made: list[Party] = []
+def party(geth: Binary, tmp_path: Path) -> Iterator[Callable[[int], IsolatedNetwork]]:
+    made: list[IsolatedNetwork] = []
 
-    def make(total: int) -> Party:
-        made.append(Party(tmp_path, total))
+    def make(total: int) -> IsolatedNetwork:
+        made.append(IsolatedNetwork(tmp_path, total))
         return made[-1]
 
     yield make
@@ -62,8 +62,8 @@ def test_up_with_exchange_ends_in_a_verified_network(new_network: Callable[[str]
         network.run("down")
 
 
-def test_a_stranger_in_a_nodes_place_ends_nobody(new_network: Callable[[str], RunningNetwork]) -> None:
-    """It knows no secret, and what it answers is no text."""
+def test_hostile_listener_crashes_no_node(new_network: Callable[[str], RunningNetwork]) -> None:
+    """It has no secret, and answers with binary data."""
     network = new_network("bank")
     asked = []
 
@@ -85,7 +85,7 @@ def test_a_stranger_in_a_nodes_place_ends_nobody(new_network: Callable[[str], Ru
         program.wait(TIMEOUT)
         with Listener(("127.0.0.1", port), Stranger) as server:
             threading.Thread(target=server.serve_forever, daemon=True).start()
-            for number in (1, 2):  # which asks it at once, and everybody else
+            for number in (1, 2):  # this node asks it at once, as do all others
                 before = len(asked)
                 answer = quorumkit("node", "replace", "node3", "--through", network.node(number))
                 assert answer.code == 1
@@ -93,8 +93,8 @@ def test_a_stranger_in_a_nodes_place_ends_nobody(new_network: Callable[[str], Ru
                 assert "\x1b" not in answer.err
                 assert len(asked) > before
             server.shutdown()
-        told = quorumkit("status", network.path, "--json").json["nodes"]
-        assert [node["state"] for node in told[:2]] == ["running", "running"]
+        report = quorumkit("status", network.path, "--json").json["nodes"]
+        assert [node["state"] for node in report[:2]] == ["running", "running"]
         for number in (1, 2):
             log = (network.node(number) / f".state/logs/node{number}.log").read_text(errors="replace")
             assert "Traceback" not in log
@@ -103,7 +103,7 @@ def test_a_stranger_in_a_nodes_place_ends_nobody(new_network: Callable[[str], Ru
         network.run("down")
 
 
-def test_late_starts_are_waited_for_and_a_death_half_way_is_resumed(party: Callable[[int], Party]) -> None:
+def test_late_starts_are_awaited_and_a_crash_is_resumed(party: Callable[[int], IsolatedNetwork]) -> None:
     here = party(4)
     one, two, three, four = here.nodes
     one.start()
@@ -122,13 +122,13 @@ def test_late_starts_are_waited_for_and_a_death_half_way_is_resumed(party: Calla
     here.verify(*here.nodes)
 
 
-def test_any_node_restarts_alone(party: Callable[[int], Party]) -> None:
+def test_any_node_restarts_alone(party: Callable[[int], IsolatedNetwork]) -> None:
     here = party(3)
     here.form()
     here.verify(*here.nodes)
     for node in here.nodes:
         node.stop()
-    here.hosts.write_text("")  # and no name leads anywhere
+    here.hosts.write_text("")  # and no name resolves
     alone = here.nodes[1]
     alone.start()
     height = eventually(
@@ -146,10 +146,10 @@ def test_any_node_restarts_alone(party: Callable[[int], Party]) -> None:
     here.verify(*here.nodes)
 
 
-def test_a_sixth_node_joins_as_an_observer_and_a_lost_disk_is_replaced(party: Callable[[int], Party]) -> None:
+def test_sixth_node_joins_as_an_observer_and_a_lost_disk_is_replaced(party: Callable[[int], IsolatedNetwork]) -> None:
     here = party(4)
     here.form()
-    late = here.add(Loner(here, 6))
+    late = here.add(IsolatedNode(here, 6))
     here.write_hosts(*here.nodes, late)
     late.start()
     eventually(late.runs, "the latecomer runs", pause=0.2)
@@ -160,7 +160,7 @@ def test_a_sixth_node_joins_as_an_observer_and_a_lost_disk_is_replaced(party: Ca
     lost = here.nodes[3]
     old = lost.record.identity.enode_key
     lost.stop()
-    new = here.add(Loner(here, 4, "node4-new-disk"))
+    new = here.add(IsolatedNode(here, 4, "node4-new-disk"))
     new.start()
     eventually(lambda: "quorumkit node replace" in new.readyz()[1], "it says what is to be done")
     refused = "refused [identity_changed]"
@@ -183,7 +183,7 @@ def test_a_sixth_node_joins_as_an_observer_and_a_lost_disk_is_replaced(party: Ca
         )
     here.verify(*here.nodes[:3], new, late)
 
-    back = lost  # the old disk, found again, is not let in any more
+    back = lost  # the old disk, found again, is refused
     new.stop()
     back.start()
     claim = f"the key {old[:16]}… was replaced"
@@ -192,14 +192,14 @@ def test_a_sixth_node_joins_as_an_observer_and_a_lost_disk_is_replaced(party: Ca
     back.stop()
     new.start()
     eventually(new.runs, "the new identity runs again", timeout=2 * TIMEOUT, pause=0.2)
-    later = here.add(Loner(here, 7))
+    later = here.add(IsolatedNode(here, 7))
     here.write_hosts(*here.nodes, late, later)
     later.start()
     eventually(later.runs, "one that joins after a replacement runs", timeout=2 * TIMEOUT, pause=0.2)
     here.verify(*here.nodes[:3], new, later)
 
 
-def test_a_hostile_client_keeps_nobody_from_forming(party: Callable[[int], Party]) -> None:
+def test_hostile_client_does_not_prevent_agreement(party: Callable[[int], IsolatedNetwork]) -> None:
     here = party(3)
     one, two, three = here.nodes
     one.start()
@@ -250,7 +250,7 @@ time.sleep(600)
 """
 
 
-def test_a_changed_address_is_healed_without_a_restart(party: Callable[[int], Party]) -> None:
+def test_changed_address_is_healed_without_a_restart(party: Callable[[int], IsolatedNetwork]) -> None:
     here = party(3)
     here.form()
     one, two, three = here.nodes
@@ -273,15 +273,15 @@ def test_a_changed_address_is_healed_without_a_restart(party: Callable[[int], Pa
     here.verify(*here.nodes)
 
 
-def test_a_running_client_is_told_where_a_peer_has_moved(party: Callable[[int], Party]) -> None:
-    """One that cannot dial by itself must be dialled: its own list leads nowhere."""
+def test_running_client_learns_a_moved_peers_address(party: Callable[[int], IsolatedNetwork]) -> None:
+    """A node whose own list is useless cannot dial, so it must be dialled."""
     here = party(2)
     here.form()
     one, two = here.nodes
     client = one.client.pid
     two.stop()
     two.address = "127.0.0.122"
-    two.start()  # nobody was told of the new address yet, and it dials; one is told while it is connected or not
+    two.start()  # it dials before its peers know the new address; node 1 learns it whether connected or not
     here.write_hosts(one, two)
     eventually(lambda: "node2 moved from 127.0.0.12 to 127.0.0.122" in one.log, "it is noticed")
     two.stop()

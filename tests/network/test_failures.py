@@ -1,4 +1,4 @@
-"""What goes wrong on real machines: each gets one clear message, and nothing is lost."""
+"""Failures on real machines: each gets one clear message, and nothing is lost."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ import pytest
 from quorumkit.engines.base import Binary
 from quorumkit.model.node_keys import generate_secrets
 from support.clique import CLIQUE
-from support.networks import TIMEOUT, RunningNetwork, destroy, eventually, left_of, quorumkit
+from support.networks import TIMEOUT, RunningNetwork, destroy, eventually, processes_of, quorumkit
 
 pytestmark = pytest.mark.network
 
@@ -26,7 +26,7 @@ NewNetwork = Callable[[str], RunningNetwork]
 
 @pytest.fixture(scope="module")
 def template(geth: Binary, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningNetwork]:
-    """A network of two that has run, and is down."""
+    """A stopped network of two nodes that has made blocks."""
     network = RunningNetwork(tmp_path_factory.mktemp("template") / "bank")
     try:
         network.up(*CLIQUE, "-n", "2", "--verify")
@@ -38,23 +38,23 @@ def template(geth: Binary, tmp_path_factory: pytest.TempPathFactory) -> Iterator
 
 @pytest.fixture
 def network(template: RunningNetwork, new_network: NewNetwork) -> RunningNetwork:
-    """A copy of it, with a chain in it."""
+    """A copy of the template, with its chain."""
     network = new_network("bank")
     shutil.copytree(template.path, network.path, ignore=shutil.ignore_patterns("*.ipc", "*.sock", "*.lock"))
     return network
 
 
 def refused(network: RunningNetwork, *arguments: str | Path, code: int = 1) -> dict[str, Any]:
-    """The error with which `up` refuses, after making sure that people get it as one line and a hint."""
+    """Returns the error of a refused `up`, after checking that it is printed as one line and a hint."""
     words = ["up", *arguments, network.path]
     people = quorumkit(*words)
     assert people.code == code, people.err
-    said = [line for line in people.err.splitlines() if line.startswith(("error: ", "  try: "))]
-    assert said[0].startswith("error: ")
-    assert len(said) <= 2
+    messages = [line for line in people.err.splitlines() if line.startswith(("error: ", "  try: "))]
+    assert messages[0].startswith("error: ")
+    assert len(messages) <= 2
     machine = quorumkit(*words, "--json")
     assert machine.code == code
-    assert not left_of(network.path)
+    assert not processes_of(network.path)
     error: dict[str, Any] = machine.json["error"]
     return error
 
@@ -66,15 +66,15 @@ def change(file: Path, old: str, new: str) -> None:
 
 
 @contextmanager
-def put_aside(file: Path, content: bytes) -> Iterator[None]:
-    """Another content for a while."""
+def replaced_content(file: Path, content: bytes) -> Iterator[None]:
+    """Replaces a file's content during the block."""
     old = file.read_bytes()
     file.write_bytes(content)
     yield
     file.write_bytes(old)
 
 
-def test_corrupted_keys_are_told_apart_and_kept(network: RunningNetwork) -> None:
+def test_corrupted_keys_are_reported_and_kept(network: RunningNetwork) -> None:
     (keystore,) = (network.node(2) / "data/keystore").iterdir()
     cases = [
         (network.node(2) / "data/geth/nodekey", b"nonsense", "not a nodekey"),
@@ -88,7 +88,7 @@ def test_corrupted_keys_are_told_apart_and_kept(network: RunningNetwork) -> None
         (network.path / "genesis.json", b"{", "not a valid genesis"),
     ]
     for file, content, message in cases:
-        with put_aside(file, content):
+        with replaced_content(file, content):
             error = refused(network)
             assert error["kind"] == "CorruptFileError"
             assert message in error["message"]
@@ -99,17 +99,18 @@ def test_corrupted_keys_are_told_apart_and_kept(network: RunningNetwork) -> None
     network.verify()
 
 
-def test_a_password_that_does_not_open_the_keystore_is_told(network: RunningNetwork) -> None:
-    with put_aside(network.node(2) / "password", b"wrong\n"):
+def test_wrong_keystore_password_is_reported(network: RunningNetwork) -> None:
+    with replaced_content(network.node(2) / "password", b"wrong\n"):
         result = quorumkit("up", network.path, "--json")
         assert result.code == 1
         error = result.json["error"]
         assert error["kind"] == "NodeError"
         assert "node2: " in error["message"]
         assert "could not decrypt key with given password" in error["message"]
-        # Between two tries its client is up for a moment, and has no fault then.
+        # Between two attempts the client is briefly up and has no error.
         status = eventually(
-            lambda: (told := network.status()["node2"])["error"] and told, "the last try's fault is in its status"
+            lambda: (reported := network.status()["node2"])["error"] and reported,
+            "the last try's fault is in its status",
         )
         assert "could not decrypt key" in status["error"]
         assert status["state"] in ("failed", "starting")
@@ -117,7 +118,7 @@ def test_a_password_that_does_not_open_the_keystore_is_told(network: RunningNetw
     network.up()
 
 
-def test_a_spec_that_gives_another_genesis_is_refused_with_its_field(network: RunningNetwork) -> None:
+def test_spec_that_gives_another_genesis_is_refused_with_its_field(network: RunningNetwork) -> None:
     spec, genesis = network.path / "quorumkit.yaml", (network.path / "genesis.json").read_bytes()
     for old, new, field in [
         ("period: 1", "period: 2", "consensus.period: 2 "),
@@ -136,14 +137,14 @@ def test_a_spec_that_gives_another_genesis_is_refused_with_its_field(network: Ru
     network.verify()
 
 
-def test_a_genesis_changed_by_hand_is_refused_by_the_node_itself(network: RunningNetwork) -> None:
-    """Where only the node program runs, as in a container, it finds out by itself."""
+def test_node_refuses_an_edited_genesis(network: RunningNetwork) -> None:
+    """The node program detects it without `up`, as in a container."""
     changed = json.loads((network.path / "genesis.json").read_text()) | {"gasLimit": "0x1"}
     (network.path / "genesis.json").write_text(json.dumps(changed))
     assert refused(network)["kind"] == "GenesisMismatchError"
 
 
-def test_a_wrong_engine_binary_is_told(network: RunningNetwork, tmp_path: Path, geth: Binary) -> None:
+def test_wrong_engine_binary_is_reported(network: RunningNetwork, tmp_path: Path, geth: Binary) -> None:
     program = tmp_path / "program"
     program.write_text("#!/bin/sh\necho 'Version: 1.13.15'\n")
     liar = tmp_path / "old-geth"
@@ -177,7 +178,7 @@ def test_a_wrong_engine_binary_is_told(network: RunningNetwork, tmp_path: Path, 
     network.up()
     assert programs(network) == {network.path / "my-geth"}
 
-    # Node by node to one that answers for its version alone, which comes to nothing, and to Quorumkit's own.
+    # Upgrade to a program that only prints its version, which fails, and then to Quorumkit's own client.
     broken.write_text(f'#!/bin/sh\n[ "$*" = version ] && exec {geth.path} version\nexit 1\n')
     failed = quorumkit("upgrade", "--engine-binary", broken, network.path)
     assert failed.code == 1
@@ -194,7 +195,7 @@ def test_a_wrong_engine_binary_is_told(network: RunningNetwork, tmp_path: Path, 
 
 
 def programs(network: RunningNetwork) -> set[Path]:
-    """What its clients are."""
+    """Returns the programs that its clients run."""
     return {Path(client.exe()) for client in network.clients().values()}
 
 
@@ -207,7 +208,7 @@ def taken(port: int = 0) -> Iterator[int]:
         yield server.getsockname()[1]
 
 
-def test_ports_that_were_asked_for_and_are_taken_are_told(network: RunningNetwork) -> None:
+def test_requested_ports_in_use_are_reported(network: RunningNetwork) -> None:
     spec = network.path / "quorumkit.yaml"
     text = spec.read_text()
     for field in ("rpc", "p2p", "health"):
@@ -221,7 +222,7 @@ def test_ports_that_were_asked_for_and_are_taken_are_told(network: RunningNetwor
     network.up()  # and its own ports do not count as taken
 
 
-def test_ports_of_before_that_are_taken_are_left_for_others(network: RunningNetwork) -> None:
+def test_previous_ports_in_use_are_replaced(network: RunningNetwork) -> None:
     before = network.status()
     port = int(before["node2"]["rpc_url"].rpartition(":")[2])
     with taken(port):
@@ -231,9 +232,11 @@ def test_ports_of_before_that_are_taken_are_left_for_others(network: RunningNetw
         assert after["node2"]["state"] == "running"
 
 
-def test_a_node_that_loses_its_chain_takes_it_from_the_others(network: RunningNetwork) -> None:
-    """Although the marker beside it stays: a client that finds no chain begins one on Ethereum's main network. And
-    although it was killed while it wrote the secret of its Engine API."""
+def test_node_that_lost_its_chain_syncs_from_the_others(network: RunningNetwork) -> None:
+    """The marker remains, and a client without a chain would start Ethereum's mainnet.
+
+    The node was also killed while writing its Engine API secret.
+    """
     network.up()
     network.on_node("node stop node2")
     shutil.rmtree(network.node(2) / "data/geth/chaindata")
@@ -245,7 +248,7 @@ def test_a_node_that_loses_its_chain_takes_it_from_the_others(network: RunningNe
     assert network.keys() == keys
 
 
-def test_nodes_that_all_lose_their_chains_begin_no_new_one(network: RunningNetwork) -> None:
+def test_nodes_that_all_lost_their_chains_start_no_new_chain(network: RunningNetwork) -> None:
     for number in (1, 2):
         shutil.rmtree(network.node(number) / "data/geth/chaindata")
     late = quorumkit("up", network.path, "--timeout", "30")
@@ -254,7 +257,7 @@ def test_nodes_that_all_lose_their_chains_begin_no_new_one(network: RunningNetwo
     assert {status["block"] for status in network.status().values()} == {0}
 
 
-def test_a_node_whose_client_is_on_another_chain_is_refused(network: RunningNetwork, geth: Binary) -> None:
+def test_node_whose_client_is_on_another_chain_is_refused(network: RunningNetwork, geth: Binary) -> None:
     network.up()
     network.on_node("node stop node2")
     chain = network.node(2) / "data/geth/chaindata"
@@ -300,7 +303,7 @@ def test_other_keystores_beside_a_nodes_own_do_not_matter(network: RunningNetwor
         network.down()
 
 
-def test_what_only_the_user_may_not_write_is_told(network: RunningNetwork, tmp_path: Path) -> None:
+def test_permission_error_is_reported(network: RunningNetwork, tmp_path: Path) -> None:
     if os.geteuid() == 0:
         pytest.skip("root may write anywhere")
     locked = tmp_path / "locked"
@@ -326,7 +329,7 @@ def small_disk(path: Path, size: str) -> Iterator[None]:
         subprocess.run(["umount", "--lazy", path], check=True)
 
 
-def test_a_full_disk_is_told_and_with_room_the_work_is_finished(new_network: NewNetwork) -> None:
+def test_full_disk_is_reported_and_init_resumes(new_network: NewNetwork) -> None:
     network = new_network("full")
     with small_disk(network.path, "100k"):
         result = quorumkit("init", *CLIQUE, "-n", "5", network.path)
@@ -340,7 +343,7 @@ def test_a_full_disk_is_told_and_with_room_the_work_is_finished(new_network: New
         network.down()
 
 
-def test_a_disk_that_fills_up_under_a_client_is_told(new_network: NewNetwork) -> None:
+def test_disk_that_fills_under_a_client_is_reported(new_network: NewNetwork) -> None:
     network = new_network("full")
     with small_disk(network.path, "100m"):
         network.run("init", *CLIQUE, "-n", "1")
@@ -362,8 +365,8 @@ def test_a_disk_that_fills_up_under_a_client_is_told(new_network: NewNetwork) ->
         network.down()
 
 
-def test_a_disk_nearly_full_is_told_and_tried_again_at_once_when_there_is_room(new_network: NewNetwork) -> None:
-    """geth ends itself with exit code 0 then, and the node program goes on."""
+def test_nearly_full_disk_is_reported_and_retried_once_freed(new_network: NewNetwork) -> None:
+    """geth exits with code 0 then, and the node program keeps running."""
     network = new_network("nearly")
     with small_disk(network.path, "6m"):
         result = quorumkit("up", *CLIQUE, "-n", "1", network.path)
@@ -375,7 +378,7 @@ def test_a_disk_nearly_full_is_told_and_tried_again_at_once_when_there_is_room(n
         network.down()
 
 
-def test_where_there_is_no_network_it_says_so(tmp_path: Path) -> None:
+def test_missing_network_is_reported(tmp_path: Path) -> None:
     for command in ("status", "verify", "down", "status --watch"):
         result = quorumkit(*command.split(), tmp_path / "nothing")
         assert result.code == 2
@@ -387,7 +390,7 @@ def test_where_there_is_no_network_it_says_so(tmp_path: Path) -> None:
     assert (tmp_path / "else").is_dir()
 
 
-def test_destroy_wants_to_be_told_twice(network: RunningNetwork) -> None:
+def test_destroy_needs_confirmation(network: RunningNetwork) -> None:
     result = quorumkit("destroy", network.path)
     assert result.code == 2
     assert "--yes" in result.err

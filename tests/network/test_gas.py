@@ -1,4 +1,4 @@
-"""What gas costs, and how much of it a block takes, on networks of real clients: before and after blocks were full."""
+"""Gas prices and gas limits with real clients, before and after full blocks."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ pytestmark = pytest.mark.network
 
 GAS_LIMIT = 31_000_000
 FULL_BLOCKS = 9
-"""So many, that a base fee of 0 becomes 8 at least."""
+"""Enough full blocks to raise a base fee of 0 to at least 8."""
 
 NODES = (1, 2, 3)
 OBSERVER = 3
 INVALID = "0xfe"
-"""As a contract's code it takes all gas there is."""
+"""As contract code, this opcode uses all gas."""
 
 rich = Account.from_key("0x" + "11" * 32)
 
@@ -55,7 +55,7 @@ def priced(geth: Binary, tmp_path_factory: pytest.TempPathFactory) -> Iterator[R
 
 
 def send(network: RunningNetwork, node: int, key: Any, **fields: Any) -> str:
-    """Sends a transaction through a node's HTTP port; its hash."""
+    """Sends a transaction through a node's HTTP port and returns its hash."""
     if "nonce" not in fields:
         fields["nonce"] = int(network.ask(node, "eth_getTransactionCount", key.address, "pending"), 16)
     transaction = {"to": rich.address, "value": 0, "gas": 21_000, "chainId": 1337} | fields
@@ -65,7 +65,7 @@ def send(network: RunningNetwork, node: int, key: Any, **fields: Any) -> str:
 
 
 def mined(network: RunningNetwork, hash_: str) -> int:
-    """The block that a transaction is in, once all nodes have it."""
+    """Returns a transaction's block once all nodes have it."""
 
     def receipts() -> list[dict[str, Any]] | None:
         found = [network.ask(number, "eth_getTransactionReceipt", hash_) for number in NODES]
@@ -75,7 +75,7 @@ def mined(network: RunningNetwork, hash_: str) -> int:
 
 
 def fill_blocks(network: RunningNetwork, price: int) -> int:
-    """Has some blocks in a row all their gas used; the last one's number."""
+    """Fills several consecutive blocks and returns the last number."""
     first = int(network.ask(1, "eth_getTransactionCount", rich.address, "latest"), 16)
     hashes = [
         send(network, 1, rich, to=None, data=INVALID, gas=GAS_LIMIT, gasPrice=price, nonce=first + n)
@@ -92,14 +92,14 @@ def wei(network: RunningNetwork, node: int, method: str) -> int:
 
 
 def test_free_gas_stays_free(free: RunningNetwork) -> None:
-    """Nobody holds any ether but the validators' accounts, and nobody needs it; through whichever node."""
+    """Only validators hold ether, and no sender needs any, through any node."""
     last = fill_blocks(free, price=0)
     poor = Account.create()
     for node in NODES:
         assert wei(free, node, "eth_gasPrice") == 0
         assert wei(free, node, "eth_maxPriorityFeePerGas") == 0
         assert mined(free, send(free, node, poor, gasPrice=0)) > last
-        # A tip that somebody gives teaches the client nothing.
+        # A voluntary tip does not change the suggested price.
         account = free.ask(node, "eth_accounts")[0]
         sent = free.ask(node, "eth_sendTransaction", {"from": account, "to": rich.address})
         assert mined(free, sent)
@@ -108,8 +108,8 @@ def test_free_gas_stays_free(free: RunningNetwork) -> None:
     assert free.verify()["ok"]
 
 
-def test_free_gas_is_free_again_after_a_restart(free: RunningNetwork) -> None:
-    """What nobody has mined yet is, too: the account's earlier transaction comes only then."""
+def test_gas_is_free_after_a_restart(free: RunningNetwork) -> None:
+    """So is a transaction from before the restart, whose earlier nonce arrives only afterwards."""
     poor = Account.create()
     waiting = send(free, OBSERVER, poor, gasPrice=0, nonce=1)
     free.on_node("node restart", "node1", "node2", "node3")
@@ -118,14 +118,14 @@ def test_free_gas_is_free_again_after_a_restart(free: RunningNetwork) -> None:
     assert mined(free, sent) <= mined(free, waiting)
 
 
-def test_what_pays_too_little_is_refused_at_every_door(priced: RunningNetwork) -> None:
+def test_underpriced_transaction_is_refused_everywhere(priced: RunningNetwork) -> None:
     for node in NODES:
         with pytest.raises(RpcError, match=f"underpriced: gas tip cap 0, minimum needed {MIN_TIP}"):
             send(priced, node, rich, gasPrice=0)
     assert priced.ask(1, "txpool_status") == {"pending": "0x0", "queued": "0x0"}
 
 
-def test_what_a_node_takes_is_mined_after_blocks_were_full_too(priced: RunningNetwork) -> None:
+def test_accepted_transaction_is_mined_after_full_blocks(priced: RunningNetwork) -> None:
     fill_blocks(priced, price=10**9)
     for node in NODES:
         assert wei(priced, node, "eth_maxPriorityFeePerGas") == SUGGESTED_TIP
@@ -133,7 +133,7 @@ def test_what_a_node_takes_is_mined_after_blocks_were_full_too(priced: RunningNe
         assert SUGGESTED_TIP <= wei(priced, node, "eth_gasPrice") <= SUGGESTED_TIP + base
         mined(priced, send(priced, node, rich, gasPrice=SUGGESTED_TIP))
         mined(priced, send(priced, node, rich, gasPrice=wei(priced, node, "eth_gasPrice")))
-        # As Hardhat reckons: the tip that was usual in the last block that had one, and twice the next base fee.
+        # As Hardhat calculates: the usual tip of the last block with a tip, plus twice the next base fee.
         history = priced.ask_http(node, "eth_feeHistory", "0x4", "latest", [50])
         tips = [int(tip, 16) for (tip,) in history["reward"] if int(tip, 16)]
         assert min(tips) >= MIN_TIP

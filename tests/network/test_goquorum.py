@@ -35,7 +35,7 @@ def goquorum(
 
 
 @pytest.mark.parametrize("consensus", ["qbft", "ibft", "raft", "clique"])
-def test_a_private_contract_is_read_by_its_parties_alone(tmp_path: Path, consensus: str) -> None:
+def test_only_parties_read_a_private_contract(tmp_path: Path, consensus: str) -> None:
     with goquorum(tmp_path / "bank", consensus) as network:
         answer = network.verify()
         assert set(answer["reads"].values()) == {42}
@@ -44,17 +44,17 @@ def test_a_private_contract_is_read_by_its_parties_alone(tmp_path: Path, consens
         assert private["parties"] == ["node1", "node2"]
         assert private["reads"] == {"node1": 42, "node2": 42, "node3": None, "node4": None}
         assert private["payloads"] == {"node1": True, "node2": True, "node3": False, "node4": False}
-        # The client's own would be 700M at least.
+        # The client's default would be at least 700M.
         height = network.height()
         limits = {network.ask(2, "eth_getBlockByNumber", hex(n), False)["gasLimit"] for n in range(height + 1)}
         assert height >= 2
         assert limits == {hex(30_000_000)}
-        # The public state, with all that another network needs to begin with it.
+        # The public state has everything needed to seed another network.
         network.on_node("export state", "--as", "alloc", "--to", tmp_path / "alloc")
         assert json.loads((tmp_path / "alloc").read_text())[answer["contract"].lower()]["storage"]
 
 
-def test_two_clique_validators_go_on_beyond_the_first_block(tmp_path: Path) -> None:
+def test_two_clique_validators_get_past_the_first_block(tmp_path: Path) -> None:
     """Each may seal the first block before it hears of the other's: then they must not wait for each other."""
     for attempt in range(4):
         with goquorum(tmp_path / f"bank{attempt}", "clique", 2) as network:
@@ -63,9 +63,7 @@ def test_two_clique_validators_go_on_beyond_the_first_block(tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize("consensus", ["qbft", "ibft"])
-def test_bft_goes_on_without_f_validators_stops_without_one_more_and_never_forks(
-    tmp_path: Path, consensus: str
-) -> None:
+def test_bft_tolerates_f_failures_halts_with_more_and_never_forks(tmp_path: Path, consensus: str) -> None:
     with goquorum(tmp_path / "bank", consensus) as network:
         network.on_node("node stop", "node4")
         before = network.height()
@@ -78,10 +76,10 @@ def test_bft_goes_on_without_f_validators_stops_without_one_more_and_never_forks
         eventually(lambda: network.height() > stopped + 2, "blocks again", timeout=2 * TIMEOUT)
         eventually(network.complete, "all nodes in sync again", timeout=2 * TIMEOUT)
         assert network.verify()["private"]["ok"] is True
-        in_step(network, 4)
+        in_sync(network, 4)
 
 
-def in_step(network: RunningNetwork, nodes: int) -> None:
+def in_sync(network: RunningNetwork, nodes: int) -> None:
     """Every block that all nodes have is the same block on all."""
     height = min(network.height(number) for number in range(1, nodes + 1))
     for block in range(1, height + 1):
@@ -90,7 +88,7 @@ def in_step(network: RunningNetwork, nodes: int) -> None:
 
 
 def grow(network: RunningNetwork, observers: int) -> dict[str, Any]:
-    """Raises the observers of a network that runs; what `up --verify` found."""
+    """Adds observers to a running network and returns the result of `up --verify`."""
     spec = network.path / "quorumkit.yaml"
     spec.write_text(re.sub(r"observers: \d+", f"observers: {observers}", spec.read_text()))
     found: dict[str, Any] = network.run("up", "--verify", "--json").json["verify"]
@@ -98,7 +96,7 @@ def grow(network: RunningNetwork, observers: int) -> dict[str, Any]:
     return found
 
 
-def test_a_raft_network_that_runs_takes_in_another_node(tmp_path: Path) -> None:
+def test_running_raft_network_admits_another_node(tmp_path: Path) -> None:
     with goquorum(tmp_path / "bank", "raft", 3) as network:
         network.verify()
         clients = {name: process.pid for name, process in network.clients().items()}
@@ -129,17 +127,17 @@ def test_a_raft_network_that_runs_takes_in_another_node(tmp_path: Path) -> None:
         eventually(lambda: any(network.ask(n, "raft_role") == "minter" for n in others), "a new minter")
         eventually(network.complete, "the killed one is back")
         assert network.verify()["private"]["ok"] is True
-        in_step(network, 4)
+        in_sync(network, 4)
 
 
-def test_raft_observers_are_there_from_the_first_start(tmp_path: Path) -> None:
+def test_raft_observers_join_at_the_first_start(tmp_path: Path) -> None:
     with goquorum(tmp_path / "bank", "raft", 3, observers=2) as network:
         assert [network.ask(number, "raft_role") for number in (4, 5)] == ["learner", "learner"]
         assert {(node / "admission").read_text() for node in map(network.node, (4, 5))} == {"4\n", "5\n"}
         assert len(network.verify()["reads"]) == 5
 
 
-def test_a_newcomer_waits_for_a_majority_that_can_take_it_in(tmp_path: Path) -> None:
+def test_new_node_waits_for_a_majority_to_admit_it(tmp_path: Path) -> None:
     with goquorum(tmp_path / "bank", "raft", 3) as network:
         frozen = [network.clients()[name] for name in ("node2", "node3")]
         for client in frozen:
@@ -159,7 +157,7 @@ def test_a_newcomer_waits_for_a_majority_that_can_take_it_in(tmp_path: Path) -> 
 
 
 @pytest.mark.parametrize("consensus", ["qbft", "clique"])
-def test_a_network_that_runs_gets_an_observer_and_its_transaction_manager(tmp_path: Path, consensus: str) -> None:
+def test_running_network_adds_an_observer_with_its_manager(tmp_path: Path, consensus: str) -> None:
     with goquorum(tmp_path / "bank", consensus) as network:
         clients = {name: process.pid for name, process in network.clients().items()}
         assert len(grow(network, 1)["reads"]) == 5
@@ -169,10 +167,10 @@ def test_a_network_that_runs_gets_an_observer_and_its_transaction_manager(tmp_pa
         assert [read(network, number, contract, block) for number in range(1, 6)] == [42, None, None, None, 42]
         contract, block = private_to(network, 5, 3)
         assert [read(network, number, contract, block) for number in range(1, 6)] == [None, None, 42, None, 42]
-        in_step(network, 5)
+        in_sync(network, 5)
 
 
-def test_raft_goes_on_when_its_leader_is_killed(tmp_path: Path) -> None:
+def test_raft_continues_after_its_leader_is_killed(tmp_path: Path) -> None:
     with goquorum(tmp_path / "bank", "raft", 3) as network:
         minters = eventually(lambda: [n for n in (1, 2, 3) if network.ask(n, "raft_role") == "minter"], "a minter")
         leader = minters[0]
@@ -189,7 +187,7 @@ def test_raft_goes_on_when_its_leader_is_killed(tmp_path: Path) -> None:
         assert network.verify()["ok"] is True
 
 
-def test_a_killed_transaction_manager_is_started_again(tmp_path: Path) -> None:
+def test_killed_transaction_manager_is_started_again(tmp_path: Path) -> None:
     with goquorum(tmp_path / "bank", "qbft") as network:
         managers = [p for p in psutil.process_iter() if _is_manager_of(p, network.node(2))]
         assert len(managers) == 1
@@ -204,7 +202,7 @@ def test_a_killed_transaction_manager_is_started_again(tmp_path: Path) -> None:
         assert network.verify()["private"]["ok"] is True
 
 
-def test_an_absent_party_makes_the_senders_call_fail_and_nothing_reaches_the_chain(tmp_path: Path) -> None:
+def test_send_to_an_absent_party_fails_and_stays_off_the_chain(tmp_path: Path) -> None:
     with goquorum(tmp_path / "bank", "qbft") as network:
         party = str(read_record(network.node(3)).identity.tm_key)
         network.on_node("node stop", "node3")

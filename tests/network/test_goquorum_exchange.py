@@ -14,7 +14,7 @@ import pytest
 
 from quorumkit.ethereum.contracts import storage_contract
 from support.goquorum import GOQUORUM, needs_goquorum
-from support.isolated_nodes import Loner, Party
+from support.isolated_nodes import IsolatedNetwork, IsolatedNode
 from support.networks import TIMEOUT, RunningNetwork, destroy, eventually, quorumkit
 
 pytestmark = [
@@ -24,11 +24,11 @@ pytestmark = [
 
 
 @pytest.fixture
-def party(tmp_path: Path) -> Iterator[Callable[..., Party]]:
-    made: list[Party] = []
+def party(tmp_path: Path) -> Iterator[Callable[..., IsolatedNetwork]]:
+    made: list[IsolatedNetwork] = []
 
-    def make(total: int, **more: str) -> Party:
-        made.append(Party(tmp_path, total, **{"engine": "goquorum", "engine-binary": str(GOQUORUM), **more}))
+    def make(total: int, **more: str) -> IsolatedNetwork:
+        made.append(IsolatedNetwork(tmp_path, total, **{"engine": "goquorum", "engine-binary": str(GOQUORUM), **more}))
         return made[-1]
 
     yield make
@@ -38,7 +38,7 @@ def party(tmp_path: Path) -> Iterator[Callable[..., Party]]:
 
 
 @pytest.mark.parametrize("consensus", ["qbft", "ibft", "raft", "clique"])
-def test_a_private_contract_is_read_by_its_parties_alone(tmp_path: Path, consensus: str) -> None:
+def test_only_parties_read_a_private_contract(tmp_path: Path, consensus: str) -> None:
     network = RunningNetwork(tmp_path / "bank")
     try:
         up = quorumkit(
@@ -57,8 +57,8 @@ def test_a_private_contract_is_read_by_its_parties_alone(tmp_path: Path, consens
         destroy(network.path)
 
 
-def private(sender: Loner, *parties: Loner) -> tuple[str, str]:
-    """A private `storage` from `sender` for `parties`; its address and block."""
+def private(sender: IsolatedNode, *parties: IsolatedNode) -> tuple[str, str]:
+    """Creates a private `storage` from `sender` for `parties`, and returns its address and block."""
     transaction = {
         "from": sender.record.identity.account,
         "gas": hex(300_000),
@@ -71,18 +71,18 @@ def private(sender: Loner, *parties: Loner) -> tuple[str, str]:
     return receipt["contractAddress"], receipt["blockNumber"]
 
 
-def read(node: Loner, contract: tuple[str, str]) -> Any:
+def read(node: IsolatedNode, contract: tuple[str, str]) -> Any:
     address, block = contract
     eventually(lambda: int(node.ask("eth_blockNumber"), 16) >= int(block, 16), "the block", pause=0.2)
     answer = node.ask("eth_call", {"to": address, "data": storage_contract().get_data()}, "latest")
     return None if answer == "0x" else int(answer, 16)
 
 
-def test_who_comes_later_is_a_party_without_a_restart_and_so_is_a_replaced_node(party: Callable[..., Party]) -> None:
+def test_late_and_replaced_nodes_become_parties_without_restarts(party: Callable[..., IsolatedNetwork]) -> None:
     here = party(4)
     here.form()
     started = {node.path: (node.client.pid, node.record.node.enode) for node in here.nodes}
-    late = here.add(Loner(here, 5))
+    late = here.add(IsolatedNode(here, 5))
     here.write_hosts(*here.nodes, late)
     late.start()
     eventually(late.runs, "the latecomer runs", pause=0.2)
@@ -97,7 +97,7 @@ def test_who_comes_later_is_a_party_without_a_restart_and_so_is_a_replaced_node(
 
     four.stop()
     shutil.rmtree(four.path)
-    new = here.add(Loner(here, 4, "node4-new-disk"))
+    new = here.add(IsolatedNode(here, 4, "node4-new-disk"))
     new.start()
     eventually(lambda: "quorumkit node replace" in new.readyz()[1], "it says what is to be done")
     assert here.replace("node4", *here.nodes[:3]) == [3, 3, 0]
@@ -109,8 +109,8 @@ def test_who_comes_later_is_a_party_without_a_restart_and_so_is_a_replaced_node(
     }
 
 
-def attempt(sender: Loner, receiver: Loner) -> tuple[str, str] | None:
-    """A private contract, or None where the sender's manager does not know the receiver's key yet."""
+def attempt(sender: IsolatedNode, receiver: IsolatedNode) -> tuple[str, str] | None:
+    """Returns a private contract, or None while the sender's manager does not know the receiver's key."""
     try:
         return private(sender, receiver)
     except Exception as error:
@@ -118,11 +118,11 @@ def attempt(sender: Loner, receiver: Loner) -> tuple[str, str] | None:
         return None
 
 
-def test_rafts_leader_takes_in_who_comes_later_and_a_replaced_node(party: Callable[..., Party]) -> None:
+def test_raft_leader_admits_late_and_replaced_nodes(party: Callable[..., IsolatedNetwork]) -> None:
     here = party(3, consensus="raft")
     here.form()
     one, two, three = here.nodes
-    late = here.add(Loner(here, 4))
+    late = here.add(IsolatedNode(here, 4))
     here.write_hosts(*here.nodes, late)
     late.start()
     eventually(late.runs, "the latecomer runs", timeout=2 * TIMEOUT, pause=0.2)
@@ -132,12 +132,12 @@ def test_rafts_leader_takes_in_who_comes_later_and_a_replaced_node(party: Callab
     roles = {member["nodeId"]: member["role"] for member in one.ask("raft_cluster")}
     assert roles[late.record.identity.enode_key] == "learner"
     late.stop()
-    late.start()  # it is one of them now, and needs nobody's leave
+    late.start()  # it is a member now, and needs no admission
     eventually(late.runs, "the latecomer runs again", timeout=2 * TIMEOUT, pause=0.2)
 
     three.stop()
     shutil.rmtree(three.path)
-    new = here.add(Loner(here, 3, "node3-new-disk"))
+    new = here.add(IsolatedNode(here, 3, "node3-new-disk"))
     new.start()
     eventually(lambda: "quorumkit node replace" in new.readyz()[1], "it says what is to be done")
     assert here.replace("node3", one, two) == [3, 0]

@@ -11,7 +11,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from support.clique import CLIQUE
-from support.networks import TIMEOUT, RunningNetwork, begin, eventually, kill_all, left_of
+from support.networks import TIMEOUT, RunningNetwork, begin, eventually, kill_all, processes_of
 
 pytestmark = pytest.mark.network
 
@@ -30,11 +30,14 @@ MOMENTS = [
     "nodes/node2/data/genesis.sha256",
     "nodes/node3/data/geth.ipc",
 ]
-"""What appears one after another as a network is made and started. Each is the moment of one test at least."""
+"""Paths in the order in which they appear during `up`. Each is the kill point of at least one test."""
 
 INTERRUPTED = (130, -signal.SIGINT)
-"""What a shell shows as 130. Python ends itself by the signal if that came while a string was run as code, as when a
-data class is made, whoever caught it then (pythonrun.c, run_eval_code_obj)."""
+"""Exit codes that a shell shows as 130.
+
+Python exits by the signal if it arrived while a string was run as code, as when a data class is created, even if it was
+caught (pythonrun.c, run_eval_code_obj).
+"""
 
 BEFORE_START = MOMENTS[: MOMENTS.index(".state/supervisor.json")]
 
@@ -45,7 +48,7 @@ def wait_for(moment: str, network: RunningNetwork, command: subprocess.Popen[str
 
 
 def killed_at(moment: str, network: RunningNetwork, *command: str) -> None:
-    """Runs a command and kills it as soon as that path is there."""
+    """Runs a command and kills it as soon as that path exists."""
     process = begin(*command, *CLIQUE, "-n", "3", network.path)
     wait_for(moment, network, process)
     process.kill()
@@ -53,14 +56,14 @@ def killed_at(moment: str, network: RunningNetwork, *command: str) -> None:
 
 
 def finishes(network: RunningNetwork, keys: dict[str, bytes]) -> None:
-    """What was begun comes to a whole network with the keys that were there."""
+    """Checks that `up` completes the network with the existing keys."""
     network.up(*CLIQUE, "-n", "3")
     assert keys.items() <= network.keys().items()
     assert len(network.keys()) == 9
-    assert len(left_of(network.path)) == 7  # the node program, clients and JSON-RPC servers
+    assert len(processes_of(network.path)) == 7  # the node program, clients and JSON-RPC servers
     assert [path for path in network.path.rglob(".*.partial") if "data" not in path.parts] == []
     network.down()
-    assert left_of(network.path) == []
+    assert processes_of(network.path) == []
 
 
 def at_once(check: Callable[[str], None], moments: list[str]) -> None:
@@ -81,7 +84,7 @@ def test_killed_in_the_middle_of_init(new_network: NewNetwork) -> None:
     at_once(check, BEFORE_START)
 
 
-def test_up_is_killed_and_what_it_started_goes_on(new_network: NewNetwork) -> None:
+def test_nodes_keep_running_when_up_is_killed(new_network: NewNetwork) -> None:
     def check(moment: str) -> None:
         network = new_network(f"up-{MOMENTS.index(moment)}")
         killed_at(moment, network, "up")
@@ -118,7 +121,7 @@ def test_only_the_node_program_is_killed_in_the_middle_of_up(new_network: NewNet
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT])
-def test_interrupted_in_up_nothing_is_left_running(number: int, new_network: NewNetwork) -> None:
+def test_interrupted_up_leaves_nothing_running(number: int, new_network: NewNetwork) -> None:
     def check(moment: str) -> None:
         network = new_network(f"interrupted-{MOMENTS.index(moment)}")
         process = begin("up", *CLIQUE, "-n", "3", "--verify", network.path)
@@ -128,7 +131,7 @@ def test_interrupted_in_up_nothing_is_left_running(number: int, new_network: New
         assert process.returncode in INTERRUPTED, error
         assert error.splitlines()[-1] == "interrupted"
         assert "Traceback" not in error
-        assert left_of(network.path) == []
+        assert processes_of(network.path) == []
         finishes(network, network.keys())
 
     at_once(check, MOMENTS[3::2])
@@ -137,7 +140,7 @@ def test_interrupted_in_up_nothing_is_left_running(number: int, new_network: New
 def test_interrupting_up_on_a_running_network_leaves_it_running(new_network: NewNetwork) -> None:
     network = new_network("bank")
     network.up(*CLIQUE, "-n", "3")
-    pids = {process.pid for process in left_of(network.path)}
+    pids = {process.pid for process in processes_of(network.path)}
     network.on_node("node stop node3")
     process = begin("up", network.path)
     eventually(lambda: "node3" in network.clients(), "node3 is started again")
@@ -145,4 +148,4 @@ def test_interrupting_up_on_a_running_network_leaves_it_running(new_network: New
     process.communicate(timeout=TIMEOUT)
     eventually(network.complete, "all running with all peers")
     # The node program, and the clients and JSON-RPC servers of node1 and node2.
-    assert len({process.pid for process in left_of(network.path)} & pids) == 5
+    assert len({process.pid for process in processes_of(network.path)} & pids) == 5

@@ -1,4 +1,4 @@
-"""A network whose spec is refused while it runs: it can be stopped and destroyed all the same."""
+"""A running network whose spec has become invalid can still be stopped and destroyed."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from support.clique import CLIQUE
-from support.networks import RunningNetwork, left_of, quorumkit
+from support.networks import RunningNetwork, processes_of, quorumkit
 
 pytestmark = pytest.mark.network
 
@@ -16,7 +16,7 @@ MISTYPED = "  alloc:\n    '0x529084000985': 1 ether\n"
 """An account that lacks digits."""
 
 
-def test_down_and_destroy_end_what_runs(new_network: Callable[[str], RunningNetwork], tmp_path: Path) -> None:
+def test_down_and_destroy_stop_the_nodes(new_network: Callable[[str], RunningNetwork], tmp_path: Path) -> None:
     network = new_network("bank")
     network.up(*CLIQUE, "-n", "2")
     spec = network.path / "quorumkit.yaml"
@@ -26,7 +26,7 @@ def test_down_and_destroy_end_what_runs(new_network: Callable[[str], RunningNetw
     result = quorumkit("down", network.path)
     assert (result.code, result.out) == (0, "bank: stopped\n")
     assert result.err.startswith(f"warning: {spec}: genesis.alloc.0x529084000985: ")
-    assert left_of(network.path) == []
+    assert processes_of(network.path) == []
 
     spec.write_text(right)
     elsewhere = tmp_path / "disk/node2"
@@ -39,5 +39,5 @@ def test_down_and_destroy_end_what_runs(new_network: Callable[[str], RunningNetw
     assert result.code == 0
     assert str(elsewhere) in result.out
     assert (elsewhere / "password").exists()
-    assert left_of(network.path) == []
+    assert processes_of(network.path) == []
     assert not network.path.exists()

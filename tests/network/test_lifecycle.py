@@ -1,4 +1,4 @@
-"""Four validators and an observer through what happens to networks. Each test leaves the network whole."""
+"""The life cycle of four validators and an observer. Each test leaves the network complete."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ import tomli_w
 
 from quorumkit.engines.base import Binary
 from support.clique import CLIQUE
-from support.networks import TIMEOUT, RunningNetwork, begin, destroy, eventually, kill_all, left_of, quorumkit
+from support.networks import TIMEOUT, RunningNetwork, begin, destroy, eventually, kill_all, processes_of, quorumkit
 
 pytestmark = pytest.mark.network
 
@@ -39,26 +39,26 @@ def made(geth: Binary, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Run
 @pytest.fixture
 def network(made: RunningNetwork) -> RunningNetwork:
     """The network, whole and running."""
-    if not list(left_of(made.path)) or not made.complete():
+    if not list(processes_of(made.path)) or not made.complete():
         made.up()
     return made
 
 
-def in_step(network: RunningNetwork, height: int) -> bool:
-    """Whether all have the same block there."""
+def in_sync(network: RunningNetwork, height: int) -> bool:
+    """Returns whether all nodes have the same block at that height."""
     hashes = {network.block_hash(number, height) for number in EVERYBODY}
     return None not in hashes and len(hashes) == 1
 
 
-def wait_until_in_step(network: RunningNetwork, *, above: int) -> None:
+def wait_until_in_sync(network: RunningNetwork, *, above: int) -> None:
     """Waits until blocks beyond that height come, all nodes see all their peers, and agree on a block."""
     eventually(network.complete, "all running with all peers")
     eventually(lambda: network.height() > above, f"a block above {above}")
     height = network.height()
-    eventually(lambda: in_step(network, height), f"the same block {height} on all")
+    eventually(lambda: in_sync(network, height), f"the same block {height} on all")
 
 
-def test_an_observer_follows_and_does_not_seal(network: RunningNetwork) -> None:
+def test_observer_follows_and_does_not_seal(network: RunningNetwork) -> None:
     status = network.status()
     assert [node["role"] for node in status.values()] == ["validator"] * 4 + ["observer"]
     assert status["node5"]["peers"] == 4
@@ -69,7 +69,7 @@ def test_an_observer_follows_and_does_not_seal(network: RunningNetwork) -> None:
     assert network.verify()["reads"]["node5"] == 42
 
 
-def test_a_node_is_stopped_started_and_restarted(network: RunningNetwork) -> None:
+def test_node_is_stopped_started_and_restarted(network: RunningNetwork) -> None:
     before = network.status()
     network.on_node("node stop node2", "--json")
     stopped = network.status()
@@ -86,11 +86,11 @@ def test_a_node_is_stopped_started_and_restarted(network: RunningNetwork) -> Non
     assert network.on_node("node start 2").out.strip().endswith("node2: started")
     console = network.on_node("console", "node2", "--exec", "eth.chainId()")
     assert int(console.out.strip().strip('"'), 16) > 0, "the console waits for the client"
-    wait_until_in_step(network, above=network.height())
+    wait_until_in_sync(network, above=network.height())
     assert network.status()["node2"]["restarts"] == 0
 
     network.on_node("node restart node3")
-    wait_until_in_step(network, above=network.height())
+    wait_until_in_sync(network, above=network.height())
     after = network.status()
     for name in ("node2", "node3"):
         assert after[name]["pid"] != before[name]["pid"]
@@ -105,17 +105,17 @@ def test_up_starts_a_node_that_was_stopped(network: RunningNetwork) -> None:
     assert network.complete()
 
 
-def test_a_killed_client_is_back_and_in_step(network: RunningNetwork) -> None:
+def test_killed_client_restarts_and_syncs(network: RunningNetwork) -> None:
     height, before = network.height(), network.status()["node3"]
     network.clients()["node3"].kill()
     eventually(lambda: network.status()["node3"]["pid"] not in (before["pid"], None), "a new client")
-    wait_until_in_step(network, above=height)
+    wait_until_in_sync(network, above=height)
     assert network.status()["node3"]["restarts"] == before["restarts"] + 1
     log = network.on_node("logs node3", "--lines", "2000").out
     assert "quorumkit: node3 exited: killed by SIGKILL; next start in 0.1 s" in log
 
 
-def test_all_clients_killed_at_once_the_chain_goes_on(network: RunningNetwork) -> None:
+def test_chain_continues_after_all_clients_are_killed(network: RunningNetwork) -> None:
     contract = network.verify()
     height = network.height()
     old = network.block_hash(1, contract["block"])
@@ -125,30 +125,30 @@ def test_all_clients_killed_at_once_the_chain_goes_on(network: RunningNetwork) -
         client.kill()
     eventually(lambda: len(network.clients().keys() & clients.keys()) == 5, "all are back")
     eventually(lambda: all((network.node(n) / "data/geth.ipc").exists() for n in EVERYBODY), "their sockets")
-    wait_until_in_step(network, above=height)
+    wait_until_in_sync(network, above=height)
     assert network.block_hash(1, contract["block"]) == old
     for number in EVERYBODY:
         assert int(network.ask(number, "eth_getStorageAt", contract["contract"], "0x0", "latest"), 16) == 42
 
 
-def test_down_then_up_goes_on_from_the_height(network: RunningNetwork) -> None:
+def test_down_then_up_continues_the_chain(network: RunningNetwork) -> None:
     height = network.height()
     known = network.block_hash(1, height)
     endpoints = {name: (node["rpc_url"], node["enode"]) for name, node in network.status().items()}
     keys = network.keys()
     assert network.down() is True
-    assert left_of(network.path) == []
+    assert processes_of(network.path) == []
     assert {node["state"] for node in network.status().values()} == {"stopped"}
     assert network.down() is False  # twice does no harm
     nodes = network.up()
     assert all(node["block"] > height for node in nodes)
-    wait_until_in_step(network, above=height)
+    wait_until_in_sync(network, above=height)
     assert all(network.block_hash(number, height) == known for number in EVERYBODY)
     assert {name: (node["rpc_url"], node["enode"]) for name, node in network.status().items()} == endpoints
     assert network.keys() == keys
 
 
-def test_a_disk_restored_from_yesterday_forks_nobody(network: RunningNetwork) -> None:
+def test_restoring_an_old_disk_causes_no_fork(network: RunningNetwork) -> None:
     old = network.path.parent / "yesterday"
     network.on_node("node stop node4")
     shutil.copytree(network.node(4), old)
@@ -157,10 +157,10 @@ def test_a_disk_restored_from_yesterday_forks_nobody(network: RunningNetwork) ->
     shutil.rmtree(network.node(4))
     old.rename(network.node(4))
     network.on_node("node start node4")
-    wait_until_in_step(network, above=network.height() + 4)
+    wait_until_in_sync(network, above=network.height() + 4)
 
 
-def test_what_needs_a_running_network_says_so(network: RunningNetwork) -> None:
+def test_commands_that_need_a_running_network_say_so(network: RunningNetwork) -> None:
     network.down()
     for command in ("verify", "status --watch"):
         result = quorumkit(*command.split(), network.path)
@@ -173,7 +173,7 @@ def test_what_needs_a_running_network_says_so(network: RunningNetwork) -> None:
     assert console.err
 
 
-def test_up_after_the_node_program_was_killed_goes_on(network: RunningNetwork) -> None:
+def test_up_recovers_from_a_killed_node_program(network: RunningNetwork) -> None:
     height, before = network.height(), network.status()
     clients = network.clients()
     network.supervisor.kill()
@@ -183,14 +183,14 @@ def test_up_after_the_node_program_was_killed_goes_on(network: RunningNetwork) -
     assert not {client.pid for client in clients.values()} & {node["pid"] for node in after.values()}
     for name, node in after.items():  # the old clients held the ports, and no others were taken
         assert (node["rpc_url"], node["enode"]) == (before[name]["rpc_url"], before[name]["enode"])
-    assert len(list(left_of(network.path))) == 11  # the node program, five clients and their JSON-RPC servers
-    wait_until_in_step(network, above=height)
+    assert len(list(processes_of(network.path))) == 11  # the node program, five clients and their JSON-RPC servers
+    wait_until_in_sync(network, above=height)
 
 
 def test_down_after_the_node_program_was_killed_leaves_nothing(network: RunningNetwork) -> None:
     network.supervisor.kill()
     network.down()
-    assert left_of(network.path) == []
+    assert processes_of(network.path) == []
 
 
 def test_down_after_everything_was_killed_is_harmless(network: RunningNetwork) -> None:
@@ -198,7 +198,7 @@ def test_down_after_everything_was_killed_is_harmless(network: RunningNetwork) -
     kill_all(network.path)
     assert network.down() is False
     network.up()
-    wait_until_in_step(network, above=height)
+    wait_until_in_sync(network, above=height)
 
 
 def test_several_ups_at_once_start_one_network(network: RunningNetwork) -> None:
@@ -207,22 +207,25 @@ def test_several_ups_at_once_start_one_network(network: RunningNetwork) -> None:
     for up in running:
         out, err = up.communicate(timeout=TIMEOUT)
         assert up.returncode == 0, out + err
-    assert len(list(left_of(network.path))) == 11  # the node program, five clients and their JSON-RPC servers
+    assert len(list(processes_of(network.path))) == 11  # the node program, five clients and their JSON-RPC servers
     assert network.complete()
 
 
-def test_the_node_program_ends_its_clients_on_a_signal(network: RunningNetwork) -> None:
+def test_node_program_stops_its_clients_on_a_signal(network: RunningNetwork) -> None:
     supervisor, clients = network.supervisor, network.clients()
     supervisor.send_signal(signal.SIGTERM)
     psutil.wait_procs([supervisor, *clients.values()], TIMEOUT)
-    assert left_of(network.path) == []
+    assert processes_of(network.path) == []
     log = network.on_node("logs node1", "--lines", "200").out
     assert "Blockchain stopped" in log  # cleanly
 
 
 @contextmanager
 def unknown(geth: Binary, network: RunningNetwork, folder: Path) -> Iterator[tuple[subprocess.Popen[bytes], str]]:
-    """A sixth client with the network's genesis and every member as its static and trusted peer, and its enode URL."""
+    """Starts a sixth client with the network's genesis and all members as static, trusted peers.
+
+    Yields it and its enode URL.
+    """
     unknown = RunningNetwork(folder)
     home = unknown.node(1)
     if not home.exists():
@@ -275,8 +278,8 @@ def asked(network: RunningNetwork, method: str) -> Any:
         return None
 
 
-def test_a_stranger_gets_no_peer_slot(network: RunningNetwork, geth: Binary) -> None:
-    """It knows the genesis and every address. Nor does it get the slot of a member that is away."""
+def test_stranger_gets_no_peer_slot(network: RunningNetwork, geth: Binary) -> None:
+    """It knows the genesis and every address, and does not get the slot of an absent member either."""
     with tempfile.TemporaryDirectory() as folder:
         path = Path(folder)
         outsider = RunningNetwork(path)
@@ -284,7 +287,7 @@ def test_a_stranger_gets_no_peer_slot(network: RunningNetwork, geth: Binary) -> 
         def stays_out(present: list[int]) -> None:
             log = path / "nodes/node1/log"
             start = log.stat().st_size
-            for member in present:  # it has tried them all, and been sent away
+            for member in present:  # it has tried every member, and been refused
                 key = tomllib.loads((path / "nodes/node1/geth.toml").read_text())["Node"]["P2P"]["StaticNodes"]
                 host = key[member - 1].split("@")[1].split("?")[0]
                 eventually(lambda host=host: host in log.read_text(errors="replace"), f"a try at {host}")  # type: ignore[misc]
@@ -305,7 +308,7 @@ def test_a_stranger_gets_no_peer_slot(network: RunningNetwork, geth: Binary) -> 
         eventually(lambda: all(len(network.ask(n, "admin_peers")) == 3 for n in others), "node2 is missed")
         with unknown(geth, network, path):
             stays_out(others)
-        # The same stranger gets in as soon as one member trusts it: it did try.
+        # The stranger connects as soon as one member trusts it, which proves that it was trying.
         network.ask(1, "admin_addTrustedPeer", enode)
         try:
             with unknown(geth, network, path):

@@ -1,4 +1,4 @@
-"""Validators and nodes that come, go and are replaced while a network of the default kind runs."""
+"""Adding, removing and replacing validators and nodes in a running network with the default consensus."""
 
 from __future__ import annotations
 
@@ -31,10 +31,10 @@ def validator_overview(network: RunningNetwork) -> dict[str, Any]:
 
 
 def names(answer: dict[str, Any]) -> list[str]:
-    return [one["node"] for one in answer["validators"]]
+    return [validator["node"] for validator in answer["validators"]]
 
 
-def test_a_denied_member_is_disconnected_until_it_is_allowed(network: RunningNetwork) -> None:
+def test_denied_member_is_disconnected_until_it_is_allowed(network: RunningNetwork) -> None:
     before = {name: client.pid for name, client in network.clients().items()}
     network.on_node("members deny node5")
     eventually(lambda: [node["peers"] for node in network.status().values()] == [3, 3, 3, 3, 0], "it has no peers")
@@ -46,13 +46,13 @@ def test_a_denied_member_is_disconnected_until_it_is_allowed(network: RunningNet
     eventually(lambda: [node["peers"] for node in network.status().values()] == [4] * 5, "all are connected again")
 
 
-def test_an_observer_is_voted_in_by_a_second_try_after_the_first_was_interrupted(network: RunningNetwork) -> None:
+def test_interrupted_vote_for_an_observer_succeeds_on_retry(network: RunningNetwork) -> None:
     first = validator_overview(network)
     assert names(first) == [f"node{n}" for n in range(1, 5)]
     assert (first["running"], first["quorum"], first["tolerated_faults"], first["votes"]) == (4, 3, 1, [])
     refused = network.on_node("validators remove node4", code=1)
     assert "with 3 validators none may fail" in refused.err
-    # Whoever reaches the node's JSON-RPC has its account send what he likes, but no vote.
+    # A JSON-RPC client can send anything from the node's account, except a vote.
     account = network.status()["node1"]["account"]
     own = {
         "from": account,
@@ -72,14 +72,14 @@ def test_an_observer_is_voted_in_by_a_second_try_after_the_first_was_interrupted
     eventually(lambda: validator_overview(network)["votes"] == [], "no vote is left")
 
     (change,) = network.on_node("validators add node5 5", "--json").json["changes"]
-    assert len(change["voters"]) >= 3  # one more is asked where a vote comes late
+    assert len(change["voters"]) >= 3  # one more validator is asked if a vote is late
     found = validator_overview(network)
     assert names(found)[-1] == "node5"
     assert found["validators"][-1]["since"] > 0
     eventually(lambda: network.status()["node5"]["role"] == "validator", "its role is what the chain says")
 
 
-def test_nodes_come_leave_and_are_replaced_while_the_others_run_on(network: RunningNetwork) -> None:
+def test_nodes_are_added_removed_and_replaced_without_restarts(network: RunningNetwork) -> None:
     before = {name: client.pid for name, client in network.clients().items()}
     assert network.on_node("node add", "--json").json["added"] == ["node6"]
     left = network.on_node("node remove node2", "--json").json

@@ -9,7 +9,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from support.clique import CLIQUE
-from support.networks import TIMEOUT, RunningNetwork, begin, left_of, quorumkit
+from support.networks import TIMEOUT, RunningNetwork, begin, processes_of, quorumkit
 
 pytestmark = pytest.mark.network
 
@@ -32,23 +32,23 @@ def test_networks_started_at_the_same_moment_do_not_collide(new_network: NewNetw
     ports = [port for answer in answers for port in ports_of(answer["nodes"])]
     assert len(set(ports)) == 12
     assert all(answer["verify"]["ok"] for answer in answers)
-    # One ends; the others do not notice.
+    # Stopping one network does not affect the others.
     networks[0].down()
-    assert left_of(networks[0].path) == []
+    assert processes_of(networks[0].path) == []
     assert quorumkit("destroy", networks[1].path, "--yes", "--json").json == {"network": "second", "destroyed": True}
     assert not networks[1].path.exists()
-    assert left_of(networks[1].path) == []
+    assert processes_of(networks[1].path) == []
     networks[2].verify()
 
 
-def test_one_validator_alone_is_a_network(new_network: NewNetwork) -> None:
+def test_single_validator_forms_a_network(new_network: NewNetwork) -> None:
     network = new_network("alone")
     network.up(*CLIQUE, "-n", "1", "--verify")
     assert network.status()["node1"]["expected_peers"] == 0
     network.down()
 
 
-def test_a_network_lives_in_a_place_with_an_awkward_name(new_network: NewNetwork) -> None:
+def test_network_runs_in_a_directory_with_an_awkward_name(new_network: NewNetwork) -> None:
     network = new_network('my networks/Bänk №1 – it\'s "new"; $HOME')
     answer = network.run("up", *CLIQUE, "-n", "2", "--observers", "1", "--chain-id", "4711", "--verify", "--json").json
     assert answer["verify"]["reads"] == {"node1": 42, "node2": 42, "node3": 42}
@@ -57,4 +57,4 @@ def test_a_network_lives_in_a_place_with_an_awkward_name(new_network: NewNetwork
     assert network.on_node("exec node3", "--", "pwd").out.strip() == str(network.node(3).resolve())
     assert network.on_node("logs node3", "--lines", "1").out
     network.down()
-    assert left_of(network.path) == []
+    assert processes_of(network.path) == []

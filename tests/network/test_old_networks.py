@@ -1,4 +1,4 @@
-"""Networks that an earlier commit made and ran: they go on."""
+"""Networks that earlier releases created keep running."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ pytestmark = pytest.mark.network
 def network(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[RunningNetwork]:
     name, _, is_backup = request.param.partition(".")
     request.getfixturevalue("bft" if name == "bft" else "geth")
-    # Of two copies of one network `up` refuses the second: other runs of this test wait.
+    # `up` refuses a second copy of a network, so concurrent runs of this test take turns.
     with FileLock(f"/tmp/quorumkit-test-earlier-{os.getuid()}-{name}.lock", timeout=3 * TIMEOUT):
         if is_backup:
             path = tmp_path / name
@@ -45,23 +45,23 @@ def network(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[RunningN
         destroy(path)
 
 
-def test_it_goes_on_with_the_same_keys_and_chain(network: RunningNetwork) -> None:
+def test_old_network_continues_with_the_same_keys_and_chain(network: RunningNetwork) -> None:
     facts = FACTS[network.path.name]
     keys = network.keys()
     answer = network.run("up", "--verify", "--json").json
     assert answer["verify"]["ok"] is True
-    told = {node["name"]: node for node in answer["nodes"]}
-    assert told.keys() == facts["nodes"].keys()
+    reported = {node["name"]: node for node in answer["nodes"]}
+    assert reported.keys() == facts["nodes"].keys()
     for number, (name, then) in enumerate(facts["nodes"].items(), start=1):
         same = then.keys() - {"enode", "rpc_url"}
-        assert {field: told[name][field] for field in same} == {field: then[field] for field in same}
-        assert told[name]["enode"].partition("@")[0] == then["enode"].partition("@")[0]
+        assert {field: reported[name][field] for field in same} == {field: then[field] for field in same}
+        assert reported[name]["enode"].partition("@")[0] == then["enode"].partition("@")[0]
         assert network.block_hash(number, 0) == facts["genesis_hash"]
         assert network.block_hash(number, facts["block"]) == facts["block_hash"]
         assert int(network.ask(number, "eth_getStorageAt", facts["contract"], "0x0", "latest"), 16) == 42
     assert network.height() > facts["block"]
     if network.path.name == "clique":
-        least = {"from": told["node1"]["account"], "to": told["node2"]["account"], "gasPrice": "0x1"}
+        least = {"from": reported["node1"]["account"], "to": reported["node2"]["account"], "gasPrice": "0x1"}
         paid = network.ask(1, "eth_sendTransaction", least)
         eventually(lambda: network.ask(2, "eth_getTransactionReceipt", paid), "1 wei for each gas is enough")
     assert network.keys() == keys

@@ -1,6 +1,5 @@
-"""The code of docs/how-to/private-transactions.md, as it stands there, and the console's `storage`, with the clients
-that people use: on the default engine, and on GoQuorum 24.4.1 if QUORUMKIT_GOQUORUM names its binary. web3.py,
-web3js-quorum and ethers are fetched."""
+"""The code in docs/how-to/private-transactions.md and the console's `storage`, on the default engine, and on GoQuorum
+24.4.1 if QUORUMKIT_GOQUORUM names its binary. Downloads web3.py, web3js-quorum and ethers."""
 
 from __future__ import annotations
 
@@ -137,7 +136,7 @@ def is_goquorum(network: RunningNetwork) -> bool:
     return read_record(network.node(1)).engine.kind == "goquorum"
 
 
-def test_a_contract_is_extended_to_a_party_that_can_lose_its_state(network: RunningNetwork) -> None:
+def test_contract_is_extended_to_a_party_that_can_lose_its_state(network: RunningNetwork) -> None:
     made = f"var c = storage.deploy(7, ['{key_of(network, 2)}']); storage.set(c, 8); c.address"
     address = console(network, 1, made).strip('"')
     account = console(network, 3, "eth.accounts[0]").strip('"')
@@ -210,7 +209,7 @@ def test_subscribers_get_public_events_and_at_parties_private_ones(network: Runn
         assert [int(log["data"], 16) for log in network.ask(number, "eth_getFilterChanges", filters[number])] == values
 
 
-def test_a_constructor_reads_a_private_contract_of_the_sender_alone(network: RunningNetwork) -> None:
+def test_constructor_reads_a_private_contract_of_the_sender_alone(network: RunningNetwork) -> None:
     if is_goquorum(network):
         pytest.skip("GoQuorum does not try a transaction before it sends it")
     storage = storage_contract()
@@ -222,7 +221,7 @@ def test_a_constructor_reads_a_private_contract_of_the_sender_alone(network: Run
 
 
 def test_from_javascript(javascript: Run) -> None:
-    assert javascript("From JavaScript", "js")[-3:] == ["42", "42", "null"]  # it tells of its waiting
+    assert javascript("From JavaScript", "js")[-3:] == ["42", "42", "null"]  # it also prints progress
 
 
 def test_from_javascript_with_ethers(network: RunningNetwork, javascript: Run) -> None:
@@ -231,7 +230,7 @@ def test_from_javascript_with_ethers(network: RunningNetwork, javascript: Run) -
     assert javascript("With ethers on `bft`", "js") == ["42", "42", "null"]
 
 
-def test_what_is_not_understood_is_never_published(network: RunningNetwork) -> None:
+def test_unrecognised_private_request_is_never_published(network: RunningNetwork) -> None:
     if is_goquorum(network):
         pytest.skip("GoQuorum's errors are other ones")
     nothing_private_is_published(network)
@@ -251,7 +250,7 @@ def test_in_the_console(network: RunningNetwork) -> None:
     assert console(network, 3, f"eth.getCode('{address}')") == '"0x"'
 
 
-def test_what_is_no_list_of_parties_never_makes_a_public_contract(network: RunningNetwork) -> None:
+def test_invalid_party_list_never_makes_a_public_contract(network: RunningNetwork) -> None:
     calls = [
         *(f"storage.deploy(7, {parties})" for parties in ("['x']", "'x'", "[]", "null", "undefined", "['AAAA']")),
         *("storage.deploy(7, ['x'], 1)", "storage.deploy(['x'])", "storage.set(c, 9, null)", "storage.set(c, 9, '')"),
@@ -261,16 +260,18 @@ def test_what_is_no_list_of_parties_never_makes_a_public_contract(network: Runni
         f"try {{ {call}; said.push('done') }} catch (error) {{ said.push(error.message) }};" for call in calls
     )
     answer = console(network, 1, f"{code} JSON.stringify([eth.getTransactionCount(eth.accounts[0]) - before, said])")
-    sent, said = json.loads(json.loads(answer))
+    sent, messages = json.loads(json.loads(answer))
     assert sent == 0
-    assert len(said) == len(calls)
-    assert all(re.search("list of TM public keys|not a TM public key|usage: |is a number", told) for told in said)
+    assert len(messages) == len(calls)
+    assert all(
+        re.search("list of TM public keys|not a TM public key|usage: |is a number", reported) for reported in messages
+    )
 
 
-def test_all_of_a_private_load_is_in_blocks(network: RunningNetwork) -> None:
+def test_whole_private_load_is_mined(network: RunningNetwork) -> None:
     first = hex(max(int(network.ask(node, "eth_blockNumber"), 16) for node in (1, 2, 3)))
-    told = network.run("load", "--kind", "private", "--burst", "120", "--accounts", "8", "--json").json
-    assert (told["lost"], told["counts"]["included"]) == ({}, 120)
+    report = network.run("load", "--kind", "private", "--burst", "120", "--accounts", "8", "--json").json
+    assert (report["lost"], report["counts"]["included"]) == ({}, 120)
 
     def has_run_at_two_parties() -> bool:
         """Each call stores and logs its own number."""
@@ -282,8 +283,8 @@ def test_all_of_a_private_load_is_in_blocks(network: RunningNetwork) -> None:
 
 
 @needs_goquorum
-def test_the_console_waits_for_no_block_that_does_not_come(tmp_path: Path) -> None:
-    """With raft there is a block where there is a transaction, and may be none after it."""
+def test_console_does_not_wait_for_a_further_block(tmp_path: Path) -> None:
+    """Raft makes a block only for a transaction, so no later block may come."""
     arguments = ("-n", "2", "--engine", "goquorum", "--consensus", "raft", "--engine-binary", str(GOQUORUM))
     with brought_up(tmp_path / "raft", *arguments) as network:
         deployed = console(

@@ -1,5 +1,4 @@
-"""Nodes that get a vote in GoQuorum's raft, lose it, are kept out, leave and are replaced. Needs a binary in
-QUORUMKIT_GOQUORUM."""
+"""GoQuorum raft members are promoted, demoted, denied, removed and replaced. Needs a binary in QUORUMKIT_GOQUORUM."""
 
 from __future__ import annotations
 
@@ -15,14 +14,14 @@ pytestmark = [pytest.mark.network, needs_goquorum]
 
 
 def roles(network: RunningNetwork) -> dict[int, str]:
-    """By raft id, as the first node tells them."""
+    """Returns the roles by raft id, according to the first node."""
     members = eventually(lambda: network.ask(1, "raft_cluster"), "there is a leader")
     return {
         member["raftId"]: "voter" if member["role"] in ("minter", "verifier") else member["role"] for member in members
     }
 
 
-def test_raft_members_come_and_go_by_the_same_commands_as_others(tmp_path: Path) -> None:
+def test_raft_members_are_managed_with_the_usual_commands(tmp_path: Path) -> None:
     arguments = ["--engine", "goquorum", "--consensus", "raft", "--engine-binary", str(GOQUORUM)]
     with brought_up(tmp_path / "bank", "-n", "3", "--observers", "1", *arguments) as network:
         clients = {name: process.pid for name, process in network.clients().items()}
@@ -53,7 +52,7 @@ def test_raft_members_come_and_go_by_the_same_commands_as_others(tmp_path: Path)
         assert roles(network) == {1: "voter", 6: "voter", 7: "voter"}
         assert network.clients()["node1"].pid == clients["node1"]
 
-        # Each goes by its own number at the next start, though a founder before it has left.
+        # Each node keeps its raft id at the next start, although an earlier founder has left.
         network.down()
         network.up()
         assert roles(network) == {1: "voter", 6: "voter", 7: "voter"}

@@ -75,24 +75,24 @@ class Node:
             self.call("eth_sendTransaction", {"from": self.account, "gas": hex(2_000_000), **fields(n), **privacy})
             for n, privacy in enumerate([{}, {"privateFor": []}])
         ]
-        return [eventually(lambda each=each: self.call("eth_getTransactionReceipt", each), each) for each in hashes]
+        return [eventually(lambda each=hash_: self.call("eth_getTransactionReceipt", each), hash_) for hash_ in hashes]
 
     def ask_geth(self, messages):
         with short_socket_path(self.network.node(1) / "data/client.ipc") as path, socket.socket(socket.AF_UNIX) as geth:
             geth.settimeout(TIMEOUT)
             geth.connect(str(path))
             lines = geth.makefile("rb")
-            return [json.loads(geth.sendall(json.dumps(each).encode()) or lines.readline()) for each in messages]
+            return [json.loads(geth.sendall(json.dumps(message).encode()) or lines.readline()) for message in messages]
 
     def ask_port(self, messages, transport="http"):
         async def ask():
             async with aiohttp.ClientSession() as session:
                 if transport == "websocket":
                     async with session.ws_connect(self.url) as ws:
-                        return [await ws.send_json(each) or await ws.receive_json() for each in messages]
+                        return [await ws.send_json(message) or await ws.receive_json() for message in messages]
                 if transport == "batch":
                     return await (await session.post(self.url, json=messages)).json()
-                return [await (await session.post(self.url, json=each)).json() for each in messages]
+                return [await (await session.post(self.url, json=message)).json() for message in messages]
 
         return asyncio.run(ask())
 
@@ -263,10 +263,10 @@ def test_private_receipts_match_public_receipts(node):
 def test_gas_of_receipts_adds_up(node):
     for number in {receipt["blockNumber"] for receipt in node.private.receipts}:
         receipts = node.call("eth_getBlockReceipts", number)
-        assert receipts == [node.call("eth_getTransactionReceipt", each["transactionHash"]) for each in receipts]
-        paid = [int(each.get("publicGasUsed", each["gasUsed"]), 16) for each in receipts]
+        assert receipts == [node.call("eth_getTransactionReceipt", receipt["transactionHash"]) for receipt in receipts]
+        paid = [int(receipt.get("publicGasUsed", receipt["gasUsed"]), 16) for receipt in receipts]
         assert sum(paid) == int(node.call("eth_getBlockByNumber", number, False)["gasUsed"], 16)
-        before = [int(each["cumulativeGasUsed"], 16) - int(each["gasUsed"], 16) for each in receipts]
+        before = [int(receipt["cumulativeGasUsed"], 16) - int(receipt["gasUsed"], 16) for receipt in receipts]
         assert before == list(itertools.accumulate([0, *paid[:-1]]))
 
 

@@ -1,4 +1,4 @@
-"""JSON-RPC and flags as the spec asks for them, on a real client."""
+"""The spec's JSON-RPC settings and flags, on a real client."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ async def over_graphql(url: str, query: str) -> Any:
 
 
 async def allowed_origin(url: str, origin: str) -> str | None:
-    """What the answer lets a browser do."""
+    """Returns the origin that the response allows."""
     request = {"jsonrpc": "2.0", "id": 1, "method": "eth_chainId", "params": []}
     async with (
         aiohttp.ClientSession() as session,
@@ -59,7 +59,7 @@ async def allowed_origin(url: str, origin: str) -> str | None:
         pytest.param("goquorum", marks=needs_goquorum),
     ],
 )
-def test_pages_websockets_modules_and_flags_are_as_the_spec_says(tmp_path: Path, engine: str) -> None:
+def test_origins_websockets_modules_and_flags_follow_the_spec(tmp_path: Path, engine: str) -> None:
     path = tmp_path / "bank"
     path.mkdir()
     binary = {"binary": GOQUORUM} if engine == "goquorum" else {}

@@ -1,4 +1,4 @@
-"""A network of five that runs, in a directory too deep for a unix socket's address. No test here changes it."""
+"""A running network of five, in a directory too deep for a unix socket's address. No test here changes it."""
 
 from __future__ import annotations
 
@@ -46,16 +46,18 @@ def network(geth: Binary, tmp_path_factory: pytest.TempPathFactory) -> Iterator[
         shutil.rmtree(path.parents[5], ignore_errors=True)
 
 
-def test_a_load_is_paid_for_where_gas_costs_something(network: RunningNetwork) -> None:
-    told = network.run("load", "--rate", "50", "--seconds", "2", "--kind", "storage", "--accounts", "5", "--json").json
-    assert told["lost"] == {}
-    assert (told["counts"]["included"], told["counts"]["finalized"]) == (100, None)
+def test_load_is_funded_when_gas_has_a_price(network: RunningNetwork) -> None:
+    report = network.run(
+        "load", "--rate", "50", "--seconds", "2", "--kind", "storage", "--accounts", "5", "--json"
+    ).json
+    assert report["lost"] == {}
+    assert (report["counts"]["included"], report["counts"]["finalized"]) == (100, None)
 
 
-def test_verify_tells_what_it_read_from_every_node(network: RunningNetwork) -> None:
+def test_verify_reports_what_each_node_read(network: RunningNetwork) -> None:
     answer = network.run("verify", "--json").json
-    told = ["ok", "contract", "value", "reads", "block", "block_hash", "hashes_equal", "seconds"]
-    assert list(answer)[: len(told)] == told
+    reported = ["ok", "contract", "value", "reads", "block", "block_hash", "hashes_equal", "seconds"]
+    assert list(answer)[: len(reported)] == reported
     assert answer["errors"] == {}
     assert answer["ok"] is True
     assert answer["value"] == 42
@@ -64,24 +66,24 @@ def test_verify_tells_what_it_read_from_every_node(network: RunningNetwork) -> N
     assert re.fullmatch("0x[0-9a-f]{40}", answer["contract"])
     assert re.fullmatch("0x[0-9a-f]{64}", answer["block_hash"])
     assert answer["seconds"] > 0
-    # What it told is so.
+    # The report is true.
     for number in range(1, 6):
         assert network.block_hash(number, answer["block"]) == answer["block_hash"]
         slot = network.ask(number, "eth_getStorageAt", answer["contract"], "0x0", hex(answer["block"]))
         assert int(slot, 16) == 42
 
 
-def test_the_state_is_exported(network: RunningNetwork, tmp_path: Path) -> None:
-    told = network.on_node("export state", "--to", tmp_path / "state", "--json").json
-    assert told["state_root"] == network.ask(1, "eth_getBlockByHash", told["block_hash"], False)["stateRoot"]
+def test_state_is_exported(network: RunningNetwork, tmp_path: Path) -> None:
+    report = network.on_node("export state", "--to", tmp_path / "state", "--json").json
+    assert report["state_root"] == network.ask(1, "eth_getBlockByHash", report["block_hash"], False)["stateRoot"]
     assert 42 in {int(row.fields.get("value", "0x0"), 16) for row in read_rows(tmp_path / "state")}
 
 
-def test_verify_for_people_says_so_in_a_line(network: RunningNetwork) -> None:
+def test_verify_prints_one_line_of_text(network: RunningNetwork) -> None:
     assert re.search(r"verified in .* holds 42 on all 5 nodes at block \d+", network.run("verify").out)
 
 
-def test_status_tells_every_node(network: RunningNetwork) -> None:
+def test_status_lists_every_node(network: RunningNetwork) -> None:
     answer = network.run("status", "--json").json
     assert list(answer) == ["network", "engine", "consensus", "nodes"]
     assert (answer["network"], answer["engine"], answer["consensus"]) == ("bank", "geth 1.13.15", "clique")
@@ -97,14 +99,14 @@ def test_status_tells_every_node(network: RunningNetwork) -> None:
         assert node["rpc_url"].startswith("http://127.0.0.1:")
 
 
-def test_status_for_people_is_a_table(network: RunningNetwork) -> None:
+def test_status_prints_a_table(network: RunningNetwork) -> None:
     lines = network.run("status").out.splitlines()
     assert "5 of 5 running" in lines[0]
     assert lines[1].split() == ["NODE", "STATE", "ROLE", "BLOCK", "PEERS", "RPC", "PID", "VALIDATOR", "ADDRESS"]
     assert [line.split()[0] for line in lines[2:]] == NAMES
 
 
-def test_status_is_watched_as_blocks_come(network: RunningNetwork) -> None:
+def test_status_watch_follows_new_blocks(network: RunningNetwork) -> None:
     watching = begin("status", "--watch", "--json", network.path)
     try:
         assert watching.stdout is not None
@@ -143,26 +145,26 @@ def test_init_again_changes_nothing(network: RunningNetwork) -> None:
     assert {name: client.pid for name, client in network.clients().items()} == pids
 
 
-def test_up_with_other_numbers_is_misuse(network: RunningNetwork) -> None:
+def test_up_with_other_node_counts_is_a_usage_error(network: RunningNetwork) -> None:
     result = quorumkit("up", "-n", "4", network.path)
     assert result.code == 2
     assert "nodes.validators: 5, not 4" in result.err
 
 
-def test_the_console_has_the_contract(network: RunningNetwork) -> None:
+def test_console_has_the_contract(network: RunningNetwork) -> None:
     result = network.on_node("console node2", "--exec", "storage.last().get()")
     assert result.out.split() == ["42"]
     answer = network.on_node("console 3", "--exec", "storage.last().get()", "--json").json
     assert answer["result"] == "42"
 
 
-def test_a_person_can_type_into_the_console(network: RunningNetwork) -> None:
+def test_console_is_interactive(network: RunningNetwork) -> None:
     result = network.on_node("console node4", input="storage.last().get()\nadmin.peers.length\nexit\n")
     assert "42" in result.out.split()
     assert "4" in result.out.split()
 
 
-def test_a_wrong_line_in_the_console_is_told(network: RunningNetwork) -> None:
+def test_console_error_is_reported(network: RunningNetwork) -> None:
     result = network.on_node("console node1", "--exec", "nonsense.x", code=1)
     assert result.out.startswith("ReferenceError: nonsense is not defined")
     asked = network.on_node("console node1", "--exec", "nonsense.x", "--json", code=1)
@@ -170,7 +172,7 @@ def test_a_wrong_line_in_the_console_is_told(network: RunningNetwork) -> None:
     assert network.on_node("console node1", "--exec", "var a = '\"'; a + 1").out == '"\\"1"\n'
 
 
-def test_a_command_runs_where_its_node_does(network: RunningNetwork) -> None:
+def test_exec_runs_in_the_nodes_environment(network: RunningNetwork) -> None:
     script = 'pwd; echo "$QUORUMKIT_NODE $QUORUMKIT_ACCOUNT $QUORUMKIT_RPC_URL"; test -S "$QUORUMKIT_IPC"; exit 3'
     lines = network.on_node("exec node2", "--", "sh", "-ec", script, code=3).out.splitlines()
     node = network.status()["node2"]
@@ -181,19 +183,19 @@ def test_a_command_runs_where_its_node_does(network: RunningNetwork) -> None:
 
 
 @pytest.mark.parametrize("as_json", [[], ["--json"]])
-def test_a_command_that_is_not_there_is_told(network: RunningNetwork, as_json: list[str]) -> None:
+def test_missing_command_is_reported(network: RunningNetwork, as_json: list[str]) -> None:
     result = network.on_node("exec node1", *as_json, "--", "no-such-command", code=1)
     assert "no-such-command: No such file" in result.out + result.err
 
 
-def test_an_unknown_node_is_misuse(network: RunningNetwork) -> None:
+def test_unknown_node_is_a_usage_error(network: RunningNetwork) -> None:
     for command in ("console node6", "logs nodeX", "exec 0 true", "node stop node6"):
         result = quorumkit(*command.split(), "--dir", network.path)
         assert result.code == 2
         assert "its nodes are node1 to node5" in result.err
 
 
-def test_logs_are_the_clients_own(network: RunningNetwork) -> None:
+def test_logs_show_the_clients_output(network: RunningNetwork) -> None:
     lines = network.on_node("logs node3", "--lines", "50").out.splitlines()
     assert 0 < len(lines) <= 50
     assert any("Imported new" in line or "Commit new sealing work" in line for line in lines)
@@ -213,8 +215,8 @@ def test_logs_are_followed(network: RunningNetwork) -> None:
         following.communicate()
 
 
-def test_neither_the_log_nor_the_console_is_full_of_noise(network: RunningNetwork) -> None:
-    """That a validator signed recently is no news, and the console's own warning of `personal` is none either."""
+def test_log_and_console_are_free_of_noise(network: RunningNetwork) -> None:
+    """The messages that a validator signed recently and the console's warning about `personal` are filtered out."""
     eventually(lambda: network.height() > 12, "some rounds of all five")
     lines = network.on_node("logs node1", "--lines", "100000").out.splitlines()
     assert sum("signed recently" in line for line in lines) <= 1 + sum("left out" in line for line in lines)
@@ -223,7 +225,7 @@ def test_neither_the_log_nor_the_console_is_full_of_noise(network: RunningNetwor
     assert int(answer.out) > 0
 
 
-def test_http_serves_only_what_cannot_change_the_node(network: RunningNetwork) -> None:
+def test_http_serves_no_admin_methods(network: RunningNetwork) -> None:
     assert set(network.ask_http(1, "rpc_modules")) == {"eth", "net", "web3", "txpool", "rpc"}
     refused = [
         "personal_listAccounts",
@@ -247,7 +249,7 @@ def test_nothing_private_is_published(network: RunningNetwork) -> None:
     nothing_private_is_published(network)
 
 
-def test_a_web_page_cannot_reach_http_by_a_name_of_its_own(network: RunningNetwork) -> None:
+def test_http_refuses_foreign_host_names(network: RunningNetwork) -> None:
     address = urlsplit(network.status()["node1"]["rpc_url"]).netloc
     answers = {}
     for host in (address, "localhost", "attacker.example"):
@@ -331,6 +333,6 @@ def test_secret_files_are_private_while_it_runs(network: RunningNetwork) -> None
         assert mode & 0o077 == 0, f"{path}: {mode:o}"
 
 
-def test_one_interpreter_carries_all_nodes(network: RunningNetwork) -> None:
+def test_one_interpreter_runs_all_nodes(network: RunningNetwork) -> None:
     names = sorted(process.name() for process in network.supervisor.children(recursive=True))
     assert names == ["geth"] * 5 + ["quorumkit-rpc"] * 5

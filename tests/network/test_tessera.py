@@ -41,7 +41,7 @@ def managers(network: RunningNetwork) -> dict[str, psutil.Process]:
     }
 
 
-def test_a_private_contract_is_read_by_its_parties_alone(tmp_path: Path) -> None:
+def test_only_parties_read_a_private_contract(tmp_path: Path) -> None:
     with tessera(tmp_path / "bank") as network:
         private = network.verify()["private"]
         assert private["ok"] is True
@@ -49,7 +49,7 @@ def test_a_private_contract_is_read_by_its_parties_alone(tmp_path: Path) -> None
         assert private["payloads"] == {"node1": True, "node2": True, "node3": False}
 
 
-def test_a_manager_that_is_killed_comes_back_with_what_it_kept(tmp_path: Path) -> None:
+def test_killed_manager_restarts_with_its_payloads(tmp_path: Path) -> None:
     with tessera(tmp_path / "bank") as network:
         assert network.verify()["private"]["ok"] is True
         hashes = list(payload_hashes(network))
@@ -69,14 +69,14 @@ def test_a_manager_that_is_killed_comes_back_with_what_it_kept(tmp_path: Path) -
 
 
 def payload_hashes(network: RunningNetwork) -> Iterator[str]:
-    """What private transactions have on the chain in place of their payload."""
+    """Returns the payload hashes that private transactions have on the chain."""
     for height in range(network.height() + 1):
         for transaction in network.ask(1, "eth_getBlockByNumber", hex(height), True)["transactions"]:
             if transaction["v"] in ("0x25", "0x26"):  # Quorum's mark of a private transaction
                 yield transaction["input"]
 
 
-def test_managers_know_of_a_node_that_is_added_while_they_run(tmp_path: Path) -> None:
+def test_running_managers_learn_of_an_added_node(tmp_path: Path) -> None:
     with tessera(tmp_path / "bank") as network:
         before = {name: process.pid for name, process in managers(network).items()}
         spec = network.path / "quorumkit.yaml"
@@ -88,7 +88,7 @@ def test_managers_know_of_a_node_that_is_added_while_they_run(tmp_path: Path) ->
         assert private["payloads"] == {"node1": True, "node2": True, "node3": False, "node4": False}
 
 
-def test_none_is_left_behind(tmp_path: Path) -> None:
+def test_no_manager_is_left_running(tmp_path: Path) -> None:
     with tessera(tmp_path / "bank") as network:
         assert set(managers(network)) == {"node1", "node2", "node3"}
         network.supervisor.send_signal(signal.SIGKILL)

@@ -1,4 +1,4 @@
-"""`verify` beside a load from node 1's own account, which it must leave alone."""
+"""`verify` during a load from node 1's own account, which it must not disturb."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ UNKNOWN_ADDRESS = "0x" + "00" * 19 + "99"
 
 
 class Load:
-    """Transactions of one account with nonces of its own counting, as an application sends them that has the key."""
+    """Sends transactions from one account and counts the nonces itself, like an application that has the key."""
 
     def __init__(self, network: RunningNetwork, key: Any) -> None:
         self._network, self._key = network, key
@@ -69,7 +69,7 @@ def key_of_node1(network: RunningNetwork) -> Any:
     return Account.from_key(Account.decrypt(json.loads(keystore.read_text()), password))
 
 
-def test_verify_is_in_nobodys_way(geth: Binary, tmp_path: Any) -> None:
+def test_verify_does_not_disturb_the_load(geth: Binary, tmp_path: Any) -> None:
     with brought_up(tmp_path / "bank", *CLIQUE, "-n", "3") as network:
         key = key_of_node1(network)
         load = Load(network, key)
@@ -91,7 +91,7 @@ def test_verify_is_in_nobodys_way(geth: Binary, tmp_path: Any) -> None:
             )
             == load.sent
         )
-        # And one that waits for the one before it goes on waiting.
+        # A transaction that waits for an earlier nonce keeps waiting.
         nonce = int(network.ask(1, "eth_getTransactionCount", key.address, "latest"), 16)
         fields = {
             "to": UNKNOWN_ADDRESS,

@@ -1,5 +1,4 @@
-"""Validators that are voted in and out while the network runs, on real clients. Those of GoQuorum need a binary in
-QUORUMKIT_GOQUORUM."""
+"""Voting validators in and out with real clients. The GoQuorum cases need a binary in QUORUMKIT_GOQUORUM."""
 
 from __future__ import annotations
 
@@ -23,7 +22,7 @@ def arguments(consensus: str) -> list[str]:
 
 
 def author(network: RunningNetwork, consensus: str, block: int) -> str:
-    """Who made it."""
+    """Returns a block's proposer."""
     if consensus in ("qbft", "ibft"):
         return str(network.ask(1, "istanbul_getSignersFromBlock", hex(block))["Author"]).lower()
     return str(network.ask(1, "clique_getSnapshot", hex(block))["recents"][str(block)]).lower()
@@ -41,16 +40,14 @@ def role(network: RunningNetwork, name: str) -> Any:
     "consensus",
     ["geth", *(pytest.param(kind, marks=needs_goquorum) for kind in ("clique", "qbft", "ibft"))],
 )
-def test_an_observer_that_is_voted_in_makes_blocks_until_it_is_voted_out(
-    tmp_path: Path, geth: Binary, consensus: str
-) -> None:
+def test_voted_in_observer_makes_blocks_until_voted_out(tmp_path: Path, geth: Binary, consensus: str) -> None:
     namespace = "istanbul" if consensus in ("qbft", "ibft") else "clique"
     with brought_up(tmp_path / "bank", "-n", "3", "--observers", "1", *arguments(consensus)) as network:
         address = network.status()["node4"]["validator_address"].lower()
         assert role(network, "node4") == "observer"
         (change,) = network.on_node("validators add node4", "--json").json["changes"]
         assert (change["validates"], change["changed"]) == (True, True)
-        assert len(change["voters"]) >= 2  # the third one too, where the votes of two were not in a block in time
+        assert len(change["voters"]) >= 2  # the third validator too, if two votes were not mined in time
         eventually(lambda: role(network, "node4") == "validator", "the chain has made it a validator")
         began = network.height()
         eventually(lambda: makes_a_block(network, consensus, address, began), "it makes a block")
@@ -73,15 +70,15 @@ def test_an_observer_that_is_voted_in_makes_blocks_until_it_is_voted_out(
 
 
 def orders_differ(path: Path) -> bool:
-    """Whether the validators' addresses stand in another order by their bytes than by their text with its capitals."""
+    """Returns whether sorting the validators by bytes and by checksummed text gives different orders."""
     nodes = quorumkit("init", path, "-n", "3", *arguments("qbft")[:4], "--json").json["nodes"]
     addresses = [node["validator_address"] for node in nodes]
     return sorted(addresses) != sorted(addresses, key=str.lower)
 
 
 @needs_goquorum
-def test_a_qbft_validator_that_was_started_again_is_heard_when_it_proposes(tmp_path: Path) -> None:
-    """It reads the validators from its disk then, and GoQuorum sorts those that it reads in another way."""
+def test_restarted_qbft_validator_can_propose(tmp_path: Path) -> None:
+    """It then reads the validators from its disk, and GoQuorum sorts those differently."""
     path = next(each for each in (tmp_path / f"bank{number}" for number in range(50)) if orders_differ(each))
     with brought_up(path, "--engine-binary", str(GOQUORUM)) as network:
         address = network.status()["node3"]["validator_address"].lower()

@@ -1,4 +1,4 @@
-"""The package as a stranger installs it."""
+"""The package as users install it."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def built(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, Path]:
     return release.build(tmp_path_factory.mktemp("dist"))
 
 
-def test_a_wheel_carries_everything_that_is_no_code(built: tuple[Path, Path]) -> None:
+def test_wheel_contains_all_data_files(built: tuple[Path, Path]) -> None:
     names = set(zipfile.ZipFile(built[0]).namelist())
     module = ("go.mod", "go.sum", "geth.go")
     assert {f"quorumkit/engines/clique/module/{name}" for name in module} <= names
@@ -33,7 +33,7 @@ def test_a_wheel_carries_everything_that_is_no_code(built: tuple[Path, Path]) ->
     assert not [name for name in names if name.startswith(("tests/", "benchmarks/"))]
 
 
-def test_a_source_distribution_gives_the_same_wheel(built: tuple[Path, Path], tmp_path: Path) -> None:
+def test_source_distribution_gives_the_same_wheel(built: tuple[Path, Path], tmp_path: Path) -> None:
     wheel, source = built
     assert release.contents(release.wheel_of(source, tmp_path)) == release.contents(wheel)
 
@@ -46,7 +46,7 @@ def installed(built: tuple[Path, Path], tmp_path_factory: pytest.TempPathFactory
     return folder
 
 
-def test_an_installed_wheel_works_without_the_source(installed: Path) -> None:
+def test_installed_wheel_works_without_the_source(installed: Path) -> None:
     assert (installed / "bank/quorumkit.yaml").is_file()
 
 

@@ -17,8 +17,7 @@ from support.networks import RunningNetwork
 
 @contextlib.contextmanager
 def sending(network: RunningNetwork, to: Path) -> Iterator[None]:
-    """Transactions through all nodes for as long as the block runs. The hashes of those that were acknowledged are in
-    the file `to` then."""
+    """Sends transactions through all nodes during the block, and writes the acknowledged hashes to the file `to`."""
     over = threading.Event()
 
     def send() -> list[str]:

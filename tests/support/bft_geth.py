@@ -63,7 +63,7 @@ def address_of(key: PrivateKey) -> str:
 
 
 def genesis(*, alloc: dict[str, Any] | None = None) -> dict[str, Any]:
-    """All forks to osaka from block 0, gas free."""
+    """Returns a genesis with free gas and all forks up to Osaka at block 0."""
     blobs = {"target": 3, "max": 6, "baseFeeUpdateFraction": 3338477}
     blocks = (
         "homestead",
@@ -199,7 +199,7 @@ class RealGeth:
             self._process = None
 
     async def answering(self, timeout: float = 90) -> None:
-        """Until its socket takes connections."""
+        """Waits until its socket accepts connections."""
         deadline = time.monotonic() + timeout
         while True:
             try:

@@ -1,6 +1,6 @@
-"""Networks of real geth and CometBFT processes, with their bridges in the test's own event loop.
+"""Networks of real geth and CometBFT processes, with their bridges in the test's event loop.
 
-No node program runs them: a test may end, replace and misuse each part by itself.
+There is no node program, so a test can stop, replace or corrupt each part.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ MAX_BLOCK_SIZE = 20 * 1024 * 1024
 
 
 class BftNode:
-    """One node: its directory, its keys, and whatever of it runs."""
+    """One node: its directory, its keys and its running parts."""
 
     def __init__(self, network: BftNetwork, name: str) -> None:
         self.network, self.name = network, name
@@ -54,10 +54,10 @@ class BftNode:
             members=lambda: frozenset(node.node_id for node in network.nodes),
         )
         self.application: type[Application] = Application
-        """What answers CometBFT: another one where the test has the node misbehave."""
+        """The ABCI application. Tests replace it to make the node misbehave."""
         self.figures: dict[str, Any] = {}
-        """What its bridge published last."""
-        self.said: list[str] = []
+        """The metrics that its bridge published last."""
+        self.messages: list[str] = []
         self.validator_key, self.peer_key = SigningKey.generate(), SigningKey.generate()
         (self.port,) = free_ports(1)
         self._cometbft: subprocess.Popen[bytes] | None = None
@@ -92,7 +92,7 @@ class BftNode:
         self.geth.peers = [peer.geth for peer in peers]
 
     def wipe(self) -> None:
-        """Empties the disk, but for what it has signed last."""
+        """Empties the disk, except for the signing state."""
         shutil.rmtree(self.directory / "data" / "geth" / "chaindata")
         subprocess.run(
             [
@@ -131,11 +131,11 @@ class BftNode:
             self._bridge.result()
 
     async def _serve(self, ready: asyncio.Event) -> None:
-        """The bridge, and the journal of transactions."""
+        """Runs the bridge and the transaction journal."""
         listeners: list[Callable[[bytes], None]] = []
 
         def log(level: str, text: str) -> None:
-            self.said.append(f"{level} {text}")
+            self.messages.append(f"{level} {text}")
 
         async with background_tasks(TransactionKeeper(self.directory, log, listeners).run()):
             await run_bridge(
@@ -184,26 +184,26 @@ class BftNode:
 
     @property
     def failure(self) -> BaseException | None:
-        """Why the bridge ended, if it did by itself."""
+        """Returns the error that stopped the bridge, if any."""
         ended = self._bridge is not None and self._bridge.done() and not self._bridge.cancelled()
         return self._bridge.exception() if ended and self._bridge is not None else None
 
     async def bridge_failed(self) -> BaseException | None:
-        """Why the bridge ended by itself, once it has."""
+        """Waits until the bridge fails, and returns its error."""
         assert self._bridge is not None
         await asyncio.wait({self._bridge})
         return self._bridge.exception()
 
     async def kill(self, how: signal.Signals = signal.SIGKILL) -> None:
-        """All its parts, the last one first."""
+        """Kills all parts in reverse order."""
         self.kill_cometbft(how)
         await self.end_bridge()
         self.geth.kill(how)
 
-    # --- asked
+    # --- queries
 
     async def call(self, method: str, *params: Any) -> Any:
-        """Of geth."""
+        """Calls geth."""
         async with await IpcRpc.connect(self.geth.ipc) as rpc:
             return await rpc.call(method, *params)
 
@@ -214,7 +214,7 @@ class BftNode:
         return await self.call("eth_getBlockByNumber", number if isinstance(number, str) else hex(number), False)
 
     async def consensus(self, method: str, **params: Any) -> Any:
-        """Of CometBFT."""
+        """Calls CometBFT."""
         with short_socket_path(self.directory / RPC_SOCKET) as name:
             async with (
                 aiohttp.ClientSession(connector=aiohttp.UnixConnector(path=name)) as session,
@@ -227,7 +227,7 @@ class BftNode:
                 return answer["result"]
 
     async def reached(self, number: int, timeout: float = 60) -> None:
-        """Until geth's head is at that block."""
+        """Waits until geth's head is at that block."""
         async with (
             asyncio.timeout(timeout),
             await IpcRpc.connect(self.geth.ipc) as rpc,
@@ -239,7 +239,7 @@ class BftNode:
 
 
 class BftNetwork:
-    """Its nodes are `validators` ones that vote and then `observers` that do not."""
+    """A network of `validators` voting nodes, followed by `observers`."""
 
     def __init__(
         self,
@@ -259,7 +259,7 @@ class BftNetwork:
         self.period, self.empty_blocks, self.scheme, self.pruned = period, empty_blocks, scheme, pruned
         self.alloc = alloc or {}
         self.config: dict[str, dict[str, Any]] = {}
-        """On top of what a node of ours has in config.toml; the settings of no table under ''."""
+        """Overrides for config.toml. Top-level settings are under ''."""
         self.nodes: list[BftNode] = []
         for index in range(validators + observers):
             self.nodes.append(BftNode(self, f"node{index + 1}"))
@@ -338,13 +338,13 @@ class BftNetwork:
             node.write_files([peer for peer in self.nodes if peer is not node])
 
     async def start(self, *nodes: BftNode) -> None:
-        """All at once, or those named."""
+        """Starts the named nodes, or all, concurrently."""
         if not nodes:
             self.write_files()
         await asyncio.gather(*(node.start() for node in nodes or self.nodes))
 
     async def stop(self) -> None:
-        """Nothing of it runs then."""
+        """Stops all nodes."""
         await asyncio.gather(*(node.kill() for node in self.nodes))
 
     async def __aenter__(self) -> BftNetwork:

@@ -10,38 +10,41 @@ from quorumkit.errors import RpcError
 from support.networks import TIMEOUT, RunningNetwork, eventually
 
 STILL = 4.0
-"""Seconds without a block that show that none can come: four periods."""
+"""Seconds without a block that prove a halt: four periods."""
 
-PATIENCE_FOR_EACH = 5.0
-"""Seconds for each block: while a validator is away, its turn costs the others a time-out."""
+TIMEOUT_PER_BLOCK = 5.0
+"""Seconds allowed for each block: the turn of an absent validator costs a timeout."""
 
 Ask = Callable[[], None]
 
 
 def _nothing() -> None:
-    """Where blocks come by themselves."""
+    """Does nothing, for networks that make blocks without transactions."""
 
 
 def height(network: RunningNetwork, number: int) -> int:
-    """-1 while its client is away."""
+    """Returns a node's height, or -1 while its client is down."""
     with contextlib.suppress(RpcError):
         return network.height(number)
     return -1
 
 
-def goes_on(network: RunningNetwork, *numbers: int, blocks: int = 3, ask: Ask = _nothing) -> None:
-    """These nodes get so many further blocks than the highest of them has; `ask` asks for one, where it takes that."""
+def wait_for_blocks(network: RunningNetwork, *numbers: int, blocks: int = 3, ask: Ask = _nothing) -> None:
+    """Waits until these nodes are that many blocks above their highest block.
+
+    `ask` triggers a block if the network needs that.
+    """
     until = max(height(network, number) for number in numbers) + blocks
 
     def have_come() -> bool:
         ask()
         return all(height(network, number) >= until for number in numbers)
 
-    eventually(have_come, f"nodes {numbers} go on", timeout=TIMEOUT + PATIENCE_FOR_EACH * blocks)
+    eventually(have_come, f"nodes {numbers} go on", timeout=TIMEOUT + TIMEOUT_PER_BLOCK * blocks)
 
 
-def stands_still(network: RunningNetwork, *numbers: int, ask: Ask = _nothing) -> None:
-    """They get none, once what was decided before has come."""
+def assert_halted(network: RunningNetwork, *numbers: int, ask: Ask = _nothing) -> None:
+    """Checks that these nodes get no block beyond those already decided."""
 
     def none_comes() -> bool:
         before = [network.height(number) for number in numbers]

@@ -15,19 +15,19 @@ def hash_of(number: int, branch: str = "a") -> str:
 
 
 class BranchingChain:
-    """See `client`. What is public may be changed at any time."""
+    """A chain for `client` to serve. Tests may change its public attributes at any time."""
 
     def __init__(self, height: int = 0) -> None:
         self.branches = ["a"] * (height + 1)
-        """By number, which branch its block is of."""
+        """The branch of each block, by number."""
         self.transactions: dict[int, list[dict[str, Any]]] = {}
         """By the number of their block."""
         self.receipts: dict[str, dict[str, Any]] = {}
         self.answers: dict[str, Any] = {}
-        """What else is answered, by method; an error is raised."""
+        """Other responses, by method. An exception is raised."""
         self.asked: list[tuple[Any, ...]] = []
         self.is_gone = False
-        """Whether clients answer no more."""
+        """Whether clients have stopped answering."""
         self.final: int | None = None
 
     @property
@@ -118,7 +118,7 @@ class FakeClient:
 
 
 def refused(message: str, code: int, data: str | None = None) -> RpcError:
-    """What a client answers in place of a result."""
+    """Returns a client's error response."""
     error = RpcError(f"node1: eth_call: {message}")
     error.code, error.data = code, data
     return error

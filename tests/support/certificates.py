@@ -9,9 +9,9 @@ _KEY = ("-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes")
 
 
 def authority(folder: Path) -> Path:
-    """An authority in a new folder: `ca.key` and `ca.pem`."""
+    """Creates an authority in a new folder: `ca.key` and `ca.pem`."""
     folder.mkdir()
-    usage = ("-addext", "keyUsage=critical,keyCertSign,cRLSign")  # Python 3.13 refuses an authority without
+    usage = ("-addext", "keyUsage=critical,keyCertSign,cRLSign")  # Python 3.13 refuses an authority without it
     _openssl(
         folder,
         "req",
@@ -31,7 +31,7 @@ def authority(folder: Path) -> Path:
 
 
 def certify(ca: Path, folder: Path, name: str, *, address: str = "127.0.0.1") -> None:
-    """`NAME.key` and `NAME.pem` in a folder, for an IP address, signed by the authority."""
+    """Creates `NAME.key` and `NAME.pem` for an IP address, signed by the authority."""
     _openssl(folder, "req", *_KEY, "-subj", f"/CN={name}", "-keyout", f"{name}.key", "-out", f"{name}.csr")
     (folder / "names").write_text(f"subjectAltName = IP:{address}\n")
     signer = ("-CA", str(ca / "ca.pem"), "-CAkey", str(ca / "ca.key"), "-CAcreateserial")

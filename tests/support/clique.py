@@ -10,7 +10,7 @@ CLIQUE = ("--consensus", "clique")
 
 
 def on_clique(spec: Mapping[str, Any]) -> dict[str, Any]:
-    """Those fields of a spec, with Clique where they name neither another consensus nor another client."""
+    """Returns those spec fields, with Clique unless they name another consensus or client."""
     if spec.get("engine", {}).get("kind", "geth") != "geth":
         return dict(spec)
     return {**spec, "consensus": {"kind": "clique", **spec.get("consensus", {})}}

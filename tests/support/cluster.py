@@ -1,4 +1,4 @@
-"""A release of the chart on a real cluster, through helm and kubectl as a person would use them."""
+"""A release of the chart on a real cluster, controlled through helm and kubectl."""
 
 from __future__ import annotations
 
@@ -16,16 +16,16 @@ from support.waiting import poll
 CHART = ROOT / "charts/quorumkit"
 
 TIMEOUT = 240.0
-"""Seconds that anything may take here: the machine may be busy with other things."""
+"""Timeout in seconds for every step, generous for busy machines."""
 
 IMAGE = "quorumkit/node"
 TAG, NEXT_TAG = "test", "test-next"
 LOADER = "QUORUMKIT_TEST_IMAGE_LOADER"
-"""The variable that says how to bring a local image into the cluster."""
+"""The variable with the command that loads a local image into the cluster."""
 
 
 def eventually(check: Callable[[], Any], what: str, *, timeout: float = TIMEOUT, pause: float = 0.5) -> Any:
-    """What `check` returns, once it is true."""
+    """Polls `check` and returns its first true result."""
     return poll(check, what, timeout=timeout, pause=pause)
 
 
@@ -38,13 +38,13 @@ def command(*words: str | Path, input: str | None = None, code: int | None = 0) 
 
 
 def template(*arguments: str | Path, code: int = 0, chart: Path = CHART) -> subprocess.CompletedProcess[str]:
-    """`helm template`, which asks no cluster."""
+    """Runs `helm template`, which needs no cluster."""
     return command("helm", "template", "mynet", chart, "--kube-version", "1.34.0", *arguments, code=code)
 
 
 @dataclass
 class Release:
-    """One, in a namespace of its own."""
+    """A Helm release in its own namespace."""
 
     namespace: str
     name: str = "mynet"
@@ -56,13 +56,13 @@ class Release:
         return json.loads(self.kubectl("get", "--output=json", *arguments))
 
     def install(self, *arguments: str, code: int = 0) -> subprocess.CompletedProcess[str]:
-        """Installs the chart, or upgrades what is there; on Clique, where the arguments say no other."""
+        """Installs or upgrades the chart, with Clique unless the arguments name another consensus."""
         options = ["--namespace", self.namespace, "--set", f"image.repository={IMAGE},image.tag={TAG}"]
         options += ["--set", f"network.consensus.kind={CLIQUE[1]}"]
         return command("helm", "upgrade", "--install", self.name, CHART, *options, *arguments, code=code)
 
     def test(self) -> str:
-        """`helm test` as NOTES.txt says it; what it says."""
+        """Runs `helm test` as NOTES.txt describes, and returns its output."""
         return command("helm", "--namespace", self.namespace, "test", self.name, "--logs", "--timeout", "6m").stdout
 
     def uninstall(self) -> None:
@@ -71,8 +71,10 @@ class Release:
         self.kubectl("wait", "--for=delete", "pods", "--all", "--timeout=180s")
 
     def abandon(self) -> None:
-        """At the end of its tests. Its namespace goes without being waited for, but its pods should not take processor
-        time from the next ones."""
+        """Stops the pods after the tests.
+
+        The namespace is deleted in the background, and its pods would slow down later tests.
+        """
         command("helm", "--namespace", self.namespace, "uninstall", self.name, "--ignore-not-found")
         self.kubectl("delete", "pods", "--all", "--grace-period=1", "--ignore-not-found")
 
@@ -84,7 +86,7 @@ class Release:
         return dict(self.get("pod", f"{self.name}-{index}"))
 
     def last_words(self, index: int) -> str:
-        """What a pod's container said at its last end; empty where it has not ended."""
+        """Returns the message of a container's last exit, or an empty string."""
         for container in self.pod(index)["status"].get("containerStatuses", []):
             for state in (container["state"], container["lastState"]):
                 if "terminated" in state:
@@ -92,18 +94,18 @@ class Release:
         return ""
 
     def delete_pods(self, *indexes: int) -> None:
-        """Returns when none of them is there any more; others of their names may be already."""
+        """Deletes the pods and waits until they are gone. Replacements with the same names may exist by then."""
         names = [f"{self.name}-{index}" for index in indexes]
         uids = {name: pod["metadata"]["uid"] for name, pod in self.pods().items() if name in names}
         self.kubectl("delete", "pods", "--wait=false", *names)
-        # kubectl's own wait can miss that a pod went, where another of its name is there at once.
+        # kubectl's own wait can miss a deletion if a pod with the same name appears at once.
         eventually(
             lambda: not uids.items() & {name: pod["metadata"]["uid"] for name, pod in self.pods().items()}.items(),
             f"{', '.join(names)} went",
         )
 
     def node(self, index: int) -> dict[str, Any] | None:
-        """What a node program tells of its node."""
+        """Returns a node's status from its node program."""
         answer = self.kubectl(
             "exec", f"{self.name}-{index}", "--", "wget", "-q", "-O", "-", "http://127.0.0.1:9545/status", code=None
         )
@@ -116,8 +118,7 @@ class Release:
         return str(json.loads(self.console(index, f"eth.getBlock({number}).hash")))
 
     def whole(self, count: int) -> list[dict[str, Any]]:
-        """Waits until so many pods are ready and each node sees all the others, and misses nobody who was scaled away;
-        what they tell then."""
+        """Waits until that many pods are ready and each has exactly the other pods as peers. Returns their statuses."""
 
         def check() -> list[dict[str, Any]] | None:
             pods = self.pods()
@@ -130,7 +131,7 @@ class Release:
         return list(eventually(check, f"{count} pods in sync, each with {count - 1} peers"))
 
     def grows_beyond(self, index: int, block: int) -> int:
-        """Waits for a newer block on a node; its number."""
+        """Waits for a newer block on a node and returns its number."""
         return int(
             eventually(
                 lambda: (node["block"] or 0) > block and node["block"] if (node := self.node(index)) else None,

@@ -15,7 +15,7 @@ COMMAND = [sys.executable, "-P", "-m", "quorumkit"]
 
 @dataclass
 class Result:
-    """What a command did."""
+    """The exit code and output of a command."""
 
     code: int
     out: str

@@ -1,4 +1,4 @@
-"""Networks under Compose, run through the command line as a person would, and looked at from outside."""
+"""Compose networks, controlled through the command line and inspected from outside."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from support.commands import COMMAND, Result, check_fields
 from support.waiting import poll
 
 TIMEOUT = 240.0
-"""Seconds that anything may take here: the machine may be busy with other things."""
+"""Timeout in seconds for every step, generous for busy machines."""
 
 OTHER_USER = 4242
 
@@ -29,7 +29,7 @@ Statuses = dict[str, dict[str, Any]]
 def run(
     *command: str | Path, code: int | None = 0, env: dict[str, str] | None = None, cwd: Path | None = None
 ) -> Result:
-    """Any command; it must end with that exit code, where one is given."""
+    """Runs a command and checks its exit code, if one is given."""
     done = subprocess.run(
         [*map(str, command)],
         capture_output=True,
@@ -52,7 +52,7 @@ def quorumkit(*arguments: str | Path, other_user: bool = False, **options: Any) 
 
 
 def as_other_user() -> list[str]:
-    """Root's way to be somebody else, who may still read the interpreter wherever it lies."""
+    """Lets root run a command as another user, who can still read the interpreter."""
     readable = "+dac_read_search"
     who = ["--reuid", str(OTHER_USER), "--regid", str(OTHER_USER), "--clear-groups"]
     return ["setpriv", *who, "--inh-caps", readable, "--ambient-caps", readable]
@@ -63,19 +63,19 @@ def docker(*arguments: str | Path, **options: Any) -> str:
 
 
 def eventually(check: Callable[[], Any], what: str, *, pause: float = 0.2) -> Any:
-    """What `check` returns, once it is true."""
+    """Polls `check` and returns its first true result."""
     return poll(check, what, timeout=TIMEOUT, pause=pause)
 
 
 @dataclass
 class Project:
-    """A network directory, and short ways to ask about it."""
+    """A network's directory, with shortcuts for commands and queries."""
 
     path: Path
     name: str
 
     def init(self, nodes: int, *arguments: str, **options: Any) -> Result:
-        """On Clique, where the arguments name no other client."""
+        """Runs `init`, with Clique unless the arguments name another client."""
         words = [*(() if "--engine" in arguments else CLIQUE), "-n", str(nodes), "--runtime", "compose"]
         return quorumkit("init", *words, "--name", self.name, *arguments, self.path, **options)
 
@@ -83,18 +83,18 @@ class Project:
         return quorumkit("up", *arguments, self.path, **options)
 
     def compose(self, command: str, *arguments: str) -> Result:
-        """Compose by hand, in the directory."""
+        """Runs Compose directly in the directory."""
         return run(*command.split(), *arguments, cwd=self.path)
 
     def on_node(self, command: str, *arguments: str, code: int | None = 0, **options: Any) -> Result:
-        """A command that takes the network by `--dir`."""
+        """Runs a command that takes the network as `--dir`."""
         return quorumkit(*command.split(), "--dir", self.path, *arguments, code=code, **options)
 
     def status(self) -> Statuses:
         return by_name(quorumkit("status", self.path, "--json").json)
 
     def until(self, check: Callable[[Statuses], bool], what: str) -> Statuses:
-        """The nodes' statuses once they fulfil that, as `status --watch` tells it."""
+        """Returns the first statuses from `status --watch` that meet the condition."""
         statuses: Statuses = {}
         with subprocess.Popen(
             [*COMMAND, "status", self.path, "--watch", "--json"], stdout=subprocess.PIPE, text=True
@@ -140,7 +140,7 @@ class Project:
         return int(self.ask(number, "eth_blockNumber"), 16)
 
     def block_hash(self, number: int, height: int) -> str:
-        """Empty where the node does not have it yet."""
+        """Returns a block's hash, or an empty string if the node lacks the block."""
         block = self.ask(number, "eth_getBlockByNumber", hex(height), False)
         return str(block["hash"]) if block else ""
 
@@ -163,8 +163,10 @@ class Project:
 
     @contextlib.contextmanager
     def moved(self, number: int) -> Iterator[None]:
-        """A node's container comes back with another address inside the block, and nobody else is restarted by it. Its
-        old address goes to somebody else, as it does where others come and go."""
+        """Restarts a node's container with another address, without restarting other nodes.
+
+        Another container takes the old address.
+        """
         network = f"{self.name}_quorum"
         container = self.container(number)
         before = container["NetworkSettings"]["Networks"][network]["IPAddress"]
@@ -185,8 +187,8 @@ class Project:
         finally:
             docker("rm", "--force", somebody)
 
-    def leave_nothing(self) -> None:
-        """Whatever state it is in."""
+    def remove(self) -> None:
+        """Removes the project, whatever its state."""
         quorumkit("destroy", self.path, "--yes", code=None)
         if left := self.containers():
             docker("rm", "--force", *left, code=None)
@@ -203,12 +205,12 @@ class Built:
     size: int
     base: str
     anew: bool
-    """Whether this test run built it without any cache."""
+    """Whether this test run built it without a cache."""
 
 
 @dataclass
 class Bank:
-    """Five nodes that run, and what `up` said while it started them."""
+    """Five running nodes, and the output of the `up` that started them."""
 
     project: Project
     started: Result

@@ -1,4 +1,4 @@
-"""A dashboard on a network whose nodes run nowhere, and on a chain that tests make."""
+"""A dashboard on a fake network and a fake chain."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from support.waiting import until
 
 
 class ChainPlatform(FakeNetwork):
-    """Its running nodes are at the head of the chain, or where `behind` has them."""
+    """A fake network whose running nodes are at the head, or as far back as `behind` says."""
 
     chain: BranchingChain
     behind: dict[str, int]
@@ -34,12 +34,12 @@ class ChainPlatform(FakeNetwork):
         return status
 
     def tell(self) -> None:
-        """Whoever watches sees where the chain is now."""
+        """Notifies watchers of the chain's current head."""
         self.put({})
 
 
 class Fixture:
-    """What a test of the dashboard has."""
+    """The fake network, chain and settings of a dashboard test."""
 
     def __init__(
         self, directory: NetworkDirectory, monkeypatch: pytest.MonkeyPatch, *, height: int = 5, token: str | None = None
@@ -58,7 +58,7 @@ class Fixture:
 
     @contextlib.asynccontextmanager
     async def watching(self) -> AsyncIterator[LiveNetwork]:
-        """Once it knows the newest block."""
+        """Follows the network, and enters the block once the newest block is known."""
         watching = watching_here(self.directory, self.interfaces, self.token)
         async with asyncio.timeout(30), watching.following():
             await until(lambda: watching.blocks.newest is not None)

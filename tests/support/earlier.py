@@ -11,7 +11,7 @@ _FOLDER = Path(__file__).parent.parent / "data/earlier"
 _CHAIN = ("geth/", "raft-wal", "quorum-raft-state", "raft-snap")
 
 FACTS: dict[str, dict[str, Any]] = json.loads((_FOLDER / "facts.json").read_bytes())
-"""What was true of each network when it ran, by name."""
+"""Facts about each network when it ran, by name."""
 
 
 PASSPHRASE = "these keys guard nothing"
@@ -19,13 +19,15 @@ PASSPHRASE = "these keys guard nothing"
 
 
 def kept(name: str) -> Path:
-    """The file of that name, which is no archive of a network."""
+    """Returns the path of a stored file other than a network archive."""
     return _FOLDER / name
 
 
 def unpack(name: str, folder: Path, *, chain: bool = True, into: str | None = None) -> Path:
-    """The network directory of that name, in `folder`; without its nodes' chains if they are not asked for. `into` is
-    what the archive calls it, if not the same."""
+    """Unpacks a network directory into `folder`, with or without the nodes' chains.
+
+    `into` is the directory's name in the archive, if it differs.
+    """
 
     def wanted(member: tarfile.TarInfo) -> bool:
         inside = member.name.partition("/data/")[2]

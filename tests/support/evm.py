@@ -1,5 +1,4 @@
-"""An Ethereum virtual machine that is not the client's (py-evm), to try a contract in: each call is a transaction of
-its own, in the block and at the time that the test says."""
+"""Runs contracts on py-evm. Each call is a separate transaction, in the block and at the time that the test sets."""
 
 from __future__ import annotations
 
@@ -24,18 +23,18 @@ def address(text: str) -> Any:
 class Outcome:
     ok: bool
     output: str
-    """What it returned, or the data of its error; 0x-hex."""
+    """The return data or error data, as 0x-hex."""
     logs: list[dict[str, Any]]
     """As JSON-RPC gives them."""
     gas_used: int
-    """By the code, before refunds."""
+    """Gas used by the code, before refunds."""
 
 
 class Evm:
     def __init__(self, alloc: Mapping[str, Mapping[str, Any]]) -> None:
         self.number, self.timestamp = 1, 1_700_000_000
         self.gas_of_last = 0
-        """By the code, before refunds."""
+        """Gas used by the code, before refunds."""
         self._state = PragueState(AtomicDB(), self._block(), BLANK_ROOT_HASH)
         for account, value in alloc.items():
             place = address(account)
@@ -49,7 +48,7 @@ class Evm:
     def send(
         self, sender: str, to: str, data: str, *, gas: int = GAS_OF_A_TRANSACTION, value: int = 0, keep: bool = True
     ) -> Outcome:
-        """What a failed one has done to the state is undone, as in a block; without `keep`, what any has done."""
+        """Sends a transaction. Its changes are reverted if it fails, or if `keep` is false."""
         state, target = self._state, address(to)
         before = state.snapshot()
         state.execution_context = self._block()
@@ -60,7 +59,7 @@ class Evm:
         self.gas_of_last = done.get_gas_used()
         if not keep:
             state.revert(before)
-        state.lock_changes()  # what was read is cold again, and refunds begin anew
+        state.lock_changes()  # makes storage cold again and resets refunds
         state.persist()
         return Outcome(
             not done.is_error,
@@ -90,7 +89,7 @@ class Evm:
         return answer.output
 
     def next_block(self, after: int = 1) -> None:
-        """`after` seconds."""
+        """Starts a new block `after` seconds later."""
         self.number, self.timestamp = self.number + 1, self.timestamp + after
 
     def _block(self) -> ExecutionContext:

@@ -1,4 +1,4 @@
-"""Nodes without clients, on real sockets of this machine: where they stand, and how they are started and end."""
+"""Exchange nodes without clients, on real local sockets."""
 
 from __future__ import annotations
 
@@ -67,12 +67,12 @@ class Participant:
     def record(self) -> NodeRecord:
         return read_record(self.directory)
 
-    def said(self, *words: str) -> bool:
+    def logged(self, *words: str) -> bool:
         return any(all(word in line for word in words) for line in self.log)
 
 
-class Field:
-    """Where participants of one network stand."""
+class ExchangeNodes:
+    """The directories and addresses of one network's participants."""
 
     def __init__(self, folder: Path, free_ports: Callable[[int], list[int]], total: int = 3) -> None:
         self.folder = folder
@@ -106,15 +106,15 @@ class Field:
         return Participant(settings, self.folder / (name or f"node{ordinal}"))
 
 
-async def form(stage: Field) -> None:
-    for each in stage.participants:
-        each.start()
-    await asyncio.gather(*(each.locked() for each in stage.participants))
+async def form(nodes: ExchangeNodes) -> None:
+    for participant in nodes.participants:
+        participant.start()
+    await asyncio.gather(*(node.locked() for node in nodes.participants))
 
 
 @dataclass
 class Client:
-    """A client that must be taken in, or takes others in."""
+    """A fake client that needs admission or admits others."""
 
     leads: bool = False
     admission: str | None = None

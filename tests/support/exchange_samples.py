@@ -1,4 +1,4 @@
-"""Nodes for tests of the exchange: keys that are always the same, and what they sign."""
+"""Deterministic keys and signed documents for tests of the exchange."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def enode_key(name: object) -> str:
 
 
 def document_of(ordinal: int, name: object = None, *, spec: NetworkSpec | None = None, **more: object) -> Document:
-    """The document of the node with that ordinal; another `name` is another identity."""
+    """Returns the document of the node with that ordinal. Each `name` is a different identity."""
     name = ordinal if name is None else name
     spec = spec or spec_of()
     fields = {
@@ -84,7 +84,7 @@ def admission_of(
     genesis: str | None = None,
     total: int = 3,
 ) -> Signed:
-    """One validator's signature for `name` in an ordinal's place, which is `old`'s until then."""
+    """Returns one validator's signature for replacing `old` by `name` at that ordinal."""
     part = Admission(
         genesis=genesis or genesis_of(total),
         ordinal=ordinal,

@@ -16,7 +16,7 @@ PERIOD = 0.05  # seconds
 
 
 class FakeChain:
-    """Makes a block every 50 ms of all that nodes took."""
+    """Mines all accepted transactions every 50 ms."""
 
     def __init__(self, *, chain_id: int = 1337, finality: bool = True) -> None:
         self.chain_id = chain_id
@@ -24,20 +24,20 @@ class FakeChain:
         self.blocks: list[dict[str, Any]] = [_block(0, "0x0", [])]
         self.pool: list[str] = []
         self.taken: dict[str, list[str]] = {}
-        """Hashes of transactions, by the node that took them."""
+        """Transaction hashes, by the node that accepted them."""
         self.judge: Callable[[str, int], str | None] = lambda node, count: None
-        """Why a node refuses a transaction; it is given how many it was sent before."""
+        """Returns a node's reason to refuse a transaction, given the number sent before it."""
         self.drops: Callable[[int], bool] = lambda count: False
-        """Whether a transaction is lost that was taken."""
+        """Whether an accepted transaction is lost."""
         self.fails: Callable[[str, str], bool] = lambda node, method: False
         """Whether a node answers a batch of this method with an HTTP error."""
         self.delay = 0.0  # seconds before an answer
         self.payloads: dict[str, tuple[str, str]] = {}
-        """What transaction managers keep: whose it is and what, by what stands for it."""
+        """The sender and content of each stored payload, by hash."""
         self.sealed: dict[str, dict[str, Any]] = {}
         """The other fields of those transactions."""
         self.shared: list[tuple[str, list[str], str, str]] = []
-        """Private transactions: the node that took each, with whom it shared the payload, to whom, and the payload."""
+        """Private transactions: the accepting node, the parties, the recipient and the payload."""
         self.marker: str | None = None
         """The address that public transactions with payloads' hashes go to; None as with GoQuorum."""
         self._asked = 0
@@ -82,7 +82,7 @@ class FakeChain:
         return digest
 
     def _share(self, node: str, raw: str, private: dict[str, list[str]]) -> None:
-        """As GoQuorum has it: the transaction is marked, and holds what stands for a payload that this node has."""
+        """Handles a GoQuorum private transaction, which is marked and holds the hash of a stored payload."""
         _, price, _, to, _, digest, v, _, _ = rlp.decode(bytes.fromhex(raw[2:]))
         owner, data = self.payloads["0x" + digest.hex()]
         if owner != node or v[0] not in (37, 38) or price:
@@ -90,7 +90,7 @@ class FakeChain:
         self.shared.append((node, private["privateFor"], to.hex(), data))
 
     def _mark(self, node: str, raw: str) -> None:
-        """As unmodified geth has it: an ordinary transaction, with the nonce that the payload was sealed for."""
+        """Handles a marker transaction: an ordinary transaction with the nonce that the payload was sealed for."""
         nonce, _, gas, to, _, digest, v, _, _ = rlp.decode(bytes.fromhex(raw[2:]))
         owner, data = self.payloads["0x" + digest.hex()]
         sealed = self.sealed["0x" + digest.hex()]
@@ -101,13 +101,13 @@ class FakeChain:
         self.shared.append((node, sealed["privateFor"], sealed.get("to", "")[2:], data))
 
     def seal(self) -> None:
-        """The next block."""
+        """Mines the next block."""
         self.blocks.append(_block(len(self.blocks), self.blocks[-1]["hash"], self.pool))
         self.pool = []
 
     @contextlib.asynccontextmanager
     async def serving(self, nodes: list[str]) -> AsyncIterator[dict[str, str]]:
-        """URLs, by node. Blocks come while the block runs."""
+        """Serves and mines during the block. Yields the URLs by node."""
         app = web.Application()
         app.router.add_post("/{node}", self._serve)
         runner = web.AppRunner(app)

@@ -13,7 +13,7 @@ from urllib.parse import parse_qsl, urlsplit
 
 
 class FakeComet:
-    """Answers by what it is set to, and keeps what it is asked."""
+    """Answers from its attributes and records the requests."""
 
     def __init__(self) -> None:
         self.connected: set[str] = set()
@@ -24,7 +24,7 @@ class FakeComet:
         self.catching_up = False
         self.block_age = 0.0
         self.commits: dict[int, tuple[str, list[str]]] = {}
-        """Who proposed each height, and who signed it."""
+        """The proposer and the signers of each height."""
         self.dialled: list[dict[str, Any]] = []
         self.asked: list[str] = []
 
@@ -72,12 +72,12 @@ class FakeComet:
                 }
             case "commit":
                 proposer, signers = self.commits[int(parameters["height"])]
-                signatures = [{"block_id_flag": 2, "validator_address": each} for each in signers]
+                signatures = [{"block_id_flag": 2, "validator_address": signer} for signer in signers]
                 signatures.append({"block_id_flag": 1, "validator_address": ""})
                 header = {"header": {"proposer_address": proposer}, "commit": {"signatures": signatures}}
                 return {"result": {"signed_header": header}}
             case "validators":
-                return {"result": {"validators": [{"address": each} for each in self.addresses]}}
+                return {"result": {"validators": [{"address": address} for address in self.addresses]}}
             case "consensus_state":
                 votes = ["Vote{}" if voted else "nil-Vote" for voted in self.voted]
                 number = int(self.where.split("/")[1])

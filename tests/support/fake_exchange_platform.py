@@ -1,4 +1,4 @@
-"""A network whose nodes are yet to agree on who they are; when they do is written in a test."""
+"""A fake network whose nodes agree on their identities when the test says so."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from support.fake_platform import FakeNetwork
 
 
 class ExchangingNetwork(FakeNetwork):
-    """`plan` is what its nodes are to agree on; of it only endpoints and names are used here."""
+    """`plan` is the network to be agreed on. Only its endpoints and names are used."""
 
     def __init__(self, plan: Network) -> None:
         super().__init__(plan)
@@ -25,10 +25,10 @@ class ExchangingNetwork(FakeNetwork):
         self.lost: list[str] = []
         """The nodes whose disks are gone."""
         self.restored: list[str] = []
-        """Those that were restored since, and are brought to new ones."""
+        """Lost nodes that were restored and get new disks."""
         self.on_start: Callable[[], object] = lambda: None
         self.on_look: Callable[[int], object] = lambda count: None
-        """Called before each look with how many there were; may change `statuses`, or raise."""
+        """Called before each poll with the number of polls so far. May change `statuses` or raise."""
         self.looks = 0
 
     async def check(self) -> Inventory:

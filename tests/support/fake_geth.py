@@ -34,7 +34,7 @@ def block_hash(fields: dict[str, Any], root: str) -> str:
 
 
 class FakeGeth:
-    """What is public may be changed at any time."""
+    """A fake geth. Tests may change its public attributes at any time."""
 
     def __init__(self, socket: Path) -> None:
         self.socket = socket
@@ -46,14 +46,14 @@ class FakeGeth:
         """Whether an update of its head has succeeded since it started."""
         self.snap_syncing = False
         self.without_state: set[str] = set()
-        """Blocks that it has, but not the state after them: it executes them again when they become its head."""
+        """Blocks without state, which it executes again when they become its head."""
         self.peers_have: set[str] = set()
         """Blocks that it gets when they are named as its head."""
         self.methods = {"engine_forkchoiceUpdatedV3", "engine_newPayloadV4", "engine_getPayloadV5"}
         self.without: set[str] = set()
-        """Methods that this one does not have."""
+        """Unsupported methods."""
         self.instead: dict[str, Callable[..., Any]] = {}
-        """Answers in the place of its own, by method: called with the parameters."""
+        """Handlers that override its methods, called with the parameters."""
         self.logs: dict[str, list[dict[str, Any]]] = {}
         first = {"blockNumber": "0x0", "timestamp": "0x0", "parentHash": NO_HASH}
         self.genesis = block_hash(first, NO_HASH)
@@ -66,7 +66,7 @@ class FakeGeth:
         self._server: asyncio.Server | None = None
         self._connections: set[asyncio.StreamWriter] = set()
 
-    # ---- what a test does to it
+    # ---- controls for tests
 
     async def start(self) -> None:
         self.socket.unlink(missing_ok=True)
@@ -81,7 +81,7 @@ class FakeGeth:
             self._server = None
 
     def fall_back(self, number: int, *, keep_blocks: bool = False) -> None:
-        """As after kill -9: what was above that number is gone, or only the head is back there."""
+        """Simulates kill -9: drops the blocks above that number, or only moves the head back."""
         self.head = number
         if not keep_blocks:
             for lost in self.chain[number + 1 :]:
@@ -134,7 +134,7 @@ class FakeGeth:
         number = int(self.known[name]["blockNumber"], 16)
         if number < len(self.chain) and self.chain[number] == name:
             if number < self.head or (number > self.head and not self.synced):
-                return _verdict("VALID")  # and stays where it is
+                return _verdict("VALID")  # the head does not move
         else:
             self._make_canonical(name)
         self.head, self.synced = number, True
@@ -166,7 +166,7 @@ class FakeGeth:
     def engine_getPayloadV5(self, payload_id: str) -> dict[str, Any]:
         return self._building[payload_id]
 
-    # ---- inside
+    # ---- internals
 
     def _built(self, parent: str, attributes: dict[str, Any], transactions: list[str] | None = None) -> dict[str, Any]:
         included = ["0x02"] * self.pool if transactions is None else transactions
@@ -224,11 +224,11 @@ class FakeGeth:
 
 
 class _Ended(Exception):
-    """The connection is to be lost in the place of an answer."""
+    """Drops the connection instead of answering."""
 
 
 def ends_once(geth: FakeGeth, method: str, *, after: bool = False) -> None:
-    """The next call of that method loses the connection: before geth did what it was asked for, or after."""
+    """Makes the next call of that method drop the connection, before or after it takes effect."""
     own = getattr(geth, method)
 
     def answer(*params: Any) -> Any:
@@ -242,7 +242,7 @@ def ends_once(geth: FakeGeth, method: str, *, after: bool = False) -> None:
 
 
 class Store:
-    """What CometBFT decided."""
+    """The blocks that CometBFT decided."""
 
     def __init__(self, payloads: Iterable[Payload] = ()) -> None:
         self.decided = {payload.height: payload for payload in payloads}

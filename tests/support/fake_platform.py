@@ -1,4 +1,4 @@
-"""A network whose nodes run nowhere: for tests of what is done with a network."""
+"""A fake network without real nodes, for tests of operations."""
 
 from __future__ import annotations
 
@@ -30,8 +30,10 @@ OpenNetwork.__new__ = staticmethod(lambda cls, *_, **__: object.__new__(cls))  #
 
 
 class FakeNetwork:
-    """See `OpenNetwork` and `Platform`; it is both. A node is complete as soon as it is started, unless `becomes` says
-    what becomes of it."""
+    """Implements both `OpenNetwork` and `Platform`.
+
+    A started node is complete at once, unless `becomes` gives it another state.
+    """
 
     terms = PlatformTerms("fake", "`quorumkit logs NODE`", 0.001)
 
@@ -44,24 +46,24 @@ class FakeNetwork:
         self.binary: Path | None = None
         self.tm_binary: Path | None = None
         self.calls: list[Any] = []
-        """What was called, in order: names of methods, with what they were given where that matters."""
+        """The calls in order: method names, with their arguments where they matter."""
         self.becomes: dict[str, State] = {}
-        """The state that a node comes to when it is started, where that is not `running`."""
+        """The state of a node after its start, if not `running`."""
         self.states: dict[str, State] = dict.fromkeys((node.name for node in plan.nodes), "stopped")
         self.errors: dict[str, str] = {}
         self.figures: dict[str, dict[str, Any]] = {}
         self.clients: dict[str, Callable[[], Rpc]] = {}
-        """What `connect` gives, by node."""
+        """Client factories for `connect`, by node."""
         self.tunnels: dict[str, Tunnel] = {}
-        """How nodes' JSON-RPC is reached from here, where not by their URLs."""
+        """Tunnels to nodes whose JSON-RPC URL is not reachable."""
         self.answers: dict[str, Callable[..., Any]] = {}
-        """What node programs answer, by method; it is given the node's name and the parameters."""
+        """Handlers for node program methods, called with the node's name and the parameters."""
         self.when_watched: Callable[[], None] = lambda: None
-        """Called after each look of whoever watches, such as to press Ctrl-C."""
+        """Called after each status that a watcher receives, for example to press Ctrl-C."""
         self.wanted = ClientBuild(plan.spec.engine.version, digest="pinned")
         """Build of the spec's client, once it is installed."""
         self.run_by: dict[str, ClientBuild] = dict.fromkeys(self.states, self.wanted)
-        """What each node runs, or ran last."""
+        """The current or last build of each node."""
         self.configured: float | None = 4e9
         """When the nodes read their settings; in the year 2096, so after every edit."""
         self._change = asyncio.Event()
@@ -188,7 +190,7 @@ class FakeNetwork:
         return nullcontext(Tree(self.directory.node(name), follows_links=True))
 
     def put(self, states: dict[str, State]) -> None:
-        """Nodes come to these states, and whoever watches sees it."""
+        """Sets the nodes' states and notifies watchers."""
         self.states.update(states)
         self._change.set()
 

@@ -9,7 +9,7 @@ from quorumkit.errors import RpcError
 
 
 class Client:
-    """On a chain of its own: the common one up to `fork_at`."""
+    """A client whose chain forks from the common chain at `fork_at`."""
 
     def __init__(self, height: int, *, fork_at: int = 10**9, mined: tuple[str, ...] = ()) -> None:
         self.height, self.fork_at, self.mined = height, fork_at, mined

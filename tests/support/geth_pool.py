@@ -19,16 +19,16 @@ TO = "0x" + "11" * 20
 
 
 def signed(nonce: int, account: Any = ALICE, **fields: Any) -> tuple[dict[str, Any], str]:
-    """As geth tells it (internal/ethapi, RPCTransaction), and raw."""
+    """Returns a transaction in geth's JSON form (internal/ethapi, RPCTransaction) and in raw form."""
     asked: dict[str, Any] = {"chainId": 1337, "nonce": nonce, "gas": 21000, "value": 7, "data": "0x", "to": TO}
     asked |= fields if "maxFeePerGas" in fields else {"gasPrice": 0} | fields
     one = account.sign_transaction(asked)
     kind = 4 if "authorizationList" in asked else 2 if "maxFeePerGas" in asked else 1 if "accessList" in asked else 0
-    told = {name: hex(value) if type(value) is int else value for name, value in asked.items()}
-    told["input"] = told.pop("data")
-    told |= {"hash": "0x" + one.hash.hex(), "from": account.address.lower(), "type": hex(kind)}
-    told |= {"v": hex(one.v), "r": hex(one.r), "s": hex(one.s), "to": asked.get("to")}
-    return told, "0x" + one.raw_transaction.hex()
+    reported = {name: hex(value) if type(value) is int else value for name, value in asked.items()}
+    reported["input"] = reported.pop("data")
+    reported |= {"hash": "0x" + one.hash.hex(), "from": account.address.lower(), "type": hex(kind)}
+    reported |= {"v": hex(one.v), "r": hex(one.r), "s": hex(one.s), "to": asked.get("to")}
+    return reported, "0x" + one.raw_transaction.hex()
 
 
 def notification(told: Mapping[str, Any]) -> bytes:
@@ -39,7 +39,7 @@ def notification(told: Mapping[str, Any]) -> bytes:
 
 @contextlib.asynccontextmanager
 async def beside_pool(pool: Pool, work: Coroutine[Any, Any, None]) -> AsyncIterator[None]:
-    """That work goes on beside the pool for as long as the block runs, and ends when it is cancelled, not before."""
+    """Runs that work beside the pool during the block, and checks that it ends only when cancelled."""
     await pool.start()
     task = asyncio.create_task(work)
     try:
@@ -53,7 +53,7 @@ async def beside_pool(pool: Pool, work: Coroutine[Any, Any, None]) -> AsyncItera
 
 
 class Pool:
-    """What of a geth has to do with its pool."""
+    """The part of geth that concerns the pool."""
 
     def __init__(self, directory: Path) -> None:
         self.socket = directory / GETH_IPC
@@ -64,7 +64,7 @@ class Pool:
         self.blocks: list[list[str]] = []
         """The hashes of the transactions in each."""
         self.asked: set[str] = set()
-        """The methods."""
+        """The methods called."""
         self.refuses = False
         self.fetches = False
         self.offered: list[str] = []
@@ -75,16 +75,16 @@ class Pool:
         self._server: asyncio.Server | None = None
 
     def take(self, *those: tuple[dict[str, Any], str], tell: bool = True) -> None:
-        for told, raw in those:
-            self.pending[told["hash"]] = (told, raw)
+        for reported, raw in those:
+            self.pending[reported["hash"]] = (reported, raw)
             for follower in self._followers if tell else ():
-                follower.write(notification(told))
+                follower.write(notification(reported))
 
     def _content(self, show):
         content = {"pending": {}, "queued": {}}
         for name, which in (("pending", self.pending), ("queued", self.queued)):
-            for told, _ in which.values():
-                content[name].setdefault(told["from"], {})[told["nonce"]] = show(told)
+            for reported, _ in which.values():
+                content[name].setdefault(reported["from"], {})[reported["nonce"]] = show(reported)
         return content
 
     def answer(self, method: str, params: list[Any]) -> Any:
@@ -105,7 +105,7 @@ class Pool:
             return {"transactions": self.blocks[int(params[0], 16) - 1]}
         if method == "eth_getTransactionCount":
             next_nonce = int(self.nonces.get(params[0], "0x0"), 16)
-            own = {int(told["nonce"], 16) for told, _ in self.pending.values() if told["from"] == params[0]}
+            own = {int(reported["nonce"], 16) for reported, _ in self.pending.values() if reported["from"] == params[0]}
             while params[1] == "pending" and next_nonce in own:
                 next_nonce += 1
             return hex(next_nonce)
@@ -141,8 +141,8 @@ class Pool:
         with short_socket_path(self.socket) as name:
             self._server = await asyncio.start_unix_server(self._serve, name)
 
-    async def end_and_tell(self, last: tuple[dict[str, Any], str]) -> None:
-        """As if it was told to end, just after it acknowledged that transaction."""
+    async def shut_down_after(self, last: tuple[dict[str, Any], str]) -> None:
+        """Simulates a shutdown just after acknowledging that transaction."""
         for writer in self._writers:
             if writer not in self._followers:
                 writer.transport.abort()
@@ -153,7 +153,7 @@ class Pool:
         await self.end()
 
     async def end(self) -> None:
-        """As if it was killed."""
+        """Simulates a kill."""
         assert self._server is not None
         self._server.close()
         for writer in self._writers:

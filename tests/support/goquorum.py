@@ -7,6 +7,6 @@ import os
 import pytest
 
 GOQUORUM = os.environ.get("QUORUMKIT_GOQUORUM")
-"""Of version 24.4.1."""
+"""Path of GoQuorum 24.4.1."""
 
 needs_goquorum = pytest.mark.skipif(GOQUORUM is None, reason="QUORUMKIT_GOQUORUM names no GoQuorum binary")

@@ -22,10 +22,10 @@ from support.networks import TIMEOUT, eventually, quorumkit
 from support.ports import free_ports
 
 
-class Loner:
-    """One node program over its own directory; all it is told of the others is their names and the join secret."""
+class IsolatedNode:
+    """One node program with its own directory. It knows only the other nodes' names and the join secret."""
 
-    def __init__(self, party: Party, ordinal: int, directory: str = "", **more: str) -> None:
+    def __init__(self, party: IsolatedNetwork, ordinal: int, directory: str = "", **more: str) -> None:
         self.party = party
         self.ordinal = ordinal
         self.path = party.folder / (directory or f"node{ordinal}")
@@ -35,7 +35,7 @@ class Loner:
         self.address = f"127.0.0.1{ordinal}"
         self.more = more
         self.timeout: Sequence[str] = ()
-        """The command that runs another one where this node is to run."""
+        """A command prefix that runs a program in this node's environment."""
         self.process: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:
@@ -50,7 +50,7 @@ class Loner:
             **self.party.more,
             **self.more,
         }
-        # All the rest as a container is told it.
+        # Everything else comes from the environment, as in a container.
         environment = {
             "QUORUMKIT_EXCHANGE": "1",
             "QUORUMKIT_NODES": str(self.party.total),
@@ -109,7 +109,7 @@ class Loner:
         return asyncio.run(call())
 
     def peers(self) -> dict[str, str]:
-        """Enode keys and remote addresses of the connected ones."""
+        """Returns the enode keys and remote addresses of the connected peers."""
         return {
             peer["enode"].removeprefix("enode://").partition("@")[0]: peer["network"]["remoteAddress"]
             for peer in self.ask("admin_peers")
@@ -125,11 +125,11 @@ class Loner:
         return psutil.Process(self.process.pid).children()[0]
 
 
-class Party:
-    """Loners at addresses of their own on the loopback network, and the names that lead there."""
+class IsolatedNetwork:
+    """Isolated nodes on separate loopback addresses, and the host names that resolve to them."""
 
     def __init__(self, folder: Path, total: int, **more: str) -> None:
-        """`more` are further options of all the nodes. Without another client they are on Clique."""
+        """`more` are extra options for all nodes. They use Clique unless another client is named."""
         self.folder = folder
         self.total = total
         self.more = more if "engine" in more else {"consensus": "clique", **more}
@@ -140,16 +140,16 @@ class Party:
         self.secret.write_text("correct horse battery staple\n")
         self.secret.chmod(0o600)
         self.hosts = folder / "hosts"
-        self.nodes = [Loner(self, ordinal) for ordinal in range(1, total + 1)]
+        self.nodes = [IsolatedNode(self, ordinal) for ordinal in range(1, total + 1)]
         self.everyone = list(self.nodes)
         self.write_hosts(*self.nodes)
 
-    def write_hosts(self, *nodes: Loner) -> None:
+    def write_hosts(self, *nodes: IsolatedNode) -> None:
         new = self.hosts.with_suffix(".new")
         new.write_text("".join(f"{node.address} node{node.ordinal}.party.invalid\n" for node in nodes))
         new.replace(self.hosts)
 
-    def add(self, node: Loner) -> Loner:
+    def add(self, node: IsolatedNode) -> IsolatedNode:
         self.everyone.append(node)
         return node
 
@@ -159,12 +159,12 @@ class Party:
         for node in self.nodes:
             eventually(node.runs, f"{node.path.name} runs", timeout=2 * TIMEOUT, pause=0.2)
 
-    def replace(self, name: str, *nodes: Loner) -> list[int]:
-        """Has each of these sign; the exit codes."""
+    def replace(self, name: str, *nodes: IsolatedNode) -> list[int]:
+        """Lets each of these nodes sign, and returns the exit codes."""
         return [quorumkit("node", "replace", name, "--through", node.path, "--json").code for node in nodes]
 
-    def verify(self, *nodes: Loner) -> None:
-        """A contract made through the first is read from all at the same block."""
+    def verify(self, *nodes: IsolatedNode) -> None:
+        """Creates a contract through the first node, and reads it from all nodes at the same block."""
         first = nodes[0]
         sender = first.record.identity.account
         deployed = first.ask(

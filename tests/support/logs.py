@@ -16,5 +16,5 @@ class Log:
         pass
 
     def __contains__(self, text: str) -> bool:
-        """Whether a line has that in it."""
+        """Returns whether any line contains that text."""
         return any(text in line for line in self.lines)

@@ -24,11 +24,11 @@ from support.commands import COMMAND, Result, check_fields
 from support.waiting import poll
 
 TIMEOUT = 120.0
-"""Seconds that anything may take here: the machine may be busy with other things."""
+"""Timeout in seconds for every step, generous for busy machines."""
 
 
 def eventually(check: Callable[[], Any], what: str, *, timeout: float = TIMEOUT, pause: float = 0.05) -> Any:
-    """What `check` returns, once it is true."""
+    """Polls `check` and returns its first true result."""
     return poll(check, what, timeout=timeout, pause=pause)
 
 
@@ -49,7 +49,7 @@ def quorumkit(*arguments: str | Path, env: dict[str, str] | None = None, input: 
 
 
 def begin(*arguments: str | Path) -> subprocess.Popen[str]:
-    """A command that is not waited for."""
+    """Starts a command without waiting for it."""
     return subprocess.Popen(
         [*COMMAND, *map(str, arguments)],
         stdout=subprocess.PIPE,
@@ -61,7 +61,7 @@ def begin(*arguments: str | Path) -> subprocess.Popen[str]:
 
 @dataclass
 class RunningNetwork:
-    """A network directory, and short ways to ask about it."""
+    """A network's directory, with shortcuts for commands and queries."""
 
     path: Path
 
@@ -72,16 +72,16 @@ class RunningNetwork:
         return result
 
     def last_words(self) -> str:
-        """What its logs end with, to find out why something failed."""
+        """Returns the ends of the logs, for failure messages."""
         logs = sorted((self.path / ".state").rglob("*.log"))
         return "\n".join(f"{log.name}:\n" + "\n".join(log.read_text().splitlines()[-30:]) for log in logs)
 
-    def all_holds(self, *arguments: str | Path) -> None:
-        """What `quorumkit check` looks at."""
+    def assert_invariants(self, *arguments: str | Path) -> None:
+        """Asserts that `quorumkit check` passes."""
         assert self.run("check", "--timeout", "120", "--json", *arguments).json["ok"] is True
 
     def on_node(self, command: str, *arguments: str | Path, code: int = 0, **options: Any) -> Result:
-        """A command that takes the network by `--dir`."""
+        """Runs a command that takes the network as `--dir`."""
         words = command.split()
         result = quorumkit(*words, "--dir", self.path, *arguments, **options)
         assert result.code == code, result.err or result.out
@@ -100,11 +100,11 @@ class RunningNetwork:
         return {node["name"]: node for node in self.run("status", "--json").json["nodes"]}
 
     def reported(self) -> dict[str, dict[str, Any]]:
-        """Nodes by name, as the node program tells them: quicker than a command."""
+        """Returns the nodes by name from the node program, which is faster than a command."""
         return {node["name"]: node for node in self.tell("node_status")}
 
     def tell(self, method: str, *params: Any) -> Any:
-        """Asks the node program; in a thread of its own, for some tests' loops run in theirs."""
+        """Calls the node program from another thread, because some tests run an event loop in theirs."""
 
         async def call() -> Any:
             async with await IpcRpc.connect(self.path / ".state" / SOCKET_NAME) as rpc:
@@ -174,7 +174,7 @@ class RunningNetwork:
 
 @contextlib.contextmanager
 def brought_up(path: Path, *arguments: str) -> Iterator[RunningNetwork]:
-    """The network that `up` with these arguments makes; nothing is left of it after the block."""
+    """Runs `up` with these arguments, and destroys the network after the block."""
     network = RunningNetwork(path)
     try:
         started = quorumkit("up", path, *arguments, "--timeout", str(int(TIMEOUT)))
@@ -202,21 +202,21 @@ def supervisors_of(path: Path) -> Iterator[psutil.Process]:
                 yield process
 
 
-def left_of(path: Path) -> list[psutil.Process]:
-    """Everything that runs of that network."""
+def processes_of(path: Path) -> list[psutil.Process]:
+    """Returns all processes of that network."""
     return [*supervisors_of(path), *clients_below(path)]
 
 
 def kill_all(path: Path) -> None:
-    """As a power cut would, for this network's processes."""
-    for process in left_of(path):
+    """Kills all processes of the network, like a power cut."""
+    for process in processes_of(path):
         with contextlib.suppress(psutil.Error):
             process.send_signal(signal.SIGKILL)
             process.wait(TIMEOUT)
 
 
 def destroy(path: Path) -> None:
-    """Leaves nothing of it, whatever state it is in."""
+    """Removes the network, whatever its state."""
     try:
         quorumkit("destroy", path, "--yes")
     finally:

@@ -10,7 +10,7 @@ from quorumkit.model.directory import NetworkDirectory
 from quorumkit.platforms.nodes import OpenNetwork
 
 
-def copied(network: Path, node: str, path: str) -> bytes:
+def read_node_file(network: Path, node: str, path: str) -> bytes:
     """The content of a file of a node, as the network's platform copies it."""
     directory = NetworkDirectory(network)
     with tempfile.TemporaryDirectory() as folder:

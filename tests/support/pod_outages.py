@@ -1,4 +1,4 @@
-"""Pods of validators, and clients in them, that end at once and come back."""
+"""Validator pods and their clients that stop together and return."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from support.cluster import Release, eventually
 from support.validator_outages import settled
 
 PODS = ((3,), (0, 1, 2))
-"""Who of four is deleted at once: as many as blocks go on without, and more."""
+"""The pods, out of four, that are deleted together: up to f, and more."""
 
 CLIENTS = ((1, 2), (0, 1, 2, 3))
 
 
 def delete_pods(release: Release, *indexes: int) -> None:
-    """They come back as other pods, on their claims."""
+    """Deletes the pods, which are recreated on their claims."""
     before = {name: pod["metadata"]["uid"] for name, pod in release.pods().items()}
     release.delete_pods(*indexes)
     release.whole(4)
@@ -23,7 +23,7 @@ def delete_pods(release: Release, *indexes: int) -> None:
 
 
 def kill_clients(release: Release, *indexes: int) -> None:
-    """They are started again in the same pods."""
+    """Kills the clients, which restart in the same pods."""
     nodes = {index: release.node(index) for index in indexes}
     for index, node in nodes.items():
         assert node is not None
@@ -37,8 +37,8 @@ def kill_clients(release: Release, *indexes: int) -> None:
     release.whole(4)
 
 
-def all_go_on(release: Release) -> None:
-    """Each gets two blocks more than any has."""
+def wait_for_blocks(release: Release) -> None:
+    """Waits until each node is two blocks above the highest current block."""
     heads = [node["block"] for node in release.whole(4)]
     for index in range(4):
         release.grows_beyond(index, max(heads) + 1)
@@ -49,8 +49,8 @@ def hashes(release: Release, index: int, numbers: list[int]) -> list[str]:
     return [str(each) for each in json.loads(json.loads(release.console(index, script)))]
 
 
-def go_away_and_come_back(release: Release, *, blocks_on_demand: bool = False) -> None:
-    """Again and again, in a release of four; it has all blocks afterwards, and is verified."""
+def check_outages(release: Release, *, blocks_on_demand: bool = False) -> None:
+    """Repeatedly stops validators in a release of four, then checks that it has all blocks and verifies it."""
     known = {}
     for end, rounds in ((delete_pods, PODS), (kill_clients, CLIENTS)):
         for indexes in rounds:
@@ -58,7 +58,7 @@ def go_away_and_come_back(release: Release, *, blocks_on_demand: bool = False) -
             [known[number]] = hashes(release, 0, [number])
             end(release, *indexes)
             if not blocks_on_demand:
-                all_go_on(release)
+                wait_for_blocks(release)
     for index in range(4):
         assert hashes(release, index, list(known)) == list(known.values())
     assert "verified" in release.test()

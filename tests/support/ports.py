@@ -14,18 +14,14 @@ _PORTS = range(20_000, 30_000)
 """Below 32768, where no outgoing connection takes one before its server starts (ip(7), ip_local_port_range)."""
 
 _drawn: set[int] = set()
-"""By this process: its own locks do not keep it out."""
+"""Ports reserved by this process, which its own locks do not exclude."""
 
 
 def free_ports(count: int) -> list[int]:
-    """So many different ports on which nothing listens at 127.0.0.1.
+    """Reserves that many distinct free ports on 127.0.0.1.
 
-    A port drawn is not yet a port bound, and a server that a test ends and starts again leaves its port free for a
-    while. So a process keeps what it drew until it ends, from all other processes that draw here: other workers of the
-    same run, other runs, benchmarks.
-
-    Raises:
-        RuntimeError: there are not as many.
+    A port is unbound until its server starts, and while the server restarts. So a process keeps its reservations until
+    it exits, against other workers, other runs and benchmarks.
     """
     found: list[int] = []
     for port in random.sample(_PORTS, len(_PORTS)):
@@ -55,5 +51,5 @@ def _keep(port: int) -> bool:
 
 @functools.cache
 def _locks() -> int:
-    # Not in the temporary directory: runs may have different ones, and share this machine's ports all the same.
+    # Not in the temporary directory, which may differ between runs that share this machine's ports.
     return os.open(Path(f"/tmp/quorumkit-test-ports-{os.getuid()}"), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)

@@ -1,4 +1,4 @@
-"""Private contracts: created and read on GoQuorum as by a member's application, and the digests of their state."""
+"""Creating and reading private contracts as an application does, and comparing their state digests."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from support.networks import RunningNetwork, eventually
 
 
 def private_to(network: RunningNetwork, sender: int, party: int) -> tuple[str, str]:
-    """A private contract that holds 42: its address and block."""
+    """Creates a private contract that holds 42, and returns its address and block."""
     account = network.ask(sender, "eth_accounts")[0]
     keys = [read_record(network.node(n)).identity.tm_key for n in (sender, party)]
     transaction = {
@@ -39,25 +39,27 @@ def read(network: RunningNetwork, number: int, contract: str, block: str) -> int
 
 
 def all_parties_agree(network: RunningNetwork) -> int:
-    """Waits until the parties of each private contract have told each other the same digest of its state, at the same
-    block; the number of contracts."""
-    told: dict[str, list[Any]] = {}
+    """Waits until the parties of each private contract have exchanged equal digests at the same block.
+
+    Returns the number of contracts.
+    """
+    reported: dict[str, list[Any]] = {}
 
     def agree() -> bool:
-        told.clear()
+        reported.clear()
         try:
             for node in network.path.glob("nodes/node*"):
-                for each in asyncio.run(_digests_told_to(node)):
-                    told.setdefault(each["contract"], []).append((each["block"], each["digest"]))
+                for each in asyncio.run(_digests_received_by(node)):
+                    reported.setdefault(each["contract"], []).append((each["block"], each["digest"]))
         except aiohttp.ClientConnectionError:
             return False  # a transaction manager is still starting
-        return all(len(digests) > 1 and len(set(digests)) == 1 for digests in told.values())
+        return all(len(digests) > 1 and len(set(digests)) == 1 for digests in reported.values())
 
     eventually(agree, "equal digests", pause=1)
-    return len(told)
+    return len(reported)
 
 
-async def _digests_told_to(node: Path) -> list[dict[str, Any]]:
+async def _digests_received_by(node: Path) -> list[dict[str, Any]]:
     with short_socket_path(node / "tm/tm.ipc") as path:
         session = aiohttp.ClientSession(connector=aiohttp.UnixConnector(path))
         async with session, session.get("http://tm/digests?after=0") as answer:

@@ -38,7 +38,7 @@ REQUESTS = [
 
 
 def nothing_private_is_published(network: RunningNetwork) -> None:
-    """Asks the first node for each of them, and looks for what it was to keep secret."""
+    """Sends each request to the first node, and checks that no secret reaches the chain."""
     url = network.status()["node1"]["rpc_url"]
     account = network.ask_http(1, "eth_accounts")[0]
     before, height = network.ask_http(1, "eth_getTransactionCount", account, "pending"), network.height()
@@ -54,7 +54,7 @@ def nothing_private_is_published(network: RunningNetwork) -> None:
         error = (value[0] if isinstance(value, list) else value).get("error", {})
         assert "nothing was sent" in error.get("message", ""), (request, answer)
 
-    # The same without private fields is sent: so the others could have been.
+    # The same request without private fields is sent, which shows that the others could have been.
     public = {"from": account, "gas": "0x30000", "data": "0x00"}
     sent = network.ask_http(1, "eth_sendTransaction", public)
 

@@ -10,8 +10,8 @@ from quorumkit.node.node import Node
 
 
 @contextlib.asynccontextmanager
-async def carried(node: Node, *, timeout: float) -> AsyncIterator[None]:
-    """While the block runs, which may take so many seconds; then the node is stopped."""
+async def run_node(node: Node, *, timeout: float) -> AsyncIterator[None]:
+    """Runs the node during the block, with a timeout in seconds, and then stops it."""
     running = asyncio.create_task(node.run())
     try:
         async with asyncio.timeout(timeout):

@@ -1,4 +1,4 @@
-"""Specs, identities and networks that tests are made with."""
+"""Sample specs, identities and networks."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from support.clique import on_clique
 
 
 def spec_of(validators: int = 3, observers: int = 0, **fields: object) -> NetworkSpec:
-    """With geth, on Clique, where the fields do not say otherwise."""
+    """Returns a spec with geth and Clique, unless the fields say otherwise."""
     nodes = {"validators": validators, "observers": observers}
     return parse_spec(on_clique({"name": "bank", "nodes": nodes, **fields}))
 
@@ -45,7 +45,7 @@ Addresses = Callable[[list[NodeEndpoints | None]], list[NodeEndpoints]]
 
 
 def bft_addresses(spec: NetworkSpec) -> Addresses:
-    """The same for networks with bft, also with transaction managers."""
+    """Returns fixed endpoints for a bft network, including transaction managers."""
     found = []
     for number in range(1, spec.nodes.total + 1):
         manager = Endpoint("127.0.0.1", 28000 + number) if spec.transaction_manager else None
@@ -55,5 +55,5 @@ def bft_addresses(spec: NetworkSpec) -> Addresses:
 
 
 def fixed_addresses(present: list[NodeEndpoints | None]) -> list[NodeEndpoints]:
-    """An addressing that always gives the same endpoints and looks at no port."""
+    """Returns fixed endpoints without probing any port."""
     return [endpoints_number(number) for number in range(1, len(present) + 1)]

@@ -22,11 +22,11 @@ class SigningNode:
         (keystore,) = (directory / KEYSTORE).iterdir()
         self.account = "0x" + json.loads(keystore.read_bytes())["address"]
         self.chain_id = chain_id
-        self.said: list[str] = []
+        self.messages: list[str] = []
         self._listening = asyncio.Event()
 
     def log(self, level: str, text: str) -> None:
-        self.said.append(f"{level} {text}")
+        self.messages.append(f"{level} {text}")
 
     def ready(self) -> None:
         self._listening.set()
@@ -38,7 +38,7 @@ class SigningNode:
 
     @contextlib.asynccontextmanager
     async def signing(self) -> AsyncIterator[None]:
-        """Its signer runs inside the block. Raises what that raises."""
+        """Runs the signer during the block, and propagates its errors."""
         self._listening.clear()
         signer = asyncio.create_task(serve(self))
         ready = asyncio.create_task(self._listening.wait())

@@ -18,7 +18,7 @@ BLOCK_HASH, NEXT_HASH = "0x" + "b1" * 32, "0x" + "b2" * 32
 
 @dataclass
 class Account:
-    """Storage has numbers by their keys."""
+    """An account, with storage as numbers by key."""
 
     balance: int = 0
     nonce: int = 0
@@ -39,7 +39,7 @@ def hash_of(preimage: str) -> str:
 
 
 def state_root(state: Mapping[str, Account]) -> str:
-    """By another implementation than ours."""
+    """Computes the root with another implementation."""
     leaves = {
         bytes.fromhex(who[2:]): rlp.encode([one.nonce, one.balance, one.storage_root, keccak(one.code)])
         for who, one in state.items()
@@ -65,11 +65,11 @@ class DebugApi:
         self.state = state
         self.by_hash = {hash_of(who): who for who in state}
         self.page = page
-        """How many accounts and slots it gives at once, whatever it is asked for."""
+        """The number of accounts and slots per response, regardless of the request."""
         self.forgotten: set[str] = set()
-        """Addresses that it knows by their hashes alone, and the storage of these likewise."""
+        """Addresses whose preimages, and whose storage preimages, are unknown."""
         self.changed_next: set[str] = set()
-        """Accounts whose storage block 6 changes, so that it cannot be paged through where state is laid by path."""
+        """Accounts whose storage block 6 changes, which prevents paging with the path scheme."""
         self.as_goquorum = False
         self.has_next = True
         self.calls: list[str] = []

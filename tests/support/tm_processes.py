@@ -130,7 +130,7 @@ class Manager:
         return code
 
     def call(self, method: str, path: str, body: bytes = b"", headers: dict[str, str] | None = None) -> Answer:
-        """Over the unix socket."""
+        """Sends a request over the unix socket."""
         with contextlib.closing(UnixConnection(self.socket)) as connection:
             return ask(connection, method, path, body, headers)
 
@@ -142,7 +142,7 @@ class Manager:
         return self.call("POST", path, json.dumps(document).encode(), {"Content-Type": "application/json"})
 
     def send(self, payload: bytes, *parties: str) -> Answer:
-        """As GoQuorum's client for Tessera does."""
+        """Sends a payload as GoQuorum's Tessera client does."""
         return self.call_json(
             "/send",
             {
@@ -158,13 +158,15 @@ class Manager:
         return self.call("GET", f"/transaction/{quote(key, safe='+=')}{what}")
 
     def reads(self, key: str) -> bytes | None:
-        """The payload, or None where GoQuorum is told that this node is not a party to it."""
+        """Returns the payload, or None if this node is not a party."""
         answer = self.transaction(key)
         assert answer.status in (200, 404), answer
         return base64.b64decode(answer.json["payload"]) if answer.status == 200 else None
 
     def has_compared(self) -> bool:
-        return all(each.get("comparison", "done") == "done" for each in self.call("GET", "/parties").json["members"])
+        return all(
+            member.get("comparison", "done") == "done" for member in self.call("GET", "/parties").json["members"]
+        )
 
     def knows(self, *others: Manager) -> bool:
         peers = {peer["url"]: peer for peer in self.call("GET", "/parties").json["peers"]}
@@ -184,7 +186,7 @@ def until(condition: Callable[[], bool], *, what: str, seconds: float = 20) -> N
 
 
 class Network:
-    """Makes managers of one network; stops whatever still runs at the end."""
+    """Creates the managers of one network, and stops them at the end."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
@@ -235,7 +237,7 @@ class Network:
 
 
 def start_and_fail(manager: Manager) -> tuple[int, str]:
-    """The exit code of a transaction manager that does not start, and what it says."""
+    """Returns the exit code and the output of a transaction manager that fails to start."""
     finished = subprocess.run(
         [sys.executable, "-m", "quorumkit.tm", str(manager.directory / "tm.conf")],
         capture_output=True,

@@ -21,7 +21,7 @@ from support.ports import free_ports
 
 
 @dataclass
-class Place:
+class ManagerSite:
     """The directory, key and URL of a transaction manager, running or not."""
 
     directory: Path
@@ -39,7 +39,7 @@ class Place:
 
 @dataclass
 class Running:
-    place: Place
+    place: ManagerSite
     manager: TransactionManager
     session: aiohttp.ClientSession
 
@@ -55,7 +55,7 @@ class Running:
             text = await response.text()
             return response.status, json.loads(text) if response.status == 200 else text
 
-    async def send(self, payload: bytes, *to: Running | Place) -> str:
+    async def send(self, payload: bytes, *to: Running | ManagerSite) -> str:
         """The payload hash in base64."""
         document = {"payload": base64.b64encode(payload).decode(), "to": [each.key for each in to]}
         status, answer = await self.call("POST", "/send", document)
@@ -63,7 +63,7 @@ class Running:
         return answer["key"]
 
 
-def places(root: Path, count: int, always_send_to: Sequence[int] = ()) -> list[Place]:
+def places(root: Path, count: int, always_send_to: Sequence[int] = ()) -> list[ManagerSite]:
     """Writes keys and tm.conf of a network; its members `always_send_to` get every payload."""
     made = []
     for number, port in enumerate(free_ports(count), start=1):
@@ -71,12 +71,12 @@ def places(root: Path, count: int, always_send_to: Sequence[int] = ()) -> list[P
         directory.mkdir()
         pair = generate_key_pair()
         write_key_files(pair, directory)
-        made.append(Place(directory, pair.public_base64, f"http://127.0.0.1:{port}/"))
+        made.append(ManagerSite(directory, pair.public_base64, f"http://127.0.0.1:{port}/"))
     configure(made, [made[index] for index in always_send_to])
     return made
 
 
-def configure(members: Sequence[Place], always_send_to: Sequence[Place] = ()) -> None:
+def configure(members: Sequence[ManagerSite], always_send_to: Sequence[ManagerSite] = ()) -> None:
     """Writes each member's tm.conf."""
     for place in members:
         others = [other for other in members if other is not place]

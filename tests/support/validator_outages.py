@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 UP_TO_F_AND_MORE = ((4,), (2, 3), (1, 2, 3), (1, 2, 3, 4))
-"""Who of four goes away at once: as many as blocks go on without, and more."""
+"""The validators, out of four, that stop together: up to f, and more."""
 
 
-def goes_on(
+def wait_for_blocks(
     height: Callable[[int], int],
     nodes: Iterable[int],
     eventually: Callable[[Callable[[], bool], str], object],
@@ -21,5 +21,6 @@ def goes_on(
 
 
 def settled(heads: Iterable[int]) -> int:
-    """The number of a block that all have, and that no other takes the place of: of four, three have sealed on it."""
+    """Returns the number of a block that all nodes have and that cannot be replaced: three of four have sealed on
+    it."""
     return max(0, min(heads) - 3)

@@ -14,7 +14,7 @@ from support.fake_platform import FakeNetwork
 
 
 class Chain:
-    """Where validators vote as in a contract: what was sent is in the next block, which comes when somebody waits."""
+    """A chain with contract-style votes. A vote is in the next block, which is made when a caller waits."""
 
     def __init__(self, platform: FakeNetwork, validators: int) -> None:
         known_by = consensus_of(platform.plan.spec.consensus.kind).validator_address
@@ -27,9 +27,9 @@ class Chain:
         self.refuses: dict[str, str] = {}
         """Why nodes cannot vote, by name."""
         self.deaf: set[str] = set()
-        """Nodes whose votes come into no block."""
+        """Nodes whose votes are never mined."""
         self.passes_over = 0
-        """How many changes do not come although they have all their votes."""
+        """The number of changes that are skipped although they have enough votes."""
         self.ends_at: int | None = None
         self.when_block: Callable[[], None] = lambda: None
         platform.answers |= {"node_validators": self.tell, "node_propose": self.propose}
@@ -78,7 +78,7 @@ class Chain:
 
 
 class Client:
-    """Of any node."""
+    """A client of any node."""
 
     def __init__(self, chain: Chain) -> None:
         self._chain = chain

@@ -10,7 +10,7 @@ from typing import Any
 
 
 def poll(check: Callable[[], Any], what: str, *, timeout: float, pause: float) -> Any:
-    """What `check` returns, once it is true; `timeout` and the `pause` between two looks are seconds."""
+    """Polls `check` and returns its first true result. `timeout` and `pause` are in seconds."""
     deadline = time.monotonic() + timeout
     while not (value := check()):
         assert time.monotonic() < deadline, f"not in {timeout:g} s: {what}; last: {value!r}"

@@ -1,4 +1,4 @@
-"""What unit tests share. None of them touches the user's own cache."""
+"""Shared fixtures of the unit tests, which never touch the user's cache."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from support.samples import fixed_addresses, spec_of
 
 @pytest.fixture(autouse=True)
 def cache(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A cache of the test's own."""
+    """A separate cache for each test."""
     path = tmp_path_factory.mktemp("cache")
     monkeypatch.setenv("QUORUMKIT_CACHE", str(path))
     monkeypatch.delenv("QUORUMKIT_NETWORK", raising=False)
@@ -35,7 +35,7 @@ def generated(tmp_path: Path) -> NetworkDirectory:
 
 @pytest.fixture
 def programs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[[str, str], None]]:
-    """Puts shell scripts, by name, on a PATH that has no others."""
+    """Returns a function that puts a shell script on an otherwise empty PATH."""
     monkeypatch.setenv("PATH", str(tmp_path))
     compose_command.cache_clear()
 
@@ -48,6 +48,6 @@ def programs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Callab
 
 
 def pytest_runtest_setup() -> None:
-    """py-evm and what it imports, some of it only when it is needed, raise Python's limit, for calls a thousand deep:
-    with that, what is nested without end would overflow the stack of another test in the same process."""
+    """Resets the recursion limit. py-evm raises it on import, and deeply nested input would then overflow the stack in
+    later tests."""
     sys.setrecursionlimit(1000)

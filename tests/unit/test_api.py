@@ -37,7 +37,7 @@ def platform(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[FakeNe
     assert list(temporary.iterdir()) == []
 
 
-def test_a_temporary_network_is_gone_after_the_block(platform: FakeNetwork) -> None:
+def test_temporary_network_is_gone_after_the_block(platform: FakeNetwork) -> None:
     with start_network() as network:
         assert [node.name for node in network.nodes] == ["node1", "node2", "node3", "node4"]
         assert (network.accounts[0].address, network.accounts[0].key) == FIRST_OF_ANVIL
@@ -55,14 +55,14 @@ def test_node_has_its_account_and_no_tm_key_without_private_transactions(platfor
         assert network.nodes[1].tm_key is None
 
 
-def test_an_error_in_the_block_comes_through_and_the_network_goes(platform: FakeNetwork) -> None:
+def test_error_in_the_block_propagates_and_removes_the_network(platform: FakeNetwork) -> None:
     with pytest.raises(ZeroDivisionError), start_network(accounts=0) as network:
         assert network.accounts == ()
         raise ZeroDivisionError
     assert set(platform.states.values()) == {"stopped"}
 
 
-def test_a_node_that_cannot_run_leaves_nothing(platform: FakeNetwork) -> None:
+def test_node_that_cannot_run_leaves_nothing(platform: FakeNetwork) -> None:
     platform.becomes["node2"] = "failed"
     platform.errors["node2"] = "no space left"
     with pytest.raises(NodeError, match="node2: no space left"):
@@ -90,7 +90,7 @@ async def test_calls_work_beside_an_event_loop_and_in_a_thread(platform: FakeNet
     assert platform.calls.count(("stop", "node1")) == 2
 
 
-def test_a_network_with_a_path_is_kept(platform: FakeNetwork, tmp_path: Path) -> None:
+def test_network_with_a_path_is_kept(platform: FakeNetwork, tmp_path: Path) -> None:
     with start_network(tmp_path / "bank", blocks_on_demand=True, settings={"genesis.gas_limit": 6_000_000}) as network:
         accounts = network.accounts
         assert accounts[0].address != FIRST_OF_ANVIL[0]
@@ -106,7 +106,7 @@ def test_a_network_with_a_path_is_kept(platform: FakeNetwork, tmp_path: Path) ->
     assert set(platform.states.values()) == {"stopped"}
 
 
-def test_a_network_that_ran_before_keeps_running(platform: FakeNetwork, tmp_path: Path) -> None:
+def test_network_that_ran_before_keeps_running(platform: FakeNetwork, tmp_path: Path) -> None:
     start_network(tmp_path / "bank")
     with open_network(tmp_path / "bank") as network:
         network.stop()
@@ -114,7 +114,7 @@ def test_a_network_that_ran_before_keeps_running(platform: FakeNetwork, tmp_path
     assert set(platform.states.values()) == {"running"}
 
 
-def test_a_started_node_follows_the_chain(platform: FakeNetwork) -> None:
+def test_started_node_follows_the_chain(platform: FakeNetwork) -> None:
     with start_network() as network:
         node = network.nodes[3]
         node.stop()
@@ -134,14 +134,14 @@ def test_without_a_quorum_a_started_node_only_has_to_answer(platform: FakeNetwor
         assert network.nodes[1].state == "syncing"
 
 
-def test_wrong_arguments_are_told(platform: FakeNetwork) -> None:
+def test_invalid_arguments_are_reported(platform: FakeNetwork) -> None:
     with pytest.raises(UsageError, match="mnemonic"):
         start_network(mnemonic="one two")
     with pytest.raises(UsageError, match=r"consensus\.period: 0 needs"):
         start_network(consensus="clique", blocks_on_demand=True)
 
 
-def test_public_names_are_imported_when_they_are_used() -> None:
+def test_public_names_are_imported_lazily() -> None:
     program = "import sys, quorumkit; print(*(m for m in sys.modules if m.startswith('quorumkit.')))"
     loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout
     assert set(loaded.split()) == {"quorumkit.util", "quorumkit.util.commit"}

@@ -1,4 +1,4 @@
-"""The pytest plugin, in a pytest of its own and without clients."""
+"""The pytest plugin, in a separate pytest run and without clients."""
 
 from __future__ import annotations
 
@@ -41,19 +41,19 @@ def network(monkeypatch: pytest.MonkeyPatch) -> type[FakeNetwork]:
 
 
 def run(pytester: pytest.Pytester, *arguments: str) -> pytest.RunResult:
-    # By its module: what is installed here may be older than the entry point.
+    # Loaded by module name, because the installed package may predate the entry point.
     plugin = ("-p", "no:quorumkit", "-p", "quorumkit.pytest_plugin", "-p", "no:cacheprovider")
     return pytester.runpytest_inprocess(*plugin, "--strict-markers", *arguments, no_reraise_ctrlc=True)
 
 
-def test_tests_share_a_network_whose_nodes_run_again(pytester: pytest.Pytester, network: type[FakeNetwork]) -> None:
+def test_tests_share_a_network_whose_nodes_are_restarted(pytester: pytest.Pytester, network: type[FakeNetwork]) -> None:
     pytester.makepyfile("def test_1(quorum_network): pass\ndef test_2(quorum_network): pass\ndef test_3(): pass")
     run(pytester, "--quorum-nodes", "7").assert_outcomes(passed=3)
     assert network.started == [{"nodes": 7, "blocks_on_demand": True}]
     assert (network.ends, network.restarts) == (1, 1)
 
 
-def test_a_marker_gives_tests_a_network_of_their_own(pytester: pytest.Pytester, network: type[FakeNetwork]) -> None:
+def test_marker_gives_tests_a_network_of_their_own(pytester: pytest.Pytester, network: type[FakeNetwork]) -> None:
     pytester.makepyfile(
         test_a="def test(quorum_network): pass",
         test_b="""

@@ -1,4 +1,4 @@
-"""What a node answered with a hash ends in a block, whatever ends in between."""
+"""Acknowledged transactions are mined, whichever process is killed in between."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 from eth_account import Account
 
 from quorumkit.errors import RpcError
-from support.networks import RunningNetwork, destroy, eventually, left_of
+from support.networks import RunningNetwork, destroy, eventually, processes_of
 
 pytestmark = pytest.mark.network
 
@@ -18,10 +18,10 @@ ACCOUNTS = [Account.create() for _ in range(4)]
 EACH = 12
 
 
-def test_all_that_waited_when_everything_was_killed_come_into_blocks(tmp_path: Path) -> None:
+def test_pending_transactions_are_mined_after_everything_is_killed(tmp_path: Path) -> None:
     network = RunningNetwork(tmp_path / "bank")
     network.path.mkdir()
-    # Accounts that the chain knows: others may have one transaction in the pool.
+    # Use accounts that the chain knows: unknown accounts may have only one transaction in the pool.
     genesis = {"alloc": {account.address: 1 for account in ACCOUNTS}}
     spec = {"name": "bank", "nodes": {"validators": 4}, "genesis": genesis}
     (network.path / "quorumkit.yaml").write_text(json.dumps(spec))
@@ -35,7 +35,7 @@ def test_all_that_waited_when_everything_was_killed_come_into_blocks(tmp_path: P
             raw = ACCOUNTS[account].sign_transaction(asked | kind).raw_transaction
             return str(network.ask_http(node, "eth_sendRawTransaction", "0x" + raw.hex()))
 
-        # Two of four are away, so that no block comes. Some accounts change the node with each transaction.
+        # Two of four are down, so no block is made. Some accounts use another node for each transaction.
         network.on_node("node stop", "node3", "node4")
         sent = [
             send(account, nonce, 1 + (account + nonce * (account > 1)) % 2)
@@ -45,12 +45,12 @@ def test_all_that_waited_when_everything_was_killed_come_into_blocks(tmp_path: P
         eventually(
             lambda: int(network.ask(1, "txpool_status")["pending"], 16) >= len(sent), "node 1 has heard of them all"
         )
-        for process in left_of(network.path):
+        for process in processes_of(network.path):
             process.kill()
         network.up()
 
         def missing() -> list[str]:
-            with contextlib.suppress(RpcError):  # it still makes its index
+            with contextlib.suppress(RpcError):  # it is still indexing
                 return [name for name in sent if network.ask(1, "eth_getTransactionReceipt", name) is None]
             return sent
 

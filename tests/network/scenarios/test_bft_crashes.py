@@ -1,4 +1,4 @@
-"""Every part of a node killed at every call of consensus, on all nodes at once: what was decided stays."""
+"""Each part of a node is killed at each consensus call, on all nodes at once. Decided blocks survive."""
 
 from __future__ import annotations
 
@@ -29,9 +29,11 @@ PARTS = ("geth", "bridge", "cometbft", "all")
 WAYS = [(part, call, after) for part, call, after in itertools.product(PARTS, CALLS, (False, True))]
 
 
-class Kept:
-    """A node of which one part is killed when CometBFT makes a certain call, before it is answered or after; and what
-    the node program does: when a part ends, it ends the others and starts all again."""
+class CrashingNode:
+    """A node that kills one of its parts before or after a given CometBFT call.
+
+    Like the node program, it restarts all parts when one exits.
+    """
 
     def __init__(self, node: BftNode) -> None:
         self.node = node
@@ -54,7 +56,7 @@ class Kept:
 
     async def arm(self, part: str, call: str, *, after: bool) -> None:
         self._armed = (part, call, after)
-        if call == "info":  # CometBFT asks it when it starts
+        if call == "info":  # CometBFT calls it at its start
             await self.node.kill()
 
     def around(self, call: str, answer: Any) -> Any:
@@ -76,7 +78,7 @@ class Kept:
             self.node.kill_cometbft()
         if part in {"bridge", "all"}:
             self._stuck = True
-            await asyncio.Event().wait()  # it does nothing more
+            await asyncio.Event().wait()  # block forever
 
     async def _ended(self) -> bool:
         return self._stuck or not self.node.is_whole
@@ -86,7 +88,7 @@ class Kept:
             await until(self._ended, what="a part ends", timeout=600)
             if (failure := self.node.failure) is not None:
                 self.failures.append(str(failure))
-            self.node.kill_cometbft()  # at once: one whose application does not answer takes its time
+            self.node.kill_cometbft()  # SIGKILL, because CometBFT stops slowly when its application does not answer
             await self.node.end_bridge()
             await asyncio.to_thread(self.node.geth.kill, signal.SIGTERM)
             self._stuck = False
@@ -96,8 +98,8 @@ class Kept:
 
 
 @contextlib.asynccontextmanager
-async def kept(network: BftNetwork) -> AsyncIterator[list[Kept]]:
-    nodes = [Kept(node) for node in network.nodes]
+async def kept(network: BftNetwork) -> AsyncIterator[list[CrashingNode]]:
+    nodes = [CrashingNode(node) for node in network.nodes]
     async with network:
         keeping = [asyncio.create_task(node.keep()) for node in nodes]
         try:
@@ -112,7 +114,7 @@ async def kept(network: BftNetwork) -> AsyncIterator[list[Kept]]:
 
 
 class Sender:
-    """Sends transactions of an account that has nothing, and knows which ones were acknowledged."""
+    """Sends transactions from an empty account, and records which were acknowledged."""
 
     def __init__(self) -> None:
         self.account = Account.create()
@@ -140,7 +142,7 @@ class Sender:
 
 
 async def number_of(node: BftNode) -> int:
-    """-1 while it does not answer."""
+    """Returns the node's height, or -1 while it does not answer."""
     with contextlib.suppress(RpcError):
         return await node.number()
     return -1
@@ -157,10 +159,12 @@ def binaries(bft: Binary) -> tuple[Path, Path]:
 
 
 ROUNDS = int(os.environ.get("QUORUMKIT_BFT_CRASHES", "4"))
-"""Of four crashes each; 10 go through all the ways."""
+"""Rounds of four crashes each; 10 rounds cover all combinations."""
 
 
-def test_every_part_killed_at_every_call_leaves_one_truth(binaries: tuple[Path, Path], tmp_path: Path) -> None:
+def test_chain_stays_consistent_when_any_part_is_killed_at_any_call(
+    binaries: tuple[Path, Path], tmp_path: Path
+) -> None:
     seed = random.randrange(2**32)
     print("seed", seed)
     chance = random.Random(seed)
@@ -183,14 +187,16 @@ def test_every_part_killed_at_every_call_leaves_one_truth(binaries: tuple[Path, 
                     return all(node.struck for node in nodes)
 
                 await until(all_struck, what=f"{round_}: all struck", timeout=120)
-                # A geth that has just started may lack what it had before: that must come again, too.
+                # A geth that has just started may have lost blocks, which must return too.
                 top = max([len(known), *[await number_of(node) for node in network.nodes]])
 
                 async def level(top: int = top) -> bool:
                     return min([await number_of(node) for node in network.nodes]) >= max(top, 1) + 2
 
                 await until(
-                    level, what=f"{round_}: level at {top + 2}: {[node.node.said[-3:] for node in nodes]}", timeout=120
+                    level,
+                    what=f"{round_}: level at {top + 2}: {[node.node.messages[-3:] for node in nodes]}",
+                    timeout=120,
                 )
                 chains = [await chain_of(node, top) for node in network.nodes]
                 assert chains.count(chains[0]) == 4

@@ -1,4 +1,4 @@
-"""Clique validators on branches of equal weight, on real clients: they find together again by themselves."""
+"""Real Clique validators on branches of equal weight converge by themselves."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def head(network: RunningNetwork, number: int) -> dict[str, Any]:
 
 
 class Halves:
-    """Two halves of the validators, neighbours by their turns, and the connections between them."""
+    """Two halves of the validators, adjacent in turn order, and the connections between them."""
 
     def __init__(self, network: RunningNetwork) -> None:
         self.network = network
@@ -42,7 +42,7 @@ class Halves:
         self._tell_all("admin_addTrustedPeer", "admin_addPeer")
 
     def _tell_all(self, *methods: str) -> None:
-        """Both sides of each connection, all at once: the next block comes in a second."""
+        """Calls both sides of each connection at once, because the next block comes in a second."""
 
         async def tell(number: int, others: list[int]) -> None:
             async with await IpcRpc.connect(self.network.node(number) / "data/geth.ipc") as rpc:
@@ -58,14 +58,14 @@ class Halves:
         asyncio.run(everyone())
 
     def can_part_evenly(self) -> bool:
-        """Whether all turns were kept, and the last block is one after which the two halves go on by the same weight:
-        one seals the next in its turn, which weighs 2, and the other two out of turn, which weigh 1 each."""
+        """Returns whether all blocks were in turn and the halves would continue with equal weight: one half seals one
+        block in turn (weight 2), the other two blocks out of turn (weight 1 each)."""
         top = self.network.height()
         blocks = [self.network.ask(1, "eth_getBlockByNumber", hex(n), False) for n in range(max(1, top - 3), top + 1)]
         return top % 2 == 0 and top > 4 and all(block["difficulty"] == "0x2" for block in blocks)
 
     def stand_still(self, height: int) -> bool:
-        """Whether each half has sealed what it can seal alone: one block, or two."""
+        """Returns whether each half has sealed all that it can seal alone: one block or two."""
         return sorted({int(head(self.network, number)["number"], 16) for number in NODES}) == [height + 1, height + 2]
 
 
@@ -74,9 +74,7 @@ def pay_oneself(network: RunningNetwork, number: int, account: str) -> str:
 
 
 @pytest.mark.parametrize("engine", ["geth", pytest.param("goquorum", marks=needs_goquorum)])
-def test_two_halves_of_equal_weight_find_together_and_lose_no_transaction(
-    tmp_path: Path, geth: Binary, engine: str
-) -> None:
+def test_equal_branches_converge_and_lose_no_transaction(tmp_path: Path, geth: Binary, engine: str) -> None:
     arguments = (
         list(CLIQUE)
         if engine == "geth"
@@ -104,7 +102,7 @@ def test_two_halves_of_equal_weight_find_together_and_lose_no_transaction(
 
         halves.join()
         eventually(lambda: all(network.height(number) > height + 6 for number in NODES), "all go on")
-        # The one with the smaller hash wins, but for a half that makes another block before it hears of the other.
+        # The smaller hash wins, unless a half makes another block before it hears of the other half.
         for number in NODES:
             kept = [name for name, height_ in numbers.items() if network.block_hash(number, height_) == name]
             assert len(kept) == 1

@@ -1,5 +1,4 @@
-"""Four validators of the default kind that fail on purpose: what holds, what stops, and what comes back. All tests
-share one network, which each leaves in order."""
+"""Faults on four validators with the default consensus. The tests share one network, and each leaves it healthy."""
 
 from __future__ import annotations
 
@@ -18,7 +17,7 @@ from quorumkit.errors import RpcError
 from quorumkit.ethereum.accounts import TRANSFER_GAS, AccountKey, Transaction, sign
 from quorumkit.util.files import sha256_of
 from support.acknowledged_transactions import sending
-from support.block_production import goes_on, stands_still
+from support.block_production import assert_halted, wait_for_blocks
 from support.networks import TIMEOUT, RunningNetwork, begin, brought_up, eventually
 from support.private_contracts import all_parties_agree, private_to, read
 
@@ -35,70 +34,72 @@ def says(network: RunningNetwork, name: str, words: str) -> None:
     eventually(lambda: words in (network.reported()[name]["error"] or ""), f"{name} says: {words}")
 
 
-def test_one_of_four_may_stand_still_and_two_may_not(network: RunningNetwork) -> None:
+def test_network_survives_one_paused_validator_and_halts_with_two(network: RunningNetwork) -> None:
     network.on_node("fault pause", "node4")
-    goes_on(network, 1, 2, 3)
+    wait_for_blocks(network, 1, 2, 3)
     network.on_node("fault pause", "node3")
-    stands_still(network, 1, 2)
+    assert_halted(network, 1, 2)
     assert set(network.reported()["node3"]["faults"]) == {"pause"}
     network.on_node("fault heal")
-    goes_on(network, 1, 2, 3, 4)
-    network.all_holds()
+    wait_for_blocks(network, 1, 2, 3, 4)
+    network.assert_invariants()
 
 
-def test_the_larger_part_of_a_network_goes_on_alone_and_halves_do_not(network: RunningNetwork) -> None:
+def test_majority_partition_continues_and_halves_halt(network: RunningNetwork) -> None:
     network.on_node("fault partition", "node4")
-    goes_on(network, 1, 2, 3)
-    stands_still(network, 4)
+    wait_for_blocks(network, 1, 2, 3)
+    assert_halted(network, 4)
     network.on_node("fault heal")
-    goes_on(network, 4)
+    wait_for_blocks(network, 4)
     network.on_node("fault partition", "node1", "node2")
-    stands_still(network, 1, 2, 3, 4)
+    assert_halted(network, 1, 2, 3, 4)
     network.on_node("fault heal")
-    goes_on(network, 1, 2, 3, 4)
-    network.all_holds()
+    wait_for_blocks(network, 1, 2, 3, 4)
+    network.assert_invariants()
 
 
-def test_a_clock_that_is_an_hour_off_changes_nothing(network: RunningNetwork) -> None:
-    """Nor does another one that is half a minute behind."""
+def test_clock_that_is_an_hour_off_changes_nothing(network: RunningNetwork) -> None:
+    """Nor does a second clock that is half a minute behind."""
     network.on_node("fault clock", "node1", "--by", "3600")
     network.on_node("fault clock", "node2", "--by", "-30")
-    goes_on(network, 1, 2, 3, 4)
-    goes_on(network, 1, 2, 3, 4)
+    wait_for_blocks(network, 1, 2, 3, 4)
+    wait_for_blocks(network, 1, 2, 3, 4)
     block = network.ask(3, "eth_getBlockByNumber", "latest", False)
     assert abs(int(block["timestamp"], 16) - time.time()) < 15
     network.on_node("fault heal")
-    network.all_holds()
+    network.assert_invariants()
 
 
-def test_a_node_whose_disk_fails_says_what_helps(network: RunningNetwork) -> None:
+def test_node_with_a_failed_disk_gives_a_hint(network: RunningNetwork) -> None:
     network.on_node("fault disk-full", "node4")
     says(network, "node4", "no space left on the disk")
-    goes_on(network, 1, 2, 3)
+    wait_for_blocks(network, 1, 2, 3)
     network.on_node("fault heal")
-    goes_on(network, 1, 4)
+    wait_for_blocks(network, 1, 4)
 
     network.on_node("fault corrupt", "node4", "--yes")
     says(network, "node4", "move data/geth/chaindata away")
     network.on_node("node stop", "node4")
     shutil.rmtree(network.node(4) / "data/geth/chaindata")
     network.on_node("node start", "node4")
-    goes_on(network, 1, 4)
+    wait_for_blocks(network, 1, 4)
     assert network.reported()["node4"]["faults"] == {}
-    network.all_holds()
+    network.assert_invariants()
 
 
-def test_blocks_go_on_after_all_disks_were_full_at_once(network: RunningNetwork, tmp_path: Path) -> None:
-    """Each CometBFT had failed to write what it heard, and signed nothing from then on, though it lived."""
+def test_blocks_continue_after_all_disks_were_full(network: RunningNetwork, tmp_path: Path) -> None:
+    """After a failed write, each CometBFT used to keep running but never sign again."""
     with sending(network, tmp_path / "sent.txt"):
         network.on_node("fault disk-full", "1", "2", "3", "4", "--process", "cometbft", "--for", "6")
-        goes_on(network, 1, 2, 3, 4)
-    network.all_holds("--transactions", tmp_path / "sent.txt")
+        wait_for_blocks(network, 1, 2, 3, 4)
+    network.assert_invariants("--transactions", tmp_path / "sent.txt")
 
 
-def test_what_is_acknowledged_while_all_nodes_stop_is_in_blocks_later(network: RunningNetwork, tmp_path: Path) -> None:
-    """The journal of transactions ended before geth did, and nobody else was left who had them. Transactions
-    that wait for an earlier nonce were not stored if the pool had more than 250."""
+def test_transactions_acknowledged_during_shutdown_are_mined_later(network: RunningNetwork, tmp_path: Path) -> None:
+    """The transaction journal used to stop before geth did.
+
+    Transactions that wait for an earlier nonce were not stored if the pool had more than 250.
+    """
     key = AccountKey.fresh()
 
     def send(nonce: int) -> str:
@@ -112,19 +113,21 @@ def test_what_is_acknowledged_while_all_nodes_stop_is_in_blocks_later(network: R
     send(0)
     reach(1)
     with sending(network, tmp_path / "sent.txt"):
-        goes_on(network, 1, 2, 3, 4)
+        wait_for_blocks(network, 1, 2, 3, 4)
         for nonce in range(2, 300):
             send(nonce)
         network.down()
     network.up()
     send(1)
     reach(300)
-    network.all_holds("--transactions", tmp_path / "sent.txt")
+    network.assert_invariants("--transactions", tmp_path / "sent.txt")
 
 
-def test_an_upgrade_under_load_loses_nothing(network: RunningNetwork, bft: Binary, tmp_path: Path) -> None:
-    """Node by node to another build, by a command that is killed half-way and run again. What nodes acknowledge
-    meanwhile ends in blocks, and private contracts have one state."""
+def test_upgrade_under_load_loses_nothing(network: RunningNetwork, bft: Binary, tmp_path: Path) -> None:
+    """The rolling upgrade is killed half-way and repeated.
+
+    Transactions acknowledged meanwhile are mined, and private contracts keep one state.
+    """
     build = Path(shutil.copy(bft.path, tmp_path / "geth"))
     with build.open("ab") as file:
         file.write(b"\n")
@@ -142,15 +145,15 @@ def test_an_upgrade_under_load_loses_nothing(network: RunningNetwork, bft: Binar
             killed.kill()
         upgraded = network.run("upgrade", "--json").json
         private.send_signal(signal.SIGINT)
-        told, failure = private.communicate(timeout=TIMEOUT)
+        reported, failure = private.communicate(timeout=TIMEOUT)
     assert upgraded["resumed"] is True
     assert set(builds()) == {sha256_of(build)}
-    network.all_holds("--transactions", tmp_path / "sent.txt")
-    assert re.match(r"(\d+) of \1 in final blocks", told), told + failure
+    network.assert_invariants("--transactions", tmp_path / "sent.txt")
+    assert re.match(r"(\d+) of \1 in final blocks", reported), reported + failure
     assert all_parties_agree(network) > 8
 
 
-def test_a_private_load_waits_for_a_party_that_is_away(network: RunningNetwork) -> None:
+def test_private_load_waits_for_a_party_that_is_away(network: RunningNetwork) -> None:
     """The party is away for longer than a transaction manager retries."""
     load = ("load", "--kind", "private", "--rate", "10", "--seconds", "6", "--accounts", "4", "--timeout", "120")
     before = all_parties_agree(network)
@@ -161,13 +164,13 @@ def test_a_private_load_waits_for_a_party_that_is_away(network: RunningNetwork) 
         with pytest.raises(RpcError, match="did not take the payload"):
             private_to(network, 3, 4)
         network.on_node("node start", "node4")
-        told, failure = private.communicate(timeout=TIMEOUT)
-    assert told.startswith("60 of 60 in final blocks"), told + failure
+        reported, failure = private.communicate(timeout=TIMEOUT)
+    assert reported.startswith("60 of 60 in final blocks"), reported + failure
     assert all_parties_agree(network) == before + 4
 
 
-def test_a_party_gets_back_what_it_missed_and_lost(network: RunningNetwork) -> None:
-    """Private calls that came while its client was away; its payloads; and its private state."""
+def test_party_recovers_missed_and_lost_private_data(network: RunningNetwork) -> None:
+    """It recovers private calls made while its client was down, its payloads, and its private state."""
     contract, block = private_to(network, 3, 4)
     network.on_node("fault pause", "node4", "--process", "geth", "--process", "rpc")
     # The other party is node4, whose transaction manager still takes payloads.
@@ -190,12 +193,12 @@ def test_a_party_gets_back_what_it_missed_and_lost(network: RunningNetwork) -> N
         eventually(has_all, f"the private contracts without {lost}")
         assert read(network, 4, contract, block) == 42
         all_parties_agree(network)
-    network.all_holds()
+    network.assert_invariants()
 
 
 def test_nothing_is_lost_in_a_rehearsal(network: RunningNetwork) -> None:
-    # Two of four killed, one with a wrong clock, one parted from the others.
+    # Two of four are killed, one has a wrong clock, and one is partitioned.
     answer = network.run("rehearse", "--rounds", "3", "--seed", "367", "--json").json
     assert answer["ok"] is True
-    assert [each["round"] for each in answer["rounds"]] == [1, 2, 3]
+    assert [round["round"] for round in answer["rounds"]] == [1, 2, 3]
     assert answer["rounds"][-1]["transactions"] > 0

@@ -1,6 +1,6 @@
-"""Four validators as on machines of their own, each in a network namespace: lines are cut, and a disk is full.
+"""Four validators in separate network namespaces, with cut links and a full disk.
 
-`quorumkit fault` is not used: what it does to connections is done here to the lines themselves.
+The tests cut the real links and do not use `quorumkit fault`.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ import pytest
 
 from quorumkit.engines.base import Binary
 from quorumkit.errors import RpcError
-from support.isolated_nodes import Loner, Party
+from support.isolated_nodes import IsolatedNetwork, IsolatedNode
 from support.networks import eventually
 
 pytestmark = pytest.mark.network
 
 STILL = 4.0
-"""Seconds without a block that show that none can come: four periods."""
+"""Seconds without a block that prove a halt: four periods."""
 
 DISK = "400m"
 
@@ -31,8 +31,8 @@ def ip(*words: str | int) -> None:
     subprocess.run(["ip", *map(str, words)], check=True, capture_output=True)
 
 
-class Lines:
-    """From each machine to a switch; there is another switch, with nobody at it."""
+class Links:
+    """The links from each machine to a switch. A second switch is unused at first."""
 
     def __init__(self, count: int) -> None:
         self._name = f"quorumkit-{os.getpid()}"
@@ -41,7 +41,7 @@ class Lines:
     def machine(self, number: int) -> str:
         return self._machines[number - 1]
 
-    def __enter__(self) -> Lines:
+    def __enter__(self) -> Links:
         for name in (self._name, *self._machines):
             ip("netns", "add", name)
         for switch in ("one", "other"):
@@ -62,7 +62,7 @@ class Lines:
                 ip("netns", "delete", name)
 
     def lead(self, switch: str, *numbers: int) -> None:
-        """The lines of these machines lead there from now on."""
+        """Connects these machines to that switch."""
         for number in numbers:
             ip("-n", self._name, "link", "set", f"to{number}", "master", switch)
 
@@ -78,7 +78,7 @@ def small_disk(path: Path) -> Iterator[None]:
 
 
 def fill(path: Path) -> Path:
-    """Until nothing more can be written there."""
+    """Fills the disk."""
     filler = path / "filler"
     with filler.open("wb", buffering=0) as file, contextlib.suppress(OSError):
         while True:
@@ -86,24 +86,24 @@ def fill(path: Path) -> Path:
     return filler
 
 
-def height(node: Loner) -> int:
+def height(node: IsolatedNode) -> int:
     return int(node.ask("eth_blockNumber"), 16)
 
 
-def answers(node: Loner) -> bool:
+def answers(node: IsolatedNode) -> bool:
     with contextlib.suppress(RpcError):
         return height(node) >= 0
     return False
 
 
-def goes_on(*nodes: Loner) -> None:
-    """These get three further blocks."""
+def wait_for_blocks(*nodes: IsolatedNode) -> None:
+    """Waits until these nodes have three more blocks."""
     until = max(map(height, nodes)) + 3
     eventually(lambda: min(map(height, nodes)) >= until, "they go on")
 
 
-def stands_still(*nodes: Loner) -> None:
-    """They get none, once what was decided before has come."""
+def assert_halted(*nodes: IsolatedNode) -> None:
+    """Checks that these nodes get no block beyond those already decided."""
 
     def none_comes() -> bool:
         before = [*map(height, nodes)]
@@ -113,12 +113,12 @@ def stands_still(*nodes: Loner) -> None:
     eventually(none_comes, "they stand still")
 
 
-def test_cut_lines_and_a_full_disk_cost_no_block(bft: Binary, tmp_path: Path) -> None:
+def test_cut_links_and_a_full_disk_lose_no_block(bft: Binary, tmp_path: Path) -> None:
     if os.geteuid() != 0:
         pytest.skip("only root makes network namespaces and mounts")
     with contextlib.ExitStack() as stack:
-        lines = stack.enter_context(Lines(4))
-        party = Party(tmp_path, 4, consensus="bft")
+        lines = stack.enter_context(Links(4))
+        party = IsolatedNetwork(tmp_path, 4, consensus="bft")
         nodes = one, two, three, four = party.nodes
         for node in nodes:
             node.address = f"10.77.0.{node.ordinal}"
@@ -129,25 +129,25 @@ def test_cut_lines_and_a_full_disk_cost_no_block(bft: Binary, tmp_path: Path) ->
         for node in nodes:
             node.start()
         eventually(lambda: all(map(answers, nodes)), "all clients answer")
-        goes_on(*nodes)
+        wait_for_blocks(*nodes)
 
         # Three and one.
         lines.lead("other", 4)
-        goes_on(one, two, three)
-        stands_still(four)
+        wait_for_blocks(one, two, three)
+        assert_halted(four)
         lines.lead("one", 4)
-        goes_on(*nodes)
+        wait_for_blocks(*nodes)
 
         # Two and two.
         lines.lead("other", 1, 2)
-        stands_still(*nodes)
+        assert_halted(*nodes)
         lines.lead("one", 1, 2)
-        goes_on(*nodes)
+        wait_for_blocks(*nodes)
 
-        # The disk of one is full, and has room again.
+        # One disk fills up and is freed again.
         filler = fill(four.path)
         eventually(lambda: "no space left" in four.log, "it is told")
-        goes_on(one, two, three)
+        wait_for_blocks(one, two, three)
         filler.unlink()
 
         def is_back() -> bool:

@@ -37,7 +37,7 @@ def _roles_with_a_minter(network: RunningNetwork) -> list[str]:
     return roles if "minter" in roles else []
 
 
-def test_a_raft_member_that_is_cut_off_or_removed_is_not_ready_and_up_goes_on(tmp_path: Path) -> None:
+def test_isolated_or_removed_raft_member_is_unready_and_up_continues(tmp_path: Path) -> None:
     arguments = ["--engine", "goquorum", "--consensus", "raft", "--engine-binary", str(GOQUORUM)]
     with brought_up(tmp_path / "bank", "-n", "3", "--observers", "1", *arguments) as network:
         roles = eventually(lambda: _roles_with_a_minter(network), "a minter")
@@ -46,7 +46,7 @@ def test_a_raft_member_that_is_cut_off_or_removed_is_not_ready_and_up_goes_on(tm
         for client in frozen:
             client.suspend()
         try:
-            # The minter goes on calling itself that, with nobody left to agree.
+            # The minter still calls itself the minter, although it has no majority.
             eventually(lambda: state(network, f"node{minter}") == "stalled", "the minter is cut off")
             code, text = readyz(network, f"node{minter}")
             assert code == 503

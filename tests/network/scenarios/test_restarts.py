@@ -1,4 +1,4 @@
-"""Validators that are killed at once and come back: up to as many as blocks go on without, and more."""
+"""Validators that are killed together and return: up to f, and more."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from quorumkit.engines.base import Binary
 from support.clique import CLIQUE
 from support.goquorum import GOQUORUM, needs_goquorum
 from support.networks import RunningNetwork, brought_up, eventually
-from support.validator_outages import UP_TO_F_AND_MORE, goes_on, settled
+from support.validator_outages import UP_TO_F_AND_MORE, settled, wait_for_blocks
 
 pytestmark = pytest.mark.network
 
@@ -24,13 +24,13 @@ pytestmark = pytest.mark.network
 NODES = (1, 2, 3, 4)
 
 ROUNDS = int(os.environ.get("QUORUMKIT_RESTART_ROUNDS", "10"))
-"""How often two of four are killed at once: each of the six pairs once, and some again. A network that halts in one
-round of ten is found with 50. Beyond 60 they are slow: a client that dies more than 30 times in 10 minutes is started
-again ever later."""
+"""How often two of four validators are killed together: each of the six pairs once, and some again. 50 rounds find a
+halt that occurs in one round of ten. More than 60 are slow, because a client that dies over 30 times in 10 minutes
+backs off."""
 
 
-def kill_and_come_back(network: RunningNetwork, victims: tuple[int, ...]) -> None:
-    """Kills these clients at once, and waits until all are started again and everyone runs."""
+def kill_and_wait(network: RunningNetwork, victims: tuple[int, ...]) -> None:
+    """Kills these clients together, and waits until all nodes run again."""
     names = [f"node{number}" for number in victims]
     before = network.reported()
     dying = [psutil.Process(before[name]["pid"]) for name in names]
@@ -50,7 +50,7 @@ def reaches(network: RunningNetwork, number: int, height: int) -> None:
     eventually(lambda: network.height(number) >= height, f"block {height}", pause=0.01)
 
 
-def test_two_of_four_clique_validators_killed_at_once_again_and_again(tmp_path: Path, geth: Binary) -> None:
+def test_two_of_four_clique_validators_survive_repeated_kills(tmp_path: Path, geth: Binary) -> None:
     with brought_up(tmp_path / "bank", *CLIQUE, "-n", "4") as network:
         pairs = itertools.cycle(itertools.combinations(NODES, 2))
         chance = random.Random(12)
@@ -58,16 +58,14 @@ def test_two_of_four_clique_validators_killed_at_once_again_and_again(tmp_path: 
             victims = next(pairs)
             survivor = (set(NODES) - set(victims)).pop()
             reaches(network, survivor, network.height(survivor) + chance.choice((0, 1)))
-            kill_and_come_back(network, victims)
-            goes_on(network.height, NODES, eventually, f"round {number}: blocks go on")
+            kill_and_wait(network, victims)
+            wait_for_blocks(network.height, NODES, eventually, f"round {number}: blocks go on")
 
 
 @pytest.mark.parametrize(
     "consensus", ["geth", *(pytest.param(kind, marks=needs_goquorum) for kind in ("clique", "qbft", "ibft", "raft"))]
 )
-def test_blocks_go_on_after_up_to_f_validators_were_killed_at_once_and_after_more(
-    tmp_path: Path, geth: Binary, consensus: str
-) -> None:
+def test_blocks_continue_after_validators_are_killed_together(tmp_path: Path, geth: Binary, consensus: str) -> None:
     arguments = (
         list(CLIQUE)
         if consensus == "geth"
@@ -84,6 +82,6 @@ def test_blocks_go_on_after_up_to_f_validators_were_killed_at_once_and_after_mor
         for victims in UP_TO_F_AND_MORE:
             known = settled(map(network.height, NODES))
             known_hash = network.block_hash(1, known)
-            kill_and_come_back(network, victims)
+            kill_and_wait(network, victims)
             assert {network.block_hash(number, known) for number in NODES} == {known_hash}
         assert network.verify()["ok"] is True

@@ -1,4 +1,4 @@
-"""The network of transaction managers that a test makes; whatever still runs at its end is stopped."""
+"""A network of transaction managers, stopped at the end of the test."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""Processes killed at every step of a send. What was acknowledged is there afterwards; what was not, went nowhere."""
+"""Processes are killed at every step of a send.
+
+Acknowledged payloads survive; unacknowledged payloads reach no chain.
+"""
 
 from __future__ import annotations
 
@@ -50,7 +53,7 @@ def payloads(manager) -> int:
         ("sender-before-answer", 1, 1),
     ],
 )
-def test_the_sender_is_killed(network, step, at_sender, at_party):
+def test_sender_is_killed(network, step, at_sender, at_party):
     one, two = network.start(2)
     before = one.send(b"before", two.key).json["key"]
     start_to_crash(one, step)
@@ -58,7 +61,7 @@ def test_the_sender_is_killed(network, step, at_sender, at_party):
         one.send(b"payload", two.key)
     assert crashed(one)
     assert (payloads(one), payloads(two)) == (1 + at_sender, 1 + at_party)
-    assert one.socket.exists()  # left behind, and in nobody's way
+    assert one.socket.exists()  # the stale socket does no harm
     one.start()
     assert one.reads(before) == two.reads(before) == b"before"
     after = one.send(b"after", two.key).json["key"]
@@ -66,7 +69,7 @@ def test_the_sender_is_killed(network, step, at_sender, at_party):
 
 
 @pytest.mark.parametrize(("step", "at_party"), [("before-commit", 0), ("after-commit", 1)])
-def test_a_party_is_killed(network, step, at_party):
+def test_party_is_killed(network, step, at_party):
     one, two, three = network.start(3)
     start_to_crash(two, step)
     answer = one.send(b"payload", two.key, three.key)
@@ -79,7 +82,7 @@ def test_a_party_is_killed(network, step, at_party):
     assert [manager.reads(key) for manager in (one, two, three)] == [b"payload"] * 3
 
 
-def test_a_party_killed_and_back_within_the_send_has_it(network):
+def test_party_that_restarts_during_a_send_gets_the_payload(network):
     one, two = network.start(2)
     start_to_crash(two, "after-commit")
     start_again = two.standby()
@@ -97,7 +100,7 @@ def test_a_party_killed_and_back_within_the_send_has_it(network):
     assert payloads(two) == 1
 
 
-def test_all_killed_at_once_under_load_keep_what_was_acknowledged(network):
+def test_acknowledged_payloads_survive_killing_all_managers_under_load(network):
     managers = one, two, three = network.start(3)
     acknowledged: list[str] = []
 

@@ -41,7 +41,7 @@ def test_five_managers_and_only_the_parties_read(network):
             assert manager.reads(key) == expected
 
 
-def test_goquorum_takes_the_client_for_standard_private_transactions(network):
+def test_goquorum_detects_standard_private_transactions(network):
     (one,) = network.start(1)
     assert one.call("GET", "/upcheck").body == b"I'm up!"
     assert one.call("GET", "/version").status == 200  # otherwise it would take Constellation's client
@@ -62,12 +62,12 @@ def test_goquorums_constellation_client(network):
     assert not_here.status == 404
 
 
-def test_a_transaction_signed_elsewhere(network):
+def test_transaction_signed_elsewhere(network):
     one, two, three = network.start(3)
     stored = one.call_json("/storeraw", {"payload": b64(b"later"), "from": one.key})
     key = stored.json["key"]
     assert one.transaction(key, "?isRaw=true").json["payload"] == b64(b"later")
-    assert one.reads(key) is None  # nobody has it yet, so it is on no chain
+    assert one.reads(key) is None  # not sent yet, so it is on no chain
     sent = one.call(
         "POST",
         "/sendsignedtx",
@@ -85,7 +85,7 @@ def test_a_transaction_signed_elsewhere(network):
     assert one.call("POST", "/sendsignedtx", base64.b64decode(key), {"c11n-to": two.key}).status == 400
 
 
-def test_a_transaction_signed_elsewhere_in_json(network):
+def test_transaction_signed_elsewhere_in_json(network):
     one, two = network.start(2)
     key = one.call_json("/storeraw", {"payload": b64(b"later")}).json["key"]
     sent = one.call_json("/sendsignedtx", {"hash": key, "to": [two.key], "privacyFlag": 0})
@@ -115,7 +115,7 @@ def test_hashes_with_slashes_are_escaped_by_goquorum(network):
     pytest.fail("no hash with a slash and a plus in 60")
 
 
-def test_a_payload_for_nobody_stays_here(network):
+def test_payload_without_recipients_stays_local(network):
     one, two = network.start(2)
     for parties in ([], [one.key]):
         key = one.send(b"mine", *parties).json["key"]
@@ -123,7 +123,7 @@ def test_a_payload_for_nobody_stays_here(network):
         assert two.reads(key) is None
 
 
-def test_a_party_named_twice_gets_it_once(network):
+def test_party_named_twice_gets_it_once(network):
     one, two = network.start(2)
     key = one.send(b"payload", two.key, two.key, one.key).json["key"]
     assert one.transaction(key, "/participants").text.split(",") == [two.key, one.key]
@@ -140,7 +140,7 @@ def test_always_send_to(network):
     assert three.reads(key) == b"payload"
 
 
-def test_payloads_encrypted_for_goquorum_and_not_kept(network):
+def test_encrypt_endpoint_does_not_store_the_payload(network):
     one, two, three = network.start(3)
     sealed = one.call_json("/encodedpayload/create", {"payload": b64(b"payload"), "to": [two.key], "from": one.key})
     assert sealed.status == 200
@@ -163,7 +163,7 @@ def test_no_groups_no_privacy_enhancements(network):
         assert "only standard private transactions" in answer.text
 
 
-def test_the_private_api_over_http(network):
+def test_private_api_over_http(network):
     one, two = network.make(2)
     from support.ports import free_ports
 
@@ -174,19 +174,19 @@ def test_the_private_api_over_http(network):
     with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port)) as connection:
         connection.request("POST", "/sendraw", b"over http", {"c11n-to": two.key})
         key = connection.getresponse().read().decode()
-        # Not from a page in a browser of this machine, which can post there without seeing the answer.
+        # A page in a local browser is refused, because it could post without reading the response.
         connection.request("POST", "/storeraw", b"{}", {"Origin": "http://evil.example"})
         assert connection.getresponse().status == 403
     assert two.reads(key) == b"over http"
 
 
-def test_keys_are_told_as_tessera_tells_third_parties(network):
+def test_keys_are_served_as_by_tesseras_third_party_api(network):
     one, two = network.start(2)
     assert one.call("GET", "/keys").json == {"keys": [{"key": one.key}]}
     assert one.call("GET", "/partyinfo/keys").json == {"keys": [{"key": one.key}, {"key": two.key}]}
 
 
-def test_the_public_api_does_not_offer_the_private_one(network):
+def test_public_api_does_not_offer_the_private_one(network):
     (one,) = network.start(1)
     key = one.send(b"mine").json["key"]
     for method, path in (
@@ -216,6 +216,6 @@ def test_large_payloads(network):
     assert "2097152 can be sent" in over.text
 
 
-def test_an_empty_payload(network):
+def test_empty_payload(network):
     one, two = network.start(2)
     assert two.reads(one.send(b"", two.key).json["key"]) == b""

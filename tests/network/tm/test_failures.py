@@ -1,4 +1,4 @@
-"""Parties that are away, keys and peers that are not of the network, answers that are lies."""
+"""Absent parties, unknown keys and peers, and false responses."""
 
 from __future__ import annotations
 
@@ -28,13 +28,13 @@ def stored(manager) -> int:
         return int(connection.execute("SELECT count(*) FROM payload").fetchone()[0])
 
 
-def test_an_unreachable_party_makes_the_send_fail_with_its_name(network):
+def test_unreachable_party_fails_the_send_by_name(network):
     one, two, three = network.start(3)
     until(one.has_compared, what="the comparison, which would fetch the copy of the second party")
     three.stop()
     start = time.monotonic()
     answer = one.send(b"payload", two.key, three.key)
-    assert time.monotonic() - start < 5  # GoQuorum waits no longer, and is to hear the reason
+    assert time.monotonic() - start < 5  # GoQuorum's timeout; it must get the reason before then
     assert answer.status == 503
     assert three.key in answer.text
     assert three.url in answer.text
@@ -51,7 +51,7 @@ def test_every_unreachable_party_is_named(network):
     assert three.key in answer.text
 
 
-def test_a_party_that_comes_back_in_time_gets_it(network):
+def test_party_that_returns_in_time_gets_the_payload(network):
     one, two = network.start(2)
     two.stop()
     back = threading.Timer(0.3, two.standby())
@@ -62,7 +62,7 @@ def test_a_party_that_comes_back_in_time_gets_it(network):
     assert two.reads(answer.json["key"]) == b"payload"
 
 
-def test_after_a_failure_the_party_is_back_and_sending_works(network):
+def test_sending_works_after_the_party_returns(network):
     one, two = network.start(2)
     two.kill()
     assert one.send(b"payload", two.key).status == 503
@@ -70,7 +70,7 @@ def test_after_a_failure_the_party_is_back_and_sending_works(network):
     assert one.send(b"payload", two.key).status == 200
 
 
-def test_a_signed_transaction_can_be_sent_again_after_a_failure(network):
+def test_signed_transaction_can_be_sent_again_after_a_failure(network):
     one, two = network.start(2)
     key = one.call_json("/storeraw", {"payload": base64.b64encode(b"later").decode()}).json["key"]
     two.stop()
@@ -83,7 +83,7 @@ def test_a_signed_transaction_can_be_sent_again_after_a_failure(network):
 
 
 @pytest.mark.parametrize("pinned", [True, False])
-def test_an_unknown_party_is_refused(network, pinned):
+def test_unknown_party_is_refused(network, pinned):
     one, _ = network.start(2, pinned=pinned)
     unknown = generate_key_pair().public_base64
     answer = one.send(b"payload", unknown)
@@ -92,7 +92,7 @@ def test_an_unknown_party_is_refused(network, pinned):
     assert stored(one) == 0
 
 
-def test_a_party_not_heard_from_yet_is_told_from_an_unknown_one(network):
+def test_silent_party_is_distinguished_from_an_unknown_party(network):
     one, two = network.make(2, pinned=False)
     one.start()
     answer = one.send(b"payload", two.key)
@@ -100,7 +100,7 @@ def test_a_party_not_heard_from_yet_is_told_from_an_unknown_one(network):
     assert f"not heard from yet: {two.url}" in answer.text
 
 
-def test_another_sender_than_this_nodes_is_refused(network):
+def test_foreign_sender_is_refused(network):
     one, two = network.start(2)
     answer = one.call("POST", "/sendraw", b"payload", {"c11n-from": two.key, "c11n-to": two.key})
     assert answer.status == 400
@@ -108,7 +108,7 @@ def test_another_sender_than_this_nodes_is_refused(network):
 
 
 @pytest.mark.parametrize("pinned", [True, False])
-def test_a_strangers_push_is_refused(network, pinned):
+def test_strangers_push_is_refused(network, pinned):
     one, _ = network.start(2, pinned=pinned)
     unknown = generate_key_pair()
     sealed = Enclave([unknown]).seal(b"buy my coin", unknown.public, [one.pair.public])
@@ -117,28 +117,28 @@ def test_a_strangers_push_is_refused(network, pinned):
     assert stored(one) == 0
 
 
-def test_a_push_for_somebody_else_is_refused(network):
+def test_push_for_somebody_else_is_refused(network):
     one, two, three = network.start(3)
     sealed = Enclave([two.pair]).seal(b"payload", two.pair.public, [three.pair.public])
     assert one.call_public("POST", "/push", encode_payload(sealed)).status == 404
     assert stored(one) == 0
 
 
-def test_a_push_with_many_boxes_is_refused(network):
+def test_push_with_many_boxes_is_refused(network):
     one, two, three = network.start(3)
     sealed = Enclave([two.pair]).seal(b"payload", two.pair.public, [one.pair.public, three.pair.public])
     assert one.call_public("POST", "/push", encode_payload(sealed)).status == 400
 
 
 @pytest.mark.parametrize("pinned", [True, False])
-def test_what_strangers_say_changes_nothing(network, pinned):
+def test_party_info_from_strangers_is_ignored(network, pinned):
     one, two = network.start(2, pinned=pinned)
     until(one.has_compared, what="the comparison")
     before = one.call("GET", "/parties").json
     unknown = generate_key_pair().public
     for url in ("http://127.0.0.1:1/", two.url, one.url):
-        told = PartyInfo(url, ((unknown, url), (two.pair.public, "http://127.0.0.1:1/")), ("http://127.0.0.1:1/",))
-        answer = one.call_public("POST", "/partyinfo", encode_party_info(told))
+        reported = PartyInfo(url, ((unknown, url), (two.pair.public, "http://127.0.0.1:1/")), ("http://127.0.0.1:1/",))
+        answer = one.call_public("POST", "/partyinfo", encode_party_info(reported))
         assert answer.status == 200
         info, _ = decode_party_info(answer.body)
         assert info.recipients == ((one.pair.public, one.url),)
@@ -149,7 +149,7 @@ def test_what_strangers_say_changes_nothing(network, pinned):
 
 
 class Liar:
-    """A listed peer that answers as it is told to."""
+    """A listed peer with scripted responses."""
 
     def __init__(self, port: int, answers) -> None:
         class Handler(http.server.BaseHTTPRequestHandler):
@@ -185,7 +185,7 @@ class Liar:
         ((200, {}, b"x" * 2_000_000), "an answer of more than"),
     ],
 )
-def test_a_party_that_does_not_acknowledge_makes_the_send_fail(network, answer, reason):
+def test_party_that_does_not_acknowledge_makes_the_send_fail(network, answer, reason):
     one, two = network.make(2)
     info = encode_party_info(PartyInfo(two.url, ((two.pair.public, two.url),), ()))
     liar = Liar(two.port, lambda path, _: answer if path == "/push" else (200, {}, info))
@@ -202,7 +202,7 @@ def test_a_party_that_does_not_acknowledge_makes_the_send_fail(network, answer, 
 
 
 @pytest.mark.parametrize("pinned", [True, False])
-def test_a_peer_that_claims_anothers_key(network, pinned):
+def test_peer_that_claims_anothers_key(network, pinned):
     one, two, three = network.make(3, pinned=pinned)
     info = encode_party_info(PartyInfo(three.url, ((two.pair.public, three.url), (three.pair.public, three.url)), ()))
     liar = Liar(three.port, lambda *_: (200, {}, info))
@@ -211,7 +211,7 @@ def test_a_peer_that_claims_anothers_key(network, pinned):
         one.start()
         until(lambda: all(peer["answered"] for peer in peers(one).values()), what="both peers to answer")
         holders = [url for url, peer in peers(one).items() if two.key in peer["keys"]]
-        # Without keys in tm.conf whoever says so first holds it, and the other one is refused.
+        # Without keys in tm.conf, the first peer to claim a key holds it.
         assert holders == [two.url] if pinned else len(holders) == 1
         until(lambda: "says it holds" in one.log, what="the log to tell")
     finally:
@@ -222,7 +222,7 @@ def peers(manager) -> dict[str, dict[str, Any]]:
     return {peer["url"]: peer for peer in manager.call("GET", "/parties").json["peers"]}
 
 
-def test_a_peer_that_answers_nonsense_is_survived(network):
+def test_garbage_from_a_peer_is_survived(network):
     one, two, three = network.make(3)
     liar = Liar(three.port, lambda *_: (200, {}, b"\xff" * 1000))
     try:
@@ -261,7 +261,7 @@ class Flood(threading.Thread):
 
 
 @pytest.mark.parametrize("content", [b"HTTP/1.1 100 Continue\r\n\r\n" * 1000, b"X: y\r\n" * 1000])
-def test_a_peer_that_floods_holds_up_nobody_else(network, content):
+def test_flooding_peer_delays_no_other_peer(network, content):
     one, two, three = network.make(3)
     flood = Flood(three.port, content)
     flood.start()
@@ -281,8 +281,8 @@ def test_a_peer_that_floods_holds_up_nobody_else(network, content):
         flood.close()
 
 
-def test_a_member_cannot_spoil_a_payload_that_another_party_has_not_got_yet(network):
-    """Whoever has it first knows its cipher text, so its hash; what is stored under that hash must open."""
+def test_member_cannot_corrupt_a_payload_before_a_party_receives_it(network):
+    """The first recipient knows the cipher text and thus the hash; whatever is stored under that hash must decrypt."""
     one, two, three = network.start(3)
     sealed = Enclave([one.pair]).seal(b"payload", one.pair.public, [two.pair.public])
     spoilt = replace(

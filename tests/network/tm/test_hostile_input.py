@@ -1,4 +1,4 @@
-"""Whatever is sent to either API: an answer, a bounded one, and the transaction manager goes on working."""
+"""Any input to either API gets a bounded response, and the transaction manager keeps working."""
 
 from __future__ import annotations
 
@@ -204,14 +204,14 @@ RAW = [
 
 
 @pytest.mark.parametrize("raw", RAW, ids=range(len(RAW)))
-def test_what_is_hardly_http(lone, raw):
+def test_malformed_http(lone, raw):
     connecting = socket.create_connection(("127.0.0.1", lone.port), timeout=5)
     with connecting as connection, contextlib.suppress(ConnectionError):
         connection.sendall(raw)
         connection.shutdown(socket.SHUT_WR)
         answer = connection.recv(65536)
         assert answer == b"" or answer.startswith(b"HTTP/1")
-        # What is quoted of it is printable.
+        # Quoted input is printable.
         assert all(line.isprintable() for line in answer.partition(b"\r\n\r\n")[2].decode().split("\n"))
         assert b" 200 " not in answer.split(b"\r\n")[0]
 
@@ -223,14 +223,14 @@ def test_bodies_over_the_limit(lone):
             assert manager_call("POST", path, bytes(4 * 1024 * 1024)).status == 413
 
 
-def test_a_body_over_the_limit_in_chunks(lone):
+def test_body_over_the_limit_in_chunks(lone):
     connecting = contextlib.closing(http.client.HTTPConnection("127.0.0.1", lone.port, timeout=10))
     with connecting as connection, contextlib.suppress(ConnectionError):
         connection.request("POST", "/push", body=(bytes(65536) for _ in range(100)), encode_chunked=True)
         assert connection.getresponse().status == 413
 
 
-def test_a_compressed_body_is_not_unpacked(lone):
+def test_compressed_body_is_not_unpacked(lone):
     bomb = gzip.compress(bytes(50_000_000))
     answer = lone.call_public("POST", "/push", bomb, {"Content-Encoding": "gzip"})
     assert answer.status == 400
@@ -247,7 +247,7 @@ def serve(network, work) -> None:
     asyncio.run(run())
 
 
-def test_a_body_that_does_not_come_is_not_waited_for(network, monkeypatch):
+def test_missing_body_times_out(network, monkeypatch):
     monkeypatch.setattr(api, "BODY_TIMEOUT", 0.3)
 
     def slow(manager) -> None:
@@ -258,7 +258,7 @@ def test_a_body_that_does_not_come_is_not_waited_for(network, monkeypatch):
     serve(network, slow)
 
 
-def test_a_body_in_drops_is_not_waited_for(network, monkeypatch):
+def test_slow_body_times_out(network, monkeypatch):
     monkeypatch.setattr(api, "BODY_TIMEOUT", 0.5)
 
     def slow(manager) -> None:
@@ -275,7 +275,7 @@ def test_a_body_in_drops_is_not_waited_for(network, monkeypatch):
 
 
 @pytest.mark.parametrize("sent", [b"", b"GET /upch", b"GET /upcheck HTTP/1.1\r\nHost: a\r\nX-"])
-def test_a_request_that_does_not_come_is_not_waited_for(network, monkeypatch, sent):
+def test_missing_request_times_out(network, monkeypatch, sent):
     monkeypatch.setattr(server, "FIRST_REQUEST_TIMEOUT", 0.3)
 
     def slow(manager) -> None:
@@ -287,7 +287,7 @@ def test_a_request_that_does_not_come_is_not_waited_for(network, monkeypatch, se
     serve(network, slow)
 
 
-def test_bodies_together_are_bounded(network, monkeypatch):
+def test_total_body_size_is_bounded(network, monkeypatch):
     monkeypatch.setattr(api, "MAX_BODIES", 1_000_000)
 
     def many(manager) -> None:

@@ -22,19 +22,19 @@ pytestmark = pytest.mark.network
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_a_signal_ends_it_cleanly(network, number):
+def test_signal_stops_the_manager_cleanly(network, number):
     one, two = network.start(2)
     key = one.send(b"payload", two.key).json["key"]
     assert stat.S_IMODE(one.socket.stat().st_mode) == 0o600
     assert one.stop(number) == 0
     assert not one.socket.exists()
-    assert not (one.directory / "payloads.sqlite-wal").exists()  # all of it is in the database
+    assert not (one.directory / "payloads.sqlite-wal").exists()  # everything is in the database file
     assert "Traceback" not in one.log
     one.start()
     assert one.reads(key) == b"payload"
 
 
-def test_it_ends_although_clients_stay_connected(network):
+def test_manager_stops_although_clients_stay_connected(network):
     (one,) = network.start(1)
     with socket.socket(socket.AF_UNIX) as idle, socket.socket() as public:
         idle.connect(str(one.socket))
@@ -45,7 +45,7 @@ def test_it_ends_although_clients_stay_connected(network):
         assert time.monotonic() - start < 4
 
 
-def test_a_socket_left_behind_is_replaced(network):
+def test_stale_socket_is_replaced(network):
     (one,) = network.start(1)
     one.kill()
     assert one.socket.exists()
@@ -53,7 +53,7 @@ def test_a_socket_left_behind_is_replaced(network):
     assert one.call("GET", "/upcheck").status == 200
 
 
-def test_a_socket_in_use_is_left_alone(network):
+def test_socket_in_use_is_left_alone(network):
     (one,) = network.start(1)
     (first,) = free_ports(1)
     text = (one.directory / "tm.conf").read_text().replace(f"port = {one.port}", f"port = {first}")
@@ -64,7 +64,7 @@ def test_a_socket_in_use_is_left_alone(network):
     assert one.call("GET", "/upcheck").status == 200
 
 
-def test_a_file_in_the_sockets_place_is_left_alone(network):
+def test_file_in_the_sockets_place_is_left_alone(network):
     (one,) = network.make(1)
     one.socket.write_text("precious")
     _, error = start_and_fail(one)
@@ -72,7 +72,7 @@ def test_a_file_in_the_sockets_place_is_left_alone(network):
     assert one.socket.read_text() == "precious"
 
 
-def test_a_taken_port_is_told(network):
+def test_port_in_use_is_reported(network):
     (one,) = network.make(1)
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", one.port))
@@ -83,7 +83,7 @@ def test_a_taken_port_is_told(network):
     assert not one.socket.exists()
 
 
-def test_a_name_too_long_for_a_socket_is_told(network):
+def test_too_long_socket_name_is_reported(network):
     (one,) = network.make(1)
     network.configure(one, [one], socket="s" * 120)
     code, error = start_and_fail(one)
@@ -92,7 +92,7 @@ def test_a_name_too_long_for_a_socket_is_told(network):
     assert "may have 80" in error
 
 
-def test_a_locked_key_needs_its_password(network):
+def test_locked_key_needs_its_password(network):
     from quorumkit.model.tm_keys import write_key_files
 
     one, two = network.make(2)
@@ -124,7 +124,7 @@ def test_memory_stays_under_60_mb(network):
 
 
 @pytest.mark.parametrize(("whitelist", "status"), [(["127.0.0.1"], 200), (["10.0.0.1"], 403)])
-def test_the_ip_whitelist_is_for_the_public_api(network, whitelist, status):
+def test_ip_whitelist_is_for_the_public_api(network, whitelist, status):
     (one,) = network.make(1)
     network.configure(one, [one], ip_whitelist=whitelist)
     one.start()
@@ -132,7 +132,7 @@ def test_the_ip_whitelist_is_for_the_public_api(network, whitelist, status):
     assert one.call_public("GET", "/upcheck").status == status
 
 
-def test_private_keys_show_nowhere(network):
+def test_private_keys_are_never_shown(network):
     import base64
 
     one, two = network.start(2, verbosity=3)
@@ -153,7 +153,7 @@ def test_private_keys_show_nowhere(network):
         assert b"very secret payload" not in database
 
 
-def test_at_a_hangup_it_reads_the_networks_list_again(network):
+def test_sighup_reloads_the_peer_list(network):
     one, two, three = network.make(3)
     for manager in (one, two, three):
         manager.start()

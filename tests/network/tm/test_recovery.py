@@ -1,4 +1,4 @@
-"""What a node gets back from the others after its disk was lost, and who gets nothing."""
+"""Recovery of payloads from peers after a lost disk, and its access control."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def lose_disk(manager) -> None:
 
 
 def resend(manager, kind: str, key: str, payload_hash: str | None = None, *, holder: KeyPair | None = None):
-    """Asks without a proof, or with one that `holder` can give."""
+    """Requests a resend without a proof, or with a proof from `holder`."""
     document = {"type": kind, "publicKey": key, **({"key": payload_hash} if payload_hash else {})}
     body, headers = json.dumps(document).encode(), {"Content-Type": "application/json"}
     answer = manager.call_public("POST", "/resend", body, headers)
@@ -34,7 +34,7 @@ def resend(manager, kind: str, key: str, payload_hash: str | None = None, *, hol
 
 
 @pytest.mark.parametrize("pinned", [True, False])
-def test_a_node_that_lost_its_disk_gets_back_what_it_received_and_what_it_sent(network, pinned):
+def test_node_with_a_lost_disk_recovers_received_and_sent_payloads(network, pinned):
     one, two, three = network.start(3, pinned=pinned)
     received = [one.send(b"for two %d" % number, two.key).json["key"] for number in range(30)]
     sent = two.send(b"from two", one.key, three.key).json["key"]
@@ -51,7 +51,7 @@ def test_a_node_that_lost_its_disk_gets_back_what_it_received_and_what_it_sent(n
     assert set(two.call("GET", f"/arrivals?after={cursor}").json["keys"]) == {*received, sent}
 
 
-def test_a_digest_reaches_a_party_that_was_away_although_its_sender_was_killed(network):
+def test_digest_reaches_a_party_that_was_away_although_its_sender_was_killed(network):
     one, two = network.start(2)
     two.kill()
     digest = {"contract": "0x" + "12" * 20, "block": 7, "digest": "0x" + "ab" * 32}
@@ -62,7 +62,7 @@ def test_a_digest_reaches_a_party_that_was_away_although_its_sender_was_killed(n
     assert two.call("GET", "/digests?after=0").json["digests"] == [digest | {"party": one.key}]
 
 
-def test_a_peer_that_is_away_is_asked_when_it_is_back(network):
+def test_absent_peer_is_asked_when_it_returns(network):
     one, two, three = network.start(3)
     key = one.send(b"payload", two.key).json["key"]
     one.stop()
@@ -75,7 +75,7 @@ def test_a_peer_that_is_away_is_asked_when_it_is_back(network):
     until(lambda: two.reads(key) == b"payload", what="the payload to come back")
 
 
-def test_an_old_backup_is_brought_up_to_date_on_demand(network):
+def test_old_backup_is_brought_up_to_date_on_demand(network):
     one, two = network.start(2)
     two.stop()
     backup = (two.directory / "payloads.sqlite").read_bytes()
@@ -95,7 +95,7 @@ def test_an_old_backup_is_brought_up_to_date_on_demand(network):
 
 
 def test_old_copies_that_start_together_are_all_brought_up_to_date(network):
-    """Some are heard from first when a payload is brought to them, and not when they are asked who they are."""
+    """Some peers are first heard from during a push, not during discovery."""
     made = network.start(4)
     key = made[0].send(b"payload", *(each.key for each in made[1:])).json["key"]
     for each in made:
@@ -108,7 +108,7 @@ def test_old_copies_that_start_together_are_all_brought_up_to_date(network):
     assert made[3].reads(key) == b"payload"
 
 
-def test_a_single_payload_goes_to_its_recipient_alone(network):
+def test_single_payload_goes_to_its_recipient_alone(network):
     one, two, three = network.start(3)
     key = one.send(b"payload", two.key).json["key"]
     answer = resend(one, "individual", two.key, key, holder=two.pair)
@@ -123,8 +123,8 @@ def test_a_single_payload_goes_to_its_recipient_alone(network):
 
 
 @pytest.mark.parametrize("kind", ["INDIVIDUAL", "ALL"])
-def test_a_stranger_does_not_learn_who_is_a_party_to_what(network, kind):
-    """The hash stands on the chain, and everybody's key is known; so nothing may differ by them."""
+def test_stranger_cannot_learn_the_parties_of_a_payload(network, kind):
+    """The hash is on the chain and all keys are public, so responses must not depend on them."""
     one, two, three = network.start(3)
     key = one.send(b"payload", two.key).json["key"]
     unknown = generate_key_pair()
@@ -138,13 +138,13 @@ def test_a_stranger_does_not_learn_who_is_a_party_to_what(network, kind):
     answers = [resend(one, kind, *each) for each in asked]
     assert [answer.status for answer in answers] == [401] * len(asked)
     assert len({answer.text.replace(of, "KEY") for answer, (of, _) in zip(answers, asked, strict=True)}) == 1
-    # Nor another member about others, nor who proves a key that is nobody's here.
+    # Nor can a member learn about other members, or the holder of an unlisted key.
     assert resend(one, kind, two.key, key, holder=three.pair).status == 401
     assert resend(one, kind, unknown.public_base64, key, holder=unknown).status == 403
     assert resend(one, kind, "", key).status == 400
 
 
-def test_a_proof_is_for_one_request_once(network):
+def test_proof_is_for_one_request_once(network):
     one, two = network.start(2)
     keys = [one.send(b"payload %d" % number, two.key).json["key"] for number in range(2)]
 
@@ -158,7 +158,7 @@ def test_a_proof_is_for_one_request_once(network):
         assert answer.status == status
 
 
-def test_who_knows_no_proof_is_answered_where_tm_conf_names_its_key(network):
+def test_peer_without_proofs_is_served_if_tm_conf_lists_its_key(network):
     one, two, three = network.make(3)
     network.configure(one, [one, two, three], classic_resend=[two.key])
     for manager in (one, two, three):

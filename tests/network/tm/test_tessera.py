@@ -29,7 +29,7 @@ TIMEOUT = 60.0
 
 
 class TesseraManager(Manager):
-    """Has what it needs in tm/, below its own directory, as beside a client."""
+    """A Tessera with its files in tm/ below its directory, as beside a client."""
 
     @property
     def socket(self) -> Path:
@@ -49,7 +49,7 @@ class TesseraManager(Manager):
         until(self.is_up, what="Tessera to answer", seconds=TIMEOUT)
 
     def reads(self, key: str) -> bytes | None:
-        # Its older versions know no plus in a path.
+        # Older versions do not accept a plus sign in a path.
         answer = self.call("GET", f"/transaction/{quote(key, safe='')}")
         return base64.b64decode(answer.json["payload"]) if answer.status == 200 else None
 
@@ -70,7 +70,7 @@ def ours_and_tessera(network: Network) -> Iterator[tuple[Manager, TesseraManager
 
 
 def _files(ours: Manager, tessera: Manager) -> dict[str, bytes]:
-    """Tessera's files as beside a client, but for the validation of keys, which ours does not answer."""
+    """Writes Tessera's usual files, but without key validation, which our manager does not support."""
     spec = parse_spec(
         {
             "name": "bank",
@@ -99,7 +99,7 @@ def _files(ours: Manager, tessera: Manager) -> dict[str, bytes]:
 
 
 def sent_by(tessera: TesseraManager, payload: bytes, to: Manager) -> str:
-    """The payload's hash, once Tessera knows the party: it asks its peers every 5 s."""
+    """Sends a payload once Tessera knows the party, and returns its hash. Tessera polls its peers every 5 s."""
     keys: list[str] = []
 
     def send() -> bool:
@@ -118,7 +118,7 @@ def test_payloads_go_both_ways(ours_and_tessera: tuple[Manager, TesseraManager])
     assert ours.reads(sent_by(tessera, b"from Tessera", ours)) == b"from Tessera"
 
 
-def test_ours_gets_back_from_tessera_what_that_had_sent(ours_and_tessera: tuple[Manager, TesseraManager]) -> None:
+def test_builtin_manager_recovers_payloads_from_tessera(ours_and_tessera: tuple[Manager, TesseraManager]) -> None:
     ours, tessera = ours_and_tessera
     sent = sent_by(tessera, b"from Tessera", ours)
     ours.kill()

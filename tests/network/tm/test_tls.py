@@ -33,7 +33,7 @@ class TlsManager(Manager):
 
 @pytest.fixture
 def secured(network):
-    """Three managers whose certificates the network's authority signed, but for the third's."""
+    """Three managers. The network's authority signed the certificates of the first two."""
     ours, theirs = authority(network.root / "ours"), authority(network.root / "theirs")
     managers = [TlsManager(manager.directory, manager.port, manager.pair) for manager in network.make(3)]
     network.managers[:] = managers
@@ -46,7 +46,7 @@ def secured(network):
     return managers
 
 
-def test_payloads_go_over_tls_and_only_to_whom_the_authority_knows(secured):
+def test_payloads_go_over_tls_only_to_certified_peers(secured):
     one, two, other = secured
     assert two.reads(one.send(b"payload", two.key).json["key"]) == b"payload"
     refused = one.send(b"payload", other.key)
@@ -55,7 +55,7 @@ def test_payloads_go_over_tls_and_only_to_whom_the_authority_knows(secured):
     assert other.send(b"payload", one.key).status == 503
 
 
-def test_a_client_without_a_certificate_is_not_served(secured):
+def test_client_without_a_certificate_is_not_served(secured):
     one, *_ = secured
     context = ssl.create_default_context(cafile=one.directory / "ca.pem")
     connection = http.client.HTTPSConnection("127.0.0.1", one.port, context=context, timeout=5)
@@ -68,10 +68,10 @@ def test_a_client_without_a_certificate_is_not_served(secured):
     assert connection.getresponse().status == 200
 
 
-def test_a_certificate_without_its_key_is_told(secured):
+def test_certificate_without_its_key_is_reported(secured):
     one, two, _ = secured
     one.stop()
     shutil.copy(two.directory / "tls.key", one.directory / "tls.key")
-    code, said = start_and_fail(one)
+    code, messages = start_and_fail(one)
     assert code == 2
-    assert "tlsservercert" in said
+    assert "tlsservercert" in messages

@@ -1,5 +1,6 @@
-"""A tiny engine, of three processes a node: `engine`, and behind it `store` and `client`, one after the other.
-A real one is made the same way: a package of an engine, a driver and an installer, named in the engines' one list.
+"""A tiny engine with three processes per node, started in order: `engine`, `store` and `client`.
+
+Like a real engine, it is a package with an engine, a driver and an installer, and an entry in the list of engines.
 """
 
 from __future__ import annotations
@@ -12,5 +13,5 @@ KIND = "fake"
 
 
 def register(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Puts it into the list, until the test ends."""
+    """Adds the engine to the list for the duration of the test."""
     monkeypatch.setitem(engines.PACKAGES, KIND, (__name__,))

@@ -53,7 +53,7 @@ class FakeDriver:
         return str(await rpc.call("fake_admit"))
 
     async def validators(self, rpc: Rpc, directory: Path, record: NodeRecord, *, blocks: int = 0) -> ValidatorSet:
-        """Each client has a set of its own, and one vote changes it."""
+        """Returns the client's own validator set, which one vote changes."""
         addresses = await rpc.call("fake_validators")
         return ValidatorSet(block=1, validators=tuple(map(Validator, addresses)), votes=(), needed=1)
 
@@ -67,7 +67,7 @@ class FakeDriver:
         *,
         admits: bool | None,
     ) -> None:
-        if admits is not None:  # a vote is never pending, so there is none to take back
+        if admits is not None:  # votes are never pending, so there is nothing to withdraw
             await rpc.call("fake_vote", candidate, admits)
 
     def state(self, rpc: Rpc, record: NodeRecord, genesis: Path) -> StateReader:

@@ -28,7 +28,7 @@ PROGRAM = Path(__file__).with_name("process.py")
 
 
 def process(name: str, *after: str, python: str, **fields: Any) -> ProcessSpec:
-    """One that says when it is ready."""
+    """Returns a process that announces its readiness."""
     spec = ProcessSpec(
         name,
         (python, "-I", "-S", str(PROGRAM), name),
@@ -42,9 +42,11 @@ def process(name: str, *after: str, python: str, **fields: Any) -> ProcessSpec:
 
 
 def task(name: str, *after: str, **fields: Any) -> TaskSpec:
-    """One that the node program carries. It notes what the processes note, and heeds `NAME.does` as they do: `unready`,
-    `stubborn`, `dies`, and also `fails` (of what nobody expected), `restarts` (has its group started again), and
-    `returns`."""
+    """Returns a task that runs inside the node program.
+
+    Like the processes, it logs events and obeys `NAME.does`: `unready`, `stubborn`, `dies`, and also `fails` (with an
+    unexpected error), `restarts` (restarts its group) and `returns`.
+    """
 
     async def run(context: TaskContext) -> None:
         def note(event: str) -> None:
@@ -112,7 +114,7 @@ class FakeEngine:
         return None
 
     def genesis(self, content: GenesisContent) -> dict[str, Any]:
-        # What is after the merge has a block 0 that nobody here derives.
+        # Quorumkit does not compute the genesis hash of post-merge chains.
         return {"config": {"chainId": content.chain_id, "shanghaiTime": 0}}
 
     def built_in_contracts(self) -> Mapping[str, BuiltInContract]:

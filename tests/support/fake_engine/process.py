@@ -53,7 +53,7 @@ class Server(socketserver.ThreadingUnixStreamServer):
 
 
 def main() -> None:
-    # Waited for: a handler's signal can come in the moment before a pause, which then lasts.
+    # Wait for the signal: with a handler, it could arrive just before a pause, which would then never end.
     signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM, signal.SIGHUP])
     note("start")
     if "dies" in does:

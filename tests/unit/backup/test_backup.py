@@ -1,4 +1,4 @@
-"""What is backed up comes back; the network makes its blocks meanwhile, and no validator forgets what it has signed."""
+"""Backup and restore: the network keeps making blocks, and no validator forgets what it has signed."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ CHAIN = "data/geth/chaindata"
 
 
 def bft_network(path: Path, validators: int = 4, observers: int = 0, **fields: Any) -> NetworkDirectory:
-    """Whose nodes have a chain of some blocks: of two, the later one has more."""
+    """Returns a network whose nodes have some blocks; later nodes have more."""
     directory = NetworkDirectory(path)
     spec = parse_spec({"name": path.name, "nodes": {"validators": validators, "observers": observers}, **fields})
     for number, node in enumerate(generate(directory, spec, bft_addresses(spec), silent).nodes, start=1):
@@ -54,7 +54,7 @@ def bft_network(path: Path, validators: int = 4, observers: int = 0, **fields: A
 
 @pytest.fixture(scope="module")
 def four(tmp_path_factory: pytest.TempPathFactory) -> NetworkDirectory:
-    """A network that is only copied: keys take their time."""
+    """A template network that tests copy, because generating keys is slow."""
     return bft_network(tmp_path_factory.mktemp("four") / "bank")
 
 
@@ -66,7 +66,7 @@ def bank(four: NetworkDirectory, tmp_path: Path) -> NetworkDirectory:
 
 @pytest.fixture(scope="module")
 def keys(tmp_path_factory: pytest.TempPathFactory) -> tuple[Lock, DecryptionKeys]:
-    """A public key, and the private one to it."""
+    """A public key and its private key."""
     import pyrage
 
     identity = pyrage.x25519.Identity.generate()
@@ -92,10 +92,10 @@ def signed(directory: NetworkDirectory, name: str) -> int:
     return int(json.loads((directory.node(name) / SIGNED).read_text())["height"])
 
 
-def test_a_network_comes_back_with_its_keys_and_the_longest_chain_on_every_node(
+def test_restore_gives_every_node_its_keys_and_the_longest_chain(
     bank: NetworkDirectory, backed_up: Callable[..., BackupResult], keys: tuple[Lock, DecryptionKeys], tmp_path: Path
 ) -> None:
-    assert copies_of(bank) == []  # from then on its directory is known
+    assert copies_of(bank) == []  # from now on its directory is registered
     made = backed_up(bank)
     assert (made.backed_up.chain_of, made.stopped, made.stood_still) == ("node4", [], False)
     copy = NetworkDirectory(tmp_path / "else/where")
@@ -106,16 +106,16 @@ def test_a_network_comes_back_with_its_keys_and_the_longest_chain_on_every_node(
         home = copy.node(name)
         assert (home / "password").read_bytes() == (bank.node(name) / "password").read_bytes()
         assert (home / CHAIN / "ancient/blocks").read_text() == "blocks of node4"
-        assert signed(copy, name) == 40  # what that chain has decided, and not what a later vote was about
+        assert signed(copy, name) == 40  # the last decided height, not the height of a later vote
         assert not (home / "cometbft/data/cs.wal").exists()
         assert not (home / ".state").exists()
     assert {oct(path.stat().st_mode & 0o777) for path in copy.nodes.rglob("*") if path.is_dir()} == {"0o700"}
     assert [path.name for path in tmp_path.rglob("*.partial")] == []
-    # What was restored is a network to every command.
+    # Every command accepts the restored network.
     generate(copy, copy.read_spec(), bft_addresses(copy.read_spec()), silent)
 
 
-def test_nodes_that_made_their_own_keys_have_the_genesis_each(
+def test_nodes_with_own_keys_each_get_the_genesis(
     bank: NetworkDirectory, backed_up: Callable[..., BackupResult], keys: tuple[Lock, DecryptionKeys], tmp_path: Path
 ) -> None:
     for number in range(1, 5):
@@ -130,16 +130,14 @@ def test_nodes_that_made_their_own_keys_have_the_genesis_each(
     ).read_bytes()
 
 
-def test_one_node_is_stopped_for_all_and_started_again(
-    bank: NetworkDirectory, backed_up: Callable[..., BackupResult]
-) -> None:
+def test_backup_stops_and_restarts_one_node(bank: NetworkDirectory, backed_up: Callable[..., BackupResult]) -> None:
     platform = FakeNetwork(bank.load(), running=True)
     made = backed_up(bank, platform, online=True)
     assert platform.calls == [("stop", "node4"), ("start", "node4")]
     assert (made.stopped, made.stood_still, made.late) == (["node4"], False, None)
 
 
-def test_nodes_are_copied_one_after_the_other_if_they_have_private_payloads(
+def test_nodes_with_private_payloads_are_copied_in_turn(
     tmp_path: Path, backed_up: Callable[..., BackupResult], keys: tuple[Lock, DecryptionKeys]
 ) -> None:
     bank = bft_network(tmp_path / "bank", 4, transaction_manager={})
@@ -158,13 +156,13 @@ def test_nodes_are_copied_one_after_the_other_if_they_have_private_payloads(
     assert not (copy.node("node1") / "data/private").exists()
 
 
-def test_an_observer_is_stopped_rather_than_a_validator(tmp_path: Path, backed_up: Callable[..., BackupResult]) -> None:
+def test_observer_is_stopped_rather_than_a_validator(tmp_path: Path, backed_up: Callable[..., BackupResult]) -> None:
     bank = bft_network(tmp_path / "bank", 2, 1)
     platform = FakeNetwork(bank.load(), running=True)
     assert backed_up(bank, platform, online=True).stopped == ["node3"]
 
 
-def test_where_every_validator_is_needed_it_is_told(tmp_path: Path, backed_up: Callable[..., BackupResult]) -> None:
+def test_backup_reports_when_every_validator_is_needed(tmp_path: Path, backed_up: Callable[..., BackupResult]) -> None:
     bank = bft_network(tmp_path / "bank", 3)
     platform = FakeNetwork(bank.load(), running=True)
     with pytest.raises(UsageError, match="node3 cannot be stopped for its copy, as blocks need every validator"):
@@ -173,7 +171,7 @@ def test_where_every_validator_is_needed_it_is_told(tmp_path: Path, backed_up: C
     assert backed_up(bank, platform).stood_still
 
 
-def test_nodes_with_chains_of_their_own_are_stopped_one_after_the_other(
+def test_nodes_with_separate_chains_are_stopped_in_turn(
     generated: NetworkDirectory,
     backed_up: Callable[..., BackupResult],
     keys: tuple[Lock, DecryptionKeys],
@@ -198,7 +196,7 @@ def test_nodes_with_chains_of_their_own_are_stopped_one_after_the_other(
     assert (generated.node("node2") / CHAIN / "CURRENT").read_text() == "node2"
 
 
-def test_a_node_that_does_not_come_back_ends_it_before_the_next_is_stopped(
+def test_backup_aborts_if_a_node_does_not_restart(
     generated: NetworkDirectory, backed_up: Callable[..., BackupResult]
 ) -> None:
     platform = FakeNetwork(generated.load(), running=True)
@@ -215,7 +213,7 @@ def test_a_node_that_does_not_come_back_ends_it_before_the_next_is_stopped(
     assert [*generated.path.parent.glob("*.backup")] == []
 
 
-def test_a_whole_backup_stays_when_its_node_is_late(
+def test_complete_backup_is_kept_when_its_node_restarts_late(
     bank: NetworkDirectory, backed_up: Callable[..., BackupResult]
 ) -> None:
     platform = FakeNetwork(bank.load(), running=True)
@@ -247,7 +245,7 @@ def test_ctrl_c_starts_the_node_again_and_leaves_no_file(
     assert not (bank.state / "paused").exists()
 
 
-def test_what_a_killed_call_left_stopped_is_started_by_the_next(
+def test_next_backup_starts_nodes_that_a_killed_backup_left_stopped(
     bank: NetworkDirectory, backed_up: Callable[..., BackupResult]
 ) -> None:
     platform = FakeNetwork(bank.load(), running=True)
@@ -258,7 +256,7 @@ def test_what_a_killed_call_left_stopped_is_started_by_the_next(
     assert not (bank.state / "paused").exists()
 
 
-def test_a_node_that_somebody_starts_meanwhile_spoils_its_copy(
+def test_starting_a_node_during_its_backup_invalidates_the_copy(
     bank: NetworkDirectory, backed_up: Callable[..., BackupResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     platform = FakeNetwork(bank.load(), running=True)
@@ -274,7 +272,7 @@ def test_a_node_that_somebody_starts_meanwhile_spoils_its_copy(
     assert not (bank.path.parent / "a.backup").exists()
 
 
-def test_raft_is_copied_as_one_or_not_at_all(
+def test_raft_is_copied_as_a_whole_or_not_at_all(
     tmp_path: Path, backed_up: Callable[..., BackupResult], keys: tuple[Lock, DecryptionKeys]
 ) -> None:
     directory = NetworkDirectory(tmp_path / "bank")
@@ -289,7 +287,8 @@ def test_raft_is_copied_as_one_or_not_at_all(
 
     def addresses(present: list[NodeEndpoints | None]) -> list[NodeEndpoints]:
         return [
-            replace(each, ports={"raft": 27000}, tm=each.p2p, tm_bind=each.p2p) for each in fixed_addresses(present)
+            replace(address, ports={"raft": 27000}, tm=address.p2p, tm_bind=address.p2p)
+            for address in fixed_addresses(present)
         ]
 
     generate(directory, spec, addresses, silent)
@@ -306,7 +305,7 @@ def test_raft_is_copied_as_one_or_not_at_all(
     assert all((tmp_path / "copy/nodes" / name / "tm/recover").exists() for name in restored.nodes)
 
 
-def test_a_lost_validator_comes_back_without_a_vote_and_without_an_old_chain(
+def test_lost_validator_is_restored_without_vote_or_old_chain(
     bank: NetworkDirectory, backed_up: Callable[..., BackupResult], keys: tuple[Lock, DecryptionKeys]
 ) -> None:
     made = backed_up(bank)
@@ -321,7 +320,7 @@ def test_a_lost_validator_comes_back_without_a_vote_and_without_an_old_chain(
     assert [*bank.nodes.glob(".*")] == []
 
 
-def test_more_than_the_others_can_do_without_do_not_come_back_one_by_one(
+def test_too_many_validators_cannot_be_restored_one_by_one(
     bank: NetworkDirectory, backed_up: Callable[..., BackupResult], keys: tuple[Lock, DecryptionKeys]
 ) -> None:
     made = backed_up(bank)
@@ -331,7 +330,7 @@ def test_more_than_the_others_can_do_without_do_not_come_back_one_by_one(
         restore_nodes(made.path, keys[1], bank, ["node2"], silent)
 
 
-def test_a_node_comes_back_to_its_own_network_only(
+def test_node_is_restored_only_into_its_own_network(
     bank: NetworkDirectory, backed_up: Callable[..., BackupResult], keys: tuple[Lock, DecryptionKeys], tmp_path: Path
 ) -> None:
     made = backed_up(bank, names=["node1", "node3"])
@@ -348,7 +347,7 @@ def test_a_node_comes_back_to_its_own_network_only(
         restore_nodes(made.path, keys[1], NetworkDirectory(tmp_path / "none"), ["node2"], silent)
 
 
-def test_nothing_is_written_over(
+def test_nothing_is_overwritten(
     bank: NetworkDirectory, backed_up: Callable[..., BackupResult], keys: tuple[Lock, DecryptionKeys]
 ) -> None:
     made = backed_up(bank)
@@ -358,7 +357,7 @@ def test_nothing_is_written_over(
         restore_network(made.path, keys[1], NetworkDirectory(made.path), silent)
 
 
-def test_processes_come_back_as_containers(
+def test_processes_can_be_restored_as_containers(
     bank: NetworkDirectory, backed_up: Callable[..., BackupResult], keys: tuple[Lock, DecryptionKeys], tmp_path: Path
 ) -> None:
     made = backed_up(bank)
@@ -372,14 +371,14 @@ def test_processes_come_back_as_containers(
         return bft_addresses(copy.read_spec())(present)
 
     network = generate(copy, copy.read_spec(), addresses, silent)
-    assert given == [None] * 4  # each had one port of its own here, and all have the same one there
+    assert given == [None] * 4  # processes had different ports; containers all use the same port
     assert [node.identity for node in network.nodes] == [node.identity for node in bank.load().nodes]
 
 
-def test_a_network_goes_where_nothing_is_shared(
+def test_network_can_be_restored_without_shared_data(
     bank: NetworkDirectory, backed_up: Callable[..., BackupResult], keys: tuple[Lock, DecryptionKeys], tmp_path: Path
 ) -> None:
-    """Its nodes keep their keys and come to the same genesis; its volumes are no longer those of the original."""
+    """The nodes keep their keys and agree on the same genesis; the volumes differ from the original's."""
     copies_of(bank)
     made, copy = backed_up(bank), NetworkDirectory(tmp_path / "copy")
     restored = restore_network(made.path, keys[1], copy, silent, runtime="kubernetes")
@@ -393,7 +392,7 @@ def test_a_network_goes_where_nothing_is_shared(
     assert not (copy.node("node1") / "node.json").exists()
 
     back = replace(made, path=tmp_path / "back.backup")
-    for node in bank.load().nodes:  # as a node that was started there has it
+    for node in bank.load().nodes:  # the state of a node that was started there
         shutil.copy(bank.genesis, copy.node(node.name))
         shutil.copy(bank.node(node.name) / "node.json", copy.node(node.name))
     platform = FakeNetwork(bank.load())
@@ -408,10 +407,10 @@ def test_a_network_goes_where_nothing_is_shared(
     )
 
 
-def test_nodes_that_could_not_agree_stay_where_identities_are_made(
+def test_nodes_that_cannot_agree_need_generated_identities(
     bank: NetworkDirectory, backed_up: Callable[..., BackupResult], keys: tuple[Lock, DecryptionKeys], tmp_path: Path
 ) -> None:
-    """One was replaced, and the first block names who it was."""
+    """A node was replaced, and the genesis names its old identity."""
     bank.genesis.write_text(bank.genesis.read_text().replace("gasLimit", "gaslimit"))
     with pytest.raises(UsageError, match="--runtime kubernetes: nodes of this network were replaced"):
         restore_network(
@@ -423,10 +422,10 @@ def test_nodes_that_could_not_agree_stay_where_identities_are_made(
 @pytest.mark.parametrize(
     "name", ["nodes/node9/password", "nodes/node1/.state/x", "nodes/node1", "chain", "quorumkit.yaml/x", "crontab"]
 )
-def test_a_hostile_backup_puts_nothing_where_it_does_not_belong(
+def test_hostile_backup_cannot_write_outside_its_directory(
     name: str, keys: tuple[Lock, DecryptionKeys], tmp_path: Path
 ) -> None:
-    """Anybody who knows a public key can make one."""
+    """Anybody who knows the public key can make a backup file."""
     summary = BackupSummary(
         network="bank", mark=None, genesis="", nodes=("node1",), chain_of=None, made="now", version="1"
     )
@@ -440,7 +439,7 @@ def test_a_hostile_backup_puts_nothing_where_it_does_not_belong(
     assert [path.name for path in tmp_path.iterdir()] == ["a.backup"]
 
 
-def test_what_is_larger_than_the_disk_or_than_it_says_is_refused(
+def test_backup_larger_than_the_disk_or_its_declared_size_is_refused(
     keys: tuple[Lock, DecryptionKeys], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     summary = BackupSummary(network="bank", mark=None, genesis="", nodes=(), chain_of=None, made="now", version="1")
@@ -461,7 +460,7 @@ def test_what_is_larger_than_the_disk_or_than_it_says_is_refused(
     refused(1 << 21, QuorumkitError, "no space left on the disk for genesis.json")
 
 
-def test_the_commands_say_what_came_of_it(
+def test_commands_print_their_results(
     bank: NetworkDirectory, monkeypatch: pytest.MonkeyPatch, capsys: Capture, tmp_path: Path
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -478,10 +477,10 @@ def test_the_commands_say_what_came_of_it(
     assert run(["backup", "verify", made["file"]]) == 0
     assert "complete; bank with node1, node2, node3, node4 as of" in capsys.readouterr().out
     assert run(["restore", made["file"], "copy"]) == 0
-    said = capsys.readouterr()
-    assert "bank: node1, node2, node3, node4 restored to copy, as of" in said.out
-    assert "start it: quorumkit up copy" in said.out
-    assert "bank has the same network with the same keys" in said.err
+    output = capsys.readouterr()
+    assert "bank: node1, node2, node3, node4 restored to copy, as of" in output.out
+    assert "start it: quorumkit up copy" in output.out
+    assert "bank has the same network with the same keys" in output.err
     shutil.rmtree(tmp_path / "copy/nodes/node3")
     assert run(["restore", made["file"], "copy", "--node", "3", "--json"]) == 0
     assert json.loads(capsys.readouterr().out)["nodes"] == ["node3"]
@@ -492,7 +491,7 @@ def test_the_commands_say_what_came_of_it(
     assert "the passphrase is empty" in capsys.readouterr().err
 
 
-def test_checking_reads_all_and_writes_nothing(
+def test_check_reads_everything_and_writes_nothing(
     bank: NetworkDirectory, backed_up: Callable[..., BackupResult], keys: tuple[Lock, DecryptionKeys]
 ) -> None:
     made = backed_up(bank)
@@ -502,13 +501,13 @@ def test_checking_reads_all_and_writes_nothing(
     assert sorted(bank.path.parent.rglob("*")) == before
 
 
-def test_clique_keeps_no_note_of_votes() -> None:
+def test_clique_keeps_no_signing_state() -> None:
     profile = spec_of(3).engine_profile
     assert profile.chain_height(Path()) == 0
     assert profile.files_for_restored_node(Path(), alone=True) == {}
 
 
-def test_a_network_that_makes_no_blocks_is_copied_from_who_has_most(
+def test_halted_network_is_copied_from_the_highest_node(
     bank: NetworkDirectory, backed_up: Callable[..., BackupResult]
 ) -> None:
     platform = FakeNetwork(bank.load(), running=True)

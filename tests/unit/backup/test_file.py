@@ -1,5 +1,4 @@
-"""A backup's file: only whoever has its key reads it, whatever is changed in it is noticed, and a hostile one does no
-harm."""
+"""The backup file: it needs its key, every change is detected, and a hostile file does no harm."""
 
 from __future__ import annotations
 
@@ -76,14 +75,14 @@ def backup(tmp_path: Path, key: Path) -> Path:
     return path
 
 
-def test_what_is_written_is_read_again_and_is_its_owners_alone(backup: Path, key: Path) -> None:
+def test_file_round_trips_and_is_private(backup: Path, key: Path) -> None:
     assert read(backup, with_key(key)) == FILES
     assert stat.S_IMODE(backup.stat().st_mode) == 0o600
     assert read_backup_header(backup).about == About(ABOUT.network, ABOUT.made, sum(map(len, FILES.values())))
     assert [path.name for path in backup.parent.iterdir() if path.name.startswith(".")] == []
 
 
-def test_a_passphrase_opens_it_and_so_does_age_itself(tmp_path: Path) -> None:
+def test_file_opens_with_a_passphrase_and_with_age(tmp_path: Path) -> None:
     path = tmp_path / "bank.backup"
     write(path, key_from_passphrase("correct horse"))
     assert read(path, DecryptionKeys(lambda: ["correct horse"])) == FILES
@@ -95,7 +94,7 @@ def test_a_passphrase_opens_it_and_so_does_age_itself(tmp_path: Path) -> None:
     assert [*parts] == ["backup.json", "identity.age", "contents.tar.zst.age"]
 
 
-def test_another_key_does_not_open_it(backup: Path, tmp_path: Path) -> None:
+def test_wrong_key_does_not_open_the_file(backup: Path, tmp_path: Path) -> None:
     other = tmp_path / "other"
     other.write_text(str(pyrage.x25519.Identity.generate()))
     with pytest.raises(UsageError, match="none of the given keys opens it"):
@@ -107,7 +106,7 @@ def test_another_key_does_not_open_it(backup: Path, tmp_path: Path) -> None:
         read(backup, with_key(tmp_path / "none"))
 
 
-def test_ssh_keys_serve_too(tmp_path: Path) -> None:
+def test_ssh_keys_are_accepted(tmp_path: Path) -> None:
     key = tmp_path / "id"
     subprocess.run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(key)], check=True)
     path = tmp_path / "bank.backup"
@@ -116,19 +115,19 @@ def test_ssh_keys_serve_too(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["age1foo", "ssh-ed25519 hello", "hello"])
-def test_what_is_no_public_key_is_refused(text: str) -> None:
+def test_invalid_public_key_is_refused(text: str) -> None:
     with pytest.raises(UsageError, match="is not a public key"):
         key_for_recipients([text])
 
 
-def test_a_private_key_given_for_a_public_one_is_not_repeated() -> None:
+def test_private_key_given_as_public_key_is_not_echoed() -> None:
     private = str(pyrage.x25519.Identity.generate())
     with pytest.raises(UsageError, match="that is a private key") as refused:
         key_for_recipients([private])
     assert private not in refused.value.message
 
 
-def test_every_changed_byte_is_noticed(backup: Path, key: Path) -> None:
+def test_every_changed_byte_is_detected(backup: Path, key: Path) -> None:
     whole = backup.read_bytes()
     contents = read_backup_header(backup).begin
     places = [*range(0, contents, 97), *range(contents, len(whole), len(whole) // 60), len(whole) - 1]
@@ -138,14 +137,14 @@ def test_every_changed_byte_is_noticed(backup: Path, key: Path) -> None:
         backup.write_bytes(changed)
         try:
             assert read(backup, with_key(key)) == FILES
-            assert place < contents  # a space in a header of tar's says nothing
+            assert place < contents  # a space in a tar header carries no data
             assert tarfile.TarInfo.frombuf(whole[:512], "utf-8", "strict").name == "backup.json"
             assert whole[place : place + 1] in (b"\0", b" ", b"0")
         except QuorumkitError as error:
             assert str(backup) in error.message or "the backup" in error.message
 
 
-def test_one_that_was_cut_off_is_noticed_anywhere(backup: Path, key: Path) -> None:
+def test_truncation_is_detected_at_any_offset(backup: Path, key: Path) -> None:
     whole = backup.read_bytes()
     for size in [0, 1, 511, 512, 1000, 2047, 2048, 3000, len(whole) // 2, len(whole) - 1024, len(whole) - 1]:
         backup.write_bytes(whole[:size])
@@ -156,7 +155,7 @@ def test_one_that_was_cut_off_is_noticed_anywhere(backup: Path, key: Path) -> No
         read(backup, with_key(key))
 
 
-def test_another_file_and_a_newer_format_are_told(tmp_path: Path, backup: Path) -> None:
+def test_foreign_file_and_newer_format_are_reported(tmp_path: Path, backup: Path) -> None:
     (tmp_path / "picture").write_bytes(os.urandom(5000))
     with pytest.raises(CorruptFileError, match="not a Quorumkit backup"):
         read_backup_header(tmp_path / "picture")
@@ -166,7 +165,7 @@ def test_another_file_and_a_newer_format_are_told(tmp_path: Path, backup: Path) 
         read_backup_header(tmp_path / "newer")
 
 
-def test_no_file_is_written_over_and_none_is_left_half_made(backup: Path, key: Path, tmp_path: Path) -> None:
+def test_no_file_is_overwritten_or_left_incomplete(backup: Path, key: Path, tmp_path: Path) -> None:
     before = backup.read_bytes()
     with pytest.raises(UsageError, match="already exists"):
         write(backup, key_for_recipients([public(key)]))
@@ -180,7 +179,7 @@ def test_no_file_is_written_over_and_none_is_left_half_made(backup: Path, key: P
     assert {path.name for path in tmp_path.iterdir()} == {"bank.backup", "key"}
 
 
-def test_a_full_disk_is_told_as_that(tmp_path: Path, key: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_full_disk_is_reported(tmp_path: Path, key: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def full(reader: Any, writer: Any, recipients: Any) -> None:
         reader.read(10)
         raise OSError(errno.ENOSPC, "no space")
@@ -193,18 +192,19 @@ def test_a_full_disk_is_told_as_that(tmp_path: Path, key: Path, monkeypatch: pyt
     assert {path.name for path in tmp_path.iterdir()} == {"key"}
 
 
-def test_what_a_killed_call_left_goes_and_what_is_being_made_stays(tmp_path: Path, key: Path) -> None:
+def test_stale_temporary_files_are_removed_and_active_ones_kept(tmp_path: Path, key: Path) -> None:
     (tmp_path / ".new.dead.partial").write_bytes(b"half")
     lock = key_for_recipients([public(key)])
     with write_encrypted(tmp_path / "new", lock, ABOUT, lambda: 0) as stream:
         stream.write(b"x")
         write(tmp_path / "other", lock)
         assert len([*tmp_path.glob(".new.*")]) == 1
-        with pytest.raises(UsageError, match="already exists"):  # the second to end finds the first one's
+        # the second writer to finish finds the first writer's file
+        with pytest.raises(UsageError, match="already exists"):
             write(tmp_path / "other", lock)
 
 
-def test_a_file_system_without_links_does_too(tmp_path: Path, key: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_file_system_without_hard_links_works(tmp_path: Path, key: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def none(*arguments: Any) -> None:
         raise OSError(errno.EPERM, "not permitted")
 
@@ -243,7 +243,7 @@ def member(name: str, kind: bytes = tarfile.REGTYPE, size: int = 0) -> tarfile.T
         (member("x" * 300), "is not a regular file"),  # GNU tar's header for long names, which can be of any size
     ],
 )
-def test_nothing_but_plain_files_is_taken(made: tarfile.TarInfo, why: str) -> None:
+def test_only_regular_files_are_accepted(made: tarfile.TarInfo, why: str) -> None:
     with pytest.raises(CorruptFileError, match=why):
         [*entries(tar_of(made))]
 
@@ -259,12 +259,12 @@ def test_nothing_but_plain_files_is_taken(made: tarfile.TarInfo, why: str) -> No
         (lambda: io.BytesIO(b"x" * 512), "never writes"),
     ],
 )
-def test_what_is_not_whole_is_refused(stream: Callable[[], io.BytesIO], why: str) -> None:
+def test_incomplete_archive_is_refused(stream: Callable[[], io.BytesIO], why: str) -> None:
     with pytest.raises(CorruptFileError, match=why):
         [*entries(stream())]
 
 
-def test_nothing_may_follow_the_end() -> None:
+def test_trailing_data_is_refused() -> None:
     stream = io.BytesIO()
     writer = Writer(stream)
     writer.add("a", b"1")
@@ -292,11 +292,11 @@ def names(tree: Tree) -> list[str]:
     return [str(path) for path, _ in files_in(tree, lambda path: path != PurePosixPath("skipped"))]
 
 
-def test_a_tree_is_read_without_what_is_not_wanted_or_no_file(tree: Path) -> None:
+def test_tree_skips_excluded_and_special_files(tree: Path) -> None:
     assert names(Tree(tree, follows_links=False)) == ["data/deep/file"]
 
 
-def test_links_are_followed_only_where_nobody_else_can_make_them(tree: Path) -> None:
+def test_links_are_followed_only_in_private_directories(tree: Path) -> None:
     (tree / "data/other").symlink_to(tree.parent / "disk")
     (tree / "data/back").symlink_to(tree)
     assert "data/other/block" in names(Tree(tree, follows_links=True))
@@ -304,19 +304,19 @@ def test_links_are_followed_only_where_nobody_else_can_make_them(tree: Path) -> 
         names(Tree(tree, follows_links=False))
 
 
-def test_what_two_links_lead_to_is_in_both_places(tree: Path) -> None:
+def test_target_of_two_links_is_stored_twice(tree: Path) -> None:
     for name in ("ancient", "other"):
         (tree / "data" / name).symlink_to(tree.parent / "disk")
     assert names(Tree(tree, follows_links=True)) == ["data/ancient/block", "data/deep/file", "data/other/block"]
 
 
-def test_a_link_to_a_disk_that_is_not_there_is_told(tree: Path) -> None:
+def test_link_to_a_missing_disk_is_reported(tree: Path) -> None:
     (tree / "data/ancient").symlink_to(tree.parent / "unplugged")
     with pytest.raises(NodeError, match="data/ancient: a link"):
         names(Tree(tree, follows_links=True))
 
 
-def test_a_file_that_gets_shorter_is_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_shrinking_file_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "file").write_bytes(b"123")
     descriptor = os.open(tmp_path / "file", os.O_RDONLY)
     monkeypatch.setattr(os, "read", lambda *arguments: b"")
@@ -327,15 +327,13 @@ def test_a_file_that_gets_shorter_is_told(tmp_path: Path, monkeypatch: pytest.Mo
     os.close(descriptor)
 
 
-def test_a_large_file_has_its_size_in_one_header() -> None:
+def test_large_file_has_its_size_in_one_header() -> None:
     info = tarfile.TarInfo.frombuf(header("big", 20 << 30), "utf-8", "strict")
     assert (info.name, info.size, file.FORMAT) == ("big", 20 << 30, 1)
 
 
-def test_a_busy_machine_does_not_make_a_weak_passphrase_or_refuse_a_right_one(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """age measures how much work a second is, and both ends go by that."""
+def test_passphrase_strength_does_not_depend_on_machine_load(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """age calibrates its work factor by the machine's speed, for writing and for reading."""
     encrypt, decrypt = pyrage.passphrase.encrypt, pyrage.passphrase.decrypt
     made = encrypt(str(pyrage.x25519.Identity.generate()).encode(), "x")
     weak = b"age-encryption.org/v1\n-> scrypt salt 11\n"

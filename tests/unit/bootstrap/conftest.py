@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from support import ports
-from support.exchange_nodes import TIMEOUT, Field
+from support.exchange_nodes import TIMEOUT, ExchangeNodes
 
 
 @pytest.fixture
@@ -24,8 +24,8 @@ def exchange_nodes(tmp_path: Path, free_ports: Callable[[int], list[int]]) -> Ca
     """Returns a context manager that provides `total` nodes and kills the started nodes at its end."""
 
     @contextlib.asynccontextmanager
-    async def provide(total: int = 3) -> AsyncIterator[Field]:
-        nodes = Field(tmp_path, free_ports, total)
+    async def provide(total: int = 3) -> AsyncIterator[ExchangeNodes]:
+        nodes = ExchangeNodes(tmp_path, free_ports, total)
         try:
             async with asyncio.timeout(2 * TIMEOUT):
                 yield nodes

@@ -1,4 +1,4 @@
-"""From documents to one lock: whatever starts, dies, restarts or is said twice, in whatever order."""
+"""Agreement on one lock, with starts, crashes, restarts and duplicate messages in any order."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def refusal_of(agreement: Agreement, verified: VerifiedDocument, **more: object)
     return refused.value
 
 
-def test_equal_commitments_of_all_nodes_are_the_lock() -> None:
+def test_equal_commitments_of_all_nodes_form_the_lock() -> None:
     one = agreement_of(1)
     assert one.stage == "documents"
     assert one.missing(one.ordinals) == [2, 3]
@@ -69,7 +69,7 @@ def test_other_chain_ids_and_settings_are_refused_and_named() -> None:
     assert one.missing(one.ordinals) == [2, 3]
 
 
-def test_two_claims_on_an_ordinal_are_settled_by_who_answers_there() -> None:
+def test_ordinal_dispute_is_settled_by_the_node_at_that_name() -> None:
     one = agreement_of(1)
     one.offer(proven_of(2, "impostor"), source="10.0.0.9")
     assert refusal_of(one, proven_of(2)).code == "ordinal_taken"
@@ -81,7 +81,7 @@ def test_two_claims_on_an_ordinal_are_settled_by_who_answers_there() -> None:
     assert not one.disputed, "a claim that lost makes no second dispute"
 
 
-def test_an_unanswered_dispute_prevents_commitments() -> None:
+def test_unanswered_dispute_prevents_commitments() -> None:
     one = agreement_of(1, total=2)
     one.offer(proven_of(2, "impostor", spec=spec_of(2)), source="x")
     refusal_of(one, proven_of(2, spec=spec_of(2)))
@@ -93,13 +93,13 @@ def test_an_unanswered_dispute_prevents_commitments() -> None:
     assert one.may_commit(version=1) is None
 
 
-def test_nobody_takes_this_nodes_own_place() -> None:
+def test_own_ordinal_cannot_be_taken() -> None:
     one = agreement_of(1)
     assert refusal_of(one, proven_of(1, "impostor")).code == "ordinal_taken"
     assert one.received.documents[1].document.enode_key == enode_key(1)
 
 
-def test_a_later_document_of_the_same_identity_moves_a_node() -> None:
+def test_later_document_of_the_same_identity_moves_a_node() -> None:
     one = agreement_of(1)
     one.offer(proven_of(2), source="x")
     one.offer(proven_of(2, revision=5, host="elsewhere"), source="x")
@@ -107,7 +107,7 @@ def test_a_later_document_of_the_same_identity_moves_a_node() -> None:
     assert one.received.documents[2].document.host == "elsewhere"
 
 
-def test_a_different_genesis_is_named_with_its_field() -> None:
+def test_different_genesis_is_named_with_its_field() -> None:
     one, two = agreement_of(1), agreement_of(2)
     for view in (one, two):
         for ordinal in (1, 2):
@@ -119,7 +119,7 @@ def test_a_different_genesis_is_named_with_its_field() -> None:
     assert two.ordinal in two.received.reports
     one.report(two.received.reports[two.ordinal])
     assert [str(each) for each in one.differences] == ["node2 in alloc"]
-    # Handed on by one who agrees with it, to one who does not, it still says where it differs.
+    # A forwarded commitment still names the field that differs.
     assert one.genesis is not None
     equal, different = two.genesis, one.genesis
     assert equal is not None
@@ -133,7 +133,7 @@ def test_a_different_genesis_is_named_with_its_field() -> None:
     assert one.may_commit(version=2) is None
 
 
-def test_a_commitment_is_final() -> None:
+def test_commitment_is_final() -> None:
     one = agreement_of(1, total=2)
     one.offer(proven_of(2, spec=spec_of(2)), source="x")
     assert one.genesis is not None
@@ -144,7 +144,7 @@ def test_a_commitment_is_final() -> None:
     assert one.received.documents[2].document.enode_key == enode_key(2)
 
 
-def test_a_commitment_under_another_key_does_not_count() -> None:
+def test_commitment_under_another_key_does_not_count() -> None:
     one = agreement_of(1, total=2)
     one.offer(proven_of(2, spec=spec_of(2)), source="x")
     assert one.genesis is not None
@@ -156,7 +156,7 @@ def test_a_commitment_under_another_key_does_not_count() -> None:
     assert not one.locked
 
 
-def test_a_joining_node_needs_all_commitments_and_makes_none() -> None:
+def test_joining_node_needs_all_commitments_and_does_not_commit() -> None:
     late = agreement_of(6)
     for ordinal in (1, 2, 3):
         late.offer(proven_of(ordinal), source="x")
@@ -186,8 +186,8 @@ def test_only_a_members_signature_lets_a_new_identity_join() -> None:
     assert lost.genesis is not None
 
 
-def test_a_replacing_node_collects_the_lock_again() -> None:
-    """It may have met others that were replaced as it was, who do not stand in the lock."""
+def test_replacing_node_collects_the_lock_again() -> None:
+    """It may have met other replaced nodes, which are not in the lock."""
     lost = agreement_of(3, name="new")
     lost.offer(proven_of(1), source="x")
     lost.offer(proven_of(2, "new too"), source="x")
@@ -203,8 +203,8 @@ def test_a_replacing_node_collects_the_lock_again() -> None:
     assert lost.locked
 
 
-def test_the_documents_are_frozen_while_a_commitment_is_written() -> None:
-    """Meanwhile it is being written down."""
+def test_documents_are_frozen_while_a_commitment_is_written() -> None:
+    """The commitment is being written to disk."""
     one = agreement_of(1)
     for ordinal in (2, 3):
         one.offer(proven_of(ordinal), source="x")
@@ -217,8 +217,8 @@ def test_the_documents_are_frozen_while_a_commitment_is_written() -> None:
     assert one.received.commitments == []
 
 
-def test_a_commitment_in_this_nodes_name_under_another_key_is_ignored() -> None:
-    """It had that key before it lost its disk; who hands it on may be anybody."""
+def test_commitment_in_this_nodes_name_under_another_key_is_ignored() -> None:
+    """The node had that key before it lost its disk, and anybody may forward the commitment."""
     one = agreement_of(1)
     for ordinal in (2, 3):
         one.offer(proven_of(ordinal), source="x")
@@ -245,7 +245,7 @@ def test_messages_of_a_node_that_lost_a_dispute_are_removed(stage: Stage) -> Non
     assert not one.received.has(stage, [2])
     assert one.received.reports_of([2]) == []
     assert one.received.commitments_of([2]) == []
-    if stage == "commitments":  # nor is it taken for known, should it be right after all
+    if stage == "commitments":  # it is not marked as known either, in case it proves valid
         assert not one.received.knows(sign(word, nodekey("impostor")))
 
 
@@ -262,8 +262,8 @@ def test_each_node_sends_about_log2_n_requests(total: int) -> None:
 
 
 @pytest.mark.parametrize("total", [2, 5, 8, 25, 100])
-def test_the_request_pattern_reaches_all_nodes(total: int) -> None:
-    """In as many rounds as there are blocks, each source has what it is asked for when its turn comes."""
+def test_request_pattern_reaches_all_nodes(total: int) -> None:
+    """With one round per block, each source has the requested data when its turn comes."""
     known = {ordinal: {ordinal} for ordinal in range(1, total + 1)}
     rounds = max(len(blocks(ordinal, total)) for ordinal in known)
     for turn in range(rounds):
@@ -275,12 +275,12 @@ def test_the_request_pattern_reaches_all_nodes(total: int) -> None:
     assert all(len(values) == total for values in known.values())
 
 
-# Any interleaving of starts, deaths and restarts.
+# Any interleaving of starts, crashes and restarts.
 
 
 @dataclass
 class Machine:
-    """A node with its disk: what survives its death is the identity's name, its word with the set, and the lock."""
+    """A node and its disk. The identity, the commitment with its set, and the lock survive a crash."""
 
     ordinal: int
     total: int
@@ -311,7 +311,7 @@ class Machine:
         self.life += 1
 
     def step(self, *, dies: bool = False) -> None:
-        """What the loop does after every change; `dies` right after its word is on the disk."""
+        """Runs the loop's step after a change. With `dies`, crashes right after writing the commitment."""
         assert self.running is not None
         self.clock += 1
         digest = self.running.may_commit(version=self.clock)
@@ -330,7 +330,7 @@ class Machine:
             self.locks.append(self.lock)
 
     def ask(self, other: Machine, named: Machine) -> None:
-        """One request and its answer, as the loop makes them; `named` is who answers at the other's name."""
+        """Makes one request as the loop does. `named` is the machine that answers at the peer's name."""
         if self.running is None or other.running is None:
             return
         offer(other.running, self.running.own)
@@ -366,7 +366,7 @@ EVENTS = st.one_of(
     st.tuples(st.just("die at its word"), NODES, NODES),
     ASKS,
     ASKS,
-    # What a few seconds bring when nothing goes wrong: all ask all, from the one named on.
+    # A few seconds without faults: all nodes ask all others, starting with the named node.
     st.tuples(st.just("all ask"), NODES, st.just(0)),
 )
 
@@ -379,7 +379,7 @@ class World:
         self.inventory = inventory
         self.impostor = Machine(2, TOTAL, life=99) if impostor else None
         self.deaf: int | None = None
-        """The ordinal whose name leads nowhere at the moment."""
+        """The ordinal whose name does not resolve at the moment."""
         for machine in self.machines.values():
             machine.start()
 
@@ -411,14 +411,14 @@ class World:
         if one.running is None or other.running is None or other.ordinal == self.deaf:
             return
         one.ask(other, named or one)
-        for each in self.machines.values():
-            if each.running is not None:
-                settle(each.running, {k: v for k, v in self.machines.items() if k != self.deaf})
+        for machine in self.machines.values():
+            if machine.running is not None:
+                settle(machine.running, {k: v for k, v in self.machines.items() if k != self.deaf})
         other.step()
         one.step(dies=dies)
 
     def calm(self) -> None:
-        """Nothing goes wrong any more."""
+        """Runs without further faults."""
         self.deaf = None
         for machine in self.machines.values():
             if machine.running is None:
@@ -427,7 +427,7 @@ class World:
 
     @property
     def locks(self) -> set[str]:
-        """Every lock that any machine ever had on a disk that it still has, or had."""
+        """Returns every lock that any machine has ever stored."""
         return {machine.lock for machine in self.machines.values() if machine.lock}
 
 
@@ -443,7 +443,7 @@ def test_any_interleaving_ends_in_the_same_lock(events: list[tuple[str, int, int
 
 @settings(max_examples=100, deadline=None)
 @given(st.lists(EVENTS, max_size=40))
-def test_an_impostor_does_not_keep_the_honest_ones_from_their_lock(events: list[tuple[str, int, int]]) -> None:
+def test_impostor_does_not_prevent_the_lock(events: list[tuple[str, int, int]]) -> None:
     world = World(inventory=False, impostor=True)
     world.play(events)
     world.calm()
@@ -456,8 +456,8 @@ def test_an_impostor_does_not_keep_the_honest_ones_from_their_lock(events: list[
 
 @settings(max_examples=200, deadline=None)
 @given(st.lists(EVENTS, max_size=30))
-def test_disks_lost_on_the_way_never_make_two_locks(events: list[tuple[str, int, int]]) -> None:
-    """Between nodes that kept their disks there is one lock or none; one that lost its disk after a lock is new."""
+def test_lost_disks_never_produce_two_locks(events: list[tuple[str, int, int]]) -> None:
+    """Nodes that kept their disks share at most one lock. A node that lost its disk after the lock is new."""
     world = World(inventory=True, impostor=True)
     world.play(events)
     world.calm()

@@ -1,4 +1,4 @@
-"""The join secret at work: nobody without it gets in, nothing is sent twice, and each reason has its name."""
+"""Authentication with the join secret: outsiders and replays are refused, each with its own reason."""
 
 from __future__ import annotations
 
@@ -60,13 +60,13 @@ def judge(
         ("0b" * 22, "", "", 42, "8da4e775a563c18f715f802a063c5a31b8a11f5c5ee1879ec3454e5f3c738d2d9d201395faa4b61a96c8"),
     ],
 )
-def test_hkdf_gives_the_rfcs_vectors(secret: str, salt: str, info: str, length: int, expected: str) -> None:
+def test_hkdf_matches_the_rfc_vectors(secret: str, salt: str, info: str, length: int, expected: str) -> None:
     derived = hkdf_sha256(bytes.fromhex(secret), salt=bytes.fromhex(salt), info=bytes.fromhex(info), length=length)
     assert derived.hex() == expected
 
 
 @given(st.binary(max_size=5000))
-def test_a_request_and_its_answer_arrive(content: bytes) -> None:
+def test_request_and_response_round_trip(content: bytes) -> None:
     header, body, nonce = seal_request(KEYS, "POST", PATH, content, now=1000.0)
     ticket = judge(header)
     assert open_request(KEYS, "POST", PATH, ticket, body, source="x") == content
@@ -74,7 +74,7 @@ def test_a_request_and_its_answer_arrive(content: bytes) -> None:
     assert open_answer(KEYS, 200, nonce, proof, sealed, source="x") == content[::-1]
 
 
-def test_an_outsider_can_read_nothing() -> None:
+def test_outsider_can_read_nothing() -> None:
     header, body, nonce = seal_request(KEYS, "POST", PATH, b"account 0x1234", now=1000.0)
     _, answer = seal_answer(KEYS, 200, nonce, b"account 0x1234")
     for seen in (header.encode(), body, answer):
@@ -90,7 +90,7 @@ def refused(header: str, **more: object) -> str:
     return refusal.value.code
 
 
-def test_each_wrong_request_is_told_apart() -> None:
+def test_each_invalid_request_has_its_own_reason() -> None:
     header, _, _ = seal_request(KEYS, "POST", PATH, b"x", now=1000.0)
     assert refused("") == "rubbish"
     assert refused("Bearer 123") == "rubbish"
@@ -101,7 +101,7 @@ def test_each_wrong_request_is_told_apart() -> None:
     assert refused(header, now=1000.0 - CLOCK_TOLERANCE - 1) == "clock"
 
 
-def test_a_replayed_request_is_refused_for_as_long_as_it_would_be_fresh() -> None:
+def test_replayed_request_is_refused_while_fresh() -> None:
     nonces = Nonces()
     header, _, _ = seal_request(KEYS, "POST", PATH, b"x", now=1000.0 + CLOCK_TOLERANCE)  # made by a clock that is ahead
     judge(header, now=1000.0, nonces=nonces)
@@ -110,7 +110,7 @@ def test_a_replayed_request_is_refused_for_as_long_as_it_would_be_fresh() -> Non
     assert refused(header, now=1000.0 + 2 * CLOCK_TOLERANCE + 1, nonces=nonces) == "clock"
 
 
-def test_nonces_are_forgotten_when_they_cannot_come_again() -> None:
+def test_expired_nonces_are_forgotten() -> None:
     nonces = Nonces()
     for second in range(0, 1000, 10):
         nonces.take(f"{second:032x}", float(second), "x")
@@ -118,7 +118,7 @@ def test_nonces_are_forgotten_when_they_cannot_come_again() -> None:
 
 
 @given(st.data())
-def test_no_changed_byte_is_let_through(data: st.DataObject) -> None:
+def test_any_changed_byte_is_refused(data: st.DataObject) -> None:
     header, body, nonce = seal_request(KEYS, "POST", PATH, b"the content", now=1000.0)
     position = data.draw(st.integers(0, len(body) - 1))
     changed = bytes([*body[:position], body[position] ^ data.draw(st.integers(1, 255)), *body[position + 1 :]])
@@ -132,21 +132,21 @@ def test_no_changed_byte_is_let_through(data: st.DataObject) -> None:
         open_answer(KEYS, 200, nonce, proof, answer, source="x")
 
 
-def test_an_answer_belongs_to_one_request_and_status() -> None:
+def test_response_is_bound_to_request_and_status() -> None:
     proof, answer = seal_answer(KEYS, 200, "a" * 32, b"yes")
     for status, nonce, header in ((409, "a" * 32, proof), (200, "b" * 32, proof), (200, "a" * 32, None)):
         with pytest.raises(Refusal):
             open_answer(KEYS, status, nonce, header, answer, source="x")
 
 
-def test_a_request_is_no_answer() -> None:
-    """Sent back to its sender, a request must not look like an answer to it."""
+def test_request_is_not_accepted_as_a_response() -> None:
+    """A request that is reflected to its sender must not pass as its response."""
     header, body, nonce = seal_request(KEYS, "POST", PATH, b"x", now=1000.0)
     with pytest.raises(Refusal):
         open_answer(KEYS, 200, nonce, header.rpartition("mac=")[2], body, source="x")
 
 
-def test_the_secret_is_read_from_a_file_and_must_be_long(tmp_path: Path) -> None:
+def test_secret_is_read_from_a_file_and_must_be_long(tmp_path: Path) -> None:
     file = tmp_path / "secret"
     with pytest.raises(UsageError, match="No such file"):
         read_join_secret(file)
@@ -165,8 +165,8 @@ def test_keys_stay_out_of_repr() -> None:
 @pytest.mark.parametrize(
     ("mode", "refused"), [(0o600, False), (0o440, False), (0o444, True), (0o644, True), (0o602, True), (0o640, False)]
 )
-def test_a_secret_that_everybody_on_the_machine_can_read_is_refused(tmp_path: Path, mode: int, refused: bool) -> None:
-    """Where everybody can get at it at all: in a directory that is open to its owner only, the mode does not matter."""
+def test_world_readable_secret_is_refused(tmp_path: Path, mode: int, refused: bool) -> None:
+    """The mode matters only if others can reach the file, so not in a private directory."""
     path = tmp_path / "join-secret"
     path.write_text("a join secret of some length")
     path.chmod(mode)
@@ -188,9 +188,7 @@ def test_a_secret_that_everybody_on_the_machine_can_read_is_refused(tmp_path: Pa
             folder.chmod(before & 0o7777)
 
 
-def test_a_secret_of_a_mount_that_is_read_only_is_not_judged_by_its_mode(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_mode_is_ignored_on_a_read_only_mount(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path = tmp_path / "join-secret"
     path.write_text("a join secret of some length")
     path.chmod(0o444)
@@ -202,7 +200,7 @@ def test_a_secret_of_a_mount_that_is_read_only_is_not_judged_by_its_mode(
 
 
 @pytest.mark.parametrize("header", ["\udcff", "\xff", "\u0663" * 64, "A" * 64, "0" * 63, "", "0" * 64 + "\n"])
-def test_a_proof_of_any_letters_is_none(header: str) -> None:
+def test_proof_of_arbitrary_characters_is_refused(header: str) -> None:
     with pytest.raises(Refusal) as refused:
         open_answer(KEYS, 200, "0" * 32, header, b"", source="x")
     assert refused.value.code == "tampered"

@@ -1,4 +1,4 @@
-"""Keys of further clients in documents: bounded, alike on all nodes, and nobody's but one's."""
+"""Keys of additional clients in documents: bounded, required of all nodes, and unique."""
 
 from __future__ import annotations
 
@@ -40,12 +40,12 @@ def code_of(taker: Agreement | Membership, offered: VerifiedDocument) -> str:
     return refused.value.code
 
 
-def test_a_document_without_them_is_what_it_was() -> None:
+def test_document_without_extra_keys_is_unchanged() -> None:
     assert "further_keys" not in sign(document_of(1), nodekey(1)).text
     assert document_of(1).identity.further_keys == {}
 
 
-def test_they_are_part_of_the_identity_and_signed() -> None:
+def test_extra_keys_are_part_of_the_signed_identity() -> None:
     document = verified(1).document
     assert document.identity.further_keys == keys_of(1)
     assert '"further_keys":{"bft":"0101' in sign(document, nodekey(1)).text
@@ -66,12 +66,12 @@ def test_they_are_part_of_the_identity_and_signed() -> None:
         {f"key{n}": "00" * 32 for n in range(5)},
     ],
 )
-def test_what_no_key_can_be_is_no_document(keys: dict[str, str]) -> None:
+def test_invalid_key_invalidates_the_document(keys: dict[str, str]) -> None:
     with pytest.raises(ValidationError):
         document_of(1, further_keys=keys)
 
 
-def test_the_longest_document_is_not_too_long_to_be_signed() -> None:
+def test_longest_document_can_be_signed() -> None:
     keys = {f"{n}".rjust(20, "a")[:20].replace("0", "a"): "00" * 64 for n in range(4)}
     longest = document_of(
         1,
@@ -89,7 +89,7 @@ def test_the_longest_document_is_not_too_long_to_be_signed() -> None:
 @pytest.mark.parametrize(
     "keys", [None, {"bft": "02" * 32}, {**keys_of(2), "more": "03" * 32}, {**keys_of(2), "validator": "04" * 33}]
 )
-def test_who_does_not_have_what_all_have_is_refused(keys: dict[str, str] | None) -> None:
+def test_document_without_a_required_key_is_refused(keys: dict[str, str] | None) -> None:
     members = Membership(AgreedGenesis(genesis_of(), tuple(verified(n) for n in (1, 2, 3)), ()))
     assert code_of(agreement(), verified(2, further_keys=keys)) == "spec"
     assert code_of(members, verified(4, further_keys=keys)) == "spec"
@@ -103,21 +103,21 @@ def test_who_does_not_have_what_all_have_is_refused(keys: dict[str, str] | None)
         {"account": document_of(1).account.upper().replace("X", "x")},
     ],
 )
-def test_before_the_lock_no_two_have_one_key(stolen: dict[str, Any]) -> None:
-    """A genesis with one validator's key twice is one that no client starts from."""
+def test_duplicate_keys_are_refused_before_the_lock(stolen: dict[str, Any]) -> None:
+    """No client starts from a genesis that has a validator's key twice."""
     one, three = agreement(1), agreement(3)
     assert code_of(one, verified(2, "thief", **stolen)) == "shared_key"
     three.offer(verified(2, "thief", **stolen), source="x")
     assert code_of(three, verified(1)) == "shared_key"
     assert three.missing(three.ordinals) == [1]
-    # Once the right node answers at its name, all goes on.
+    # The agreement continues once the right node answers at its name.
     assert code_of(three, verified(2)) == "ordinal_taken"
     three.resolve(2, verified(2))
     three.offer(verified(1), source="x")
     assert three.stage == "reports"
 
 
-def test_a_thief_that_answers_at_its_own_name_takes_nothing() -> None:
+def test_key_thief_at_its_own_name_gains_nothing() -> None:
     one = agreement(1)
     one.offer(verified(2), source="x")
     thief = verified(2, "thief", further_keys={**keys_of(2), "bft": keys_of(1)["bft"]})
@@ -130,7 +130,7 @@ PROVEN = {"key_proofs": dict.fromkeys(("bft", "validator"), "00" * 64)}
 """Checked where documents come in (`LocalNode.verified`)."""
 
 
-def test_who_proves_a_key_has_it_although_another_named_it_first() -> None:
+def test_key_proof_beats_an_earlier_claim() -> None:
     three = agreement(3)
     stolen = {**keys_of(2), "validator": keys_of(1)["validator"]}
     three.offer(verified(2, "thief", further_keys=stolen), source="x")
@@ -141,13 +141,13 @@ def test_who_proves_a_key_has_it_although_another_named_it_first() -> None:
     assert three.stage == "reports"
 
 
-def test_a_proven_key_takes_nobodys_account() -> None:
+def test_proven_key_cannot_take_another_nodes_account() -> None:
     three = agreement(3)
     three.offer(verified(2), source="x")
     assert code_of(three, verified(1, account=document_of(2).account, **PROVEN)) == "shared_key"
 
 
-def test_a_latecomer_that_proves_its_keys_has_them_too() -> None:
+def test_late_node_with_key_proofs_keeps_its_keys() -> None:
     members = Membership(AgreedGenesis(genesis_of(), tuple(verified(n) for n in (1, 2, 3)), ()))
     members.offer(verified(4, "thief", further_keys=keys_of(5)), source="x")
     assert code_of(members, verified(5)) == "identity_changed"
@@ -156,7 +156,7 @@ def test_a_latecomer_that_proves_its_keys_has_them_too() -> None:
     assert code_of(members, verified(6, further_keys=keys_of(1), **PROVEN)) == "identity_changed"
 
 
-def test_a_nodes_own_document_proves_its_keys_and_a_wrong_proof_is_refused(tmp_path: Path) -> None:
+def test_own_document_proves_its_keys_and_wrong_proof_is_refused(tmp_path: Path) -> None:
     spec = parse_spec({"name": "bank", "chain_id": CHAIN_ID, "nodes": {"validators": 3}})
     somewhere = Endpoint("127.0.0.1", 9546)
     settings = ExchangeSettings(
@@ -198,7 +198,7 @@ def test_a_nodes_own_document_proves_its_keys_and_a_wrong_proof_is_refused(tmp_p
     assert two.verified(sign(older, one.nodekey()), "x").document == older
 
 
-def test_after_the_lock_nobody_takes_anothers() -> None:
+def test_members_keys_cannot_be_taken_after_the_lock() -> None:
     members = Membership(AgreedGenesis(genesis_of(), tuple(verified(n) for n in (1, 2, 3)), ()))
     stolen = {**keys_of(4), "validator": keys_of(2)["validator"]}
     assert code_of(members, verified(4, further_keys=stolen)) == "identity_changed"
@@ -206,8 +206,8 @@ def test_after_the_lock_nobody_takes_anothers() -> None:
     assert members.offer(verified(4), source="x")
 
 
-def test_who_joins_takes_what_is_locked_as_it_is() -> None:
-    """Networks were locked before this was looked at."""
+def test_joining_node_accepts_the_existing_lock() -> None:
+    """Some networks were locked before this check existed."""
     late = Agreement(
         verified(4),
         total=3,

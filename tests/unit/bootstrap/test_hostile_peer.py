@@ -1,4 +1,4 @@
-"""What answers at a node's name is a stranger until it is proved: whatever it sends is no more than no answer."""
+"""A hostile server at a node's name: whatever it sends counts as no response."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ from quorumkit.bootstrap.messages import PullAnswer, PullRequest, Report, Signed
 from quorumkit.bootstrap.settings import Resolver
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.sealed_http import ANSWER_HEADER, JoinKeys, Refusal, open_answer, seal_answer
-from support.exchange_nodes import Field
+from support.exchange_nodes import ExchangeNodes
 from support.exchange_samples import document_of, nodekey, proven_of
 from support.waiting import until
 
 KEYS = JoinKeys.derive(b"a join secret of some length")
 Reply = Callable[[str], list[bytes]]
-"""What is sent back, in pieces, given the request's nonce."""
+"""Returns the chunks of the response, given the request's nonce."""
 
 
 def request() -> PullRequest:
@@ -52,8 +52,8 @@ async def answering(reply: Reply, *, pause: float = 0.0) -> AsyncIterator[Endpoi
         server.close()
 
 
-def told_by(reply: Reply, *, pause: float = 0.0) -> Exception | PullAnswer:
-    """What comes of asking there: an answer, or an error of the three kinds that callers know. Any other is a fault."""
+def pull_from(reply: Reply, *, pause: float = 0.0) -> Exception | PullAnswer:
+    """Returns the response, or an error of the three kinds that callers handle. Any other error fails the test."""
 
     async def ask() -> Exception | PullAnswer:
         client = ExchangeClient(KEYS, Resolver())
@@ -127,12 +127,12 @@ ERROR = json.dumps({"error": "clock\x1b[31m", "message": "one\n\x1b]0;two\u202e"
         plain(body=b"\xff\xfe\x00", status=b"401 No"),
     ],
 )
-def test_what_a_stranger_answers_is_no_answer(reply: list[bytes]) -> None:
-    assert isinstance(told_by(lambda _: reply), Exception)
+def test_unauthenticated_response_is_ignored(reply: list[bytes]) -> None:
+    assert isinstance(pull_from(lambda _: reply), Exception)
 
 
-def test_a_strangers_words_are_one_line() -> None:
-    refused = told_by(lambda _: plain(body=ERROR, status=b"401 No"))
+def test_unauthenticated_error_text_is_one_line() -> None:
+    refused = pull_from(lambda _: plain(body=ERROR, status=b"401 No"))
     assert isinstance(refused, RefusedError)
     assert not refused.authentic
     assert (refused.code, refused.message) == ("clock?[31m", "one ?]0;two?")
@@ -141,15 +141,15 @@ def test_a_strangers_words_are_one_line() -> None:
     assert len(refused.hint) <= 300
 
 
-def test_slow_and_endless_ones_are_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_slow_and_endless_responses_time_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http_api, "ANSWER_TIMEOUT", 0.5)
     monkeypatch.setattr(http_api, "MAX_RESPONSE_SIZE", 200_000)
     began = time.monotonic()
     head = b"HTTP/1.1 200 OK\r\nContent-Length: 1000\r\n\r\n"
-    slow = told_by(lambda _: [head, *[b"x"] * 100], pause=0.1)
+    slow = pull_from(lambda _: [head, *[b"x"] * 100], pause=0.1)
     assert isinstance(slow, UnreachableError)
-    assert isinstance(told_by(lambda _: [b"H", *[b"T"] * 100], pause=0.1), UnreachableError)
-    endless = told_by(lambda _: [b"HTTP/1.1 200 OK\r\n\r\n", *[b"x" * 50_000] * 100])
+    assert isinstance(pull_from(lambda _: [b"H", *[b"T"] * 100], pause=0.1), UnreachableError)
+    endless = pull_from(lambda _: [b"HTTP/1.1 200 OK\r\n\r\n", *[b"x" * 50_000] * 100])
     assert isinstance(endless, Refusal)
     assert endless.code == "too_large"
     assert time.monotonic() - began < 20
@@ -160,14 +160,14 @@ def authentic(nonce: str, content: bytes, status: int = 200) -> list[bytes]:
     return plain(PROOF + b": " + proof.encode(), body=body, status=b"%d X" % status)
 
 
-def test_an_answer_to_another_request_is_none() -> None:
+def test_response_to_another_request_is_refused() -> None:
     whole = PullAnswer(sender=proven_of(1).signed).model_dump_json().encode()
-    assert isinstance(told_by(lambda nonce: authentic(nonce, whole)), PullAnswer)
+    assert isinstance(pull_from(lambda nonce: authentic(nonce, whole)), PullAnswer)
     for wrong in ("0" * 32, ""):
-        refused = told_by(lambda _, wrong=wrong: authentic(wrong, whole))  # type: ignore[misc]
+        refused = pull_from(lambda _, wrong=wrong: authentic(wrong, whole))  # type: ignore[misc]
         assert isinstance(refused, Refusal)
         assert refused.code == "tampered"
-    # Nor is one given with another status.
+    # So is a response with another status.
     proof, body = seal_answer(KEYS, 409, "0" * 32, whole)
     with pytest.raises(Refusal):
         open_answer(KEYS, 200, "0" * 32, proof, body, source="x")
@@ -194,8 +194,8 @@ def test_an_answer_to_another_request_is_none() -> None:
     ],
 )
 @pytest.mark.parametrize("status", [200, 409])
-def test_nonsense_of_one_who_knows_the_secret_is_refused(content: bytes, status: int) -> None:
-    assert isinstance(told_by(lambda nonce: authentic(nonce, content, status)), Exception)
+def test_authenticated_garbage_is_refused(content: bytes, status: int) -> None:
+    assert isinstance(pull_from(lambda nonce: authentic(nonce, content, status)), Exception)
 
 
 JSON = st.recursive(
@@ -208,7 +208,7 @@ FIELDS = st.sampled_from([*document_of(1).model_dump(exclude_none=True), "tm_url
 
 @settings(max_examples=150, deadline=None)
 @given(FIELDS, JSON)
-def test_a_signed_document_of_any_values_is_a_document_or_refused(field: str, value: Any) -> None:
+def test_signed_document_with_any_values_is_parsed_or_refused(field: str, value: Any) -> None:
     import coincurve
 
     text = json.dumps({**document_of(1).model_dump(exclude_none=True), field: value})
@@ -217,7 +217,7 @@ def test_a_signed_document_of_any_values_is_a_document_or_refused(field: str, va
     signed = Signed.model_construct(text=text, signature=signature)
     with contextlib.suppress(Refusal, UnicodeEncodeError):
         document = verify_document(signed, source="x").document
-        # What follows from it is never the one to fail.
+        # Code that uses an accepted document never fails.
         assert document.tm is None or document.tm.port > 0
         assert document.addresses
         str(Endpoint(document.host, document.p2p_port))
@@ -237,13 +237,13 @@ def test_a_signed_document_of_any_values_is_a_document_or_refused(field: str, va
         "http://'';--:1/",
     ],
 )
-def test_where_a_transaction_manager_is_is_a_host_and_a_port(url: str) -> None:
+def test_transaction_manager_address_must_be_host_and_port(url: str) -> None:
     document = document_of(1).model_copy(update={"tm_url": url})
     with pytest.raises(Refusal):
         verify_document(sign(document, nodekey(1)), source="x")
 
 
-def test_messages_of_any_numbers_are_refused_where_they_are_read() -> None:
+def test_out_of_range_numbers_are_refused_when_parsed() -> None:
     whole = json.loads(request().model_dump_json())
     long = b'{"chain_id": ' + b"9" * 5000 + b"}"
     for field, value in (("terms", long), ("terms", b'{"x": -1}'), ("wait", b"1e400"), ("to", b"true"), ("to", b"1.0")):
@@ -281,14 +281,14 @@ def test_messages_of_any_numbers_are_refused_where_they_are_read() -> None:
         max_size=12,
     )
 )
-def test_no_bytes_break_the_client(parts: list[bytes]) -> None:
-    assert isinstance(told_by(lambda _: [b"".join(parts)]), Exception)
+def test_client_survives_arbitrary_bytes(parts: list[bytes]) -> None:
+    assert isinstance(pull_from(lambda _: [b"".join(parts)]), Exception)
 
 
-async def test_a_hostile_listener_in_a_nodes_place_ends_nobody(exchange_nodes) -> None:
-    """Before the lock and after it, knowing no secret."""
+async def test_hostile_listener_crashes_no_node(exchange_nodes) -> None:
+    """Before and after the lock, without the join secret."""
 
-    async def scene(stage: Field) -> None:
+    async def scene(stage: ExchangeNodes) -> None:
         one, two, three = stage.participants
         asked = [0]
 
@@ -322,9 +322,9 @@ async def test_a_hostile_listener_in_a_nodes_place_ends_nobody(exchange_nodes) -
         assert not any("Traceback" in line for each in (one, two) for line in each.log)
         assert all(line.isprintable() for each in (one, two) for line in each.log)
 
-    async def form_rest(stage: Field) -> None:
+    async def form_rest(stage: ExchangeNodes) -> None:
         stage.participants[2].start()
-        await asyncio.gather(*(each.locked() for each in stage.participants))
+        await asyncio.gather(*(participant.locked() for participant in stage.participants))
 
-    async with exchange_nodes() as stage:
-        await scene(stage)
+    async with exchange_nodes() as nodes:
+        await scene(nodes)

@@ -1,4 +1,4 @@
-"""The server: its one route, its limits, and what it does with those who do not belong there. Real sockets."""
+"""The exchange's HTTP server on real sockets: its route, its limits, and unauthenticated clients."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ OPENAPI = ROOT / "docs/reference/exchange-openapi.yaml"
 
 
 class Node:
-    """Answers everything, and remembers what was refused."""
+    """Answers every request and records refusals."""
 
     def __init__(self) -> None:
         self.asked: list[PullRequest] = []
@@ -98,7 +98,7 @@ async def send(
 
 
 async def raw(to: Endpoint, *parts: bytes, pause: float = 0.0) -> bytes:
-    """Sends bytes as they are; what came back until the other side closed."""
+    """Sends raw bytes and returns the response up to the end of the connection."""
     reader, writer = await asyncio.open_connection(to.host, to.port)
     try:
         for part in parts:
@@ -117,7 +117,7 @@ def sealed(content: bytes, *, now: float | None = None, keys: JoinKeys = KEYS) -
     return header, body
 
 
-async def test_a_node_is_answered() -> None:
+async def test_valid_request_is_answered() -> None:
     async with exchange_server() as (node, to):
         client = ExchangeClient(KEYS, Resolver())
         answer = await client.pull(to, request())
@@ -127,7 +127,7 @@ async def test_a_node_is_answered() -> None:
         assert node.refusals == []
 
 
-async def test_a_refusal_reaches_the_node_that_asked_in_words_and_sealed() -> None:
+async def test_refusal_reaches_the_client_sealed() -> None:
     async with exchange_server() as (node, to):
         node.refuse = Refusal("identity_changed", "node2 at 10.0.0.9: has another identity")
         client = ExchangeClient(KEYS, Resolver())
@@ -143,7 +143,7 @@ async def test_a_refusal_reaches_the_node_that_asked_in_words_and_sealed() -> No
         assert b"identity" not in content
 
 
-async def test_another_secret_is_told_as_such_on_both_sides() -> None:
+async def test_wrong_secret_is_reported_on_both_sides() -> None:
     async with exchange_server() as (node, to):
         client = ExchangeClient(JoinKeys.derive(b"quite another join secret"), Resolver())
         with pytest.raises(RefusedError) as refused:
@@ -159,9 +159,7 @@ SECRET = "a join secret of some length"
 
 @pytest.mark.parametrize("here", ["utf-8", "utf-8-sig", "utf-16"])
 @pytest.mark.parametrize("there", ["utf-8", "utf-8-sig", "utf-16"])
-async def test_nodes_whose_files_were_saved_in_different_ways_understand_each_other(
-    tmp_path: Path, here: str, there: str
-) -> None:
+async def test_secret_file_encoding_does_not_matter(tmp_path: Path, here: str, there: str) -> None:
     for name in {here, there}:
         (tmp_path / name).write_text(SECRET, encoding=name)
         (tmp_path / name).chmod(0o600)
@@ -175,7 +173,7 @@ async def test_nodes_whose_files_were_saved_in_different_ways_understand_each_ot
         assert len(node.refusals) <= 1, "it is remembered which keys the node takes"
 
 
-async def test_a_node_of_an_earlier_release_uses_the_files_bytes_as_they_are(tmp_path: Path) -> None:
+async def test_old_release_uses_the_raw_bytes_of_the_secret_file(tmp_path: Path) -> None:
     path = tmp_path / "join-secret"
     path.write_bytes(SECRET.encode("utf-8-sig") + b"\n")
     path.chmod(0o600)
@@ -201,20 +199,20 @@ async def test_a_node_of_an_earlier_release_uses_the_files_bytes_as_they_are(tmp
         ("too_large", 413, lambda: (sealed(b"x")[0], bytes(MAX_REQUEST_SIZE + 1))),
     ],
 )
-async def test_each_wrong_request_has_its_answer(
+async def test_each_invalid_request_gets_its_error(
     code: str, status: int, header_and_body: Callable[[], tuple[str, bytes]]
 ) -> None:
     async with exchange_server() as (node, to):
         header, body = header_and_body()
         got, _, content = await send(to, header=header, body=body)
-        told = json.loads(content)
-        assert (got, told["error"]) == (status, code)
-        assert told["hint"]
+        report = json.loads(content)
+        assert (got, report["error"]) == (status, code)
+        assert report["hint"]
         assert node.refusals == [code]
         assert node.asked == []
 
 
-async def test_a_replayed_request_is_refused() -> None:
+async def test_replayed_request_is_refused() -> None:
     async with exchange_server() as (node, to):
         header, body = sealed(request().model_dump_json().encode())
         assert (await send(to, header=header, body=body))[0] == 200
@@ -223,7 +221,7 @@ async def test_a_replayed_request_is_refused() -> None:
         assert len(node.asked) == 1
 
 
-async def test_authentic_nonsense_is_refused_and_sealed() -> None:
+async def test_authenticated_garbage_gets_a_sealed_refusal() -> None:
     async with exchange_server() as (node, to):
         for content in (b"", b"{}", b"[1]", b"\xff", b'{"stage":"documents"}'):
             header, body = sealed(content)
@@ -256,7 +254,7 @@ async def test_there_is_one_route(method: str, path: str, status: int) -> None:
         assert node.asked == []
 
 
-async def test_slow_and_endless_ones_are_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_slow_and_endless_requests_are_cut_off(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http_api, "_FIRST_REQUEST", 0.3)
     monkeypatch.setattr(http_api, "_BODY", 0.3)
 
@@ -280,7 +278,7 @@ async def test_slow_and_endless_ones_are_cut_off(monkeypatch: pytest.MonkeyPatch
         ] == 200
 
 
-async def test_strangers_are_answered_so_often_and_no_more_and_members_all_the_while() -> None:
+async def test_strangers_are_rate_limited_and_members_are_not() -> None:
     async with exchange_server() as (_, to):
         answered = 0
         for _ in range(200):
@@ -330,7 +328,7 @@ async def test_many_idle_connections_do_not_shut_members_out() -> None:
         max_size=12,
     )
 )
-async def test_no_bytes_break_the_server(parts: list[bytes]) -> None:
+async def test_server_survives_arbitrary_bytes(parts: list[bytes]) -> None:
     async with exchange_server() as (node, to):
         reader, writer = await asyncio.open_connection(to.host, to.port)
         writer.write(b"".join(parts))
@@ -347,8 +345,8 @@ async def test_no_bytes_break_the_server(parts: list[bytes]) -> None:
         assert (await send(to, header=header, body=body))[0] == 200
 
 
-async def test_no_change_of_an_authentic_request_is_let_through() -> None:
-    """Every field of it, cut, doubled, or with one bit changed."""
+async def test_modified_request_is_refused() -> None:
+    """Each field is truncated, doubled, or has one bit changed."""
     chance = random.Random(5)
 
     async with exchange_server() as (node, to):
@@ -372,7 +370,7 @@ async def test_no_change_of_an_authentic_request_is_let_through() -> None:
                 assert (changed, status) == (header, 200), "only an unchanged one may come through"
 
 
-async def test_the_client_takes_no_answer_from_a_stranger() -> None:
+async def test_client_refuses_unauthenticated_responses() -> None:
     async def unknown(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         await reader.readuntil(b"\r\n\r\n")
         content = PullAnswer(sender=proven_of(1).signed).model_dump_json().encode()
@@ -392,7 +390,7 @@ async def test_the_client_takes_no_answer_from_a_stranger() -> None:
     server.close()
 
 
-async def test_the_client_tells_why_nobody_answers(tmp_path: Path) -> None:
+async def test_client_reports_why_a_peer_is_unreachable(tmp_path: Path) -> None:
     client = ExchangeClient(KEYS, Resolver(tmp_path / "hosts"))
     with pytest.raises(UnreachableError, match="name not found"):
         await client.pull(Endpoint("nowhere.invalid", 9546), request())
@@ -401,7 +399,7 @@ async def test_the_client_tells_why_nobody_answers(tmp_path: Path) -> None:
     await client.close()
 
 
-def test_the_openapi_document_says_what_the_server_does() -> None:
+def test_openapi_document_matches_the_server() -> None:
     document = YAML(typ="safe", pure=True).load(OPENAPI.read_text())
     assert list(document["paths"]) == [PULL_PATH]
     assert list(document["paths"][PULL_PATH]) == ["post"]

@@ -1,4 +1,4 @@
-"""Who is a member after the lock: moved, replaced and late nodes, the same on all in whatever order they hear of it."""
+"""Membership after the lock: moved, replaced and late nodes, with messages in any order."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def membership_of(total: int = 3) -> Membership:
 
 
 def admit(members: Membership, ordinal: int, name: object, *, by: Iterable[object] = (1, 2), **more: Any) -> bool:
-    """Whether any of these signatures changed anything."""
+    """Returns whether any of these signatures changed the membership."""
     total = members.total
     signed = [admission_of(ordinal, name, by=each, total=total, **more) for each in by]
     return True in [members.admit(each, source="x") for each in signed]
@@ -62,7 +62,7 @@ def endpoints(ordinal: int) -> NodeEndpoints:
 ADDRESSES = {ordinal: f"10.0.0.{ordinal}" for ordinal in range(1, 8)}
 
 
-def test_a_moved_node_keeps_its_place() -> None:
+def test_moved_node_keeps_its_ordinal() -> None:
     members = membership_of()
     assert members.offer(proven_of(2, revision=2, host="elsewhere", p2p_port=1), source="x")
     assert not members.offer(proven_of(2), source="x")
@@ -72,7 +72,7 @@ def test_a_moved_node_keeps_its_place() -> None:
     assert [str(peer.endpoints.p2p) for peer in peers] == ["10.0.0.2:1", "10.0.0.3:30303"]
 
 
-def test_another_identity_is_refused_until_more_than_half_admit_it() -> None:
+def test_new_identity_needs_a_majority_of_admissions() -> None:
     members = membership_of()
     with pytest.raises(Refusal) as refused:
         members.offer(proven_of(3, "new"), source="10.0.0.9")
@@ -89,7 +89,7 @@ def test_another_identity_is_refused_until_more_than_half_admit_it() -> None:
     assert code_of(lambda: members.offer(proven_of(3, revision=9), source="the old one")) == "replaced"
 
 
-def test_a_replaced_validator_follows_and_the_genesis_stays() -> None:
+def test_replaced_validator_follows_and_the_genesis_stays() -> None:
     members = membership_of()
     before = members.network(spec_of(), 1, endpoints(1), ADDRESSES)
     admit(members, 3, "new")
@@ -100,7 +100,7 @@ def test_a_replaced_validator_follows_and_the_genesis_stays() -> None:
     assert after.node(3).enode.key == enode_key("new")
 
 
-def test_a_replaced_key_is_refused_in_every_role() -> None:
+def test_replaced_key_is_refused_in_every_role() -> None:
     members = membership_of(5)
     admit(members, 3, "new", by=[1, 2, 4])
     spec = spec_of(5)
@@ -117,8 +117,8 @@ def test_a_replaced_key_is_refused_in_every_role() -> None:
         assert code_of(admit, members, back[0], 3, by=[1], old=back[1]) == "replaced"
 
 
-def test_the_join_secret_alone_changes_nobody() -> None:
-    """A newcomer joins, and signs whatever it can think of for all the places."""
+def test_join_secret_alone_replaces_no_member() -> None:
+    """A new node joins and signs admissions for every ordinal."""
     members = membership_of(4)
     assert members.offer(proven_of(5, "newcomer", spec=spec_of(4)), source="x")
     for ordinal in (1, 2, 3, 4):
@@ -127,13 +127,13 @@ def test_the_join_secret_alone_changes_nobody() -> None:
     assert not any(members.is_replaced(ordinal) for ordinal in (1, 2, 3, 4))
 
 
-def test_observers_and_latecomers_sign_nothing_that_counts() -> None:
+def test_signatures_of_observers_and_late_nodes_do_not_count() -> None:
     documents = tuple(proven_of(ordinal) for ordinal in (1, 2, 3))
     members = Membership(AgreedGenesis(genesis_of(), documents, ()), validators=2)
     members.offer(proven_of(4), source="x")
     for by in (3, 4):
         assert code_of(admit, members, 2, "new", by=[by]) == "not_admitted"
-    admit(members, 3, "new")  # who only follows is replaced by the validators too
+    admit(members, 3, "new")  # validators also replace observers
     assert members.holder(3) == enode_key("new")
 
 
@@ -157,8 +157,8 @@ def test_future_revisions_are_refused_and_replaced() -> None:
     assert members.current[2].document.host == "c"
 
 
-def test_nobody_takes_anothers_account_or_transaction_managers_key() -> None:
-    """What is meant for that one would go to whoever says that it is his."""
+def test_account_and_tm_key_of_a_member_cannot_be_taken() -> None:
+    """Otherwise the member's payloads would go to whoever claims its key."""
     documents = tuple(proven_of(n, **tm_parts(key, n)) for n, key in ((1, "B"), (2, "C"), (3, "D")))
     members = Membership(AgreedGenesis(genesis_of(), documents, ()))
     account = documents[1].document.account.upper().replace("X", "x")
@@ -171,7 +171,7 @@ def tm_parts(key: str, ordinal: int) -> dict[str, str]:
     return {"tm_key": key * 42 + "A=", "tm_url": f"http://node{ordinal}:9001/"}
 
 
-def test_a_transaction_managers_key_can_come_later_but_not_be_anothers() -> None:
+def test_tm_key_can_be_added_later_if_unique() -> None:
     members = membership_of()
     assert members.offer(proven_of(2, revision=2, **tm_parts("B", 2)), source="x")
     assert not members.is_replaced(2)
@@ -180,8 +180,8 @@ def test_a_transaction_managers_key_can_come_later_but_not_be_anothers() -> None
     assert code_of(members.offer, proven_of(3, revision=3, **tm_parts("D", 3)), source="x") == "identity_changed"
 
 
-def test_a_replaced_nodes_account_and_transaction_managers_key_do_not_come_back_elsewhere() -> None:
-    """Who stole its disk has them, and would be resent what was meant for it."""
+def test_replaced_nodes_account_and_tm_key_cannot_be_reused() -> None:
+    """A thief of the disk has both, and would be resent the node's payloads."""
     documents = tuple(proven_of(n, **tm_parts(key, n)) for n, key in ((1, "B"), (2, "C"), (3, "D")))
     members = Membership(AgreedGenesis(genesis_of(), documents, ()))
     admit(members, 3, "new")
@@ -192,8 +192,9 @@ def test_a_replaced_nodes_account_and_transaction_managers_key_do_not_come_back_
     assert members.offer(proven_of(4, **tm_parts("F", 4)), source="x")
 
 
-def test_a_copied_key_does_not_block_the_admitted_owner() -> None:
-    """Who has the join secret can read a newcomer's document before it is admitted, and come first with its keys."""
+def test_copied_key_does_not_block_the_admitted_owner() -> None:
+    """With the join secret, an attacker can read a new node's document before its admission and claim its keys
+    first."""
     documents = tuple(proven_of(n, **tm_parts(key, n)) for n, key in ((1, "B"), (2, "C"), (3, "D")))
     new = proven_of(3, "new", **tm_parts("E", 3))
     thieves = [
@@ -215,7 +216,7 @@ def test_a_copied_key_does_not_block_the_admitted_owner() -> None:
 
 
 @pytest.mark.parametrize("more", [{"tm_key": None}, {"tm_url": None}, {"raft_port": 50400}])
-def test_a_document_with_other_optional_fields_is_refused(more: dict[str, Any]) -> None:
+def test_document_with_other_optional_fields_is_refused(more: dict[str, Any]) -> None:
     documents = tuple(proven_of(n, **tm_parts(key, n)) for n, key in ((1, "B"), (2, "C"), (3, "D")))
     members = Membership(AgreedGenesis(genesis_of(), documents, ()))
     for ordinal, key in ((4, "E"), (2, "C")):
@@ -223,8 +224,8 @@ def test_a_document_with_other_optional_fields_is_refused(more: dict[str, Any]) 
         assert code_of(members.offer, odd, source="x") == "spec"
 
 
-def test_a_transaction_managers_key_has_one_spelling() -> None:
-    """X25519 reads both alike, so one could be told as another's."""
+def test_transaction_managers_key_has_one_spelling() -> None:
+    """X25519 reads both spellings alike, so the second could pass as another member's key."""
     key = bytes(31) + b"\x09"
     assert document_of(4, tm_key=base64.b64encode(key).decode())
     with pytest.raises(ValidationError, match="last bit"):
@@ -232,26 +233,26 @@ def test_a_transaction_managers_key_has_one_spelling() -> None:
 
 
 @pytest.mark.parametrize("host", ["..", "a..b", ":::", "::1::", "1:2", "fe80::1%eth0"])
-def test_what_cannot_be_a_host_is_none(host: str) -> None:
+def test_invalid_host_is_refused(host: str) -> None:
     with pytest.raises(ValidationError):
         document_of(4, host=host)
 
 
 @pytest.mark.parametrize("key", ["", "x", "A" * 44, "A" * 43, "A" * 42 + "\n=", '"]\nsocket="x'])
-def test_a_transaction_managers_key_that_none_could_read_is_no_document(key: str) -> None:
+def test_invalid_tm_key_invalidates_the_document(key: str) -> None:
     with pytest.raises(ValidationError):
         document_of(4, tm_key=key)
 
 
 @pytest.mark.parametrize("revision", [2**53, LATEST_REVISION + 1, 0, -1])
-def test_revisions_are_bounded_where_they_are_read(revision: int) -> None:
+def test_revisions_are_bounded_when_parsed(revision: int) -> None:
     with pytest.raises(ValidationError):
         document_of(2, revision=revision)
     with pytest.raises(ValidationError):
         admission_of(2, "new", by=1, revision=revision)
 
 
-def test_who_comes_later_peers_with_the_first_and_they_with_it() -> None:
+def test_late_node_and_founders_peer_with_each_other() -> None:
     members = membership_of()
     assert members.offer(proven_of(6), source="x")
     seen = members.network(spec_of(), 1, endpoints(1), ADDRESSES)
@@ -262,7 +263,7 @@ def test_who_comes_later_peers_with_the_first_and_they_with_it() -> None:
     assert own.genesis == seen.genesis
 
 
-def test_a_latecomer_of_another_network_or_with_a_members_key_is_refused() -> None:
+def test_late_node_with_wrong_network_or_members_key_is_refused() -> None:
     members = membership_of()
     for verified, code in (
         (proven_of(6, chain_id=CHAIN_ID + 1), "chain_id"),
@@ -275,7 +276,7 @@ def test_a_latecomer_of_another_network_or_with_a_members_key_is_refused() -> No
 
 
 @given(st.integers(33, 300), st.integers(301, 700))
-def test_a_latecomer_of_a_large_network_has_a_bounded_number_of_peers(total: int, ordinal: int) -> None:
+def test_late_node_of_a_large_network_has_bounded_peers(total: int, ordinal: int) -> None:
     peers = joined_peer_ordinals(ordinal, total)
     assert 0 < len(peers) <= 2 * total.bit_length() + 1
     assert set(peers) <= set(range(1, total + 1))
@@ -291,7 +292,7 @@ NEWS: dict[str, VerifiedDocument | Signed] = {
 }
 
 
-def hears(members: Membership, changes: VerifiedDocument | Signed) -> None:
+def deliver(members: Membership, changes: VerifiedDocument | Signed) -> None:
     if isinstance(changes, VerifiedDocument):
         members.offer(changes, source="x")
     else:
@@ -299,13 +300,13 @@ def hears(members: Membership, changes: VerifiedDocument | Signed) -> None:
 
 
 def test_messages_in_any_order_give_the_same_members() -> None:
-    """What cannot be taken yet is told again: nodes that know different members ask until they know the same."""
+    """Premature messages are sent again: nodes keep asking until they know the same members."""
     digests = set()
     for order in itertools.permutations(NEWS):
         members = membership_of()
         for name in (*order, *order):
             try:
-                hears(members, NEWS[name])
+                deliver(members, NEWS[name])
             except Refusal:
                 continue
         assert members.is_replaced(3)
@@ -313,7 +314,7 @@ def test_messages_in_any_order_give_the_same_members() -> None:
     assert len(digests) == 1
 
 
-def test_the_digest_tells_members_apart() -> None:
+def test_digest_differs_for_different_members() -> None:
     one, other = membership_of(), membership_of()
     assert one.digest == other.digest
     other.offer(proven_of(6), source="x")

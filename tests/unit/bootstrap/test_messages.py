@@ -1,4 +1,4 @@
-"""Documents, their canonical text, their signatures: what a second implementation would have to do alike."""
+"""Documents, their canonical text and their signatures, as a second implementation must produce them."""
 
 from __future__ import annotations
 
@@ -31,14 +31,14 @@ TEXT = (
 )
 
 
-def test_a_documents_text_is_canonical_json() -> None:
+def test_documents_text_is_canonical_json() -> None:
     document = document_of(1)
     expected = TEXT.replace("KEY", document.enode_key).replace("SPEC", document.spec)
     expected = expected.replace("0x69cc4d4f44ca3f4b19f84b26aaf4ae1bbba9d5dc", document.account)
     assert sign(document, nodekey(1)).text == expected
 
 
-def test_the_signature_is_over_sha256_of_kind_and_text() -> None:
+def test_signature_is_over_sha256_of_kind_and_text() -> None:
     signed = proven_of(1).signed
     key = coincurve.PrivateKey(nodekey(1)).public_key
     assert key.verify(bytes.fromhex(signed.signature), b"quorumkit document 1\n" + signed.text.encode())
@@ -51,20 +51,20 @@ def test_the_signature_is_over_sha256_of_kind_and_text() -> None:
         max_leaves=10,
     )
 )
-def test_canonical_text_is_ascii_and_says_the_same(value: object) -> None:
+def test_canonical_text_is_ascii_and_equivalent(value: object) -> None:
     text = canonical(value)
     assert text.isascii()
     assert json.loads(text) == value
     assert canonical(json.loads(text)) == text
 
 
-def test_a_right_document_is_proven() -> None:
+def test_valid_document_is_verified() -> None:
     verified = proven_of(2)
     assert verify_document(verified.signed, source="x").document == verified.document
 
 
 @pytest.mark.parametrize("change", ['"ordinal":2', '"host":"evil.example"', '"chain_id":1'])
-def test_a_changed_document_is_not_signed(change: str) -> None:
+def test_changed_document_fails_verification(change: str) -> None:
     signed = proven_of(1).signed
     name = change.partition(":")[0]
     text = json.dumps(json.loads(signed.text) | json.loads("{" + change + "}"), sort_keys=True, separators=(",", ":"))
@@ -74,14 +74,14 @@ def test_a_changed_document_is_not_signed(change: str) -> None:
     assert refused.value.code == "signature"
 
 
-def test_a_document_signed_by_another_key_is_refused() -> None:
+def test_document_signed_by_another_key_is_refused() -> None:
     with pytest.raises(Refusal) as refused:
         verify_document(sign(document_of(1), nodekey("mallory")), source="node1")
     assert refused.value.code == "signature"
 
 
-def test_a_signature_for_one_kind_is_none_for_another() -> None:
-    """Had the two kinds the same fields, only the line that names the kind would tell them apart."""
+def test_signature_is_bound_to_the_message_kind() -> None:
+    """If two kinds had the same fields, only the line with the kind would distinguish them."""
     commitment = commitment_of(1, "a" * 64)
     signed = sign(commitment, nodekey(1))
     assert check(Commitment, signed, source="x") == commitment
@@ -94,7 +94,7 @@ def test_a_signature_for_one_kind_is_none_for_another() -> None:
     assert refused.value.code == "signature"
 
 
-def test_an_admission_is_signed_by_the_validator_who_admits() -> None:
+def test_admission_is_signed_by_the_admitting_validator() -> None:
     admission = Admission(
         genesis="0" * 64,
         ordinal=3,
@@ -109,7 +109,7 @@ def test_an_admission_is_signed_by_the_validator_who_admits() -> None:
     assert refused.value.code == "signature"
 
 
-def test_a_key_that_is_no_point_of_the_curve_is_refused() -> None:
+def test_key_off_the_curve_is_refused() -> None:
     document = document_of(1).model_copy(update={"enode_key": "ff" * 64})
     with pytest.raises(Refusal) as refused:
         verify_document(sign(document, nodekey(1)), source="node1")
@@ -130,7 +130,7 @@ def test_a_key_that_is_no_point_of_the_curve_is_refused() -> None:
         {"more": 1},
     ],
 )
-def test_what_is_no_document_is_refused(field: dict[str, object]) -> None:
+def test_invalid_document_is_refused(field: dict[str, object]) -> None:
     text = canonical(document_of(1).model_dump() | field)
     message = b"quorumkit document 1\n" + text.encode()
     signed = Signed(text=text, signature=coincurve.PrivateKey(nodekey(1)).sign(message).hex())
@@ -140,14 +140,14 @@ def test_what_is_no_document_is_refused(field: dict[str, object]) -> None:
 
 
 @given(st.binary(max_size=300))
-def test_no_bytes_are_a_request_by_chance(content: bytes) -> None:
+def test_random_bytes_are_not_a_request(content: bytes) -> None:
     with pytest.raises(Refusal) as refused:
         parse(PullRequest, content, source="x")
     assert refused.value.code == "format"
 
 
-def test_terms_are_what_the_genesis_rests_on() -> None:
-    """A node's own affairs do not keep it out; anything that changes the chain does."""
+def test_terms_cover_the_genesis_settings() -> None:
+    """Local settings do not exclude a node; settings that change the chain do."""
     base = digest_of(shared_settings(spec_of()))
     assert digest_of(shared_settings(spec_of(ports={"rpc": 9000}, engine={"cache": 512}))) == base
     for other in (

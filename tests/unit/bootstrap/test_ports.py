@@ -11,7 +11,7 @@ from quorumkit.bootstrap.messages import Document, canonical, fields_of_ports
 from support.exchange_samples import document_of
 
 
-def test_an_exchanged_document_tells_it() -> None:
+def test_document_contains_the_extra_port() -> None:
     document = document_of(1, **fields_of_ports({"gossip": 20101}))
     assert document.ports == {"gossip": 20101}
     assert Document.model_validate_json(canonical(document.model_dump(exclude_none=True))) == document
@@ -20,7 +20,7 @@ def test_an_exchanged_document_tells_it() -> None:
     assert moved.parts == document.parts != document_of(1).parts
 
 
-def test_raft_is_told_as_it_always_was() -> None:
+def test_raft_port_keeps_its_format() -> None:
     document = document_of(1, **fields_of_ports({"raft": 50400}))
     assert json.loads(canonical(document.model_dump(exclude_none=True)))["raft_port"] == 50400
     assert "further_ports" not in document.model_dump(exclude_none=True)
@@ -45,6 +45,6 @@ def test_raft_is_told_as_it_always_was() -> None:
         {chr(97 + n): 1 for n in range(9)},
     ],
 )
-def test_what_are_no_further_ports_is_refused(ports: object) -> None:
+def test_invalid_extra_ports_are_refused(ports: object) -> None:
     with pytest.raises(ValidationError):
         document_of(1, further_ports=ports)

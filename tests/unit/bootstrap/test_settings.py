@@ -1,4 +1,4 @@
-"""What `node run --exchange` makes of its options."""
+"""The options of `node run --exchange`."""
 
 from __future__ import annotations
 
@@ -47,14 +47,14 @@ DEFAULTS: dict[str, Any] = {
 }
 
 UNKNOWN_ADDRESS = Path("/nowhere")
-"""The directory of a node that is in no network yet."""
+"""The directory of a node that has not joined a network."""
 
 
 def settings(**options: Any) -> ExchangeSettings:
     return settings_of(DEFAULTS | options, UNKNOWN_ADDRESS)
 
 
-def test_a_prefix_and_an_ordinal_are_enough() -> None:
+def test_prefix_and_an_ordinal_are_enough() -> None:
     one = settings()
     assert (one.ordinal, one.host, one.spec.name, one.spec.nodes.total) == (2, "node2", "quorum", 5)
     assert (one.bind, one.p2p_bind, one.p2p_port) == (Endpoint("0.0.0.0", 9443), Endpoint("0.0.0.0", 30303), 30303)
@@ -62,12 +62,12 @@ def test_a_prefix_and_an_ordinal_are_enough() -> None:
     assert (one.ports, one.tm_bind, one.tls) == ({}, None, None)
 
 
-def test_who_comes_later_counts_those_who_made_the_network() -> None:
+def test_late_node_counts_the_founders() -> None:
     assert settings(validators=4, observers=3, agreed_nodes=5).spec.nodes.observers == 1
     assert settings(validators=4, observers=3, agreed_nodes=3).spec.nodes.observers == 3, "that cannot be"
 
 
-def test_which_node_it_is_is_known_by_its_name(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ordinal_follows_from_the_host_name(monkeypatch: pytest.MonkeyPatch) -> None:
     assert settings(ordinal=None, node_name="node4").ordinal == 4
     monkeypatch.setattr("socket.gethostname", lambda: "bank-3.bank.default.svc")
     pod = settings(ordinal=None, peer_prefix="bank-", peer_suffix=".bank", first_index=0)
@@ -76,7 +76,7 @@ def test_which_node_it_is_is_known_by_its_name(monkeypatch: pytest.MonkeyPatch) 
     assert (listed.ordinal, listed.host, listed.names.endpoint(2)) == (2, "b", Endpoint("b", 9443))
 
 
-def test_the_spec_is_what_was_asked_for() -> None:
+def test_spec_follows_the_options() -> None:
     spec = settings(validators=3, observers=1, chain_id=7, period=2, network_name="bank", free_gas=True).spec
     assert (spec.nodes.validators, spec.nodes.observers, spec.chain_id, spec.name) == (3, 1, 7, "bank")
     assert (spec.consensus.period, spec.genesis.free_gas) == (2, True)
@@ -86,7 +86,7 @@ def test_the_spec_is_what_was_asked_for() -> None:
         settings(chain_id=0)
 
 
-def test_a_node_keeps_the_defaults_that_it_was_made_with(tmp_path: Path) -> None:
+def test_node_keeps_its_original_defaults(tmp_path: Path) -> None:
     node = unpack("exchanged", tmp_path, chain=False) / "nodes/node1"
     old_words = DEFAULTS | {"consensus": None, "validators": 3}
     assert settings_of(old_words, UNKNOWN_ADDRESS).spec.consensus.kind == "bft"
@@ -97,7 +97,7 @@ def test_a_node_keeps_the_defaults_that_it_was_made_with(tmp_path: Path) -> None
     assert settings_of(old_words | {"validators": None, "spec": file}, node).spec.consensus.kind == "clique"
 
 
-def test_a_node_runs_the_client_that_it_is_given(tmp_path: Path) -> None:
+def test_node_runs_the_given_client(tmp_path: Path) -> None:
     client = tmp_path / "geth"
 
     def version_with(line: str) -> str:
@@ -106,12 +106,12 @@ def test_a_node_runs_the_client_that_it_is_given(tmp_path: Path) -> None:
         return settings_of(DEFAULTS, UNKNOWN_ADDRESS, binary=client).spec.engine.version
 
     assert version_with("Geth\\nVersion: 1.13.12-stable\\n") == "1.13.12"
-    assert version_with("nothing that is known") == "1.13.15"  # its status will say so
+    assert version_with("nothing that is known") == "1.13.15"  # its status will report it
     with pytest.raises(SpecError, match=r"1\.17\.10 cannot seal"):
         version_with("Geth\\nVersion: 1.17.10-stable\\n")
 
 
-def test_a_spec_file_and_options_do_not_go_together(tmp_path: Path) -> None:
+def test_spec_file_and_options_are_mutually_exclusive(tmp_path: Path) -> None:
     file = tmp_path / "quorumkit.yaml"
     file.write_text("name: bank\nnodes: {validators: 2}\nconsensus: {kind: clique}\n")
     assert settings(spec=file, consensus=None).spec.name == "bank"
@@ -119,7 +119,7 @@ def test_a_spec_file_and_options_do_not_go_together(tmp_path: Path) -> None:
         settings(spec=file, consensus=None, validators=2, chain_id=1)
 
 
-def test_json_rpc_is_reached_where_it_is_served() -> None:
+def test_json_rpc_url_follows_the_listen_address() -> None:
     everywhere = settings(rpc_bind="0.0.0.0:8545", rpc_names="rpc.bank, other\nthird")
     assert everywhere.rpc_url == "http://node2:8545"
     assert everywhere.rpc_names == ("localhost", "node2", "rpc.bank", "other", "third")
@@ -139,12 +139,12 @@ def test_json_rpc_is_reached_where_it_is_served() -> None:
         ({"ordinal": None, "node_name": "other"}, "other"),
     ],
 )
-def test_what_is_missing_or_wrong_is_misuse(wrong: dict[str, Any], message: str) -> None:
+def test_missing_or_invalid_options_are_usage_errors(wrong: dict[str, Any], message: str) -> None:
     with pytest.raises(UsageError, match=message):
         settings(**wrong)
 
 
-def test_tls_files_come_together() -> None:
+def test_tls_files_are_required_together() -> None:
     tls = settings(tls_cert=Path("a"), tls_key=Path("b"), tls_ca=Path("c")).tls
     assert tls is not None
     assert (tls.certificate, tls.key, tls.authority) == (Path("a"), Path("b"), Path("c"))

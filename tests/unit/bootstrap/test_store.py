@@ -1,4 +1,4 @@
-"""What a node keeps of the members on its disk: read again by the rules, and never more than that."""
+"""The members file: its contents are validated again when read."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def rewrite(folder: Path, change: Any) -> None:
     path.write_text(json.dumps(value))
 
 
-def test_what_was_written_is_read(tmp_path: Path) -> None:
+def test_members_file_round_trips(tmp_path: Path) -> None:
     members = replaced()
     ExchangeStore(tmp_path).write_members(members)
     again, dropped = read(tmp_path)
@@ -54,7 +54,7 @@ def test_what_was_written_is_read(tmp_path: Path) -> None:
     assert again.approvals(2, enode_key(2), enode_key("next")).signed == (1,)
 
 
-def test_without_the_file_the_lock_alone_holds(tmp_path: Path) -> None:
+def test_missing_file_falls_back_to_the_lock(tmp_path: Path) -> None:
     store = ExchangeStore(tmp_path)
     store.write_members(replaced())
     store.members_path.unlink()
@@ -63,7 +63,7 @@ def test_without_the_file_the_lock_alone_holds(tmp_path: Path) -> None:
     assert dropped == []
 
 
-def test_what_does_not_hold_is_left_out_and_told(tmp_path: Path) -> None:
+def test_invalid_entries_are_skipped_and_reported(tmp_path: Path) -> None:
     ExchangeStore(tmp_path).write_members(replaced())
     rewrite(tmp_path, lambda value: value["steps"][0]["signatures"].pop())
     again, dropped = read(tmp_path)
@@ -73,7 +73,7 @@ def test_what_does_not_hold_is_left_out_and_told(tmp_path: Path) -> None:
     assert any("another identity" in line for line in dropped)
 
 
-def test_a_signature_that_is_none_is_left_out(tmp_path: Path) -> None:
+def test_invalid_signature_is_skipped(tmp_path: Path) -> None:
     ExchangeStore(tmp_path).write_members(replaced())
 
     def forge(value: Any) -> None:
@@ -87,8 +87,8 @@ def test_a_signature_that_is_none_is_left_out(tmp_path: Path) -> None:
     assert len(dropped) >= 3
 
 
-def former(folder: Path, *, by: object = 1, revision: int = NOW, name: str = "new", ordinal: int = 4) -> None:
-    """The file as it was when one member's signature was enough."""
+def write_old_format(folder: Path, *, by: object = 1, revision: int = NOW, name: str = "new", ordinal: int = 4) -> None:
+    """Writes the file in the old format, in which one member's signature was enough."""
     part = LegacyAdmission(ordinal=ordinal, revision=min(revision, NOW), enode_key=enode_key(name), by=enode_key(by))
     part = part.model_copy(update={"revision": revision})
     documents = [proven_of(n, spec=spec_of(4)) for n in (1, 2, 3, 4)]
@@ -103,8 +103,8 @@ def former(folder: Path, *, by: object = 1, revision: int = NOW, name: str = "ne
     path.write_text(json.dumps(value))
 
 
-def test_what_was_taken_by_one_signature_stays_on_the_nodes_own_disk(tmp_path: Path) -> None:
-    former(tmp_path)
+def test_old_single_signature_admission_stays_valid_locally(tmp_path: Path) -> None:
+    write_old_format(tmp_path)
     members, dropped = read(tmp_path)
     assert dropped == []
     assert members.is_replaced(4)
@@ -113,7 +113,7 @@ def test_what_was_taken_by_one_signature_stays_on_the_nodes_own_disk(tmp_path: P
     again, dropped = read(tmp_path)
     assert dropped == []
     assert again.digest == members.digest
-    # Others need the validators' signatures, which can be given afterwards.
+    # Other nodes need the validators' signatures, which can be added later.
     other = Membership(lock_of())
     for by in (1, 2, 3):
         signed = admission_of(4, "new", by=by, total=4)
@@ -130,8 +130,8 @@ def test_what_was_taken_by_one_signature_stays_on_the_nodes_own_disk(tmp_path: P
     [{"revision": 2**53}, {"revision": NOW + 1}, {"by": "newcomer"}, {"by": "new"}],
     ids=["beyond all time", "ahead", "of a newcomer", "its own"],
 )
-def test_what_the_join_secret_alone_had_brought_about_is_undone_at_a_start(tmp_path: Path, more: Any) -> None:
-    former(tmp_path, **more)
+def test_admission_by_join_secret_alone_is_undone_at_start(tmp_path: Path, more: Any) -> None:
+    write_old_format(tmp_path, **more)
     members, dropped = read(tmp_path)
     assert not members.is_replaced(4)
     assert members.holder(4) == enode_key(4)
@@ -151,7 +151,7 @@ def test_what_the_join_secret_alone_had_brought_about_is_undone_at_a_start(tmp_p
         b'{"format": 2, "steps": [1], "pending": [], "documents": []}',
     ],
 )
-def test_a_damaged_file_is_named(tmp_path: Path, damage: bytes) -> None:
+def test_damaged_file_is_named(tmp_path: Path, damage: bytes) -> None:
     store = ExchangeStore(tmp_path)
     store.write_members(replaced())
     store.members_path.write_bytes(damage)

@@ -49,7 +49,7 @@ def found(path: Path, value: Any) -> dict[str, AccountSpec]:
     ],
     ids=["a genesis", "Besu's configuration", "Nethermind's", "accounts alone", "another letter case"],
 )
-def test_accounts_are_found_where_clients_have_them(tmp_path: Path, value: Any) -> None:
+def test_accounts_are_found_in_each_clients_format(tmp_path: Path, value: Any) -> None:
     assert found(tmp_path / "genesis.json", value) == FOUND
 
 
@@ -75,22 +75,22 @@ def test_accounts_and_balances_in_every_spelling(tmp_path: Path, address: str, b
         ({"accounts": {RICH: {"constructor": "0x6000"}}}, "constructor: unknown field"),
     ],
 )
-def test_what_holds_no_accounts_is_said(tmp_path: Path, value: Any, problem: str) -> None:
+def test_file_without_accounts_is_reported(tmp_path: Path, value: Any, problem: str) -> None:
     with pytest.raises(SpecError, match=problem):
         found(tmp_path / "alloc.json", value)
 
 
-def test_what_is_no_json_is_said(tmp_path: Path) -> None:
+def test_invalid_json_is_reported(tmp_path: Path) -> None:
     with pytest.raises(CorruptFileError, match="not a valid list of accounts"):
         found(tmp_path / "alloc.json", "name: bank")
 
 
-def test_a_network_begins_with_the_accounts_of_another(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The old genesis has the contracts of the client and of its consensus. The new one gets its own."""
+def test_network_starts_with_the_accounts_of_another(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The old genesis has the system contracts of its client and consensus. The new genesis gets its own."""
     monkeypatch.chdir(tmp_path)
     Path("alloc.json").write_text(json.dumps({RICH.lower(): 7, HISTORY: 5}))
     assert run(["init", "old", "-n", "1", "--alloc", "alloc.json"]) == 0
-    for _ in range(2):  # the second time the network is there, with these accounts
+    for _ in range(2):  # the second time the network exists, with these accounts
         assert run(["init", "new", "-n", "1", "--alloc", "old/genesis.json"]) == 0
     alloc = read_spec(Path("new/quorumkit.yaml")).genesis.alloc
     assert ADDRESS.lower() not in alloc
@@ -101,7 +101,7 @@ def test_a_network_begins_with_the_accounts_of_another(tmp_path: Path, monkeypat
     assert new[validators]["storage"] != old[validators]["storage"]
 
 
-def test_another_contract_in_the_place_of_a_system_contract_is_refused(
+def test_overwriting_a_system_contract_is_refused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.chdir(tmp_path)

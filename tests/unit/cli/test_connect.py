@@ -27,7 +27,7 @@ URL = "http://127.0.0.1:8545"
 
 
 def network_in(path: Path, monkeypatch: pytest.MonkeyPatch, *, accounts: int) -> FakeNetwork:
-    """Three nodes that run."""
+    """Creates three running nodes."""
     directory = NetworkDirectory(path)
     asked = AccountOptions(count=accounts, mnemonic=WELL_KNOWN if accounts else None)
     spec = spec_of(rpc={"developer": True})
@@ -49,14 +49,14 @@ def printed(capsys: Capture, *words: str) -> tuple[str, str]:
 
 
 def variables(text: str) -> dict[str, str]:
-    """What a shell would set."""
+    """Returns the variables that a shell would set."""
     return dict(words[1].split("=", 1) for line in text.splitlines() if (words := shlex.split(line))[0] == "export")
 
 
-def test_it_shows_where_a_node_answers_and_tells_no_key(platform: FakeNetwork, capsys: Capture) -> None:
+def test_shows_the_url_and_no_key(platform: FakeNetwork, capsys: Capture) -> None:
     out, err = printed(capsys)
-    for told in ("http://127.0.0.1:10001", "ws://127.0.0.1:10001", "1337", ACCOUNT, *TOOLS):
-        assert told in out
+    for reported in ("http://127.0.0.1:10001", "ws://127.0.0.1:10001", "1337", ACCOUNT, *TOOLS):
+        assert reported in out
     assert KEY not in out
     assert err == ""
     answer = json.loads(printed(capsys, "--json")[0])
@@ -65,9 +65,7 @@ def test_it_shows_where_a_node_answers_and_tells_no_key(platform: FakeNetwork, c
     assert KEY in json.loads(printed(capsys, "--json", "--to", "viem")[0])["snippet"]
 
 
-def test_it_is_the_first_node_that_is_fit_to_be_asked_or_the_one_that_is_named(
-    platform: FakeNetwork, capsys: Capture
-) -> None:
+def test_uses_the_first_ready_node_or_the_named_node(platform: FakeNetwork, capsys: Capture) -> None:
     platform.states["node1"] = "syncing"
     assert variables(printed(capsys, "--to", "env")[0])["ETH_RPC_URL"].endswith(":10002")
     assert variables(printed(capsys, "--to", "env", "--node", "3")[0])["ETH_RPC_URL"].endswith(":10003")
@@ -75,7 +73,7 @@ def test_it_is_the_first_node_that_is_fit_to_be_asked_or_the_one_that_is_named(
     assert "no node 'node9'" in capsys.readouterr().err
 
 
-def test_a_node_behind_a_removed_one_is_found_by_its_name(
+def test_node_after_a_removed_node_is_found_by_name(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Capture
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -87,18 +85,14 @@ def test_a_node_behind_a_removed_one_is_found_by_its_name(
         assert json.loads(printed(capsys, "--json", "--node", name)[0])["node"] == name
 
 
-def test_what_is_pasted_stands_alone_and_what_is_missing_is_said_beside_it(
-    platform: FakeNetwork, capsys: Capture
-) -> None:
+def test_snippet_goes_to_stdout_and_warnings_to_stderr(platform: FakeNetwork, capsys: Capture) -> None:
     platform.states.update(dict.fromkeys(platform.states, "stopped"))
     out, err = printed(capsys, "--to", "env")
     assert variables(out)["PRIVATE_KEY"] == KEY
     assert err == "warning: node1 is stopped; start the network: quorumkit up\n"
 
 
-def test_where_no_account_is_known_its_place_is_shown(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Capture
-) -> None:
+def test_unknown_account_gets_a_placeholder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Capture) -> None:
     network_in(tmp_path / "bank", monkeypatch, accounts=0)
     out, err = printed(capsys, str(tmp_path / "bank"), "--to", "ethers")
     assert NO_KEY in out
@@ -106,7 +100,7 @@ def test_where_no_account_is_known_its_place_is_shown(
     assert printed(capsys, str(tmp_path / "bank"), "--to", "curl")[1] == "", "that takes no key"
 
 
-def test_a_node_that_is_not_reached_from_here_gets_a_tunnel(platform: FakeNetwork, capsys: Capture) -> None:
+def test_unreachable_node_gets_a_tunnel(platform: FakeNetwork, capsys: Capture) -> None:
     platform.tunnels["node1"] = Tunnel(["kubectl", "port-forward", "pod/bank-0", "8545"], URL)
     out, err = printed(capsys, "--to", "env")
     assert variables(out)["ETH_RPC_URL"] == URL
@@ -119,7 +113,7 @@ def pasted(tool: str, spec: NetworkSpec) -> str:
 
 
 @pytest.mark.parametrize("tool", TOOLS)
-def test_each_snippet_is_whole(tool: str) -> None:
+def test_each_snippet_is_complete(tool: str) -> None:
     text = pasted(tool, spec_of(chain_id=4242))
     assert URL in text
     assert "$" not in text.replace("${receipt.blockNumber}", "")
@@ -134,7 +128,7 @@ def test_hardhat_gets_an_entry_with_the_keys_of_all_developer_accounts(platform:
     assert KEY in text
 
 
-def test_viem_is_told_where_multicall3_is_only_if_the_genesis_has_it() -> None:
+def test_viem_gets_multicall3_only_if_the_genesis_has_it() -> None:
     with_it = spec_of(genesis={"predeploys": ["multicall3"]})
     assert "contracts: { multicall3: { address: '0xcA11bde05977b3631167028862bE2a173976CA11' } }" in pasted(
         "viem", with_it
@@ -142,13 +136,13 @@ def test_viem_is_told_where_multicall3_is_only_if_the_genesis_has_it() -> None:
     assert "multicall3" not in pasted("viem", spec_of())
 
 
-def test_ethers_looks_for_blocks_early_only_where_they_come_on_demand() -> None:
+def test_ethers_polls_fast_only_for_blocks_on_demand() -> None:
     on_demand = NetworkSpec.model_validate({"name": "mynet", "consensus": {"kind": "bft", "empty_blocks": False}})
     assert "provider.on('block'" in pasted("ethers", on_demand)
     assert "provider.on('block'" not in pasted("ethers", NetworkSpec(name="mynet"))
 
 
-def test_old_chains_are_told_to_compilers_and_libraries() -> None:
+def test_old_evm_version_is_passed_to_compilers_and_libraries() -> None:
     clique = spec_of()
     assert "ExtraDataToPOAMiddleware, layer=0" in pasted("web3py", clique)
     assert variables(pasted("foundry", clique))["FOUNDRY_EVM_VERSION"] == "london"
@@ -162,7 +156,7 @@ def test_old_chains_are_told_to_compilers_and_libraries() -> None:
     assert "POA" not in pasted("web3py", current)
 
 
-def test_what_a_node_tells_of_itself_is_not_run_by_a_shell() -> None:
+def test_node_status_is_not_evaluated_by_the_shell() -> None:
     hostile = connection_to(spec_of(rpc={"developer": True}), "http://host:1/$(touch x)'`\n;export PATH=/")
     text = snippet("env", hostile)
     assert list(variables(text)) == ["ETH_RPC_URL", "ETH_WS_URL", "CHAIN_ID", "ETH_FROM", "PRIVATE_KEY"]

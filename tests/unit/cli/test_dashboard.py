@@ -1,4 +1,4 @@
-"""`quorumkit dashboard`, as a person calls it."""
+"""The command `quorumkit dashboard`."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ Capture = pytest.CaptureFixture[str]
 
 @pytest.fixture(autouse=True)
 def fixture(generated: NetworkDirectory, monkeypatch: pytest.MonkeyPatch) -> Fixture:
-    """Of `bank`, where the command stands."""
+    """The dashboard of `bank`, in the working directory."""
     monkeypatch.chdir(generated.path.parent)
     return Fixture(generated, monkeypatch)
 
 
 @pytest.mark.parametrize(("number", "code"), [(signal.SIGINT, 130), (signal.SIGTERM, 0)])
-def test_it_is_opened_in_the_browser_and_ends_when_it_is_told_to(
+def test_opens_the_browser_and_stops_on_request(
     monkeypatch: pytest.MonkeyPatch, capsys: Capture, number: int, code: int
 ) -> None:
     opened: list[str] = []
@@ -38,13 +38,11 @@ def test_it_is_opened_in_the_browser_and_ends_when_it_is_told_to(
 
     monkeypatch.setattr(click, "launch", launch)
     assert run(["dashboard", "bank", "--open", "--port", "0", "--json"]) == code
-    said = json.loads(capsys.readouterr().out)
-    assert said == {"network": "bank", "url": opened[0]}
+    report = json.loads(capsys.readouterr().out)
+    assert report == {"network": "bank", "url": opened[0]}
 
 
-def test_the_token_is_printed_and_no_browser_is_started_with_it(
-    monkeypatch: pytest.MonkeyPatch, capsys: Capture
-) -> None:
+def test_token_is_printed_and_not_passed_to_a_browser(monkeypatch: pytest.MonkeyPatch, capsys: Capture) -> None:
     opened: list[str] = []
 
     def launch(url: str) -> None:
@@ -61,14 +59,14 @@ def test_the_token_is_printed_and_no_browser_is_started_with_it(
     assert len(json.loads(capsys.readouterr().out)["token"]) == 32
 
 
-def test_a_port_in_use_is_told_in_one_line(capsys: Capture) -> None:
+def test_port_in_use_is_reported_in_one_line(capsys: Capture) -> None:
     with socket.create_server(("127.0.0.1", 0)) as holder:
         port = holder.getsockname()[1]
         assert run(["dashboard", "bank", "--port", str(port)]) == 1
     assert capsys.readouterr().err == f"error: port {port} is taken\n  try: name another: --port N (0: any free one)\n"
 
 
-def test_without_a_port_it_takes_the_first_free_one(monkeypatch: pytest.MonkeyPatch, capsys: Capture) -> None:
+def test_default_is_the_first_free_port(monkeypatch: pytest.MonkeyPatch, capsys: Capture) -> None:
     (first,) = free_ports(1)
     monkeypatch.setattr(server, "FIRST_PORT", first)
     monkeypatch.setattr(server, "PORTS", 1)
@@ -80,6 +78,6 @@ def test_without_a_port_it_takes_the_first_free_one(monkeypatch: pytest.MonkeyPa
     assert capsys.readouterr().out == f"bank: http://127.0.0.1:{first}/  (Ctrl-C ends)\n"
 
 
-def test_no_network_is_an_error(capsys: Capture) -> None:
+def test_missing_network_is_an_error(capsys: Capture) -> None:
     assert run(["dashboard", "nothing"]) == 2
     assert "nothing: not a network" in capsys.readouterr().err

@@ -30,7 +30,7 @@ def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def refused(capsys: Capture, *arguments: str, code: int = 2) -> str:
-    """The message with which a command is refused: one line, and perhaps a hint."""
+    """Runs a command that must be refused, and returns its message: one line and an optional hint."""
     assert run(list(arguments)) == code
     captured = capsys.readouterr()
     assert captured.out == ""
@@ -96,7 +96,7 @@ def test_options_become_the_spec() -> None:
     assert (spec.consensus.period, spec.name) == (4, "my-bank")
 
 
-def test_the_transaction_manager_that_was_named_is_kept(here: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_named_transaction_manager_is_kept(here: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     script = here / "tessera"
     script.touch(mode=0o755)
     (here / "bin").mkdir()
@@ -109,13 +109,13 @@ def test_the_transaction_manager_that_was_named_is_kept(here: Path, monkeypatch:
     assert (manager.kind, manager.binary) == ("tessera", str(script))
 
 
-def test_a_transaction_manager_that_cannot_be_there_is_refused_later_too(here: Path, capsys: Capture) -> None:
+def test_impossible_transaction_manager_is_also_refused_later(here: Path, capsys: Capture) -> None:
     assert run(["init", "bank", "-n", "1"]) == 0
     capsys.readouterr()
     assert "transaction_manager.binary: " in refused(capsys, "up", "bank", "--tm-binary", "tessera")
 
 
-def test_private_transactions_are_switched_on_by_an_option_in_a_new_network_only(here: Path, capsys: Capture) -> None:
+def test_private_option_applies_only_to_new_networks(here: Path, capsys: Capture) -> None:
     assert run(["init", "bank", "-n", "2", "--private", "--json"]) == 0
     keys = [node["tm_public_key"] for node in json.loads(capsys.readouterr().out)["nodes"]]
     assert keys == [(here / f"bank/nodes/node{number}/tm/tm.pub").read_text() for number in (1, 2)]
@@ -129,7 +129,7 @@ def test_private_transactions_are_switched_on_by_an_option_in_a_new_network_only
     ("directory", "name"),
     [("My Bank!", "my-bank"), ("---", "quorum"), ("Ünï", "n"), ("x" * 60, "x" * 40), ("a_b.c", "a-b-c")],
 )
-def test_a_directorys_name_becomes_the_networks(directory: str, name: str) -> None:
+def test_directory_name_becomes_the_network_name(directory: str, name: str) -> None:
     assert run(["init", directory, "-n", "1"]) == 0 or directory.startswith("-")
     if not directory.startswith("-"):
         assert NetworkDirectory(Path(directory)).read_spec().name == name
@@ -137,7 +137,7 @@ def test_a_directorys_name_becomes_the_networks(directory: str, name: str) -> No
 
 @pytest.mark.parametrize("command", ["init", "up"])
 @pytest.mark.parametrize(
-    ("options", "told"),
+    ("options", "expected"),
     [
         (["-n", "0"], "'-n'"),
         (["-n", "-1"], "'-n'"),
@@ -164,10 +164,10 @@ def test_a_directorys_name_becomes_the_networks(directory: str, name: str) -> No
         (["bank", "more"], "unexpected extra argument"),
     ],
 )
-def test_wrong_options_are_misuse_and_write_nothing(
-    command: str, options: list[str], told: str, here: Path, capsys: Capture
+def test_invalid_options_are_usage_errors_and_write_nothing(
+    command: str, options: list[str], expected: str, here: Path, capsys: Capture
 ) -> None:
-    assert told in refused(capsys, command, *options)
+    assert expected in refused(capsys, command, *options)
     assert list(here.iterdir()) == []
 
 
@@ -184,7 +184,7 @@ def test_errors_as_json(capsys: Capture) -> None:
 
 
 @pytest.mark.parametrize("command", ["verify", "status", "down", "destroy"])
-def test_a_directory_that_is_no_network_is_misuse(command: str, here: Path, capsys: Capture) -> None:
+def test_directory_without_a_network_is_a_usage_error(command: str, here: Path, capsys: Capture) -> None:
     yes = ["--yes"] if command == "destroy" else []
     assert "no such directory" in refused(capsys, command, "nowhere", *yes)
     (here / "else").mkdir()
@@ -200,14 +200,14 @@ def test_commands_about_a_node_need_a_network(words: str, capsys: Capture) -> No
     assert "no such directory" in refused(capsys, *words.split())
 
 
-def test_up_in_somebody_elses_directory_is_misuse(here: Path, capsys: Capture) -> None:
+def test_up_in_a_foreign_directory_is_a_usage_error(here: Path, capsys: Capture) -> None:
     (here / "thesis").mkdir()
     (here / "thesis/thesis.tex").write_text("x")
     assert "not a network, and not empty (thesis.tex)" in refused(capsys, "up", "thesis")
 
 
 @pytest.mark.parametrize("command", ["init", "up", "verify", "status", "down"])
-def test_a_network_of_a_newer_version_is_told(command: str, here: Path, capsys: Capture) -> None:
+def test_network_of_a_newer_version_is_reported(command: str, here: Path, capsys: Capture) -> None:
     (here / "mynet").mkdir()
     (here / "mynet/quorumkit.yaml").write_text("format: 99\nname: bank\nshards: 3\n")
     text = refused(capsys, command)
@@ -217,14 +217,14 @@ def test_a_network_of_a_newer_version_is_told(command: str, here: Path, capsys: 
 
 
 @pytest.mark.parametrize("command", ["init", "up", "verify", "status"])
-def test_a_wrong_spec_is_told_with_file_and_field(command: str, here: Path, capsys: Capture) -> None:
+def test_invalid_spec_is_reported_with_file_and_field(command: str, here: Path, capsys: Capture) -> None:
     (here / "mynet").mkdir()
     (here / "mynet/quorumkit.yaml").write_text("name: bank\nnodes:\n  validators: 0\n")
     text = refused(capsys, command)
     assert "mynet/quorumkit.yaml: nodes.validators" in text
 
 
-def test_what_is_asked_must_be_what_is_there(capsys: Capture) -> None:
+def test_requested_settings_must_match_the_existing_network(capsys: Capture) -> None:
     assert run(["init", "bank", "-n", "2"]) == 0
     capsys.readouterr()
     text = refused(capsys, "init", "bank", "-n", "3")
@@ -235,11 +235,11 @@ def test_what_is_asked_must_be_what_is_there(capsys: Capture) -> None:
 @pytest.mark.parametrize(
     ("typed", "meant"), [("statsu", "status"), ("veriffy", "verify"), ("destory", "destroy"), ("log", "logs")]
 )
-def test_an_unknown_command_is_told_with_the_one_that_was_meant(typed: str, meant: str, capsys: Capture) -> None:
+def test_unknown_command_gets_a_suggestion(typed: str, meant: str, capsys: Capture) -> None:
     assert f"did you mean '{meant}'?" in refused(capsys, typed)
 
 
-def test_an_unknown_command_like_none_is_told(capsys: Capture) -> None:
+def test_unknown_command_without_a_suggestion_is_reported(capsys: Capture) -> None:
     text = refused(capsys, "xyzzy")
     assert "did you mean" not in text
     assert "quorumkit --help" in text
@@ -254,14 +254,14 @@ def test_every_command_has_help_with_an_example(path: tuple[str, ...], capsys: C
     assert example, text
 
 
-def test_the_commands_of_the_manual_are_there() -> None:
+def test_documented_commands_exist() -> None:
     there = {" ".join(path) for path in commands(cli)}
     assert {"init", "up", "verify", "status", "logs", "console", "exec", "down", "destroy", "doctor"} <= there
     assert {"node stop", "node start", "node restart", "node run"} <= there
 
 
 @pytest.mark.parametrize("group", [(), ("node",)])
-def test_a_group_without_a_command_shows_its_help(group: tuple[str, ...], capsys: Capture) -> None:
+def test_group_without_a_command_shows_its_help(group: tuple[str, ...], capsys: Capture) -> None:
     assert run([*group]) == 2
     assert capsys.readouterr().err.startswith(f"Usage: {' '.join(('quorumkit', *group))} [OPTIONS] COMMAND")
 
@@ -273,18 +273,18 @@ def test_help_lists_every_command(capsys: Capture) -> None:
         assert path[0] in text
 
 
-def test_the_version_is_told(capsys: Capture) -> None:
+def test_version_is_printed(capsys: Capture) -> None:
     assert run(["--version"]) == 0
     assert capsys.readouterr().out == f"quorumkit {__version__}\n"
 
 
-def test_without_anything_the_help_is_shown(capsys: Capture) -> None:
+def test_no_arguments_show_the_help(capsys: Capture) -> None:
     assert run([]) == 2
     captured = capsys.readouterr()
     assert "quorumkit up -n 5 --verify" in captured.out + captured.err
 
 
-def test_status_of_a_network_that_does_not_run(capsys: Capture) -> None:
+def test_status_of_a_stopped_network(capsys: Capture) -> None:
     assert run(["init", "bank", "-n", "2"]) == 0
     capsys.readouterr()
     assert run(["status", "bank", "--json"]) == 0
@@ -296,7 +296,7 @@ def test_status_of_a_network_that_does_not_run(capsys: Capture) -> None:
     assert "0 of 2 running" in capsys.readouterr().out
 
 
-def test_a_network_is_destroyed_by_a_link_to_it() -> None:
+def test_network_can_be_destroyed_through_a_symlink() -> None:
     assert run(["init", "bank", "-n", "1", "--json"]) == 0
     Path("link").symlink_to("bank")
     assert run(["destroy", "link", "--yes", "--json"]) == 0
@@ -304,7 +304,7 @@ def test_a_network_is_destroyed_by_a_link_to_it() -> None:
     assert not Path("link").is_symlink()
 
 
-def test_what_does_not_run_can_be_stopped_and_destroyed(capsys: Capture) -> None:
+def test_stopped_network_can_be_stopped_and_destroyed(capsys: Capture) -> None:
     assert run(["init", "bank", "-n", "1"]) == 0
     assert run(["down", "bank", "--json"]) == 0
     assert json.loads(capsys.readouterr().out.partition("start it: quorumkit up bank\n")[2])["stopped"] is False
@@ -315,15 +315,13 @@ def test_what_does_not_run_can_be_stopped_and_destroyed(capsys: Capture) -> None
 
 
 @pytest.mark.parametrize("words", ["verify bank", "node stop node1 -d bank", "logs node1 -d bank", "status -w bank"])
-def test_what_needs_a_running_network_fails_and_says_how_to_start_it(words: str, capsys: Capture) -> None:
+def test_commands_that_need_a_running_network_say_how_to_start_it(words: str, capsys: Capture) -> None:
     assert run(["init", "bank", "-n", "1"]) == 0
     capsys.readouterr()
     assert "quorumkit up" in refused(capsys, *words.split(), code=1)
 
 
-def test_the_network_is_the_one_of_the_environment_or_where_one_stands(
-    monkeypatch: pytest.MonkeyPatch, capsys: Capture
-) -> None:
+def test_network_comes_from_environment_or_working_directory(monkeypatch: pytest.MonkeyPatch, capsys: Capture) -> None:
     assert run(["init", "bank", "-n", "1"]) == 0
     assert run(["init", "-n", "2"]) == 0
     capsys.readouterr()
@@ -340,20 +338,20 @@ def test_the_network_is_the_one_of_the_environment_or_where_one_stands(
     assert network() == "mynet"
 
 
-def test_doctor_tells_what_there_is(capsys: Capture) -> None:
+def test_doctor_lists_what_is_installed(capsys: Capture) -> None:
     code = run(["doctor", "--json"])
     answer = json.loads(capsys.readouterr().out)
     assert answer["ok"] is (code == 0)
     assert {"python", "geth 1.13.15", "CometBFT 0.40.0", "go", "disk", "memory", "open files"} <= {
-        one["subject"] for one in answer["findings"]
+        finding["subject"] for finding in answer["findings"]
     }
-    assert all(one["verdict"] in ("ok", "note", "missing") for one in answer["findings"])
+    assert all(finding["verdict"] in ("ok", "note", "missing") for finding in answer["findings"])
     assert run(["doctor"]) == code
     assert "python" in capsys.readouterr().out
 
 
 @pytest.mark.parametrize(
-    ("number", "told"),
+    ("number", "expected"),
     [
         (errno.ENOSPC, "no space left on the disk"),
         (errno.EDQUOT, "no space left on the disk"),
@@ -362,9 +360,7 @@ def test_doctor_tells_what_there_is(capsys: Capture) -> None:
         (errno.EIO, "Input/output error"),
     ],
 )
-def test_the_systems_errors_are_told_in_words(
-    number: int, told: str, capsys: Capture, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_os_errors_are_explained(number: int, expected: str, capsys: Capture, monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(*arguments: Any, **options: Any) -> None:
         import os
 
@@ -372,10 +368,10 @@ def test_the_systems_errors_are_told_in_words(
 
     monkeypatch.setattr("quorumkit.operations.create.generate", fail)
     text = refused(capsys, "init", "bank", code=1)
-    assert f"/some/file: {told}" in text
+    assert f"/some/file: {expected}" in text
 
 
-def test_ctrl_c_is_no_traceback(capsys: Capture, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ctrl_c_prints_no_traceback(capsys: Capture, monkeypatch: pytest.MonkeyPatch) -> None:
     def interrupt(*arguments: Any, **options: Any) -> None:
         raise KeyboardInterrupt
 
@@ -384,8 +380,8 @@ def test_ctrl_c_is_no_traceback(capsys: Capture, monkeypatch: pytest.MonkeyPatch
     assert capsys.readouterr().err.splitlines()[-1] == "interrupted"
 
 
-def test_a_ctrl_c_that_python_drops_comes_again() -> None:
-    """As one does that comes while an object is done away with, such as a lock."""
+def test_dropped_ctrl_c_is_raised_again() -> None:
+    """Python drops an interrupt that arrives while an object, such as a lock, is finalised."""
     import subprocess
 
     script = """
@@ -410,7 +406,7 @@ main.main()
     assert "Exception ignored" not in ended.stderr
 
 
-def test_the_command_ends_with_the_exit_code(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_command_ends_with_the_exit_code(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("sys.argv", ["quorumkit", "status", "nowhere"])
     monkeypatch.setattr("sys.unraisablehook", sys.unraisablehook)  # `main` sets another
     with pytest.raises(SystemExit) as caught:
@@ -419,7 +415,7 @@ def test_the_command_ends_with_the_exit_code(monkeypatch: pytest.MonkeyPatch) ->
 
 
 def test_commands_load_only_what_they_need() -> None:
-    """A command's start is its imports; `--help` needs none of the core."""
+    """Imports dominate a command's start time; `--help` needs none of the core."""
     import subprocess
 
     script = "import sys; from quorumkit.cli.main import run; run(['--version']); print(*sys.modules)"
@@ -427,7 +423,7 @@ def test_commands_load_only_what_they_need() -> None:
     assert not {"aiohttp", "pydantic", "psutil", "coincurve", "rich"} & set(loaded)
 
 
-def test_the_parser_of_cffi_is_not_imported_for_a_hash() -> None:
+def test_parser_of_cffi_is_not_imported_for_a_hash() -> None:
     """It would take a sixth of the time of `quorumkit status`."""
     import subprocess
 
@@ -438,18 +434,18 @@ def test_the_parser_of_cffi_is_not_imported_for_a_hash() -> None:
 
 
 @pytest.mark.parametrize("place", ["inside", "itself", "above"])
-def test_a_cache_that_cannot_be_written_names_what_chooses_another(place: str, cache: Path) -> None:
+def test_unwritable_cache_names_the_variable_to_set(place: str, cache: Path) -> None:
     from quorumkit.cli.main import _explain
 
     path = {"inside": cache / "engines/geth", "itself": cache, "above": cache.parent}[place]
-    told = _explain(PermissionError(errno.EACCES, "Permission denied", str(path)))
-    assert told.hint and "QUORUMKIT_CACHE" in told.hint
+    message = _explain(PermissionError(errno.EACCES, "Permission denied", str(path)))
+    assert message.hint and "QUORUMKIT_CACHE" in message.hint
     other = _explain(PermissionError(errno.EACCES, "Permission denied", str(cache.parent / "mynet")))
     assert other.hint and "QUORUMKIT_CACHE" not in other.hint
 
 
-def test_the_list_of_commands_says_what_their_own_help_begins_with() -> None:
-    """It is written without them, so that nobody waits for their imports."""
+def test_command_list_matches_each_commands_help() -> None:
+    """The list is written by hand, so that `--help` need not import the commands."""
     for name, (_, about) in main._COMMANDS.items():
         command = cli.get_command(click.Context(cli), name)
         assert command is not None and command.help is not None
@@ -457,7 +453,7 @@ def test_the_list_of_commands_says_what_their_own_help_begins_with() -> None:
         assert command.short_help is None and not command.hidden
 
 
-def test_nothing_is_printed_about_an_event_loop_that_an_interrupt_left_half_made() -> None:
+def test_interrupted_event_loop_setup_prints_nothing() -> None:
     code = """
 import asyncio, sys
 from unittest.mock import patch

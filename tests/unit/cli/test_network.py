@@ -26,7 +26,7 @@ Capture = pytest.CaptureFixture[str]
 
 
 def with_clients(platform: FakeNetwork, **values: int) -> None:
-    """The nodes' clients answer, on a new chain; `values` are what the contract holds on some of them."""
+    """Gives the nodes clients on a new chain. `values` sets the contract's value on some nodes."""
     chain = Chain()
     for name in platform.states:
         platform.clients[name] = partial(FakeNode, chain, value=values.get(name, VALUE))
@@ -34,7 +34,7 @@ def with_clients(platform: FakeNetwork, **values: int) -> None:
 
 @pytest.fixture
 def platform(generated: NetworkDirectory, monkeypatch: pytest.MonkeyPatch) -> FakeNetwork:
-    """What runs `bank`, where the command stands."""
+    """The platform of `bank`, in the working directory."""
     monkeypatch.chdir(generated.path.parent)
     platform = FakeNetwork(generated.load())
     with_clients(platform)
@@ -66,14 +66,14 @@ def test_up_and_verify_shows_both(platform: FakeNetwork, capsys: Capture) -> Non
     assert answer["verify"]["ok"] is True
 
 
-def test_up_tells_of_a_restart_and_does_it_if_asked(platform: FakeNetwork, capsys: Capture) -> None:
+def test_up_reports_a_needed_restart_and_restarts_on_request(platform: FakeNetwork, capsys: Capture) -> None:
     platform.configured = None  # by an earlier Quorumkit
     names = ["node1", "node2", "node3", "node4"]
     advice = "node1, node2, node3, node4 need a restart for a newer Quorumkit: quorumkit up --restart bank"
     assert printed(capsys, "up", "bank").splitlines()[1] == advice
     assert "stop" not in platform.calls
-    told = json.loads(printed(capsys, "up", "bank", "--json"))["restart"]
-    assert told == {"nodes": names, "reasons": ["a newer Quorumkit"], "at_once": True, "done": False}
+    report = json.loads(printed(capsys, "up", "bank", "--json"))["restart"]
+    assert report == {"nodes": names, "reasons": ["a newer Quorumkit"], "at_once": True, "done": False}
     assert "restarted: node1, node2, node3, node4" in printed(capsys, "up", "bank", "--restart")
     assert "start" in platform.calls[platform.calls.index("stop") :]
     assert json.loads(printed(capsys, "up", "bank", "--restart", "--json"))["restart"]["done"] is True
@@ -107,7 +107,7 @@ def test_up_verifies_the_nodes_once_they_have_the_current_settings(
     assert [call for call in platform.calls if call in ("stop", "verify")] == ["stop", "verify"]
 
 
-def test_up_says_that_nodes_have_older_settings_where_it_cannot_verify(
+def test_up_reports_outdated_settings_when_it_cannot_verify(
     platform: FakeNetwork, capsys: Capture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def refused(*arguments: Any, **options: Any) -> Any:
@@ -118,9 +118,9 @@ def test_up_says_that_nodes_have_older_settings_where_it_cannot_verify(
     assert "no private transactions" in capsys.readouterr().err
     platform.configured = None  # by an earlier Quorumkit
     assert run(["up", "bank", "--verify"]) == 1
-    told = capsys.readouterr().err
-    assert "could not be verified: node1, node2, node3, node4 need a restart for a newer Quorumkit" in told
-    assert "quorumkit up --verify --restart bank" in told
+    stderr = capsys.readouterr().err
+    assert "could not be verified: node1, node2, node3, node4 need a restart for a newer Quorumkit" in stderr
+    assert "quorumkit up --verify --restart bank" in stderr
 
 
 def test_up_exits_with_1_where_verification_fails(platform: FakeNetwork, capsys: Capture) -> None:
@@ -130,7 +130,7 @@ def test_up_exits_with_1_where_verification_fails(platform: FakeNetwork, capsys:
     assert json.loads(printed(capsys, "verify", "bank", "--json", code=1))["reads"]["node2"] == 7
 
 
-def test_up_tells_what_changed(platform: FakeNetwork, capsys: Capture, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_up_reports_changes(platform: FakeNetwork, capsys: Capture, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(up, "check_programs", lambda *arguments, **options: ["geth is another one"])
     moved = [UrlChange("node1", "http://a", "http://b", "port 1 is taken")]
     monkeypatch.setattr("quorumkit.operations.up.changed_urls", lambda *arguments: moved)
@@ -152,19 +152,19 @@ def test_status_shows_what_is_wrong(platform: FakeNetwork, capsys: Capture) -> N
     assert out[-1] == "node2: its client does not answer"
 
 
-def test_a_watched_status_is_a_line_for_each_change(platform: FakeNetwork, capsys: Capture) -> None:
+def test_watched_status_prints_a_line_per_change(platform: FakeNetwork, capsys: Capture) -> None:
     platform.put(dict.fromkeys(platform.states, "running"))
     platform.when_watched = lambda: platform.put(dict.fromkeys(platform.states, "stopped"))
     assert run(["status", "bank", "--watch", "--json"]) == 1
     first, *_, last = capsys.readouterr().out.splitlines()
     assert [node["state"] for node in json.loads(first)["nodes"]] == ["running"] * 4
-    assert last == "}"  # of the error: it does not run any more
+    assert last == "}"  # of the error that the network has stopped
     platform.put(dict.fromkeys(platform.states, "running"))
     platform.when_watched = lambda: (_ for _ in ()).throw(KeyboardInterrupt)
     assert "4 of 4 running  (Ctrl-C ends)" in printed(capsys, "status", "bank", "-w", code=130)
 
 
-def test_down_and_destroy_tell_what_became_of_it(platform: FakeNetwork, capsys: Capture) -> None:
+def test_down_and_destroy_print_their_results(platform: FakeNetwork, capsys: Capture) -> None:
     assert printed(capsys, "down", "bank") == "bank: was not running\n"
     platform.put({"node1": "running"})
     assert json.loads(printed(capsys, "down", "bank", "--json")) == {"network": "bank", "stopped": True}
@@ -180,7 +180,7 @@ def test_nodes_are_stopped_started_and_restarted(platform: FakeNetwork, capsys: 
     assert printed(capsys, "node", "start", "2", "-d", "bank") == "node2: started\n"
 
 
-def test_a_stop_that_halts_the_chain_is_warned_of(platform: FakeNetwork, capsys: Capture, monkeypatch: Any) -> None:
+def test_stop_warns_if_it_halts_the_chain(platform: FakeNetwork, capsys: Capture, monkeypatch: Any) -> None:
     running = dict.fromkeys(platform.states, "running")
     platform.put(running)
     stops = ["node", "stop", "1", "2", "3", "-d", "bank"]
@@ -199,13 +199,13 @@ def test_a_stop_that_halts_the_chain_is_warned_of(platform: FakeNetwork, capsys:
     assert run([*stops, "--yes"]) == 0
 
 
-def test_logs_as_json_are_one_nodes(platform: FakeNetwork, capsys: Capture) -> None:
+def test_json_logs_are_for_one_node(platform: FakeNetwork, capsys: Capture) -> None:
     line = json.loads(printed(capsys, "logs", "2", "-d", "bank", "--json", "--lines", "3"))
     assert line == {"node": "node2", "line": "node2 follow=False lines=3"}
     assert run(["logs", "-d", "bank", "--json"]) == 2
 
 
-def test_a_command_runs_where_the_node_does(platform: FakeNetwork, capsys: Capture) -> None:
+def test_exec_runs_in_the_nodes_environment(platform: FakeNetwork, capsys: Capture) -> None:
     words = ["exec", "node2", "-d", "bank", "--json", "--"]
     answer = json.loads(printed(capsys, *words, "sh", "-c", "echo $QUORUMKIT_NODE; echo x >&2; exit 3", code=3))
     assert answer == {"node": "node2", "exit_code": 3, "stdout": "node2\n", "stderr": "x\n"}
@@ -213,7 +213,7 @@ def test_a_command_runs_where_the_node_does(platform: FakeNetwork, capsys: Captu
     assert "is it installed, and on PATH?" in capsys.readouterr().out
 
 
-def test_without_json_the_command_takes_our_place(platform: FakeNetwork, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_exec_without_json_replaces_the_process(platform: FakeNetwork, monkeypatch: pytest.MonkeyPatch) -> None:
     ran: list[tuple[str, list[str], str]] = []
 
     class Replaced(Exception):
@@ -231,7 +231,7 @@ def test_without_json_the_command_takes_our_place(platform: FakeNetwork, monkeyp
     assert ran[1][1] == ["echo", "node1", "node2", "node3", "node4", "follow=True", "lines=100"]
 
 
-def test_a_console_is_asked_for_what_it_evaluates(platform: FakeNetwork, capsys: Capture) -> None:
+def test_console_evaluates_an_expression(platform: FakeNetwork, capsys: Capture) -> None:
     platform.put({"node2": "running"})
     answer = json.loads(printed(capsys, "console", "2", "-d", "bank", "--exec", "eth.blockNumber", "--json"))
     assert answer == {"node": "2", "result": "node2 eth.blockNumber"}
@@ -241,7 +241,7 @@ def test_a_console_is_asked_for_what_it_evaluates(platform: FakeNetwork, capsys:
     assert run(["console", "-d", "bank"]) == 2
 
 
-def test_javascript_that_fails_is_an_exit_code(platform: FakeNetwork, capsys: Capture) -> None:
+def test_failing_javascript_sets_the_exit_code(platform: FakeNetwork, capsys: Capture) -> None:
     platform.put({"node1": "running"})
     failing = Command(["printf", "some words\nFAILED\n"], Path(), failure="FAILED")
     platform.console = lambda node, *, execute: failing  # type: ignore[method-assign]
@@ -254,7 +254,7 @@ def test_javascript_that_fails_is_an_exit_code(platform: FakeNetwork, capsys: Ca
     assert answer["error"]["message"] == "broken"
 
 
-def test_nodes_that_make_their_own_keys_have_none_before_they_run(platform: FakeNetwork, capsys: Capture) -> None:
+def test_nodes_with_own_keys_have_none_before_the_first_start(platform: FakeNetwork, capsys: Capture) -> None:
     words = ["init", "other", "-n", "2", "--runtime", "compose", "--no-shared-data"]
     assert printed(capsys, *words).splitlines() == [
         "other: 2 nodes, which create their own keys when they start, in other",
@@ -270,7 +270,7 @@ def shown(capsys: Capture, **fields: Any) -> str:
     return capsys.readouterr().out
 
 
-def test_a_failed_verification_says_what_each_node_answers(capsys: Capture) -> None:
+def test_failed_verification_shows_each_nodes_answer(capsys: Capture) -> None:
     text = shown(
         capsys, reads={"node1": 42, "node2": 41, "node3": None, "node4": None}, errors={"node4": "gone"}, block=5
     )
@@ -283,7 +283,7 @@ def test_a_failed_verification_says_what_each_node_answers(capsys: Capture) -> N
     assert "the nodes do not agree on block 5" in shown(capsys, reads={"node1": 42}, block=5)
 
 
-def test_what_became_of_a_private_contract_is_told(capsys: Capture) -> None:
+def test_private_contract_verification_is_reported(capsys: Capture) -> None:
     fields: dict[str, Any] = {"reads": {"node1": 42, "node2": 42}, "hashes_equal": True, "block": 5}
     private = PrivateVerification(True, ["node1", "node2"])
     assert "reads 42 on node1 and node2, and nothing on any other" in shown(capsys, ok=True, private=private, **fields)
@@ -315,7 +315,7 @@ def exchanged(platform: FakeNetwork, monkeypatch: pytest.MonkeyPatch) -> FakeNet
     return platform
 
 
-def test_a_node_is_replaced_once_enough_have_signed(exchanged: FakeNetwork, capsys: Capture) -> None:
+def test_node_is_replaced_once_enough_have_signed(exchanged: FakeNetwork, capsys: Capture) -> None:
     answers = {"node1": replacement(["node1"], replaced=False), "node2": replacement(["node1", "node2"], replaced=True)}
     exchanged.answers["node_replace"] = lambda name, lost: answers[name]
     out = printed(capsys, "node", "replace", "node3", "-d", "bank")
@@ -336,7 +336,7 @@ def test_while_signatures_are_missing_the_exit_code_is_3(exchanged: FakeNetwork,
     assert "its nodes are node1 to node4" in capsys.readouterr().err
 
 
-def test_the_image_of_a_network_is_built_with_its_client(
+def test_network_image_is_built_with_its_client(
     generated: NetworkDirectory, monkeypatch: pytest.MonkeyPatch, capsys: Capture
 ) -> None:
     from quorumkit.platforms.image import Image

@@ -1,4 +1,4 @@
-"""`quorumkit node status`, as people run it in a pod."""
+"""The command `quorumkit node status`, as run in a pod."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ WAITING = NodeStatus("node3", 3, "validator", "exchanging", error="waiting for t
 
 @pytest.fixture
 def asked(monkeypatch: pytest.MonkeyPatch) -> list[Path]:
-    """The directories whose node program was asked."""
+    """The directories whose node program was queried."""
     found: list[Path] = []
 
     async def call(self: NodeProgram, method: str, *params: Any) -> Any:
@@ -32,9 +32,7 @@ def asked(monkeypatch: pytest.MonkeyPatch) -> list[Path]:
     return found
 
 
-def test_a_node_that_is_not_ready_tells_why(
-    asked: list[Path], monkeypatch: pytest.MonkeyPatch, capsys: Capture
-) -> None:
+def test_unready_node_reports_why(asked: list[Path], monkeypatch: pytest.MonkeyPatch, capsys: Capture) -> None:
     monkeypatch.setenv("QUORUMKIT_NODE_DIR", "/node")
     assert run(["node", "status"]) == 0
     line = "node3: exchanging, block -, 0 of 0 peers; waiting for the identity of node1, node2\n"
@@ -42,25 +40,25 @@ def test_a_node_that_is_not_ready_tells_why(
     assert asked == [Path("/node/.state")]
 
 
-def test_machines_get_all_of_it(asked: list[Path], capsys: Capture) -> None:
+def test_json_has_the_full_status(asked: list[Path], capsys: Capture) -> None:
     assert run(["node", "status", "somewhere", "--json"]) == 0
-    [told] = json.loads(capsys.readouterr().out)
-    assert NodeStatus.from_json(told) == WAITING
+    [reported] = json.loads(capsys.readouterr().out)
+    assert NodeStatus.from_json(reported) == WAITING
     assert asked == [Path("somewhere/.state")]
 
 
-def test_without_a_directory_it_asks_which(monkeypatch: pytest.MonkeyPatch, capsys: Capture) -> None:
+def test_missing_directory_is_a_usage_error(monkeypatch: pytest.MonkeyPatch, capsys: Capture) -> None:
     monkeypatch.delenv("QUORUMKIT_NODE_DIR", raising=False)
     assert run(["node", "status"]) == 2
     assert "which node's directory?" in capsys.readouterr().err
 
 
-def test_where_nothing_runs_it_says_so(tmp_path: Path, capsys: Capture) -> None:
+def test_stopped_node_is_reported(tmp_path: Path, capsys: Capture) -> None:
     assert run(["node", "status", str(tmp_path)]) == 1
     assert "not running" in capsys.readouterr().err
 
 
-def test_one_program_that_carries_all_nodes_tells_of_the_one_that_is_asked_for(
+def test_shared_node_program_reports_the_requested_node(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Capture
 ) -> None:
     directory = NetworkDirectory(tmp_path / "bank")

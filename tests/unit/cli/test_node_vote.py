@@ -1,4 +1,4 @@
-"""`quorumkit node vote`, as an operator runs it on his own node."""
+"""The command `quorumkit node vote`, as an operator runs it on one node."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ INSIDE, OUTSIDE = "0x" + "aa" * 20, "0x" + "Bb" * 20
 
 @pytest.fixture
 def cast(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[tuple[Any, ...]]:
-    """What the node program in QUORUMKIT_NODE_DIR was asked to vote."""
+    """The votes that the node program in QUORUMKIT_NODE_DIR was asked to cast."""
     found: list[tuple[Any, ...]] = []
 
     async def call(self: NodeProgram, method: str, *params: Any) -> Any:
@@ -40,7 +40,7 @@ def cast(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[tuple[Any, ...
     return found
 
 
-def test_one_node_votes_and_says_how_many_must(cast: list[tuple[Any, ...]], capsys: Capture) -> None:
+def test_vote_reports_how_many_are_needed(cast: list[tuple[Any, ...]], capsys: Capture) -> None:
     assert run(["node", "vote", "add", OUTSIDE, "--key", "validator=0x5F0E"]) == 0
     assert capsys.readouterr().out == f"node2: voted; {OUTSIDE} becomes a validator once 3 validators have voted\n"
     assert run(["node", "vote", "remove", INSIDE, "--json"]) == 0
@@ -54,7 +54,7 @@ def test_one_node_votes_and_says_how_many_must(cast: list[tuple[Any, ...]], caps
     ]
 
 
-def test_nobody_votes_for_what_is_so_already(cast: list[tuple[Any, ...]], capsys: Capture) -> None:
+def test_no_vote_is_cast_for_an_applied_change(cast: list[tuple[Any, ...]], capsys: Capture) -> None:
     assert run(["node", "vote", "add", INSIDE]) == 0
     assert run(["node", "vote", "remove", OUTSIDE]) == 0
     assert capsys.readouterr().out == f"node2: {INSIDE} is already a validator\nnode2: {OUTSIDE} is not a validator\n"
@@ -69,9 +69,7 @@ def test_nobody_votes_for_what_is_so_already(cast: list[tuple[Any, ...]], capsys
         (["add", OUTSIDE, "--key", "validator=mine"], "is not NAME=HEX"),
     ],
 )
-def test_what_is_no_vote_is_refused(
-    arguments: list[str], why: str, cast: list[tuple[Any, ...]], capsys: Capture
-) -> None:
+def test_invalid_vote_is_refused(arguments: list[str], why: str, cast: list[tuple[Any, ...]], capsys: Capture) -> None:
     assert run(["node", "vote", *arguments]) == 2
     assert why in capsys.readouterr().err
     assert cast == []

@@ -1,4 +1,4 @@
-"""What commands print on terminals of all kinds, into pipes, and where nothing can be printed."""
+"""Command output on terminals, into pipes, and into closed streams."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ COLUMNS = ["NODE", "STATE", "RPC", "PID"]
 ROWS = [[f"node{n}", "running", f"http://127.0.0.1:{8545 + n}", str(4000 + n)] for n in range(1, 12)]
 
 
-def test_a_table_that_fits_is_one() -> None:
+def test_table_that_fits_stays_a_table() -> None:
     whole = table_lines(COLUMNS, ROWS, None)
     assert whole[0] == "NODE    STATE    RPC                    PID"
     assert table_lines(COLUMNS, ROWS, max(map(len, whole))) == whole
 
 
 @pytest.mark.parametrize("room", [24, 30, 40])
-def test_on_a_narrow_terminal_urls_stand_on_lines_of_their_own(room: int) -> None:
+def test_narrow_terminal_puts_urls_on_their_own_lines(room: int) -> None:
     lines = table_lines(COLUMNS, ROWS, room)
     assert len(lines) == 1 + 2 * len(ROWS)
     assert max(map(len, lines)) <= max(room, 24)
@@ -33,13 +33,13 @@ def test_on_a_narrow_terminal_urls_stand_on_lines_of_their_own(room: int) -> Non
     assert [line.strip() for line in lines[2::2]] == [row[2] for row in ROWS]
 
 
-def test_on_a_very_narrow_one_every_cell_does() -> None:
+def test_very_narrow_terminal_puts_each_cell_on_its_own_line() -> None:
     lines = table_lines(COLUMNS, ROWS, 20)
     assert lines[:4] == ["node1", "  STATE  running", "  RPC    http://127.0.0.1:8546", "  PID    4001"]
 
 
 def on_a_terminal(*arguments: str | Path, **environment: str) -> str:
-    """What a person sees of the command on a terminal of 60 columns."""
+    """Returns the command's output on a terminal of 60 columns."""
     ours, theirs = pty.openpty()
     environment = {key: value for key, value in os.environ.items() if key != "NO_COLOR"} | environment
     process = subprocess.Popen(
@@ -68,7 +68,7 @@ def network(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Path:
     return tmp_path / "bank"
 
 
-def test_colours_only_where_they_are_wanted(network: Path) -> None:
+def test_colours_are_used_only_when_wanted(network: Path) -> None:
     assert "\x1b[" in on_a_terminal("status", network)
     assert "\x1b[" in on_a_terminal("status", "nowhere")
     for wish in ({"NO_COLOR": "1"}, {"TERM": "dumb"}):
@@ -84,7 +84,7 @@ def test_no_url_is_broken_at_60_columns(network: Path) -> None:
 
 
 @pytest.mark.parametrize("closed", ["<&-", ">&-", "2>&-", ">&- 2>&-"])
-def test_closed_streams_are_no_traceback(network: Path, closed: str) -> None:
+def test_closed_streams_cause_no_traceback(network: Path, closed: str) -> None:
     for words, code in (("status", 0), ("status --json", 0), ("console node1 --dir", 1)):
         command = f"{sys.executable} -P -m quorumkit {words} {network} {closed}"
         done = subprocess.run(["sh", "-c", command], capture_output=True, text=True, check=False)
@@ -112,7 +112,7 @@ def test_head_ends_a_command_quietly(network: Path) -> None:
         ("status --help", False),
     ],
 )
-def test_what_nobody_reads_ends_a_command_as_sigpipe_would(network: Path, words: str, errors_too: bool) -> None:
+def test_closed_pipe_exits_like_sigpipe(network: Path, words: str, errors_too: bool) -> None:
     """The reader has gone before the first line, as `head` may on a busy machine."""
     reading, writing = os.pipe()
     os.close(reading)
@@ -124,15 +124,15 @@ def test_what_nobody_reads_ends_a_command_as_sigpipe_would(network: Path, words:
     assert done.returncode == 128 + signal.SIGPIPE
 
 
-def test_a_stopped_node_has_no_console(network: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_stopped_node_has_no_console(network: Path, capsys: pytest.CaptureFixture[str]) -> None:
     for more in ([], ["--exec", "1"]):
         assert run(["console", "node1", "--dir", str(network), *more]) == 1
-        said = capsys.readouterr().err
-        assert "node1 is stopped, so its client has no console" in said
-        assert "quorumkit node start node1" in said
+        stderr = capsys.readouterr().err
+        assert "node1 is stopped, so its client has no console" in stderr
+        assert "quorumkit node start node1" in stderr
 
 
-def test_another_programs_json_option_is_not_ours(network: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_json_option_of_an_executed_program_is_ignored(network: Path, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["exec", "node9", "--dir", str(network), "--", "tool", "--json"]) == 2
     shown = capsys.readouterr()
     assert shown.out == ""
@@ -142,7 +142,7 @@ def test_another_programs_json_option_is_not_ours(network: Path, capsys: pytest.
 
 
 @pytest.mark.parametrize("command", ["status", "down", "init", "verify", "up", "destroy"])
-def test_commands_about_a_network_take_it_as_an_option_too(command: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_network_can_be_given_as_an_option(command: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert run([command, "--dir", "one", "two"]) == 2
     assert "network" in capsys.readouterr().err
     if command in ("status", "down", "verify"):

@@ -1,4 +1,4 @@
-"""Progress as it is printed where there is no terminal, and what waiting tells."""
+"""Progress output without a terminal."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from quorumkit.operations.waiting import _stage
 
 @pytest.fixture
 def clock(monkeypatch: pytest.MonkeyPatch) -> list[float]:
-    """Seconds, to be set."""
+    """A settable time in seconds."""
     now = [100.0]
     monkeypatch.setattr("quorumkit.cli.output.time.monotonic", lambda: now[0])
     return now
 
 
-def test_a_line_is_printed_when_it_changed_and_no_sooner_than_after_two_seconds(
+def test_changed_line_is_printed_at_most_every_two_seconds(
     clock: list[float], capsys: pytest.CaptureFixture[str]
 ) -> None:
     progress = ProgressLine()
@@ -26,7 +26,7 @@ def test_a_line_is_printed_when_it_changed_and_no_sooner_than_after_two_seconds(
         (0.5, "starting clients: node1", 4),  # too soon
         (2.5, "starting clients: node1", 4),
         (9.0, "starting clients: node1", 4),  # nothing new
-        (9.1, "waiting for peers", 0),  # a stage of its own
+        (9.1, "waiting for peers", 0),  # a new stage
         (9.2, "waiting for peers: node2, node3", 3),
         (11.3, "waiting for peers: node3", 4),
     ]:
@@ -40,7 +40,7 @@ def test_a_line_is_printed_when_it_changed_and_no_sooner_than_after_two_seconds(
     ]
 
 
-def test_a_stage_may_have_no_count_and_quiet_says_nothing(capsys: pytest.CaptureFixture[str]) -> None:
+def test_stage_without_count_and_quiet_mode(capsys: pytest.CaptureFixture[str]) -> None:
     ProgressLine()("removing files")
     ProgressLine(quiet=True)("never")
     assert capsys.readouterr().err == "removing files\n"
@@ -51,7 +51,7 @@ def node(number: int, state: State, peers: int | None = None) -> NodeStatus:
 
 
 @pytest.mark.parametrize(
-    ("nodes", "told"),
+    ("nodes", "expected"),
     [
         ([node(n, "starting") for n in range(1, 6)], ("starting clients", 0)),
         ([node(1, "running", 4), node(2, "restarting"), node(3, "starting")], ("starting clients: node2, node3", 1)),
@@ -64,5 +64,5 @@ def node(number: int, state: State, peers: int | None = None) -> NodeStatus:
         ([node(1, "running", 4)], ("waiting for blocks", 1)),
     ],
 )
-def test_waiting_names_the_nodes_that_are_late(nodes: list[NodeStatus], told: tuple[str, int]) -> None:
-    assert _stage(nodes) == told
+def test_waiting_names_the_nodes_that_are_late(nodes: list[NodeStatus], expected: tuple[str, int]) -> None:
+    assert _stage(nodes) == expected

@@ -48,7 +48,7 @@ def test_urls_that_differ_in_secrets_alone_keep_different_names() -> None:
     ]
 
 
-def test_errors_hide_them_whoever_shows_them() -> None:
+def test_errors_hide_url_secrets() -> None:
     error = RpcError("http://u:secret@h: no answer", hint="try http://u:secret@h")
     assert "secret" not in f"{error} {error.message} {error.hint} {error!r}"
 
@@ -67,7 +67,7 @@ def test_verify_by_urls_shows_no_password(json_option: list[str], capsys: pytest
     assert "secret@127" not in shown.out + shown.err
 
 
-def test_what_commands_print_hides_them(capsys: pytest.CaptureFixture[str]) -> None:
+def test_command_output_hides_url_secrets(capsys: pytest.CaptureFixture[str]) -> None:
     url = "http://u:secret@h:1"
     print_line(f"at {url}")
     print_json({"url": url, "@": [url]})

@@ -1,4 +1,4 @@
-"""What can be done from the dashboard's page, and who may."""
+"""The dashboard's actions and their authorisation."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def actions_of(watching: LiveNetwork) -> Actions:
     return watching.actions
 
 
-async def test_only_the_page_with_the_token_may(fixture: Fixture) -> None:
+async def test_actions_need_the_token(fixture: Fixture) -> None:
     async with (
         fixture.watching() as watching,
         Server(watching).guard.listening(host="127.0.0.1") as port,
@@ -59,7 +59,7 @@ async def test_only_the_page_with_the_token_may(fixture: Fixture) -> None:
         assert await post("/api/do/stop/node9", **right) == (200, '{"error": "no node \'node9\' in bank"}')
 
 
-async def test_without_the_option_there_are_none(generated: NetworkDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_actions_are_off_by_default(generated: NetworkDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
     fixture = Fixture(generated, monkeypatch)
 
     async with (
@@ -71,7 +71,7 @@ async def test_without_the_option_there_are_none(generated: NetworkDirectory, mo
         assert answer.status == 405
 
 
-async def test_what_would_stop_blocks_is_asked_first(fixture: Fixture) -> None:
+async def test_action_that_would_halt_blocks_needs_confirmation(fixture: Fixture) -> None:
     async with fixture.watching() as watching:
         actions = actions_of(watching)
         assert await actions.do("stop", "node3", confirmed=False) == {"done": "node3: stopped"}
@@ -87,7 +87,7 @@ async def test_what_would_stop_blocks_is_asked_first(fixture: Fixture) -> None:
         assert actions.under_way == {}
 
 
-async def test_a_pause_ends_by_itself_or_is_healed(fixture: Fixture) -> None:
+async def test_pause_expires_or_is_healed(fixture: Fixture) -> None:
     fixture.platform.answers = {
         "node_fault": lambda *_: None,
         "node_heal": lambda name, _: {name: ["pause"]},
@@ -101,7 +101,7 @@ async def test_a_pause_ends_by_itself_or_is_healed(fixture: Fixture) -> None:
         assert await actions.do("heal", "node1", confirmed=False) == {"done": "node1: healed"}
 
 
-async def test_one_thing_at_a_time_and_it_ends_with_the_dashboard(
+async def test_actions_run_one_at_a_time_and_end_with_the_dashboard(
     fixture: Fixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     ended = False
@@ -141,12 +141,12 @@ async def test_validators_are_voted_in_and_out(fixture: Fixture) -> None:
         assert re.fullmatch("node4: validator as of block .*", answer["done"])
 
 
-async def test_votes_that_are_pending_are_shown(fixture: Fixture) -> None:
+async def test_pending_votes_are_shown(fixture: Fixture) -> None:
     def shown(watching: LiveNetwork) -> Any:
         return json.loads(watching.state())["votes"]
 
     async with fixture.watching() as watching:
-        assert shown(watching) is None  # no node tells
+        assert shown(watching) is None  # no node reports votes
         chain = Chain(fixture.platform, 3)
         chain.votes[chain.of["node2"], chain.of["node4"]] = True
         fixture.platform.tell()

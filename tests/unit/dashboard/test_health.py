@@ -11,7 +11,7 @@ from quorumkit.model.node_status import NodeStatus, State
 
 
 def nodes(*states: State, observers: int = 0, **more: Any) -> list[NodeStatus]:
-    """Validators and then observers; `more` are fields of the last one."""
+    """Returns validators, then observers. `more` sets fields of the last node."""
     statuses = [
         NodeStatus(
             f"node{number}",
@@ -77,12 +77,12 @@ UP: State = "running"
         (["stopped"] * 4, "off", "The network is stopped", "Its chain and keys are kept."),
     ],
 )
-def test_the_first_thing_to_know(states: list[State], level: str, title: str, detail: str) -> None:
+def test_headline_names_the_main_problem(states: list[State], level: str, title: str, detail: str) -> None:
     found = summarize_health("bft", nodes(*states))
     assert (found.level, found.title, found.detail) == (level, title, detail)
 
 
-def test_what_several_nodes_have_in_common_is_said_once() -> None:
+def test_shared_problem_is_reported_once() -> None:
     statuses = nodes("stalled", "stalled", "stopped", "stopped")
     statuses[0].error = statuses[1].error = "waits for\nnode3"
     assert reasons(summarize_health("bft", statuses)) == [
@@ -91,7 +91,7 @@ def test_what_several_nodes_have_in_common_is_said_once() -> None:
     ]
 
 
-def test_nobody_is_blamed_for_peers_that_are_down() -> None:
+def test_nodes_are_not_blamed_for_stopped_peers() -> None:
     statuses = nodes(UP, UP, UP, "stopped")
     for status in statuses[:3]:
         status.peers = 2
@@ -109,13 +109,13 @@ def test_nobody_is_blamed_for_peers_that_are_down() -> None:
         ({"figures": {"waits_for": "votes of node2"}}, "waiting for a block: votes of node2"),
     ],
 )
-def test_a_node_in_step_can_have_a_fault(fields: dict[str, Any], text: str) -> None:
+def test_synced_node_can_have_a_fault(fields: dict[str, Any], text: str) -> None:
     found = summarize_health("bft", nodes(UP, UP, UP, UP, UP, observers=1, **fields))
     assert (found.level, found.title) == ("fair", "All nodes are in sync, but there is a problem")
     assert reasons(found) == [f"node5: {text}"]
 
 
-def test_a_private_contract_that_is_stopped_is_named() -> None:
+def test_private_contract_that_is_stopped_is_named() -> None:
     figures = {"stopped_private_contracts": {"0xc0": 70}, "disagreeing_parties": {"0xc0": "unknown"}}
     health = summarize_health("bft", nodes(UP, UP, figures=figures))
     assert health.level == "fair"

@@ -1,4 +1,4 @@
-"""The dashboard follows nodes and chain, whatever becomes of them."""
+"""The dashboard follows the nodes and the chain through failures."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def level(watching: LiveNetwork) -> str:
     return str(json.loads(watching.state())["wellbeing"]["level"])
 
 
-async def test_each_new_block_is_asked_for_once_and_of_one_node(fixture: Fixture) -> None:
+async def test_each_block_is_fetched_once_from_one_node(fixture: Fixture) -> None:
     async with fixture.watching() as watching:
         assert numbers(watching) == [0, 1, 2, 3, 4, 5]
         edition, _ = watching.blocks.since(0)
@@ -41,7 +41,7 @@ async def test_each_new_block_is_asked_for_once_and_of_one_node(fixture: Fixture
         assert sorted(asked) == [hex(number) for number in range(8)]
 
 
-async def test_blocks_of_a_branch_that_was_given_up_are_replaced(fixture: Fixture) -> None:
+async def test_reorganised_blocks_are_replaced(fixture: Fixture) -> None:
     async with fixture.watching() as watching:
         edition, _ = watching.blocks.since(0)
         fixture.chain.branches[3:] = ["b"] * 4
@@ -51,7 +51,7 @@ async def test_blocks_of_a_branch_that_was_given_up_are_replaced(fixture: Fixtur
         assert [block.hash for block in found] == [hash_of(number, "b") for number in (3, 4, 5, 6)]
 
 
-async def test_a_lower_chain_takes_the_place_of_a_higher_one(fixture: Fixture) -> None:
+async def test_shorter_chain_replaces_a_longer_chain(fixture: Fixture) -> None:
     async with fixture.watching() as watching:
         fixture.chain.branches[2:] = ["b"]
         fixture.platform.tell()
@@ -68,7 +68,7 @@ async def test_only_the_newest_blocks_are_kept(fixture: Fixture, monkeypatch: py
         await until(lambda: numbers(watching) == [102, 103, 104, 105])
 
 
-async def test_a_stopped_network_is_told_so_and_followed_again_once_it_runs(fixture: Fixture) -> None:
+async def test_stopped_network_is_reported_and_followed_after_restart(fixture: Fixture) -> None:
     async with fixture.watching() as watching:
         await until(lambda: level(watching) == "good")
         fixture.platform.put(dict.fromkeys(fixture.platform.states, "stopped"))
@@ -78,7 +78,7 @@ async def test_a_stopped_network_is_told_so_and_followed_again_once_it_runs(fixt
         await until(lambda: level(watching) == "good" and 6 in numbers(watching))
 
 
-async def test_another_node_is_asked_where_one_is_gone(fixture: Fixture) -> None:
+async def test_another_node_is_queried_when_one_is_gone(fixture: Fixture) -> None:
     async with fixture.watching() as watching:
         fixture.platform.put({"node4": "stopped"})  # the observer, which is asked first
         fixture.chain.grow()
@@ -86,7 +86,7 @@ async def test_another_node_is_asked_where_one_is_gone(fixture: Fixture) -> None
         await until(lambda: 6 in numbers(watching))
 
 
-async def test_a_client_that_does_not_answer_is_asked_again(fixture: Fixture, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_silent_client_is_retried(fixture: Fixture, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(blocks, "_RETRY_DELAY", 0.01)
 
     async with fixture.watching() as watching:
@@ -99,7 +99,7 @@ async def test_a_client_that_does_not_answer_is_asked_again(fixture: Fixture, mo
         await until(lambda: 6 in numbers(watching))
 
 
-async def test_what_nobody_expected_of_a_node_is_told_and_does_not_end_it(
+async def test_unexpected_node_error_is_reported_and_survived(
     fixture: Fixture, capsys: pytest.CaptureFixture[str]
 ) -> None:
     async with fixture.watching() as watching:
@@ -113,7 +113,7 @@ async def test_what_nobody_expected_of_a_node_is_told_and_does_not_end_it(
     assert "Traceback" in capsys.readouterr().err
 
 
-async def test_a_directory_that_is_gone_is_told_so(fixture: Fixture) -> None:
+async def test_deleted_directory_is_reported(fixture: Fixture) -> None:
     async with fixture.watching() as watching:
         text = fixture.directory.spec.read_text()
         fixture.directory.spec.unlink()
@@ -123,14 +123,14 @@ async def test_a_directory_that_is_gone_is_told_so(fixture: Fixture) -> None:
         await until(lambda: level(watching) == "good")
 
 
-async def test_finality_is_told_where_there_is_any(fixture: Fixture) -> None:
+async def test_finality_is_shown_if_the_consensus_has_it(fixture: Fixture) -> None:
     fixture.chain.final = 4
 
     async with fixture.watching() as watching:
         await until(lambda: json.loads(watching.state())["final"] == 4)
 
 
-async def test_blocks_are_final_once_the_chain_says_so_or_else_its_rules(fixture: Fixture) -> None:
+async def test_finality_comes_from_the_chain_or_the_consensus_rules(fixture: Fixture) -> None:
     async with fixture.watching() as watching:
         await until(lambda: watching.blocks.final == 3)  # of three validators with Clique, two have built on it
         fixture.chain.final = 5

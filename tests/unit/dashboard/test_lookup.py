@@ -1,4 +1,4 @@
-"""What is found on a chain, and that an answer is bounded whatever is there."""
+"""Lookup of blocks, transactions and addresses, with bounded responses."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ def fixture(generated: NetworkDirectory, monkeypatch: pytest.MonkeyPatch) -> Fix
     return fixture
 
 
-async def test_what_somebody_types_is_known_by_its_form(fixture: Fixture) -> None:
+async def test_search_term_is_classified_by_its_form(fixture: Fixture) -> None:
     async with fixture.watching() as watching:
         for text, kind, name in (
             (" node2 ", "node", "node2"),
@@ -76,7 +76,7 @@ async def test_what_somebody_types_is_known_by_its_form(fixture: Fixture) -> Non
                 await watching.lookup.find(text)
 
 
-async def test_a_transaction_is_shown_with_its_call_and_logs_in_words(fixture: Fixture) -> None:
+async def test_transaction_is_shown_with_decoded_call_and_logs(fixture: Fixture) -> None:
     stored = "0x" + keccak256(b"Stored(address,uint256)").hex()
     log = {"address": CONTRACT, "topics": [stored, "0x" + "00" * 12 + SENDER[2:]], "data": STORED % 42}
     unknown = {"address": CONTRACT, "topics": [], "data": "0x" + "ff" * 100_000}
@@ -115,7 +115,7 @@ async def test_a_transaction_is_shown_with_its_call_and_logs_in_words(fixture: F
         ("0x", 30_000, "it does not fail when called alone: an earlier transaction in the block caused this"),
     ],
 )
-async def test_why_a_transaction_failed_is_found_out(fixture: Fixture, answer: object, used: int, why: str) -> None:
+async def test_revert_reason_is_found(fixture: Fixture, answer: object, used: int, why: str) -> None:
     fixture.chain.receipts[hash_of(1, "d")] = receipt(1, status="0x0", gasUsed=hex(used))
     fixture.chain.answers["eth_call"] = answer
     amounts = [{"name": name, "type": "uint256"} for name in ("balance", "needed")]
@@ -126,7 +126,7 @@ async def test_why_a_transaction_failed_is_found_out(fixture: Fixture, answer: o
         assert (found["ok"], found["failure"]) == (False, why)
 
 
-async def test_one_that_waits_has_no_outcome(fixture: Fixture) -> None:
+async def test_pending_transaction_has_no_outcome(fixture: Fixture) -> None:
     fixture.chain.transactions[3][0]["blockNumber"] = None
     del fixture.chain.receipts[hash_of(1, "d")]
 
@@ -138,7 +138,7 @@ async def test_one_that_waits_has_no_outcome(fixture: Fixture) -> None:
             await watching.lookup.transaction(hash_of(9, "d"))
 
 
-async def test_a_block_is_shown_a_page_at_a_time(fixture: Fixture) -> None:
+async def test_block_is_paginated(fixture: Fixture) -> None:
     fixture.chain.transactions[4] = [transaction(number, to=None) for number in range(250)]
     fixture.chain.answers["eth_getBlockReceipts"] = [receipt(number, status="0x0") for number in range(250)]
 
@@ -152,7 +152,7 @@ async def test_a_block_is_shown_a_page_at_a_time(fixture: Fixture) -> None:
                 await watching.lookup.block(name)
 
 
-async def test_the_newest_transactions_come_from_several_blocks_and_are_fetched_once(fixture: Fixture) -> None:
+async def test_newest_transactions_span_blocks_and_are_fetched_once(fixture: Fixture) -> None:
     fixture.chain.transactions[2] = [transaction(number) for number in range(10, 30)]
     for number in range(10, 30):
         fixture.chain.receipts[hash_of(number, "d")] = receipt(number, status="0x0")
@@ -169,7 +169,7 @@ async def test_the_newest_transactions_come_from_several_blocks_and_are_fetched_
         assert sum(each[0] == "eth_getTransactionReceipt" for each in fixture.chain.asked) == lookup.NEWEST
 
 
-async def test_the_newest_transactions_stay_in_the_list_when_their_blocks_are_no_longer_kept(
+async def test_newest_transactions_outlive_their_cached_blocks(
     fixture: Fixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(blocks, "MAX_BLOCKS", 4)
@@ -188,9 +188,7 @@ async def test_the_newest_transactions_stay_in_the_list_when_their_blocks_are_no
             assert await listed() == expected
 
 
-async def test_an_address_is_shown_with_its_newest_transactions(
-    fixture: Fixture, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_address_is_shown_with_its_newest_transactions(fixture: Fixture, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(lookup, "_MAX_BLOCKS", 1)
     fixture.chain.answers |= {"eth_getBalance": hex(7), "eth_getTransactionCount": "0x2", "eth_getCode": "0x6001"}
     fixture.chain.transactions[2] = [transaction(2)]
@@ -204,8 +202,8 @@ async def test_an_address_is_shown_with_its_newest_transactions(
             await watching.lookup.address("0x12")
 
 
-async def test_what_is_private_is_shown_with_its_parties(fixture: Fixture) -> None:
-    """As each node's own client has it."""
+async def test_private_transaction_is_shown_with_its_parties(fixture: Fixture) -> None:
+    """Each node's own client supplies the data."""
     fixture.chain.transactions[3] = [transaction(1, "0x" + "ab" * 64) | {"v": "0x26"}]
     fixture.chain.answers |= {"eth_getBalance": "0x0", "eth_getTransactionCount": "0x1"}
     of_a_party = BranchingChain()
@@ -225,7 +223,7 @@ async def test_what_is_private_is_shown_with_its_parties(fixture: Fixture) -> No
         assert (await watching.lookup.address(CONTRACT))["parties"] == ["node2", "node3"]
 
 
-async def test_a_private_transaction_on_geth_is_shown_as_its_parties_see_it(fixture: Fixture) -> None:
+async def test_private_transaction_on_geth_is_shown_as_its_parties_see_it(fixture: Fixture) -> None:
     marker = transaction(1, "0x" + "ab" * 64, to=f"0x{0x7A:040x}")
     fixture.chain.transactions[3] = [marker]
     of_a_party, of_another = BranchingChain(), BranchingChain()
@@ -270,7 +268,7 @@ MINT = "0x6a627842" + "00" * 12 + SENDER[2:]
         "solc --standard-json",
     ],
 )
-def test_interfaces_are_read_as_tools_write_them(tmp_path: Path, name: str, value: object) -> None:
+def test_abis_are_read_in_common_tool_formats(tmp_path: Path, name: str, value: object) -> None:
     (tmp_path / "out/Token.sol").mkdir(parents=True)
     (tmp_path / "out/Token.sol" / name).write_text(json.dumps(value))
     (tmp_path / "out/cache.json").write_text("{}")
@@ -293,7 +291,7 @@ def test_interfaces_are_read_as_tools_write_them(tmp_path: Path, name: str, valu
         ("a.json/c.json", "{}", "no file below it holds an ABI"),
     ],
 )
-def test_what_is_no_interface_is_refused(tmp_path: Path, name: str, content: str, message: str) -> None:
+def test_invalid_abi_is_refused(tmp_path: Path, name: str, content: str, message: str) -> None:
     (tmp_path / name).parent.mkdir(exist_ok=True)
     (tmp_path / name).write_text(content, encoding="latin-1")
     with pytest.raises(UsageError, match=message):

@@ -1,4 +1,4 @@
-"""The files of the dashboard's page: whole, small, and nobody else's than they say."""
+"""The files of the dashboard's page: complete, small, and with unmodified third-party code."""
 
 from __future__ import annotations
 
@@ -19,18 +19,18 @@ UPLOT = {
 sha512-KIMVnG68zvu5XXUbC4LQEPnhwOxBuLyW1AHtpm6IKTXImkbLgkMy+jabjLgSLMasNuGGzQm/ep3tOkyTxpiQIw==."""
 
 
-def test_uplot_is_as_it_was_published() -> None:
+def test_uplot_is_unmodified() -> None:
     found = {name: hashlib.sha256((PAGE / "uplot" / name).read_bytes()).hexdigest() for name in UPLOT}
     assert found == UPLOT
     assert "MIT License" in (PAGE / "uplot/LICENSE").read_text(encoding="utf-8")
 
 
-def test_the_page_is_small() -> None:
+def test_page_is_small() -> None:
     assert sum(len(file.content) for file in page_files().values()) < 300_000
 
 
-def test_all_that_the_page_names_is_there() -> None:
-    """And is here: no address of another machine is in it."""
+def test_all_referenced_files_exist() -> None:
+    """The page refers to no other host."""
     files = page_files()
     for path, file in files.items():
         text = file.content.decode()
@@ -41,7 +41,7 @@ def test_all_that_the_page_names_is_there() -> None:
         assert not re.search(r"https?://(?!www\.w3\.org/2000/svg)", text.replace("/^http:\\/\\//", "")), path
 
 
-def test_nothing_on_the_page_makes_markup_of_text() -> None:
+def test_page_never_turns_text_into_markup() -> None:
     for path, file in page_files().items():
         if path.endswith(".js"):
             assert not re.search(

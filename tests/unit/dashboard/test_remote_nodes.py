@@ -40,7 +40,7 @@ def status_of(number: int) -> NodeStatus:
 
 
 def program(status: NodeStatus) -> HealthServer:
-    """Of a node that has voted for the fourth to leave."""
+    """A node program whose node has voted to remove node 4."""
     vote = Vote(status.account.lower(), ACCOUNTS[3].lower(), False)
     own = ValidatorSet(7, tuple(Validator(account.lower()) for account in ACCOUNTS), (vote,), 3)
 
@@ -50,7 +50,7 @@ def program(status: NodeStatus) -> HealthServer:
     return HealthServer(SPEC.name, lambda: [status], validators=validators)
 
 
-async def test_it_knows_the_network_from_its_node_programs(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_network_is_discovered_from_the_node_programs(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(nodes_at_urls, "POLL_INTERVAL", 0.01)
 
     async with asyncio.timeout(30):
@@ -77,7 +77,7 @@ async def test_it_knows_the_network_from_its_node_programs(monkeypatch: pytest.M
                 "consensus": "clique",
                 "period": 1,
             }
-            # The fourth never answered, and yet it is known that there is one.
+            # Node 4 never answered, but it is listed.
             assert (shown()["validators"], shown()["validators_up"], shown()["needed"]) == (4, 3, 3)
             [((candidate, admits), voters)] = (await nodes.validator_overview()).pending_votes.items()
             assert (candidate, admits, voters) == (ACCOUNTS[3], False, ["node1", "node2", "node3"])
@@ -89,7 +89,7 @@ async def test_it_knows_the_network_from_its_node_programs(monkeypatch: pytest.M
         following.cancel()
 
 
-def test_a_status_is_read_as_it_was_told() -> None:
+def test_status_round_trips() -> None:
     status = status_of(1)
     status.checkpoint, status.build = (100, "0x01"), ClientBuild("1.17.11", digest="ab")
     status.faults = {"loss": {"percent": 30, "until": 1.5}}
@@ -97,7 +97,7 @@ def test_a_status_is_read_as_it_was_told() -> None:
 
 
 @pytest.mark.parametrize(
-    "told",
+    "expected",
     [
         {"ordinal": "first"},
         {"block": {}},
@@ -111,14 +111,14 @@ def test_a_status_is_read_as_it_was_told() -> None:
         {"faults": {"loss": {"until": 1e300}}},
     ],
 )
-def test_a_hostile_members_status_is_none(told: dict[str, Any]) -> None:
-    """One was enough for the page of all others to end, or to stay as it was."""
+def test_hostile_status_is_refused(expected: dict[str, Any]) -> None:
+    """One hostile status used to crash or freeze the page for all nodes."""
     with pytest.raises(ValueError):
-        read_status(status_of(1).to_json() | told)
+        read_status(status_of(1).to_json() | expected)
 
 
 @pytest.mark.parametrize("identities", ["generated", "exchanged"])
-def test_compose_has_it_beside_the_nodes_and_confined(identities: str) -> None:
+def test_compose_runs_a_confined_dashboard_container(identities: str) -> None:
     spec = spec_of(2, runtime="compose", identities=identities, dashboard=True, ports={"dashboard": 9000})
     if identities == "generated":
         files = render_compose(planned(spec), image="i:1", user="1000:1000", subnet="172.28.0.0/24")
@@ -139,7 +139,7 @@ def test_compose_has_it_beside_the_nodes_and_confined(identities: str) -> None:
     )
 
 
-def test_a_person_is_told_how_to_open_it() -> None:
+def test_user_is_shown_how_to_open_the_dashboard() -> None:
     assert dashboard_access(spec_of(4, runtime="compose")) is None
     assert dashboard_access(spec_of(4, runtime="compose", dashboard=True)) == "http://127.0.0.1:4545/"
     there = spec_of(4, runtime="kubernetes", dashboard=True, kubernetes={"namespace": "ledgers"})
@@ -147,7 +147,7 @@ def test_a_person_is_told_how_to_open_it() -> None:
 
 
 @pytest.mark.parametrize(
-    ("fields", "said"),
+    ("fields", "expected"),
     [
         ({"dashboard": True}, "dashboard: only with runtime compose or kubernetes"),
         ({"runtime": "compose", "ports": {"dashboard": 1}}, "ports.dashboard: only with runtime compose and"),
@@ -155,19 +155,19 @@ def test_a_person_is_told_how_to_open_it() -> None:
         ({"runtime": "compose", "dashboard": True, "ports": {"rpc": 4543}}, "ports.dashboard: port 4545 overlaps"),
     ],
 )
-def test_where_a_network_can_have_none_it_is_refused(fields: dict[str, Any], said: str) -> None:
-    with pytest.raises(SpecError, match=said):
+def test_unsupported_runtime_refuses_the_dashboard(fields: dict[str, Any], expected: str) -> None:
+    with pytest.raises(SpecError, match=expected):
         spec_of(4, **fields)
 
 
-def test_who_never_answered_is_a_validator_while_one_is_missing() -> None:
+def test_silent_node_counts_as_validator_while_one_is_missing() -> None:
     known = NodeStatus("node1", 1, "validator", state="running", figures={"validators": 2})
     roles = [status.role for status in merge_statuses([("a", known, True), ("b", None, False), ("c", None, False)])]
     assert roles == ["validator", "validator", "observer"]
 
 
 @pytest.mark.parametrize(
-    ("options", "said"),
+    ("options", "expected"),
     [
         (["--rpc", "http://a:8545"], "--health: none is given"),
         (["--rpc", "a:8545", "--health", "http://a:9545"], "--rpc: 'a:8545' is not a URL"),
@@ -175,6 +175,6 @@ def test_who_never_answered_is_a_validator_while_one_is_missing() -> None:
         (["--address", "0.0.0.0", "--allow-actions"], "--allow-actions: not with --address"),
     ],
 )
-def test_what_cannot_be_is_refused(options: list[str], said: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_invalid_options_are_refused(options: list[str], expected: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["dashboard", *options]) == 2
-    assert said in capsys.readouterr().err
+    assert expected in capsys.readouterr().err

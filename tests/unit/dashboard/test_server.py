@@ -1,4 +1,4 @@
-"""The dashboard over HTTP: for the page itself, and for nobody's else."""
+"""The dashboard's HTTP server, which serves only its own page."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def fixture(generated: NetworkDirectory, monkeypatch: pytest.MonkeyPatch) -> Fix
 
 
 class Served:
-    """A server that answers, and a way to ask it."""
+    """A running server and a client for it."""
 
     def __init__(self, watching: LiveNetwork, session: ClientSession, port: int) -> None:
         self.watching, self.session, self.port = watching, session, port
@@ -62,7 +62,7 @@ async def wait_for(answer: ClientResponse, check: Callable[[str, Any], bool]) ->
     raise AssertionError("the stream ended")
 
 
-async def test_the_page_may_load_and_ask_nothing_but_itself(fixture: Fixture) -> None:
+async def test_content_security_policy_allows_only_the_page_itself(fixture: Fixture) -> None:
     async with serving(fixture) as served:
         async with served.get("/") as answer:
             assert answer.status == 200
@@ -99,12 +99,14 @@ async def test_the_page_may_load_and_ask_nothing_but_itself(fixture: Fixture) ->
         ({"Host": "localhost:4545"}, "/", 200),
     ],
 )
-async def test_other_pages_are_refused(fixture: Fixture, headers: dict[str, str], path: str, status: int) -> None:
+async def test_cross_site_requests_are_refused(
+    fixture: Fixture, headers: dict[str, str], path: str, status: int
+) -> None:
     async with serving(fixture) as served, served.get(path, **headers) as answer:
         assert answer.status == status
 
 
-async def test_a_viewer_is_told_what_is_and_what_changes(fixture: Fixture, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_viewer_gets_the_state_and_its_changes(fixture: Fixture, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server, "UPDATE_INTERVAL", 0.001)
     monkeypatch.setattr(server, "SIGN_OF_LIFE", 0.1)
 
@@ -121,9 +123,7 @@ async def test_a_viewer_is_told_what_is_and_what_changes(fixture: Fixture, monke
         await wait_for(answer, lambda name, _: name == "still")
 
 
-async def test_a_viewer_that_takes_nothing_is_cut_off_and_holds_nothing(
-    fixture: Fixture, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_stalled_viewer_is_disconnected(fixture: Fixture, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server, "UPDATE_INTERVAL", 0.0)
     monkeypatch.setattr(server, "STALLED_AFTER", 0.2)
 
@@ -139,7 +139,7 @@ async def test_a_viewer_that_takes_nothing_is_cut_off_and_holds_nothing(
                 await asyncio.sleep(0.001)
 
         telling = asyncio.create_task(changes())
-        with contextlib.suppress(ConnectionError):  # cut off, in the middle of something
+        with contextlib.suppress(ConnectionError):  # disconnected in the middle of an event
             await asyncio.sleep(1)
             while await reader.read(2**20):
                 pass
@@ -147,7 +147,7 @@ async def test_a_viewer_that_takes_nothing_is_cut_off_and_holds_nothing(
         writer.close()
 
 
-async def test_there_are_so_many_viewers_and_no_more(fixture: Fixture, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_viewers_are_limited(fixture: Fixture, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(server, "MAX_VIEWERS", 2)
     monkeypatch.setattr(server, "SIGN_OF_LIFE", 0.01)
     monkeypatch.setattr(server, "UPDATE_INTERVAL", 0.001)
@@ -167,12 +167,12 @@ async def test_there_are_so_many_viewers_and_no_more(fixture: Fixture, monkeypat
             await asyncio.sleep(0.01)
 
 
-async def test_the_newest_transactions_are_served(fixture: Fixture) -> None:
+async def test_newest_transactions_are_served(fixture: Fixture) -> None:
     async with serving(fixture) as served, served.get("/api/newest/transactions") as answer:
         assert (answer.status, await answer.json()) == (200, {"rows": []})
 
 
-async def test_errors_are_answers_too(fixture: Fixture) -> None:
+async def test_errors_are_returned_as_responses(fixture: Fixture) -> None:
     async with serving(fixture) as served:
         async with served.get("/api/find/nonsense") as answer:
             assert "not a block number" in (await answer.json())["error"]
@@ -182,7 +182,7 @@ async def test_errors_are_answers_too(fixture: Fixture) -> None:
             assert "connection lost" in (await answer.json())["error"]
 
 
-async def test_nobody_is_waited_for_at_the_end(fixture: Fixture) -> None:
+async def test_shutdown_does_not_wait_for_viewers(fixture: Fixture) -> None:
     async with fixture.watching() as watching, ClientSession() as session:
         async with Server(watching).guard.listening(host="127.0.0.1") as port:
             answer = await session.get(f"http://127.0.0.1:{port}/live")

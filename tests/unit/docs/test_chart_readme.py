@@ -1,4 +1,4 @@
-"""The chart's README says what values.yaml does."""
+"""The chart's README matches values.yaml."""
 
 from __future__ import annotations
 
@@ -26,12 +26,12 @@ def script() -> ModuleType:
     return module
 
 
-def test_it_is_up_to_date(script: ModuleType) -> None:
+def test_readme_is_up_to_date(script: ModuleType) -> None:
     assert script.PAGE.read_text(encoding="utf-8") == script.page(), "run `make docs`"
     assert script.SCHEMA.read_text(encoding="utf-8") == script.schema(), "run `make docs`"
 
 
-def test_what_it_knows_of_the_engines_is_what_their_recipes_say(script: ModuleType) -> None:
+def test_engine_data_matches_the_profiles(script: ModuleType) -> None:
     assert script.ENGINES.read_text(encoding="utf-8") == script.template(), "run `make docs`"
     values, chart = (
         YAML(typ="safe", pure=True).load((script.CHART / name).read_text(encoding="utf-8"))
@@ -52,9 +52,7 @@ def test_every_value_has_a_row_and_a_place_in_the_schema(script: ModuleType) -> 
         assert len(value.text) > 3
 
 
-def test_a_value_without_a_comment_is_found(
-    script: ModuleType, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_value_without_a_comment_is_found(script: ModuleType, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "values.yaml").write_text("# -- Said.\none: 1\nsome:\n  # -- Said.\n  more: 2\n  secret: 3\n")
     monkeypatch.setattr(script, "CHART", tmp_path)
     with pytest.raises(ValueError, match=r"some\.secret has no"):

@@ -1,4 +1,4 @@
-"""Every `quorumkit …` that the documentation shows is a command there is, with options that it has."""
+"""Every `quorumkit …` command and option in the documentation exists."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ PAGES = [ROOT / "README.md", ROOT / "charts/quorumkit/README.md", *sorted((ROOT 
 
 SHOWN = re.compile(r"(?:^|[`$;] ?|&& )quorumkit ([a-z][^`\n]*)", re.MULTILINE)
 ENDS = re.compile(r" -- | #|[|;>…]|&&")
-"""What ends a command, or begins one that is not ours."""
+"""Matches the end of a command, or the start of another program's command."""
 
 NO_COMMANDS = {"document 1", "further key 1"}
-"""What signed texts of the exchange begin with, after `quorumkit`."""
+"""The words after `quorumkit` in the exchange's signed texts."""
 
 
 def wrong_in(shown: str) -> str | None:
-    """The first word of a command line that means nothing."""
+    """Returns the first unknown word of a command line."""
     words = ENDS.split(shown)[0].split()
     command: click.Command = cli
     while isinstance(command, click.Group) and words:
@@ -38,7 +38,7 @@ def wrong_in(shown: str) -> str | None:
 
 
 def options(command: click.Command) -> set[str]:
-    """Its own, and those of what a group does when it is not told what to do."""
+    """Returns a command's options, including those of a group's default command."""
     own = {name for parameter in command.params for name in (*parameter.opts, *parameter.secondary_opts)}
     if isinstance(command, click.Group):
         context = click.Context(command)
@@ -48,13 +48,13 @@ def options(command: click.Command) -> set[str]:
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
-def test_the_commands_of_a_page_are_there(page: Path) -> None:
+def test_documented_commands_exist(page: Path) -> None:
     text = page.read_text(encoding="utf-8").replace("\\\n", " ")
     shown = set(SHOWN.findall(text)) - NO_COMMANDS
     assert {line: wrong for line in shown if (wrong := wrong_in(line))} == {}
 
 
-def test_what_is_not_there_is_found() -> None:
+def test_unknown_commands_and_options_are_detected() -> None:
     assert wrong_in("upp -n 5") == "upp"
     assert wrong_in("up mynet --validate") == "--validate"
     assert wrong_in("node call status --jsn") == "--jsn"

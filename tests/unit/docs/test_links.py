@@ -70,7 +70,7 @@ def test_pages_that_other_files_name_exist() -> None:
     assert gone == {}
 
 
-def test_the_charts_page_links_to_nothing_outside() -> None:
+def test_chart_readme_has_no_links_outside_the_chart() -> None:
     """A packaged chart has only its own folder."""
     folder = ROOT / "charts/quorumkit"
     links = LINK.finditer(without_code((folder / "README.md").read_text(encoding="utf-8")))

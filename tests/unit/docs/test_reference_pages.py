@@ -1,4 +1,4 @@
-"""The generated reference pages say what the code does."""
+"""The generated reference pages match the code."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _module_spec.loader.exec_module(reference)
 
 
 @pytest.mark.parametrize("path", sorted(reference.pages()), ids=lambda path: path.name)
-def test_a_generated_page_is_up_to_date(path: Path) -> None:
+def test_generated_page_is_up_to_date(path: Path) -> None:
     assert path.read_text(encoding="utf-8") == reference.pages()[path], "run `make docs`"
 
 
@@ -27,7 +27,7 @@ def test_every_field_of_the_spec_is_explained() -> None:
     assert [row for row in rows if row.endswith("|  |")] == []
 
 
-def test_nothing_that_users_build_on_disappears() -> None:
+def test_public_interface_loses_nothing() -> None:
     """The file lists what every release since 0.1.0 had."""
     listed = set(surface.PAGE.read_text(encoding="utf-8").splitlines())
     assert {"command quorumkit up", "flag quorumkit tm run --recover", "json block_hash", "route /readyz"} <= listed

@@ -18,7 +18,7 @@ def late(ordinal: int, *, key: bool, url: bool) -> Node:
     return Node(ordinal, "observer", identity, endpoints)
 
 
-def test_who_tells_a_key_without_a_url_or_a_url_without_a_key_shifts_nobodys() -> None:
+def test_incomplete_peer_entry_does_not_shift_other_keys() -> None:
     spec = spec_of(3, engine={"kind": "goquorum"}, transaction_manager={"kind": "builtin"})
     bind = Endpoint("0.0.0.0", 9001)
     planned = plan(
@@ -29,5 +29,5 @@ def test_who_tells_a_key_without_a_url_or_a_url_without_a_key_shifts_nobodys() -
     others = (late(4, key=False, url=True), late(5, key=True, url=True), late(6, key=True, url=False))
     network = ExtendedNetwork(spec, planned.nodes, planned.genesis, planned.genesis_validators, others)
     conf = tomllib.loads(manager_of("builtin").files(network, network.node(1))["tm/tm.conf"].decode())
-    told = dict(zip(conf["othernodes"], conf["otherkeys"], strict=True))
-    assert told == {f"http://10.0.0.{n}:9001/": f"key{n}" for n in (2, 3, 5)}
+    reported = dict(zip(conf["othernodes"], conf["otherkeys"], strict=True))
+    assert reported == {f"http://10.0.0.{n}:9001/": f"key{n}" for n in (2, 3, 5)}

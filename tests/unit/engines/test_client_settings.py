@@ -1,4 +1,4 @@
-"""JSON-RPC and flags that a person asks for: what is taken, what is refused and by what name, what the client gets."""
+"""The user's JSON-RPC settings and client flags: validation, and what the client receives."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def command(spec: NetworkSpec) -> list[str]:
 
 
 @pytest.mark.parametrize("engine", ["geth", "goquorum"])
-def test_flags_of_a_persons_own_come_last_as_they_are(engine: str) -> None:
+def test_user_flags_come_last_unchanged(engine: str) -> None:
     flags = ["--txpool.globalslots=20000", "--rpc.gascap=0", "--cache.gc=10", "--identity=a bank", "--snapshot"]
     words = command(spec_of(engine={"kind": engine, "client_arguments": flags, "verbosity": 4}))
     assert words[-5:] == flags
@@ -46,22 +46,22 @@ def test_flags_of_a_persons_own_come_last_as_they_are(engine: str) -> None:
     assert "--verbosity" not in command(spec_of(engine={"kind": engine}))
 
 
-def test_transactions_that_can_be_in_no_block_leave_room_for_others() -> None:
-    """They are counted by number, and what there is room for by 32 KiB, of which a large one has four."""
+def test_unincludable_transactions_leave_room_in_the_pool() -> None:
+    """They are limited by count, but the pool's capacity is in slots of 32 KiB, and a large transaction takes four."""
     pool = dict(zip(POOL_FLAGS[::2], map(int, POOL_FLAGS[1::2]), strict=True))
     queued = pool["--txpool.globalqueue"]
     assert pool["--txpool.globalslots"] + queued - 4 * queued >= 1000
 
 
-def test_a_pool_full_of_the_largest_transactions_fits_into_a_containers_memory(tmp_path: Path) -> None:
-    """With half as much again for all else that the client has there."""
+def test_pool_full_of_the_largest_transactions_fits_into_a_containers_memory(tmp_path: Path) -> None:
+    """Leaves 50 % extra for the client's other memory."""
     (tmp_path / "limit").write_text(str(int(spec_of().compose.memory.removesuffix("m")) * 2**20))
     slots = sum(int(POOL_FLAGS[POOL_FLAGS.index(f"--txpool.{name}") + 1]) for name in ("globalslots", "globalqueue"))
     assert 1.5 * slots * 32 * 2**10 <= int(clients_limit([tmp_path / "limit"]) or 0)
 
 
 @pytest.mark.parametrize(
-    ("flag", "told"),
+    ("flag", "expected"),
     [
         ("--datadir=/tmp", "--datadir is set by Quorumkit"),
         ("--datadir.ancient=/tmp", "--datadir.ancient is set by Quorumkit"),
@@ -95,32 +95,32 @@ def test_a_pool_full_of_the_largest_transactions_fits_into_a_containers_memory(t
         ("--identity=a\nb", "line break"),
     ],
 )
-def test_a_flag_that_quorumkit_sets_or_that_is_none_is_refused(flag: str, told: str) -> None:
+def test_reserved_or_malformed_flag_is_refused(flag: str, expected: str) -> None:
     with pytest.raises(SpecError) as caught:
         spec_of(engine={"kind": "goquorum", "client_arguments": [flag]})
-    assert told in caught.value.message
+    assert expected in caught.value.message
     assert "engine.client_arguments.0: " in caught.value.message
 
 
 @pytest.mark.parametrize("engine", ["geth", "goquorum"])
-def test_by_default_pages_of_this_machine_may_call_and_nothing_changes_the_node(engine: str) -> None:
+def test_default_allows_local_pages_and_no_admin_modules(engine: str) -> None:
     node = config(spec_of(engine={"kind": engine}, rpc={"developer": True}))
     assert node["HTTPModules"] == node["WSModules"] == ["eth", "net", "web3", "txpool"]
     assert (node["WSHost"], node["WSPort"]) == (node["HTTPHost"], node["HTTPPort"])
     pages = ["http://localhost", "http://127.0.0.1", "https://localhost", "https://127.0.0.1"]
     assert node["WSOrigins"] == pages
-    # A `*` stands for any text: after the colon that can be a port only.
+    # A `*` matches any text; after the colon that can only be a port.
     assert sorted(node["HTTPCors"]) == sorted([*pages, *(f"{page}:*" for page in pages)])
 
 
-def test_a_network_that_others_have_a_part_in_lets_no_page_in_by_default() -> None:
-    """Its port may be forwarded to a machine whose pages it does not know."""
+def test_shared_network_allows_no_origin_by_default() -> None:
+    """Its port may be forwarded to a machine with unknown pages."""
     served = {"HTTPCors", "WSHost", "WSPort", "WSModules"}
     assert not served & set(config(spec_of(identities="exchanged", rpc={"developer": True})))
-    assert not served & set(config(spec_of()))  # as one that was made before there was `rpc.developer`
+    assert not served & set(config(spec_of()))  # like a network created before `rpc.developer` existed
 
 
-def test_a_dangerous_module_closes_what_it_is_served_by_to_pages_that_are_not_named() -> None:
+def test_dangerous_module_disables_the_default_origins() -> None:
     debug: dict[str, Any] = {"modules": ["eth", "debug"]}
     node = config(spec_of(rpc={"developer": True, "http": debug, "dangerous_modules": ["debug"]}))
     assert "HTTPCors" not in node
@@ -139,14 +139,14 @@ def test_a_dangerous_module_closes_what_it_is_served_by_to_pages_that_are_not_na
     assert [origin.endswith(".invalid") for origin in node["WSOrigins"]] == [True]
 
 
-def test_it_answers_under_further_names() -> None:
+def test_extra_host_names_are_accepted() -> None:
     node = config(spec_of(rpc={"host_names": ["rpc.Example", "localhost", "my_proxy"]}))
     assert node["HTTPVirtualHosts"] == ["localhost", "rpc.example", "my_proxy"]
 
 
 @pytest.mark.parametrize("name", ["*", "", "http://rpc.example", "rpc.example:80", "rpc.example.", "-x", "a b"])
-def test_what_is_no_host_name_is_refused(name: str) -> None:
-    """`*` would let any page in that points a name of its own here."""
+def test_invalid_host_name_is_refused(name: str) -> None:
+    """`*` would allow any page that points its own name at this machine."""
     with pytest.raises(SpecError, match=r"rpc\.host_names\.0: .* is not a host name"):
         spec_of(rpc={"host_names": [name]})
 
@@ -167,7 +167,7 @@ def test_without_origins_no_page_opens_a_websocket() -> None:
 
 @pytest.mark.parametrize("module", ["admin", "debug", "personal", "miner", "clique"])
 @pytest.mark.parametrize("part", ["http", "ws"])
-def test_what_can_change_the_node_is_served_with_consent_by_name_only(part: str, module: str) -> None:
+def test_dangerous_modules_need_explicit_consent(part: str, module: str) -> None:
     rpc: dict[str, Any] = {part: {"modules": ["eth", module]}}
     with pytest.raises(SpecError, match=rf"rpc.{part}.modules: .* {module}.*rpc.dangerous_modules"):
         spec_of(rpc=rpc)
@@ -175,7 +175,7 @@ def test_what_can_change_the_node_is_served_with_consent_by_name_only(part: str,
     assert getattr(agreed.rpc, part).modules == ("eth", module)
 
 
-def test_a_module_that_the_client_has_not_is_refused() -> None:
+def test_unknown_module_is_refused() -> None:
     for rpc in ({"http": {"modules": ["eht"]}}, {"dangerous_modules": ["istanbul"]}):
         with pytest.raises(
             SpecError, match=r"rpc\.\w+(\.modules)?: geth has no module (eht|istanbul) \(it has eth, net"
@@ -199,7 +199,7 @@ def test_a_module_that_the_client_has_not_is_refused() -> None:
         "https://a b",
     ],
 )
-def test_what_is_no_origin_is_refused(origin: str) -> None:
+def test_invalid_origin_is_refused(origin: str) -> None:
     with pytest.raises(SpecError, match=r"rpc\.http\.origins\.0: .* is not an origin"):
         spec_of(rpc={"http": {"origins": [origin]}})
 
@@ -214,12 +214,12 @@ def test_what_is_no_origin_is_refused(origin: str) -> None:
         {"ws": {"port": 1}},
     ],
 )
-def test_other_kinds_of_values_are_refused(wrong: dict[str, Any]) -> None:
+def test_wrong_value_types_are_refused(wrong: dict[str, Any]) -> None:
     with pytest.raises(SpecError, match=r"rpc\."):
         spec_of(rpc=wrong)
 
 
-def test_they_are_a_nodes_own_affair_and_are_kept_in_the_file() -> None:
+def test_settings_are_local_to_a_node_and_kept_in_the_file() -> None:
     rpc = {
         "http": {"modules": ["eth", "debug"], "origins": ["http://localhost:3000"]},
         "ws": {"enabled": True},
@@ -237,7 +237,7 @@ def test_they_are_a_nodes_own_affair_and_are_kept_in_the_file() -> None:
 PUBLIC: dict[str, Any] = {"name": "mynet", "nodes": {"validators": 1, "observers": 1}, "rpc": {"public": True}}
 
 
-def test_public_observers_answer_everybody_and_sign_for_nobody() -> None:
+def test_public_observers_serve_everybody_and_sign_nothing() -> None:
     spec = parse_spec(PUBLIC)
     network = planned(spec)
     validator, observer = (
@@ -260,7 +260,7 @@ def test_public_observers_answer_everybody_and_sign_for_nobody() -> None:
 
 
 @pytest.mark.parametrize(
-    ("changed", "told"),
+    ("changed", "expected"),
     [
         ({"nodes": {"validators": 1}}, "rpc.public: only observers"),
         ({"consensus": {"kind": "clique"}}, "rpc.public: not with geth with clique"),
@@ -273,6 +273,6 @@ def test_public_observers_answer_everybody_and_sign_for_nobody() -> None:
         ({"runtime": "kubernetes"}, "rpc.public: not with runtime kubernetes"),
     ],
 )
-def test_what_cannot_be_public_is_refused(changed: dict[str, Any], told: str) -> None:
-    with pytest.raises(SpecError, match=re.escape(told)):
+def test_unsafe_public_settings_are_refused(changed: dict[str, Any], expected: str) -> None:
+    with pytest.raises(SpecError, match=re.escape(expected)):
         parse_spec(PUBLIC | changed)

@@ -1,4 +1,4 @@
-"""Where the console's script lies inside a container, and which account is sent from."""
+"""The location of the console's script in a container, and the choice of the sending account."""
 
 from __future__ import annotations
 
@@ -23,8 +23,10 @@ from quorumkit.util.files import to_json
 from support.samples import planned, spec_of
 
 
-def test_the_consoles_script_lies_where_only_the_node_writes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Its JavaScript runs with the node's rights, so nobody else may have a hand in it; nor is a link followed."""
+def test_console_script_is_in_a_directory_only_the_node_can_write(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The script runs with the node's rights, so nobody else may change it, and links are not followed."""
     node, common, treasure = tmp_path / "node", tmp_path / "common", tmp_path / "treasure"
     common.mkdir()
     (node / "data").mkdir(parents=True)
@@ -50,7 +52,7 @@ def test_the_consoles_script_lies_where_only_the_node_writes(tmp_path: Path, mon
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="for root")
-def test_what_a_link_points_at_is_not_given_away(tmp_path: Path) -> None:
+def test_symlink_target_is_not_exposed(tmp_path: Path) -> None:
     outside = tmp_path / "outside"
     outside.mkdir()
     (outside / "file").write_text("x")
@@ -65,7 +67,7 @@ def test_what_a_link_points_at_is_not_given_away(tmp_path: Path) -> None:
 
 
 class Client:
-    """A client with some accounts, of which it can sign with one."""
+    """A client with several accounts, of which one can sign."""
 
     def __init__(self, accounts: Any, opened: str = "") -> None:
         self._accounts = accounts
@@ -83,13 +85,11 @@ class Client:
     ("accounts", "opened", "sender"),
     [(["0xa"], "", "0xa"), (["0xa", "0xb"], "0xb", "0xb"), (["0xa", "0xb"], "0xa", "0xa"), (["0xa", "0xb"], "", "0xa")],
 )
-async def test_a_node_sends_from_the_account_that_it_can_sign_with(
-    accounts: list[str], opened: str, sender: str
-) -> None:
+async def test_node_sends_from_the_account_that_it_can_sign_with(accounts: list[str], opened: str, sender: str) -> None:
     assert await own_account(cast(Rpc, Client(accounts, opened))) == sender
 
 
 @pytest.mark.parametrize("accounts", [[], None, "0xa", 7])
-async def test_a_client_without_accounts_is_told(accounts: object) -> None:
+async def test_client_without_accounts_is_reported(accounts: object) -> None:
     with pytest.raises(RpcError, match="no account"):
         await own_account(cast(Rpc, Client(accounts)))

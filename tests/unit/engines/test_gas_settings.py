@@ -1,4 +1,4 @@
-"""What a client is told about gas: its limit, its price, and what the spec may say of them."""
+"""Gas limit and gas price: the spec's fields and the client's flags."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ GOQUORUM = {"kind": "goquorum"}
 
 
 def command_of(spec: NetworkSpec, **changes: Any) -> dict[str, str]:
-    """Each flag with the word after it."""
+    """Returns each flag with the word after it."""
     network = planned(spec)
     record = record_of(network, network.node(1)).model_copy(update=changes)
     words = client_of(spec.engine_profile.processes(Binary(Path("geth"), "", ""), record)).argv
@@ -41,19 +41,19 @@ def suggestions_of(spec: NetworkSpec) -> dict[str, int]:
     return found
 
 
-def test_a_client_keeps_the_gas_limit_of_the_spec() -> None:
+def test_client_keeps_the_gas_limit_of_the_spec() -> None:
     assert command_of(spec_of(genesis={"gas_limit": 31_000_000}))["--miner.gaslimit"] == "31000000"
     words = command_of(spec_of(engine={"kind": "goquorum"}, genesis={"gas_limit": 31_000_000}))
     assert words["--miner.gaslimit"] == words["--miner.gastarget"] == "31000000"
 
 
 @pytest.mark.parametrize("engine", ["geth", "goquorum"])
-def test_a_record_from_before_it_had_a_gas_limit_runs_as_it_did(engine: str) -> None:
+def test_old_record_without_a_gas_limit_runs_unchanged(engine: str) -> None:
     words = command_of(spec_of(engine={"kind": engine}), gas_limit=None)
     assert not {"--miner.gaslimit", "--miner.gastarget"} & set(words)
 
 
-def test_free_gas_has_no_base_fee_and_no_least_price() -> None:
+def test_free_gas_has_no_base_fee_and_no_minimum_price() -> None:
     spec = spec_of(genesis={"free_gas": True})
     genesis = genesis_of(spec)
     assert "baseFeePerGas" not in genesis
@@ -61,13 +61,13 @@ def test_free_gas_has_no_base_fee_and_no_least_price() -> None:
     assert genesis["config"]["berlinBlock"] == 0
     words = command_of(spec)
     assert words["--txpool.pricelimit"] == "0"
-    assert "--txpool.nolocals" not in words  # what waits is kept on disk
+    assert "--txpool.nolocals" not in words  # pending transactions are kept on disk
     assert suggestions_of(spec)["Default"] == 0
-    # What is ignored teaches the client nothing.
+    # Ignored prices do not influence the client's suggestion.
     assert suggestions_of(spec)["IgnorePrice"] == 2**63 - 1
 
 
-def test_priced_gas_is_londons_and_who_sends_by_rpc_pays_too() -> None:
+def test_priced_gas_follows_london_also_for_rpc_senders() -> None:
     spec = spec_of()
     assert genesis_of(spec)["config"]["londonBlock"] == 0
     assert genesis_of(spec)["baseFeePerGas"] == "0x0"
@@ -78,7 +78,7 @@ def test_priced_gas_is_londons_and_who_sends_by_rpc_pays_too() -> None:
     assert suggested["Default"] == suggested["MaxPrice"] == suggested["IgnorePrice"] == SUGGESTED_TIP > MIN_TIP
 
 
-def test_nodes_agree_on_free_gas_and_older_networks_terms_stay_as_they_are() -> None:
+def test_terms_include_free_gas_and_old_terms_are_unchanged() -> None:
     assert "genesis.free_gas" not in shared_settings(spec_of())
     assert shared_settings(spec_of(genesis={"free_gas": True}))["genesis.free_gas"] is True
     assert shared_settings(spec_of(engine=GOQUORUM)) == shared_settings(

@@ -1,4 +1,4 @@
-"""A port that a kind of client needs is one entry in its recipe: all the rest is told of it from there."""
+"""A client's extra port is one entry in its profile, from which all other code derives it."""
 
 from __future__ import annotations
 
@@ -36,12 +36,12 @@ def spec(monkeypatch: pytest.MonkeyPatch) -> NetworkSpec:
     return spec_of(2, engine={"kind": fake_engine.KIND})
 
 
-def test_a_container_has_it_at_its_number(spec: NetworkSpec) -> None:
+def test_container_uses_the_default_port_number(spec: NetworkSpec) -> None:
     endpoints = container_endpoints(spec, "10.0.0.2", rpc_url="http://10.0.0.2:8545", rpc_names=())
     assert endpoints.ports == {"gossip": 9000}
 
 
-def test_processes_have_it_in_its_block_and_keep_it(spec: NetworkSpec, tmp_path: Path) -> None:
+def test_processes_get_a_stable_port_from_its_block(spec: NetworkSpec, tmp_path: Path) -> None:
     (tmp_path / "bank").mkdir()
     platform = ProcessPlatform(NetworkDirectory(tmp_path / "bank"), spec)
     endpoints = platform.endpoints([None, None])
@@ -51,7 +51,7 @@ def test_processes_have_it_in_its_block_and_keep_it(spec: NetworkSpec, tmp_path:
     assert platform.endpoints([*endpoints]) == endpoints
 
 
-def test_peers_and_records_tell_it(spec: NetworkSpec, tmp_path: Path) -> None:
+def test_peers_and_records_contain_the_port(spec: NetworkSpec, tmp_path: Path) -> None:
     def endpoints(number: int) -> NodeEndpoints:
         return replace(endpoints_number(number), ports={"gossip": 20100 + number})
 

@@ -1,4 +1,4 @@
-"""An engine that is in the list and has its folder is all there, as docs/explanation/architecture.md promises."""
+"""A new engine needs only its folder and an entry in the list, as docs/explanation/architecture.md promises."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def fake(monkeypatch: pytest.MonkeyPatch) -> None:
     fake_engine.register(monkeypatch)
 
 
-def test_the_spec_has_its_kind_with_its_defaults_and_refuses_what_it_cannot_do() -> None:
+def test_spec_accepts_the_engine_with_its_defaults_and_limits() -> None:
     spec = parse_spec({"name": "bank", "engine": {"kind": "fake"}})
     assert (spec.engine.version, spec.consensus.kind, spec.gas_is_free) == ("1.0.0", "clique", True)
     parse_spec({"name": "bank", "engine": {"kind": "fake"}, "rpc": {"http": {"modules": ["eth", "txpool"]}}})
@@ -36,7 +36,7 @@ def test_the_spec_has_its_kind_with_its_defaults_and_refuses_what_it_cannot_do()
         parse_spec({"name": "bank", "engine": {"kind": "fake"}, "transaction_manager": {}})
 
 
-def test_a_network_of_it_is_planned_written_and_read_back(tmp_path: Path) -> None:
+def test_network_is_planned_written_and_read_back(tmp_path: Path) -> None:
     directory = NetworkDirectory(tmp_path / "bank")
     spec = parse_spec({"name": "bank", "nodes": {"validators": 2}, "engine": {"kind": "fake"}})
     network = generate(directory, spec, fixed_addresses, silent)
@@ -46,8 +46,8 @@ def test_a_network_of_it_is_planned_written_and_read_back(tmp_path: Path) -> Non
     assert read_record(directory.node("node2")).engine.kind == "fake"
 
 
-def test_it_takes_one_folder_of_three_parts() -> None:
-    """Nothing in the package knows it, and what its processes run is the client's own affair."""
+def test_engine_is_one_folder_of_three_modules() -> None:
+    """The package does not mention the engine; what its processes run does not count."""
     assert {path.name for path in FOLDER.glob("*.py")} == {
         "__init__.py",
         "engine.py",

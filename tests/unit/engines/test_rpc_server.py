@@ -1,4 +1,4 @@
-"""The program that serves JSON-RPC in geth's place: its own tests, how it is started, and when it opens."""
+"""The JSON-RPC server in front of geth: its Go tests, its command line, and when it opens."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from support.waiting import until
 COMETBFT = {"cometbft": Binary(Path("cometbft"), "", "")}
 
 
-def test_the_programs_own_tests_pass(tmp_path: Path) -> None:
+def test_go_tests_pass(tmp_path: Path) -> None:
     """They compile with the modules that geth is built from."""
     go = go_on_path(SERVER.oldest_go)
     if go is None:
@@ -44,7 +44,7 @@ def test_the_programs_own_tests_pass(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("consensus", ["bft", "clique"])
-def test_the_program_has_the_ports_and_geth_has_none(consensus: str) -> None:
+def test_rpc_server_has_the_ports_and_geth_has_none(consensus: str) -> None:
     arguments = ["--rpc.gascap=5", "--rpc.batch-request-limit=7", "--graphql"]
     network = planned(spec_of(1, consensus={"kind": consensus}, engine={"client_arguments": arguments}))
     record = record_of(network, network.node(1))
@@ -62,15 +62,15 @@ def test_the_program_has_the_ports_and_geth_has_none(consensus: str) -> None:
 
 
 class TaskContext:
-    """What the node program gives the part that looks for the last committed block."""
+    """The node program's context for the task that waits for the last committed block."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         self.is_ready = False
-        self.said: list[str] = []
+        self.messages: list[str] = []
 
     def log(self, level: str, text: str) -> None:
-        self.said.append(text)
+        self.messages.append(text)
 
     def ready(self) -> None:
         self.is_ready = True
@@ -79,11 +79,11 @@ class TaskContext:
         raise AssertionError(name)
 
 
-async def test_a_killed_node_answers_only_when_it_has_the_last_committed_block(tmp_path: Path) -> None:
+async def test_killed_node_answers_only_when_it_has_the_last_committed_block(tmp_path: Path) -> None:
     mark, remembered = tmp_path / CAUGHT_UP, tmp_path / COMMITTED_FILE
     (remembered.parent / "blockstore.db").mkdir(parents=True)
     mark.parent.mkdir()
-    mark.touch()  # of the time before
+    mark.touch()  # left by the previous run
 
     remembered.write_text(json.dumps({"height": 5, "hash": header(5)["hash"]}))
 
@@ -101,18 +101,18 @@ async def test_a_killed_node_answers_only_when_it_has_the_last_committed_block(t
         assert not mark.exists()
         head = 5
         await until(mark.exists)
-        assert context.said == ["geth restarted at block 2: JSON-RPC opens once geth has caught up"]
+        assert context.messages == ["geth restarted at block 2: JSON-RPC opens once geth has caught up"]
     finally:
         task.cancel()
         await geth.stop()
 
 
 def header(height: int) -> dict[str, str]:
-    """That of the block that was decided at that height."""
+    """Returns the header of the block decided at that height."""
     return {"number": hex(height), "hash": f"0x{height:064x}", "timestamp": "0x1", BEACON_ROOT: f"0x{height:064x}"}
 
 
-async def test_a_new_node_answers_at_once(tmp_path: Path) -> None:
+async def test_new_node_answers_at_once(tmp_path: Path) -> None:
     task = asyncio.create_task(recovery.serve(TaskContext(tmp_path)))
     await until((tmp_path / CAUGHT_UP).exists)
     task.cancel()

@@ -1,4 +1,4 @@
-"""Tessera: its files, its command line, and where it can run. The fields are those of its sources and documentation."""
+"""Tessera: its files, its command line, and where it can run. The fields follow its sources and documentation."""
 
 from __future__ import annotations
 
@@ -47,8 +47,8 @@ def config_of(network: Network, ordinal: int) -> dict[str, Any]:
     return config
 
 
-def test_its_configuration() -> None:
-    """Change it here when the change is meant."""
+def test_configuration_matches_the_expected_file() -> None:
+    """Update the expected value if the change is intended."""
     assert config_of(network_of(tessera_spec(3), "10.0.0.7", "0.0.0.0"), 2) == {
         "useWhiteList": True,
         "disablePeerDiscovery": True,
@@ -75,7 +75,7 @@ def test_its_configuration() -> None:
     }
 
 
-def test_its_configuration_is_the_same_every_time_and_has_no_paths_of_this_machine() -> None:
+def test_configuration_is_deterministic_and_has_no_local_paths() -> None:
     network = network_of(tessera_spec())
     files = render_node(network, network.node(1))
     assert files == render_node(network, network.node(1))
@@ -84,7 +84,7 @@ def test_its_configuration_is_the_same_every_time_and_has_no_paths_of_this_machi
     assert "tm/logback.xml" in files
 
 
-def test_its_key_files_are_constellations(tmp_path: Path) -> None:
+def test_key_files_have_constellations_format(tmp_path: Path) -> None:
     """com.quorum.tessera.config.KeyDataConfig: {type, data: {bytes}}; the public key is base64 and nothing else."""
     secrets = generate_secrets(transaction_manager=True)
     write_secrets(tmp_path / "node1", secrets)
@@ -95,19 +95,19 @@ def test_its_key_files_are_constellations(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("runtime", "apart"), [("process", False), ("compose", True)])
-def test_the_node_program_is_told_whether_to_start_it(runtime: str, apart: bool) -> None:
+def test_record_says_whether_the_node_program_starts_tessera(runtime: str, apart: bool) -> None:
     network = network_of(tessera_spec(runtime=runtime))
     record = NodeRecord.model_validate_json(render_node(network, network.node(1))["node.json"])
     assert record.tm is not None
     assert (record.tm.kind, record.tm.apart) == ("tessera", apart)
 
 
-def test_ours_is_in_the_nodes_container_everywhere() -> None:
+def test_builtin_manager_always_runs_in_the_nodes_container() -> None:
     assert not spec_of(engine=GOQUORUM, runtime="compose").manager_apart
     assert manager_of("builtin").image(spec_of(engine=GOQUORUM).transaction_manager) is None  # type: ignore[arg-type]
 
 
-def test_what_is_default_is_not_asked_of_ours_and_kept_of_tessera() -> None:
+def test_defaults_are_omitted_for_builtin_and_kept_for_tessera() -> None:
     for manager in ({}, {"kind": "tessera"}, {"kind": "tessera", "binary": "t.jar"}):
         spec = spec_of(engine=GOQUORUM, transaction_manager=manager)
         assert parse_spec(YAML(typ="safe").load(io.BytesIO(spec_to_yaml(spec)))) == spec
@@ -116,7 +116,7 @@ def test_what_is_default_is_not_asked_of_ours_and_kept_of_tessera() -> None:
 
 
 @pytest.mark.parametrize(
-    ("fields", "told"),
+    ("fields", "expected"),
     [
         (
             {"engine": {"kind": "geth"}, "consensus": {"kind": "bft"}, "transaction_manager": {"kind": "tessera"}},
@@ -137,8 +137,8 @@ def test_what_is_default_is_not_asked_of_ours_and_kept_of_tessera() -> None:
         ),
     ],
 )
-def test_what_is_not_possible_is_told_by_its_path(fields: dict[str, Any], told: str) -> None:
-    with pytest.raises(SpecError, match=told):
+def test_unsupported_setting_is_reported_with_its_path(fields: dict[str, Any], expected: str) -> None:
+    with pytest.raises(SpecError, match=expected):
         tessera_spec(**fields) if "engine" not in fields else spec_of(**fields)
 
 
@@ -155,7 +155,7 @@ def java(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
     return str(program)
 
 
-def test_the_start_script_gets_its_options_by_the_environment(java: str, tmp_path: Path) -> None:
+def test_start_script_gets_options_from_the_environment(java: str, tmp_path: Path) -> None:
     script = tmp_path / "tessera"
     script.write_text("#!/bin/sh\n")
     with pytest.raises(EngineError, match="not executable"):
@@ -168,7 +168,7 @@ def test_the_start_script_gets_its_options_by_the_environment(java: str, tmp_pat
     assert process.environment["JAVA_OPTS"].startswith("-Xms64m -Xmx256m ")
 
 
-def test_a_jar_is_run_by_java_with_the_same_options(java: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_jar_is_run_by_java_with_the_same_options(java: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     jar = tmp_path / "tessera.jar"
     jar.touch()
     monkeypatch.setenv("JAVA_OPTS", "-Xmx1g")
@@ -178,7 +178,7 @@ def test_a_jar_is_run_by_java_with_the_same_options(java: str, tmp_path: Path, m
     assert argv == (java, "-Xmx1g", logging, "-jar", str(jar), "-configfile", "tm/tessera.json")
 
 
-def test_what_is_missing_is_told_with_a_way_out(java: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_program_is_reported_with_a_hint(java: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(EngineError, match="no `tessera` on PATH") as caught:
         TESSERA.find(override=None)
     assert "--tm-binary" in (caught.value.hint or "")
@@ -191,30 +191,30 @@ def test_what_is_missing_is_told_with_a_way_out(java: str, tmp_path: Path, monke
 
 
 @pytest.mark.parametrize(
-    ("path", "told"),
+    ("path", "expected"),
     [
         ("/home/me/my net/nodes/node1", "' ' in its path"),
         ("/home/me/100%/n", "'%' in its path"),
         ("/" + "n" * 99, "bytes"),
     ],
 )
-def test_a_directory_where_it_cannot_make_its_socket_is_refused(path: str, told: str) -> None:
-    with pytest.raises(NodeError, match=told):
+def test_directory_unfit_for_the_socket_is_refused(path: str, expected: str) -> None:
+    with pytest.raises(NodeError, match=expected):
         TESSERA.check_place(Path(path))
     manager_of("builtin").check_place(Path(path))
 
 
-def test_a_directory_where_it_can_is_not() -> None:
+def test_directory_fit_for_the_socket_is_accepted() -> None:
     TESSERA.check_place(Path("/" + "n" * 96))
     TESSERA.check_place(Path("/home/rené/some-net_1.x/nodes/node1"))
 
 
-def test_every_managers_process_can_be_told_by_its_command_line() -> None:
+def test_each_manager_is_identifiable_by_its_command_line() -> None:
     for manager in managers():
         assert manager.config in manager.process(Path("/somewhere/tessera")).argv
 
 
-def test_what_an_operator_added_is_kept() -> None:
+def test_operator_additions_are_kept() -> None:
     network = network_of(tessera_spec(3))
     rendered = render_node(network, network.node(2))["tm/tessera.json"]
     source = Path("tm/tessera.json")

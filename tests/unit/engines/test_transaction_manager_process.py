@@ -41,7 +41,7 @@ while True:
 
 @pytest.fixture
 def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A node's directory, with the stand-in beside it."""
+    """A node's directory, with the fake manager beside it."""
     program = tmp_path / "tessera"
     program.write_text(STAND_IN)
     program.chmod(0o755)
@@ -68,7 +68,7 @@ async def running(
     apart: bool = False,
     told: Callable[[str | None], None] = lambda _: None,
 ) -> AsyncIterator[Process]:
-    """A group of the manager alone, once it is ready and until the block ends."""
+    """Runs a group that has only the manager, and enters the block once it is ready."""
     program = None if apart else TESSERA.find(override=node.parent / "tessera")
     group = Group([TESSERA.process(program, apart=apart)], node, log, ErrorReporter(log, told), main="client")
     life = asyncio.create_task(group.run())
@@ -88,7 +88,7 @@ async def running(
         await asyncio.wait(waits[:1])
 
 
-async def test_it_is_ready_when_it_says_so_and_ended_with_the_block(node: Path) -> None:
+async def test_manager_becomes_ready_and_stops_with_the_group(node: Path) -> None:
     log = Log()
     (node / "answer").write_text("Database unavailable")
 
@@ -103,7 +103,7 @@ async def test_it_is_ready_when_it_says_so_and_ended_with_the_block(node: Path) 
     assert companion.returncode == -signal.SIGTERM
 
 
-async def test_one_that_is_killed_is_started_again_though_its_socket_is_left(node: Path) -> None:
+async def test_killed_manager_restarts_despite_a_stale_socket(node: Path) -> None:
     log = Log()
     async with running(node, log) as companion:
         assert companion.pid is not None
@@ -112,7 +112,7 @@ async def test_one_that_is_killed_is_started_again_though_its_socket_is_left(nod
         assert any("the transaction manager ended with -9" in line for line in log.lines)
 
 
-async def test_nobody_waits_for_one_that_is_not_wanted_any_more(node: Path) -> None:
+async def test_stop_cancels_the_wait_for_readiness(node: Path) -> None:
     (node / "answer").write_text("")
     log, unwanted = Log(), asyncio.Event()
 
@@ -127,7 +127,7 @@ async def test_nobody_waits_for_one_that_is_not_wanted_any_more(node: Path) -> N
     await changing
 
 
-async def test_one_that_never_answers_is_given_up(node: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_silent_manager_is_given_up(node: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Tessera, "ready_timeout", 0.3)
     (node / "answer").write_text("")
 
@@ -136,7 +136,7 @@ async def test_one_that_never_answers_is_given_up(node: Path, monkeypatch: pytes
             raise AssertionError
 
 
-async def test_one_in_a_container_of_its_own_is_waited_for_and_left_alone(node: Path) -> None:
+async def test_external_manager_is_only_waited_for(node: Path) -> None:
     waiting = running(node, Log(), apart=True)
     entering = asyncio.create_task(waiting.__aenter__())
     await asyncio.sleep(0.2)
@@ -148,8 +148,8 @@ async def test_one_in_a_container_of_its_own_is_waited_for_and_left_alone(node: 
         assert other.pid is not None and other.returncode is None
 
 
-async def test_a_line_of_any_length_ends_no_keeper(node: Path) -> None:
-    """One of 200 kB ended it for good: the manager stayed without a reader, and nobody started it again."""
+async def test_long_log_line_does_not_break_supervision(node: Path) -> None:
+    """A line of 200 kB once ended the log reader, and the manager was never restarted."""
     program = node.parent / "tessera"
     program.write_text(program.read_text().replace('print("listening"', 'print("x" * 200_000 + "\\nlistening"'))
 
@@ -162,15 +162,15 @@ async def test_a_line_of_any_length_ends_no_keeper(node: Path) -> None:
         await until(lambda: companion.pid != first and log.lines.count("tm: listening") == 2)
 
 
-async def test_a_keeper_that_fails_goes_on_and_says_so(node: Path) -> None:
-    told: list[str | None] = []
+async def test_supervision_error_is_reported_and_survived(node: Path) -> None:
+    messages: list[str | None] = []
     (node / "tm/tm.ipc").mkdir()
 
     log = Log()
-    manager = running(node, log, told=told.append)
+    manager = running(node, log, told=messages.append)
 
     async def make_room() -> None:
-        await until(lambda: told)
+        await until(lambda: messages)
         (node / "tm/tm.ipc").rmdir()
 
     making = asyncio.create_task(make_room())
@@ -178,10 +178,10 @@ async def test_a_keeper_that_fails_goes_on_and_says_so(node: Path) -> None:
         assert making.done()
         assert companion.pid is not None
     assert any("Traceback" in line for line in log.lines)
-    assert "its transaction manager: " in str(told[0])
+    assert "its transaction manager: " in str(messages[0])
 
 
-async def test_one_that_ends_again_and_again_is_given_up_with_its_own_words(node: Path) -> None:
+async def test_crashing_manager_is_given_up_with_its_message(node: Path) -> None:
     (node.parent / "tessera").write_text("#!/bin/sh\necho Error: tm/tm.conf: port: is taken\nexit 2\n")
 
     with pytest.raises(NodeError, match=r"before it is ready: tm/tm\.conf: port: is taken"):

@@ -1,4 +1,4 @@
-"""Who validates, and votes, as each engine tells and takes them."""
+"""Validator sets and votes in each engine."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def account(number: int) -> str:
 
 
 def secret_of(address: str) -> bytes:
-    """In the place of that account's keystore."""
+    """Replaces that account's keystore."""
     return bytes.fromhex(f"{int(address, 16):064x}")
 
 
@@ -51,20 +51,20 @@ def quickly(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 class Client:
-    """Answers by method, and keeps what it was told."""
+    """Answers by method and records the calls."""
 
     def __init__(self, **answers: Any) -> None:
         self.answers = answers
-        self.told: list[tuple[Any, ...]] = []
+        self.commands: list[tuple[Any, ...]] = []
 
     async def call(self, method: str, *params: Any, timeout: float = 10) -> Any:
-        self.told.append((method, *params))
+        self.commands.append((method, *params))
         answer = self.answers.get(method)
         return answer(*params) if callable(answer) else answer
 
 
 class Geth(Client):
-    """With the real contract of validators, run by another virtual machine. A transaction is in a block at once."""
+    """Runs the real validator contract on py-evm. Transactions are mined at once."""
 
     def __init__(self, validators: int) -> None:
         super().__init__(
@@ -90,8 +90,8 @@ class Geth(Client):
         return outcome.output
 
     def _fill(self, call: Mapping[str, str]) -> dict[str, Any]:
-        """The nonce is another one each time."""
-        return {"tx": {"nonce": hex(len(self.told)), "maxPriorityFeePerGas": "0x0", "maxFeePerGas": "0x7"}}
+        """Fills in a new nonce each time."""
+        return {"tx": {"nonce": hex(len(self.commands)), "maxPriorityFeePerGas": "0x0", "maxFeePerGas": "0x7"}}
 
     def _send(self, raw: str) -> str:
         if self.busy:
@@ -131,7 +131,7 @@ def validators(client: Client, record: NodeRecord, directory: Path = Path(), blo
     return asyncio.run(driver.validators(client, directory, record, blocks=blocks))  # type: ignore[arg-type]
 
 
-def test_bft_validators_vote_in_the_contract_until_more_than_half_agree() -> None:
+def test_bft_validators_vote_in_the_contract_until_a_majority_agrees() -> None:
     geth, nodes = Geth(4), records("bft")
     proposes(geth, nodes[0], nodes[4], True)
     geth.busy = 2  # its account sends something else at the same time
@@ -141,9 +141,9 @@ def test_bft_validators_vote_in_the_contract_until_more_than_half_agree() -> Non
     assert found.voters_for(account(5), admits=True) == {account(1), account(2)}
 
     proposes(geth, nodes[1], nodes[4], None)
-    before = len(geth.told)
-    proposes(geth, nodes[1], nodes[4], None)  # there is none any more
-    assert not [told for told in geth.told[before:] if told[0] == "eth_sendRawTransaction"]
+    before = len(geth.commands)
+    proposes(geth, nodes[1], nodes[4], None)  # no vote is left
+    assert not [reported for reported in geth.commands[before:] if reported[0] == "eth_sendRawTransaction"]
     assert validators(geth, nodes[0]).voters_for(account(5), admits=True) == {account(1)}
 
     for voter in (1, 2):
@@ -151,11 +151,11 @@ def test_bft_validators_vote_in_the_contract_until_more_than_half_agree() -> Non
     found = validators(geth, nodes[0])
     assert found.addresses == {account(n) for n in range(1, 6)}
     assert found.votes == ()
-    proposes(geth, nodes[3], nodes[4], True)  # it is one already
+    proposes(geth, nodes[3], nodes[4], True)  # already a validator
     assert validators(geth, nodes[0]) == found
 
 
-def test_what_the_contract_refuses_is_said_in_words() -> None:
+def test_contract_errors_are_explained() -> None:
     geth, nodes = Geth(4), records("bft")
     with pytest.raises(NodeError, match=r"node5.* is not a validator, so it has no vote"):
         proposes(geth, nodes[4], nodes[4], True)
@@ -177,7 +177,7 @@ def gone() -> None:
     raise RpcError("connection lost")
 
 
-def test_bft_blocks_tell_who_proposed_and_signed_them_and_logs_since_when_each_validates(tmp_path: Path) -> None:
+def test_bft_reports_proposers_signers_and_admission_heights(tmp_path: Path) -> None:
     geth, nodes, comet = Geth(4), records("bft"), FakeComet()
     for voter in range(3):
         proposes(geth, nodes[voter], nodes[4], True)
@@ -200,7 +200,7 @@ def test_bft_blocks_tell_who_proposed_and_signed_them_and_logs_since_when_each_v
     assert found.validators[4] == Validator(account(5), geth.evm.number, proposed=0, signed=0)
     assert ValidatorSet.from_json(found.to_json()) == found
 
-    geth.answers["eth_getLogs"] = lambda wanted: gone()  # it has not the logs of all blocks
+    geth.answers["eth_getLogs"] = lambda wanted: gone()  # the logs of some blocks are missing
     assert asyncio.run(ask()).validators[4].since is None
 
 
@@ -209,8 +209,8 @@ def test_clique_signers_cast_their_votes_in_the_blocks_that_they_seal() -> None:
     signers = [account(n) for n in range(1, 5)]
     vote = {"signer": account(2), "block": 3, "address": account(5), "authorize": True}
     client = Client(
-        clique_getSnapshot={"number": 7, "signers": {each: {} for each in signers}, "votes": [vote]},
-        clique_proposals={account(5): True, account(4): True, account(3): False},  # 4 is one already
+        clique_getSnapshot={"number": 7, "signers": {signer: {} for signer in signers}, "votes": [vote]},
+        clique_proposals={account(5): True, account(4): True, account(3): False},  # 4 is already a validator
         clique_getSigners=signers,
     )
     found = validators(client, nodes[0])
@@ -222,7 +222,7 @@ def test_clique_signers_cast_their_votes_in_the_blocks_that_they_seal() -> None:
     }
     proposes(client, nodes[0], nodes[4], True)
     proposes(client, nodes[0], nodes[4], None)
-    assert client.told[-3:] == [
+    assert client.commands[-3:] == [
         ("clique_propose", account(5), True),
         ("clique_getSigners",),
         ("clique_discard", account(5)),
@@ -257,26 +257,30 @@ def sealed(number: int, key: bytes) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("engine", ["geth", "goquorum"])
-def test_clique_blocks_tell_by_their_seals_who_made_them(engine: str) -> None:
+def test_clique_proposers_are_recovered_from_seals(engine: str) -> None:
     """GoQuorum has no `clique_getSigner`."""
     keys = [bytes([n]) * 32 for n in (1, 2, 3)]
     signers = [Account.from_key(key).address.lower() for key in keys]
     client = Client(
-        clique_getSnapshot={"number": 7, "signers": {each: {} for each in signers}, "votes": None},
+        clique_getSnapshot={"number": 7, "signers": {signer: {} for signer in signers}, "votes": None},
         clique_proposals={},
         eth_getHeaderByNumber=lambda number: sealed(int(number, 16), keys[int(number, 16) % 2]),
     )
     node = records("clique", engine)[0]
     found = validators(client, node, blocks=100)
     assert found.blocks == 7
-    assert {one.address: one.proposed for one in found.validators} == dict(zip(signers, (3, 4, 0), strict=True))
-    assert [one.proposed for one in validators(client, node, blocks=1).validators if one.proposed] == [1]
+    assert {validator.address: validator.proposed for validator in found.validators} == dict(
+        zip(signers, (3, 4, 0), strict=True)
+    )
+    assert [
+        validator.proposed for validator in validators(client, node, blocks=1).validators if validator.proposed
+    ] == [1]
     client.answers["eth_getHeaderByNumber"] = lambda number: None
     with pytest.raises(RpcError, match="eth_getHeaderByNumber: unexpected answer"):
         validators(client, node, blocks=1)
 
 
-def test_goquorums_qbft_votes_as_clique_does_and_its_blocks_tell_who_committed() -> None:
+def test_qbft_votes_like_clique_and_reports_committers() -> None:
     nodes = records("qbft", "goquorum")
     addresses = [node.identity.node_address for node in nodes]
     vote = {"validator": addresses[1], "block": 3, "address": addresses[4], "authorize": True}
@@ -287,11 +291,11 @@ def test_goquorums_qbft_votes_as_clique_does_and_its_blocks_tell_who_committed()
         istanbul_getSignersFromBlock=lambda number: {"Author": addresses[0], "Committers": addresses[:3]},
     )
     found = validators(client, nodes[0], blocks=5)
-    by_address = {one.address: (one.proposed, one.signed) for one in found.validators}
+    by_address = {validator.address: (validator.proposed, validator.signed) for validator in found.validators}
     assert by_address == dict(zip(map(str.lower, addresses), [(5, 5), (0, 5), (0, 5), (0, 0)], strict=False))
     assert len(found.voters_for(addresses[4].lower(), admits=True)) == 2
     proposes(client, nodes[0], nodes[4], False)
-    assert client.told[-1] == ("istanbul_propose", addresses[4].lower(), False)
+    assert client.commands[-1] == ("istanbul_propose", addresses[4].lower(), False)
     nodes = records("clique", "goquorum")
     client = Client(
         clique_getSnapshot={"number": 7, "signers": {}, "votes": None},
@@ -300,10 +304,10 @@ def test_goquorums_qbft_votes_as_clique_does_and_its_blocks_tell_who_committed()
     )
     assert validators(client, nodes[0]).validators == ()
     proposes(client, nodes[0], nodes[4], True)
-    assert client.told[-1][0] == "clique_propose"
+    assert client.commands[-1][0] == "clique_propose"
 
 
-def test_raft_promotes_a_learner_and_takes_off_its_list_who_is_to_vote_no_more() -> None:
+def test_raft_promotes_learners_and_removes_demoted_voters() -> None:
     nodes = records("raft", "goquorum")
     roles = ["minter", "verifier", "verifier", "learner"]
     members = [
@@ -316,14 +320,16 @@ def test_raft_promotes_a_learner_and_takes_off_its_list_who_is_to_vote_no_more()
     proposes(client, nodes[0], nodes[1], True)  # votes already
     proposes(client, nodes[0], nodes[3], None)
     proposes(client, nodes[0], nodes[3], True)
-    assert [told for told in client.told if told[0] == "raft_promoteToPeer"] == [("raft_promoteToPeer", 4)]
+    assert [reported for reported in client.commands if reported[0] == "raft_promoteToPeer"] == [
+        ("raft_promoteToPeer", 4)
+    ]
     with pytest.raises(NodeError, match="not in raft's list"):
         proposes(client, nodes[0], nodes[4], True)
-    # While a new leader is elected, as where the one that is to go led, nobody is in the list.
+    # The list is empty during an election, as when the removed node was the leader.
     answers = [members, [], members[1:]]
     client = Client(raft_cluster=lambda: answers.pop(0))
     proposes(client, nodes[1], nodes[0], False)
-    assert [told for told in client.told if told[0] != "raft_cluster"] == [("raft_removePeer", 1)]
+    assert [reported for reported in client.commands if reported[0] != "raft_cluster"] == [("raft_removePeer", 1)]
     client = Client(raft_cluster=members)
     with pytest.raises(NodeError, match="did not remove the node"):
         proposes(client, nodes[1], nodes[0], False)

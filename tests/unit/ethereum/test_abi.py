@@ -1,4 +1,4 @@
-"""Calls, events and errors in words, compared with another implementation, and against data that lies."""
+"""Decoding calls, events and errors, compared with eth-abi and with hostile data."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ def called(signature: str, types: list[str], values: list[Any]) -> str:
 
 
 def shown(value: Any, kind: str) -> Any:
-    """As a person reads it."""
+    """Returns the value as it is displayed."""
     if isinstance(value, list | tuple):
         return [shown(each, kind.rpartition("[")[0]) for each in value]
     if isinstance(value, bool):
@@ -53,7 +53,7 @@ OF_TYPE: dict[str, st.SearchStrategy[Any]] = {
 
 
 @given(st.data())
-def test_what_another_implementation_writes_is_read(data: st.DataObject) -> None:
+def test_values_encoded_by_eth_abi_are_decoded(data: st.DataObject) -> None:
     types = data.draw(st.lists(st.sampled_from(sorted(OF_TYPE)), max_size=5))
     values = [data.draw(OF_TYPE[each]) for each in types]
     decoded = Interfaces([interface("f", *types)]).call(called(f"f({','.join(types)})", types, values))
@@ -64,7 +64,7 @@ def test_what_another_implementation_writes_is_read(data: st.DataObject) -> None
     ]
 
 
-def test_tuples_are_read_by_the_names_of_their_parts() -> None:
+def test_tuples_are_decoded_with_field_names() -> None:
     parts = [{"name": "to", "type": "address"}, {"name": "notes", "type": "string[]"}]
     abi = [{"type": "function", "name": "pay", "inputs": [{"name": "all", "type": "tuple[]", "components": parts}]}]
     data = called("pay((address,string[])[])", ["(address,string[])[]"], [[(OWNER, ["a", "b"]), (OWNER, [])]])
@@ -84,7 +84,7 @@ def test_tuples_are_read_by_the_names_of_their_parts() -> None:
     }
 
 
-def test_the_events_of_two_kinds_of_tokens_are_told_apart_by_what_is_indexed() -> None:
+def test_token_events_are_distinguished_by_indexed_fields() -> None:
     """ERC-20's and ERC-721's Transfer have one signature."""
     topic = "0x" + keccak(text="Transfer(address,address,uint256)").hex()
     word = "0x" + "00" * 12 + "ab" * 20
@@ -101,21 +101,21 @@ def test_the_events_of_two_kinds_of_tokens_are_told_apart_by_what_is_indexed() -
     assert both.event([], "0x") is None
 
 
-def test_long_indexed_values_are_there_by_their_hash_alone() -> None:
-    said = interface("Said", "string", kind="event", indexed=(0,))
+def test_long_indexed_values_are_shown_as_hashes() -> None:
+    messages = interface("Said", "string", kind="event", indexed=(0,))
     topics = ["0x" + keccak(text="Said(string)").hex(), "0x" + "cd" * 32]
-    decoded = Interfaces([said]).event(topics, "0x")
+    decoded = Interfaces([messages]).event(topics, "0x")
     assert decoded is not None
     assert decoded.arguments == (("a0", "string", topics[1]),)
 
 
-def test_what_solidity_reverts_with_is_known_without_any_interface() -> None:
+def test_standard_reverts_are_decoded_without_an_abi() -> None:
     decoded = Interfaces().error(called("Error(string)", ["string"], ["too little\x1b[31m\u202e"]))
     assert decoded is not None
-    assert decoded.arguments == (("reason", "string", "too little?[31m?"),)  # nothing that a terminal obeys
+    assert decoded.arguments == (("reason", "string", "too little?[31m?"),)  # no terminal control characters
 
 
-def test_data_that_leads_to_itself_again_and_again_is_given_up() -> None:
+def test_self_referencing_data_is_given_up() -> None:
     """Each level has 64 offsets to the same next level: 64 to the power of 8 values in 17 kB."""
     depth, width = 8, 64
     level = width.to_bytes(32, "big") + b"".join((width * 32).to_bytes(32, "big") for _ in range(width))
@@ -124,19 +124,19 @@ def test_data_that_leads_to_itself_again_and_again_is_given_up() -> None:
 
 
 @given(st.binary(max_size=200), st.sampled_from(["uint8[]", "string", "bytes[3]", "int16[2][]", "address"]))
-def test_whatever_the_data_is_nothing_breaks(data: bytes, kind: str) -> None:
+def test_arbitrary_data_does_not_crash_the_decoder(data: bytes, kind: str) -> None:
     selector = function_signature_to_4byte_selector(f"f({kind})")
     Interfaces([interface("f", kind)]).call("0x" + (selector + data).hex())
 
 
-def test_a_call_that_nobody_knows_is_none() -> None:
+def test_unknown_call_is_not_decoded() -> None:
     known = Interfaces(contract_abis())
     assert known.call("0x") is None
     assert known.call("0xdeadbeef") is None
 
 
 @pytest.mark.parametrize("kind", ["nonsense", "Shop.Kind", "uint8[", "mapping(address=>uint256)"])
-def test_an_entry_with_a_type_that_the_abi_has_not_leaves_the_others(kind: str) -> None:
+def test_entry_with_an_unknown_type_is_skipped(kind: str) -> None:
     """A library's function names its enum."""
     known = Interfaces([[*interface("f", kind), {}, "text", {"type": "error"}, *interface("g", "uint8")]])  # type: ignore[list-item]
     call = known.call(called("g(uint8)", ["uint8"], [7]))

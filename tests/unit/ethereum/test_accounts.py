@@ -1,4 +1,4 @@
-"""Developer accounts: keys from a mnemonic, and what a network's directory and spec have of them."""
+"""Developer accounts: keys from a mnemonic, and their place in the directory and the spec."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def make(directory: NetworkDirectory, spec: NetworkSpec) -> None:
 
 @settings(max_examples=5, deadline=None)
 @given(st.binary(min_size=32, max_size=32))
-def test_keys_are_those_that_wallets_derive(entropy: bytes) -> None:
+def test_derived_keys_match_wallets(entropy: bytes) -> None:
     from mnemonic import Mnemonic
 
     Account.enable_unaudited_hdwallet_features()
@@ -56,7 +56,7 @@ def test_keys_are_those_that_wallets_derive(entropy: bytes) -> None:
         assert Account.from_mnemonic(words, account_path=derivation_path(index)).key == key
 
 
-def test_new_words_are_right_and_others_each_time() -> None:
+def test_new_mnemonics_are_valid_and_random() -> None:
     words = new_mnemonic()
     assert checked_mnemonic(f"  {words.upper()}\n") == words != new_mnemonic()
 
@@ -70,13 +70,13 @@ def test_new_words_are_right_and_others_each_time() -> None:
         ("tst " + WELL_KNOWN[5:-4] + "jnk", "words 1, 12 are not in"),
     ],
 )
-def test_words_that_are_no_mnemonic_are_refused_and_not_quoted(words: str, problem: str) -> None:
+def test_invalid_mnemonic_is_refused_and_not_echoed(words: str, problem: str) -> None:
     with pytest.raises(ValueError, match=problem) as refused:
         checked_mnemonic(words)
     assert "jnk" not in str(refused.value)
 
 
-def test_a_new_network_gets_ten_whose_mnemonic_is_private(directory: NetworkDirectory) -> None:
+def test_new_network_gets_ten_accounts_with_a_private_mnemonic(directory: NetworkDirectory) -> None:
     spec = add_developer_accounts(directory, spec_of(), AccountOptions())
     make(directory, spec)
     assert stat.S_IMODE(directory.mnemonic.stat().st_mode) == 0o600
@@ -88,10 +88,10 @@ def test_a_new_network_gets_ten_whose_mnemonic_is_private(directory: NetworkDire
     assert words not in repr(accounts)
     assert accounts[0].private_key not in repr(accounts)
     alloc = json.loads(directory.genesis.read_bytes())["alloc"]
-    assert all(alloc[one.address[2:].lower()] == {"balance": hex(10**22)} for one in accounts)
+    assert all(alloc[account.address[2:].lower()] == {"balance": hex(10**22)} for account in accounts)
 
 
-def test_a_network_that_exists_keeps_what_it_has(directory: NetworkDirectory) -> None:
+def test_existing_network_keeps_its_accounts(directory: NetworkDirectory) -> None:
     spec = spec_of()
     make(directory, spec)
     genesis = directory.genesis.read_bytes()
@@ -103,9 +103,7 @@ def test_a_network_that_exists_keeps_what_it_has(directory: NetworkDirectory) ->
 
 
 @pytest.mark.parametrize("fields", [{"runtime": "compose"}, {"identities": "exchanged"}, {"runtime": "kubernetes"}])
-def test_a_network_that_others_may_reach_gets_some_only_when_asked(
-    directory: NetworkDirectory, fields: dict[str, Any]
-) -> None:
+def test_shared_network_gets_accounts_only_on_request(directory: NetworkDirectory, fields: dict[str, Any]) -> None:
     spec = spec_of(**fields)
     assert add_developer_accounts(directory, spec, AccountOptions()) is spec
     assert not directory.path.exists()
@@ -119,14 +117,14 @@ def test_a_network_that_others_may_reach_gets_some_only_when_asked(
     assert (len(with_ten.addresses), with_ten.balance) == (10, 1)
 
 
-def test_what_an_interrupted_command_left_is_used(directory: NetworkDirectory) -> None:
+def test_mnemonic_of_an_interrupted_command_is_reused(directory: NetworkDirectory) -> None:
     first = add_developer_accounts(directory, spec_of(), AccountOptions())
     assert add_developer_accounts(directory, spec_of(), AccountOptions()) == first
     with pytest.raises(UsageError, match="different mnemonic than the given one"):
         add_developer_accounts(directory, spec_of(), AccountOptions(mnemonic=OTHER))
 
 
-def test_an_existing_network_must_have_what_is_asked_for(directory: NetworkDirectory) -> None:
+def test_existing_network_must_have_the_requested_accounts(directory: NetworkDirectory) -> None:
     make(directory, add_developer_accounts(directory, spec_of(), AccountOptions(count=2, balance=5, mnemonic=OTHER)))
     spec = read_spec(directory.spec)
     assert add_developer_accounts(directory, spec, AccountOptions(2, 5, OTHER)) is spec
@@ -139,7 +137,7 @@ def test_an_existing_network_must_have_what_is_asked_for(directory: NetworkDirec
             add_developer_accounts(directory, spec, asked)
 
 
-def test_a_copy_without_the_mnemonic_gets_it_back(directory: NetworkDirectory) -> None:
+def test_copy_without_the_mnemonic_gets_it_back(directory: NetworkDirectory) -> None:
     make(directory, add_developer_accounts(directory, spec_of(), AccountOptions(mnemonic=OTHER)))
     directory.mnemonic.unlink()
     assert developer_accounts(directory) == ()
@@ -147,7 +145,7 @@ def test_a_copy_without_the_mnemonic_gets_it_back(directory: NetworkDirectory) -
     assert len(developer_accounts(directory)) == 10
 
 
-def test_the_well_known_accounts_need_no_file(directory: NetworkDirectory) -> None:
+def test_well_known_accounts_need_no_file(directory: NetworkDirectory) -> None:
     spec = add_developer_accounts(directory, spec_of(), AccountOptions(mnemonic=WELL_KNOWN))
     assert has_well_known_keys(spec)
     make(directory, spec)
@@ -156,14 +154,14 @@ def test_the_well_known_accounts_need_no_file(directory: NetworkDirectory) -> No
     assert (first.address, first.private_key, first.path) == (ANVILS_FIRST, ANVILS_KEY, "m/44'/60'/0'/0/0")
 
 
-def test_a_spoilt_mnemonic_is_told(directory: NetworkDirectory) -> None:
+def test_invalid_mnemonic_file_is_reported(directory: NetworkDirectory) -> None:
     make(directory, add_developer_accounts(directory, spec_of(), AccountOptions()))
     directory.mnemonic.write_text("test test")
     with pytest.raises(CorruptFileError, match="mnemonic: a mnemonic has 12"):
         developer_accounts(directory)
 
 
-def test_the_environments_mnemonic_is_for_new_networks(
+def test_mnemonic_from_the_environment_applies_to_new_networks(
     directory: NetworkDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("QUORUMKIT_MNEMONIC", "test")
@@ -188,7 +186,7 @@ def test_wrong_addresses_are_refused_by_path(addresses: list[object], problem: s
         spec_of(genesis={"accounts": {"addresses": addresses}})
 
 
-def test_what_alloc_says_of_one_goes_before(directory: NetworkDirectory) -> None:
+def test_alloc_overrides_a_developer_balance(directory: NetworkDirectory) -> None:
     accounts = {"addresses": [ANVILS_FIRST], "balance": "2 ether"}
     assert spec_of(genesis={"accounts": accounts}).genesis.accounts_beside_nodes == {
         ANVILS_FIRST: AccountSpec(balance=2 * 10**18)
@@ -197,7 +195,9 @@ def test_what_alloc_says_of_one_goes_before(directory: NetworkDirectory) -> None
     assert spec.genesis.accounts_beside_nodes == {ANVILS_FIRST.lower(): AccountSpec(balance=7)}
 
 
-def test_the_command_shows_them(directory: NetworkDirectory, capsys: Capture, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_command_lists_the_accounts(
+    directory: NetworkDirectory, capsys: Capture, monkeypatch: pytest.MonkeyPatch
+) -> None:
     make(directory, add_developer_accounts(directory, spec_of(), AccountOptions(count=1, mnemonic=WELL_KNOWN)))
     monkeypatch.chdir(directory.path)
     assert run(["accounts"]) == 0
@@ -240,7 +240,9 @@ def test_keystores_are_written_once(
     assert keystore.read_bytes() == written
 
 
-def test_init_takes_the_words_in_every_way(tmp_path: Path, capsys: Capture, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_init_accepts_the_mnemonic_from_every_source(
+    tmp_path: Path, capsys: Capture, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.chdir(tmp_path)
     words = tmp_path / "words"
     words.write_text(OTHER + "\n")

@@ -1,4 +1,4 @@
-"""Whoever answers JSON-RPC is hostile until proved otherwise: what comes of it is an RpcError and nothing else."""
+"""Hostile JSON-RPC servers can cause an RpcError and nothing else."""
 
 from __future__ import annotations
 
@@ -46,8 +46,8 @@ answers = st.lists(st.binary(max_size=50) | messages.map(lambda message: json.du
 
 
 @contextlib.asynccontextmanager
-async def speaking(*lines: bytes) -> AsyncIterator[IpcRpc]:
-    """A connection to somebody who says just that to whatever he is asked, and then closes."""
+async def replying_with(*lines: bytes) -> AsyncIterator[IpcRpc]:
+    """Connects to a server that answers every request with those bytes and then closes."""
 
     async def babble(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.suppress(OSError, ValueError):
@@ -75,12 +75,12 @@ async def all_heads(rpc: Any) -> None:
 
 @settings(max_examples=150, deadline=None)
 @given(answers)
-def test_no_answer_over_a_socket_gives_more_than_an_rpc_error(lines: list[bytes]) -> None:
+def test_any_socket_response_causes_at_most_an_rpc_error(lines: list[bytes]) -> None:
     async def run() -> None:
-        async with speaking(*lines) as rpc:
+        async with replying_with(*lines) as rpc:
             with contextlib.suppress(RpcError):
                 await rpc.call("eth_x", timeout=5)
-        async with speaking(*lines) as rpc:
+        async with replying_with(*lines) as rpc:
             with pytest.raises(RpcError):
                 await all_heads(rpc)
 
@@ -101,10 +101,10 @@ def notification(result: Any, subscription: str = "0x1") -> bytes:
 
 
 @pytest.mark.parametrize("head", [7, "x", [], {}, {"number": 7}, {"number": "0x"}, {"number": "0x" + "f" * 100}, True])
-async def test_a_head_of_another_shape_is_told(head: Any) -> None:
+async def test_malformed_head_is_reported(head: Any) -> None:
     with pytest.raises(RpcError):
         answers = [b'{"id": 1, "result": "0x1"}', b'{"id": 2, "result": "0x5"}', notification(head)]
-        async with speaking(*answers) as rpc:
+        async with replying_with(*answers) as rpc:
             await all_heads(rpc)
 
 
@@ -117,17 +117,17 @@ async def test_a_head_of_another_shape_is_told(head: Any) -> None:
     ],
     ids=["nested", "endless", "unasked"],
 )
-async def test_a_flood_ends_the_connection_and_nothing_else(flood: bytes, pythons_own_recursion_limit: None) -> None:
+async def test_flood_ends_the_connection_and_nothing_else(flood: bytes, pythons_own_recursion_limit: None) -> None:
     with pytest.raises(RpcError, match="connection lost"):
-        async with speaking(flood) as rpc:
+        async with replying_with(flood) as rpc:
             await rpc.call("eth_x")
 
 
-async def test_notifications_that_nobody_takes_are_bounded() -> None:
+async def test_unread_notifications_are_bounded() -> None:
     with pytest.raises(RpcError, match="connection lost"):
         flood = b"\n".join([notification("0x1")] * 30_000)
         async with (
-            speaking(b'{"id": 1, "result": "0x1"}', flood) as rpc,
+            replying_with(b'{"id": 1, "result": "0x1"}', flood) as rpc,
             contextlib.aclosing(rpc.subscribe("x")) as items,
         ):
             await anext(items)
@@ -135,7 +135,7 @@ async def test_notifications_that_nobody_takes_are_bounded() -> None:
             assert sum([1 async for _ in items]) <= 10_000
 
 
-async def test_a_subscription_that_is_over_may_be_told_more_of_for_ever() -> None:
+async def test_notifications_of_an_ended_subscription_are_dropped() -> None:
     first = asyncio.Event()
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -176,26 +176,26 @@ async def over_http(content: bytes, **headers: str) -> Any:
 
 @settings(max_examples=60, deadline=None)
 @given(answers)
-def test_no_answer_over_http_gives_more_than_an_rpc_error(lines: list[bytes]) -> None:
+def test_any_http_response_causes_at_most_an_rpc_error(lines: list[bytes]) -> None:
     content = b"\n".join(lines)
-    with contextlib.suppress(RpcError, TimeoutError):  # it may tell the same block for ever
+    with contextlib.suppress(RpcError, TimeoutError):  # it may report the same block forever
         asyncio.run(asyncio.wait_for(over_http(content), 0.5))
 
 
 @pytest.mark.parametrize("headers", [{"Content-Type": "application/json; charset=nonsense"}, {"Content-Type": "x"}])
-async def test_odd_headers_are_odd_answers(headers: dict[str, str]) -> None:
+async def test_malformed_headers_are_rpc_errors(headers: dict[str, str]) -> None:
     with pytest.raises(RpcError):
         await over_http(b"\xff", **headers)
 
 
-async def test_an_http_answer_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_http_answer_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http, "MAX_RESPONSE_SIZE", 1000)
     with pytest.raises(RpcError, match="more than 1000 bytes"):
         await over_http(b"1" * 2000)
 
 
 @given(values)
-def test_a_quantity_is_one_or_told(value: Any) -> None:
+def test_invalid_quantity_is_reported(value: Any) -> None:
     try:
         assert quantity(value, "m", "node1") >= 0
     except RpcError as error:
@@ -203,6 +203,6 @@ def test_a_quantity_is_one_or_told(value: Any) -> None:
 
 
 @pytest.mark.parametrize("wrong", ["x['a']", "{}['a']", "[][0]", "int('x')", "(1).x"])
-def test_what_is_taken_out_of_an_answer_may_not_be_there(wrong: str) -> None:
+def test_missing_response_field_is_reported(wrong: str) -> None:
     with pytest.raises(RpcError, match="node1: unexpected answer"), expecting("node1"):
         eval(wrong, {"x": "text"})

@@ -29,7 +29,7 @@ async def echo(request: web.Request) -> web.Response:
     return web.json_response({"id": asked["id"], "result": [asked["method"], asked["params"]]})
 
 
-async def test_a_call_returns_the_result() -> None:
+async def test_call_returns_the_result() -> None:
     async with connected(echo) as rpc:
         assert await rpc.call("eth_x", 1, "two") == ["eth_x", [1, "two"]]
 
@@ -37,7 +37,7 @@ async def test_a_call_returns_the_result() -> None:
 @pytest.mark.parametrize(
     "answer", [web.Response, lambda: web.Response(text="<html>"), lambda: web.Response(body=b"\xff")]
 )
-async def test_nonsense_is_told(answer: Callable[[], web.Response]) -> None:
+async def test_garbage_is_reported(answer: Callable[[], web.Response]) -> None:
     async def nonsense(request: web.Request) -> web.Response:
         return answer()
 
@@ -46,7 +46,7 @@ async def test_nonsense_is_told(answer: Callable[[], web.Response]) -> None:
             await rpc.call("eth_x")
 
 
-async def test_an_error_is_told() -> None:
+async def test_error_is_reported() -> None:
     async def refuse(request: web.Request) -> web.Response:
         return web.json_response({"id": 1, "error": {"code": -32601, "message": "not available"}})
 
@@ -55,7 +55,7 @@ async def test_an_error_is_told() -> None:
             await rpc.call("admin_x")
 
 
-async def test_a_silent_client_is_given_up() -> None:
+async def test_silent_client_is_given_up() -> None:
     async def slow(request: web.Request) -> web.Response:
         await asyncio.sleep(30)
         return web.Response()
@@ -65,13 +65,13 @@ async def test_a_silent_client_is_given_up() -> None:
             await rpc.call("eth_x", timeout=0.05)
 
 
-async def test_nobody_there_is_told() -> None:
+async def test_unreachable_server_is_reported() -> None:
     with pytest.raises(RpcError, match="node1: eth_x: "):
         async with HttpRpc(f"http://127.0.0.1:{unused_port()}", where="node1") as rpc:
             await rpc.call("eth_x")
 
 
-async def test_heads_are_each_block_once() -> None:
+async def test_heads_yield_each_block_once() -> None:
     numbers = iter(["0x1", "0x1", "0x2", "0x4"])
 
     async def chain(request: web.Request) -> web.Response:

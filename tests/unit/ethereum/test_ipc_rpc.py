@@ -34,35 +34,35 @@ async def server(path: Path, handle: Handler) -> AsyncIterator[None]:
         listener.close()
 
 
-def say(writer: asyncio.StreamWriter, value: Any) -> None:
+def send(writer: asyncio.StreamWriter, value: Any) -> None:
     writer.write(json.dumps(value).encode() + b"\n")
 
 
 async def echo(request: dict[str, Any], writer: asyncio.StreamWriter) -> None:
-    say(writer, {"id": request["id"], "result": request["params"]})
+    send(writer, {"id": request["id"], "result": request["params"]})
 
 
 @contextlib.asynccontextmanager
 async def connected(path: Path, handle: Handler, timeout: float = 20) -> AsyncIterator[IpcRpc]:
-    """What `client` returns on a connection to that server."""
+    """Starts the server and yields a connection to it."""
     async with server(path, handle), asyncio.timeout(timeout), await IpcRpc.connect(path, where="node1") as rpc:
         yield rpc
 
 
-async def test_a_call_returns_the_result(tmp_path: Path) -> None:
+async def test_call_returns_the_result(tmp_path: Path) -> None:
     async with connected(tmp_path / "s", echo) as rpc:
         assert await rpc.call("eth_x", 1, "two", None) == [1, "two", None]
 
 
 @pytest.mark.parametrize("depth", [1, 10, 40])
-async def test_a_socket_in_a_deep_directory_is_reached(depth: int, tmp_path: Path) -> None:
+async def test_socket_in_a_deep_directory_is_reached(depth: int, tmp_path: Path) -> None:
     directory = tmp_path.joinpath(*["some-directory"] * depth)
     directory.mkdir(parents=True)
     async with connected(directory / "geth.ipc", echo) as rpc:
         assert await rpc.call("eth_x", 7) == [7]
 
 
-async def test_a_deep_socket_that_is_not_there_is_told(tmp_path: Path) -> None:
+async def test_missing_deep_socket_is_reported(tmp_path: Path) -> None:
     directory = tmp_path.joinpath(*["some-directory"] * 12)
     for _ in range(2):  # without the directory, and with it
         with pytest.raises(RpcError, match="node1: not reachable over its socket"):
@@ -77,22 +77,22 @@ async def test_answers_in_any_order_reach_their_callers(tmp_path: Path) -> None:
         held.append(request)
         if len(held) == 5:
             for one in reversed(held):
-                say(writer, {"id": one["id"], "result": one["params"][0]})
+                send(writer, {"id": one["id"], "result": one["params"][0]})
 
     async with connected(tmp_path / "s", backwards) as rpc:
         assert await asyncio.gather(*(rpc.call("eth_x", number) for number in range(5))) == [0, 1, 2, 3, 4]
 
 
-async def test_an_error_is_told_with_node_and_method(tmp_path: Path) -> None:
+async def test_error_names_node_and_method(tmp_path: Path) -> None:
     async def refuse(request: dict[str, Any], writer: asyncio.StreamWriter) -> None:
-        say(writer, {"id": request["id"], "error": {"code": -32601, "message": "the method does not exist"}})
+        send(writer, {"id": request["id"], "error": {"code": -32601, "message": "the method does not exist"}})
 
     with pytest.raises(RpcError, match="node1: personal_x: the method does not exist"):
         async with connected(tmp_path / "s", refuse) as rpc:
             await rpc.call("personal_x")
 
 
-async def test_a_silent_client_is_given_up(tmp_path: Path) -> None:
+async def test_silent_client_is_given_up(tmp_path: Path) -> None:
     async def nothing(request: dict[str, Any], writer: asyncio.StreamWriter) -> None:
         pass
 
@@ -105,14 +105,14 @@ async def hang_up(request: dict[str, Any], writer: asyncio.StreamWriter) -> None
     writer.close()
 
 
-async def test_a_lost_connection_ends_every_call(tmp_path: Path) -> None:
+async def test_lost_connection_ends_every_call(tmp_path: Path) -> None:
     async with connected(tmp_path / "s", hang_up) as rpc:
         errors = await asyncio.gather(*(rpc.call("eth_x") for _ in range(3)), return_exceptions=True)
     assert len(errors) == 3
     assert all(isinstance(error, RpcError) and "connection" in str(error) for error in errors)
 
 
-async def test_a_call_after_the_loss_fails_at_once(tmp_path: Path) -> None:
+async def test_call_after_the_loss_fails_at_once(tmp_path: Path) -> None:
     with pytest.raises(RpcError, match="the connection is closed"):
         async with connected(tmp_path / "s", hang_up) as rpc:
             with pytest.raises(RpcError):
@@ -133,7 +133,7 @@ async def test_a_call_after_the_loss_fails_at_once(tmp_path: Path) -> None:
         b'{"params": {"subscription": {}, "result": 1}}\n',
     ],
 )
-async def test_nonsense_from_the_other_side_ends_the_connection_with_an_error(line: bytes, tmp_path: Path) -> None:
+async def test_garbage_closes_the_connection_with_an_error(line: bytes, tmp_path: Path) -> None:
     async def babble(request: dict[str, Any], writer: asyncio.StreamWriter) -> None:
         writer.write(line)
 
@@ -143,9 +143,9 @@ async def test_nonsense_from_the_other_side_ends_the_connection_with_an_error(li
 
 
 @pytest.mark.parametrize("extra", [[], 5, None, "x", {}, {"id": 999}, {"id": None}, {"params": 5}, {"params": {}}])
-async def test_messages_nobody_waits_for_are_passed_over(extra: Any, tmp_path: Path) -> None:
+async def test_unexpected_messages_are_ignored(extra: Any, tmp_path: Path) -> None:
     async def chatty(request: dict[str, Any], writer: asyncio.StreamWriter) -> None:
-        say(writer, extra)
+        send(writer, extra)
         await echo(request, writer)
 
     async with connected(tmp_path / "s", chatty) as rpc:
@@ -169,22 +169,22 @@ async def first_items(rpc: IpcRpc, count: int) -> list[Any]:
 async def test_notifications_that_come_before_the_answer_are_not_lost(tmp_path: Path) -> None:
     async def hasty(request: dict[str, Any], writer: asyncio.StreamWriter) -> None:
         for number in (1, 2):
-            say(writer, notification("0xa", number))
-        say(writer, {"id": request["id"], "result": "0xa"})
-        say(writer, notification("0xa", 3))
+            send(writer, notification("0xa", number))
+        send(writer, {"id": request["id"], "result": "0xa"})
+        send(writer, notification("0xa", 3))
 
     async with connected(tmp_path / "s", hasty) as rpc:
         assert await first_items(rpc, 3) == [1, 2, 3]
 
 
-async def test_subscriptions_are_told_apart(tmp_path: Path) -> None:
+async def test_subscriptions_are_kept_separate(tmp_path: Path) -> None:
     async def two(request: dict[str, Any], writer: asyncio.StreamWriter) -> None:
         name = f"0x{request['id']}"
-        say(writer, {"id": request["id"], "result": name})
+        send(writer, {"id": request["id"], "result": name})
         if request["id"] == 2:
             for number in range(3):
                 for which in (1, 2):
-                    say(writer, notification(f"0x{which}", (which, number)))
+                    send(writer, notification(f"0x{which}", (which, number)))
 
     async with connected(tmp_path / "s", two) as rpc:
         one, other = list(await asyncio.gather(first_items(rpc, 3), first_items(rpc, 3)))
@@ -192,10 +192,10 @@ async def test_subscriptions_are_told_apart(tmp_path: Path) -> None:
     assert other == [[2, 0], [2, 1], [2, 2]]
 
 
-async def test_a_subscription_ends_with_an_error_when_the_connection_does(tmp_path: Path) -> None:
+async def test_subscription_ends_with_an_error_when_the_connection_does(tmp_path: Path) -> None:
     async def one_and_out(request: dict[str, Any], writer: asyncio.StreamWriter) -> None:
-        say(writer, {"id": request["id"], "result": "0xa"})
-        say(writer, notification("0xa", 1))
+        send(writer, {"id": request["id"], "result": "0xa"})
+        send(writer, notification("0xa", 1))
         writer.close()
 
     with pytest.raises(RpcError, match="node1: connection lost"):
@@ -203,22 +203,22 @@ async def test_a_subscription_ends_with_an_error_when_the_connection_does(tmp_pa
             await first_items(rpc, 2)
 
 
-async def test_a_refused_subscription_is_told(tmp_path: Path) -> None:
+async def test_refused_subscription_is_reported(tmp_path: Path) -> None:
     async def refuse(request: dict[str, Any], writer: asyncio.StreamWriter) -> None:
-        say(writer, {"id": request["id"], "error": {"message": "no such namespace"}})
+        send(writer, {"id": request["id"], "error": {"message": "no such namespace"}})
 
     with pytest.raises(RpcError, match="eth_subscribe: no such namespace"):
         async with connected(tmp_path / "s", refuse) as rpc:
             await first_items(rpc, 1)
 
 
-async def test_heads_begin_with_the_present_block(tmp_path: Path) -> None:
+async def test_heads_start_with_the_current_block(tmp_path: Path) -> None:
     async def chain(request: dict[str, Any], writer: asyncio.StreamWriter) -> None:
         if request["method"] == "eth_subscribe":
-            say(writer, {"id": request["id"], "result": "0xa"})
+            send(writer, {"id": request["id"], "result": "0xa"})
         else:
-            say(writer, {"id": request["id"], "result": "0x10"})
-            say(writer, notification("0xa", {"number": "0x11"}))
+            send(writer, {"id": request["id"], "result": "0x10"})
+            send(writer, notification("0xa", {"number": "0x11"}))
 
     async def client(rpc: IpcRpc) -> list[int]:
         numbers = []
@@ -233,33 +233,33 @@ async def test_heads_begin_with_the_present_block(tmp_path: Path) -> None:
         assert await client(rpc) == [16, 17]
 
 
-async def test_a_head_that_came_before_the_subscription_took_effect_is_seen(tmp_path: Path) -> None:
-    """Where blocks come on demand there is no other to tell of it."""
+async def test_head_before_the_subscription_is_not_missed(tmp_path: Path) -> None:
+    """With blocks on demand, no later block would reveal it."""
     height = iter(["0x10", "0x11"])
 
     async def chain(request: dict[str, Any], writer: asyncio.StreamWriter) -> None:
         answer = "0xa" if request["method"] == "eth_subscribe" else next(height)
-        say(writer, {"id": request["id"], "result": answer})
+        send(writer, {"id": request["id"], "result": answer})
 
     async with connected(tmp_path / "s", chain) as rpc, contextlib.aclosing(rpc.heads()) as heads:
         assert [await anext(heads), await anext(heads)] == [16, 17]
 
 
-async def test_large_answers_are_taken(tmp_path: Path) -> None:
+async def test_large_responses_are_accepted(tmp_path: Path) -> None:
     async def large(request: dict[str, Any], writer: asyncio.StreamWriter) -> None:
-        say(writer, {"id": request["id"], "result": "x" * 5_000_000})
+        send(writer, {"id": request["id"], "result": "x" * 5_000_000})
 
     async with connected(tmp_path / "s", large) as rpc:
         assert len(await rpc.call("debug_x")) == 5_000_000
 
 
 @pytest.mark.parametrize("answer", [[], 5, None, "x"])
-def test_what_is_no_answer_is_told(answer: Any) -> None:
+def test_invalid_response_is_reported(answer: Any) -> None:
     with pytest.raises(RpcError, match="not a JSON-RPC answer"):
         result_of(answer, "eth_x", "node1")
 
 
 @pytest.mark.parametrize("error", ["words", {"code": 1}, ["x"], 5])
-def test_errors_in_any_form_are_errors(error: Any) -> None:
+def test_errors_in_any_form_are_raised(error: Any) -> None:
     with pytest.raises(RpcError, match="node1: eth_x: "):
         result_of({"error": error, "result": None}, "eth_x", "node1")

@@ -1,4 +1,4 @@
-"""Accounts with code in the first block: as a spec says them, and the well-known ones, whose code is proven here."""
+"""Contracts in the genesis: from the spec, and the well-known contracts, whose code is verified here."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ SOMEBODY = "0x" + "00" * 19 + "aa"
 CONTRACT = {"balance": "2 ether", "nonce": "0x1", "code": "0x6001", "storage": {"0x1": 5}}
 BFT: dict[str, Any] = {"engine": {"kind": "geth"}, "consensus": {"kind": "bft"}}
 
-# Transactions that are bound to no chain, with a signature that was made up: nobody has the sender's key, and whoever
-# sends them creates the same contract at the same address (ERC-1820; Arachnid/deterministic-deployment-proxy).
+# Transactions without a chain id and with an invented signature: nobody has the sender's key, and they create the same
+# contract at the same address on every chain (ERC-1820; Arachnid/deterministic-deployment-proxy).
 _GAS_PRICE = 100 * 10**9
 _COPY = "0x604580600e600039806000f350fe"
 """Creates a contract of the 69 bytes that follow."""
@@ -43,13 +43,13 @@ def created_by(creation: str, *, gas: int, signature: str) -> str:
     return checksum_address(contract_address(sender, 0)[2:])
 
 
-def test_the_deployment_proxy_is_what_its_address_says() -> None:
+def test_deployment_proxy_matches_its_address() -> None:
     proxy = predeploys()["deterministic_deployment_proxy"]
     assert created_by(_COPY + proxy.code[2:], gas=100_000, signature="22" * 32) == proxy.address
     assert predeploys()["safe_singleton_factory"].code == proxy.code
 
 
-def test_the_registry_is_what_its_address_says(request: pytest.FixtureRequest) -> None:
+def test_registry_matches_its_address(request: pytest.FixtureRequest) -> None:
     creation = (request.path.parent.parent / "data/erc1820_creation.txt").read_text().strip()
     registry = predeploys()["erc1820_registry"]
     assert created_by(creation, gas=800_000, signature="1820" * 16) == registry.address
@@ -57,12 +57,12 @@ def test_the_registry_is_what_its_address_says(request: pytest.FixtureRequest) -
     assert evm.read(SOMEBODY, "0x") == registry.code
 
 
-def test_multicall3_is_that_of_the_main_chain() -> None:
+def test_multicall3_matches_mainnet() -> None:
     code = bytes.fromhex(predeploys()["multicall3"].code[2:])
     assert keccak256(code).hex() == "d5c15df687b16f2ff992fc8d767b4216323184a2bbc6ee2f9c398c318e770891"
 
 
-def test_a_contract_is_created_through_the_proxy() -> None:
+def test_contract_is_created_through_the_proxy() -> None:
     """At keccak256(0xff ++ proxy ++ salt ++ keccak256(creation code))[12:] (EIP-1014)."""
     proxy = predeploys()["deterministic_deployment_proxy"]
     evm = Evm({proxy.address: {"code": proxy.code, "nonce": "0x1"}})
@@ -73,7 +73,7 @@ def test_a_contract_is_created_through_the_proxy() -> None:
 
 
 @pytest.mark.parametrize("fields", [{}, BFT, {"engine": {"kind": "goquorum"}, "consensus": {"kind": "qbft"}}])
-def test_the_genesis_has_them(fields: dict[str, Any]) -> None:
+def test_genesis_contains_the_predeploys(fields: dict[str, Any]) -> None:
     spec = spec_of(genesis={"predeploys": list(NAMES), "alloc": {SOMEBODY: CONTRACT}}, **fields)
     alloc = json.loads(render_genesis(planned(spec)))["alloc"]
     for contract in predeploys().values():
@@ -87,7 +87,7 @@ def test_the_genesis_has_them(fields: dict[str, Any]) -> None:
     }
 
 
-def test_what_is_written_is_read_again() -> None:
+def test_written_file_round_trips() -> None:
     spec = spec_of(genesis={"predeploys": ["multicall3"], "alloc": {SOMEBODY: CONTRACT, "0x" + "bb" * 20: 7}})
     written = load_yaml(spec_to_yaml(spec).decode())
     assert written["genesis"]["alloc"]["0x" + "bb" * 20] == 7
@@ -95,7 +95,7 @@ def test_what_is_written_is_read_again() -> None:
     assert spec.genesis.alloc["0x" + "bb" * 20] == AccountSpec(balance=7)
 
 
-def test_the_chart_gets_them() -> None:
+def test_chart_values_contain_the_predeploys() -> None:
     genesis = chart_values(
         spec_of(genesis={"predeploys": ["multicall3"], "alloc": {SOMEBODY: CONTRACT, "0x" + "bb" * 20: 7}}),
         image="a/b:c",
@@ -119,7 +119,7 @@ def test_the_chart_gets_them() -> None:
         ({"creation": "0x"}, r"creation: unknown field"),
     ],
 )
-def test_a_wrong_account_is_refused_by_path(entry: dict[str, Any], problem: str) -> None:
+def test_wrong_account_is_refused_by_path(entry: dict[str, Any], problem: str) -> None:
     with pytest.raises(SpecError, match=rf"genesis\.alloc\.{SOMEBODY}\.{problem}"):
         spec_of(genesis={"alloc": {SOMEBODY: entry}})
 
@@ -132,24 +132,24 @@ def test_a_wrong_account_is_refused_by_path(entry: dict[str, Any], problem: str)
         ({"alloc": {"0x0000F90827F1C53a10cb7A02335B175320002935": CONTRACT}}, "a system contract of the client"),
     ],
 )
-def test_two_at_one_address_are_refused(genesis: dict[str, Any], what: str) -> None:
+def test_duplicate_address_is_refused(genesis: dict[str, Any], what: str) -> None:
     with pytest.raises(SpecError, match=rf"genesis\.alloc\.0x\w{{40}}: .*{what}"):
         spec_of(genesis=genesis, **BFT)
 
 
-def test_a_nodes_account_can_be_no_contract() -> None:
+def test_node_account_cannot_be_a_contract() -> None:
     account = identity_number(2).account
     with pytest.raises(SpecError, match=f"alloc.{account}: .* a node's own account"):
         planned(spec_of(genesis={"alloc": {account: CONTRACT}}))
 
 
-def test_an_unknown_predeploy_is_refused() -> None:
+def test_unknown_predeploy_is_refused() -> None:
     with pytest.raises(SpecError, match=r"genesis\.predeploys\.0: .*'multicall3'"):
         spec_of(genesis={"predeploys": ["multicall"]})
 
 
 @pytest.mark.parametrize("field", [{"predeploys": ["multicall3"]}, {"alloc": {SOMEBODY: CONTRACT}}])
-def test_a_chain_that_has_none_gets_none(field: dict[str, Any]) -> None:
+def test_existing_chain_gets_no_predeploys(field: dict[str, Any]) -> None:
     before = spec_of()
     after = spec_of(genesis=field)
     (drift,) = drift_of(after, planned(before).genesis)

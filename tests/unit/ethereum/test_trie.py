@@ -11,7 +11,7 @@ from quorumkit.ethereum.hashing import EMPTY_ROOT, TrieRoot
 
 
 @given(some.dictionaries(some.binary(min_size=3, max_size=3), some.binary(min_size=1, max_size=40), max_size=60))
-def test_the_root_is_that_of_a_trie_which_holds_all(values: dict[bytes, bytes]) -> None:
+def test_root_matches_the_reference_trie(values: dict[bytes, bytes]) -> None:
     other, root = HexaryTrie({}), TrieRoot()
     for key, value in sorted(values.items()):
         other[key] = value
@@ -19,7 +19,7 @@ def test_the_root_is_that_of_a_trie_which_holds_all(values: dict[bytes, bytes]) 
     assert root.root() == other.root_hash
 
 
-def test_nothing_has_the_empty_root_and_keys_come_in_order() -> None:
+def test_empty_root_and_key_order() -> None:
     root = TrieRoot()
     root.add(b"\2" * 32, b"2")
     for late in (b"\2" * 32, b"\1" * 32):

@@ -1,4 +1,4 @@
-"""Faults on small processes of the test's own, which speak to each other as clients do."""
+"""Faults, applied to small processes that communicate like clients."""
 
 from __future__ import annotations
 
@@ -48,11 +48,11 @@ while True:
             ready.unregister(key.fileobj)
             key.fileobj.close()
 """
-"""Answers what it is sent on two ports: that for peers, and one for people. As Go's do, it waits in no read."""
+"""An echo server on a peer port and a user port. Like a Go server, it never blocks in a read."""
 
 
 class Node:
-    """Two such processes, as a node program has them."""
+    """Two echo processes under a fake node program."""
 
     def __init__(self, directory: Path) -> None:
         self.processes: dict[str, subprocess.Popen[str]] = {}
@@ -112,7 +112,7 @@ def node(tmp_path: Path) -> Iterator[Node]:
 
 @pytest.fixture(params=["copied", "lent"])
 def sockets(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
-    """How they are reached: outside of containers, and inside."""
+    """The way to reach sockets: outside containers, and inside."""
 
     def refuse(process: int, descriptor: int) -> None:
         raise PermissionError(1, "Operation not permitted")
@@ -125,7 +125,7 @@ copied_or_lent = pytest.mark.usefixtures("sockets")
 
 
 def answers(line: socket.socket) -> bool:
-    """Whether anything comes back."""
+    """Returns whether a reply arrives."""
     with contextlib.suppress(TimeoutError):
         line.send(b"x")
         return bool(line.recv(100))
@@ -137,7 +137,7 @@ async def comes(condition: Callable[[], bool]) -> None:
         await asyncio.sleep(0.01)
 
 
-async def test_killed_ones_are_left_to_who_starts_them_again(node: Node) -> None:
+async def test_killed_processes_are_left_to_the_supervisor(node: Node) -> None:
     async with asyncio.timeout(30):
         await node.faults.put(Fault("kill", ("cometbft",)))
         assert node.processes["cometbft"].wait(10) == -signal.SIGKILL
@@ -146,7 +146,7 @@ async def test_killed_ones_are_left_to_who_starts_them_again(node: Node) -> None
         assert node.asked == []
 
 
-async def test_a_killed_node_stays_down_for_its_time(node: Node) -> None:
+async def test_killed_node_stays_down_for_the_duration(node: Node) -> None:
     async with asyncio.timeout(30):
         await node.faults.put(Fault("kill", seconds=0.3))
         assert [process.returncode for process in node.processes.values()] == [-signal.SIGKILL] * 2
@@ -156,7 +156,7 @@ async def test_a_killed_node_stays_down_for_its_time(node: Node) -> None:
         assert node.status.faults == {}
 
 
-async def test_a_killed_node_that_somebody_started_is_not_down(node: Node) -> None:
+async def test_starting_a_killed_node_ends_the_fault(node: Node) -> None:
     async with asyncio.timeout(30):
         await node.faults.put(Fault("kill", seconds=60))
         node.begin("geth")
@@ -166,7 +166,7 @@ async def test_a_killed_node_that_somebody_started_is_not_down(node: Node) -> No
         assert node.asked == ["stop"]
 
 
-async def test_paused_ones_stand_still_until_they_are_healed(node: Node) -> None:
+async def test_paused_processes_stay_paused_until_healed(node: Node) -> None:
     async with asyncio.timeout(30):
         await node.faults.put(Fault("pause"))
         await comes(lambda: node.state("geth") == node.state("cometbft") == psutil.STATUS_STOPPED)
@@ -182,13 +182,13 @@ async def test_paused_ones_stand_still_until_they_are_healed(node: Node) -> None
         await comes(lambda: node.state("geth") != psutil.STATUS_STOPPED)
 
         await node.faults.put(Fault("pause", ("geth",)))
-        node.status.processes.pop("geth")  # it ended
+        node.status.processes.pop("geth")  # it exited
         node.faults.processes_changed()
         assert node.status.faults == {}
 
 
 @copied_or_lent
-async def test_a_parted_node_hears_only_those_of_its_side(node: Node) -> None:
+async def test_partitioned_node_hears_only_its_own_side(node: Node) -> None:
     async with asyncio.timeout(30):
         friend, other, person = node.connect(), node.connect("cometbft"), node.connect(port=1)
         with friend, other, person:
@@ -203,7 +203,7 @@ async def test_a_parted_node_hears_only_those_of_its_side(node: Node) -> None:
             assert not answers(other)
             with pytest.raises(TimeoutError):
                 node.connect()
-            # One that is started anew is found, and parted too.
+            # A restarted process is partitioned too.
             node.processes["cometbft"].kill()
             node.begin("cometbft")
             node.faults.processes_changed()
@@ -221,7 +221,7 @@ def _reached(node: Node) -> bool:
 
 
 @copied_or_lent
-async def test_nothing_that_was_dropped_is_lost_for_good(node: Node) -> None:
+async def test_dropped_data_arrives_after_healing(node: Node) -> None:
     async with asyncio.timeout(30):
         with node.connect() as line:
             await node.faults.put(Fault("partition"))
@@ -232,27 +232,27 @@ async def test_nothing_that_was_dropped_is_lost_for_good(node: Node) -> None:
 
 
 @copied_or_lent
-async def test_a_bad_line_loses_what_comes_at_times(node: Node) -> None:
+async def test_lossy_link_drops_some_packets(node: Node) -> None:
     async with asyncio.timeout(30):
         with node.connect() as line:
             line.settimeout(20)
             line.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             await node.faults.put(Fault("loss", percent=40))
             slowest = 0.0
-            while slowest < 0.15:  # one is sent again, after 0.2 s at the earliest
+            while slowest < 0.15:  # a retransmission takes at least 0.2 s
                 began = time.monotonic()
                 line.send(b"x")
                 await asyncio.to_thread(line.recv, 100)
                 slowest = max(slowest, time.monotonic() - began)
                 await asyncio.sleep(0.05)
-            await node.faults.put(Fault("partition", seconds=0.2))  # in place of the other
+            await node.faults.put(Fault("partition", seconds=0.2))  # replaces the previous fault
             assert [*node.status.faults] == ["partition"]
             await comes(lambda: not node.status.faults)
             assert answers(line)
 
 
 @copied_or_lent
-async def test_over_a_long_line_each_answer_comes_late(node: Node) -> None:
+async def test_latency_delays_every_response(node: Node) -> None:
     async with asyncio.timeout(30):
         line, person = node.connect(), node.connect(port=1)
         line.settimeout(10)
@@ -266,7 +266,7 @@ async def test_over_a_long_line_each_answer_comes_late(node: Node) -> None:
 
         await node.faults.put(Fault("delay", late=300))
         assert node.status.faults == {"delay": {"until": None, "late": 300}}
-        # One that comes while the last is handed over may pass with it, where the machine is busy.
+        # On a busy machine, a message may pass together with the previous message.
         late = 0
         while late < 3:
             late += await took(line) > 0.25
@@ -274,7 +274,7 @@ async def test_over_a_long_line_each_answer_comes_late(node: Node) -> None:
             pass
         line.send(b"x")
         await node.faults.heal()
-        assert await asyncio.to_thread(line.recv, 100) == b"x"  # what waited is let through
+        assert await asyncio.to_thread(line.recv, 100) == b"x"  # queued data is delivered
         while await took(line) > 0.25:
             pass
 
@@ -289,7 +289,7 @@ while path := input():
 """
 
 
-async def test_on_a_full_disk_no_write_comes_to_anything(node: Node, tmp_path: Path) -> None:
+async def test_full_disk_fails_every_write(node: Node, tmp_path: Path) -> None:
     def begin() -> None:
         node.processes["geth"].kill()
         node.processes["geth"].wait(10)
@@ -311,7 +311,7 @@ async def test_on_a_full_disk_no_write_comes_to_anything(node: Node, tmp_path: P
         assert writes() == "written"
         await node.faults.put(Fault("disk-full"))
         assert writes() == "File too large"
-        begin()  # one that is started anew is found
+        begin()  # the fault applies to a restarted process
         node.faults.processes_changed()
         await comes(lambda: writes() == "File too large")
         await node.faults.heal()
@@ -319,7 +319,7 @@ async def test_on_a_full_disk_no_write_comes_to_anything(node: Node, tmp_path: P
         assert node.asked == ["start"]  # at once, and not when its next try is due
 
 
-async def test_a_damaged_database_is_whole_again_when_it_is_healed(node: Node, tmp_path: Path) -> None:
+async def test_damaged_database_is_restored_on_healing(node: Node, tmp_path: Path) -> None:
     files = [tmp_path / "chain" / f"MANIFEST-00000{number}" for number in (1, 2)]
     was = [bytes(range(256)) * 20, b"short"]
 
@@ -335,7 +335,7 @@ async def test_a_damaged_database_is_whole_again_when_it_is_healed(node: Node, t
         assert node.status.faults == {"corrupt": {"until": None, "file": "chain/MANIFEST-000002"}}
         assert [file.read_bytes() == content for file, content in zip(files, was, strict=True)] == [True, False]
         assert node.asked == ["stop", "start"]
-        # The node program ended: the next one puts it back.
+        # After the node program exits, its successor restores the database.
         assert repair_database(tmp_path)
         assert [file.read_bytes() for file in files] == was
         assert not repair_database(tmp_path)
@@ -345,7 +345,7 @@ async def test_a_damaged_database_is_whole_again_when_it_is_healed(node: Node, t
         await node.faults.heal()
         assert [file.read_bytes() for file in files] == was
 
-        # Somebody took the chain away, as the node's status says.
+        # The user removed the chain, as the node's status advises.
         node.begin("geth")
         await node.faults.put(Fault("corrupt"))
         files[1].unlink()
@@ -360,17 +360,17 @@ async def test_a_damaged_database_is_whole_again_when_it_is_healed(node: Node, t
 TELLS_TIME = "import time\nwhile input(): print(time.time(), time.monotonic(), flush=True)"
 
 
-async def test_of_two_that_are_put_at_once_nothing_is_left_once_they_are_healed(node: Node) -> None:
+async def test_concurrent_faults_are_both_healed(node: Node) -> None:
     async with asyncio.timeout(30):
         line = node.connect()
         await asyncio.gather(*(node.faults.put(Fault("loss")) for _ in range(2)))
         assert await node.faults.heal() == ["loss"]
-        await asyncio.sleep(0.6)  # more than the line is up or down for
+        await asyncio.sleep(0.6)  # longer than the link stays up or down
         assert answers(line)
         assert [task for task in asyncio.all_tasks() if task.get_name() == "loss of node1"] == []
 
 
-async def test_who_is_interrupted_while_he_heals_can_heal_again(node: Node) -> None:
+async def test_interrupted_healing_can_be_repeated(node: Node) -> None:
     async with asyncio.timeout(30):
         line = node.connect()
         await node.faults.put(Fault("partition"))
@@ -382,7 +382,7 @@ async def test_who_is_interrupted_while_he_heals_can_heal_again(node: Node) -> N
         assert answers(line)
 
 
-async def test_a_clock_is_set_wrong_for_one_process_alone(node: Node) -> None:
+async def test_clock_shift_affects_one_process_only(node: Node) -> None:
     def begin() -> subprocess.Popen[str]:
         return subprocess.Popen(
             [sys.executable, "-c", TELLS_TIME], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True
@@ -408,7 +408,7 @@ async def test_a_clock_is_set_wrong_for_one_process_alone(node: Node) -> None:
         assert node.status.faults["clock"] == {"until": None, "processes": ["geth"], "ahead": -3600}
         assert abs(ahead(node.processes["geth"]) + 3600) < 5
         assert abs(ahead(node.processes["cometbft"])) < 5
-        # One that is started anew is found.
+        # The fault applies to a restarted process.
         node.processes["geth"].kill()
         node.processes["geth"].wait(10)
         node.processes["geth"] = begin()
@@ -420,8 +420,8 @@ async def test_a_clock_is_set_wrong_for_one_process_alone(node: Node) -> None:
 
 
 @pytest.mark.skipif(platform.machine() != "x86_64", reason="written for x86-64")
-def test_who_asks_the_time_all_the_while_lives_on() -> None:
-    """The code that tells it is changed under him."""
+def test_process_that_polls_the_clock_survives_a_shift() -> None:
+    """The clock's code is patched while the process runs it."""
     asks = "import time\nprint(flush=True)\nwhile True: time.clock_gettime(0)"
     with subprocess.Popen([sys.executable, "-c", asks], stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
@@ -435,7 +435,7 @@ def test_who_asks_the_time_all_the_while_lives_on() -> None:
 
 @pytest.mark.skipif(platform.machine() != "x86_64", reason="written for x86-64")
 @pytest.mark.parametrize("paused", [False, True])
-def test_a_clock_is_left_alone_while_its_code_is_in_use(monkeypatch: pytest.MonkeyPatch, paused: bool) -> None:
+def test_clock_is_left_alone_while_its_code_is_in_use(monkeypatch: pytest.MonkeyPatch, paused: bool) -> None:
     monkeypatch.setattr(linux, "_STOP_TIMEOUT", 0.02)
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
         try:
@@ -472,8 +472,8 @@ def eventually_stopped(pid: int) -> None:
         time.sleep(0.001)
 
 
-def test_where_clocks_cannot_be_set_it_is_said(monkeypatch: pytest.MonkeyPatch) -> None:
-    linux.shift_clock(2**22 + 1, 5)  # it has ended
+def test_unsupported_clock_shift_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
+    linux.shift_clock(2**22 + 1, 5)  # it has exited
     with pytest.raises(NodeError, match="this kernel"):
         linux.function_in(bytes(64))
     monkeypatch.setattr(platform, "machine", lambda: "riscv64")
@@ -482,10 +482,10 @@ def test_where_clocks_cannot_be_set_it_is_said(monkeypatch: pytest.MonkeyPatch) 
 
 
 @pytest.mark.parametrize("fault", [Fault("partition"), Fault("delay", late=100)])
-async def test_where_sockets_cannot_be_reached_nothing_is_cut_or_delayed(
+async def test_network_faults_are_refused_without_socket_access(
     node: Node, monkeypatch: pytest.MonkeyPatch, fault: Fault
 ) -> None:
-    """Not even of a node that has no connections now."""
+    """This holds even for a node without connections."""
 
     class Refusing:
         def syscall(self, *arguments: int) -> int:
@@ -496,14 +496,14 @@ async def test_where_sockets_cannot_be_reached_nothing_is_cut_or_delayed(
     monkeypatch.setattr(ctypes, "CDLL", lambda *arguments, **options: Refusing())
     monkeypatch.setattr(ctypes, "get_errno", lambda: 1)
 
-    # What was begun is undone by the same way, which is shut: it says the same.
+    # The rollback needs the same access, and fails with the same message.
     async with asyncio.timeout(30):
         with pytest.raises(NodeError, match="does not let the node program reach its client's sockets"):
             await node.faults.put(fault)
     assert node.status.faults == {}
 
 
-async def test_what_the_control_socket_is_asked(node: Node) -> None:
+async def test_control_socket_methods(node: Node) -> None:
     requests = requests_about_faults({"node1": node.faults}.__getitem__)
 
     async with asyncio.timeout(30):
@@ -533,12 +533,12 @@ async def test_what_the_control_socket_is_asked(node: Node) -> None:
         {"kind": "loss", "late": 3},
     ],
 )
-def test_what_is_no_fault_is_refused(wrong: dict[str, Any]) -> None:
+def test_invalid_fault_is_refused(wrong: dict[str, Any]) -> None:
     with pytest.raises((TypeError, ValueError)):
         Fault.from_json(wrong)
 
 
-async def test_a_process_that_does_not_run_is_named(node: Node) -> None:
+async def test_process_that_does_not_run_is_named(node: Node) -> None:
     async with asyncio.timeout(30):
         with pytest.raises(NodeError, match="no process tm runs, but geth, cometbft"):
             await node.faults.put(Fault("pause", ("tm",)))
@@ -548,7 +548,7 @@ async def test_a_process_that_does_not_run_is_named(node: Node) -> None:
 
 
 @copied_or_lent
-def test_a_descriptor_that_is_another_s_by_now_is_left_alone(node: Node) -> None:
+def test_reused_descriptor_is_left_alone(node: Node) -> None:
     with node.connect() as line:
         assert answers(line)
         found = linux.links_of([node.processes["geth"].pid], [node.ports["geth"][0]])

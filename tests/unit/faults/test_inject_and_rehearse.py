@@ -35,7 +35,7 @@ LINKS = {
 
 
 class Advancing(FakeNetwork):
-    """Each look at its nodes finds another block."""
+    """A network that gains a block each time it is polled."""
 
     height = 7
 
@@ -53,7 +53,7 @@ class Advancing(FakeNetwork):
 
 
 class NodePrograms:
-    """What node programs answer."""
+    """Fake responses of the node programs."""
 
     def __init__(self, network: Network) -> None:
         self.platform = Advancing(network, running=True)
@@ -73,7 +73,7 @@ class NodePrograms:
         self.present[name] = Fault.from_json(json.loads(json.dumps(fault)))
 
     def _heal(self, name: str, names: list[str]) -> dict[str, list[str]]:
-        return {each: [self.present.pop(each).kind] if each in self.present else [] for each in names}
+        return {name: [self.present.pop(name).kind] if name in self.present else [] for name in names}
 
 
 @pytest.fixture
@@ -81,7 +81,7 @@ def programs() -> NodePrograms:
     return NodePrograms(planned(spec_of(3, consensus={"kind": "bft"})))
 
 
-async def test_no_clocks_are_set_ahead_that_would_take_the_chains_time_with_them() -> None:
+async def test_clock_shift_that_would_advance_chain_time_is_refused() -> None:
     programs = NodePrograms(planned(spec_of(4, consensus={"kind": "bft"})))
     platform = programs.platform
     for ahead in (-3600, 50):
@@ -96,14 +96,14 @@ async def put(programs: NodePrograms, fault: Fault, *names: str) -> list[str]:
     return await put_fault(programs.platform, fault, names)
 
 
-async def test_a_fault_is_put_on_the_nodes_that_are_named(programs: NodePrograms) -> None:
+async def test_fault_applies_to_the_named_nodes(programs: NodePrograms) -> None:
     assert await put(programs, Fault("pause", ("geth",), 3.0), "2", "node3", "node2") == ["node2", "node3"]
     assert programs.present == dict.fromkeys(["node2", "node3"], Fault("pause", ("geth",), 3.0))
     with pytest.raises(UsageError, match="no node 'node7'"):
         await put(programs, Fault("pause"), "node7")
 
 
-async def test_a_partition_keeps_the_connections_of_each_side(programs: NodePrograms) -> None:
+async def test_partition_keeps_the_connections_of_each_side(programs: NodePrograms) -> None:
     assert await put(programs, Fault("partition", seconds=9.0), "node1") == ["node1"]
     assert {name: fault.kept for name, fault in programs.present.items()} == {
         "node1": frozenset(),
@@ -121,7 +121,7 @@ async def test_a_partition_keeps_the_connections_of_each_side(programs: NodeProg
         await put(programs, Fault("partition"), "1", "2", "3")
 
 
-async def test_where_one_node_refuses_none_has_it(programs: NodePrograms) -> None:
+async def test_refusal_by_one_node_rolls_back_the_fault(programs: NodePrograms) -> None:
     programs.refused["node2"] = RpcError("it cannot be had")
     with pytest.raises(RpcError, match="it cannot be had"):
         await put(programs, Fault("partition"), "node1")
@@ -152,7 +152,7 @@ async def test_healing_one_side_of_a_partition_heals_both(
         await put(programs, Fault("partition"), "node1")
 
 
-async def test_whoever_is_interrupted_heals(programs: NodePrograms) -> None:
+async def test_interrupt_heals_the_fault(programs: NodePrograms) -> None:
     platform = programs.platform
     holding = asyncio.create_task(hold_fault(platform, Fault("pause", seconds=60.0), ["1"], silent))
     while not programs.present:  # noqa: ASYNC110
@@ -166,7 +166,7 @@ async def test_whoever_is_interrupted_heals(programs: NodePrograms) -> None:
 # --- rehearsals
 
 
-def test_a_seed_gives_the_same_faults_again() -> None:
+def test_same_seed_gives_the_same_faults() -> None:
     names, processes = [f"node{n}" for n in range(1, 5)], ["geth", "cometbft"]
     drawn = plan_faults(7, 300, names, processes, KINDS)
     assert drawn == plan_faults(7, 300, names, processes, KINDS)
@@ -176,11 +176,11 @@ def test_a_seed_gives_the_same_faults_again() -> None:
     assert {len(each.nodes) for each in drawn} == {1, 2, 3, 4}
     assert all(len(each.nodes) < 4 for each in drawn if each.fault.kind == "partition")
     assert {each.fault.processes for each in drawn} == {(), ("geth",), ("cometbft",)}
-    assert {each.fault.kind for each in plan_faults(7, 50, ["node1"], ["geth"], KINDS)} == set(KINDS) - {"partition"}
+    assert {fault.fault.kind for fault in plan_faults(7, 50, ["node1"], ["geth"], KINDS)} == set(KINDS) - {"partition"}
 
 
 class Ledger(Client):
-    """Has each transaction in a block at once, or loses it."""
+    """Mines each transaction at once, or loses it."""
 
     loses = False
 
@@ -208,7 +208,7 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.usefixtures("quick")
-def test_a_rehearsal_goes_through_its_rounds(programs: NodePrograms, tmp_path: Path) -> None:
+def test_rehearsal_goes_through_its_rounds(programs: NodePrograms, tmp_path: Path) -> None:
     seen: list[int] = []
     result = rehearsed(programs, tmp_path, report=lambda each: seen.append(each.round))
     assert result.ok
@@ -220,7 +220,7 @@ def test_a_rehearsal_goes_through_its_rounds(programs: NodePrograms, tmp_path: P
 
 
 @pytest.mark.usefixtures("quick")
-def test_a_rehearsal_stops_where_something_is_lost(
+def test_rehearsal_stops_when_a_transaction_is_lost(
     programs: NodePrograms, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(Ledger, "loses", True)
@@ -232,7 +232,7 @@ def test_a_rehearsal_stops_where_something_is_lost(
 
 
 @pytest.mark.usefixtures("quick")
-def test_what_no_disk_has_room_for_is_asked_of_those_that_keep_it(
+def test_transactions_refused_by_a_full_disk_are_checked_on_other_nodes(
     programs: NodePrograms, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     nodes = tuple(node.name for node in programs.platform.plan.nodes)
@@ -251,7 +251,7 @@ def test_what_no_disk_has_room_for_is_asked_of_those_that_keep_it(
 
 
 @pytest.mark.usefixtures("quick")
-def test_every_second_transaction_is_private_where_such_transactions_survive_faults() -> None:
+def test_every_second_transaction_is_private_if_supported() -> None:
     asked: list[tuple[str, Any]] = []
 
     class Node(Client):
@@ -263,7 +263,7 @@ def test_every_second_transaction_is_private_where_such_transactions_survive_fau
 
     def sent(spec: NetworkSpec) -> list[str]:
         network = planned(spec)
-        nodes = [replace(each, identity=replace(each.identity, tm_key=f"of {each.name}")) for each in network.nodes]
+        nodes = [replace(node, identity=replace(node.identity, tm_key=f"of {node.name}")) for node in network.nodes]
         network = replace(network, nodes=tuple(nodes))
         platform = FakeNetwork(network, running=True)
         platform.clients = dict.fromkeys(LINKS, lambda: Node(7))
@@ -282,7 +282,7 @@ def test_every_second_transaction_is_private_where_such_transactions_survive_fau
 
 
 @pytest.mark.usefixtures("quick")
-def test_where_nothing_can_be_cut_the_rest_is_rehearsed(programs: NodePrograms, tmp_path: Path) -> None:
+def test_rehearsal_skips_unsupported_network_faults(programs: NodePrograms, tmp_path: Path) -> None:
     programs.refused["node1"] = RpcError("not in a container")
     found = plan_faults(1, 3, [*LINKS], [], ("kill", "pause"))
     programs.refused = {"node1": RpcError("not in a container")}
@@ -296,20 +296,21 @@ def test_where_nothing_can_be_cut_the_rest_is_rehearsed(programs: NodePrograms, 
     programs.platform.answers["node_fault"] = only_cuts_are_refused
     result = rehearsed(programs, tmp_path)
     assert result.left_out == ["not in a container"] * 2
-    assert [each.fault for each in result.rounds] == [each.words for each in found]
+    assert [round.fault for round in result.rounds] == [each.words for each in found]
 
 
 @pytest.mark.usefixtures("quick")
-def test_no_disk_of_a_raft_member_is_full_in_a_rehearsal(programs: NodePrograms, tmp_path: Path) -> None:
-    """It may have to be taken in again then, and the rehearsal would end there."""
+def test_rehearsal_never_fills_a_raft_members_disk(programs: NodePrograms, tmp_path: Path) -> None:
+    """The member might need readmission, which would end the rehearsal."""
     spec = spec_of(3, engine={"kind": "goquorum"}, consensus={"kind": "raft"}, transaction_manager=None)
     programs.platform.plan, programs.platform.spec = replace(programs.platform.plan, spec=spec), spec
-    result = rehearsed(programs, tmp_path, seed=7, rounds=1)  # whose first fault is that elsewhere
+    # with other consensus kinds, this seed starts with a full disk
+    result = rehearsed(programs, tmp_path, seed=7, rounds=1)
     assert result.left_out == ["disk-full: a raft member may have to be added to the cluster again after it"]
-    assert "disk-full" not in {each.kind for each in result.rounds}
+    assert "disk-full" not in {round.kind for round in result.rounds}
 
 
-def test_a_network_that_is_not_in_order_is_not_rehearsed(
+def test_unhealthy_network_is_not_rehearsed(
     programs: NodePrograms, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(background_load, "startup_timeout", lambda nodes: 0.0)
@@ -323,7 +324,7 @@ def test_a_network_that_is_not_in_order_is_not_rehearsed(
 
 @pytest.fixture
 def commanded(programs: NodePrograms, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> NodePrograms:
-    """The commands find this network."""
+    """Makes the commands open this network."""
     programs.platform.directory = NetworkDirectory(tmp_path / "bank")
     monkeypatch.setattr("quorumkit.operations.network.load_network", lambda directory: programs.platform)
     monkeypatch.setenv("QUORUMKIT_NETWORK", str(tmp_path / "bank"))
@@ -336,7 +337,7 @@ def printed(capsys: pytest.CaptureFixture[str], *words: str, code: int = 0) -> s
     return capsys.readouterr().out
 
 
-def test_what_fault_prints(commanded: NodePrograms, capsys: pytest.CaptureFixture[str]) -> None:
+def test_fault_output(commanded: NodePrograms, capsys: pytest.CaptureFixture[str]) -> None:
     assert printed(capsys, "fault", "pause", "2") == "node2: paused, until `quorumkit fault heal`\n"
     assert printed(capsys, "fault", "heal") == "healed: node2 (pause)\n"
     assert printed(capsys, "fault", "heal") == "no active faults\n"
@@ -351,14 +352,14 @@ def test_what_fault_prints(commanded: NodePrograms, capsys: pytest.CaptureFixtur
     assert commanded.present["node1"] == Fault("delay", late=250)
     assert printed(capsys, "fault", "disk-full", "1").startswith("node1: disk full, until")
     assert run(["fault", "corrupt", "1"]) == 2
-    said = capsys.readouterr().err
-    assert "this stops 1 and damages its copy of the chain" in said
-    assert "--yes" in said
+    stderr = capsys.readouterr().err
+    assert "this stops 1 and damages its copy of the chain" in stderr
+    assert "--yes" in stderr
     assert commanded.present["node1"].kind == "disk-full"
     assert printed(capsys, "fault", "corrupt", "1", "--yes").startswith("node1: database damaged, until")
 
 
-def test_what_fault_list_prints(
+def test_fault_list_output(
     commanded: NodePrograms, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     assert printed(capsys, "fault", "list") == "no active faults\n"
@@ -388,7 +389,7 @@ def test_what_fault_list_prints(
     assert json.loads(printed(capsys, "fault", "list", "--json"))["faults"]["node1"]["loss"]["percent"] == 20
 
 
-def test_what_check_prints(commanded: NodePrograms, capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+def test_check_output(commanded: NodePrograms, capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     assert "3 nodes have the same chain up to block 20 (0xa20)" in printed(capsys, "check")
     listed = tmp_path / "sent.txt"
     for line in (
@@ -420,7 +421,7 @@ def test_what_check_prints(commanded: NodePrograms, capsys: pytest.CaptureFixtur
 
 
 @pytest.mark.usefixtures("quick")
-def test_what_rehearse_prints(
+def test_rehearse_output(
     commanded: NodePrograms, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     page = tmp_path / "rehearsal.html"

@@ -1,4 +1,4 @@
-"""Load on a network: what is sent, found in blocks, lost, and reported."""
+"""Load tests: sending, finding transactions in blocks, losses and reports."""
 
 from __future__ import annotations
 
@@ -29,10 +29,10 @@ from support.fake_platform import FakeNetwork
 from support.samples import planned, spec_of
 
 
-class Teller:
-    """A node that tells one head, and then nothing more."""
+class OneHeadNode:
+    """A node that reports one head and then nothing."""
 
-    async def __aenter__(self) -> Teller:
+    async def __aenter__(self) -> OneHeadNode:
         return self
 
     async def __aexit__(self, *_: object) -> None: ...
@@ -47,7 +47,7 @@ def network() -> Network:
     return planned(spec_of(3))
 
 
-def applied(
+def run_load(
     network: Network,
     chain: FakeChain,
     load: Load,
@@ -55,8 +55,10 @@ def applied(
     stop_after: int | None = None,
     before: Callable[[], None] = lambda: None,
 ) -> LoadTestResult:
-    """What comes of the load; `before` is called once the accounts that send are known, and `stop_after` so many were
-    sent it is stopped."""
+    """Runs the load and returns its result.
+
+    Calls `before` once the senders are known, and stops after `stop_after` transactions.
+    """
 
     async def loaded() -> LoadTestResult:
         names = [node.name for node in network.nodes]
@@ -76,71 +78,71 @@ def applied(
     return asyncio.run(loaded())
 
 
-def test_all_of_a_burst_is_found_in_final_blocks(network: Network) -> None:
+def test_whole_burst_is_found_in_final_blocks(network: Network) -> None:
     chain = FakeChain()
-    done = applied(network, chain, Load(rate=None, burst=300, accounts=20))
+    done = run_load(network, chain, Load(rate=None, burst=300, accounts=20))
     report = done.report
     assert (report.counts.sent, report.counts.accepted, report.counts.included, report.counts.finalized) == (300,) * 4
     assert report.nothing_lost
     assert not report.interrupted
     assert {name: node.included for name, node in report.nodes.items()} == {"node1": 105, "node2": 105, "node3": 90}
     in_blocks = {hash_ for block in chain.blocks for hash_ in block["transactions"]}
-    assert {one.hash for one in done.transactions} <= in_blocks
+    assert {transaction.hash for transaction in done.transactions} <= in_blocks
 
 
-def test_it_is_sent_to_the_nodes_that_are_named(network: Network) -> None:
+def test_load_goes_to_the_named_nodes(network: Network) -> None:
     chain = FakeChain(finality=False)
-    report = applied(network, chain, Load(rate=None, burst=40, accounts=10, to=("node2",))).report
+    report = run_load(network, chain, Load(rate=None, burst=40, accounts=10, to=("node2",))).report
     assert set(chain.taken) == {"node2"}
     assert report.counts.finalized is None
     assert report.finality is None
     with pytest.raises(UsageError, match="no node 'node9'"):
-        applied(network, chain, Load(to=("node9",)))
+        run_load(network, chain, Load(to=("node9",)))
 
 
 def test_latency_counts_from_when_a_transaction_was_due(network: Network) -> None:
-    """However slow the nodes answer: what could not be sent meanwhile was late all the same."""
+    """Transactions that slow nodes held up count as late."""
     chain = FakeChain()
 
     def slow() -> None:
         chain.delay = 0.4
 
-    report = applied(network, chain, Load(rate=100.0, seconds=0.8, accounts=4), before=slow).report
+    report = run_load(network, chain, Load(rate=100.0, seconds=0.8, accounts=4), before=slow).report
     assert report.counts.included == 80
     assert report.inclusion is not None
     assert report.inclusion.max > 0.4 + PERIOD
 
 
 @pytest.mark.parametrize("refusal", ["txpool is full", "geth does not answer: EOF"])
-def test_a_passing_refusal_is_retried_in_order(network: Network, refusal: str) -> None:
+def test_temporary_refusal_is_retried_in_order(network: Network, refusal: str) -> None:
     chain = FakeChain()
     chain.judge = lambda node, count: refusal if 25 <= count < 40 else None
-    report = applied(network, chain, Load(rate=None, burst=60, accounts=6)).report
+    report = run_load(network, chain, Load(rate=None, burst=60, accounts=6)).report
     assert report.counts.included == 60
 
 
-def test_losses_are_told_by_their_reason(network: Network) -> None:
+def test_losses_are_reported_by_reason(network: Network) -> None:
     chain = FakeChain()
-    chain.drops = lambda count: count == 6  # the first after those that make the six accounts known
-    report = applied(network, chain, Load(rate=None, burst=60, accounts=6, timeout=0.5)).report
+    chain.drops = lambda count: count == 6  # the first transaction after those that set up the six accounts
+    report = run_load(network, chain, Load(rate=None, burst=60, accounts=6, timeout=0.5)).report
     assert sum(report.lost.values()) == 1
     (reason,) = report.lost
     assert re.fullmatch(r"accepted by node\d, and dropped", reason)
     chain = FakeChain()
     chain.judge = lambda node, count: "intrinsic gas too low" if count == 6 else None
-    report = applied(network, chain, Load(rate=None, burst=12, accounts=6, timeout=0.5)).report
+    report = run_load(network, chain, Load(rate=None, burst=12, accounts=6, timeout=0.5)).report
     assert report.lost["intrinsic gas too low"] == 1
 
 
-def test_a_load_that_is_stopped_reports_what_was_sent(network: Network) -> None:
-    report = applied(network, FakeChain(), Load(rate=100.0, seconds=60.0, accounts=4), stop_after=20).report
+def test_load_that_is_stopped_reports_what_was_sent(network: Network) -> None:
+    report = run_load(network, FakeChain(), Load(rate=100.0, seconds=60.0, accounts=4), stop_after=20).report
     assert report.interrupted
     assert 20 <= report.counts.sent < 1000
     assert report.counts.included == report.counts.sent
 
 
 def private_network(validators: int = 3, engine: str = "goquorum") -> Network:
-    """Of nodes whose transaction managers' keys are called as they are."""
+    """Returns a network whose transaction manager keys are the nodes' names."""
     nodes = {"validators": validators}
     fields = {"name": "bank", "nodes": nodes, "engine": {"kind": engine}, "transaction_manager": {}}
     network = planned(parse_spec(fields))
@@ -153,7 +155,7 @@ def test_private_calls_are_shared_by_two_nodes_each(engine: str, marker: str | N
     network = private_network(engine=engine)
     chain = FakeChain()
     chain.marker = marker
-    report = applied(network, chain, Load(kind="private", rate=None, burst=120, accounts=6)).report
+    report = run_load(network, chain, Load(kind="private", rate=None, burst=120, accounts=6)).report
     assert (report.kind, report.counts.included, report.lost) == ("private", 120, {})
     made, called = chain.shared[:6], chain.shared[6:]
     shared_by = {(node, *parties) for node, parties, *_ in called}
@@ -163,10 +165,10 @@ def test_private_calls_are_shared_by_two_nodes_each(engine: str, marker: str | N
     assert {data for *_, data in called} == {storage_contract().set_data(n) for n in range(1, 121)}
 
 
-def test_the_delivery_of_payloads_counts_towards_the_latency() -> None:
+def test_delivery_of_payloads_counts_towards_the_latency() -> None:
     chain = FakeChain()
     chain.marker, chain.delay = f"0x{0x7A:040x}", 0.2  # for the payloads, and again for the markers
-    sent = applied(private_network(engine="geth"), chain, Load(kind="private", rate=None, burst=3)).transactions
+    sent = run_load(private_network(engine="geth"), chain, Load(kind="private", rate=None, burst=3)).transactions
     assert [one.accepted - one.due >= 0.4 for one in sent] == [True] * 3
 
 
@@ -182,7 +184,7 @@ def test_private_calls_wait_for_a_party_that_restarts(monkeypatch: pytest.Monkey
         return store(node, **fields)
 
     monkeypatch.setattr(chain, "_store", refuse_some)
-    report = applied(private_network(), chain, Load(kind="private", rate=None, burst=5, accounts=1)).report
+    report = run_load(private_network(), chain, Load(kind="private", rate=None, burst=5, accounts=1)).report
     assert (report.counts.included, report.lost, refusals) == (5, {}, [])
     assert [data for *_, data in chain.shared[1:]] == [storage_contract().set_data(n) for n in range(1, 6)]
 
@@ -192,11 +194,11 @@ def test_private_calls_wait_for_their_own_node(failing: str) -> None:
     chain = FakeChain()
     failures = iter([False, True, True])  # after the contract's creation
     chain.fails = lambda node, method: method == failing and next(failures, False)
-    report = applied(private_network(), chain, Load(kind="private", rate=None, burst=5, accounts=1)).report
+    report = run_load(private_network(), chain, Load(kind="private", rate=None, burst=5, accounts=1)).report
     assert (report.counts.included, set(chain.taken), list(failures)) == (5, {"node1"}, [])
 
 
-def test_a_refused_payload_blocks_only_the_later_calls_of_its_account(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_refused_payload_blocks_only_the_later_calls_of_its_account(monkeypatch: pytest.MonkeyPatch) -> None:
     chain = FakeChain()
     store = chain._store
 
@@ -207,32 +209,32 @@ def test_a_refused_payload_blocks_only_the_later_calls_of_its_account(monkeypatc
 
     monkeypatch.setattr(chain, "_store", refuse_one)
     load = Load(kind="private", rate=None, burst=10, accounts=2, timeout=1.0)
-    report = applied(private_network(), chain, load).report
+    report = run_load(private_network(), chain, load).report
     assert (report.counts.sent, report.counts.included) == (10, 7)
     assert {reason.startswith("blocked"): count for reason, count in report.lost.items()} == {False: 1, True: 2}
     assert all("a party is away" in reason for reason in report.lost)
 
 
-def test_a_manager_that_takes_no_payload_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_manager_that_refuses_payloads_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(*_: Any, **__: Any) -> str:
         raise ValueError("the key is not known")
 
     chain = FakeChain()
     monkeypatch.setattr(chain, "_store", refuse)
     with pytest.raises(NodeError, match=r"its transaction manager takes no payload: .*the key is not known"):
-        applied(private_network(), chain, Load(kind="private", rate=None, burst=5))
+        run_load(private_network(), chain, Load(kind="private", rate=None, burst=5))
 
 
-def test_where_nothing_is_private_no_such_load_is_sent(network: Network) -> None:
+def test_private_load_needs_private_transactions(network: Network) -> None:
     with pytest.raises(UsageError, match="--kind private: bank has no private transactions") as caught:
-        applied(network, FakeChain(), Load(kind="private"))
+        run_load(network, FakeChain(), Load(kind="private"))
     assert caught.value.hint == "create a network with --private; here --kind storage does the same in public"
     with pytest.raises(UsageError, match="private transactions need two nodes"):
-        applied(private_network(1), FakeChain(), Load(kind="private"))
+        run_load(private_network(1), FakeChain(), Load(kind="private"))
 
 
-async def test_it_stops_while_connections_wait_for_more() -> None:
-    """All transactions are one account's, and so one connection's; and more than are signed beforehand."""
+async def test_load_stops_while_connections_wait_for_work() -> None:
+    """All transactions use one account and thus one connection, and exceed the number signed in advance."""
     work = (SentTransaction(f"0x{nonce:x}", "0x", 0, nonce, due=1e6) for nonce in range(2 * AHEAD))
 
     sending = Sending({"node1": HttpRpc("http://127.0.0.1:1", where="node1")}, work)
@@ -244,21 +246,21 @@ async def test_it_stops_while_connections_wait_for_more() -> None:
     await asyncio.wait_for(running, 5)
 
 
-async def test_blocks_are_followed_on_another_node_where_one_does_not_run() -> None:
+async def test_blocks_are_followed_on_another_node_if_one_is_down() -> None:
     async def does_not_run() -> Rpc:
         raise NotRunningError("node1: not running")
 
     async def runs() -> Rpc:
-        return cast("Rpc", Teller())
+        return cast("Rpc", OneHeadNode())
 
     blocks = Blocks([does_not_run, runs], {}, lambda: 0.0, finality=False)
     async with background_tasks(blocks.follow()):
         await blocks.ready(5)
 
 
-async def test_a_block_that_is_final_before_it_was_looked_at_counts_as_final() -> None:
-    class Ahead(Teller):
-        """Has a newer final block each time than the one that it told of."""
+async def test_block_finalised_before_it_was_seen_counts_as_final() -> None:
+    class Ahead(OneHeadNode):
+        """Always has a newer final block than the head that it reported."""
 
         async def heads(self) -> AsyncGenerator[int]:
             for number in (1, 2, 3, 4):
@@ -288,30 +290,30 @@ async def test_a_block_that_is_final_before_it_was_looked_at_counts_as_final() -
     assert [one.final for one in sent.values()] == [1.0] * 3
 
 
-def test_another_network_is_sent_nothing(network: Network) -> None:
+def test_nothing_is_sent_to_another_network(network: Network) -> None:
     chain = FakeChain(chain_id=1)
     with pytest.raises(NodeError, match="another network answers at"):
-        applied(network, chain, Load(rate=None, burst=5))
+        run_load(network, chain, Load(rate=None, burst=5))
     assert not chain.taken
 
 
-async def test_a_network_that_does_not_run_is_sent_nothing(network: Network) -> None:
+async def test_nothing_is_sent_to_a_stopped_network(network: Network) -> None:
     with pytest.raises(NotRunningError) as caught:
         await apply_load(FakeNetwork(network), Load(), silent)
     assert caught.value.hint == "start it: quorumkit up"
 
 
-def test_accounts_that_cannot_be_made_ready_are_told(network: Network) -> None:
+def test_failed_account_setup_is_reported(network: Network) -> None:
     chain = FakeChain()
     chain.judge = lambda node, count: "intrinsic gas too low"
     with pytest.raises(NodeError, match=r"could not be prepared: intrinsic gas too low: 5"):
-        applied(network, chain, Load(rate=None, burst=5))
+        run_load(network, chain, Load(rate=None, burst=5))
 
 
-def test_a_node_without_the_block_yet_that_gave_the_accounts_their_funds_is_asked_again(network: Network) -> None:
+def test_node_without_the_funding_block_is_retried(network: Network) -> None:
     chain = FakeChain()
     chain.judge = lambda node, count: "insufficient funds for gas * price + value" if count < 3 else None
-    assert applied(network, chain, Load(rate=None, burst=5)).report.counts.included == 5
+    assert run_load(network, chain, Load(rate=None, burst=5)).report.counts.included == 5
 
 
 @pytest.mark.parametrize("kind", ["storage", "erc20"])
@@ -331,7 +333,7 @@ def a_report(**more: Any) -> Any:
     return build_report(names, load, sent, {}, Generator(0.1, 0.0), finality=True, interrupted=False, **more)
 
 
-def test_a_report_is_read_again_as_it_was_written(tmp_path: Path) -> None:
+def test_report_round_trips(tmp_path: Path) -> None:
     report = a_report()
     assert report_of(json.dumps(report.to_json()).encode()) == report
     assert report.inclusion.p50 == 1.0
@@ -340,7 +342,7 @@ def test_a_report_is_read_again_as_it_was_written(tmp_path: Path) -> None:
         report_of(b"nothing")
 
 
-def test_a_page_needs_nothing_else() -> None:
+def test_html_report_is_self_contained() -> None:
     page = page_of(a_report())
     assert page.count("<polyline") == 4
     assert "http" not in page
@@ -348,23 +350,27 @@ def test_a_page_needs_nothing_else() -> None:
 
 
 @pytest.mark.parametrize(
-    ("options", "said"),
+    ("options", "expected"),
     [
         (["--burst", "5", "--rate", "3"], "--burst cannot be combined with --rate"),
         (["--html", "reports/load.html"], "there is no such directory"),
         (["--compare", "a.json", "a.json"], "a.json: not a load report"),
     ],
 )
-def test_the_command_refuses_what_makes_no_sense(
-    options: list[str], said: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+def test_command_refuses_invalid_options(
+    options: list[str],
+    expected: str,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
 ) -> None:
     monkeypatch.chdir(tmp_path)
     Path("a.json").write_text("{}", encoding="utf-8")
     assert run(["load", *options]) != 0
-    assert said in capsys.readouterr().err
+    assert expected in capsys.readouterr().err
 
 
-def test_the_command_compares_reports(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+def test_command_compares_reports(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     path = tmp_path / "a.json"
     path.write_text(json.dumps(a_report().to_json()), encoding="utf-8")
     assert run(["load", "--compare", str(path), str(path)]) == 0
@@ -373,10 +379,10 @@ def test_the_command_compares_reports(tmp_path: Path, capsys: pytest.CaptureFixt
     assert json.loads(capsys.readouterr().out)[0]["ratio"] == 1.0
 
 
-def test_the_command_shows_what_came_of_a_load(
+def test_command_shows_the_result(
     network: Network, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """And exits with 1 where something was lost."""
+    """It exits with 1 if transactions were lost."""
     given = []
     outcomes = [a_report(), replace(a_report(), lost={"accepted by node1, and dropped": 2}, interrupted=False)]
 

@@ -1,4 +1,4 @@
-"""Who made a block, by its header alone."""
+"""Finding a block's proposer from its header."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ SIGNER = "0xd7cbe38c9d722e6347cd4e1c8100657fdb1a88b5"
 """What that client answered to `clique_getSigner`."""
 
 
-def test_a_seal_tells_who_sealed() -> None:
+def test_seal_identifies_the_signer() -> None:
     assert consensus_of("clique").proposer(SEALED) == SIGNER
 
 
@@ -44,11 +44,11 @@ def test_a_seal_tells_who_sealed() -> None:
         ({"extraData": "0x" + "ff" * 97}, None),
     ],
 )
-def test_what_is_no_seal_names_nobody(fields: dict[str, str], proposer: str | None) -> None:
+def test_invalid_seal_has_no_signer(fields: dict[str, str], proposer: str | None) -> None:
     assert consensus_of("clique").proposer(SEALED | fields) is proposer
 
 
 @pytest.mark.parametrize("kind", ["bft", "qbft", "ibft", "raft"])
-def test_others_name_the_proposer_where_they_do(kind: str) -> None:
+def test_other_consensus_kinds_name_the_proposer_in_the_header(kind: str) -> None:
     assert consensus_of(kind).proposer({"miner": "0x" + "AB" * 20}) == "0x" + "ab" * 20
     assert consensus_of(kind).proposer({"miner": "0x" + "00" * 20}) is None

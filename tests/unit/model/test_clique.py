@@ -17,7 +17,7 @@ def extra_data(*validators: str) -> str:
     return str(CLIQUE.genesis_fields(ConsensusSpec(kind="clique"), validators)["extraData"])
 
 
-def test_one_signer_stands_between_vanity_and_seal() -> None:
+def test_signer_is_between_vanity_and_seal() -> None:
     # 32 zero bytes, the address, 65 zero bytes.
     assert extra_data("0x7df9a875a174b3bc565e6424a0050ebc1b2d1d82") == (
         "0x"
@@ -29,7 +29,7 @@ def test_one_signer_stands_between_vanity_and_seal() -> None:
     )
 
 
-def test_signers_stand_in_ascending_order_whatever_their_spelling_and_ordinals() -> None:
+def test_signers_are_sorted_regardless_of_case_and_ordinal() -> None:
     given_order = (
         "0xF41C74C9AE680C1AA78F42E5647A62F353B7BDDE",
         "0x0000000000000000000000000000000000000001",
@@ -43,7 +43,7 @@ def test_signers_stand_in_ascending_order_whatever_their_spelling_and_ordinals()
 
 
 @given(st.lists(st.binary(min_size=20, max_size=20), min_size=1, max_size=50, unique=True), st.randoms())
-def test_the_order_of_validators_does_not_matter(accounts: list[bytes], random: Random) -> None:
+def test_order_of_validators_does_not_matter(accounts: list[bytes], random: Random) -> None:
     addresses = ["0x" + account.hex() for account in accounts]
     shuffled = list(addresses)
     random.shuffle(shuffled)

@@ -1,5 +1,7 @@
-"""What each consensus kind demands of a network, in numbers and orders worked out by hand: a small slip in one of them
-halts or splits a chain much later."""
+"""The rules of each consensus kind, against values calculated by hand.
+
+A small mistake halts or splits a chain much later.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +28,7 @@ ADDRESSES = ["0x" + digit * 40 for digit in "9b3a"]
 
 
 @pytest.mark.parametrize("kind", ["qbft", "ibft", "clique"])
-def test_validators_stand_in_the_genesis_by_their_bytes_whatever_their_order(kind: str) -> None:
+def test_genesis_validators_are_sorted_by_bytes(kind: str) -> None:
     spec = ConsensusSpec.model_validate({"kind": kind})
     fields = [consensus_of(kind).genesis_fields(spec, each) for each in (ADDRESSES, ADDRESSES[::-1])]
     assert fields[0] == fields[1]
@@ -50,7 +52,7 @@ def test_quorums(kind: str, quorums: dict[int, int]) -> None:
 
 
 @pytest.mark.parametrize(("kind", "faults"), [("qbft", {3: 0, 4: 1, 6: 1, 7: 2}), ("clique", {2: 0, 3: 1, 4: 1, 5: 2})])
-def test_faults_that_are_borne(kind: str, faults: dict[int, int]) -> None:
+def test_tolerated_faults(kind: str, faults: dict[int, int]) -> None:
     assert {validators: consensus_of(kind).tolerated_faults(validators) for validators in faults} == faults
 
 
@@ -67,7 +69,7 @@ def test_only_raft_connects_everyone_in_a_large_network(kind: str, everyone: boo
 def test_only_raft_members_keep_the_ports_they_started_with(
     kind: str, kept: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Whose port is taken by another then is refused; others get another port (providers/ports.py, `fixed`)."""
+    """A raft member whose port is taken is refused; other nodes get a new port."""
     from quorumkit.platforms.processes import ProcessPlatform
 
     engine = "geth" if kind == "clique" else "goquorum"
@@ -75,10 +77,10 @@ def test_only_raft_members_keep_the_ports_they_started_with(
     fixed: dict[str, bool] = {}
 
     def choose(register: Any, kind: str, wanted: Any, total: int, *, fixed: bool, **_: Any) -> list[int]:
-        told[kind] = fixed
+        reported[kind] = fixed
         return [31000 + number for number in range(total)]
 
-    told = fixed
+    reported = fixed
     monkeypatch.setattr(processes, "choose_each", choose)
     runtime = ProcessPlatform(NetworkDirectory(tmp_path / "bank"), spec)
     monkeypatch.setattr(type(runtime._engine), "has_chain", lambda self, directory: True)
@@ -87,7 +89,7 @@ def test_only_raft_members_keep_the_ports_they_started_with(
     assert fixed["rpc"] is False
 
 
-def test_a_clique_validators_client_is_told_whose_account_seals() -> None:
+def test_clique_client_is_given_its_sealing_account() -> None:
     for kind in ("geth", "goquorum"):
         network = planned(spec_of(2, engine={"kind": kind}, consensus={"kind": "clique"}))
         record = record_of(network, network.node(2))
@@ -95,7 +97,7 @@ def test_a_clique_validators_client_is_told_whose_account_seals() -> None:
         assert command[command.index("--miner.etherbase") + 1] == record.identity.account
 
 
-def test_what_validators_vote_on() -> None:
+def test_votable_settings() -> None:
     identity = identity_number(7)
     assert address_to_vote_for("clique", identity) == identity.account
     for kind in ("qbft", "ibft"):
@@ -103,7 +105,7 @@ def test_what_validators_vote_on() -> None:
     assert address_to_vote_for("raft", identity) is None
 
 
-def test_of_two_branches_the_heavier_wins_and_of_equal_ones_the_lower_hash() -> None:
+def test_heavier_branch_wins_and_ties_go_to_the_lower_hash() -> None:
     light, heavy = Head(9, "0x01", 17), Head(8, "0xff", 18)
     assert heavy.wins_over(light) and not light.wins_over(heavy)
     low, high = Head(9, "0x0A", 17), Head(8, "0x0b", 17)
@@ -111,7 +113,7 @@ def test_of_two_branches_the_heavier_wins_and_of_equal_ones_the_lower_hash() -> 
     assert not low.wins_over(low)
 
 
-def test_only_clique_has_branches_to_leave() -> None:
+def test_only_clique_can_fork() -> None:
     for kind in ("qbft", "ibft", "raft", "clique"):
         network = planned(spec_of(2, engine={"kind": "goquorum"}, consensus={"kind": kind}))
         record = record_of(network, network.node(1))
@@ -120,7 +122,7 @@ def test_only_clique_has_branches_to_leave() -> None:
 
 
 class OneBranch:
-    """A client that answers as geth does while a node looks at a peer's branch: the peer has the branch given."""
+    """Answers like geth while a node examines a peer that is on the given branch."""
 
     def __init__(self, own: list[str], theirs: list[str], weights: dict[str, int], directory: Path) -> None:
         self.chain = list(own)
@@ -181,7 +183,7 @@ class OneBranch:
 @pytest.mark.parametrize(
     ("theirs", "goes_over"), [(["0x00", "0xb1"], True), (["0x00", "0xd1", "0xd2"], False), (["0x00", "0xc1"], False)]
 )
-async def test_a_node_goes_over_to_a_branch_that_wins_and_else_keeps_its_own(
+async def test_node_switches_only_to_a_winning_branch(
     theirs: list[str], goes_over: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("quorumkit.engines.clique.forks._SETTLED_FOR", 0.001)

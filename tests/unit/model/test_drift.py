@@ -1,4 +1,4 @@
-"""Which fields of a spec no longer give a genesis: named by their paths, whatever the client's format."""
+"""Spec fields that no longer match the genesis are named by their paths, for every client."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def drifted(before: dict[str, Any], after: dict[str, Any]) -> list[str]:
         (GOQUORUM, {**GOQUORUM, "consensus": {"kind": "ibft"}}, ["consensus.kind"]),
     ],
 )
-def test_what_changed_is_named_by_the_specs_own_path(
+def test_changed_field_is_named_by_its_spec_path(
     before: dict[str, Any], after: dict[str, Any], fields: list[str]
 ) -> None:
     assert drifted(before, after) == fields
@@ -61,7 +61,7 @@ def test_what_changed_is_named_by_the_specs_own_path(
 @pytest.mark.parametrize(
     "same", [{}, GOQUORUM, {"genesis": {"alloc": {SOMEBODY: 5}}}, {"genesis": {"node_balance": 0}}]
 )
-def test_other_keys_and_what_decides_no_genesis_are_no_drift(same: dict[str, Any]) -> None:
+def test_fields_outside_the_genesis_are_not_drift(same: dict[str, Any]) -> None:
     assert drifted(same, {**same, "ports": {"rpc": 9000}}) == []
     assert drift_of(spec_of(3, 4, **same), planned(spec_of(3, **same)).genesis, validators=3) == []
 
@@ -72,7 +72,7 @@ def test_another_engine_is_named() -> None:
     assert named & {"engine.kind", "consensus.kind"}
 
 
-def test_the_number_of_validators_comes_before_all_that_follows_from_it() -> None:
+def test_validator_count_is_reported_before_derived_fields() -> None:
     with pytest.raises(GenesisMismatchError, match=r"^nodes\.validators: 4 ") as refused:
         check_drift(spec_of(4), planned(spec_of(3)).genesis, validators=3)
     assert refused.value.hint and "set it to 3 again" in refused.value.hint
@@ -80,7 +80,7 @@ def test_the_number_of_validators_comes_before_all_that_follows_from_it() -> Non
 
 
 def formed(path: Path, **fields: Any) -> NetworkDirectory:
-    """The directory of a network whose nodes made their own keys, once they have told who they are."""
+    """Returns the directory of a network whose nodes made their own keys and have reported their identities."""
     directory, spec = NetworkDirectory(path), spec_of(2, **fields)
     path.mkdir()
     directory.spec.write_text("name: bank\n")
@@ -101,9 +101,7 @@ def formed(path: Path, **fields: Any) -> NetworkDirectory:
         ({"name": "other"}, "^name: this network was created as bank"),
     ],
 )
-def test_nodes_that_made_their_own_keys_keep_what_they_agreed_on(
-    tmp_path: Path, fields: dict[str, Any], named: str
-) -> None:
+def test_nodes_with_own_keys_keep_the_agreed_settings(tmp_path: Path, fields: dict[str, Any], named: str) -> None:
     directory = formed(tmp_path / "bank")
     check_spec(directory, spec_of(2))
     check_spec(directory, spec_of(2, 1))
@@ -113,7 +111,7 @@ def test_nodes_that_made_their_own_keys_keep_what_they_agreed_on(
         check_spec(directory, spec_of(3))
 
 
-def test_a_lost_or_replaced_node_is_no_other_number_of_validators(tmp_path: Path) -> None:
+def test_lost_or_replaced_node_does_not_change_the_validator_count(tmp_path: Path) -> None:
     directory = formed(tmp_path / "bank")
     record = directory.node("node2") / "node.json"
     record.write_text(record.read_text().replace('"validator"', '"observer"'))
@@ -124,7 +122,7 @@ def test_a_lost_or_replaced_node_is_no_other_number_of_validators(tmp_path: Path
         check_spec(directory, spec_of(3))
 
 
-def test_a_locked_node_names_the_field_that_differs(tmp_path: Path) -> None:
+def test_locked_node_names_the_field_that_differs(tmp_path: Path) -> None:
     (tmp_path / "genesis.json").write_bytes(to_json(planned(spec_of(2)).genesis))
     assert other_genesis(spec_of(2, consensus={"period": 9}), tmp_path, nodes=2).message.startswith(
         "consensus.period: 9 "

@@ -1,4 +1,4 @@
-"""QBFT, IBFT and raft: extraData, quorum, and what the spec makes of an engine's defaults."""
+"""QBFT, IBFT and raft: extraData, quorum, and the engine's defaults."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def test_terms_of_the_bft_kinds() -> None:
     }
 
 
-def test_a_round_of_qbft_waits_no_longer_than_it_was_told() -> None:
+def test_qbft_round_timeout_is_bounded() -> None:
     """GoQuorum doubles the wait with each round, and only QBFT has a bound (eth/ethconfig/config.go)."""
     config = consensus_of("qbft").genesis_fields(ConsensusSpec(kind="qbft", max_request_timeout=9), [ONE])["config"]
     assert config["qbft"]["maxRequestTimeoutSeconds"] == 9
@@ -110,7 +110,7 @@ def test_goquorum_brings_its_own_defaults() -> None:
         ({"engine": {"kind": "goquorum"}, "transaction_manager": {"kind": "other"}}, "transaction_manager.kind"),
     ],
 )
-def test_what_an_engine_cannot_do_is_told_by_its_path(fields: dict[str, object], path: str) -> None:
+def test_unsupported_setting_is_reported_with_its_path(fields: dict[str, object], path: str) -> None:
     with pytest.raises(SpecError, match=rf"{path}: "):
         parse_spec({"name": "bank", **fields})
 

@@ -1,4 +1,4 @@
-"""From a spec to a network and its files: who peers with whom, and that the same input gives the same bytes."""
+"""Planning a network from a spec: peers, files and determinism."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ sizes = st.integers(1, 600)
 
 
 @given(sizes)
-def test_peering_is_mutual_and_never_with_oneself(total: int) -> None:
+def test_peering_is_mutual_and_excludes_self(total: int) -> None:
     peers = {ordinal: peer_ordinals(ordinal, total) for ordinal in range(1, total + 1)}
     for ordinal, others in peers.items():
         assert others == sorted(set(others))
@@ -51,7 +51,7 @@ def test_small_networks_are_a_full_mesh(total: int) -> None:
 
 
 @given(sizes, st.data())
-def test_one_node_away_leaves_the_others_connected(total: int, data: st.DataObject) -> None:
+def test_peers_stay_connected_without_any_one_node(total: int, data: st.DataObject) -> None:
     if total < 3:
         return
     away = data.draw(st.integers(1, total))
@@ -63,35 +63,35 @@ def test_one_node_away_leaves_the_others_connected(total: int, data: st.DataObje
     assert len(reached) == total - 1
 
 
-def test_the_first_ordinals_validate_and_the_rest_observe() -> None:
+def test_first_ordinals_validate_and_the_rest_observe() -> None:
     network = planned(spec_of(3, 2))
     assert [node.name for node in network.nodes] == ["node1", "node2", "node3", "node4", "node5"]
     assert [node.role for node in network.nodes] == ["validator"] * 3 + ["observer"] * 2
     assert [node.ordinal for node in network.nodes] == [1, 2, 3, 4, 5]
 
 
-def test_an_enode_url_names_key_address_and_no_discovery() -> None:
+def test_enode_url_names_key_address_and_no_discovery() -> None:
     assert str(planned(spec_of(2)).node(2).enode) == f"enode://{2:0128x}@127.0.0.1:20002?discport=0"
 
 
-def test_an_ipv6_host_stands_in_brackets() -> None:
+def test_ipv6_host_is_bracketed() -> None:
     assert str(Endpoint("::1", 30303)) == "[::1]:30303"
 
 
-def test_identities_and_endpoints_must_be_one_for_each_node() -> None:
+def test_each_node_needs_an_identity_and_endpoints() -> None:
     with pytest.raises(ValueError, match="2 identities and 3 endpoints for 3 nodes"):
         plan(spec_of(3), [identity_number(n) for n in (1, 2)], [endpoints_number(n) for n in (1, 2, 3)])
 
 
 @pytest.mark.parametrize(("validators", "observers"), [(1, 0), (5, 0), (4, 3), (40, 20)])
-def test_the_same_input_gives_the_same_bytes(validators: int, observers: int) -> None:
+def test_same_input_gives_the_same_bytes(validators: int, observers: int) -> None:
     one, other = (planned(spec_of(validators, observers)) for _ in range(2))
     assert render_genesis(one) == render_genesis(other)
     for ordinal in range(1, validators + observers + 1):
         assert render_node(one, one.node(ordinal)) == render_node(other, other.node(ordinal))
 
 
-def test_a_record_is_what_the_node_program_reads() -> None:
+def test_record_is_what_the_node_program_reads() -> None:
     network = planned(spec_of(4, 1, chain_id=77, consensus={"period": 3}))
     record = NodeRecord.model_validate_json(render_node(network, network.node(5))["node.json"])
     assert (record.network, record.name, record.ordinal, record.role) == ("bank", "node5", 5, "observer")
@@ -114,14 +114,14 @@ def test_client_files_hold_static_and_trusted_peers_and_no_open_slot() -> None:
     assert config["HTTPVirtualHosts"] == ["localhost"]
 
 
-def test_a_lone_node_has_no_peers() -> None:
+def test_lone_node_has_no_peers() -> None:
     network = planned(spec_of(1))
     config = tomllib.loads(render_node(network, network.node(1))["geth.toml"].decode())["Node"]
     assert config["P2P"]["StaticNodes"] == []
     assert config["P2P"]["DialRatio"] == 1
 
 
-def test_the_genesis_funds_validators_and_what_the_spec_allots() -> None:
+def test_genesis_funds_validators_and_what_the_spec_allots() -> None:
     rich = checksum_address(f"{0xABCDEF:040x}")
     assert rich != rich.lower()
     network = planned(spec_of(2, 1, genesis={"node_balance": 5, "alloc": {rich: 7}}))
@@ -132,11 +132,11 @@ def test_the_genesis_funds_validators_and_what_the_spec_allots() -> None:
     }
 
 
-def test_an_observer_changes_nothing_in_the_genesis() -> None:
+def test_observer_does_not_change_the_genesis() -> None:
     assert render_genesis(planned(spec_of(3, 0))) == render_genesis(planned(spec_of(3, 5)))
 
 
-def test_the_genesis_is_for_london_without_a_merge() -> None:
+def test_genesis_is_for_london_without_a_merge() -> None:
     genesis = json.loads(render_genesis(planned(spec_of(2, chain_id=4711, consensus={"period": 9, "epoch": 100}))))
     config = genesis["config"]
     assert config["chainId"] == 4711
@@ -148,8 +148,8 @@ def test_the_genesis_is_for_london_without_a_merge() -> None:
     assert genesis["gasLimit"] == hex(30_000_000)
 
 
-def test_a_few_silent_strangers_do_not_take_all_handshakes() -> None:
-    """A hundred connections that say nothing kept out a member that was started again, with the clients' own bounds."""
+def test_silent_strangers_cannot_take_all_handshake_slots() -> None:
+    """With the clients' default limits, a hundred silent connections kept out a restarted member."""
     network = planned(spec_of(4, consensus={"kind": "bft"}))
     files = render_node(network, network.nodes[0])
     assert tomllib.loads(files["geth.toml"].decode())["Node"]["P2P"]["MaxPendingPeers"] >= 1000
@@ -157,8 +157,8 @@ def test_a_few_silent_strangers_do_not_take_all_handshakes() -> None:
 
 
 @pytest.mark.parametrize("validators", [1, 3, 5, 40])
-def test_a_client_may_dial_all_its_peers(validators: int) -> None:
-    """With a lower limit, two that both dialled others first would never find each other."""
+def test_client_may_dial_all_its_peers(validators: int) -> None:
+    """With a lower limit, two nodes that both dial other peers first would never connect."""
     network = planned(spec_of(validators))
     for node in network.nodes:
         config = tomllib.loads(render_node(network, node)["geth.toml"].decode())["Node"]["P2P"]

@@ -1,4 +1,4 @@
-"""`node.json`: what is written is read again as it was, of the first format too, and nothing that is not a record."""
+"""`node.json`: round trips, the first format, and invalid records."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ ENODE = f"enode://{1:0128x}@127.0.0.1:20001?discport=0&raftport=27001"
 
 
 def record() -> NodeRecord:
-    """Of a node that has all that a node can have."""
+    """Returns a record with every optional field."""
     spec = spec_of(
         observers=1,
         engine={"kind": "goquorum", "client_arguments": ["--metrics"]},
@@ -82,11 +82,11 @@ FIRST_FORMAT: dict[str, Any] = {
         for n in (2, 3, 4)
     ],
 }
-"""What `record()` was written as before there was a second format."""
+"""`record()` in the first format."""
 
 
 def changed(value: dict[str, Any], path: str, to: object) -> dict[str, Any]:
-    """The same with another value there; without it, where that is `...`."""
+    """Returns a copy with that field changed, or removed if the value is `...`."""
     value = part = copy.deepcopy(value)
     *parents, last = path.split(".")
     for parent in parents:
@@ -102,7 +102,7 @@ def read(folder: Path, value: object) -> NodeRecord:
     return read_record(folder)
 
 
-def test_what_is_written_is_read_again(tmp_path: Path) -> None:
+def test_written_file_round_trips(tmp_path: Path) -> None:
     one = record()
     value = one.model_dump()
     assert value["format"] == 2
@@ -110,19 +110,19 @@ def test_what_is_written_is_read_again(tmp_path: Path) -> None:
     assert str(one.node.enode) == ENODE
 
 
-def test_a_node_without_what_only_some_have_is_read_again(tmp_path: Path) -> None:
+def test_record_without_optional_fields_round_trips(tmp_path: Path) -> None:
     network = plan(spec_of(1), [identity_number(1)], [endpoints_number(1)])
     one = record_of(network, network.node(1))
     assert read(tmp_path, one.model_dump()) == one
 
 
-def test_the_first_format_means_the_same(tmp_path: Path) -> None:
+def test_first_format_reads_as_the_same_record(tmp_path: Path) -> None:
     assert read(tmp_path, FIRST_FORMAT) == record()
 
 
-def test_the_first_format_is_written_for_the_node_program_that_reads_no_other(tmp_path: Path) -> None:
+def test_first_format_is_written_for_old_node_programs(tmp_path: Path) -> None:
     written = json.loads(record_bytes(record(), first_format=True))
-    unknown = {"gas_limit", "free_gas"}  # 0.1.0 refuses what it does not know
+    unknown = {"gas_limit", "free_gas"}  # 0.1.0 refuses unknown fields
     expected = {name: value for name, value in FIRST_FORMAT.items() if name not in unknown}
     expected["engine"] = {name: expected["engine"][name] for name in ("kind", "version", "image", "state", "cache")}
     assert written == expected
@@ -135,13 +135,11 @@ def test_the_first_format_is_written_for_the_node_program_that_reads_no_other(tm
         ("engine.client_arguments", {"engine": record().engine.model_copy(update={"client_arguments": ()})}),
     ],
 )
-def test_the_first_format_from_before_a_field_was_kept_is_read(
-    left_out: str, changes: dict[str, Any], tmp_path: Path
-) -> None:
+def test_first_format_without_a_later_field_is_read(left_out: str, changes: dict[str, Any], tmp_path: Path) -> None:
     assert read(tmp_path, changed(FIRST_FORMAT, left_out, ...)) == record().model_copy(update=changes)
 
 
-def test_the_first_format_without_raft_and_transaction_manager_is_read(tmp_path: Path) -> None:
+def test_first_format_without_raft_and_transaction_manager_is_read(tmp_path: Path) -> None:
     value = {**FIRST_FORMAT, "raft_port": None, "tm": None, "tm_bind": None}
     one = read(tmp_path, value)
     assert (one.tm, one.identity.tm_key, one.endpoints.tm, one.endpoints.ports) == (None, None, None, {})
@@ -177,9 +175,7 @@ def test_the_first_format_without_raft_and_transaction_manager_is_read(tmp_path:
         ("network", 3),
     ],
 )
-def test_what_is_wrong_in_the_first_format_is_named_as_it_is_called_there(
-    path: str, value: object, tmp_path: Path
-) -> None:
+def test_first_format_errors_use_its_field_names(path: str, value: object, tmp_path: Path) -> None:
     with pytest.raises(CorruptFileError) as caught:
         read(tmp_path, changed(FIRST_FORMAT, path, value))
     assert f"node.json: {path}" in caught.value.message
@@ -205,18 +201,18 @@ def test_what_is_wrong_in_the_first_format_is_named_as_it_is_called_there(
         ("peers", ...),
     ],
 )
-def test_what_is_wrong_is_named(path: str, value: object, tmp_path: Path) -> None:
+def test_invalid_field_is_named(path: str, value: object, tmp_path: Path) -> None:
     with pytest.raises(CorruptFileError) as caught:
         read(tmp_path, changed(json.loads(json.dumps(record().model_dump())), path, value))
     assert f"node.json: {path}" in caught.value.message
 
 
 @pytest.mark.parametrize("value", [[], None, 5, "record", {}, {"format": 0}, {"format": None}, {"format": 1}])
-def test_what_is_no_record_is_refused(value: object, tmp_path: Path) -> None:
+def test_invalid_record_is_refused(value: object, tmp_path: Path) -> None:
     with pytest.raises(CorruptFileError):
         read(tmp_path, value)
 
 
-def test_a_newer_format_asks_for_a_newer_quorumkit(tmp_path: Path) -> None:
+def test_newer_format_asks_for_a_newer_quorumkit(tmp_path: Path) -> None:
     with pytest.raises(NewerFormatError, match="newer Quorumkit"):
         read(tmp_path, {**record().model_dump(), "format": 3})

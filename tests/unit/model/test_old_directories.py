@@ -1,4 +1,4 @@
-"""Every file of network directories that an earlier commit made is read, and none is written anew in another sense."""
+"""Network directories of earlier releases: every file is read, and rewriting changes no meaning."""
 
 from __future__ import annotations
 
@@ -35,18 +35,18 @@ def network(request: pytest.FixtureRequest, tmp_path: Path) -> NetworkDirectory:
     return NetworkDirectory(unpack(request.param, tmp_path, chain=False))
 
 
-def where_they_were(present: list[NodeEndpoints | None]) -> list[NodeEndpoints]:
-    """An addressing for nodes that all have a record."""
+def recorded_addresses(present: list[NodeEndpoints | None]) -> list[NodeEndpoints]:
+    """Returns an addressing that keeps the endpoints in the records."""
     return [endpoints for endpoints in present if endpoints]
 
 
 PAGES = ("HTTPCors", "WSHost", "WSPort", "WSModules", "WSOrigins")
-"""What geth's settings say of web pages and WebSocket: pages of this machine may call a developer's own network now."""
+"""geth's settings for web pages and WebSocket, which differ: local pages may now call a developer's network."""
 
 
 def contents(network: NetworkDirectory) -> dict[str, Any]:
-    """Of every file that must stay: all but the records, whose format may be a newer one; of geth's settings what they
-    say, and else each byte."""
+    """Returns the files that must not change: all but the records, whose format may be newer. geth's settings are
+    parsed; other files are bytes."""
     files = [
         file for file in network.path.rglob("*") if file.is_file() and file.name not in ("node.json", "directory.lock")
     ]
@@ -64,13 +64,13 @@ def _clock_free(file: Path) -> bytes:
 def _settings(file: Path) -> dict[str, Any]:
     settings = tomllib.loads(file.read_text(encoding="utf-8"))
     node = {key: value for key, value in settings["Node"].items() if key not in PAGES}
-    node["P2P"].pop("MaxPendingPeers", None)  # those from before have geth's own
+    node["P2P"].pop("MaxPendingPeers", None)  # older directories use geth's default
     # The peers are the trusted nodes. geth dials some of them only after its start.
     assert set(node["P2P"].pop("StaticNodes")) <= set(node["P2P"]["TrustedNodes"])
     return {"Node": node}  # the rest is how geth fetches blocks and suggests prices, which may change
 
 
-def test_it_is_the_network_that_it_was(network: NetworkDirectory) -> None:
+def test_network_is_unchanged(network: NetworkDirectory) -> None:
     facts = FACTS[network.path.name]["nodes"]
     loaded = network.load()
     assert {node.name for node in loaded.nodes} == facts.keys()
@@ -102,50 +102,50 @@ def test_every_record_and_key_is_read(network: NetworkDirectory) -> None:
         check_identity(node, identity)
 
 
-def test_it_is_made_again_in_place_with_the_same_keys_and_genesis(network: NetworkDirectory) -> None:
+def test_regeneration_keeps_keys_and_genesis(network: NetworkDirectory) -> None:
     spec = network.read_spec()
     if spec.identities == "exchanged":
         pytest.skip("its nodes make their files themselves")
     before = network.load()
     present = contents(network)
     if network.path.name == "compose":
-        del present["quorumkit.yaml"]  # it gets defaults of then that are others now
-    again = generate(network, spec, where_they_were, silent)
+        del present["quorumkit.yaml"]  # it gains the old defaults that have changed since
+    again = generate(network, spec, recorded_addresses, silent)
     assert (again.genesis, again.nodes) == (before.genesis, before.nodes)
     assert contents(network).items() >= present.items()
     assert network.load().nodes == before.nodes
 
 
-def test_a_running_node_program_of_the_first_release_can_read_its_records_again(tmp_path: Path) -> None:
+def test_running_node_program_of_the_first_release_can_read_its_records_again(tmp_path: Path) -> None:
     network = NetworkDirectory(unpack("clique", tmp_path, chain=False))
     records = {path: path.read_bytes() for path in network.nodes.glob("*/node.json")}
     assert len(records) == 4
     spec = network.read_spec()
-    generate(network, spec, where_they_were, silent, first_format=True)
+    generate(network, spec, recorded_addresses, silent, first_format=True)
     assert {path: path.read_bytes() for path in records} == records
     denying = spec.model_copy(update={"nodes": spec.nodes.model_copy(update={"denied": (4,)})})
     with pytest.raises(NodeError, match=r"node4: nodes.denied: the nodes run Quorumkit 0\.1\.0"):
-        generate(network, denying, where_they_were, silent, first_format=True)
+        generate(network, denying, recorded_addresses, silent, first_format=True)
     assert {path: path.read_bytes() for path in records} == records, "nothing is written before that is said"
-    generate(network, spec, where_they_were, silent)
+    generate(network, spec, recorded_addresses, silent)
     assert {json.loads(path.read_bytes())["format"] for path in records} == {2}
 
 
-def test_a_running_node_program_of_the_second_release_can_read_its_records_again(tmp_path: Path) -> None:
+def test_running_node_program_of_the_second_release_can_read_its_records_again(tmp_path: Path) -> None:
     network = NetworkDirectory(unpack("bft", tmp_path, chain=False))
     records = {path: path.read_bytes() for path in network.nodes.glob("*/node.json")}
     assert len(records) == 3
-    generate(network, network.read_spec(), where_they_were, silent)
+    generate(network, network.read_spec(), recorded_addresses, silent)
     assert {path: path.read_bytes() for path in records} == records, "0.2.0 refuses fields that it does not know"
 
 
-def test_a_hand_written_spec_means_what_it_meant_when_the_network_was_made(tmp_path: Path) -> None:
+def test_hand_written_spec_keeps_its_original_meaning(tmp_path: Path) -> None:
     network = NetworkDirectory(unpack("generated", tmp_path, chain=False))
     before = network.read_spec()
-    said = "name: generated\nnodes: {validators: 3, observers: 1}  # as few words as will do\n"
-    network.spec.write_text(said, encoding="utf-8")
+    message = "name: generated\nnodes: {validators: 3, observers: 1}  # as few words as will do\n"
+    network.spec.write_text(message, encoding="utf-8")
     assert network.read_spec() == before
-    generate(network, network.read_spec(), where_they_were, silent)
+    generate(network, network.read_spec(), recorded_addresses, silent)
     assert "# as few words as will do" in network.spec.read_text(encoding="utf-8")
     assert read_spec(network.spec) == before, "new nodes have no record, and read the file"
 
@@ -157,14 +157,14 @@ def test_another_kind_in_the_spec_is_not_overruled(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", [name for name in FACTS if name == "exchanged"])
-def test_what_the_exchange_kept_is_read(name: str, tmp_path: Path) -> None:
+def test_exchange_files_are_read(name: str, tmp_path: Path) -> None:
     network = NetworkDirectory(unpack(name, tmp_path, chain=False))
     facts = FACTS[name]["nodes"]
     for node in sorted(network.nodes.iterdir()):
         store = ExchangeStore(node)
         lock = store.read_lock()
         assert lock is not None
-        assert {f"node{each.document.ordinal}": each.document.account for each in lock.documents} == {
+        assert {f"node{document.document.ordinal}": document.document.account for document in lock.documents} == {
             name: fact["account"] for name, fact in facts.items()
         }
         commitment = store.read_commitment()
@@ -192,7 +192,7 @@ async def test_transaction_managers_have_their_keys_and_payloads(name: str, tmp_
     assert [*payloads.values()] == ([29, 26, 22] if name == "private" else [1, 1, 0])
 
 
-def test_a_validator_knows_the_block_that_it_voted_for_last(tmp_path: Path) -> None:
+def test_validator_knows_its_last_voted_block(tmp_path: Path) -> None:
     node = unpack("bft", tmp_path, chain=False) / "nodes/node2"
     voted_for = "3D5EF1DD8650F0E3F9D0E50815C9B9FB0D7B7C41A72C7353515EF33A0D7F948A"
     assert has_signed(node, bytes.fromhex(voted_for))
@@ -200,7 +200,7 @@ def test_a_validator_knows_the_block_that_it_voted_for_last(tmp_path: Path) -> N
     assert not has_signed(node, b"")
 
 
-def test_a_state_that_release_0_2_0_exported_proves_itself(capsys: pytest.CaptureFixture[str]) -> None:
+def test_state_exported_by_release_0_2_0_is_verified(capsys: pytest.CaptureFixture[str]) -> None:
     path = kept("bft.state")
     rows = list(read_rows(path))
     contract = FACTS["bft"]["contract"]

@@ -1,4 +1,4 @@
-"""The spec: what is accepted, what is told of what is not, and that it survives being written and read."""
+"""The spec: valid and invalid input, error messages, and round trips."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from support.invalid_specs import WRONG_FIELDS, with_field
 
 
 @pytest.mark.parametrize(("path", "wrong"), WRONG_FIELDS)
-def test_a_wrong_field_is_named_by_its_path(path: str, wrong: Any) -> None:
+def test_wrong_field_is_named_by_its_path(path: str, wrong: Any) -> None:
     with pytest.raises(SpecError) as caught:
         parse_spec(with_field(path, wrong), source="quorumkit.yaml")
     assert path in caught.value.message
@@ -37,19 +37,19 @@ def test_each_of_several_wrong_fields_is_named() -> None:
         assert path in caught.value.message
 
 
-def test_a_missing_name_is_told() -> None:
+def test_missing_name_is_reported() -> None:
     with pytest.raises(SpecError, match="name"):
         parse_spec({})
 
 
 @pytest.mark.parametrize("value", [None, [], "name", 5])
-def test_what_is_no_mapping_is_refused(value: Any) -> None:
+def test_non_mapping_is_refused(value: Any) -> None:
     with pytest.raises(SpecError, match="a mapping of fields"):
         parse_spec(value)
 
 
 @pytest.mark.parametrize("field", ["rpc", "p2p"])
-def test_a_block_of_ports_must_end_below_65536(field: str) -> None:
+def test_block_of_ports_must_end_below_65536(field: str) -> None:
     parse_spec({"name": "bank", "ports": {field: 65531}})
     with pytest.raises(SpecError, match=rf"ports\.{field}: 5 ports starting at 65532"):
         parse_spec({"name": "bank", "ports": {field: 65532}})
@@ -62,20 +62,20 @@ def test_blocks_of_ports_may_not_overlap(p2p: int) -> None:
 
 
 @pytest.mark.parametrize("field", ["rpc", "p2p", "exchange", "raft", "tm"])
-def test_the_health_port_may_lie_in_no_block(field: str) -> None:
+def test_health_port_must_be_outside_the_blocks(field: str) -> None:
     for health in (20000, 20004):
         with pytest.raises(SpecError, match=rf"ports\.health: port {health} overlaps the block .* of ports\.{field}"):
             parse_spec({"name": "bank", "ports": {field: 20000, "health": health}})
     assert parse_spec({"name": "bank", "ports": {field: 20000, "health": 20005}}).ports.health == 20005
 
 
-def test_no_two_blocks_overlap_whichever_they_are() -> None:
+def test_no_two_port_blocks_overlap() -> None:
     for one, other in itertools.permutations(("rpc", "p2p", "exchange", "raft", "tm"), 2):
         with pytest.raises(SpecError, match=r"ports\.\w+: the block .* overlaps"):
             parse_spec({"name": "bank", "ports": {one: 20000, other: 20004}})
 
 
-def test_an_image_to_take_the_client_out_of_is_goquorums_alone() -> None:
+def test_client_image_is_only_for_goquorum() -> None:
     with pytest.raises(SpecError, match=r"engine\.image: "):
         parse_spec({"name": "bank", "engine": {"image": "registry.example/quorum:1"}})
     spec = parse_spec({"name": "bank", "engine": {"kind": "goquorum", "image": "registry.example/quorum:1"}})
@@ -87,8 +87,8 @@ def test_blocks_of_ports_may_touch() -> None:
         assert parse_spec({"name": "bank", "ports": {"rpc": 8545, "p2p": p2p}}).ports.p2p == p2p
 
 
-def test_a_newer_format_says_what_to_do() -> None:
-    # Whatever else is in it: a newer version knows fields that this one does not.
+def test_newer_format_says_what_to_do() -> None:
+    # Other errors do not matter: a newer version has fields that this version lacks.
     with pytest.raises(NewerFormatError, match="format 2") as caught:
         parse_spec({"format": 2, "name": "bank", "sharding": True})
     assert "newer" in (caught.value.hint or "")
@@ -96,7 +96,7 @@ def test_a_newer_format_says_what_to_do() -> None:
 
 
 @pytest.mark.parametrize("written", [0, -1, "one", True, None, 1.5])
-def test_a_format_that_never_was_is_refused(written: Any) -> None:
+def test_unknown_format_is_refused(written: Any) -> None:
     with pytest.raises(SpecError, match="format"):
         parse_spec({"format": written, "name": "bank"})
 
@@ -106,7 +106,7 @@ def test_only_bft_keeps_past_states_as_history() -> None:
         parse_spec({"name": "bank", "consensus": {"kind": "clique"}, "engine": {"state": "history"}})
 
 
-def test_defaults_are_those_of_the_documentation() -> None:
+def test_defaults_match_the_documentation() -> None:
     spec = parse_spec({"name": "bank"})
     assert (spec.nodes.validators, spec.nodes.observers, spec.nodes.total) == (5, 0, 5)
     assert (spec.chain_id, spec.consensus.kind, spec.consensus.period) == (1337, "bft", 1)
@@ -122,29 +122,29 @@ def read(text: str | bytes, tmp_path: Path) -> NetworkSpec:
     return read_spec(path)
 
 
-def test_a_repeated_key_is_refused(tmp_path: Path) -> None:
+def test_repeated_key_is_refused(tmp_path: Path) -> None:
     with pytest.raises(SpecError, match=r"line 3.*duplicate key"):
         read("name: bank\nchain_id: 7\nchain_id: 8\n", tmp_path)
 
 
-def test_broken_yaml_is_told_with_its_line(tmp_path: Path) -> None:
+def test_broken_yaml_is_reported_with_its_line(tmp_path: Path) -> None:
     with pytest.raises(SpecError, match=r"quorumkit\.yaml: line 3, column 1: not valid YAML"):
         read("name: bank\nnodes: [1,\n", tmp_path)
 
 
-def test_a_space_from_a_web_page_is_named(tmp_path: Path) -> None:
+def test_non_breaking_space_is_named(tmp_path: Path) -> None:
     with pytest.raises(SpecError, match="not valid YAML") as caught:
         read("name: bank\nchain_id:\u00a07\nnodes: {}\n", tmp_path)
     assert caught.value.hint == "line 2 has a no-break space (U+00A0): replace it with a plain space"
 
 
-def test_what_is_not_text_is_refused(tmp_path: Path) -> None:
+def test_binary_file_is_refused(tmp_path: Path) -> None:
     with pytest.raises(SpecError, match="not UTF-8"):
         read(b"name: b\xe4nk\n", tmp_path)
 
 
 @pytest.mark.parametrize("text", ["", "# only a comment\n", "- a\n- b\n", "bank\n"])
-def test_yaml_that_is_no_mapping_is_refused(text: str, tmp_path: Path) -> None:
+def test_yaml_without_a_mapping_is_refused(text: str, tmp_path: Path) -> None:
     with pytest.raises(SpecError, match="a mapping of fields"):
         read(text, tmp_path)
 
@@ -207,14 +207,14 @@ def specs(draw: st.DrawFn) -> NetworkSpec:
 
 
 @given(specs())
-def test_any_spec_is_the_same_after_writing_and_reading(spec: NetworkSpec) -> None:
+def test_any_spec_round_trips(spec: NetworkSpec) -> None:
     text = spec_to_yaml(spec)
     with tempfile.TemporaryDirectory() as folder:
         assert read(text, Path(folder)) == spec
     assert spec_to_yaml(spec) == text
 
 
-def test_what_decides_the_chain_is_written_even_where_it_is_the_default() -> None:
+def test_chain_settings_are_written_even_if_default() -> None:
     text = spec_to_yaml(parse_spec({"name": "bank", "consensus": {"kind": "clique"}})).decode()
     for field in ("chain_id: 1337", "validators: 5", "observers: 0", "period: 1", "epoch: 30000", "version: 1.13.15"):
         assert field in text
@@ -224,11 +224,11 @@ def test_what_decides_the_chain_is_written_even_where_it_is_the_default() -> Non
 @pytest.mark.parametrize(
     ("host", "literal"), [("127.0.0.1", True), ("::1", True), ("localhost", False), ("10.0.0", False), ("", False)]
 )
-def test_addresses_are_told_from_names(host: str, literal: bool) -> None:
+def test_addresses_are_distinguished_from_names(host: str, literal: bool) -> None:
     assert is_literal_address(host) is literal
 
 
-def test_only_blocks_on_demand_need_no_period() -> None:
+def test_only_blocks_on_demand_allow_a_zero_period() -> None:
     on_demand = {"period": 0, "empty_blocks": False}
     assert parse_spec({"name": "bank", "consensus": on_demand}).consensus.period == 0
     for wrong in (
@@ -240,7 +240,7 @@ def test_only_blocks_on_demand_need_no_period() -> None:
             parse_spec({"name": "bank", **wrong})
 
 
-def test_a_rounds_bound_must_leave_room_for_the_first() -> None:
+def test_round_limit_must_exceed_the_first_round() -> None:
     consensus = {"kind": "qbft", "request_timeout": 10, "max_request_timeout": 9}
     with pytest.raises(SpecError, match=r"consensus\.max_request_timeout: 9 is less than request_timeout, 10"):
         parse_spec({"name": "bank", "engine": {"kind": "goquorum"}, "consensus": consensus})

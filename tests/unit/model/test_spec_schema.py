@@ -1,4 +1,4 @@
-"""The schema of `quorumkit.yaml`: what is right by the spec is right by it, and what one field makes wrong is wrong."""
+"""The JSON schema of `quorumkit.yaml` accepts valid specs and refuses invalid fields."""
 
 from __future__ import annotations
 
@@ -63,7 +63,7 @@ WRONG_TOGETHER: list[dict[str, Any]] = [
 
 
 def examples_in_pages() -> dict[str, str]:
-    """Whole specs that stand in the documentation, by page and place."""
+    """Returns the complete specs in the documentation, by page and position."""
     found = {}
     for page in [ROOT / "README.md", *(ROOT / "docs").rglob("*.md")]:
         for number, block in enumerate(
@@ -78,7 +78,7 @@ def problems(value: Any) -> list[str]:
     return [error.message for error in VALIDATOR.iter_errors(value)]
 
 
-def test_it_is_a_schema_and_explains_every_field() -> None:
+def test_schema_is_valid_and_describes_every_field() -> None:
     Draft7Validator.check_schema(SCHEMA)
 
     def explained(schema: dict[str, Any]) -> None:
@@ -90,38 +90,38 @@ def test_it_is_a_schema_and_explains_every_field() -> None:
 
 
 @pytest.mark.parametrize("name", examples_in_pages())
-def test_examples_in_the_documentation_are_right(name: str) -> None:
+def test_documented_examples_are_valid(name: str) -> None:
     value = load_yaml(examples_in_pages()[name])
     parse_spec(value)
     assert problems(value) == []
 
 
 @pytest.mark.parametrize("fields", RIGHT, ids=str)
-def test_what_the_spec_takes_is_right_as_typed_and_as_written(fields: dict[str, Any]) -> None:
+def test_accepted_specs_are_valid_as_typed_and_as_written(fields: dict[str, Any]) -> None:
     spec = parse_spec({"name": "bank", **fields})
     assert problems({"name": "bank", **fields}) == []
     assert problems(load_yaml(spec_to_yaml(spec).decode())) == []
 
 
 @pytest.mark.parametrize("name", FACTS)
-def test_specs_that_earlier_commits_wrote_are_right(name: str, tmp_path: Path) -> None:
+def test_specs_of_earlier_releases_are_valid(name: str, tmp_path: Path) -> None:
     spec = NetworkDirectory(unpack(name, tmp_path, chain=False)).spec
     assert problems(load_yaml(spec.read_text(encoding="utf-8"))) == []
 
 
 @pytest.mark.parametrize(("path", "wrong"), [each for each in WRONG_FIELDS if each != ("name", "bank\n")])
-def test_a_wrong_field_is_wrong(path: str, wrong: Any) -> None:
+def test_wrong_field_is_invalid(path: str, wrong: Any) -> None:
     assert problems(with_field(path, wrong))
 
 
 @pytest.mark.parametrize("fields", WRONG_TOGETHER, ids=str)
-def test_what_does_not_go_together_is_wrong(fields: dict[str, Any]) -> None:
+def test_conflicting_fields_are_invalid(fields: dict[str, Any]) -> None:
     with pytest.raises(SpecError):
         parse_spec({"name": "bank", **fields})
     assert problems({"name": "bank", **fields})
 
 
-def test_a_spec_without_a_name_is_wrong() -> None:
+def test_spec_without_a_name_is_invalid() -> None:
     assert problems({"format": 1})
 
 
@@ -137,7 +137,7 @@ _SCALARS = st.one_of(
     path=st.sampled_from(sorted({path for path, _ in WRONG_FIELDS if not path.startswith("genesis.alloc")} - {"name"})),
     value=_SCALARS,
 )
-def test_whatever_one_field_the_spec_takes_is_right(path: str, value: Any) -> None:
+def test_any_accepted_field_value_is_valid(path: str, value: Any) -> None:
     whole = with_field(path, value)
     try:
         parse_spec(whole)
@@ -146,7 +146,7 @@ def test_whatever_one_field_the_spec_takes_is_right(path: str, value: Any) -> No
     assert problems(whole) == []
 
 
-def test_a_network_directory_has_the_schema_that_its_spec_names(generated: NetworkDirectory) -> None:
+def test_network_directory_has_the_schema_that_its_spec_names(generated: NetworkDirectory) -> None:
     first = generated.spec.read_text(encoding="utf-8").splitlines()[0]
     named = re.fullmatch(r"# yaml-language-server: \$schema=(\S+)", first)
     assert named

@@ -53,7 +53,7 @@ def refusal(tmp_path: Path, text: str) -> str:
         ("nodes: {validators: 0x3}", "nodes.validators", 3),
         ("genesis: {gas_limit: 3e7}", "genesis.gas_limit", 30_000_000),
         ("genesis: {gas_limit: 0x1C9C380}", "genesis.gas_limit", 30_000_000),
-        ("genesis: {node_balance: 1e23}", "genesis.node_balance", 10**23),  # as a float it would be another
+        ("genesis: {node_balance: 1e23}", "genesis.node_balance", 10**23),  # a float would round it
         ("genesis: {node_balance: 1e+21}", "genesis.node_balance", 10**21),  # as Helm writes it
         ("genesis: {node_balance: 1.5E3}", "genesis.node_balance", 1500),
         ("genesis: {node_balance: 0x3635c9adc5dea00000}", "genesis.node_balance", 10**21),
@@ -66,7 +66,7 @@ def refusal(tmp_path: Path, text: str) -> str:
         ("ports: {rpc: 0x2161}", "ports.rpc", 8545),
     ],
 )
-def test_a_number_in_another_spelling_is_taken(tmp_path: Path, text: str, path: str, value: object) -> None:
+def test_alternative_number_spellings_are_accepted(tmp_path: Path, text: str, path: str, value: object) -> None:
     found: Any = read(tmp_path, text)
     for part in path.split("."):
         found = getattr(found, part)
@@ -100,13 +100,13 @@ def test_a_number_in_another_spelling_is_taken(tmp_path: Path, text: str, path: 
         "genesis: {node_balance: true}",
     ],
 )
-def test_what_is_no_such_number_or_not_sure_is_refused_with_its_field(tmp_path: Path, text: str) -> None:
+def test_invalid_or_ambiguous_number_is_refused_with_its_field(tmp_path: Path, text: str) -> None:
     field = "node_balance" if "node_balance" in text else "chain_id"
     assert field in refusal(tmp_path, text)
 
 
 @pytest.mark.parametrize("value", [True, None, [], {}, "five", "1,337", "010", "", 2.0**53, -0.5, "1" * 101])
-def test_the_rest_is_left_to_the_field(value: Any) -> None:
+def test_other_values_are_left_to_the_field(value: Any) -> None:
     assert parse_integer(value) is value
 
 
@@ -114,13 +114,13 @@ def test_the_rest_is_left_to_the_field(value: Any) -> None:
     ("text", "value"),
     [("1e+21", 10**21), ("1.5E3", 1500), ("1e23", 10**23), ("0.5", 0.5), ("7", 7), ('"7"', "7")],
 )
-def test_a_number_in_json_is_exact(text: str, value: object) -> None:
+def test_number_in_json_is_exact(text: str, value: object) -> None:
     found = load_json(f'{{"wei": {text}}}')["wei"]
     assert (found, type(found)) == (value, type(value))
 
 
 @pytest.mark.parametrize("nodes", ["4", "0x4", " 4 "])
-def test_an_option_takes_the_same_numbers(tmp_path: Path, nodes: str) -> None:
+def test_options_accept_the_same_numbers(tmp_path: Path, nodes: str) -> None:
     assert run(["init", str(tmp_path / "bank"), "--nodes", nodes, "--chain-id", "1e3", "--accounts", "0x1"]) == 0
     spec = read_spec(tmp_path / "bank/quorumkit.yaml")
     assert (spec.nodes.validators, spec.chain_id) == (4, 1000)
@@ -129,25 +129,25 @@ def test_an_option_takes_the_same_numbers(tmp_path: Path, nodes: str) -> None:
 
 
 @given(st.integers(0, 2**256 - 1))
-def test_an_amount_is_the_same_in_every_spelling(wei: int) -> None:
+def test_amount_is_the_same_in_every_spelling(wei: int) -> None:
     for text in (wei, str(wei), hex(wei), f"{wei} wei", f"{wei // 10**18}.{wei % 10**18:018d} ether"):
         assert parse_wei(text) == wei
 
 
 @pytest.mark.parametrize("key", [RICH, RICH.lower(), RICH[2:], RICH[2:].lower(), f'"{RICH}"', "0x" + RICH[2:].upper()])
-def test_an_account_is_taken_with_and_without_quotes(tmp_path: Path, key: str) -> None:
-    """YAML makes a number of one without: the digits are taken as they were typed."""
+def test_account_is_accepted_with_and_without_quotes(tmp_path: Path, key: str) -> None:
+    """YAML reads an unquoted account as a number, so the digits are taken as typed."""
     spec = read(tmp_path, f"genesis:\n  alloc:\n    {key}: 1000 ether\n")
     assert {account.lower(): one.balance for account, one in spec.genesis.alloc.items()} == {RICH.lower(): 10**21}
 
 
-def test_an_account_that_looks_like_a_number_keeps_its_zeros(tmp_path: Path) -> None:
+def test_account_that_looks_like_a_number_keeps_its_zeros(tmp_path: Path) -> None:
     for digits in ("00" * 19 + "07", "1" * 38 + "e1", "1" * 40):
         spec = read(tmp_path, f"genesis:\n  alloc:\n    {digits}: 1\n")
         assert list(spec.genesis.alloc) == [f"0x{digits}"]
 
 
-def test_a_number_of_an_account_is_told_to_be_quoted() -> None:
+def test_numeric_account_asks_for_quotes() -> None:
     with pytest.raises(SpecError, match=f"genesis.alloc: put the account in quotes: .*'{RICH.lower()}'"):
         spec_of(genesis={"alloc": {int(RICH, 16): 1}})
 
@@ -157,38 +157,38 @@ def test_a_number_of_an_account_is_told_to_be_quoted() -> None:
     [(RICH, RICH.lower()), (f'"{RICH}"', RICH), (RICH.lower(), f'"{RICH[2:].upper()}"'), (RICH, RICH)],
 )
 def test_one_account_in_two_spellings_is_refused(tmp_path: Path, one: str, other: str) -> None:
-    told = refusal(tmp_path, f"genesis:\n  alloc:\n    {one}: 1\n    {other}: 2\n")
-    assert "are the same account" in told or "duplicate key" in told
-    assert RICH.lower() in told.lower() or RICH[2:].lower() in told.lower()
+    message = refusal(tmp_path, f"genesis:\n  alloc:\n    {one}: 1\n    {other}: 2\n")
+    assert "are the same account" in message or "duplicate key" in message
+    assert RICH.lower() in message.lower() or RICH[2:].lower() in message.lower()
 
 
-def test_a_mistyped_account_is_refused_in_a_new_network_and_told_in_one_that_exists(
+def test_bad_checksum_is_refused_in_new_networks_and_a_warning_in_old(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.chdir(unpack("clique", tmp_path, chain=False))  # release 0.1.0 took any capital letters
+    monkeypatch.chdir(unpack("clique", tmp_path, chain=False))  # release 0.1.0 accepted any capitalisation
     wrong = RICH.replace("92266", "92267")
-    told = f"genesis.alloc.{wrong}: {wrong} has a wrong EIP-55 checksum"
+    message = f"genesis.alloc.{wrong}: {wrong} has a wrong EIP-55 checksum"
     spec, genesis = Path("quorumkit.yaml"), Path("genesis.json")
     spec.write_text(f"{spec.read_text()}  alloc:\n    '{wrong}': 1\n")
     value = json.loads(genesis.read_bytes())
     value["alloc"][wrong.lower()[2:]] = {"balance": "0x1"}
     genesis.write_text(json.dumps(value))
     assert run(["init", "."]) == 0
-    assert f"warning: {told}" in capsys.readouterr().err
+    assert f"warning: {message}" in capsys.readouterr().err
     Path("new").mkdir()
     shutil.copy(spec, "new")
     assert run(["init", "new"]) == 2
-    assert f"error: {told}" in capsys.readouterr().err
+    assert f"error: {message}" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize("wrong", ["0x12", "0x" + "g" * 40, "0X" + RICH[2:], "alice", "0x" + "0" * 41])
-def test_what_is_no_account_is_refused(tmp_path: Path, wrong: str) -> None:
+def test_invalid_account_is_refused(tmp_path: Path, wrong: str) -> None:
     assert "is not an account address" in refusal(tmp_path, f"genesis:\n  alloc:\n    {wrong}: 1\n")
 
 
 @pytest.mark.parametrize("account", [f"0x{10:040x}", checksum_address(f"{10:040x}"), f"0x{10:040X}"])
-def test_the_spelling_of_an_account_changes_no_genesis(account: str) -> None:
-    """Node 10's own account: what the spec allots goes before the balance of all nodes, however it is written."""
+def test_spelling_of_an_account_changes_no_genesis(account: str) -> None:
+    """Node 10's own account: its allocation overrides the nodes' default balance in any spelling."""
     spec = spec_of(10, genesis={"alloc": {account: 7}})
     alloc = planned(spec).genesis["alloc"]
     assert len(alloc) == 10
@@ -196,33 +196,33 @@ def test_the_spelling_of_an_account_changes_no_genesis(account: str) -> None:
     assert shared_settings(spec) == shared_settings(spec_of(10, genesis={"alloc": {f"0x{10:040x}": 7}}))
 
 
-def test_values_of_the_chart_keep_their_kinds(tmp_path: Path) -> None:
-    """What goes to Helm is not the spec's to understand."""
+def test_chart_values_keep_their_types(tmp_path: Path) -> None:
+    """The spec does not interpret values for Helm."""
     text = "runtime: kubernetes\nkubernetes:\n  values: {a: 1.0, b: 1, c: '0x5', d: 1.5, 7: x}\n"
     values = read(tmp_path, text).kubernetes.values
     assert values == {"a": 1.0, "b": 1, "c": "0x5", "d": 1.5, "7": "x"}
     assert type(values["a"]) is float
 
 
-def test_an_engine_that_cannot_do_it_is_told_with_the_one_that_can(tmp_path: Path) -> None:
+def test_unsupported_setting_names_an_engine_that_supports_it(tmp_path: Path) -> None:
     assert "consensus.kind: geth does not support qbft (it supports bft, clique); use engine.kind goquorum" in refusal(
         tmp_path, "consensus: {kind: qbft}"
     )
 
 
 @pytest.mark.parametrize("version", ["1.14.0", "1.13.16", "2.0.0", "1.17.10"])
-def test_a_client_that_seals_no_more_is_refused(tmp_path: Path, version: str) -> None:
+def test_client_version_that_cannot_seal_is_refused(tmp_path: Path, version: str) -> None:
     text = f"engine: {{version: {version}}}\nconsensus: {{kind: clique}}"
     assert f"engine.version: geth {version} cannot seal blocks" in refusal(tmp_path, text)
 
 
-def test_more_validators_than_their_contract_holds_are_refused(tmp_path: Path) -> None:
+def test_more_validators_than_the_contract_allows_are_refused(tmp_path: Path) -> None:
     text = "nodes: {validators: 101}\n"
     assert "nodes.validators: bft supports at most 100, not 101" in refusal(tmp_path, text)
     assert "nodes.validators" not in refusal(tmp_path, text + "consensus: {kind: clique}\nchain_id: 0")
 
 
-def test_a_chain_id_that_javascript_rounds_is_refused_for_new_networks(
+def test_chain_id_that_javascript_rounds_is_refused_for_new_networks(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -232,7 +232,7 @@ def test_a_chain_id_that_javascript_rounds_is_refused_for_new_networks(
     assert run(["init", "bank", "-n", "1", "--chain-id", str(2**53 - 1)]) == 0
     assert "warning" not in capsys.readouterr().err
     written = Path("bank/quorumkit.yaml").read_text()
-    for is_made in (False, True):  # a spec that somebody wrote; then a network of an earlier release
+    for is_made in (False, True):  # a hand-written spec, then a network of an earlier release
         directory = Path("bank" if is_made else "written")
         directory.mkdir(exist_ok=True)
         (directory / "quorumkit.yaml").write_text(written.replace(str(2**53 - 1), str(2**53)))
@@ -243,7 +243,7 @@ def test_a_chain_id_that_javascript_rounds_is_refused_for_new_networks(
 
 
 @pytest.mark.parametrize(("party", "is_public"), [("node1", False), ("node2", True)])
-def test_a_public_party_of_all_private_contracts_is_warned_of(
+def test_public_party_of_all_private_contracts_causes_a_warning(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], party: str, is_public: bool
 ) -> None:
     spec = "name: bank\nnodes: {validators: 1, observers: 1}\nrpc: {public: true}\n"
@@ -253,9 +253,9 @@ def test_a_public_party_of_all_private_contracts_is_warned_of(
 
 
 @pytest.mark.parametrize(("chain_id", "name"), [("1", "Ethereum"), ("0x89", "Polygon"), ("1337", None)])
-def test_the_chain_id_of_a_public_network_is_warned_of(
+def test_public_chain_id_causes_a_warning(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], chain_id: str, name: str | None
 ) -> None:
     assert run(["init", str(tmp_path / "bank"), "-n", "1", "--chain-id", chain_id]) == 0
-    said = capsys.readouterr().err
-    assert f"belongs to {name}: " in said if name else "warning" not in said
+    stderr = capsys.readouterr().err
+    assert f"belongs to {name}: " in stderr if name else "warning" not in stderr

@@ -1,4 +1,4 @@
-"""The node program's control socket, with nodes that are not there."""
+"""The node program's control socket, with fake nodes."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from quorumkit.util.unix_sockets import short_socket_path
 
 
 class Nodes:
-    """Does what a node program does, without clients."""
+    """A node program without clients."""
 
     def __init__(self) -> None:
         self.states = {"node1": "running", "node2": "running"}
@@ -74,24 +74,24 @@ def asking(path: Path, *calls: tuple[Any, ...]) -> Callable[[Nodes], Awaitable[A
     return client
 
 
-async def test_it_tells_the_status_of_every_node(tmp_path: Path) -> None:
+async def test_status_lists_every_node(tmp_path: Path) -> None:
     answer, _ = await run(tmp_path / "s", asking(tmp_path / "s", ("node_status",)))
     assert answer == [{"name": "node1", "state": "running"}, {"name": "node2", "state": "running"}]
 
 
-async def test_it_does_what_is_asked_at_once_or_in_time(tmp_path: Path) -> None:
+async def test_sync_and_async_methods_are_executed(tmp_path: Path) -> None:
     path = tmp_path / "s"
     _, nodes = await run(path, asking(path, ("node_stop", ["node1"]), ("node_start", ["node1"])))
     assert nodes.asked == ["node1 stopped", "node1 running"]
 
 
-async def test_an_unknown_node_is_told(tmp_path: Path) -> None:
+async def test_unknown_node_is_reported(tmp_path: Path) -> None:
     with pytest.raises(RpcError, match="no node node9 here"):
         await run(tmp_path / "s", asking(tmp_path / "s", ("node_stop", ["node9"])))
 
 
 @pytest.mark.parametrize("call", [("node_explode",), ("node_stop",), ("node_stop", ["node1"], 2), ("node_stop", 5)])
-async def test_a_wrong_request_is_answered_with_an_error(call: tuple[Any, ...], tmp_path: Path) -> None:
+async def test_wrong_request_is_answered_with_an_error(call: tuple[Any, ...], tmp_path: Path) -> None:
     with pytest.raises(RpcError):
         await run(tmp_path / "s", asking(tmp_path / "s", call))
 
@@ -112,7 +112,7 @@ async def test_a_wrong_request_is_answered_with_an_error(call: tuple[Any, ...], 
         "\xff",
     ],
 )
-async def test_nonsense_harms_nobody_else(line: str, tmp_path: Path) -> None:
+async def test_garbage_does_not_affect_other_clients(line: str, tmp_path: Path) -> None:
     path = tmp_path / "s"
     trouble: list[dict[str, Any]] = []
 
@@ -130,7 +130,7 @@ async def test_nonsense_harms_nobody_else(line: str, tmp_path: Path) -> None:
     assert trouble == []
 
 
-async def test_a_subscriber_gets_the_present_state_and_each_change(tmp_path: Path) -> None:
+async def test_subscriber_gets_the_current_state_and_each_change(tmp_path: Path) -> None:
     path = tmp_path / "s"
 
     async def client(nodes: Nodes) -> list[str]:
@@ -152,7 +152,7 @@ async def test_a_subscriber_gets_the_present_state_and_each_change(tmp_path: Pat
     assert await run(path, client) == ["running", "stopped", "running"]
 
 
-async def test_a_subscriber_that_goes_away_is_forgotten(tmp_path: Path) -> None:
+async def test_disconnected_subscriber_is_removed(tmp_path: Path) -> None:
     path = tmp_path / "s"
 
     async def client(nodes: Nodes) -> Any:
@@ -169,7 +169,7 @@ async def test_a_subscriber_that_goes_away_is_forgotten(tmp_path: Path) -> None:
     assert (await run(path, client))[0]["state"] == "stopped"
 
 
-async def test_the_socket_is_its_owners_alone(tmp_path: Path) -> None:
+async def test_socket_is_private(tmp_path: Path) -> None:
     async def client(nodes: Nodes) -> int:
         return stat.S_IMODE((tmp_path / "s").stat().st_mode)
 
@@ -177,13 +177,13 @@ async def test_the_socket_is_its_owners_alone(tmp_path: Path) -> None:
     assert not (tmp_path / "s").exists()
 
 
-async def test_a_socket_that_a_killed_program_left_is_replaced(tmp_path: Path) -> None:
+async def test_stale_socket_is_replaced(tmp_path: Path) -> None:
     (tmp_path / "s").write_text("left")
     answer, _ = await run(tmp_path / "s", asking(tmp_path / "s", ("supervisor_info",)))
     assert answer == {"network": "bank"}
 
 
-async def test_it_listens_in_deep_directories(tmp_path: Path) -> None:
+async def test_socket_works_in_deep_directories(tmp_path: Path) -> None:
     directory = tmp_path.joinpath(*["some-directory"] * 20)
     directory.mkdir(parents=True)
     path = directory / "control.sock"
@@ -199,7 +199,7 @@ async def test_it_listens_in_deep_directories(tmp_path: Path) -> None:
     assert await run(path, client) == {"jsonrpc": "2.0", "id": 1, "result": {"network": "bank"}}
 
 
-async def test_a_method_that_fails_answers_at_once(tmp_path: Path) -> None:
+async def test_method_that_fails_answers_at_once(tmp_path: Path) -> None:
     async def client(nodes: Nodes) -> Any:
         nodes.about.clear()
         async with await IpcRpc.connect(tmp_path / "s", where="control") as rpc:

@@ -40,19 +40,19 @@ def one(name: str, *after: str, **fields: Any) -> ProcessSpec:
 
 
 def killed(log: Log) -> set[str]:
-    """The processes that did not end in their time. How long they were given is by the machine's load."""
+    """Returns the processes that had to be killed. Their timeout depends on the machine's load."""
     return {
         match[1] for line in log.lines if (match := re.search(r"the (\w+) did not end in \S+ s and is killed", line))
     }
 
 
 def three(**fields: Any) -> Sequence[PartSpec]:
-    """The one that the others need is named last."""
+    """Returns three parts; the part that the others need is listed last."""
     return [one("c", "b"), one("b", "a"), one("a", **fields)]
 
 
 class Running:
-    """A group, its log and what it is troubled by."""
+    """A group with its log and its reported errors."""
 
     def __init__(self, directory: Path, specs: Sequence[PartSpec]) -> None:
         self.directory = directory
@@ -82,7 +82,7 @@ class Running:
 
 @contextlib.asynccontextmanager
 async def running_group(directory: Path, specs: Sequence[PartSpec]) -> AsyncIterator[Running]:
-    """Plays with the group, and has it end if it has not by then. None of its processes outlives it."""
+    """Runs the group during the block, then stops it and checks that no process is left."""
     running = Running(directory, specs)
     running.life = asyncio.create_task(running.group.run())
     try:
@@ -113,7 +113,7 @@ async def test_parts_start_in_order_and_stop_in_reverse(tmp_path: Path) -> None:
     assert "a: hello" in running.log.lines
 
 
-async def test_an_exit_stops_the_whole_group(tmp_path: Path) -> None:
+async def test_exit_stops_the_whole_group(tmp_path: Path) -> None:
     async with running_group(tmp_path, three()) as running:
         await until(lambda: running.is_ready("c"))
         running.kill("b")
@@ -121,14 +121,14 @@ async def test_an_exit_stops_the_whole_group(tmp_path: Path) -> None:
     assert running.events[3:] == ["end c", "end a"]
 
 
-async def test_the_clients_exit_reason_is_the_nodes(tmp_path: Path) -> None:
+async def test_clients_exit_reason_is_the_nodes(tmp_path: Path) -> None:
     async with running_group(tmp_path, three()) as running:
         await until(lambda: running.is_ready("c"))
         running.kill("c")
         assert await running.ending() == GroupExit("killed by SIGKILL")
 
 
-async def test_the_logged_exit_reason_is_reported(tmp_path: Path) -> None:
+async def test_logged_exit_reason_is_reported(tmp_path: Path) -> None:
     (tmp_path / "b.does").write_text("dies")
 
     async with running_group(tmp_path, three()) as running:
@@ -136,7 +136,7 @@ async def test_the_logged_exit_reason_is_reported(tmp_path: Path) -> None:
     assert running.events == ["start a", "start b", "end a"]
 
 
-async def test_a_part_that_restarts_alone_leaves_the_others_running(tmp_path: Path) -> None:
+async def test_part_that_restarts_alone_leaves_the_others_running(tmp_path: Path) -> None:
     async with running_group(tmp_path, three(restarts_alone=True)) as running:
         await until(lambda: running.is_ready("c"))
         before = running.group.pids
@@ -147,7 +147,7 @@ async def test_a_part_that_restarts_alone_leaves_the_others_running(tmp_path: Pa
     assert "the a ended with -9; next start in 0.01 s" in running.log
 
 
-async def test_a_process_that_keeps_exiting_before_it_is_ready_is_given_up(tmp_path: Path) -> None:
+async def test_process_that_keeps_exiting_before_it_is_ready_is_given_up(tmp_path: Path) -> None:
     (tmp_path / "a.does").write_text("dies")
 
     async with running_group(tmp_path, three(restarts_alone=True)) as running:
@@ -157,7 +157,7 @@ async def test_a_process_that_keeps_exiting_before_it_is_ready_is_given_up(tmp_p
     assert running.events == ["start a"] * restarts.ALONE_MAX_CRASHES
 
 
-async def test_a_process_that_ignores_sigterm_is_killed(tmp_path: Path) -> None:
+async def test_process_that_ignores_sigterm_is_killed(tmp_path: Path) -> None:
     (tmp_path / "b.does").write_text("stubborn")
 
     async with running_group(tmp_path, [one("c", "b"), one("b", "a", stop_timeout=0.1), one("a")]) as running:
@@ -166,7 +166,7 @@ async def test_a_process_that_ignores_sigterm_is_killed(tmp_path: Path) -> None:
     assert running.events[3:] == ["end c", "end a"]
 
 
-async def test_a_stop_during_a_start_works(tmp_path: Path) -> None:
+async def test_stop_during_a_start_works(tmp_path: Path) -> None:
     (tmp_path / "a.does").write_text("unready")
 
     async with running_group(tmp_path, three()) as running:
@@ -176,7 +176,7 @@ async def test_a_stop_during_a_start_works(tmp_path: Path) -> None:
     assert running.events == ["start a", "end a"]
 
 
-async def test_a_stop_before_the_start_starts_nothing(tmp_path: Path) -> None:
+async def test_stop_before_the_start_starts_nothing(tmp_path: Path) -> None:
     async with running_group(tmp_path, three()) as running:
         running.group.stop()
         assert (await running.ending()).reason == "stopped before it started"
@@ -184,24 +184,24 @@ async def test_a_stop_before_the_start_starts_nothing(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("pause", [0, 0.001, 0.005, 0.02, 0.05])
-async def test_a_stop_at_any_moment_leaves_nothing_behind(tmp_path: Path, pause: float) -> None:
+async def test_stop_at_any_moment_leaves_nothing_behind(tmp_path: Path, pause: float) -> None:
     async with running_group(tmp_path, three()) as running:
         await asyncio.sleep(pause)
         running.group.stop()
         assert (await running.ending()).reason.startswith("stopped")
 
 
-async def test_a_process_that_is_never_ready_is_given_up(tmp_path: Path) -> None:
+async def test_process_that_is_never_ready_is_given_up(tmp_path: Path) -> None:
     (tmp_path / "a.does").write_text("unready")
 
-    # On a busy machine it may be ended before it has noted anything.
+    # On a busy machine it may be stopped before it has logged an event.
     async with running_group(tmp_path, three(ready_timeout=0.5)) as running:
         with pytest.raises(NodeError, match=r"the a was not ready in 0\.5 s"):
             await running.ending()
     assert {"start a", "end a"}.issuperset(running.events)
 
 
-async def test_the_exit_code_of_a_short_process_is_not_lost(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_exit_code_of_a_short_process_is_not_lost(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The code is lost if the process is polled beside asyncio."""
     monkeypatch.setattr(subprocess.Popen, "poll", lambda _: pytest.fail("polled"))
 
@@ -212,8 +212,8 @@ async def test_the_exit_code_of_a_short_process_is_not_lost(tmp_path: Path, monk
         assert await running.ending() == GroupExit("stopped")
 
 
-async def test_a_process_that_logs_a_hang_is_stopped(tmp_path: Path) -> None:
-    """As CometBFT does where it cannot write what it decided."""
+async def test_process_that_logs_a_hang_is_stopped(tmp_path: Path) -> None:
+    """As CometBFT does when it cannot write a decided block."""
 
     says = {"exit_reason": lambda line: f"it says {line}", "is_hang_message": lambda line: line == "hello"}
     async with running_group(tmp_path, [one("c", "b"), one("b", "a", **says), one("a")]) as running:
@@ -230,7 +230,7 @@ async def test_reload_signals_only_processes_that_support_it(tmp_path: Path) -> 
     assert sorted(running.events[3:5]) == ["reload a", "reload c"]
 
 
-async def test_a_log_line_of_any_length_is_harmless(tmp_path: Path) -> None:
+async def test_log_line_of_any_length_is_harmless(tmp_path: Path) -> None:
     (tmp_path / "a.does").write_text("chatter")
 
     async with running_group(tmp_path, three()) as running:
@@ -238,7 +238,7 @@ async def test_a_log_line_of_any_length_is_harmless(tmp_path: Path) -> None:
     assert " more bytes" in next(line for line in running.log.lines if line.startswith("a: xxx"))
 
 
-async def test_the_log_reader_continues_after_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_log_reader_continues_after_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("quorumkit.node.log.FIRST_PAUSE", 0.01)
     calls = 0
 
@@ -254,13 +254,13 @@ async def test_the_log_reader_continues_after_an_error(tmp_path: Path, monkeypat
     assert running.reporter[0] == "the log of its c: ValueError: no such line"
 
 
-async def test_a_command_that_cannot_run_is_reported(tmp_path: Path) -> None:
+async def test_command_that_cannot_run_is_reported(tmp_path: Path) -> None:
     async with running_group(tmp_path, [ProcessSpec("c", ("/nowhere",))]) as running:
         with pytest.raises(EngineError, match=r"/nowhere: cannot be run \(No such file or directory\)"):
             await running.ending()
 
 
-async def test_a_part_that_restarts_alone_and_cannot_run_is_given_up(tmp_path: Path) -> None:
+async def test_part_that_restarts_alone_and_cannot_run_is_given_up(tmp_path: Path) -> None:
     spec = ProcessSpec("c", ("/nowhere",), restarts_alone=True, ready=HttpReadinessProbe(Path("c.ipc")))
     async with running_group(tmp_path, [spec]) as running:
         with pytest.raises(NodeError, match=r"the c .* before it is ready: /nowhere: cannot be run"):
@@ -268,7 +268,7 @@ async def test_a_part_that_restarts_alone_and_cannot_run_is_given_up(tmp_path: P
     assert "the c /nowhere: cannot be run" in running.log
 
 
-async def test_a_stop_does_not_wait_for_the_next_restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_stop_does_not_wait_for_the_next_restart(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("quorumkit.node.log.FIRST_PAUSE", 1000.0)
     (tmp_path / "left").mkdir()
 
@@ -281,7 +281,7 @@ async def test_a_stop_does_not_wait_for_the_next_restart(tmp_path: Path, monkeyp
 
 
 async def test_leftover_child_processes_are_stopped(tmp_path: Path) -> None:
-    """A wrapper that does not `exec` its program ended, and the node never did: the program still held the output."""
+    """A wrapper that did not `exec` its program exited, and the node hung: the program still held the output."""
     script = 'sleep 300 & echo $! > left; echo "c is ready"; wait'
 
     async with running_group(tmp_path, [one("c", argv=("/bin/sh", "-c", script))]) as running:
@@ -292,7 +292,7 @@ async def test_leftover_child_processes_are_stopped(tmp_path: Path) -> None:
     assert "the c left a child process behind" in running.log
 
 
-async def test_a_refusal_stops_the_group_and_is_reported(tmp_path: Path) -> None:
+async def test_refusal_stops_the_group_and_is_reported(tmp_path: Path) -> None:
     async with running_group(tmp_path, three()) as running:
         await until(lambda: running.is_ready("c"))
         running.group.refuse("it is on another chain")
@@ -309,7 +309,7 @@ async def test_processes_without_a_probe_and_external_processes(tmp_path: Path) 
     assert sorted(running.events[:2]) == ["start b", "start c"]
 
 
-async def test_environment_and_working_directory_are_the_specs(tmp_path: Path) -> None:
+async def test_environment_and_working_directory_follow_the_spec(tmp_path: Path) -> None:
     argv = ("/bin/sh", "-c", f"echo $COLOUR ${MARK} > seen; pwd >> seen; exit 3")
     async with running_group(tmp_path, [ProcessSpec("c", argv, environment={"COLOUR": "red"})]) as running:
         assert await running.ending() == GroupExit("exit code 3")
@@ -317,11 +317,11 @@ async def test_environment_and_working_directory_are_the_specs(tmp_path: Path) -
 
 
 def with_task(**fields: Any) -> Sequence[PartSpec]:
-    """Its task stands between two processes."""
+    """Returns parts with a task between two processes."""
     return [one("c", "b"), task("b", "a", **fields), one("a")]
 
 
-async def test_a_task_is_a_part_of_the_group(tmp_path: Path) -> None:
+async def test_task_is_a_part_of_the_group(tmp_path: Path) -> None:
     async with running_group(tmp_path, with_task()) as running:
         await until(lambda: running.is_ready("c"))
         assert set(running.group.pids) == {"a", "c"}
@@ -349,7 +349,7 @@ async def test_a_task_is_a_part_of_the_group(tmp_path: Path) -> None:
         ("returns", GroupExit("its b: it ended unexpectedly")),
     ],
 )
-async def test_a_task_that_returns_stops_the_group(tmp_path: Path, does: str, ending: GroupExit) -> None:
+async def test_task_that_returns_stops_the_group(tmp_path: Path, does: str, ending: GroupExit) -> None:
     (tmp_path / "b.does").write_text(does)
 
     async with running_group(tmp_path, with_task()) as running:
@@ -359,7 +359,7 @@ async def test_a_task_that_returns_stops_the_group(tmp_path: Path, does: str, en
     assert ("in run" in running.log) is (does == "fails")  # the traceback
 
 
-async def test_a_task_that_is_never_ready_is_given_up(tmp_path: Path) -> None:
+async def test_task_that_is_never_ready_is_given_up(tmp_path: Path) -> None:
     (tmp_path / "b.does").write_text("unready")
 
     async with running_group(tmp_path, with_task(ready_timeout=0.1)) as running:
@@ -368,18 +368,19 @@ async def test_a_task_that_is_never_ready_is_given_up(tmp_path: Path) -> None:
     assert running.events == ["start a", "start b", "end b", "end a"]
 
 
-async def test_a_task_that_does_not_end_is_abandoned(tmp_path: Path) -> None:
+async def test_task_that_does_not_end_is_abandoned(tmp_path: Path) -> None:
     """Nothing waits for it, the end of the event loop included."""
     (tmp_path / "b.does").write_text("stubborn")
 
     async with running_group(tmp_path, with_task(stop_timeout=0.1)) as running:
         await until(lambda: running.is_ready("c"))
-    said = [line for line in running.log.lines if "b: did not end in" in line]
-    assert [line.endswith(" s and is left behind") for line in said] == [True]  # how many is by the machine's load
+    messages = [line for line in running.log.lines if "b: did not end in" in line]
+    # the count depends on the machine's load
+    assert [line.endswith(" s and is left behind") for line in messages] == [True]
     assert running.events[3:] == ["end c", "end a"]
 
 
-async def test_the_exit_of_a_dependency_is_named_as_the_cause(tmp_path: Path) -> None:
+async def test_exit_of_a_dependency_is_named_as_the_cause(tmp_path: Path) -> None:
     async def falls(context: TaskContext) -> None:
         context.ready()
         while not (tmp_path / "fall").exists():  # noqa: ASYNC110
@@ -391,7 +392,7 @@ async def test_the_exit_of_a_dependency_is_named_as_the_cause(tmp_path: Path) ->
         pid = running.group.pids["a"]
         os.kill(pid, signal.SIGKILL)
         while is_alive(pid):
-            pass  # nobody else has seen it yet
+            pass  # the group has not noticed it yet
         (tmp_path / "fall").touch()
         assert await running.ending() == GroupExit("its a: killed by SIGKILL")
 
@@ -411,7 +412,7 @@ async def test_processes_that_ignore_sigterm_share_one_timeout(tmp_path: Path, m
 
 
 @pytest.mark.parametrize("ready", [True, False])
-async def test_a_process_is_ready_once_its_http_probe_succeeds(tmp_path: Path, ready: bool) -> None:
+async def test_process_is_ready_once_its_http_probe_succeeds(tmp_path: Path, ready: bool) -> None:
     status = "200 OK" if ready else "503 Not yet"
     script = (
         "import os, socket; s = socket.socket(socket.AF_UNIX); s.bind('rpc.sock'); s.listen()\n"
@@ -430,7 +431,7 @@ async def test_a_process_is_ready_once_its_http_probe_succeeds(tmp_path: Path, r
 
 
 async def test_dependents_of_an_exited_part_stop_soon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """One that waits for the other, which waits for what has ended, does not hear its signal."""
+    """A process that waits for another, which waits for the exited part, does not handle its signal."""
     monkeypatch.setattr("quorumkit.node.group.ORPHANS_STOP_TIMEOUT", 0.2)
     (tmp_path / "c.does").write_text("stubborn")
 

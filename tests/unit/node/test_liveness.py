@@ -31,13 +31,13 @@ from quorumkit.node.node import Node
 from quorumkit.node.prepare import Genesis, Prepared
 from quorumkit.node.process import MAX_DELAY, POLL_INTERVAL, AnswerTimer, until_unresponsive
 from support.logs import Log
-from support.running_node import carried
+from support.running_node import run_node
 from support.samples import endpoints_number, identity_number, planned, spec_of
 from support.waiting import until
 
 
-class Looks:
-    """At one question, so many seconds apart; what counts after them."""
+class PendingProbe:
+    """Polls one pending probe at those intervals, and returns the time that counts."""
 
     def __init__(self) -> None:
         self.now = 1000.0
@@ -50,19 +50,19 @@ class Looks:
         return counted
 
 
-def test_time_counts_while_the_looks_are_on_time() -> None:
-    looks = Looks()
+def test_time_counts_while_polls_are_punctual() -> None:
+    looks = PendingProbe()
     assert looks(*[POLL_INTERVAL] * 120) == 120 * POLL_INTERVAL
     assert looks(POLL_INTERVAL + MAX_DELAY) == 121 * POLL_INTERVAL + MAX_DELAY
 
 
 def test_time_in_which_the_machine_was_busy_or_asleep_does_not_count() -> None:
-    assert Looks()(*[POLL_INTERVAL + 2 * MAX_DELAY] * 1000) == 0
-    assert Looks()(POLL_INTERVAL, 3600.0, POLL_INTERVAL) == 2 * POLL_INTERVAL
+    assert PendingProbe()(*[POLL_INTERVAL + 2 * MAX_DELAY] * 1000) == 0
+    assert PendingProbe()(POLL_INTERVAL, 3600.0, POLL_INTERVAL) == 2 * POLL_INTERVAL
 
 
-def test_one_that_was_stopped_has_all_its_time_again_when_it_goes_on() -> None:
-    looks = Looks()
+def test_paused_client_gets_a_full_timeout_after_resuming() -> None:
+    looks = PendingProbe()
     assert looks(*[POLL_INTERVAL] * 100) == 100 * POLL_INTERVAL
     assert looks(*[POLL_INTERVAL] * 1000, stopped=True) == 0
     assert looks(POLL_INTERVAL) == POLL_INTERVAL
@@ -77,7 +77,7 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(silence, "FIRST_RESTART_DELAY", 0.01)
 
 
-# Answers so often and never again, and then does not heed SIGTERM either, as one that hangs.
+# Answers that many times, then hangs and ignores SIGTERM.
 CLIENT = """
 import json, os, signal, socketserver, sys
 answers = int(sys.argv[1])
@@ -134,7 +134,7 @@ async def is_silent(directory: Path, process: asyncio.subprocess.Process, timeou
     ("answers", "silent"), [(3, True), (10**9, False), pytest.param(0, False, id="one that has not answered yet")]
 )
 @pytest.mark.usefixtures("quick")
-def test_one_that_answered_and_answers_no_more_is_silent(tmp_path: Path, answers: int, silent: bool) -> None:
+def test_client_that_stops_answering_is_silent(tmp_path: Path, answers: int, silent: bool) -> None:
     async def play() -> None:
         async with client(tmp_path, answers) as process:
             assert await is_silent(tmp_path, process, 15 if silent else 1) is silent
@@ -144,7 +144,7 @@ def test_one_that_answered_and_answers_no_more_is_silent(tmp_path: Path, answers
 
 @pytest.mark.parametrize("silent", [True, False])
 @pytest.mark.usefixtures("quick")
-def test_one_that_is_asked_by_http_falls_silent_too(tmp_path: Path, silent: bool) -> None:
+def test_http_probe_detects_silence_too(tmp_path: Path, silent: bool) -> None:
     asked: list[bytes] = []
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -172,7 +172,7 @@ def test_one_that_is_asked_by_http_falls_silent_too(tmp_path: Path, silent: bool
 
 
 @pytest.mark.usefixtures("quick")
-def test_where_nobody_listens_nobody_is_silent(tmp_path: Path) -> None:
+def test_closed_port_is_not_silence(tmp_path: Path) -> None:
     async def play() -> None:
         async with client(tmp_path, 3) as process:
             (tmp_path / "data/client.ipc").unlink()
@@ -189,7 +189,7 @@ def asked_of(kind: str, record: NodeRecord) -> str:
     return sign.method
 
 
-def test_rafts_own_lock_is_asked_for_where_there_is_a_raft() -> None:
+def test_raft_probe_checks_the_raft_lock() -> None:
     network = planned(spec_of(1))
     record = record_of(network, network.node(1))
     goquorum = spec_of(1, engine={"kind": "goquorum"}, consensus={"kind": "raft"})
@@ -200,8 +200,8 @@ def test_rafts_own_lock_is_asked_for_where_there_is_a_raft() -> None:
     assert asked_of("goquorum", record_of(raft, raft.node(1))) == "raft_leader"
 
 
-class Watched(Node):
-    """Everything about it is real but the client, which goes silent after it was asked so many times, and its files."""
+class ProbedNode(Node):
+    """A real node with fake files and a fake client, which goes silent after some probes."""
 
     answers = 5
 
@@ -218,24 +218,22 @@ class Watched(Node):
 
 
 @contextlib.asynccontextmanager
-async def watched_node(directory: Path) -> AsyncIterator[tuple[Watched, list[tuple[State, str | None]]]]:
+async def watched_node(directory: Path) -> AsyncIterator[tuple[ProbedNode, list[tuple[State, str | None]]]]:
     (directory / "data").mkdir()
-    told: list[tuple[State, str | None]] = []
-    node = Watched(
+    reports: list[tuple[State, str | None]] = []
+    node = ProbedNode(
         directory,
         override=None,
         log=StandardOutput(""),
-        changed=lambda: told.append((node.status.state, node.status.error)),
+        changed=lambda: reports.append((node.status.state, node.status.error)),
     )
-    async with carried(node, timeout=30):
-        yield node, told
+    async with run_node(node, timeout=30):
+        yield node, reports
 
 
 @pytest.mark.usefixtures("quick")
-async def test_a_silent_client_is_ended_and_started_again_with_its_reason_told(
-    tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    async with watched_node(tmp_path) as (node, told):
+async def test_silent_client_is_restarted_with_the_reason(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    async with watched_node(tmp_path) as (node, reported):
         deaths: list[tuple[float, float]] = []
         died = node._restarts.died
 
@@ -249,28 +247,28 @@ async def test_a_silent_client_is_ended_and_started_again_with_its_reason_told(
         await until(lambda: node.status.pid)
         first = node.status.pid
         assert first is not None
-        node.answers = 10**9  # the next
+        node.answers = 10**9  # for the next client
         await until(lambda: node.status.pid and node.status.pid != first)
         assert not psutil.pid_exists(first)
-        assert ("restarting", "its client has not answered for 0.2 s") in told
+        assert ("restarting", "its client has not answered for 0.2 s") in reported
         [(ended, ran_for)] = deaths
-        assert ran_for <= ended - began - silence.SILENT_AFTER  # the silence is no part of it
-    said = capsys.readouterr().out
-    assert "its client has not answered for 0.2 s: stopping it" in said
-    assert re.search(r"did not end in \S+ s and is killed", said)  # how many is by the machine's load
+        assert ran_for <= ended - began - silence.SILENT_AFTER  # the silence does not count
+    output = capsys.readouterr().out
+    assert "its client has not answered for 0.2 s: stopping it" in output
+    assert re.search(r"did not end in \S+ s and is killed", output)  # the count depends on the machine's load
 
 
-def has_died(node: Watched, times: int) -> bool:
+def has_died(node: ProbedNode, times: int) -> bool:
     return node.status.restarts == times
 
 
 @pytest.mark.usefixtures("quick")
-async def test_clients_that_fall_silent_again_and_again_wait_ever_longer(tmp_path: Path) -> None:
+async def test_repeatedly_silent_clients_back_off(tmp_path: Path) -> None:
     async with watched_node(tmp_path) as (node, _):
         node.start()
         for deaths in range(4):
             await until(lambda: node.status.pid)
-            node._state._was_ready = True  # which makes any other death begin at the shortest delay again
+            node._state._was_ready = True  # any other crash would then reset the delay
             await until(partial(has_died, node, deaths + 1))
         assert node._restarts._backoff.pause >= 0.01 * 2**4
         assert node.status.state == "failed"
@@ -278,7 +276,7 @@ async def test_clients_that_fall_silent_again_and_again_wait_ever_longer(tmp_pat
 
 
 @pytest.mark.usefixtures("quick")
-async def test_a_client_that_somebody_stopped_is_not_ended(tmp_path: Path) -> None:
+async def test_paused_client_is_not_killed(tmp_path: Path) -> None:
     async with watched_node(tmp_path) as (node, _):
         node.answers = 10**9
         node.start()
@@ -297,7 +295,7 @@ async def test_a_client_that_somebody_stopped_is_not_ended(tmp_path: Path) -> No
 
 
 @pytest.mark.usefixtures("quick")
-def test_a_silent_process_that_is_started_again_by_itself_leaves_its_group_alone(
+def test_silent_process_that_restarts_alone_leaves_its_group_running(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(silence, "ALONE_FIRST_RESTART_DELAY", 0.01)

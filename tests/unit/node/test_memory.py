@@ -1,4 +1,4 @@
-"""How much memory a client is told that it has."""
+"""The memory limit that a client is given."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from pathlib import Path
 from quorumkit.node.memory import clients_limit
 
 
-def test_a_client_leaves_some_of_its_containers_memory_to_the_others(tmp_path: Path) -> None:
+def test_client_leaves_some_container_memory_to_other_processes(tmp_path: Path) -> None:
     second, first = tmp_path / "memory.max", tmp_path / "limit_in_bytes"
     assert clients_limit([second, first]) is None
     first.write_text("2000\n")

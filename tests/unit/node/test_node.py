@@ -32,7 +32,7 @@ from support import fake_engine
 from support.fake_engine import driver, install
 from support.fake_engine.engine import ENGINE
 from support.logs import Log
-from support.running_node import carried
+from support.running_node import run_node
 from support.samples import endpoints_number, fixed_addresses, identity_number, spec_of
 from support.waiting import until
 
@@ -48,7 +48,7 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def directory(tmp_path: Path) -> Path:
-    """Of a validator that is alone."""
+    """The directory of a single validator."""
     return made(tmp_path, 1).node("node1")
 
 
@@ -58,8 +58,8 @@ def made(tmp_path: Path, validators: int, observers: int = 0) -> NetworkDirector
     return network
 
 
-class Cared:
-    """A node that runs, and what it told."""
+class SupervisedNode:
+    """A running node and its reports."""
 
     def __init__(self, directory: Path, **options: Any) -> None:
         self.log = Log()
@@ -73,7 +73,7 @@ class Cared:
 
     @property
     def events(self) -> list[str]:
-        """Of its processes."""
+        """Returns the events of its processes."""
         return [event for event in self.all_events if "signer" not in event]
 
     @property
@@ -88,114 +88,115 @@ class Cared:
 
 
 @contextlib.asynccontextmanager
-async def supervised_node(directory: Path) -> AsyncIterator[Cared]:
-    cared = Cared(directory)
-    async with carried(cared.node, timeout=40):
-        yield cared
-    assert cared.node.status.processes == {}
+async def supervised_node(directory: Path) -> AsyncIterator[SupervisedNode]:
+    supervised = SupervisedNode(directory)
+    async with run_node(supervised.node, timeout=40):
+        yield supervised
+    assert supervised.node.status.processes == {}
 
 
-async def test_a_node_is_created_from_the_genesis_runs_and_stops(directory: Path) -> None:
-    async with supervised_node(directory) as cared:
-        cared.node.start()
-        await cared.is_running()
-        status = cared.node.status
+async def test_node_is_created_from_the_genesis_runs_and_stops(directory: Path) -> None:
+    async with supervised_node(directory) as supervised:
+        supervised.node.start()
+        await supervised.is_running()
+        status = supervised.node.status
         assert set(status.processes) == {"engine", "store", "client"}
         assert status.pid == status.processes["client"]
         assert (status.role, status.peers, status.block_hash) == ("validator", 0, hex(status.block or 0))
-    assert cared.states == ["starting", "syncing", "running", "stopped"]
-    assert cared.events == [f"start {name}" for name in ("engine", "store", "client")] + [
+    assert supervised.states == ["starting", "syncing", "running", "stopped"]
+    assert supervised.events == [f"start {name}" for name in ("engine", "store", "client")] + [
         f"end {name}" for name in ("client", "store", "engine")
     ]
     assert (directory / "data/chain").read_bytes() == (directory.parent.parent / "genesis.json").read_bytes()
 
 
 @pytest.mark.parametrize(("name", "reason"), [("client", "killed by SIGKILL"), ("engine", "its engine: killed by")])
-async def test_the_exit_of_a_required_process_restarts_the_group(directory: Path, name: str, reason: str) -> None:
-    async with supervised_node(directory) as cared:
-        cared.node.start()
-        await cared.is_running()
-        before = cared.node.status.processes
-        cared.kill(name)
-        await until(lambda: cared.node.status.restarts == 1)
-        await cared.is_running()
-        assert before.items().isdisjoint(cared.node.status.processes.items())
-    assert f"node1 exited: {reason}" in cared.log
-    assert cared.states[3:6] == ["restarting", "starting", "syncing"]
+async def test_exit_of_a_required_process_restarts_the_group(directory: Path, name: str, reason: str) -> None:
+    async with supervised_node(directory) as supervised:
+        supervised.node.start()
+        await supervised.is_running()
+        before = supervised.node.status.processes
+        supervised.kill(name)
+        await until(lambda: supervised.node.status.restarts == 1)
+        await supervised.is_running()
+        assert before.items().isdisjoint(supervised.node.status.processes.items())
+    assert f"node1 exited: {reason}" in supervised.log
+    assert supervised.states[3:6] == ["restarting", "starting", "syncing"]
 
 
-async def test_a_process_that_restarts_alone_leaves_the_node_running(directory: Path) -> None:
-    async with supervised_node(directory) as cared:
-        cared.node.start()
-        await cared.is_running()
-        before = dict(cared.node.status.processes)
-        cared.kill("store")
-        await until(lambda: cared.node.status.processes.get("store") not in (None, before["store"]))
-        assert (cared.node.status.restarts, cared.node.status.pid) == (0, before["client"])
+async def test_process_that_restarts_alone_leaves_the_node_running(directory: Path) -> None:
+    async with supervised_node(directory) as supervised:
+        supervised.node.start()
+        await supervised.is_running()
+        before = dict(supervised.node.status.processes)
+        supervised.kill("store")
+        await until(lambda: supervised.node.status.processes.get("store") not in (None, before["store"]))
+        assert (supervised.node.status.restarts, supervised.node.status.pid) == (0, before["client"])
 
 
-async def test_a_node_that_keeps_crashing_is_failed_until_it_is_repaired(directory: Path) -> None:
+async def test_node_that_keeps_crashing_is_failed_until_it_is_repaired(directory: Path) -> None:
     (directory / "store.does").write_text("dies")
 
-    async with supervised_node(directory) as cared:
-        cared.node.start()
-        await until(lambda: cared.node.status.state == "failed")
-        assert cared.node.status.error == (
+    async with supervised_node(directory) as supervised:
+        supervised.node.start()
+        await until(lambda: supervised.node.status.state == "failed")
+        assert supervised.node.status.error == (
             "the store keeps exiting before it is ready: it dies (see its lines in the log)"
         )
         (directory / "store.does").unlink()
-        await cared.is_running()
-        assert cared.node.status.error is None
+        await supervised.is_running()
+        assert supervised.node.status.error is None
 
 
-async def test_a_stop_works_while_a_process_is_not_ready(directory: Path) -> None:
+async def test_stop_works_while_a_process_is_not_ready(directory: Path) -> None:
     (directory / "engine.does").write_text("unready")
 
-    async with supervised_node(directory) as cared:
-        cared.node.start()
-        await until(lambda: "engine: hello" in cared.log)
+    async with supervised_node(directory) as supervised:
+        supervised.node.start()
+        await until(lambda: "engine: hello" in supervised.log)
         async with asyncio.timeout(5):
-            await cared.node.stop()
-        assert (cared.node.status.state, cared.node.status.error) == ("stopped", None)
-    assert cared.events == ["start engine", "end engine"]
+            await supervised.node.stop()
+        assert (supervised.node.status.state, supervised.node.status.error) == ("stopped", None)
+    assert supervised.events == ["start engine", "end engine"]
 
 
 async def test_changed_files_reach_processes_and_driver(tmp_path: Path) -> None:
     network = made(tmp_path, 2)
     directory = network.node("node1")
 
-    async with supervised_node(directory) as cared:
-        cared.node.start()
-        await cared.is_running()
-        assert cared.node.status.peers == 1
-        record = cared.node.record
+    async with supervised_node(directory) as supervised:
+        supervised.node.start()
+        await supervised.is_running()
+        assert supervised.node.status.peers == 1
+        record = supervised.node.record
         alone = record.model_copy(update={"peers": ()})
         (directory / RECORD_NAME).write_text(alone.model_dump_json())
-        cared.node.reload()
-        await until(lambda: cared.node.status.peers == 0)
-        await until(lambda: len([event for event in cared.events if event.startswith("reload")]) == 3)
+        supervised.node.reload()
+        await until(lambda: supervised.node.status.peers == 0)
+        await until(lambda: len([event for event in supervised.events if event.startswith("reload")]) == 3)
         (directory / RECORD_NAME).write_text("torn")
-        cared.node.reload()  # it goes on with what it has
-        assert cared.node.record == alone
+        supervised.node.reload()  # it keeps its current settings
+        assert supervised.node.record == alone
 
 
-async def test_a_node_waits_for_its_admission_and_passes_it_to_the_client(tmp_path: Path) -> None:
+async def test_node_waits_for_its_admission_and_passes_it_to_the_client(tmp_path: Path) -> None:
     network = made(tmp_path, 1, 1)
 
-    async with supervised_node(network.node("node2")) as cared:
-        cared.node.start()
-        await until(lambda: cared.node.status.state == "admitting")
-        assert cared.node.needs_raft_membership()
+    async with supervised_node(network.node("node2")) as supervised:
+        supervised.node.start()
+        await until(lambda: supervised.node.status.state == "admitting")
+        assert supervised.node.needs_raft_membership()
         assert (
-            cared.node.status.error == "waiting for a member to add it to the raft cluster: `quorumkit up` requests it"
+            supervised.node.status.error
+            == "waiting for a member to add it to the raft cluster: `quorumkit up` requests it"
         )
-        cared.node.admitted(await admitted_by(network.node("node1"), str(cared.node.record.node.enode)))
-        await cared.is_running()
-        assert not cared.node.needs_raft_membership()
+        supervised.node.admitted(await admitted_by(network.node("node1"), str(supervised.node.record.node.enode)))
+        await supervised.is_running()
+        assert not supervised.node.needs_raft_membership()
 
 
 async def admitted_by(directory: Path, enode: str) -> str:
-    member = Cared(directory)
+    member = SupervisedNode(directory)
     running = asyncio.create_task(member.node.run())
     member.node.start()
     try:
@@ -207,30 +208,30 @@ async def admitted_by(directory: Path, enode: str) -> str:
 
 
 class Locked:
-    """A gate."""
+    """A start condition."""
 
     def __init__(self) -> None:
         self.locked = asyncio.Event()
 
 
-async def test_a_node_waits_for_its_start_condition_and_says_why(directory: Path) -> None:
-    async with supervised_node(directory) as cared:
-        gate = cared.node.gate = Locked()
-        cared.node.set_waiting("not wanted yet")
-        assert cared.node.status.error is None
-        cared.node.start()
+async def test_node_waits_for_its_start_condition_and_says_why(directory: Path) -> None:
+    async with supervised_node(directory) as supervised:
+        gate = supervised.node.gate = Locked()
+        supervised.node.set_waiting("not wanted yet")
+        assert supervised.node.status.error is None
+        supervised.node.start()
         await asyncio.sleep(0)
-        cared.node.set_waiting("waits for node2")
-        assert cared.node.status.line() == "node1: exchanging, block -, 0 of 0 peers; waits for node2"
-        await cared.node.stop()
-        cared.node.start()
+        supervised.node.set_waiting("waits for node2")
+        assert supervised.node.status.line() == "node1: exchanging, block -, 0 of 0 peers; waits for node2"
+        await supervised.node.stop()
+        supervised.node.start()
         gate.locked.set()
-        await cared.is_running()
-        cared.node.set_waiting("late")
-        assert cared.node.status.error is None
+        await supervised.is_running()
+        supervised.node.set_waiting("late")
+        assert supervised.node.status.error is None
 
 
-async def test_a_refusal_by_the_driver_stops_the_node_with_its_reason(
+async def test_refusal_by_the_driver_stops_the_node_with_its_reason(
     directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def refuses(self: driver.FakeMonitor, rpc: object) -> None:
@@ -239,14 +240,14 @@ async def test_a_refusal_by_the_driver_stops_the_node_with_its_reason(
         await asyncio.Event().wait()
 
     monkeypatch.setattr(driver.FakeMonitor, "run", refuses)
-    async with supervised_node(directory) as cared:
-        cared.node.start()
-        await until(lambda: cared.node.status.state == "failed")
-        assert cared.node.status.error == "the password is wrong"
-    assert "WARN" in cared.log
+    async with supervised_node(directory) as supervised:
+        supervised.node.start()
+        await until(lambda: supervised.node.status.state == "failed")
+        assert supervised.node.status.error == "the password is wrong"
+    assert "WARN" in supervised.log
 
 
-async def test_a_failed_monitor_is_restarted(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_failed_monitor_is_restarted(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     original, calls = driver.FakeMonitor.run, 0
 
     async def fails_first(self: driver.FakeMonitor, rpc: Any) -> None:
@@ -257,17 +258,17 @@ async def test_a_failed_monitor_is_restarted(directory: Path, monkeypatch: pytes
         await original(self, rpc)
 
     monkeypatch.setattr(driver.FakeMonitor, "run", fails_first)
-    async with supervised_node(directory) as cared:
-        cared.node.start()
-        await until(lambda: cared.node.status.trouble)
-        assert cared.node.status.trouble == "the monitoring of its client: ValueError: nobody thought of this"
-        await cared.is_running()
-        await until(lambda: cared.node.status.trouble is None)
-        assert (cared.node.status.restarts, calls) == (0, 3)
-    assert any("Traceback" in line for line in cared.log.lines)
+    async with supervised_node(directory) as supervised:
+        supervised.node.start()
+        await until(lambda: supervised.node.status.trouble)
+        assert supervised.node.status.trouble == "the monitoring of its client: ValueError: nobody thought of this"
+        await supervised.is_running()
+        await until(lambda: supervised.node.status.trouble is None)
+        assert (supervised.node.status.restarts, calls) == (0, 3)
+    assert any("Traceback" in line for line in supervised.log.lines)
 
 
-async def test_the_monitor_reconnects_while_the_client_runs(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_monitor_reconnects_while_the_client_runs(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     original, calls = driver.FakeMonitor.run, 0
     monkeypatch.setattr("quorumkit.node.state._RETRY_DELAY", 0.01)
 
@@ -278,13 +279,13 @@ async def test_the_monitor_reconnects_while_the_client_runs(directory: Path, mon
             await original(self, rpc)
 
     monkeypatch.setattr(driver.FakeMonitor, "run", ends_first)
-    async with supervised_node(directory) as cared:
-        cared.node.start()
-        await cared.is_running()
-        assert (cared.node.status.restarts, calls) == (0, 2)
+    async with supervised_node(directory) as supervised:
+        supervised.node.start()
+        await supervised.is_running()
+        assert (supervised.node.status.restarts, calls) == (0, 2)
 
 
-async def test_a_client_with_another_chain_is_stopped(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_client_with_another_chain_is_stopped(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     genesis = replace(read_genesis(directory), block_hash="0x12")
     monkeypatch.setattr("quorumkit.node.prepare.read_genesis", lambda _: genesis)
     connect = driver.FakeDriver.connect
@@ -300,56 +301,56 @@ async def test_a_client_with_another_chain_is_stopped(directory: Path, monkeypat
         return rpc
 
     monkeypatch.setattr(driver.FakeDriver, "connect", connected)
-    async with supervised_node(directory) as cared:
-        cared.node.start()
-        await until(lambda: cared.node.status.state == "failed")
-        assert "node1: its client has another chain: block 0 is 0x34" in (cared.node.status.error or "")
-        assert cared.node.status.block is None
+    async with supervised_node(directory) as supervised:
+        supervised.node.start()
+        await until(lambda: supervised.node.status.state == "failed")
+        assert "node1: its client has another chain: block 0 is 0x34" in (supervised.node.status.error or "")
+        assert supervised.node.status.block is None
 
 
-async def test_a_missing_file_is_reported_and_used_once_it_exists(directory: Path) -> None:
+async def test_missing_file_is_reported_and_used_once_it_exists(directory: Path) -> None:
     (directory / RECORD_NAME).rename(directory / "kept")
 
-    async with supervised_node(directory) as cared:
-        cared.node.start()
-        await until(lambda: cared.node.status.state == "failed")
-        assert "node.json: there is no such file" in (cared.node.status.error or "")
-        assert cared.node.host_names == frozenset()
+    async with supervised_node(directory) as supervised:
+        supervised.node.start()
+        await until(lambda: supervised.node.status.state == "failed")
+        assert "node.json: there is no such file" in (supervised.node.status.error or "")
+        assert supervised.node.host_names == frozenset()
         (directory / "kept").rename(directory / RECORD_NAME)
-        cared.node.start()
-        await cared.is_running()
-        assert "127.0.0.1" in cared.node.host_names
+        supervised.node.start()
+        await supervised.is_running()
+        assert "127.0.0.1" in supervised.node.host_names
 
 
-async def test_an_unreadable_directory_is_reported(directory: Path) -> None:
+async def test_unreadable_directory_is_reported(directory: Path) -> None:
     (directory / "admission").mkdir()
     (directory / "client.does").mkdir()
 
-    async with supervised_node(directory) as cared:
-        cared.node.start()
-        await until(lambda: cared.node.status.state == "failed")
-        assert cared.node.status.error == f"{directory}/admission: Is a directory"
+    async with supervised_node(directory) as supervised:
+        supervised.node.start()
+        await until(lambda: supervised.node.status.state == "failed")
+        assert supervised.node.status.error == f"{directory}/admission: Is a directory"
 
 
-async def test_a_node_without_a_running_client_admits_no_other(directory: Path) -> None:
-    node = Cared(directory).node
+async def test_node_without_a_running_client_admits_no_other(directory: Path) -> None:
+    node = SupervisedNode(directory).node
     node.load()
     with pytest.raises(RpcError, match="node1: not reachable over its socket"):
         await node.admit("enode://")
 
 
-async def test_a_missing_binary_is_reported_with_a_hint(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_missing_binary_is_reported_with_a_hint(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(install.FakeInstaller, "find", lambda *_, **__: None)
 
-    async with supervised_node(directory) as cared:
-        cared.node.start()
-        await until(lambda: cared.node.status.state == "failed")
-        assert "fake 1.0.0 is not installed (`quorumkit up`" in (cared.node.status.error or "")
+    async with supervised_node(directory) as supervised:
+        supervised.node.start()
+        await until(lambda: supervised.node.status.state == "failed")
+        assert "fake 1.0.0 is not installed (`quorumkit up`" in (supervised.node.status.error or "")
 
 
 @pytest.mark.parametrize("apart", [False, True])
-def test_a_transaction_manager_is_one_more_process_of_the_group(apart: bool, tmp_path: Path) -> None:
-    """In a container of its own it is only waited for."""
+def test_transaction_manager_is_one_more_process_of_the_group(apart: bool, tmp_path: Path) -> None:
+    """In a separate container it is only waited for."""
     record = with_manager()
     assert record.tm is not None
     record = record.model_copy(update={"tm": record.tm.model_copy(update={"apart": apart})})
@@ -359,7 +360,7 @@ def test_a_transaction_manager_is_one_more_process_of_the_group(apart: bool, tmp
     assert companion_parts(record.model_copy(update={"tm": None}), tmp_path, override=None) == []
 
 
-async def test_a_client_waits_for_lost_payloads(tmp_path: Path) -> None:
+async def test_client_waits_for_lost_payloads(tmp_path: Path) -> None:
     asked = tmp_path / "tm/recover"
     asked.parent.mkdir()
     asked.touch()
@@ -381,14 +382,14 @@ async def test_a_client_waits_for_lost_payloads(tmp_path: Path) -> None:
     await living
 
 
-def test_a_client_that_runs_late_payloads_too_starts_at_once(tmp_path: Path) -> None:
+def test_client_that_handles_late_payloads_starts_at_once(tmp_path: Path) -> None:
     (tmp_path / "tm").mkdir()
     (tmp_path / "tm/recover").touch()
     assert [part.name for part in companion_parts(with_manager("bft"), tmp_path, override=None)] == ["tm"]
 
 
 def with_manager(consensus: str = "qbft") -> NodeRecord:
-    """Of a node that has a transaction manager."""
+    """Returns the directory of a node with a transaction manager."""
     kind = "geth" if consensus == "bft" else "goquorum"
     spec = spec_of(1, engine={"kind": kind}, consensus={"kind": consensus}, transaction_manager={})
     at = Endpoint("127.0.0.1", 24001)
@@ -400,30 +401,30 @@ def with_manager(consensus: str = "qbft") -> NodeRecord:
     return record_of(network, network.node(1))
 
 
-async def test_a_task_can_request_an_immediate_restart(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """And no death is counted."""
+async def test_task_can_request_an_immediate_restart(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The restart does not count as a crash."""
     monkeypatch.setattr(process, "FIRST_RESTART_DELAY", 1000.0)
     (directory / "signer.does").write_text("restarts")
 
-    async with supervised_node(directory) as cared:
-        cared.node.start()
-        await cared.is_running()
-        assert cared.node.status.restarts == 0
-        assert cared.node.status.figures == {"answers": 42, "validators": 1}
-    assert cared.all_events.count("start signer") == 2
-    assert "node1 restarts: its signer: it must begin anew" in cared.log
-    assert cared.node.status.figures == {}
+    async with supervised_node(directory) as supervised:
+        supervised.node.start()
+        await supervised.is_running()
+        assert supervised.node.status.restarts == 0
+        assert supervised.node.status.figures == {"answers": 42, "validators": 1}
+    assert supervised.all_events.count("start signer") == 2
+    assert "node1 restarts: its signer: it must begin anew" in supervised.log
+    assert supervised.node.status.figures == {}
 
 
-async def test_a_stop_ends_what_makes_the_chain(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_stop_interrupts_chain_initialisation(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     command = ["/bin/sh", "-c", "echo begun; exec sleep 300"]
     monkeypatch.setattr(ENGINE, "setup_commands", lambda *_: [command], raising=False)
 
-    async with supervised_node(directory) as cared:
-        cared.node.start()
-        await until(lambda: "begun" in cared.log)
+    async with supervised_node(directory) as supervised:
+        supervised.node.start()
+        await until(lambda: "begun" in supervised.log)
         async with asyncio.timeout(4):
-            await cared.node.stop()
-        assert cared.node.status.state == "stopped"
-    assert "failed" not in cared.states
+            await supervised.node.stop()
+        assert supervised.node.status.state == "stopped"
+    assert "failed" not in supervised.states
     assert not (directory / "events").exists()

@@ -1,4 +1,4 @@
-"""A node that is told to stop, start and wait, with a client that is only a sleeping program."""
+"""Stop and start requests to a node whose client only sleeps."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from quorumkit.node.node import Node, explain_disk_problem
 from quorumkit.node.prepare import Genesis, Prepared
 from quorumkit.node.process import RepeatedLineFilter
 from support import fake_engine
-from support.running_node import carried
+from support.running_node import run_node
 from support.samples import planned, spec_of
 from support.waiting import until
 
@@ -38,14 +38,14 @@ def fake(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 class Sleeper(Node):
-    """Everything about it is real but the client and its files."""
+    """A real node with a fake client and fake files."""
 
     newcomer = False
     starts = 0
     admission: str | None = None
 
     def load(self) -> None:
-        network = planned(spec_of(1, 1, engine={"kind": fake_engine.KIND}))  # whose observers are admitted
+        network = planned(spec_of(1, 1, engine={"kind": fake_engine.KIND}))  # its observers need admission
         self._record = record_of(network, network.node(2 if self.newcomer else 1))
         self.status.describe(self._record)
 
@@ -68,11 +68,11 @@ class Sleeper(Node):
 @contextlib.asynccontextmanager
 async def sleeping_node(directory: Path) -> AsyncIterator[Sleeper]:
     node = Sleeper(directory, override=None, log=StandardOutput(""), changed=lambda: None)
-    async with carried(node, timeout=20):
+    async with run_node(node, timeout=20):
         yield node
 
 
-async def test_a_stop_returns_although_a_start_follows_at_once(tmp_path: Path) -> None:
+async def test_stop_returns_although_a_start_follows_at_once(tmp_path: Path) -> None:
     async with sleeping_node(tmp_path) as node:
         node.start()
         await until(lambda: node.pid)
@@ -83,7 +83,7 @@ async def test_a_stop_returns_although_a_start_follows_at_once(tmp_path: Path) -
         async with asyncio.timeout(5):
             await stopping
         await until(lambda: node.pid and node.pid != first)
-        assert node.status.restarts == 0  # it was told to: no death
+        assert node.status.restarts == 0  # a requested stop is not a crash
 
 
 async def test_two_stops_and_a_start_end_with_a_client_that_runs(tmp_path: Path) -> None:
@@ -97,7 +97,7 @@ async def test_two_stops_and_a_start_end_with_a_client_that_runs(tmp_path: Path)
         await until(lambda: node.pid)
 
 
-async def test_a_stop_at_the_moment_of_the_start_works(tmp_path: Path) -> None:
+async def test_stop_at_the_moment_of_the_start_works(tmp_path: Path) -> None:
     async with sleeping_node(tmp_path) as node:
         for pause in (0, 0, 0.001, 0.002, 0.005):
             node.start()
@@ -107,7 +107,7 @@ async def test_a_stop_at_the_moment_of_the_start_works(tmp_path: Path) -> None:
             assert node.pid is None and node.status.state == "stopped"
 
 
-async def test_a_stop_before_the_node_is_supervised_works(tmp_path: Path) -> None:
+async def test_stop_before_the_node_is_supervised_works(tmp_path: Path) -> None:
     node = Sleeper(tmp_path, override=None, log=StandardOutput(""), changed=lambda: None)
     node.start()
     running = asyncio.create_task(node.run())
@@ -117,7 +117,7 @@ async def test_a_stop_before_the_node_is_supervised_works(tmp_path: Path) -> Non
     assert node.starts == 0
 
 
-async def test_a_crash_counts_after_a_stop_and_a_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_crash_counts_after_a_stop_and_a_start(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(process, "FIRST_RESTART_DELAY", 0.01)
 
     async with sleeping_node(tmp_path) as node:
@@ -136,7 +136,7 @@ def died_often(node: Sleeper, times: int) -> bool:
     return node.status.restarts == times
 
 
-async def test_a_client_that_was_in_sync_restarts_without_back_off(
+async def test_client_that_was_in_sync_restarts_without_back_off(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(process, "FIRST_RESTART_DELAY", 0.01)
@@ -144,7 +144,7 @@ async def test_a_client_that_was_in_sync_restarts_without_back_off(
 
     async with sleeping_node(tmp_path) as node:
         node.start()
-        for deaths in range(10):  # twice as long each time, that would be 10 s in the end
+        for deaths in range(10):  # with doubling, the last delay would be 10 s
             await until(lambda: node.pid)
             node._state.on_all_ready()
             node._state.on_account_unlocked()
@@ -158,7 +158,7 @@ async def test_a_client_that_was_in_sync_restarts_without_back_off(
             assert node.status.state != "failed"
 
 
-async def test_a_node_that_needs_admission_waits_for_it_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_node_that_needs_admission_waits_for_it_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Sleeper, "newcomer", True)
 
     async with sleeping_node(tmp_path) as node:
@@ -178,13 +178,13 @@ async def test_a_node_that_needs_admission_waits_for_it_once(tmp_path: Path, mon
     assert (tmp_path / ADMISSION).read_text() == "4\n"
 
 
-async def test_a_removed_node_waits_to_be_admitted_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_removed_node_waits_to_be_admitted_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     forgotten: list[Path] = []
     monkeypatch.setattr(engine_profile(fake_engine.KIND), "forget_admission", forgotten.append, raising=False)
 
     async with sleeping_node(tmp_path) as node:
         node.start()
-        await until(lambda: node.pid)  # it was there from the start, and needed none
+        await until(lambda: node.pid)  # a founder needed no admission
         node.dismissed()
         assert node.status.state != "admitting"  # at its next start
         await node.stop()
@@ -199,8 +199,8 @@ async def test_a_removed_node_waits_to_be_admitted_again(tmp_path: Path, monkeyp
         assert node.admission == "5"
 
 
-async def test_a_start_resets_earlier_crashes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A node was called failed whose disk had room again, for one more end of what it had not written before."""
+async def test_start_resets_earlier_crashes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A node whose disk had space again was reported as failed after one more exit."""
     monkeypatch.setattr(process, "FIRST_RESTART_DELAY", 0.01)
 
     async with sleeping_node(tmp_path) as node:
@@ -215,7 +215,7 @@ async def test_a_start_resets_earlier_crashes(tmp_path: Path, monkeypatch: pytes
 
 
 class Failing(Sleeper):
-    """Cannot be prepared until it is mended."""
+    """A node whose preparation fails until it is repaired."""
 
     mended = False
 
@@ -225,10 +225,10 @@ class Failing(Sleeper):
         return await super()._prepare()
 
 
-async def test_a_start_retries_a_failed_node_and_clears_its_error(
+async def test_start_retries_a_failed_node_and_clears_its_error(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """It waited for its next try, and `up` told the old error again although there was room by then."""
+    """The node used to wait for its next try, and `up` repeated the old error although the disk had space."""
     monkeypatch.setattr(process, "MAX_RESTART_DELAY", 1000.0)
 
     node = Failing(tmp_path, override=None, log=StandardOutput(""), changed=lambda: None)
@@ -265,7 +265,7 @@ def test_repeated_lines_are_logged_once_and_counted() -> None:
 
 
 @pytest.mark.parametrize(
-    ("reason", "free", "told"),
+    ("reason", "free", "expected"),
     [
         ("exit code 0", 2**30, False),
         ("exit code 0", 100, True),
@@ -273,20 +273,20 @@ def test_repeated_lines_are_logged_once_and_counted() -> None:
         ("Disk quota exceeded", 2**30, True),
     ],
 )
-def test_a_full_disk_is_named(reason: str, free: int, told: bool) -> None:
+def test_full_disk_is_named(reason: str, free: int, expected: bool) -> None:
     text = explain_disk_problem(reason, Path("/bank/node1"), free=free, chain=None)
-    assert text.startswith("/bank/node1: no space left on the disk: ") is told
+    assert text.startswith("/bank/node1: no space left on the disk: ") is expected
     assert reason in text
 
 
-def test_a_damaged_database_is_named_with_a_remedy() -> None:
+def test_damaged_database_is_named_with_a_remedy() -> None:
     reason = 'could not open database: pebble: malformed manifest file "MANIFEST-000046"'
     text = explain_disk_problem(reason, Path("/bank/node1"), free=2**30, chain=Path("data/geth/chaindata"))
     assert text.startswith(f"/bank/node1: files on the disk are corrupted: {reason} (stop the node, move data/geth/")
     assert "node replace" in explain_disk_problem(reason, Path("/bank/node1"), free=2**30, chain=None)
 
 
-def test_a_client_that_exits_on_a_full_disk_says_so() -> None:
+def test_client_that_exits_on_a_full_disk_says_so() -> None:
     line = (
         "ERROR[11-25|13:35:58.014] Low disk space. Gracefully shutting down Geth to prevent database corruption. "
         "available=360.00KiB path=/x/node1/data/geth"

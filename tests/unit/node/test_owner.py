@@ -1,4 +1,4 @@
-"""A node program that ends with the process that its network belongs to."""
+"""A node program that exits with the process that owns its network."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ def owned_by(state: Path, pid: int, temporary: Path | None) -> None:
     (state / OWNER_NAME).write_text(json.dumps(value | {"pid": pid, "created": psutil.Process(pid).create_time()}))
 
 
-def test_the_watch_ends_with_the_owner_which_then_has_its_directory_removed(tmp_path: Path) -> None:
+def test_directory_is_removed_when_the_owner_exits(tmp_path: Path) -> None:
     network = tmp_path / "network"
     with subprocess.Popen(["sleep", "60"]) as process:
         owned_by(network / ".state", process.pid, network)
@@ -30,7 +30,7 @@ def test_the_watch_ends_with_the_owner_which_then_has_its_directory_removed(tmp_
             watching = asyncio.create_task(OwnerWatch(owner).run())
             done, _ = await asyncio.wait({watching}, timeout=0.1)
             assert not done
-            process.kill()  # nobody has waited for it yet
+            process.kill()  # a zombie: not reaped yet
             await asyncio.wait_for(watching, 10)
 
         owner.remove_temporary()
@@ -40,7 +40,7 @@ def test_the_watch_ends_with_the_owner_which_then_has_its_directory_removed(tmp_
         assert not network.exists()
 
 
-def test_a_kept_network_outlives_its_owner(tmp_path: Path) -> None:
+def test_kept_network_outlives_its_owner(tmp_path: Path) -> None:
     with subprocess.Popen(["sleep", "60"]) as process:
         owned_by(tmp_path, process.pid, None)
         assert read_owner(tmp_path) is not None
@@ -48,7 +48,7 @@ def test_a_kept_network_outlives_its_owner(tmp_path: Path) -> None:
     assert read_owner(tmp_path) is None
 
 
-def test_a_copy_of_a_temporary_network_has_no_owner(tmp_path: Path) -> None:
+def test_copy_of_a_temporary_network_has_no_owner(tmp_path: Path) -> None:
     write_owner(tmp_path / "one/.state", temporary=tmp_path / "one")
     shutil.copytree(tmp_path / "one", tmp_path / "other")
     assert read_owner(tmp_path / "one/.state") is not None

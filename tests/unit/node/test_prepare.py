@@ -1,4 +1,4 @@
-"""Block 0 of a chain, as clients make it, and what a node makes of what it finds on its disk."""
+"""The genesis block as clients compute it, and a node's handling of the chain on its disk."""
 
 from __future__ import annotations
 
@@ -80,18 +80,18 @@ QBFT = {
         (QBFT, "0xdb8afd3441d5eabe905f6aabee1e1bfab18677660d5a3254bbc16448d7e7629d"),
     ],
 )
-def test_block_0_is_the_one_that_the_client_makes(genesis: dict[str, Any], told_by_client: str) -> None:
+def test_genesis_hash_matches_the_clients(genesis: dict[str, Any], told_by_client: str) -> None:
     assert genesis_block_hash(genesis) == told_by_client
 
 
 @pytest.mark.parametrize("field", ["gasLimit", "timestamp", "difficulty", "extraData", "alloc", "baseFeePerGas"])
-def test_every_field_of_it_counts(field: str) -> None:
+def test_every_field_changes_the_genesis_hash(field: str) -> None:
     changed: dict[str, Any] = many_accounts()
     changed[field] = {} if field == "alloc" else "0x77"
     assert genesis_block_hash(changed) != genesis_block_hash(many_accounts())
 
 
-def test_of_a_header_that_is_not_known_nothing_is_said() -> None:
+def test_unknown_header_format_gives_no_hash() -> None:
     genesis = many_accounts()
     genesis["config"]["shanghaiTime"] = 0
     assert genesis_block_hash(genesis) is None
@@ -128,14 +128,14 @@ def to_be_made(node: Path, engine: str = "geth", consensus: str = "clique") -> b
     return must_create_chain(node, engine_profile(engine, consensus), made, read_genesis(node))
 
 
-def test_a_chain_that_is_there_is_left_alone(node: Path) -> None:
+def test_existing_chain_is_left_alone(node: Path) -> None:
     chain(node, "CURRENT", "MANIFEST-000001")
     mark(node)
     assert not to_be_made(node)
 
 
 @pytest.mark.parametrize("left", ["nothing", "an empty folder"])
-def test_a_chain_that_is_gone_is_made_again_whatever_the_marker_says(node: Path, left: str) -> None:
+def test_missing_chain_is_recreated_despite_the_marker(node: Path, left: str) -> None:
     if left == "an empty folder":
         chain(node)
     mark(node)
@@ -143,7 +143,7 @@ def test_a_chain_that_is_gone_is_made_again_whatever_the_marker_says(node: Path,
     assert to_be_made(node, "goquorum", "qbft")
 
 
-def test_the_only_node_of_a_network_does_not_begin_anew(node: Path) -> None:
+def test_only_node_does_not_restart_its_chain(node: Path) -> None:
     alone = record(nodes=1)
     assert must_create_chain(node, alone.engine_profile, alone, read_genesis(node))
     mark(node)
@@ -151,7 +151,7 @@ def test_the_only_node_of_a_network_does_not_begin_anew(node: Path) -> None:
         must_create_chain(node, alone.engine_profile, alone, read_genesis(node))
 
 
-def test_the_only_node_gets_its_chain_again_from_what_consensus_kept(node: Path) -> None:
+def test_only_node_rebuilds_its_chain_from_the_consensus_store(node: Path) -> None:
     alone = record("bft", nodes=1)
     mark(node)
     with pytest.raises(CorruptFileError, match="no other node has"):
@@ -163,12 +163,12 @@ def test_the_only_node_gets_its_chain_again_from_what_consensus_kept(node: Path)
         store.with_name("committed.json").write_text(json.dumps(decided))
         if base == 1:
             assert must_create_chain(node, alone.engine_profile, alone, read_genesis(node))
-        else:  # it has dropped the first ones
+        else:  # it has pruned the first blocks
             with pytest.raises(CorruptFileError, match="no other node has"):
                 must_create_chain(node, alone.engine_profile, alone, read_genesis(node))
 
 
-def test_a_chain_that_was_never_finished_is_made(node: Path) -> None:
+def test_unfinished_chain_is_created_again(node: Path) -> None:
     assert to_be_made(node)
     chain(node, "LOCK")
     assert to_be_made(node)
@@ -176,14 +176,14 @@ def test_a_chain_that_was_never_finished_is_made(node: Path) -> None:
     assert to_be_made(node)
 
 
-def test_a_chain_of_another_genesis_is_refused(node: Path) -> None:
+def test_chain_of_another_genesis_is_refused(node: Path) -> None:
     chain(node, "CURRENT")
     mark(node, "ab" * 32)
     with pytest.raises(GenesisMismatchError, match="chain of node1"):
         to_be_made(node)
 
 
-def test_a_chain_whose_files_are_damaged_is_not_written_over(node: Path) -> None:
+def test_damaged_chain_is_not_overwritten(node: Path) -> None:
     chain(node, "000004.sst", "MANIFEST-000001")
     mark(node)
     with pytest.raises(CorruptFileError, match="CURRENT is missing"):
@@ -191,7 +191,7 @@ def test_a_chain_whose_files_are_damaged_is_not_written_over(node: Path) -> None
 
 
 @pytest.mark.parametrize("left", ["the marker", "raft's log", "both"])
-def test_a_member_of_a_raft_does_not_begin_anew(node: Path, left: str) -> None:
+def test_raft_member_does_not_restart_its_chain(node: Path, left: str) -> None:
     assert to_be_made(node, "goquorum", "raft")
     if left != "raft's log":
         mark(node)
@@ -202,7 +202,7 @@ def test_a_member_of_a_raft_does_not_begin_anew(node: Path, left: str) -> None:
 
 
 @pytest.mark.parametrize("content", ["", "{", "[]", "5", '{"alloc": 7}', '{"alloc": {"aa": {}}}'])
-def test_a_genesis_that_is_none_is_told(node: Path, content: str) -> None:
+def test_invalid_genesis_is_reported(node: Path, content: str) -> None:
     (node / "genesis.json").write_text(content)
     with pytest.raises(CorruptFileError, match=r"genesis\.json: not a genesis"):
         read_genesis(node)
@@ -217,19 +217,19 @@ class Client:
         return self._block
 
 
-async def test_a_client_on_the_networks_chain_is_let_alone(node: Path) -> None:
+async def test_client_on_the_right_chain_is_accepted(node: Path) -> None:
     genesis = read_genesis(node)
     await check_first_block(cast(Rpc, Client({"hash": genesis.block_hash})), genesis, "node1", CHAIN)
 
 
-async def test_a_client_on_another_chain_is_refused(node: Path) -> None:
+async def test_client_on_another_chain_is_refused(node: Path) -> None:
     mainnet = "0xd4e56740f876aef8c010b86a40d5f56745a118d0906a34e69aec8c0db1cb8fa3"
     with pytest.raises(GenesisMismatchError, match=f"another chain: block 0 is {mainnet}"):
         await check_first_block(cast(Rpc, Client({"hash": mainnet})), read_genesis(node), "node1", CHAIN)
 
 
 @pytest.mark.parametrize("block", [None, 7, {}, [], "0x"])
-async def test_a_client_that_answers_nonsense_is_no_client_on_the_chain(node: Path, block: Any) -> None:
+async def test_client_that_answers_garbage_is_not_accepted(node: Path, block: Any) -> None:
     with pytest.raises(RpcError, match="node1: unexpected answer"):
         await check_first_block(cast(Rpc, Client(block)), read_genesis(node), "node1", CHAIN)
 
@@ -241,7 +241,7 @@ case "$*" in *init*) mkdir -p data/geth/chaindata; touch data/geth/chaindata/CUR
 
 
 class Prepared(Preparation):
-    """Prepares its directory with a client that only notes how it is called."""
+    """Prepares its directory with a client that only records its calls."""
 
     def find_binary(self, override: Path | None) -> Binary:
         assert override is not None
@@ -252,7 +252,7 @@ class Prepared(Preparation):
 
 
 async def calls(node: Path) -> int:
-    """How often the client was called to make a chain, after the node was made ready once more."""
+    """Prepares the node again, and returns how often the client has been called to create a chain."""
     (node / "client").write_text(CLIENT)
     (node / "client").chmod(0o755)
     preparation = Prepared(node, record(), log := StandardOutput(), ErrorReporter(log, lambda _: None))
@@ -260,7 +260,7 @@ async def calls(node: Path) -> int:
     return len((node / "calls").read_text().splitlines())
 
 
-async def test_a_chain_is_made_once_and_again_when_it_is_gone_and_never_from_another_genesis(node: Path) -> None:
+async def test_chain_is_created_only_when_missing_and_from_the_same_genesis(node: Path) -> None:
     assert [await calls(node), await calls(node)] == [1, 1]
     (node / "data/geth/chaindata/CURRENT").unlink()
     assert [await calls(node), await calls(node)] == [2, 2]
@@ -271,8 +271,8 @@ async def test_a_chain_is_made_once_and_again_when_it_is_gone_and_never_from_ano
     assert len((node / "calls").read_text().splitlines()) == 2
 
 
-async def test_a_chain_whose_second_making_was_interrupted_is_made_once_more(node: Path) -> None:
-    """The first one's marker must not vouch for it."""
+async def test_interrupted_recreation_is_repeated(node: Path) -> None:
+    """The marker of the first chain must not count for the second."""
     assert await calls(node) == 1
     (node / "data/geth/chaindata/CURRENT").unlink()
     (node / "full").touch()

@@ -1,4 +1,4 @@
-"""What a cluster asks a node program, and `verify` by URLs alone."""
+"""The node program's probes, and `verify` with URLs only."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ async def test_startz_waits_for_every_node_of_the_program() -> None:
     ] == 503
 
 
-async def test_status_is_one_line_so_that_several_can_be_read_together() -> None:
+async def test_status_is_one_line() -> None:
     nodes = [NodeStatus("node1", error="two\nlines"), NodeStatus("node2", block=7)]
     code, text = await ask(nodes, "/status")
     assert code == 200
@@ -57,20 +57,20 @@ async def test_status_is_one_line_so_that_several_can_be_read_together() -> None
 
 
 @pytest.mark.parametrize(
-    ("urls", "said"),
+    ("urls", "expected"),
     [(["node1:8545"], "'node1:8545' is not a URL"), (["http://node1:8545"] * 2, "a URL was given twice")],
 )
-def test_verify_refuses_what_it_cannot_ask(urls: list[str], said: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_verify_refuses_invalid_urls(urls: list[str], expected: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["verify", *(f"--rpc={url}" for url in urls)]) == 2
-    assert said in capsys.readouterr().err
+    assert expected in capsys.readouterr().err
 
 
-def test_verify_by_url_tells_which_one_does_not_answer(capsys: pytest.CaptureFixture[str]) -> None:
+def test_verify_names_the_url_that_does_not_answer(capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["verify", "--rpc", "http://127.0.0.1:1", "--timeout", "1"]) == 1
     assert "http://127.0.0.1:1" in capsys.readouterr().err
 
 
-async def test_a_client_that_is_only_just_starting_is_waited_for() -> None:
+async def test_client_that_is_only_just_starting_is_waited_for() -> None:
     calls: list[str] = []
 
     async def handle(request: web.Request) -> web.Response:
@@ -93,12 +93,12 @@ async def test_a_client_that_is_only_just_starting_is_waited_for() -> None:
         await runner.cleanup()
 
 
-async def test_a_client_that_never_answers_is_given_up() -> None:
+async def test_client_that_never_answers_is_given_up() -> None:
     with pytest.raises(RpcError, match=r"127\.0\.0\.1:1"):
         await connect_patiently("http://127.0.0.1:1", timeout=0.2)
 
 
-def test_json_rpc_answers_to_further_names(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_json_rpc_accepts_extra_host_names(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     given: dict[str, Any] = {}
 
     def keep(options: Any) -> None:

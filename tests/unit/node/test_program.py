@@ -1,4 +1,4 @@
-"""The node program with nodes of the fake engine: what it can be asked, what it leaves on disk, how it ends."""
+"""The node program with the fake engine: its control methods, its files, and its shutdown."""
 
 from __future__ import annotations
 
@@ -44,14 +44,14 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def network(tmp_path: Path) -> NetworkDirectory:
-    """Of two validators and an observer."""
+    """A network of two validators and an observer."""
     directory = NetworkDirectory(tmp_path / "bank")
     generate(directory, spec_of(2, 1, engine={"kind": fake_engine.KIND}), fixed_addresses, silent)
     return directory
 
 
 class Controlled:
-    """A node program, asked over its socket."""
+    """A node program and a connection to its socket."""
 
     def __init__(self, network: NetworkDirectory, program: Program, rpc: IpcRpc) -> None:
         self.network = network
@@ -87,7 +87,7 @@ async def running_program(network: NetworkDirectory, given: Options) -> AsyncIte
     assert not socket.exists() and not (given.state / INFO_NAME).exists()
 
 
-async def test_its_nodes_are_started_stopped_and_started_again_by_name(network: NetworkDirectory) -> None:
+async def test_nodes_are_stopped_and_started_by_name(network: NetworkDirectory) -> None:
     async with running_program(network, options(network, stopped=frozenset({"node2"}))) as asked:
         await asked.are_running("node1")
         assert asked.state("node2") == "stopped"
@@ -105,8 +105,8 @@ async def test_its_nodes_are_started_stopped_and_started_again_by_name(network: 
     assert log.count("client: client is ready") == 2
 
 
-async def test_a_client_that_dies_comes_back_as_the_build_that_it_was(network: NetworkDirectory) -> None:
-    """Whatever its record says by then: only who stops and starts a node has it run another one."""
+async def test_crashed_client_restarts_with_the_same_build(network: NetworkDirectory) -> None:
+    """Even if the record has changed: only a stop and a start switch the build."""
 
     async with running_program(network, options(network, stopped=frozenset({"node2"}))) as asked:
         await asked.are_running("node1")
@@ -126,7 +126,7 @@ async def test_a_client_that_dies_comes_back_as_the_build_that_it_was(network: N
         assert began < configured < status["configured"], "it says since when it runs with its settings"
 
 
-def test_the_program_that_a_record_names_is_found_from_a_node_on_another_disk(network: NetworkDirectory) -> None:
+def test_recorded_program_is_found_from_a_node_on_another_disk(network: NetworkDirectory) -> None:
     node, disk = network.node("node1"), network.path.parent / "disk"
     node.rename(disk)
     node.symlink_to(disk)
@@ -136,10 +136,10 @@ def test_the_program_that_a_record_names_is_found_from_a_node_on_another_disk(ne
     assert preparation.find_binary(None).path == network.path / "bin/client"
 
 
-async def test_it_takes_further_nodes_and_has_them_admitted(network: NetworkDirectory) -> None:
+async def test_added_nodes_are_started_and_admitted(network: NetworkDirectory) -> None:
     async with running_program(network, options(network)) as asked:
         await asked.are_running("node1", "node2")
-        for _ in range(2):  # carried already, it is left alone
+        for _ in range(2):  # adding it again changes nothing
             await asked.rpc.call("node_carry", [str(network.node("node3"))])
         await until(lambda: asked.state("node3") == "admitting")
         admission = await asked.rpc.call("node_admit", "node1", "enode://")
@@ -151,19 +151,19 @@ async def test_it_takes_further_nodes_and_has_them_admitted(network: NetworkDire
     assert "reload client" in (network.node("node3") / "events").read_text()
 
 
-async def test_its_nodes_are_asked_who_validates_and_vote(network: NetworkDirectory) -> None:
+async def test_validators_and_votes_go_through_the_socket(network: NetworkDirectory) -> None:
     async with running_program(network, options(network)) as asked:
         await asked.are_running("node1")
         candidate = "0x" + "5a" * 20
         for admits, validators in ((None, []), (True, [candidate]), (False, [])):
             await asked.rpc.call("node_propose", "node1", candidate, {}, admits)
             answer = ValidatorSet.from_json(await asked.rpc.call("node_validators", "node1", 100))
-            assert [one.address for one in answer.validators] == validators
+            assert [validator.address for validator in answer.validators] == validators
         with pytest.raises(RpcError, match="no node node9 here"):
             await asked.rpc.call("node_propose", "node9", candidate, {}, True)
 
 
-async def test_it_says_where_it_is_and_how_its_nodes_are(network: NetworkDirectory) -> None:
+async def test_program_reports_its_address_and_node_statuses(network: NetworkDirectory) -> None:
     names = frozenset({"bank.example"})
     async with running_program(
         network, options(network, "node1", health=("127.0.0.1", 0), health_names=names)
@@ -175,13 +175,13 @@ async def test_it_says_where_it_is_and_how_its_nodes_are(network: NetworkDirecto
         async with aiohttp.ClientSession(f"http://127.0.0.1:{info['health_port']}") as session:
             async with session.get("/readyz", headers={"Host": "bank.example"}) as answer:
                 assert answer.status == 200
-                # The block goes on rising meanwhile.
+                # The height keeps rising meanwhile.
                 assert re.fullmatch(r"node1: running, block \d+, 2 of 2 peers\n", await answer.text())
             async with session.get("/readyz", headers={"Host": "other.example"}) as answer:
                 assert answer.status != 200
 
 
-async def test_a_change_is_told_to_whoever_follows(network: NetworkDirectory) -> None:
+async def test_subscribers_are_notified_of_changes(network: NetworkDirectory) -> None:
     async with running_program(network, options(network, "node1")) as asked:
         states = set()
         async for statuses in asked.rpc.subscribe(namespace="status"):
@@ -190,7 +190,7 @@ async def test_a_change_is_told_to_whoever_follows(network: NetworkDirectory) ->
                 break
 
 
-async def test_one_node_that_cannot_run_keeps_no_other_from_it(network: NetworkDirectory) -> None:
+async def test_failing_node_does_not_block_the_others(network: NetworkDirectory) -> None:
     (network.node("node1") / "node.json").write_text("torn")
 
     async with running_program(network, options(network)) as asked:
@@ -198,7 +198,7 @@ async def test_one_node_that_cannot_run_keeps_no_other_from_it(network: NetworkD
         await until(lambda: asked.state("node1") == "failed")
 
 
-async def test_whoever_started_it_is_told_when_it_listens(network: NetworkDirectory) -> None:
+async def test_parent_is_notified_when_the_program_listens(network: NetworkDirectory) -> None:
     reader, writer = os.pipe()
 
     async with running_program(
@@ -208,7 +208,7 @@ async def test_whoever_started_it_is_told_when_it_listens(network: NetworkDirect
     os.close(reader)
 
 
-def test_a_signal_ends_it_and_all_it_runs(network: NetworkDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_signal_stops_the_program_and_its_nodes(network: NetworkDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
     made: list[Program] = []
 
     class Noted(Program):
@@ -228,7 +228,7 @@ def test_a_signal_ends_it_and_all_it_runs(network: NetworkDirectory, monkeypatch
     assert "end engine" in (network.node("node1") / "events").read_text()
 
 
-def test_two_do_not_run_the_same_nodes(network: NetworkDirectory) -> None:
+def test_two_programs_cannot_run_the_same_nodes(network: NetworkDirectory) -> None:
     given = options(network)
     given.state.mkdir(exist_ok=True)
     with (
@@ -238,7 +238,7 @@ def test_two_do_not_run_the_same_nodes(network: NetworkDirectory) -> None:
         program.run(given)
 
 
-async def test_an_address_for_health_that_is_taken_is_told_and_nothing_is_left(network: NetworkDirectory) -> None:
+async def test_health_port_in_use_is_reported_and_cleaned_up(network: NetworkDirectory) -> None:
     server = await asyncio.start_server(lambda reader, writer: None, "127.0.0.1", 0)
     port = server.sockets[0].getsockname()[1]
     given = options(network, "node1", health=("127.0.0.1", port))
@@ -250,7 +250,7 @@ async def test_an_address_for_health_that_is_taken_is_told_and_nothing_is_left(n
 
 
 @pytest.mark.parametrize("content", ["", "[]", "{}", json.dumps({"pid": "1", "created": 0})])
-def test_a_note_of_itself_that_it_did_not_write_is_told(tmp_path: Path, content: str) -> None:
+def test_foreign_info_file_is_reported(tmp_path: Path, content: str) -> None:
     assert read_info(tmp_path) is None
     (tmp_path / INFO_NAME).write_text(content)
     with pytest.raises(CorruptFileError, match="invalid content"):

@@ -1,4 +1,4 @@
-"""How long a client that died waits for its next start."""
+"""The delay before a crashed client restarts."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from quorumkit.node.process import CRASH_WINDOW, MAX_CRASHES, MAX_RESTART_DELAY,
 
 
 class Clock:
-    """Goes on by as much as is said."""
+    """A clock that tests advance."""
 
     def __init__(self) -> None:
         self.now = 1000.0
@@ -21,7 +21,7 @@ def die(restarts: RestartPolicy, clock: Clock, *, after: float, was_ready: bool)
     return restarts.died(ran_for=after, was_ready=was_ready)
 
 
-def test_one_that_never_ran_waits_twice_as_long_each_time_and_is_called_failed() -> None:
+def test_client_that_never_ran_backs_off_and_fails() -> None:
     restarts, clock = RestartPolicy(), Clock()
     pauses = []
     for number in range(1, 12):
@@ -32,7 +32,7 @@ def test_one_that_never_ran_waits_twice_as_long_each_time_and_is_called_failed()
     assert pauses[-1] == MAX_RESTART_DELAY
 
 
-def test_one_that_was_in_step_is_started_again_at_once_each_time() -> None:
+def test_synced_client_restarts_at_once() -> None:
     clock = Clock()
     restarts = RestartPolicy(clock)
     for _ in range(MAX_CRASHES):
@@ -40,7 +40,7 @@ def test_one_that_was_in_step_is_started_again_at_once_each_time() -> None:
         assert not restarts.failed
 
 
-def test_one_that_was_in_step_again_has_not_failed_any_more() -> None:
+def test_resynced_client_is_no_longer_failed() -> None:
     clock = Clock()
     restarts = RestartPolicy(clock)
     for _ in range(FAILED_AFTER):
@@ -50,14 +50,14 @@ def test_one_that_was_in_step_again_has_not_failed_any_more() -> None:
     assert not restarts.failed
 
 
-def test_one_that_ran_for_a_minute_starts_over_whatever_it_did() -> None:
+def test_minute_of_uptime_resets_the_delay() -> None:
     restarts, clock = RestartPolicy(), Clock()
     for _ in range(5):
         die(restarts, clock, after=1.0, was_ready=False)
     assert die(restarts, clock, after=61.0, was_ready=False) == 0.1
 
 
-def test_one_that_dies_again_and_again_in_step_is_slowed_down_and_called_failed() -> None:
+def test_crash_loop_of_a_synced_client_backs_off_and_fails() -> None:
     clock = Clock()
     restarts = RestartPolicy(clock)
     pauses = [die(restarts, clock, after=2.0, was_ready=True) for _ in range(MAX_CRASHES + 8)]
@@ -66,7 +66,7 @@ def test_one_that_dies_again_and_again_in_step_is_slowed_down_and_called_failed(
     assert restarts.failed
 
 
-def test_a_crash_loop_is_slowed_down_again_and_again_however_long_it_lasts() -> None:
+def test_long_crash_loop_stays_slowed_down() -> None:
     clock = Clock()
     restarts = RestartPolicy(clock)
     deaths = []
@@ -78,7 +78,7 @@ def test_a_crash_loop_is_slowed_down_again_and_again_however_long_it_lasts() -> 
         assert sum(first <= other <= first + CRASH_WINDOW for other in deaths) <= 2 * MAX_CRASHES
 
 
-def test_one_that_calmed_down_is_started_again_at_once() -> None:
+def test_stable_client_restarts_at_once_again() -> None:
     clock = Clock()
     restarts = RestartPolicy(clock)
     for _ in range(MAX_CRASHES + 8):
@@ -87,7 +87,7 @@ def test_one_that_calmed_down_is_started_again_at_once() -> None:
     assert die(restarts, clock, after=5.0, was_ready=True) == 0.1
 
 
-def test_whoever_starts_it_has_it_begin_anew() -> None:
+def test_manual_start_resets_the_delay() -> None:
     clock = Clock()
     restarts = RestartPolicy(clock)
     for _ in range(MAX_CRASHES + 8):

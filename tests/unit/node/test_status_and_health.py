@@ -1,4 +1,4 @@
-"""What is told of nodes: status, readiness, metrics, and waiting for a network to be whole."""
+"""Node status, readiness, metrics, and waiting for a complete network."""
 
 from __future__ import annotations
 
@@ -40,16 +40,16 @@ def test_only_a_running_node_is_ready(state: State) -> None:
 
 
 @pytest.mark.parametrize(("peers", "complete"), [(None, False), (0, False), (1, False), (2, True), (3, True)])
-def test_a_node_is_complete_with_all_its_peers(peers: int | None, complete: bool) -> None:
+def test_node_is_complete_with_all_its_peers(peers: int | None, complete: bool) -> None:
     assert status(peers=peers).complete is complete
 
 
-def test_a_status_is_the_same_after_json() -> None:
+def test_status_round_trips_through_json() -> None:
     one = status(error="it broke", block_hash="0x12")
     assert NodeStatus.from_json(one.to_json()) == one
 
 
-def test_a_newer_programs_fields_are_passed_over() -> None:
+def test_unknown_status_fields_are_ignored() -> None:
     assert NodeStatus.from_json(status().to_json() | {"mood": "good"}) == status()
 
 
@@ -67,11 +67,11 @@ async def ask(statuses: list[NodeStatus], *paths: str) -> list[tuple[int, str]]:
         await server.close()
 
 
-async def test_the_program_is_healthy_whatever_its_nodes_are() -> None:
+async def test_program_health_does_not_depend_on_nodes() -> None:
     assert await ask([status(state="failed")], "/healthz") == [(200, "ok\n")]
 
 
-async def test_readiness_says_why() -> None:
+async def test_readiness_gives_the_reason() -> None:
     nodes = [status(1), status(2, "failed", peers=None, block=None, error="no such file")]
     (whole, text), (one, _), (other, _), (unknown, _) = await ask(
         nodes, "/readyz", "/readyz/node1", "/readyz/node2", "/readyz/node9"
@@ -80,11 +80,11 @@ async def test_readiness_says_why() -> None:
     assert text == "node1: running, block 7, 2 of 2 peers\nnode2: failed, block -, 0 of 2 peers; no such file\n"
 
 
-async def test_all_ready_is_ready() -> None:
+async def test_program_is_ready_when_all_nodes_are() -> None:
     assert (await ask([status(1), status(2)], "/readyz"))[0][0] == 200
 
 
-async def test_health_can_only_be_read() -> None:
+async def test_health_endpoints_are_read_only() -> None:
     server = HealthServer("bank", list)
     port = await server.listen("127.0.0.1", 0)
     try:
@@ -117,7 +117,7 @@ async def test_metrics_are_prometheus_text() -> None:
     assert samples["quorumkit_client_restarts_total", "node1"] == 3
 
 
-async def test_figures_and_what_processes_take_are_metrics() -> None:
+async def test_figures_and_process_usage_are_metrics() -> None:
     node = status(1, processes={"geth": os.getpid(), "cometbft": 2**22 + 1})
     node.figures = {
         "consensus_round": 2,
@@ -141,10 +141,10 @@ async def test_figures_and_what_processes_take_are_metrics() -> None:
     assert "quorumkit_waits_for" not in names
     assert samples["quorumkit_process_resident_bytes", "node1", "geth"] > 10**6
     assert samples["quorumkit_process_cpu_seconds_total", "", "node program"] > 0
-    assert ("quorumkit_process_resident_bytes", "node1", "cometbft") not in samples  # it has ended
+    assert ("quorumkit_process_resident_bytes", "node1", "cometbft") not in samples  # it has exited
 
 
-def test_what_consensus_waits_for_is_shown_once(capsys: pytest.CaptureFixture[str]) -> None:
+def test_consensus_problem_is_shown_once(capsys: pytest.CaptureFixture[str]) -> None:
     nodes = [status(1), status(2), status(3, error="height 8: node4 is missing"), status(4)]
     for node in nodes[:3]:
         node.figures = {"waits_for": "height 8: node4 is missing"}
@@ -153,7 +153,7 @@ def test_what_consensus_waits_for_is_shown_once(capsys: pytest.CaptureFixture[st
     assert lines[-2:] == ["node3: height 8: node4 is missing", "node1, node2: height 8: node4 is missing"]
 
 
-def test_addresses_to_vote_for_are_shown_where_there_are_votes_by_them(capsys: pytest.CaptureFixture[str]) -> None:
+def test_vote_addresses_are_shown_where_votes_use_them(capsys: pytest.CaptureFixture[str]) -> None:
     address = "0x" + "ab" * 20
     show_statuses(spec_of(2), [status(1), status(2)], as_json=False)
     assert "VALIDATOR ADDRESS" not in capsys.readouterr().out
@@ -165,7 +165,7 @@ def test_addresses_to_vote_for_are_shown_where_there_are_votes_by_them(capsys: p
 
 
 class Watched:
-    """A network of which only `watch` is used."""
+    """A network that implements only `watch`."""
 
     plan = planned(spec_of(2))
     directory = NetworkDirectory(Path("mynet"))
@@ -195,19 +195,19 @@ async def test_waiting_ends_at_once_when_a_node_cannot_run() -> None:
     assert "quorumkit logs node2" in (caught.value.hint or "")
 
 
-async def test_a_node_that_is_started_again_is_still_waited_for() -> None:
+async def test_restarting_node_is_waited_for() -> None:
     done = [status(1), status(2)]
     assert await wait([status(1), status(2, "restarting", error="killed")], done) == done
 
 
-async def test_waiting_too_long_tells_who_misses_what() -> None:
+async def test_wait_timeout_says_what_each_node_lacks() -> None:
     with pytest.raises(WaitTimeoutError) as caught:
         await wait([status(1), status(2, "waiting", peers=0, error="it broke")], timeout=0.1)
     assert "node2 is waiting with 0 of 2 peers (it broke)" in caught.value.message
     assert "node1" not in caught.value.message
 
 
-def test_a_node_that_fetches_a_long_chain_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_node_that_fetches_a_long_chain_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("quorumkit.operations.waiting.startup_timeout", lambda nodes: 0.4)
 
     class Slow(Watched):
@@ -226,11 +226,11 @@ def test_a_node_that_fetches_a_long_chain_is_waited_for(monkeypatch: pytest.Monk
         joins(1, 2, 1, 2, 1)
 
 
-def test_patience_grows_with_the_network() -> None:
+def test_timeout_grows_with_the_network() -> None:
     assert startup_timeout(100) > startup_timeout(5) > 30
 
 
-def test_the_role_is_what_the_chain_says_also_after_the_files_were_read_again() -> None:
+def test_role_follows_the_chain_after_a_reload() -> None:
     network = planned(spec_of(2))
     record = record_of(network, network.node(1))
     status = NodeStatus("node1")
@@ -240,7 +240,7 @@ def test_the_role_is_what_the_chain_says_also_after_the_files_were_read_again() 
     voted_out = ConsensusStatus(validates=False, validators=1)
     state.on_consensus_status(voted_out)
     assert status.role == "observer"
-    status.describe(record)  # its files name the role that it had at first
+    status.describe(record)  # its files have its initial role
     assert status.role == "validator"
     state.on_consensus_status(voted_out)
     assert status.role == "observer"
@@ -257,20 +257,20 @@ def test_the_role_is_what_the_chain_says_also_after_the_files_were_read_again() 
         (630.0, "10 minutes ahead"),
     ],
 )
-def test_a_clock_that_is_far_from_the_chains_time_is_named(
+def test_clock_far_from_chain_time_is_reported(
     ahead: float | None, words: str | None, capsys: pytest.CaptureFixture[str]
 ) -> None:
     node = status(figures={"clock_ahead_seconds": ahead})
     show_statuses(spec_of(1), [node], as_json=False)
     shown = capsys.readouterr().out
-    told = [
+    reported = [
         *(violation.text for violation in clocks_off([node])),
         *(reason.text for reason in summarize_health("bft", [node]).reasons),
     ]
     if words is None:
         assert "clock" not in shown
-        assert not told
+        assert not reported
     else:
         assert f"node1: its clock is {words}" in shown
-        assert len(told) == 2
-        assert all(words in text for text in told)
+        assert len(reported) == 2
+        assert all(words in text for text in reported)

@@ -33,9 +33,9 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(trouble, "RESOLVED_AFTER", 0.05)
 
 
-async def test_what_fails_is_told_and_done_again_until_it_goes_well() -> None:
-    log, told = Log(), list[str | None]()
-    reporter = ErrorReporter(log, told.append)
+async def test_failure_is_logged_and_retried() -> None:
+    log, reported = Log(), list[str | None]()
+    reporter = ErrorReporter(log, reported.append)
     tries = 0
 
     async def work() -> None:
@@ -46,13 +46,13 @@ async def test_what_fails_is_told_and_done_again_until_it_goes_well() -> None:
 
     await restart_on_error(work, "the care of peer 7", reporter)
     assert tries == 3
-    assert told == ["the care of peer 7: ValueError: a?[2J b", None]
+    assert reported == ["the care of peer 7: ValueError: a?[2J b", None]
     assert sum("Traceback" in line for line in log.lines) == 2
     assert all(line.isprintable() for line in log.lines)
 
 
-async def test_a_trouble_is_over_once_it_has_gone_well_for_a_while() -> None:
-    told: list[str | None] = []
+async def test_problem_clears_after_a_period_without_failures() -> None:
+    messages: list[str | None] = []
     tries = 0
 
     async def work() -> None:
@@ -62,21 +62,21 @@ async def test_a_trouble_is_over_once_it_has_gone_well_for_a_while() -> None:
             raise ValueError("x")
         await asyncio.Event().wait()
 
-    task = asyncio.create_task(restart_on_error(work, "it", ErrorReporter(Log(), told.append)))
-    await until(lambda: told == ["it: ValueError: x", None])
+    task = asyncio.create_task(restart_on_error(work, "it", ErrorReporter(Log(), messages.append)))
+    await until(lambda: messages == ["it: ValueError: x", None])
     assert not task.done()
     task.cancel()
 
 
-def test_several_troubles_are_told_together() -> None:
-    told: list[str | None] = []
-    reporter = ErrorReporter(Log(), told.append)
+def test_several_problems_are_reported_together() -> None:
+    messages: list[str | None] = []
+    reporter = ErrorReporter(Log(), messages.append)
     reporter.note("a", "x")
     reporter.note("b", "y")
     reporter.note("b", "y")
     reporter.note("a", None)
     reporter.note("b", None)
-    assert told == ["a: x", "a: x; b: y", "b: y", None]
+    assert messages == ["a: x", "a: x; b: y", "b: y", None]
 
 
 def split(content: bytes, chunk: int) -> list[str]:
@@ -91,17 +91,17 @@ def split(content: bytes, chunk: int) -> list[str]:
 
 
 @given(st.lists(st.binary(max_size=20).filter(lambda line: b"\n" not in line), max_size=8), st.integers(1, 50))
-def test_lines_are_the_same_in_whatever_pieces_they_come(parts: list[bytes], chunk: int) -> None:
+def test_lines_do_not_depend_on_chunk_boundaries(parts: list[bytes], chunk: int) -> None:
     expected = [part.decode("utf-8", "replace").rstrip() for part in parts]
     assert split(b"".join(part + b"\n" for part in parts), chunk) == expected
 
 
-def test_a_line_of_any_length_is_cut_and_the_next_is_whole() -> None:
+def test_long_line_is_truncated_and_the_next_is_intact() -> None:
     longest = process.MAX_LINE_LENGTH
-    told = split(b"before\n" + b"x" * (3 * longest + 5) + b"\nafter\n" + b"y" * (longest + 1), 2**16 - 1)
-    assert told[0] == "before" and told[2] == "after"
-    assert told[1] == "x" * longest + f" … and {2 * longest + 5} more bytes"
-    assert told[3].endswith("… and 1 more bytes")
+    reported = split(b"before\n" + b"x" * (3 * longest + 5) + b"\nafter\n" + b"y" * (longest + 1), 2**16 - 1)
+    assert reported[0] == "before" and reported[2] == "after"
+    assert reported[1] == "x" * longest + f" … and {2 * longest + 5} more bytes"
+    assert reported[3].endswith("… and 1 more bytes")
 
 
 class Failing:
@@ -120,46 +120,46 @@ class Failing:
         raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
-def test_a_log_that_cannot_be_written_ends_nothing_and_says_what_it_lacks() -> None:
-    told: list[str | None] = []
+def test_unwritable_log_is_survived_and_the_gap_reported() -> None:
+    messages: list[str | None] = []
     disk = Failing()
     sink = SafeSink(disk)
-    sink.troubled = told.append
+    sink.troubled = messages.append
     for text, full in (("one", False), ("two", True), ("three", True), ("four", False), ("five", False)):
         disk.full = full
         sink.line(text)
     assert [disk.lines[0], *disk.lines[2:]] == ["one", "four", "five"]
     assert "2 lines could not be written" in disk.lines[1]
-    assert told == ["No space left on device", None]
+    assert messages == ["No space left on device", None]
     sink.close()
 
 
 @pytest.mark.parametrize("obstacle", ["folder", "no folder"])
-def test_a_file_that_cannot_be_opened_loses_its_lines_and_takes_later_ones(obstacle: str, tmp_path: Path) -> None:
-    told: list[str | None] = []
+def test_log_recovers_after_its_file_could_not_be_opened(obstacle: str, tmp_path: Path) -> None:
+    messages: list[str | None] = []
     path = tmp_path / "logs/node1.log"
     sink = SafeSink(RotatedFile(path))
-    sink.troubled = told.append
+    sink.troubled = messages.append
     if obstacle == "folder":
         path.mkdir(parents=True)
     sink.line("lost")
-    assert told[0] and path.exists() is (obstacle == "folder")
+    assert messages[0] and path.exists() is (obstacle == "folder")
     if obstacle == "folder":
         path.rmdir()
     path.parent.mkdir(exist_ok=True)
     sink.line("kept \ud800")
     assert path.read_text().splitlines()[1:] == ["kept \\ud800"]
-    assert told[1:] == [None]
+    assert messages[1:] == [None]
     sink.close()
 
 
 @pytest.mark.skipif(not Path("/dev/full").exists(), reason="a device of Linux")
-def test_a_full_disk_is_met_at_each_line(tmp_path: Path) -> None:
-    told: list[str | None] = []
+def test_full_disk_is_detected_at_each_line(tmp_path: Path) -> None:
+    messages: list[str | None] = []
     path = tmp_path / "node1.log"
     path.symlink_to("/dev/full")
     sink = SafeSink(RotatedFile(path))
-    sink.troubled = told.append
+    sink.troubled = messages.append
     for _ in range(3):
         sink.line("x" * 10_000)
     path.unlink()
@@ -167,11 +167,11 @@ def test_a_full_disk_is_met_at_each_line(tmp_path: Path) -> None:
     told_lines = path.read_text().splitlines()
     assert "3 lines could not be written" in told_lines[0]
     assert told_lines[1:] == ["room again"]
-    assert told == ["No space left on device", None]
+    assert messages == ["No space left on device", None]
     sink.close()
 
 
-def test_standard_output_that_nobody_reads_ends_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_closed_stdout_is_survived(monkeypatch: pytest.MonkeyPatch) -> None:
     reader, writer = os.pipe()
     os.close(reader)
     with os.fdopen(writer, "w") as pipe:
@@ -183,13 +183,13 @@ def test_standard_output_that_nobody_reads_ends_nothing(monkeypatch: pytest.Monk
 
 
 class Broken(Node):
-    """Something in its care goes wrong in a way that nobody thought of."""
+    """A node whose supervision raises an unexpected error."""
 
     async def _may_start(self) -> bool:
         raise RuntimeError("nobody thought of this")
 
 
-async def test_what_nobody_expected_ends_no_node() -> None:
+async def test_unexpected_error_does_not_stop_a_node() -> None:
     log = Log()
     node = Broken(Path("/nowhere/node1"), override=None, log=log, changed=lambda: None)
     running = asyncio.create_task(node.run())
@@ -205,7 +205,7 @@ async def test_what_nobody_expected_ends_no_node() -> None:
 
 
 class Exchanging:
-    """Stands for an exchange that fails."""
+    """An exchange that fails."""
 
     def __init__(self, error: Exception, *, locked: bool) -> None:
         self.locked = asyncio.Event()
@@ -252,7 +252,7 @@ async def with_program(state: Path, exchange: Exchanging, play: Callable[[Progra
 @pytest.mark.parametrize(
     ("error", "locked"), [(UnicodeEncodeError("ascii", "\xff", 0, 1, "x"), False), (NodeError("lost"), True)]
 )
-async def test_an_exchange_that_fails_is_begun_again(tmp_path: Path, error: Exception, locked: bool) -> None:
+async def test_failed_exchange_is_restarted(tmp_path: Path, error: Exception, locked: bool) -> None:
     exchange = Exchanging(error, locked=locked)
 
     async def play(program: Program) -> None:
@@ -262,7 +262,7 @@ async def test_an_exchange_that_fails_is_begun_again(tmp_path: Path, error: Exce
     await with_program(tmp_path, exchange, play)
 
 
-async def test_an_exchange_that_cannot_begin_is_the_node_programs_error(tmp_path: Path) -> None:
+async def test_exchange_that_cannot_start_fails_the_program(tmp_path: Path) -> None:
     with pytest.raises(NodeError, match="another genesis"):
         await with_program(
             tmp_path,

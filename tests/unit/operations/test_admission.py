@@ -21,7 +21,7 @@ from support.samples import planned, spec_of
 
 
 class Runtime:
-    """Nodes that wait until they are told; some members cannot be asked."""
+    """Nodes that wait for admission. Some members are unreachable."""
 
     def __init__(self, network: Network, *, leads_after: int = 0) -> None:
         self.plan = network
@@ -29,7 +29,7 @@ class Runtime:
         self.leads_after = leads_after
         self.asked: list[tuple[Any, ...]] = []
         self.admitted: dict[str, Any] = {}
-        self.told: list[tuple[str, str]] = []
+        self.commands: list[tuple[str, str]] = []
 
     async def status(self) -> list[NodeStatus]:
         return [
@@ -42,12 +42,12 @@ class Runtime:
 
     async def call(self, name: str, method: str, *params: Any) -> Any:
         if method == "node_admitted":
-            _, told = params
-            self.admitted[name] = told
+            _, reported = params
+            self.admitted[name] = reported
             self.states[name] = "running"
             return None
         if method in ("node_propose", "node_dismissed", "node_restart"):
-            self.told.append((name, method))
+            self.commands.append((name, method))
             if name == "node1":
                 raise RpcError("it has no leader")
             if method == "node_restart":
@@ -71,7 +71,7 @@ async def admit(runtime: Runtime) -> None:
         await admit_newcomers(runtime)
 
 
-async def test_who_waits_is_taken_in_by_the_first_member_that_can() -> None:
+async def test_first_available_member_admits_a_waiting_node() -> None:
     network = network_of("raft", 3, 2)
     runtime = Runtime(network, leads_after=20)
     runtime.states |= {"node4": "admitting", "node5": "admitting"}
@@ -80,14 +80,14 @@ async def test_who_waits_is_taken_in_by_the_first_member_that_can() -> None:
     assert {enode for _, enode in runtime.asked} == {str(network.node(4).enode), str(network.node(5).enode)}
 
 
-async def test_nobody_is_asked_where_nobody_waits() -> None:
+async def test_no_member_is_asked_if_no_node_waits() -> None:
     network = network_of("raft", 3, 1)
     runtime = Runtime(network)
     await admit(runtime)
     assert runtime.asked == []
 
 
-async def test_other_networks_have_nothing_to_do_with_it(tmp_path: Path) -> None:
+async def test_other_consensus_kinds_need_no_admission(tmp_path: Path) -> None:
     for network in (network_of("qbft", 3, 1), planned(spec_of(2, 1))):
         runtime = Runtime(network)
         runtime.states["node4"] = "admitting"
@@ -95,11 +95,11 @@ async def test_other_networks_have_nothing_to_do_with_it(tmp_path: Path) -> None
         assert runtime.asked == []
 
 
-async def test_any_voting_member_takes_a_node_off_the_list() -> None:
+async def test_any_voter_can_remove_a_member() -> None:
     network = network_of("raft", 3, 2)
     runtime = Runtime(network)
     await remove_from_raft(runtime, "node2")
-    assert runtime.told == [("node1", "node_propose"), ("node3", "node_propose")]
+    assert runtime.commands == [("node1", "node_propose"), ("node3", "node_propose")]
     runtime.states |= {"node2": "stopped", "node3": "stopped"}
     with pytest.raises(RpcError, match="it has no leader"):
         await remove_from_raft(runtime, "node3")
@@ -108,26 +108,26 @@ async def test_any_voting_member_takes_a_node_off_the_list() -> None:
         await remove_from_raft(runtime, "node3")
 
 
-async def test_who_votes_no_more_comes_in_anew_and_one_that_is_stopped_when_it_is_started(
+async def test_demoted_member_rejoins_now_or_at_its_next_start(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     network = network_of("raft", 3, 2)
     runtime = Runtime(network)
     await keep_as_observer(runtime, "node3", silent)
-    assert runtime.told == [("node3", "node_dismissed"), ("node3", "node_restart")]
+    assert runtime.commands == [("node3", "node_dismissed"), ("node3", "node_restart")]
     assert runtime.admitted == {"node3": "10"}
     runtime.states["node4"] = "stopped"
     await keep_as_observer(runtime, "node4", silent)
-    assert runtime.told[2:] == [("node4", "node_dismissed")]
+    assert runtime.commands[2:] == [("node4", "node_dismissed")]
     monkeypatch.setattr(waiting, "SYNC_TIMEOUT", 0.01)
     runtime.leads_after = 1000
     with pytest.raises(WaitTimeoutError, match="node5: not in sync after"):
         await keep_as_observer(runtime, "node5", silent)
 
 
-async def test_other_kinds_keep_no_list() -> None:
+async def test_other_consensus_kinds_have_no_member_list() -> None:
     network = network_of("qbft", 3, 2)
     runtime = Runtime(network)
     await remove_from_raft(runtime, "node2")
     await keep_as_observer(runtime, "node2", silent)
-    assert runtime.told == []
+    assert runtime.commands == []

@@ -1,4 +1,4 @@
-"""Identities of nodes on a fake platform: agreed at once, late or never, and the errors on the way."""
+"""Agreement on identities, on a fake platform: immediate, late or never."""
 
 from __future__ import annotations
 
@@ -24,20 +24,20 @@ from support.samples import identity_number, planned, spec_of
 
 
 class Case:
-    """One network that is to be formed."""
+    """A network to be formed."""
 
     def __init__(self, path: Path, spec: NetworkSpec) -> None:
         self.directory = NetworkDirectory(path)
         self.spec = spec
         self.fake = ExchangingNetwork(planned(spec))
         self.fake.directory = self.directory
-        self.said: list[str] = []
+        self.messages: list[str] = []
 
     def say(self, text: str, done: int | None = None, total: int | None = None) -> None:
-        self.said.append(text if done is None else f"{text} {done}/{total}")
+        self.messages.append(text if done is None else f"{text} {done}/{total}")
 
     def agree(self, *ordinals: int, first: int = 0) -> None:
-        """Has these nodes report who they are: the identities from number `first` + 1 on."""
+        """Makes these nodes report identities, numbered from `first` + 1."""
         network = planned(self.spec)
         for ordinal in ordinals or range(1, self.spec.nodes.total + 1):
             node = network.node(ordinal)
@@ -68,7 +68,7 @@ def case(tmp_path: Path) -> Case:
 ACCOUNTS = [identity_number(number).account for number in (1, 2, 3)]
 
 
-def test_nodes_that_agree_at_once_are_written_down(case: Case) -> None:
+def test_agreed_identities_are_recorded(case: Case) -> None:
     case.fake.on_start = case.agree
     assert case.form() == ACCOUNTS
     assert case.fake.calls == ["check", "write files", "start"]
@@ -77,7 +77,7 @@ def test_nodes_that_agree_at_once_are_written_down(case: Case) -> None:
     assert not list(case.directory.nodes.rglob("*key*")), "no key leaves its node"
 
 
-def test_nodes_that_agree_late_are_waited_for_and_what_for_is_told(case: Case) -> None:
+def test_late_agreement_is_awaited_with_progress(case: Case) -> None:
     def on_look(count: int) -> None:
         if count == 1:
             case.fake.statuses["node2"] = NodeStatus("node2", 2, state="starting", error="no image")
@@ -90,8 +90,8 @@ def test_nodes_that_agree_late_are_waited_for_and_what_for_is_told(case: Case) -
 
     case.fake.on_look = on_look
     assert case.form() == ACCOUNTS
-    told = [*dict.fromkeys(case.said)]
-    assert told == [
+    reported = [*dict.fromkeys(case.messages)]
+    assert reported == [
         "starting fakes 0/3",
         "starting fakes: node2: no image 0/3",
         "exchanging identities 0/3",
@@ -99,7 +99,7 @@ def test_nodes_that_agree_late_are_waited_for_and_what_for_is_told(case: Case) -
     ]
 
 
-def test_who_never_agrees_is_told_with_what_it_waits_for(case: Case) -> None:
+def test_timeout_says_what_each_node_waits_for(case: Case) -> None:
     case.fake.on_start = case.exchanging
     case.fake.on_look = lambda count: case.agree(1)
     with pytest.raises(WaitTimeoutError) as late:
@@ -111,12 +111,12 @@ def test_who_never_agrees_is_told_with_what_it_waits_for(case: Case) -> None:
     assert case.fake.runs and not has_node_records(case.directory), "the nodes keep trying"
 
 
-def test_where_no_node_came_up_all_are_named(case: Case) -> None:
+def test_all_nodes_are_named_if_none_started(case: Case) -> None:
     with pytest.raises(WaitTimeoutError, match=r"node1 is stopped; .*node3 is stopped"):
         case.form(timeout=0.05)
 
 
-def test_a_look_that_never_ends_does_not_outlast_the_timeout(case: Case, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_hanging_poll_respects_the_timeout(case: Case, monkeypatch: pytest.MonkeyPatch) -> None:
     async def hang() -> list[NodeStatus]:
         await asyncio.sleep(60)
         return []
@@ -126,7 +126,7 @@ def test_a_look_that_never_ends_does_not_outlast_the_timeout(case: Case, monkeyp
         case.form(timeout=0.05)
 
 
-def test_one_that_cannot_run_ends_the_waiting_and_the_rest_runs_on(case: Case) -> None:
+def test_failed_node_ends_the_wait_and_the_others_keep_running(case: Case) -> None:
     def fail() -> None:
         case.exchanging()
         case.fake.statuses["node3"].state = "failed"
@@ -140,9 +140,7 @@ def test_one_that_cannot_run_ends_the_waiting_and_the_rest_runs_on(case: Case) -
 
 @pytest.mark.parametrize("moment", ["starting", "agreeing"])
 @pytest.mark.parametrize("was_running", [False, True])
-async def test_interrupted_what_was_started_is_stopped_and_what_ran_before_is_not(
-    case: Case, moment: str, was_running: bool
-) -> None:
+async def test_interrupt_stops_only_the_nodes_it_started(case: Case, moment: str, was_running: bool) -> None:
     case.fake.runs = was_running
 
     forming = asyncio.create_task(case.form_async())
@@ -158,13 +156,11 @@ async def test_interrupted_what_was_started_is_stopped_and_what_ran_before_is_no
     with pytest.raises(asyncio.CancelledError):
         await forming
     assert ("stop" in case.fake.calls) is not was_running
-    assert ("interrupted: stopping what was started" in case.said) is not was_running
+    assert ("interrupted: stopping what was started" in case.messages) is not was_running
     assert case.fake.runs is was_running
 
 
-async def test_interrupted_before_anything_started_nothing_is_stopped(
-    case: Case, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_early_interrupt_stops_nothing(case: Case, monkeypatch: pytest.MonkeyPatch) -> None:
     forming = asyncio.create_task(case.form_async())
     find = case.fake.check
 
@@ -179,7 +175,7 @@ async def test_interrupted_before_anything_started_nothing_is_stopped(
     assert case.fake.calls == [] and not case.directory.exists()
 
 
-def test_a_node_that_lost_its_disk_is_told_once_the_others_run(case: Case) -> None:
+def test_lost_disk_is_reported_once_the_others_run(case: Case) -> None:
     case.fake.lost = ["node2"]
     case.fake.on_start = case.agree
     with pytest.raises(NodeError, match="node2: lost its disk"):
@@ -189,7 +185,7 @@ def test_a_node_that_lost_its_disk_is_told_once_the_others_run(case: Case) -> No
     assert case.form() == ACCOUNTS
 
 
-def test_nodes_that_are_not_those_that_are_known_are_stopped_again(case: Case) -> None:
+def test_nodes_with_unknown_identities_are_stopped(case: Case) -> None:
     case.fake.on_start = case.agree
     case.form()
     asyncio.run(case.fake.stop(None, silent))
@@ -198,13 +194,13 @@ def test_nodes_that_are_not_those_that_are_known_are_stopped_again(case: Case) -
         case.form()
     assert case.fake.calls[-1] == "stop"
     assert [node.identity.account for node in case.directory.load().nodes] == ACCOUNTS
-    case.fake.runs = True  # by somebody who did not ask
+    case.fake.runs = True  # started by hand
     with pytest.raises(NodeError, match="not those recorded here"):
         case.form()
     assert case.fake.runs
 
 
-def test_a_spec_that_drifted_is_refused_before_anything_is_touched(case: Case, tmp_path: Path) -> None:
+def test_spec_that_drifted_is_refused_before_anything_is_touched(case: Case, tmp_path: Path) -> None:
     case.fake.on_start = case.agree
     case.form()
     other = Case(case.directory.path, spec_of(3, identities="exchanged", runtime="compose", chain_id=4242))
@@ -216,7 +212,7 @@ def test_a_spec_that_drifted_is_refused_before_anything_is_touched(case: Case, t
     assert not {"write files", "start"}.intersection(other.fake.calls)
 
 
-def test_init_writes_what_nodes_start_from_and_makes_no_keys(case: Case) -> None:
+def test_init_writes_the_start_files_and_no_keys(case: Case) -> None:
     write_before_start(case.fake, silent)
     assert case.directory.read_spec() == case.spec and read_network_id(case.directory.path)
     assert (case.directory.state / SCHEMA_NAME).exists(), "which the spec's first line names"
@@ -225,14 +221,14 @@ def test_init_writes_what_nodes_start_from_and_makes_no_keys(case: Case) -> None
         case.directory.load()
 
 
-def test_init_is_refused_where_there_is_nothing_to_make_beforehand(case: Case) -> None:
+def test_init_is_refused_if_there_is_nothing_to_prepare(case: Case) -> None:
     case = Case(case.directory.path, spec_of(3, identities="exchanged"))
     with pytest.raises(UsageError, match="nothing to prepare"):
         write_before_start(case.fake, silent)
     assert not case.directory.path.exists()
 
 
-async def test_who_was_started_by_hand_is_learnt_once_all_report(case: Case) -> None:
+async def test_manually_started_nodes_are_recorded_once_all_report(case: Case) -> None:
     write_before_start(case.fake, silent)
     case.exchanging()
     assert not await record_nodes(case.fake)
@@ -242,7 +238,7 @@ async def test_who_was_started_by_hand_is_learnt_once_all_report(case: Case) -> 
     assert (case.directory.node("node3") / RECORD_NAME).exists()
 
 
-def test_where_the_nodes_write_their_records_here_themselves_these_are_taken(case: Case) -> None:
+def test_records_written_by_local_nodes_are_used(case: Case) -> None:
     case.fake.on_start = case.agree
     case.form()
     process = Case(case.directory.path, spec_of(3, identities="exchanged"))
@@ -253,7 +249,7 @@ def test_where_the_nodes_write_their_records_here_themselves_these_are_taken(cas
     assert record.stat().st_mtime_ns == before
 
 
-def test_keys_that_a_command_makes_are_there_before_anything_runs(tmp_path: Path) -> None:
+def test_generated_keys_exist_before_any_node_starts(tmp_path: Path) -> None:
     fake = FakeNetwork(planned(spec_of(3)))
     fake.directory = NetworkDirectory(tmp_path / "bank")
     write_network(fake, silent)

@@ -1,4 +1,4 @@
-"""The invariants of a network, on clients that answer what they should not."""
+"""The network invariants, with clients that violate them."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ from support.samples import planned, spec_of
 
 
 class Bank:
-    """Three nodes whose blocks are final at once, and what checks them."""
+    """Three nodes with instant finality, and their checker."""
 
     def __init__(self, path: Path, kind: str = "bft") -> None:
         self.clients = {f"node{n}": Client(20 + n) for n in (1, 2, 3)}
@@ -61,7 +61,7 @@ def only(checked: Checked) -> tuple[str, str]:
     return violation.invariant, violation.text
 
 
-def test_all_holds(bank: Bank) -> None:
+def test_healthy_network_passes(bank: Bank) -> None:
     checked = bank.check()
     assert checked.to_json() == {
         "ok": True,
@@ -74,7 +74,7 @@ def test_all_holds(bank: Bank) -> None:
 
 
 @pytest.mark.parametrize("fork_at", [0, 1, 13, 21])
-def test_the_first_block_that_differs_is_found(bank: Bank, fork_at: int) -> None:
+def test_first_block_that_differs_is_found(bank: Bank, fork_at: int) -> None:
     bank.clients["node2"].fork_at = fork_at
     checked = bank.check(timeout=60)  # nothing to wait for
     assert only(checked) == ("blocks", f"two final blocks at height {fork_at}")
@@ -87,7 +87,7 @@ def test_the_first_block_that_differs_is_found(bank: Bank, fork_at: int) -> None
     assert sum(client.asked for client in bank.clients.values()) < 30
 
 
-def test_what_a_clique_can_still_replace_is_no_fork(tmp_path: Path) -> None:
+def test_replaceable_clique_blocks_are_not_a_fork(tmp_path: Path) -> None:
     bank = Bank(tmp_path, "clique")
     bank.clients["node2"].fork_at = 21  # two of three must have built on a block
     assert bank.check().block == 19
@@ -95,7 +95,7 @@ def test_what_a_clique_can_still_replace_is_no_fork(tmp_path: Path) -> None:
     assert bank.check().is_broken
 
 
-async def test_a_large_network_is_compared_with_few_questions() -> None:
+async def test_large_network_is_compared_with_few_requests() -> None:
     asked = 0
 
     async def hash_at(name: str, height: int) -> str:
@@ -107,10 +107,10 @@ async def test_a_large_network_is_compared_with_few_questions() -> None:
     assert asked < 400
 
 
-def test_what_was_final_at_an_earlier_check_must_be_there(bank: Bank) -> None:
+def test_previously_final_block_must_remain(bank: Bank) -> None:
     assert bank.check().ok
     for client in bank.clients.values():
-        client.fork_at = 22  # all of them alike
+        client.fork_at = 22  # all nodes alike
     checked = bank.check(timeout=60)
     assert only(checked) == ("heights", "block 23 was final as 0xa23, and is another one now")
     assert checked.is_broken
@@ -130,7 +130,7 @@ def test_heights_must_not_fall(bank: Bank) -> None:
     assert bank.check().ok
 
 
-def test_a_note_of_another_chain_or_a_spoilt_one_says_nothing(bank: Bank) -> None:
+def test_foreign_or_damaged_checkpoint_is_ignored(bank: Bank) -> None:
     assert bank.check().ok
     note = bank.directory.state / "checked.json"
     noted = json.loads(note.read_text())
@@ -158,7 +158,7 @@ def test_acknowledged_transactions_are_waited_for(bank: Bank) -> None:
     assert (checked.ok, checked.transactions) == (True, 3)
 
 
-def test_a_node_that_is_away_is_named(bank: Bank) -> None:
+def test_unreachable_node_is_named(bank: Bank) -> None:
     bank.platform.put({"node2": "stopped"})
     assert only(bank.check()) == ("peers", "node2: stopped, block -, 0 of 2 peers")
     bank.platform.put({"node2": "running"})
@@ -171,17 +171,17 @@ def test_a_node_that_is_away_is_named(bank: Bank) -> None:
         bank.check()
 
 
-def test_clocks_that_are_apart_are_named(bank: Bank) -> None:
+def test_clock_differences_are_reported(bank: Bank) -> None:
     bank.ahead = {"node2": 30.0}
     invariant, text = only(bank.check())
     assert invariant == "clocks"
     assert text.startswith("the clock of node2 is 30.0 s ahead of that of node")
-    # How long an answer took excuses as much.
+    # A slow response excuses a difference of the same size.
     assert clocks_apart({"node1": (0.0, 0.1), "node2": (4.0, 30.0)}) is None
     assert clocks_apart({}) is None
 
 
-def test_nodes_that_count_other_validators_are_named() -> None:
+def test_differing_validator_sets_are_reported() -> None:
     def status(name: str, count: int | None) -> NodeStatus:
         return NodeStatus(name, state="running", figures={} if count is None else {"validators": count})
 
@@ -191,7 +191,7 @@ def test_nodes_that_count_other_validators_are_named() -> None:
     assert violation.text == "node1 counts 4 validators; node2 counts 5 validators"
 
 
-def test_private_state_is_looked_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_private_state_is_checked_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     bank = Bank(tmp_path)
     network = bank.platform.plan
     nodes = [replace(node, identity=replace(node.identity, tm_key=node.name)) for node in network.nodes]
@@ -226,7 +226,7 @@ def test_private_state_is_looked_at_once(tmp_path: Path, monkeypatch: pytest.Mon
     assert look().ok  # it is not asked again
 
 
-async def test_whoever_watches_is_told_of_each_node(bank: Bank, capsys: pytest.CaptureFixture[str]) -> None:
+async def test_watch_reports_each_node(bank: Bank, capsys: pytest.CaptureFixture[str]) -> None:
     def without(*names: str) -> Checked:
         return Checked(block=7, breaches=[Violation("peers", f"{name}: ended", (name,)) for name in names])
 
@@ -245,7 +245,7 @@ async def test_whoever_watches_is_told_of_each_node(bank: Bank, capsys: pytest.C
     ]
 
 
-async def test_watching_ends_with_what_is_broken(bank: Bank, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_watch_ends_at_a_violation(bank: Bank, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(checking, "_WATCH_INTERVAL", 0.0)
 
     async def watch() -> list[Checked]:
@@ -259,7 +259,7 @@ async def test_watching_ends_with_what_is_broken(bank: Bank, monkeypatch: pytest
     assert [checked.ok for checked in await watch()] == [True, True, False]
 
 
-def test_private_contracts_that_are_stopped_and_nodes_that_do_not_keep_up_are_named() -> None:
+def test_stopped_private_contracts_and_lagging_nodes_are_named() -> None:
     figures = {"private_block": 80, "stopped_private_contracts": {"0xc0": 70}, "disagreeing_parties": {"0xc0": "key2"}}
     statuses = [NodeStatus("node1", block=80, figures=figures), NodeStatus("node2", block=80, tm_key="key2")]
     (found,) = private_states_differ(statuses)

@@ -40,11 +40,11 @@ def program_of(directory: NetworkDirectory) -> NodeProgram:
 
 @pytest.fixture
 def running(generated: NetworkDirectory) -> Iterator[NetworkDirectory]:
-    """A network whose node program runs, as far as can be seen from outside."""
+    """A network whose node program appears to be running."""
     reserve_start(generated)
     code = "import time; print('up', flush=True); time.sleep(600)"
     words = [sys.executable, "-c", code, "node", "run", "--state", str(generated.state)]
-    # Its socket and log too: when the system's clock is set, a process was created at another time.
+    # Opens the socket and the log too, because setting the system clock changes a process's creation time.
     (generated.state / "control.sock").touch()
     with program_of(generated).log_path.open("ab") as log, subprocess.Popen(words, stdout=log) as process:
         created = psutil.Process(process.pid).create_time()
@@ -61,7 +61,7 @@ def copied(directory: NetworkDirectory, path: Path) -> NetworkDirectory:
     return NetworkDirectory(path)
 
 
-def test_a_network_has_one_mark_for_ever(generated: NetworkDirectory, tmp_path: Path) -> None:
+def test_network_id_is_stable(generated: NetworkDirectory, tmp_path: Path) -> None:
     mark = read_network_id(generated.path)
     assert mark
     generate(generated, spec_of(3, 1), fixed_addresses, silent)
@@ -72,31 +72,29 @@ def test_a_network_has_one_mark_for_ever(generated: NetworkDirectory, tmp_path: 
 
 
 @pytest.mark.parametrize("content", [b"", b"bank\n", b"\xff\xfe", b"0123456789abcdeg\n"])
-def test_a_damaged_mark_is_no_new_one(generated: NetworkDirectory, content: bytes) -> None:
+def test_damaged_network_id_is_not_regenerated(generated: NetworkDirectory, content: bytes) -> None:
     (generated.path / NETWORK_ID_NAME).write_bytes(content)
     with pytest.raises(CorruptFileError, match=NETWORK_ID_NAME):
         ensure_network_id(generated.path)
 
 
-def test_the_process_that_a_copied_file_names_is_not_the_copys(running: NetworkDirectory, tmp_path: Path) -> None:
-    """`down` on a copy ended the network it was copied from."""
+def test_copy_does_not_own_the_originals_process(running: NetworkDirectory, tmp_path: Path) -> None:
+    """`down` on a copy used to stop the original."""
     copy = copied(running, tmp_path / "copy")
     assert program_of(running).process() is not None
     assert program_of(copy).process() is None
 
 
-def test_a_directory_that_was_moved_while_its_network_ran_still_has_its_process(
-    running: NetworkDirectory, tmp_path: Path
-) -> None:
+def test_moved_directory_keeps_its_process(running: NetworkDirectory, tmp_path: Path) -> None:
     moved = NetworkDirectory(running.path.rename(tmp_path / "moved"))
     assert program_of(moved).process() is not None
 
 
 @pytest.mark.parametrize("note", [b'{"pid": 999999999, "created": 1.0}', None], ids=["an old one's", "gone"])
-def test_a_program_is_found_when_a_backup_was_put_back_over_its_directory(
+def test_program_is_found_after_a_restore_over_its_directory(
     generated: NetworkDirectory, tmp_path: Path, note: bytes | None
 ) -> None:
-    """`down` said that it was stopped, and a second program was started over the same keys."""
+    """`down` used to report a stop, and a second program then started with the same keys."""
     program = program_of(generated)
     generated.state.mkdir(exist_ok=True)
     code = "import time; print('up', flush=True); time.sleep(600)"
@@ -118,23 +116,21 @@ def test_a_program_is_found_when_a_backup_was_put_back_over_its_directory(
 
 
 @pytest.mark.parametrize("marked", [True, False], ids=["marked", "from before there were marks"])
-def test_a_copy_does_not_start_while_the_network_runs(
-    running: NetworkDirectory, tmp_path: Path, *, marked: bool
-) -> None:
+def test_copy_does_not_start_while_the_network_runs(running: NetworkDirectory, tmp_path: Path, *, marked: bool) -> None:
     if not marked:
         (running.path / NETWORK_ID_NAME).unlink()
     copy = copied(running, tmp_path / "copy")
     with pytest.raises(NodeError, match=f"has the same keys as {running.path}, which is running"):
         reserve_start(copy)
-    reserve_start(running)  # it may be started again itself
+    reserve_start(running)  # the original itself may start again
 
 
-def test_a_copy_starts_when_the_network_is_down(generated: NetworkDirectory, tmp_path: Path) -> None:
+def test_copy_starts_when_the_network_is_down(generated: NetworkDirectory, tmp_path: Path) -> None:
     reserve_start(generated)
     reserve_start(copied(generated, tmp_path / "copy"))
 
 
-def test_of_two_that_start_at_once_one_is_refused(generated: NetworkDirectory, tmp_path: Path) -> None:
+def test_one_of_two_concurrent_starts_is_refused(generated: NetworkDirectory, tmp_path: Path) -> None:
     copy = copied(generated, tmp_path / "copy")
     with subprocess.Popen([sys.executable, "-c", "import time; time.sleep(600)"]) as process:
         with open_reservations(generated.path) as register:
@@ -145,7 +141,7 @@ def test_of_two_that_start_at_once_one_is_refused(generated: NetworkDirectory, t
     reserve_start(copy)
 
 
-def test_networks_made_apart_do_not_hinder_each_other(running: NetworkDirectory, tmp_path: Path) -> None:
+def test_unrelated_networks_do_not_block_each_other(running: NetworkDirectory, tmp_path: Path) -> None:
     other = NetworkDirectory(tmp_path / "other")
     generate(other, spec_of(3, 1), fixed_addresses, silent)
     reserve_start(other)
@@ -153,7 +149,7 @@ def test_networks_made_apart_do_not_hinder_each_other(running: NetworkDirectory,
     check_no_copy_uses(other, "volumes", ["bank_node1"])
 
 
-def test_what_a_copy_stands_on_is_not_removed(generated: NetworkDirectory, tmp_path: Path) -> None:
+def test_storage_used_by_a_copy_is_not_removed(generated: NetworkDirectory, tmp_path: Path) -> None:
     reserve_start(generated)
     copy = copied(generated, tmp_path / "copy")
     with pytest.raises(NodeError, match=f"{generated.path} .*bank_node1") as refused:
@@ -161,15 +157,15 @@ def test_what_a_copy_stands_on_is_not_removed(generated: NetworkDirectory, tmp_p
     assert refused.value.hint and f"rm -r {copy.path}" in refused.value.hint
     with locked(copy):
         write_fields(copy, {"runtime": "compose"})
-    check_no_copy_uses(copy, "volumes", ["bank_node1"])  # the other's nodes are processes
+    check_no_copy_uses(copy, "volumes", ["bank_node1"])  # the other copy runs as processes
     with locked(copy):
         write_fields(copy, {"runtime": "process"})
     shutil.rmtree(generated.path)
     check_no_copy_uses(copy, "volumes", ["bank_node1"])
 
 
-def test_what_nodes_left_running_that_the_spec_has_no_more_is_stopped(tmp_path: Path) -> None:
-    """`down` and `destroy` left the program of an observer that was taken out of the spec while it ran."""
+def test_nodes_removed_from_the_spec_are_stopped(tmp_path: Path) -> None:
+    """`down` and `destroy` used to leave an observer running that had been removed from the spec."""
     spec = spec_of(2, identities="exchanged")
     directory = NetworkDirectory(tmp_path / "bank")
     state = directory.node("node3") / ".state"

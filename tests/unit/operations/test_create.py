@@ -1,4 +1,4 @@
-"""Making a network directory: the same again changes nothing, and a run that was killed is finished by the next."""
+"""Generating a network directory: idempotent, and resumable after a kill."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ def contents(directory: NetworkDirectory) -> dict[str, bytes]:
 
 
 def keys_in(directory: NetworkDirectory) -> dict[str, bytes]:
-    """The keys of the nodes that are there, by path."""
+    """Returns the keys of the existing nodes, by path."""
     return {
         path: content
         for path, content in contents(directory).items()
@@ -70,7 +70,7 @@ def start_chain(directory: NetworkDirectory, name: str = "node1") -> None:
     (chain / "CURRENT").write_text("MANIFEST-000001")
 
 
-def test_a_directory_holds_spec_genesis_keys_and_records(generated: NetworkDirectory) -> None:
+def test_directory_holds_spec_genesis_keys_and_records(generated: NetworkDirectory) -> None:
     names = set(contents(generated))
     assert {"quorumkit.yaml", "genesis.json"} <= names
     for number in range(1, 5):
@@ -89,14 +89,14 @@ def test_secrets_are_private(generated: NetworkDirectory) -> None:
             assert stat.S_IMODE(parent.stat().st_mode) == 0o700, parent
 
 
-def test_what_was_generated_is_what_is_loaded(tmp_path: Path) -> None:
+def test_generated_network_is_loaded_unchanged(tmp_path: Path) -> None:
     directory = NetworkDirectory(tmp_path / "bank")
     network = make(directory)
     assert directory.load() == network
     assert json.loads(directory.genesis.read_bytes()) == network.genesis
 
 
-def test_a_second_run_changes_not_a_byte(generated: NetworkDirectory) -> None:
+def test_second_run_changes_nothing(generated: NetworkDirectory) -> None:
     before = contents(generated)
     inodes = {path: (generated.path / path).stat().st_ino for path in before}
     make(generated)
@@ -104,7 +104,7 @@ def test_a_second_run_changes_not_a_byte(generated: NetworkDirectory) -> None:
     assert {path: (generated.path / path).stat().st_ino for path in before} == inodes
 
 
-def test_private_transactions_that_come_later_add_keys_and_change_no_other(tmp_path: Path) -> None:
+def test_enabling_private_transactions_only_adds_keys(tmp_path: Path) -> None:
     directory = NetworkDirectory(tmp_path / "bank")
     fields = {"nodes": {"validators": 2}, "engine": {"state": "archive"}}
     spec = parse_spec({"name": "bank", **fields})
@@ -113,7 +113,7 @@ def test_private_transactions_that_come_later_add_keys_and_change_no_other(tmp_p
     before = contents(directory)
     directory.spec.write_text(f"{directory.spec.read_text()}transaction_manager: {{}}\n")
     (directory.node("node2") / "tm").mkdir()
-    (directory.node("node2") / "tm/tm.key").touch()  # of a run that was killed
+    (directory.node("node2") / "tm/tm.key").touch()  # left by a killed run
     network = make(directory, addressing=bft_addresses(directory.read_spec()))
     new = {path.split("/", 2)[2] for path in contents(directory).keys() - before.keys()}
     assert new == {"tm/tm.key", "tm/tm.pub", "tm/tm.conf", "tm/members.json"}
@@ -128,14 +128,14 @@ def test_private_transactions_that_come_later_add_keys_and_change_no_other(tmp_p
 
 
 @pytest.mark.parametrize("path", ["nodes/node2/node.json", "nodes/node3/geth.toml", "genesis.json"])
-def test_what_can_be_rendered_again_is(path: str, generated: NetworkDirectory) -> None:
+def test_missing_rendered_files_are_rendered_again(path: str, generated: NetworkDirectory) -> None:
     before = contents(generated)
     (generated.path / path).unlink()
     make(generated)
     assert contents(generated) == before
 
 
-def test_an_edited_client_file_is_rendered_again(generated: NetworkDirectory) -> None:
+def test_edited_client_file_is_rendered_again(generated: NetworkDirectory) -> None:
     before = contents(generated)
     (generated.node("node1") / "geth.toml").write_text("[Node]\n")
     make(generated)
@@ -169,7 +169,7 @@ def die_at(step: int) -> None:
 
 
 def killed_at(step: int, directory: NetworkDirectory) -> bool:
-    """Generates in a process of its own that dies at that step. False when it had fewer."""
+    """Generates in a child process that dies at that step. Returns False if there were fewer steps."""
     child = os.fork()
     if child == 0:
         code = 1
@@ -184,7 +184,7 @@ def killed_at(step: int, directory: NetworkDirectory) -> bool:
     return code == 9
 
 
-def test_killed_at_any_step_the_next_run_finishes_and_keeps_the_keys(tmp_path: Path) -> None:
+def test_run_killed_at_any_step_is_resumed_with_the_same_keys(tmp_path: Path) -> None:
     step, steps_with_keys = 1, 0
     while True:
         directory = NetworkDirectory(tmp_path / f"bank{step}")
@@ -203,10 +203,10 @@ def test_killed_at_any_step_the_next_run_finishes_and_keeps_the_keys(tmp_path: P
     assert steps_with_keys > 10
 
 
-def test_killed_again_and_again_it_comes_to_an_end(tmp_path: Path) -> None:
+def test_repeatedly_killed_runs_finish(tmp_path: Path) -> None:
     directory = NetworkDirectory(tmp_path / "bank")
     kept: dict[str, bytes] = {}
-    # Later each time: what runs in threads is not done after the same number of steps.
+    # Later each time, because work in threads takes a varying number of steps.
     step = 4
     while killed_at(step, directory):
         now = keys_in(directory)
@@ -216,7 +216,7 @@ def test_killed_again_and_again_it_comes_to_an_end(tmp_path: Path) -> None:
     assert len(directory.load().nodes) == 3
 
 
-def test_several_at_once_make_one_network(tmp_path: Path) -> None:
+def test_concurrent_runs_make_one_network(tmp_path: Path) -> None:
     directory = NetworkDirectory(tmp_path / "bank")
     with ThreadPoolExecutor(6) as pool:
         networks = list(pool.map(lambda _: make(directory, spec_of(3, 1)), range(6)))
@@ -225,7 +225,7 @@ def test_several_at_once_make_one_network(tmp_path: Path) -> None:
     assert leftovers(directory) == []
 
 
-def test_a_directory_that_another_command_writes_is_waited_for_and_then_told(
+def test_locked_directory_is_awaited_and_then_reported(
     generated: NetworkDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("quorumkit.model.directory._LOCK_TIMEOUT", 0.05)
@@ -233,25 +233,25 @@ def test_a_directory_that_another_command_writes_is_waited_for_and_then_told(
         make(generated)
 
 
-def test_a_directory_with_something_else_in_it_is_left_alone(tmp_path: Path) -> None:
+def test_foreign_directory_is_left_alone(tmp_path: Path) -> None:
     (tmp_path / "thesis.tex").write_text("x")
     with pytest.raises(NotANetworkError, match=r"not a network, and not empty \(thesis\.tex\)"):
         make(NetworkDirectory(tmp_path))
     assert [entry.name for entry in tmp_path.iterdir()] == ["thesis.tex"]
 
 
-def test_a_file_is_no_directory(tmp_path: Path) -> None:
+def test_file_in_place_of_the_directory_is_refused(tmp_path: Path) -> None:
     (tmp_path / "bank").write_text("x")
     with pytest.raises(NotANetworkError, match="not a directory"):
         make(NetworkDirectory(tmp_path / "bank"))
 
 
-def test_an_empty_directory_is_taken(tmp_path: Path) -> None:
+def test_empty_directory_is_used(tmp_path: Path) -> None:
     assert len(make(NetworkDirectory(tmp_path)).nodes) == 3
 
 
 @pytest.mark.parametrize("key", ["data/geth/nodekey", "password"])
-def test_a_lost_key_is_told_and_never_made_again(key: str, generated: NetworkDirectory) -> None:
+def test_lost_key_is_reported_and_not_regenerated(key: str, generated: NetworkDirectory) -> None:
     (generated.node("node2") / key).unlink()
     before = contents(generated)
     with pytest.raises(CorruptFileError, match=r"node2.* is missing"):
@@ -259,13 +259,13 @@ def test_a_lost_key_is_told_and_never_made_again(key: str, generated: NetworkDir
     assert contents(generated) == before
 
 
-def test_keys_of_another_node_are_told(generated: NetworkDirectory) -> None:
+def test_keys_of_another_node_are_reported(generated: NetworkDirectory) -> None:
     shutil.copy(generated.node("node1") / "data/geth/nodekey", generated.node("node2") / "data/geth/nodekey")
     with pytest.raises(CorruptFileError, match=r"node2.*nodekey"):
         make(generated)
 
 
-def test_a_validator_that_is_gone_is_not_replaced_by_another(generated: NetworkDirectory) -> None:
+def test_lost_validator_is_not_regenerated(generated: NetworkDirectory) -> None:
     shutil.rmtree(generated.node("node2"))
     before = contents(generated)
     with pytest.raises(CorruptFileError, match="node2 is gone"):
@@ -273,7 +273,7 @@ def test_a_validator_that_is_gone_is_not_replaced_by_another(generated: NetworkD
     assert contents(generated) == before
 
 
-def test_an_observer_that_is_gone_is_made_anew(generated: NetworkDirectory) -> None:
+def test_lost_observer_is_regenerated(generated: NetworkDirectory) -> None:
     genesis = generated.genesis.read_bytes()
     shutil.rmtree(generated.node("node4"))
     make(generated)
@@ -302,7 +302,7 @@ CHANGES = [
 
 
 @pytest.mark.parametrize(("old", "new", "field"), CHANGES)
-def test_a_change_that_the_chain_cannot_follow_is_told_with_its_field(
+def test_change_that_conflicts_with_the_chain_names_its_field(
     old: str, new: str, field: str, generated: NetworkDirectory
 ) -> None:
     start_chain(generated, "node3")
@@ -325,14 +325,14 @@ def test_before_there_is_a_chain_the_genesis_follows_the_spec(
     assert generated.genesis.read_bytes() != before
 
 
-def test_a_validator_more_is_a_change_of_the_genesis_not_a_lost_node(generated: NetworkDirectory) -> None:
+def test_added_validator_is_a_genesis_change_not_a_lost_node(generated: NetworkDirectory) -> None:
     change_spec(generated, "validators: 3", "validators: 5")
     network = make(generated)
     assert [node.role for node in network.nodes] == ["validator"] * 5 + ["observer"]
 
 
-def test_where_all_chains_are_lost_the_genesis_stays_as_it_is(generated: NetworkDirectory) -> None:
-    """They can come back only with it."""
+def test_genesis_is_kept_when_all_chains_are_lost(generated: NetworkDirectory) -> None:
+    """The chains can be restored only with this genesis."""
     (generated.node("node3") / "data/genesis.sha256").write_text("ab" * 32)
     change_spec(generated, "gas_limit: 30000000", "gas_limit: 31000000")
     before = contents(generated)
@@ -341,7 +341,7 @@ def test_where_all_chains_are_lost_the_genesis_stays_as_it_is(generated: Network
     assert contents(generated) == before
 
 
-def test_a_validator_more_is_refused_once_there_is_a_chain(generated: NetworkDirectory) -> None:
+def test_added_validator_is_refused_once_there_is_a_chain(generated: NetworkDirectory) -> None:
     start_chain(generated)
     change_spec(generated, "validators: 3", "validators: 5")
     before = contents(generated)
@@ -350,7 +350,7 @@ def test_a_validator_more_is_refused_once_there_is_a_chain(generated: NetworkDir
     assert contents(generated) == before, "no keys are made that the genesis does not name"
 
 
-def test_a_corrupted_genesis_is_told_and_kept(generated: NetworkDirectory) -> None:
+def test_corrupted_genesis_is_reported_and_kept(generated: NetworkDirectory) -> None:
     generated.genesis.write_text("{")
     with pytest.raises(CorruptFileError, match=r"genesis\.json: not a valid genesis") as caught:
         make(generated)
@@ -359,7 +359,7 @@ def test_a_corrupted_genesis_is_told_and_kept(generated: NetworkDirectory) -> No
 
 
 @pytest.mark.parametrize("content", ["", "[]", "{}", "nonsense"])
-def test_a_corrupted_record_is_told_and_its_hint_is_true(content: str, generated: NetworkDirectory) -> None:
+def test_corrupted_record_is_reported_with_a_working_hint(content: str, generated: NetworkDirectory) -> None:
     record = generated.node("node2") / "node.json"
     before = contents(generated)
     record.write_text(content)
@@ -371,21 +371,21 @@ def test_a_corrupted_record_is_told_and_its_hint_is_true(content: str, generated
     assert contents(generated) == before
 
 
-def test_a_record_in_the_wrong_place_is_told(generated: NetworkDirectory) -> None:
+def test_misplaced_record_is_reported(generated: NetworkDirectory) -> None:
     one, two = (generated.node(name) / "node.json" for name in ("node1", "node2"))
     two.write_bytes(one.read_bytes())
     with pytest.raises(CorruptFileError, match=r"node2: .* record of node1"):
         generated.load()
 
 
-def test_what_is_asked_must_be_what_is_there(generated: NetworkDirectory) -> None:
+def test_requested_settings_must_match_the_existing_network(generated: NetworkDirectory) -> None:
     spec = generated.read_spec()
     check_request(spec, {"nodes.validators": 3, "chain_id": None, "name": "bank"}, generated)
     with pytest.raises(UsageError, match=r"already exists, with nodes\.validators: 3, not 5"):
         check_request(spec, {"nodes.validators": 5}, generated)
 
 
-def test_a_spec_written_by_hand_is_taken_as_it_is(tmp_path: Path) -> None:
+def test_hand_written_spec_is_kept(tmp_path: Path) -> None:
     directory = NetworkDirectory(tmp_path)
     text = b"# mine\n" + spec_to_yaml(spec_of(1))
     directory.spec.write_bytes(text)
@@ -408,14 +408,14 @@ def test_differences_are_named_by_their_paths(one: object, other: object, found:
     assert differences(one, other) == found
 
 
-def test_the_state_that_a_chain_was_made_with_stays(tmp_path: Path) -> None:
-    """geth goes on from a chain in the way alone in which it was laid down."""
+def test_state_scheme_of_an_existing_chain_is_kept(tmp_path: Path) -> None:
+    """geth can continue a chain only with its original state scheme."""
     spec = parse_spec({"name": "bank", "nodes": {"validators": 2}})
     directory = NetworkDirectory(tmp_path / "bank")
 
     def make(spec: NetworkSpec) -> Network:
         ports = {"bft": 26656, "light": 26657}
-        ends = [replace(each, ports=ports) for each in fixed_addresses([None, None])]
+        ends = [replace(address, ports=ports) for address in fixed_addresses([None, None])]
         return generate(directory, spec, lambda *_: ends, silent)
 
     archive = spec.model_copy(update={"engine": spec.engine.model_copy(update={"state": "archive"})})

@@ -22,13 +22,13 @@ Capture = pytest.CaptureFixture[str]
 
 @pytest.fixture
 def bank(generated: NetworkDirectory, monkeypatch: pytest.MonkeyPatch) -> NetworkDirectory:
-    """`bank`, below where the command stands."""
+    """`bank`, below the working directory."""
     monkeypatch.chdir(generated.path.parent)
     return NetworkDirectory(Path("bank"))
 
 
 def moved(path: Path, to: Path) -> Path:
-    """What is there stands elsewhere from now on, and a link leads there."""
+    """Moves a file or directory elsewhere and leaves a symlink to it."""
     to.parent.mkdir(parents=True, exist_ok=True)
     path.rename(to)
     path.symlink_to(to.absolute())
@@ -36,7 +36,7 @@ def moved(path: Path, to: Path) -> Path:
 
 
 def answering(monkeypatch: pytest.MonkeyPatch, *answers: bool) -> list[str]:
-    """A person at the terminal; what was asked."""
+    """Simulates a user at the terminal. Returns the questions asked."""
     asked: list[str] = []
     left = list(answers)
 
@@ -52,7 +52,7 @@ def answering(monkeypatch: pytest.MonkeyPatch, *answers: bool) -> list[str]:
     return asked
 
 
-def test_a_network_without_links_has_nothing_elsewhere(bank: NetworkDirectory) -> None:
+def test_network_without_links_has_no_external_files(bank: NetworkDirectory) -> None:
     (bank.nodes / "node1/inside").symlink_to("password")
     (bank.nodes / "node1/dangling").symlink_to("/nowhere/at/all")
     (bank.nodes / "node1/above").symlink_to("../../..")
@@ -60,7 +60,7 @@ def test_a_network_without_links_has_nothing_elsewhere(bank: NetworkDirectory) -
     assert external_paths(bank) == []
 
 
-def test_links_are_found_wherever_they_stand(bank: NetworkDirectory, tmp_path: Path) -> None:
+def test_links_are_found_at_any_depth(bank: NetworkDirectory, tmp_path: Path) -> None:
     two = moved(bank.node("node2"), tmp_path / "disk/two")
     key = moved(two / "password", tmp_path / "vault/password")
     nodes = moved(bank.nodes, tmp_path / "disk/all")
@@ -69,7 +69,7 @@ def test_links_are_found_wherever_they_stand(bank: NetworkDirectory, tmp_path: P
     assert found[0].link == bank.nodes
 
 
-def test_what_links_lead_to_stays_and_is_named(bank: NetworkDirectory, tmp_path: Path, capsys: Capture) -> None:
+def test_link_targets_are_kept_and_named(bank: NetworkDirectory, tmp_path: Path, capsys: Capture) -> None:
     place = moved(bank.node("node2"), tmp_path / "disk/two")
     assert run(["destroy", "bank", "--yes"]) == 0
     assert not bank.path.exists()
@@ -78,7 +78,7 @@ def test_what_links_lead_to_stays_and_is_named(bank: NetworkDirectory, tmp_path:
     assert f"{place} was kept" in out
 
 
-async def test_a_place_that_nobody_agreed_to_stays(bank: NetworkDirectory, tmp_path: Path) -> None:
+async def test_unconfirmed_link_target_is_kept(bank: NetworkDirectory, tmp_path: Path) -> None:
     """A link that came between the question and the answer."""
     agreed = external_paths(bank)
     place = moved(bank.node("node2"), tmp_path / "disk/two")
@@ -89,19 +89,19 @@ async def test_a_place_that_nobody_agreed_to_stays(bank: NetworkDirectory, tmp_p
     assert (place / "password").exists()
 
 
-def test_a_join_secret_elsewhere_is_named_too(bank: NetworkDirectory, tmp_path: Path) -> None:
+def test_external_join_secret_is_named_too(bank: NetworkDirectory, tmp_path: Path) -> None:
     (tmp_path / "secret").touch()
     (bank.path / "join-secret").symlink_to(tmp_path / "secret")
     assert [place.target for place in external_paths(bank)] == [tmp_path / "secret"]
 
 
-def test_json_names_what_is_left(bank: NetworkDirectory, tmp_path: Path, capsys: Capture) -> None:
+def test_json_lists_what_is_left(bank: NetworkDirectory, tmp_path: Path, capsys: Capture) -> None:
     place = moved(bank.node("node2"), tmp_path / "disk/two")
     assert run(["destroy", "bank", "--yes", "--json"]) == 0
     assert json.loads(capsys.readouterr().out) == {"network": "bank", "destroyed": True, "left": [str(place)]}
 
 
-def test_with_consent_it_goes_too(bank: NetworkDirectory, tmp_path: Path, capsys: Capture) -> None:
+def test_link_targets_are_removed_with_consent(bank: NetworkDirectory, tmp_path: Path, capsys: Capture) -> None:
     two = moved(bank.node("node2"), tmp_path / "disk/two")
     key = moved(two / "password", tmp_path / "vault/password")
     assert run(["destroy", "bank", "--yes", "--linked"]) == 0
@@ -112,7 +112,7 @@ def test_with_consent_it_goes_too(bank: NetworkDirectory, tmp_path: Path, capsys
 
 
 @pytest.mark.parametrize("linked", [True, False])
-def test_a_person_is_asked_twice(
+def test_user_is_asked_twice(
     linked: bool, bank: NetworkDirectory, tmp_path: Path, capsys: Capture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     place = moved(bank.node("node2"), tmp_path / "disk/two")
@@ -126,9 +126,7 @@ def test_a_person_is_asked_twice(
     assert place.exists() is not linked
 
 
-def test_a_person_who_says_no_keeps_everything(
-    bank: NetworkDirectory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_answering_no_keeps_everything(bank: NetworkDirectory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     place = moved(bank.node("node2"), tmp_path / "disk/two")
     asked = answering(monkeypatch, False)
     assert run(["destroy", "bank"]) == 130
@@ -137,14 +135,14 @@ def test_a_person_who_says_no_keeps_everything(
     assert (place / "password").exists()
 
 
-def test_where_nobody_is_asked_nothing_goes_without_yes(bank: NetworkDirectory, capsys: Capture) -> None:
+def test_non_interactive_destroy_needs_yes(bank: NetworkDirectory, capsys: Capture) -> None:
     assert run(["destroy", "bank", "--json"]) == 2
     assert run(["destroy"]) == 2
     assert run(["destroy", "bank", "-d", "bank", "--yes"]) == 2
     assert bank.exists()
 
 
-def test_interrupted_in_the_middle_the_next_call_goes_on(
+def test_interrupted_destroy_is_resumed(
     bank: NetworkDirectory, monkeypatch: pytest.MonkeyPatch, capsys: Capture
 ) -> None:
 
@@ -166,7 +164,7 @@ def test_interrupted_in_the_middle_the_next_call_goes_on(
     assert not bank.path.exists()
 
 
-def test_a_foreign_place_that_holds_the_network_is_no_part_of_it(bank: NetworkDirectory, tmp_path: Path) -> None:
+def test_parent_directory_behind_a_link_is_not_part_of_the_network(bank: NetworkDirectory, tmp_path: Path) -> None:
     (bank.nodes / "node1/home").symlink_to(tmp_path)
     assert run(["destroy", "bank", "--yes", "--linked"]) == 0
     assert tmp_path.exists()

@@ -1,4 +1,4 @@
-"""What `doctor` finds of the container runtime."""
+"""`doctor`: the container runtime, the cluster and the clients."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ esac"""
 MISSING = 'echo "Error: No such image: $3" >&2; exit 1'
 
 
-def test_all_there(programs: Callable[[str, str], None]) -> None:
+def test_everything_installed(programs: Callable[[str, str], None]) -> None:
     answer = [{"Id": "sha256:1", "Size": 140_000_000, "Config": {"Labels": {}}}]
     programs("docker", DOCKER.format(image=f"echo '{json.dumps(answer)}'"))
     findings = found()
@@ -40,23 +40,23 @@ def test_all_there(programs: Callable[[str, str], None]) -> None:
     assert [findings[name].verdict for name in ("docker", "compose", "node image")] == ["ok"] * 3
 
 
-def test_every_program_that_networks_run_is_told_of(programs: Callable[[str, str], None]) -> None:
+def test_every_client_program_is_listed(programs: Callable[[str, str], None]) -> None:
     programs("go", "echo go1.24.1")
     findings = found()
     for program, kind in ("geth 1.13.15", "clique"), ("geth 1.17.11", "bft"), ("CometBFT 0.40.0", "bft"):
         assert findings[program].text == f"not built yet; for consensus kind {kind}"
-    # It is new enough for the one, and not for the other.
+    # It is new enough for one build, but not for the other.
     assert findings["go"].verdict == "note" and "no Go 1.25 or newer" in findings["go"].text
 
 
-def test_an_image_that_is_not_built_yet(programs: Callable[[str, str], None]) -> None:
+def test_image_that_is_not_built_yet(programs: Callable[[str, str], None]) -> None:
     programs("docker", DOCKER.format(image=MISSING))
     image = found()["node image"]
     assert image.verdict == "note" and "not built yet" in image.text
     assert "quorumkit image build" in str(image.advice)
 
 
-def test_no_docker_is_a_note_for_there_are_processes(programs: Callable[[str, str], None]) -> None:
+def test_missing_docker_is_only_a_note(programs: Callable[[str, str], None]) -> None:
     findings = found()
     for name in ("docker", "compose"):
         assert findings[name].verdict == "note"
@@ -65,7 +65,7 @@ def test_no_docker_is_a_note_for_there_are_processes(programs: Callable[[str, st
 
 
 @pytest.mark.parametrize(
-    ("said", "text", "advice"),
+    ("stderr", "text", "advice"),
     [
         (
             "Cannot connect to the Docker daemon at unix:///x. Is the docker daemon running?",
@@ -79,8 +79,8 @@ def test_no_docker_is_a_note_for_there_are_processes(programs: Callable[[str, st
         ),
     ],
 )
-def test_a_daemon_that_does_not_answer(said: str, text: str, advice: str, programs: Callable[[str, str], None]) -> None:
-    programs("docker", f'if [ "$1" = compose ]; then echo v2.29.1; else echo "{said}" >&2; exit 1; fi')
+def test_daemon_that_does_not_answer(stderr: str, text: str, advice: str, programs: Callable[[str, str], None]) -> None:
+    programs("docker", f'if [ "$1" = compose ]; then echo v2.29.1; else echo "{stderr}" >&2; exit 1; fi')
     findings = found()
     assert findings["docker"].verdict == "note"
     assert text in findings["docker"].text and advice in str(findings["docker"].advice)
@@ -88,9 +88,7 @@ def test_a_daemon_that_does_not_answer(said: str, text: str, advice: str, progra
 
 
 @pytest.mark.parametrize(("version", "verdict"), [("1.29.2", "ok"), ("1.28.0", "note"), ("v2.0.1", "ok")])
-def test_the_version_of_the_standalone_compose(
-    version: str, verdict: str, programs: Callable[[str, str], None]
-) -> None:
+def test_version_of_the_standalone_compose(version: str, verdict: str, programs: Callable[[str, str], None]) -> None:
     programs("docker", "exit 1")
     programs("docker-compose", f"echo {version}")
     compose = found()["compose"]
@@ -98,10 +96,10 @@ def test_the_version_of_the_standalone_compose(
     assert compose.text.startswith(version.removeprefix("v")) and "`docker-compose`" in compose.text
 
 
-def test_the_command_prints_it_for_people_and_machines(programs: Callable[[str, str], None]) -> None:
+def test_command_prints_text_and_json(programs: Callable[[str, str], None]) -> None:
     programs("docker", DOCKER.format(image=MISSING))
-    told = CliRunner().invoke(doctor, [])
-    assert "node image" in told.output and "quorumkit image build" in told.output
+    result = CliRunner().invoke(doctor, [])
+    assert "node image" in result.output and "quorumkit image build" in result.output
     answer = json.loads(CliRunner().invoke(doctor, ["--json"]).output)
     assert {"docker", "compose", "node image"} <= {finding["subject"] for finding in answer["findings"]}
 
@@ -110,7 +108,7 @@ KUBECTL = 'echo \'{"clientVersion": {}, "serverVersion": {"gitVersion": "%s"}}\'
 
 
 @pytest.mark.parametrize(("version", "verdict"), [("v1.34.4", "ok"), ("v1.28.0-eks-1", "ok"), ("v1.27.9", "note")])
-def test_a_cluster(version: str, verdict: str, programs: Callable[[str, str], None]) -> None:
+def test_cluster_is_reported(version: str, verdict: str, programs: Callable[[str, str], None]) -> None:
     programs("kubectl", KUBECTL % version)
     programs("helm", "echo v3.19.5")
     finding = found()["kubernetes"]
@@ -118,7 +116,7 @@ def test_a_cluster(version: str, verdict: str, programs: Callable[[str, str], No
     assert finding.text.startswith(f"{version} answers, Helm v3.19.5")
 
 
-def test_no_cluster_is_a_note(programs: Callable[[str, str], None]) -> None:
+def test_missing_cluster_is_only_a_note(programs: Callable[[str, str], None]) -> None:
     assert "helm is not on PATH: no `kubernetes` runtime" in found()["kubernetes"].text
     programs("helm", "echo v3.19.5")
     assert "kubectl is not on PATH" in found()["kubernetes"].text
@@ -129,10 +127,10 @@ def test_no_cluster_is_a_note(programs: Callable[[str, str], None]) -> None:
     assert "the cluster cannot be reached" in finding.text and "KUBECONFIG" in str(finding.advice)
 
 
-def test_a_goquorum_binary_is_never_missing(
+def test_goquorum_binary_is_optional(
     programs: Callable[[str, str], None], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Only who wants such a network needs it."""
+    """Only GoQuorum networks need it."""
     monkeypatch.setenv("QUORUMKIT_CACHE", str(tmp_path / "cache"))
     without_docker = found()["goquorum"]
     programs("docker", DOCKER.format(image=MISSING))
@@ -146,7 +144,7 @@ def test_a_goquorum_binary_is_never_missing(
     assert present.verdict == "note" and "will be copied from quorumengineering/quorum:24.4.1" in present.text
 
 
-def test_a_goquorum_binary_that_is_kept_is_told(
+def test_cached_goquorum_binary_is_listed(
     programs: Callable[[str, str], None], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(GoQuorumInstaller, "find", lambda self, version: Binary(Path("/geth"), version, "ab" * 32))
@@ -154,7 +152,7 @@ def test_a_goquorum_binary_that_is_kept_is_told(
     assert kept.verdict == "ok" and "24.4.1 copied from" in kept.text and "abababab" in kept.text
 
 
-def test_a_clock_that_is_far_from_a_networks_time_is_told(
+def test_clock_far_from_network_time_is_reported(
     programs: Callable[[str, str], None], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     class Platform:

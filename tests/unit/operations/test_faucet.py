@@ -1,4 +1,4 @@
-"""Who gives ether, and what is told of it."""
+"""The faucet: the choice of the paying account, and the output."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ ETHER = 10**18
 
 
 class Bank(FakeNode):
-    """A client whose accounts hold what they are said to."""
+    """A client with given balances."""
 
     def __init__(self, balances: dict[str, int], *, own: str, **fields: Any) -> None:
         super().__init__(Chain(), accounts=(own,), **fields)
@@ -56,7 +56,7 @@ class Bank(FakeNode):
 
 @pytest.fixture
 def bank(tmp_path: Path) -> tuple[NetworkDirectory, FakeNetwork, dict[str, Bank]]:
-    """Three nodes that run; the accounts of the first two hold 5 ether and 50, the developers' 100."""
+    """Three running nodes. The first two hold 5 and 50 ether, the developer accounts 100."""
     directory = NetworkDirectory(tmp_path / "bank")
     spec = add_developer_accounts(directory, spec_of(), AccountOptions(count=2, mnemonic=WELL_KNOWN))
     generate(directory, spec, fixed_addresses, silent)
@@ -66,92 +66,90 @@ def bank(tmp_path: Path) -> tuple[NetworkDirectory, FakeNetwork, dict[str, Bank]
         node.identity.account.lower(): wei
         for node, wei in zip(platform.plan.nodes, [5 * ETHER, 50 * ETHER, 0], strict=True)
     }
-    balances |= {one.address.lower(): 100 * ETHER for one in developer_accounts(directory)}
+    balances |= {account.address.lower(): 100 * ETHER for account in developer_accounts(directory)}
     balances[SOMEBODY.lower()] = 7 * ETHER
     clients = {node.name: Bank(balances, own=node.identity.account) for node in platform.plan.nodes}
     platform.clients = {name: partial(clients.__getitem__, name) for name in clients}
     return directory, platform, clients
 
 
-async def given(bank: tuple[NetworkDirectory, FakeNetwork, Any], wei: int, **options: Any) -> FaucetPayment:
+async def pay(bank: tuple[NetworkDirectory, FakeNetwork, Any], wei: int, **options: Any) -> FaucetPayment:
     _, platform, _ = bank
     return await send_ether(platform, SOMEBODY, wei, **options)
 
 
-async def test_the_first_node_that_has_as_much_gives(bank: Any) -> None:
-    gift = await given(bank, 10 * ETHER)
+async def test_first_node_with_enough_ether_pays(bank: Any) -> None:
+    gift = await pay(bank, 10 * ETHER)
     (sent,) = bank[2]["node2"].chain.sent
     assert (sent["to"], int(sent["value"], 16)) == (SOMEBODY, 10 * ETHER)
     assert (gift.whose, gift.sender, gift.block, gift.balance) == ("node2's account", sent["from"], 5, 7 * ETHER)
     assert all(client.closed for client in bank[2].values())
 
 
-async def test_a_developer_gives_where_no_node_can(bank: Any) -> None:
+async def test_developer_account_pays_if_no_node_can(bank: Any) -> None:
     directory, _, clients = bank
-    gift = await given(bank, 60 * ETHER)
+    gift = await pay(bank, 60 * ETHER)
     last = developer_accounts(directory)[-1].address
     assert (gift.whose, gift.sender) == ("a developer account", last)
     (raw,) = clients["node1"].raw
     assert Account.recover_transaction(raw) == last
 
 
-async def test_a_nodes_account_that_somebody_uses_comes_last(bank: Any) -> None:
+async def test_busy_node_account_is_used_last(bank: Any) -> None:
     directory, _, clients = bank
     clients["node2"].waits = True
-    assert (await given(bank, 10 * ETHER)).whose == "a developer account"
+    assert (await pay(bank, 10 * ETHER)).whose == "a developer account"
     for developer in developer_accounts(directory):
         clients["node1"].balances[developer.address.lower()] = 0
-    assert (await given(bank, 10 * ETHER)).whose == "node2's account"
+    assert (await pay(bank, 10 * ETHER)).whose == "node2's account"
 
 
-async def test_more_than_anybody_has_is_refused(bank: Any) -> None:
+async def test_amount_above_every_balance_is_refused(bank: Any) -> None:
     with pytest.raises(NodeError, match="no account of bank holds 100 ether"):
-        await given(bank, 100 * ETHER)
+        await pay(bank, 100 * ETHER)
 
 
-async def test_a_receiver_that_takes_none_is_told(bank: Any) -> None:
+async def test_receiver_that_rejects_ether_is_reported(bank: Any) -> None:
     bank[2]["node1"].status = "0x0"
     with pytest.raises(RpcError, match="the receiver does not accept ether"):
-        await given(bank, ETHER)
+        await pay(bank, ETHER)
 
 
-async def test_blocks_that_do_not_come_are_told(bank: Any) -> None:
+async def test_missing_blocks_are_reported(bank: Any) -> None:
     bank[2]["node1"].heights = (3,)
     with pytest.raises(WaitTimeoutError, match=r"was sent, but is not in a block after 0\.1 s") as late:
-        await given(bank, ETHER, timeout=0.1)
+        await pay(bank, ETHER, timeout=0.1)
     assert "Do not send it again" in str(late.value.hint)
 
 
-async def test_a_client_that_is_never_ready_is_not_waited_for_for_ever(
-    bank: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_wait_for_an_unready_client_times_out(bank: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(transaction: dict[str, Any]) -> None:
         raise RpcError("node1: eth_sendTransaction: nonce too low: next nonce 2")
 
     monkeypatch.setattr(bank[2]["node1"], "eth_sendTransaction", refuse)
     with pytest.raises(WaitTimeoutError, match=r"no client has taken the transaction within 0\.1 s"):
-        await given(bank, ETHER, timeout=0.1)
+        await pay(bank, ETHER, timeout=0.1)
 
 
-async def test_a_network_that_does_not_run_or_answer_is_told(bank: Any) -> None:
+async def test_stopped_or_silent_network_is_reported(bank: Any) -> None:
     _, platform, clients = bank
     for client in clients.values():
         client.broken = "eth_blockNumber"
     with pytest.raises(RpcError, match="no node's client can be reached"):
-        await given(bank, ETHER)
+        await pay(bank, ETHER)
     platform.put(dict.fromkeys(platform.states, "stopped"))
     with pytest.raises(NotRunningError):
-        await given(bank, ETHER)
+        await pay(bank, ETHER)
 
 
-async def test_balances_are_asked_of_any_node(bank: Any) -> None:
+async def test_balances_are_read_from_any_node(bank: Any) -> None:
     _, platform, clients = bank
     clients["node1"].broken = "eth_blockNumber"
     found = await balances_now(platform, [SOMEBODY])
     assert found == {SOMEBODY: 7 * ETHER}
 
 
-def test_the_command_says_what_came_of_it(
+def test_command_prints_the_payment(
     bank: Any, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     directory, platform, _ = bank

@@ -60,7 +60,7 @@ def directory(tmp_path: Path) -> NetworkDirectory:
 
 
 def with_clients(platform: FakeNetwork, **fields: Any) -> FakeNetwork:
-    """Its nodes' clients answer, on one chain."""
+    """Gives the nodes clients that share one chain."""
     chain = Chain()
     platform.clients = {name: lambda: FakeNode(chain, **fields) for name in platform.states}
     return platform
@@ -71,7 +71,7 @@ def started(directory: NetworkDirectory, platform: FakeNetwork, **options: Any) 
     return start_network(platform, **{"timeout": 20.0, "progress": silent, **options})
 
 
-def test_a_new_network_is_made_and_started(network: Network, directory: NetworkDirectory, checked: list[str]) -> None:
+def test_new_network_is_made_and_started(network: Network, directory: NetworkDirectory, checked: list[str]) -> None:
     platform = FakeNetwork(network)
     result = started(directory, platform)
     assert platform.calls == ["install", "write files", "start"]
@@ -81,7 +81,7 @@ def test_a_new_network_is_made_and_started(network: Network, directory: NetworkD
 
 
 @pytest.mark.parametrize("running", [True, False])
-def test_another_runtime_waits_until_the_nodes_have_stopped(
+def test_runtime_change_needs_stopped_nodes(
     running: bool, network: Network, directory: NetworkDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     platform = FakeNetwork(network)
@@ -99,7 +99,7 @@ def test_another_runtime_waits_until_the_nodes_have_stopped(
     assert ("write files" in platform.calls) is not running
 
 
-def test_a_version_that_cannot_be_had_does_not_become_the_default(
+def test_unavailable_version_does_not_become_the_default(
     network: Network, directory: NetworkDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A user tries a version in a spec that names none, and removes it again."""
@@ -121,7 +121,7 @@ def test_a_version_that_cannot_be_had_does_not_become_the_default(
     assert directory.read_spec().engine.version == network.spec.engine.version
 
 
-def test_up_on_a_network_that_runs_starts_what_is_missing(network: Network, directory: NetworkDirectory) -> None:
+def test_up_starts_the_missing_nodes_of_a_running_network(network: Network, directory: NetworkDirectory) -> None:
     platform = FakeNetwork(network, running=True)
     platform.states["node2"] = "stopped"
     assert [status.state for status in started(directory, platform).statuses] == ["running"] * 3
@@ -129,19 +129,19 @@ def test_up_on_a_network_that_runs_starts_what_is_missing(network: Network, dire
 
 
 def test_up_and_verify(network: Network, directory: NetworkDirectory) -> None:
-    said: list[str] = []
+    messages: list[str] = []
 
     def progress(text: str, done: int | None = None, total: int | None = None) -> None:
-        said.append(text)
+        messages.append(text)
 
     platform = with_clients(FakeNetwork(network))
     result = started(directory, platform, verify=True, progress=progress)
     assert result.verification is not None
     assert result.verification.ok
-    assert said[-1] == "reading a contract from every node"
+    assert messages[-1] == "reading a contract from every node"
 
 
-def test_a_node_that_does_not_serve_json_rpc_yet_is_waited_for(
+def test_node_that_does_not_serve_json_rpc_yet_is_waited_for(
     network: Network, directory: NetworkDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     platform = with_clients(FakeNetwork(network))
@@ -157,10 +157,10 @@ def test_a_node_that_does_not_serve_json_rpc_yet_is_waited_for(
     assert verification and verification.ok
 
 
-def test_a_network_that_had_blocks_is_verified_once_its_nodes_have_them_again(
+def test_restarted_network_is_verified_after_its_nodes_have_their_blocks(
     network: Network, directory: NetworkDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Until then, an account's nonce is one that was used already, and the transaction would never be in a block."""
+    """Until then an account's nonce is stale, and the transaction would never be mined."""
     platform = FakeNetwork(network)
     started(directory, platform)
     (directory.node("node1") / network.spec.engine_profile.chain).mkdir(parents=True)
@@ -173,7 +173,7 @@ def test_a_network_that_had_blocks_is_verified_once_its_nodes_have_them_again(
     assert calls == []
 
 
-def test_what_is_verified_and_wrong_is_a_result_and_no_error(network: Network, directory: NetworkDirectory) -> None:
+def test_failed_verification_is_a_result_not_an_error(network: Network, directory: NetworkDirectory) -> None:
     platform = with_clients(FakeNetwork(network), value=7)
     verification = started(directory, platform, verify=True).verification
     assert verification is not None
@@ -198,7 +198,7 @@ def test_ctrl_c_in_the_middle_stops_what_was_started(
     assert set(platform.states.values()) == {"stopped"}
 
 
-def test_ctrl_c_leaves_a_network_that_ran_before(network: Network, directory: NetworkDirectory) -> None:
+def test_ctrl_c_leaves_a_previously_running_network(network: Network, directory: NetworkDirectory) -> None:
     platform = FakeNetwork(network, running=True)
     platform.states["node3"] = "syncing"
     platform.when_watched = press_ctrl_c
@@ -208,7 +208,7 @@ def test_ctrl_c_leaves_a_network_that_ran_before(network: Network, directory: Ne
     assert platform.states["node1"] == "running"
 
 
-def test_who_is_late_is_named_with_what_to_do(network: Network, directory: NetworkDirectory) -> None:
+def test_late_nodes_are_named_with_a_hint(network: Network, directory: NetworkDirectory) -> None:
     platform = FakeNetwork(network)
     platform.becomes["node3"] = "syncing"
     platform.errors["node3"] = "no blocks yet"
@@ -223,7 +223,7 @@ def test_who_is_late_is_named_with_what_to_do(network: Network, directory: Netwo
     assert set(platform.states.values()) == {"running", "starting", "syncing"}  # left as it is
 
 
-def test_a_node_that_cannot_run_ends_the_wait(network: Network, directory: NetworkDirectory) -> None:
+def test_node_that_cannot_run_ends_the_wait(network: Network, directory: NetworkDirectory) -> None:
     platform = FakeNetwork(network)
     platform.becomes["node2"] = "failed"
     platform.errors["node2"] = "no such file"
@@ -248,15 +248,13 @@ async def verified(directory: NetworkDirectory, platform: FakeNetwork) -> Verifi
     return await verify_network(platform, silent, 5)
 
 
-async def test_a_network_is_verified(network: Network, directory: NetworkDirectory) -> None:
+async def test_network_is_verified(network: Network, directory: NetworkDirectory) -> None:
     result = await verified(directory, with_clients(FakeNetwork(network, running=True)))
     assert result.ok
     assert result.reads == dict.fromkeys(("node1", "node2", "node3"), VALUE)
 
 
-async def test_blocks_that_do_not_come_are_told_with_where_to_look(
-    network: Network, directory: NetworkDirectory
-) -> None:
+async def test_missing_blocks_are_reported_with_a_hint(network: Network, directory: NetworkDirectory) -> None:
     platform = with_clients(FakeNetwork(network, running=True), heights=(3,))
     platform.directory = directory
     with pytest.raises(WaitTimeoutError) as caught:
@@ -264,13 +262,13 @@ async def test_blocks_that_do_not_come_are_told_with_where_to_look(
     assert f"`quorumkit status '{directory.path}'`" in str(caught.value.hint)
 
 
-async def test_what_does_not_run_is_not_verified(network: Network, directory: NetworkDirectory) -> None:
+async def test_stopped_network_is_not_verified(network: Network, directory: NetworkDirectory) -> None:
     with pytest.raises(NotRunningError) as caught:
         await verified(directory, FakeNetwork(network))
     assert caught.value.hint == f"start it: quorumkit up '{directory.path}'"
 
 
-async def test_a_node_that_stops_beside_verify_is_named(network: Network, directory: NetworkDirectory) -> None:
+async def test_node_that_stops_during_verify_is_named(network: Network, directory: NetworkDirectory) -> None:
     platform = with_clients(FakeNetwork(network, running=True))
     platform.states["node2"] = "stopped"
     result = await verified(directory, platform)
@@ -279,7 +277,7 @@ async def test_a_node_that_stops_beside_verify_is_named(network: Network, direct
     assert (result.reads["node1"], result.reads["node2"]) == (VALUE, None)
 
 
-async def test_a_network_that_stops_beside_verify_is_an_error(network: Network, directory: NetworkDirectory) -> None:
+async def test_network_that_stops_during_verify_is_an_error(network: Network, directory: NetworkDirectory) -> None:
     """Its clients end between two requests."""
     platform = with_clients(FakeNetwork(network, running=True), broken="eth_chainId")
     with pytest.raises(RpcError, match="connection lost"):
@@ -295,20 +293,20 @@ async def test_a_network_that_stops_beside_verify_is_an_error(network: Network, 
         (["http://a", "http://b"], ["http://a"], "--health: 1 URLs for 2 of --rpc"),
     ],
 )
-def test_wrong_urls_are_misuse(urls: list[str], health: list[str], message: str) -> None:
+def test_invalid_urls_are_usage_errors(urls: list[str], health: list[str], message: str) -> None:
     with pytest.raises(UsageError) as caught:
         asyncio.run(verify_urls(urls, health, silent, 5))
     assert caught.value.message == message
 
 
-def test_nodes_that_run_another_version_than_the_spec_names_are_told(directory: NetworkDirectory) -> None:
+def test_version_mismatch_with_the_spec_is_reported(directory: NetworkDirectory) -> None:
     statuses = [NodeStatus(f"node{number}", build=ClientBuild(f"1.13.{number}")) for number in (14, 15)]
     (line,) = outdated_nodes(directory, spec_of(2), statuses)
     assert line.startswith("node14: still geth 1.13.14, but quorumkit.yaml says 1.13.15: quorumkit upgrade")
     assert outdated_nodes(directory, spec_of(2), statuses[1:]) == []
 
 
-async def test_a_network_is_stopped_before_it_is_removed(generated: NetworkDirectory) -> None:
+async def test_network_is_stopped_before_it_is_removed(generated: NetworkDirectory) -> None:
     platform = FakeNetwork(generated.load(), running=True)
     platform.directory = generated
     assert await destroy_network(platform, silent) == []
@@ -316,7 +314,7 @@ async def test_a_network_is_stopped_before_it_is_removed(generated: NetworkDirec
     assert not generated.path.exists()
 
 
-async def test_what_cannot_be_stopped_is_not_removed(generated: NetworkDirectory) -> None:
+async def test_network_that_cannot_be_stopped_is_not_removed(generated: NetworkDirectory) -> None:
     platform = FakeNetwork(generated.load(), running=True)
 
     async def refuse(*arguments: Any, **options: Any) -> bool:
@@ -332,19 +330,19 @@ async def test_what_cannot_be_stopped_is_not_removed(generated: NetworkDirectory
 
 
 @pytest.mark.parametrize("change", ["stop", "start", "restart"])
-async def test_nodes_are_changed_by_the_names_people_use(change: Change, network: Network) -> None:
+async def test_nodes_are_addressed_by_their_usual_names(change: Change, network: Network) -> None:
     platform = FakeNetwork(network, running=True)
     assert await change_nodes(change, platform, ["3", "node1"]) == ["node3", "node1"]
     assert platform.calls == [(change, "node3", "node1")]
 
 
-def test_a_node_that_is_not_there_is_misuse(network: Network) -> None:
+def test_unknown_node_is_a_usage_error(network: Network) -> None:
     with pytest.raises(UsageError) as caught:
         find_node(network, "node4")
     assert caught.value.hint == "its nodes are node1 to node3"
 
 
-def test_a_console_is_a_running_clients(network: Network, directory: NetworkDirectory) -> None:
+def test_console_needs_a_running_client(network: Network, directory: NetworkDirectory) -> None:
     platform = FakeNetwork(network, running=True)
     platform.directory, node = directory, find_node(network, "2")
     assert console_command(platform, node, execute="1").arguments == ["echo", "node2", "1"]
@@ -360,8 +358,10 @@ def test_a_console_is_a_running_clients(network: Network, directory: NetworkDire
     assert caught.value.hint is None
 
 
-async def taken(watching: Callable[[], Any], count: int, after: Callable[[int], None]) -> list[list[NodeStatus]]:
-    """That many of the statuses that are seen; `after` each of them something happens."""
+async def take_statuses(
+    watching: Callable[[], Any], count: int, after: Callable[[int], None]
+) -> list[list[NodeStatus]]:
+    """Returns the first `count` statuses, and calls `after` for each."""
 
     seen: list[list[NodeStatus]] = []
     async with asyncio.timeout(10):
@@ -375,23 +375,21 @@ async def taken(watching: Callable[[], Any], count: int, after: Callable[[int], 
 
 async def test_each_change_is_seen(generated: NetworkDirectory) -> None:
     platform = FakeNetwork(generated.load(), running=True)
-    seen = await taken(lambda: watch_statuses(platform), 2, lambda count: platform.put({"node2": "restarting"}))
+    seen = await take_statuses(lambda: watch_statuses(platform), 2, lambda count: platform.put({"node2": "restarting"}))
     assert [statuses[1].state for statuses in seen] == ["running", "restarting"]
 
 
-async def test_watching_ends_when_the_network_does(generated: NetworkDirectory) -> None:
+async def test_watch_ends_when_the_network_stops(generated: NetworkDirectory) -> None:
     platform = FakeNetwork(generated.load(), running=True)
     with pytest.raises(NotRunningError):
-        await taken(
+        await take_statuses(
             lambda: watch_statuses(platform),
             2,
             lambda count: platform.put(dict.fromkeys(platform.states, "stopped")),
         )
 
 
-async def test_nodes_that_have_not_agreed_are_watched_until_they_have(
-    generated: NetworkDirectory, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_nodes_are_watched_until_they_agree(generated: NetworkDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(looking, "_POLL_INTERVAL", 0.01)
     network = generated.load()
     platform = FakeNetwork(network)
@@ -407,11 +405,11 @@ async def test_nodes_that_have_not_agreed_are_watched_until_they_have(
             hidden.rename(record)
             platform.put(dict.fromkeys(platform.states, "running"))
 
-    seen = await taken(lambda: watch_statuses(platform), 3, go_on)
+    seen = await take_statuses(lambda: watch_statuses(platform), 3, go_on)
     assert [statuses[1].state for statuses in seen] == ["exchanging", "starting", "running"]
 
 
-async def test_the_status_of_nodes_that_never_ran_says_so(network: Network, directory: NetworkDirectory) -> None:
+async def test_status_of_nodes_that_never_ran_says_so(network: Network, directory: NetworkDirectory) -> None:
     spec = spec_of(3, identities="exchanged")
     directory.path.mkdir()
     directory.spec.write_bytes(spec_to_yaml(spec))
@@ -453,13 +451,13 @@ async def test_other_nodes_sign_for_one_that_lost_its_disk(
 
     known = True
     platform.states["node1"] = "running"
-    for _ in range(2):  # the second finds it done
+    for _ in range(2):  # the second call finds it done
         collected = await approve_identity(platform, "node3", silent)
         assert chain.names == ["node1", "node2", "node3"]
         assert outcome(collected).endswith("it has replaced its old identity as a validator")
 
 
-async def test_nobody_signs_in_a_network_that_does_not_run(network: Network, directory: NetworkDirectory) -> None:
+async def test_stopped_network_cannot_sign(network: Network, directory: NetworkDirectory) -> None:
     stopped = FakeNetwork(network)
     stopped.directory = directory
     with pytest.raises(NotRunningError) as caught:

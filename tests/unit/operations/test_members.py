@@ -1,4 +1,4 @@
-"""Nodes that come, leave and get new keys: what is written, who votes, and what a command that was killed leaves."""
+"""Adding, removing and replacing nodes: files, votes, and recovery from a killed command."""
 
 from __future__ import annotations
 
@@ -28,8 +28,8 @@ from support.samples import endpoints_number, fixed_addresses, identity_number, 
 from support.voting_chain import Chain
 
 
-class Here(FakeNetwork):
-    """Its nodes are those of the directory, whatever becomes of them."""
+class DirectoryNetwork(FakeNetwork):
+    """A fake network that follows the nodes in its directory."""
 
     chain: Chain
 
@@ -45,14 +45,14 @@ class Here(FakeNetwork):
 
 
 @pytest.fixture
-def bank(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[NetworkDirectory, Here]:
+def bank(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[NetworkDirectory, DirectoryNetwork]:
     """Four validators and two observers, which have made blocks."""
     directory = NetworkDirectory(tmp_path / "bank")
     network = generate(directory, spec_of(4, 2), fixed_addresses, silent)
     for node in network.nodes:
         (directory.node(node.name) / "data/geth/chaindata").mkdir(parents=True)
         (directory.node(node.name) / "data/geth/chaindata/CURRENT").write_text("MANIFEST-000001\n")
-    platform = Here(network, running=True)
+    platform = DirectoryNetwork(network, running=True)
     platform.chain = Chain(platform, 4)
     platform.answers["node_reload"] = lambda name, names: None
     platform.replace_all(monkeypatch)
@@ -69,7 +69,7 @@ def genesis_and_keys(directory: NetworkDirectory, *but: str) -> dict[str, bytes]
     return {str(path): path.read_bytes() for path in files if not any(f"/{name}/" in str(path) for name in but)}
 
 
-async def test_a_node_in_the_middle_leaves_its_place_empty(bank: tuple[NetworkDirectory, Here]) -> None:
+async def test_removed_middle_node_leaves_its_ordinal_empty(bank: tuple[NetworkDirectory, DirectoryNetwork]) -> None:
     directory, platform = bank
     platform.chain.validators.append(platform.chain.of["node5"])
     before, ports = genesis_and_keys(directory, "node2"), read_record(directory.node("node3")).endpoints
@@ -91,69 +91,69 @@ async def test_a_node_in_the_middle_leaves_its_place_empty(bank: tuple[NetworkDi
         await remove_node(directory, "node9", silent)
 
 
-async def test_a_node_whose_disk_is_lost_can_be_removed_and_is_voted_out_first(
-    bank: tuple[NetworkDirectory, Here],
+async def test_node_with_a_lost_disk_is_voted_out_and_removed(
+    bank: tuple[NetworkDirectory, DirectoryNetwork],
 ) -> None:
     directory, platform = bank
-    shutil.rmtree(directory.node("node3"))  # the first block names it
+    shutil.rmtree(directory.node("node3"))  # the genesis names it
     assert (await remove_node(directory, "node3", silent, force=True)).voted_out
     assert "node3" not in platform.chain.names
-    shutil.rmtree(directory.node("node5"))  # nobody knows its address, and it is no validator
+    shutil.rmtree(directory.node("node5"))  # its address is unknown, and it is not a validator
     assert not (await remove_node(directory, "node5", silent)).voted_out
     unknown = "0x" + "ab" * 20
     platform.chain.validators.append(unknown)
-    shutil.rmtree(directory.node("node6"))  # it may be that one
+    shutil.rmtree(directory.node("node6"))  # the unknown validator may be this node
     with pytest.raises(UsageError, match="node6: its record is lost"):
         await remove_node(directory, "node6", silent)
 
 
-async def test_the_last_observers_place_can_be_had_again(bank: tuple[NetworkDirectory, Here]) -> None:
+async def test_last_observers_ordinal_can_be_reused(bank: tuple[NetworkDirectory, DirectoryNetwork]) -> None:
     directory, _ = bank
     await remove_node(directory, "node5", silent)
     assert directory.read_spec().nodes == NodesSpec(validators=4, observers=2, removed=(5,))
     await remove_node(directory, "node6", silent)
     assert directory.read_spec().nodes == NodesSpec(validators=4, observers=0)
     assert add_places(directory, 1) == ["node5"]
-    assert add_places(directory, 2) == ["node5", "node6"]  # the first was never made
+    assert add_places(directory, 2) == ["node5", "node6"]  # the first was never created
     generate(directory, directory.read_spec(), fixed_addresses, silent)
     await remove_node(directory, "node5", silent)
     assert sorted(path.name for path in directory.removed.iterdir()) == ["node5", "node5.2", "node6"]
 
 
-def test_a_dry_run_tells_it_and_changes_nothing(
-    bank: tuple[NetworkDirectory, Here], capsys: pytest.CaptureFixture[str]
+def test_dry_run_reports_and_changes_nothing(
+    bank: tuple[NetworkDirectory, DirectoryNetwork], capsys: pytest.CaptureFixture[str]
 ) -> None:
     directory, platform = bank
 
-    def said(*words: str, code: int = 0) -> str:
+    def output_of(*words: str, code: int = 0) -> str:
         assert run(["node", *words, "--dry-run"]) == code
         printed = capsys.readouterr()
         return (printed.err if code else printed.out).strip()
 
     before, spec = sorted(directory.path.rglob("*")), directory.spec.read_bytes()
-    assert said("add", "--count", "2") == "node7, node8: would be added as observers"
-    assert json.loads(said("add", "--json")) == {"added": ["node7"]}
+    assert output_of("add", "--count", "2") == "node7, node8: would be added as observers"
+    assert json.loads(output_of("add", "--json")) == {"added": ["node7"]}
     kept = Path("removed")
-    assert said("remove", "node6") == f"node6: would be stopped, and kept in {kept / 'node6'}"
-    assert "node3 is running" in said("replace", "node3", code=1)
+    assert output_of("remove", "node6") == f"node6: would be stopped, and kept in {kept / 'node6'}"
+    assert "node3 is running" in output_of("replace", "node3", code=1)
     platform.put({"node3": "stopped", "node4": "stopped"})
-    assert "a change needs 3 votes" in said("remove", "node2", "--force", code=1)
+    assert "a change needs 3 votes" in output_of("remove", "node2", "--force", code=1)
     platform.put({"node4": "running"})
-    assert said("remove", "2", "--force") == f"node2: would be voted out, stopped, and kept in {kept / 'node2'}"
-    assert json.loads(said("remove", "node6", "--json"))["node"] == "node6"
-    assert said("replace", "node3") == (
+    assert output_of("remove", "2", "--force") == f"node2: would be voted out, stopped, and kept in {kept / 'node2'}"
+    assert json.loads(output_of("remove", "node6", "--json"))["node"] == "node6"
+    assert output_of("replace", "node3") == (
         "node3: would get new keys, and replace its old identity as a validator; "
         f"its remaining files would be kept in {kept / 'node3'}"
     )
-    assert json.loads(said("replace", "node3", "--json"))["voted_out"] is True
-    assert "leave --through out" in said("replace", "node3", "--through", ".", code=2)
+    assert json.loads(output_of("replace", "node3", "--json"))["voted_out"] is True
+    assert "leave --through out" in output_of("replace", "node3", "--through", ".", code=2)
     assert (sorted(directory.path.rglob("*")), directory.spec.read_bytes()) == (before, spec)
     assert {call if isinstance(call, str) else call[1] for call in platform.calls} <= {"node_validators"}
 
 
 @pytest.mark.parametrize("killed_in", ["_move_to_removed", "apply_nodes"])
-async def test_a_removal_that_was_killed_is_finished(
-    bank: tuple[NetworkDirectory, Here], monkeypatch: pytest.MonkeyPatch, killed_in: str
+async def test_killed_removal_is_resumed(
+    bank: tuple[NetworkDirectory, DirectoryNetwork], monkeypatch: pytest.MonkeyPatch, killed_in: str
 ) -> None:
     directory, _ = bank
     with monkeypatch.context() as patched:
@@ -170,8 +170,8 @@ def killed(*arguments: Any, **options: Any) -> None:
     raise KeyboardInterrupt
 
 
-async def test_a_lost_validator_gets_new_keys_and_its_old_identity_is_voted_out(
-    bank: tuple[NetworkDirectory, Here],
+async def test_lost_validator_gets_new_keys_and_its_old_identity_is_voted_out(
+    bank: tuple[NetworkDirectory, DirectoryNetwork],
 ) -> None:
     directory, platform = bank
     before, old = genesis_and_keys(directory, "node3"), platform.chain.of["node3"]
@@ -189,15 +189,15 @@ async def test_a_lost_validator_gets_new_keys_and_its_old_identity_is_voted_out(
     assert platform.chain.of["node3"] == str(left.account).lower() != old
     assert sorted(platform.chain.names) == ["node1", "node2", "node3", "node4"]
     assert genesis_and_keys(directory, "node3") == before
-    assert directory.load().node(3).role == "observer"  # as the first block has it
+    assert directory.load().node(3).role == "observer"  # according to the genesis
 
     await remove_node(directory, "node3", silent, force=True)
     assert genesis_and_keys(directory) == before
 
 
 @pytest.mark.parametrize("killed_in", ["apply_nodes", "wait_until_synced", "change_validators"])
-async def test_a_replacement_that_was_killed_is_finished_with_the_keys_that_it_made(
-    bank: tuple[NetworkDirectory, Here], monkeypatch: pytest.MonkeyPatch, killed_in: str
+async def test_killed_replacement_resumes_with_the_same_keys(
+    bank: tuple[NetworkDirectory, DirectoryNetwork], monkeypatch: pytest.MonkeyPatch, killed_in: str
 ) -> None:
     directory, platform = bank
     old = platform.chain.of["node3"]
@@ -213,8 +213,8 @@ async def test_a_replacement_that_was_killed_is_finished_with_the_keys_that_it_m
     assert len(list(directory.removed.iterdir())) == 1
 
 
-async def test_an_observer_is_replaced_without_votes_and_one_that_stays_away_is_told(
-    bank: tuple[NetworkDirectory, Here], monkeypatch: pytest.MonkeyPatch
+async def test_observer_is_replaced_without_votes_and_absence_is_reported(
+    bank: tuple[NetworkDirectory, DirectoryNetwork], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     directory, platform = bank
     platform.put({"node6": "stopped"})
@@ -228,8 +228,8 @@ async def test_an_observer_is_replaced_without_votes_and_one_that_stays_away_is_
         await replace_lost(directory, "node6", silent)
 
 
-async def test_what_cannot_be_done_is_refused_before_anything_changes(
-    bank: tuple[NetworkDirectory, Here], monkeypatch: pytest.MonkeyPatch
+async def test_impossible_change_is_refused_before_any_write(
+    bank: tuple[NetworkDirectory, DirectoryNetwork], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     directory, platform = bank
     with pytest.raises(UsageError, match="no node 'node9'"):
@@ -245,7 +245,7 @@ async def test_what_cannot_be_done_is_refused_before_anything_changes(
         assert f"quorumkit members deny {name}" in str(refused.value.hint)
 
 
-def test_who_is_whose_peer_goes_by_who_is_there() -> None:
+def test_peers_exclude_removed_nodes() -> None:
     spec = spec_of(40).model_copy(update={"nodes": NodesSpec(validators=40, removed=(2, 3, 40))})
     genesis_validators = [identity_number(n) for n in range(1, 41)]
     there = spec.nodes.ordinals
@@ -264,13 +264,13 @@ def test_who_is_whose_peer_goes_by_who_is_there() -> None:
     assert without(NodesSpec(validators=2, observers=3, removed=(4,)), 5) == NodesSpec(validators=2, observers=1)
 
 
-def test_fields_that_are_not_there_are_left_out_without_a_trace() -> None:
+def test_absent_fields_are_omitted() -> None:
     value: dict[str, Any] = {"name": "bank", "nodes": {"validators": 4, "removed": [2]}}
     set_fields(value, {"engine.binary": None, "nodes.removed": None, "compose.image": "node:2", "nodes.observers": 1})
     assert value == {"name": "bank", "nodes": {"validators": 4, "observers": 1}, "compose": {"image": "node:2"}}
 
 
-def test_the_spec_keeps_what_a_person_wrote(bank: tuple[NetworkDirectory, Here]) -> None:
+def test_spec_keeps_the_users_text(bank: tuple[NetworkDirectory, DirectoryNetwork]) -> None:
     directory, _ = bank
     text = directory.spec.read_text().replace("nodes:\n", "nodes:  # in three cities\n")
     directory.spec.write_text(text)
@@ -287,7 +287,7 @@ def test_the_spec_keeps_what_a_person_wrote(bank: tuple[NetworkDirectory, Here])
     ("nodes", "problem"),
     [({"removed": [9]}, "node9 never existed"), ({"validators": 1, "removed": [1]}, "at least one node")],
 )
-def test_only_nodes_that_there_were_can_be_removed(nodes: dict[str, Any], problem: str) -> None:
+def test_only_existing_nodes_can_be_removed(nodes: dict[str, Any], problem: str) -> None:
     from quorumkit.model.spec_file import parse_spec
 
     with pytest.raises(SpecError, match=problem):
@@ -296,7 +296,7 @@ def test_only_nodes_that_there_were_can_be_removed(nodes: dict[str, Any], proble
         parse_spec({"name": "bank", "identities": "exchanged", "nodes": {"removed": [2]}})
 
 
-async def test_founders_must_be_known_where_some_are_gone(bank: tuple[NetworkDirectory, Here]) -> None:
+async def test_founders_must_be_known_after_removals(bank: tuple[NetworkDirectory, DirectoryNetwork]) -> None:
     directory, _ = bank
     await remove_node(directory, "node4", silent, force=True)
     genesis_validators = directory.genesis_validators.read_bytes()
@@ -311,8 +311,8 @@ async def test_founders_must_be_known_where_some_are_gone(bank: tuple[NetworkDir
         directory.load()
 
 
-def test_commands_say_what_became_of_the_node(
-    bank: tuple[NetworkDirectory, Here], capsys: pytest.CaptureFixture[str]
+def test_commands_print_the_result(
+    bank: tuple[NetworkDirectory, DirectoryNetwork], capsys: pytest.CaptureFixture[str]
 ) -> None:
     _, platform = bank
 
@@ -330,11 +330,11 @@ def test_commands_say_what_became_of_the_node(
     assert json.loads(printed("replace", "node2", "--json"))["node"] == "node2"
 
 
-def test_an_observer_is_denied_and_allowed_while_the_others_run_on(bank: tuple[NetworkDirectory, Here]) -> None:
+def test_observer_is_denied_and_allowed_without_restarts(bank: tuple[NetworkDirectory, DirectoryNetwork]) -> None:
     directory, platform = bank
     assert asyncio.run(set_peer_access(directory, "5", silent, allowed=False, dry_run=True)).changed
     assert directory.read_spec().nodes.denied == ()
-    platform.states["node5"] = "removed"  # as its node program tells then
+    platform.states["node5"] = "removed"  # as its node program then reports
     platform.becomes["node5"] = "removed"
     first, second = (asyncio.run(set_peer_access(directory, "5", silent, allowed=False)) for _ in range(2))
     assert (first.name, first.changed, second.changed) == ("node5", True, False)
@@ -343,7 +343,7 @@ def test_an_observer_is_denied_and_allowed_while_the_others_run_on(bank: tuple[N
     assert (read_record(directory.node("node5")).peers, read_record(directory.node("node5")).denied) == ((), True)
     for name in ("node1", "node6"):
         assert "node5" not in {peer.name for peer in read_record(directory.node(name)).peers}
-        # So it stays out when that node is started again.
+        # The denial survives a restart of that node.
         assert directory.load().node(5).identity.enode_key not in (directory.node(name) / "geth.toml").read_text()
     assert [node.name for node in directory.load().members] == ["node1", "node2", "node3", "node4", "node6"]
 
@@ -353,45 +353,45 @@ def test_an_observer_is_denied_and_allowed_while_the_others_run_on(bank: tuple[N
     assert len(read_record(directory.node("node5")).peers) == 5
 
 
-def test_nodes_that_made_their_own_keys_are_told_one_by_one(
-    bank: tuple[NetworkDirectory, Here], capsys: pytest.CaptureFixture[str]
+def test_nodes_with_own_keys_are_updated_one_by_one(
+    bank: tuple[NetworkDirectory, DirectoryNetwork], capsys: pytest.CaptureFixture[str]
 ) -> None:
     directory, platform = bank
     spec = directory.read_spec()
     directory.spec.write_bytes(spec_to_yaml(spec.model_copy(update={"identities": "exchanged"})))
-    told: list[tuple[str, str, bool]] = []
+    reports: list[tuple[str, str, bool]] = []
 
     def tell(name: str, other: str, allowed: bool) -> None:
-        told.append((name, other, allowed))
+        reports.append((name, other, allowed))
         platform.plan = directory.load()
 
     platform.answers["node_let_in"] = tell
     platform.states |= {"node3": "stopped", "node5": "removed"}
     assert run(["members", "deny", "node5"]) == 0
-    said = capsys.readouterr()
-    assert "node5: disconnected and denied" in said.out
-    assert "node3 not reached; start it" in said.err
-    assert told == [(f"node{n}", "node5", False) for n in (1, 2, 4, 6, 5)]
+    output = capsys.readouterr()
+    assert "node5: disconnected and denied" in output.out
+    assert "node3 not reached; start it" in output.err
+    assert reports == [(f"node{n}", "node5", False) for n in (1, 2, 4, 6, 5)]
     assert directory.read_spec().nodes.denied == (5,)
 
     platform.states["node3"] = "running"
     assert run(["members", "deny", "node5", "--json"]) == 0
     assert json.loads(capsys.readouterr().out) == {"name": "node5", "allowed": False, "changed": False, "untold": []}
-    assert ("node3", "node5", False) in told
+    assert ("node3", "node5", False) in reports
     assert platform.calls.count(("restart", "node5")) == 1
     del platform.answers["node_let_in"]  # as with an older image
     assert run(["members", "allow", "node5"]) == 1
     assert "no other node was reached: node1: there is no method" in capsys.readouterr().err
 
 
-def test_of_nodes_that_made_their_own_keys_the_last_observer_goes_and_can_come_back(
-    bank: tuple[NetworkDirectory, Here], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+def test_last_observer_with_own_keys_can_leave_and_return(
+    bank: tuple[NetworkDirectory, DirectoryNetwork], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     directory, platform = bank
     spec = directory.read_spec()
     directory.spec.write_bytes(spec_to_yaml(spec.model_copy(update={"identities": "exchanged"})))
-    told: list[tuple[str, str, bool]] = []
-    platform.answers["node_let_in"] = lambda name, other, allowed: told.append((name, other, allowed))
+    reports: list[tuple[str, str, bool]] = []
+    platform.answers["node_let_in"] = lambda name, other, allowed: reports.append((name, other, allowed))
     platform.chain.validators.append(platform.chain.of["node6"])
     formed: list[int] = []
 
@@ -402,22 +402,22 @@ def test_of_nodes_that_made_their_own_keys_the_last_observer_goes_and_can_come_b
     assert run(["node", "remove", "node6", "--dry-run"]) == 0
     assert "node6: would be voted out" in capsys.readouterr().out
     assert not formed
-    for _ in range(2):  # the second finishes what was killed
+    for _ in range(2):  # the second call finishes the killed command
         assert run(["node", "remove", "node6"]) == 0
         assert "node6: removed" in capsys.readouterr().out
     assert formed == [5, 5]
     assert platform.chain.names == ["node1", "node2", "node3", "node4"]
     others = [f"node{n}" for n in range(1, 6)]
-    assert told == [(name, "node6", False) for name in others], "it itself is not told, for it may come back"
+    assert reports == [(name, "node6", False) for name in others], "it itself is not told, for it may come back"
 
-    told.clear()
+    reports.clear()
     assert add_places(directory, 1) == ["node6"]
     asyncio.run(members.allow_again(directory, ["node6"]))
-    assert told == [(name, "node6", True) for name in others]
+    assert reports == [(name, "node6", True) for name in others]
 
 
-def test_who_is_needed_is_not_denied(
-    bank: tuple[NetworkDirectory, Here], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+def test_required_node_cannot_be_denied(
+    bank: tuple[NetworkDirectory, DirectoryNetwork], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     directory, _ = bank
     assert run(["members", "deny", "node2"]) == 2
@@ -428,8 +428,8 @@ def test_who_is_needed_is_not_denied(
     with pytest.raises(WaitTimeoutError, match="node5: still connected"):
         asyncio.run(set_peer_access(directory, "node5", silent, allowed=False))
     assert run(["members", "list", "--json"]) == 0
-    told = json.loads(capsys.readouterr().out)["members"]
-    assert [one["name"] for one in told if not one["allowed"]] == ["node5"]
+    report = json.loads(capsys.readouterr().out)["members"]
+    assert [one["name"] for one in report if not one["allowed"]] == ["node5"]
     assert run(["members", "list"]) == 0
     assert "node5  denied" in capsys.readouterr().out
     asyncio.run(remove_node(directory, "node5", silent))
@@ -440,7 +440,7 @@ def test_who_is_needed_is_not_denied(
         parse_spec({"name": "bank", "nodes": {"validators": 1, "denied": [1]}})
 
 
-def refused(capsys: pytest.CaptureFixture[str], bank: tuple[NetworkDirectory, Here], command: str) -> str:
+def refused(capsys: pytest.CaptureFixture[str], bank: tuple[NetworkDirectory, DirectoryNetwork], command: str) -> str:
     """Returns the error of a command that must be the same with --dry-run, and must change nothing."""
     directory, platform = bank
 

@@ -36,13 +36,13 @@ def directory(network: Network, tmp_path: Path) -> NetworkDirectory:
     return directory
 
 
-def test_all_that_is_there_is_the_network(network: Network, directory: NetworkDirectory) -> None:
+def test_complete_directory_gives_the_whole_network(network: Network, directory: NetworkDirectory) -> None:
     assert directory.load_available() == directory.load() == network
 
 
 @pytest.mark.parametrize("damage", [None, b"{", b"[]", b'{"format": 99}', "another's"])
 @pytest.mark.parametrize("lost", [1, 2, 3])
-def test_a_lost_node_is_what_its_peers_know_of_it(
+def test_lost_node_is_reconstructed_from_its_peers(
     lost: int, damage: bytes | str | None, network: Network, directory: NetworkDirectory
 ) -> None:
     record = directory.node(f"node{lost}") / "node.json"
@@ -58,7 +58,7 @@ def test_a_lost_node_is_what_its_peers_know_of_it(
     assert whole == [node for node in network.nodes if node.ordinal != lost]
 
 
-def test_a_lost_founder_is_known_by_the_list_of_them(network: Network, directory: NetworkDirectory) -> None:
+def test_lost_founder_is_reconstructed_from_the_founder_list(network: Network, directory: NetworkDirectory) -> None:
     directory.genesis_validators.write_bytes(genesis_validators_json([node.identity for node in network.nodes]))
     (directory.node("node2") / "node.json").unlink()
     assert directory.load_available().nodes[1].identity == network.nodes[1].identity
@@ -71,7 +71,7 @@ def test_without_any_record_nothing_is_known(directory: NetworkDirectory) -> Non
         directory.load_available()
 
 
-def test_what_stands_in_the_first_block_keeps_nobody_from_looking(tmp_path: Path) -> None:
+def test_genesis_contents_do_not_block_read_only_commands(tmp_path: Path) -> None:
     """With the default consensus kind the genesis has the validators' accounts in a contract."""
     directory = NetworkDirectory(tmp_path)
     network = planned(parse_spec({"name": "bank", "identities": "exchanged", "nodes": {"validators": 4}}))

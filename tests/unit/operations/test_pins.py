@@ -29,15 +29,15 @@ def image(digest: str, name: str = IMAGE) -> dict[str, ProgramDigest]:
     return {"transaction_manager.image": ProgramDigest(name, digest, is_image=True)}
 
 
-def test_an_image_that_changed_under_its_name_is_refused_until_it_is_accepted(tmp_path: Path) -> None:
+def test_changed_image_is_refused_until_accepted(tmp_path: Path) -> None:
     assert compare_digests(tmp_path, image("sha256:1")) == []
     assert compare_digests(tmp_path, image("sha256:1")) == []
     with pytest.raises(
         EngineError, match=f"^transaction_manager.image: {IMAGE} is a different image .* sha256:1$"
-    ) as told:
+    ) as reported:
         compare_digests(tmp_path, image("sha256:2"))
-    assert told.value.hint and f"remove its entry from {tmp_path / PINS_NAME}" in told.value.hint
-    with pytest.raises(EngineError):  # nor does asking twice help
+    assert reported.value.hint and f"remove its entry from {tmp_path / PINS_NAME}" in reported.value.hint
+    with pytest.raises(EngineError):  # a second attempt is refused too
         compare_digests(tmp_path, image("sha256:2"))
     pins = json.loads((tmp_path / PINS_NAME).read_bytes())
     del pins["pins"]["transaction_manager.image"]
@@ -45,29 +45,29 @@ def test_an_image_that_changed_under_its_name_is_refused_until_it_is_accepted(tm
     assert compare_digests(tmp_path, image("sha256:2")) == []
 
 
-def test_another_name_in_the_spec_is_a_persons_own_change(tmp_path: Path) -> None:
+def test_new_image_name_in_the_spec_is_accepted(tmp_path: Path) -> None:
     compare_digests(tmp_path, image("sha256:1"))
     assert compare_digests(tmp_path, image("sha256:2", name="registry.example/tessera:1")) == []
 
 
-def test_pins_that_cannot_be_read_are_told(tmp_path: Path) -> None:
+def test_unreadable_pins_are_reported(tmp_path: Path) -> None:
     (tmp_path / PINS_NAME).write_text('{"pins": ["x"]}')
     with pytest.raises(CorruptFileError, match=PINS_NAME):
         compare_digests(tmp_path, image("sha256:1"))
 
 
-def test_a_program_that_a_person_replaced_is_told_once(tmp_path: Path) -> None:
+def test_replaced_program_is_reported_once(tmp_path: Path) -> None:
     program, directory = tmp_path / "geth", NetworkDirectory(tmp_path)
     spec = spec_of(1, engine={"binary": str(program)})
     program.write_bytes(b"one")
     assert check_programs(OpenNetwork(directory, spec)) == []
     program.write_bytes(b"two")
-    [told] = check_programs(OpenNetwork(directory, spec))
-    assert told.startswith(f"engine.binary: {program} has changed since the last start: SHA-256 3fc4ccfe745870e2")
+    [reported] = check_programs(OpenNetwork(directory, spec))
+    assert reported.startswith(f"engine.binary: {program} has changed since the last start: SHA-256 3fc4ccfe745870e2")
     assert check_programs(OpenNetwork(directory, spec)) == []
 
 
-def test_images_whose_containers_are_run_are_pinned(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_container_images_are_pinned(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     ids = {"some/node:1": "sha256:1", "some/tessera:1": "sha256:2"}
 
     def docker(*words: str) -> str:
@@ -87,7 +87,7 @@ def test_images_whose_containers_are_run_are_pinned(tmp_path: Path, monkeypatch:
     assert check_programs(OpenNetwork(NetworkDirectory(tmp_path), spec)) == []
     pins = json.loads((tmp_path / PINS_NAME).read_bytes())["pins"]
     assert set(pins) == {"engine.image", "compose.image", "transaction_manager.image"}
-    del ids["some/node:1"]  # one that is not here is for whoever starts it to report
+    del ids["some/node:1"]  # a missing image is reported at the start
     assert check_programs(OpenNetwork(NetworkDirectory(tmp_path), spec)) == []
     ids["some/tessera:1"] = "sha256:3"
     with pytest.raises(EngineError, match=r"transaction_manager\.image"):
@@ -95,7 +95,7 @@ def test_images_whose_containers_are_run_are_pinned(tmp_path: Path, monkeypatch:
 
 
 class Installer:
-    """Takes its client out of an image."""
+    """Extracts its client from an image."""
 
     def source_image(self, version: str, image: str | None) -> str:
         return "some/client:1"
@@ -104,7 +104,7 @@ class Installer:
         return Binary(path=Path("client"), version=version, sha256="ab")
 
 
-def test_a_client_that_was_written_to_in_the_cache_is_not_taken(cache: Path) -> None:
+def test_modified_cached_client_is_refused(cache: Path) -> None:
     path = binaries._copy_path(engine_profile("goquorum"), "24.4.1", "some:image")
     path.parent.mkdir(parents=True)
     path.write_bytes(b"good")
@@ -116,7 +116,7 @@ def test_a_client_that_was_written_to_in_the_cache_is_not_taken(cache: Path) -> 
     assert binaries.find_kept(engine_profile("goquorum"), "24.4.1", "some:image") is None
 
 
-def test_an_image_that_holds_another_client_than_the_first_time_is_refused_before_it_runs(
+def test_image_with_a_changed_client_is_refused_before_it_runs(
     cache: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     client, ran = tmp_path / "client", tmp_path / "ran"
@@ -152,7 +152,7 @@ def test_an_image_that_holds_another_client_than_the_first_time_is_refused_befor
     take()
 
 
-def test_a_base_image_that_moved_is_refused_until_it_is_named(cache: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_moved_base_image_is_refused_until_named(cache: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     found: dict[str, Any] = {"Id": "sha256:1", "RepoDigests": ["debian@sha256:aa"]}
     monkeypatch.setattr("quorumkit.util.commands.docker", lambda *words, **options: json.dumps([found]))
     assert resolve_base_image("debian:bookworm-slim", silent, accept=False).digest == "sha256:aa"
@@ -174,13 +174,13 @@ def test_a_base_image_that_moved_is_refused_until_it_is_named(cache: Path, monke
         ("other.example/debian:12", None),
     ],
 )
-def test_the_digest_is_that_of_the_registry_that_is_named(name: str, digest: str | None) -> None:
+def test_digest_comes_from_the_named_registry(name: str, digest: str | None) -> None:
     inspected = {"RepoDigests": ["debian@sha256:aa", "mirror.example:5000/debian@sha256:bb"]}
     assert registry_digest(inspected, name) == digest
     assert registry_digest({"RepoDigests": None}, name) is None
 
 
-def test_what_a_module_was_replaced_by_is_in_its_place() -> None:
+def test_replaced_module_is_listed_as_its_replacement() -> None:
     lines = [
         "path\tcmd/geth",
         "mod\texample/geth\tv1.2.3\th1:x=",
@@ -193,7 +193,7 @@ def test_what_a_module_was_replaced_by_is_in_its_place() -> None:
 
 
 def go_binary(text: bytes, *, version: bytes = b"go1.26.8") -> bytes:
-    """As much of one as is read: the header where Go's own code is quoted first, then the true one."""
+    """Returns a minimal Go binary: first a copy of the header, as in Go's own code, then the real header."""
     sentinel = bytes(16)
     modules = sentinel + text + sentinel
     body = bytes([len(version)]) + version + bytes([len(modules) & 0x7F | 0x80, len(modules) >> 7]) + modules
@@ -201,7 +201,7 @@ def go_binary(text: bytes, *, version: bytes = b"go1.26.8") -> bytes:
     return quoted + b"\xff Go buildinf:\x08\x02".ljust(32, b"\0") + body
 
 
-def test_the_modules_are_read_out_of_a_binary(tmp_path: Path) -> None:
+def test_modules_are_read_out_of_a_binary(tmp_path: Path) -> None:
     path = tmp_path / "geth"
     path.write_bytes(go_binary(b"mod\texample/geth\tv1.2.3\th1:x=\n" + b"dep\ta\tv1\th1:y=\n" * 9))
     found = go_modules(path)

@@ -1,4 +1,4 @@
-"""Restarts that an edit of the spec asks for."""
+"""Restarts that an edit of the spec requires."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def status(name: str, configured: float | None) -> NodeStatus:
     return NodeStatus(name, state="running", configured=configured)
 
 
-def test_nodes_that_run_since_before_an_edit_need_a_restart(tmp_path: Path) -> None:
+def test_nodes_started_before_an_edit_need_a_restart(tmp_path: Path) -> None:
     before = time.time()
     directory, spec = edited(tmp_path, engine__cache=256, nodes__observers=1)
     later = time.time()
@@ -54,7 +54,7 @@ def test_nodes_that_run_since_before_an_edit_need_a_restart(tmp_path: Path) -> N
     assert needed_restart(directory, spec, [status("node1", later)]) is None
 
 
-def test_an_edit_that_was_undone_needs_no_restart(tmp_path: Path) -> None:
+def test_edit_that_was_undone_needs_no_restart(tmp_path: Path) -> None:
     before = time.time()
     directory, _ = edited(tmp_path, engine__cache=256)
     between = time.time()
@@ -64,7 +64,7 @@ def test_an_edit_that_was_undone_needs_no_restart(tmp_path: Path) -> None:
     assert needed and needed.reasons == ["engine.cache"]
 
 
-def test_edits_that_a_former_build_noted_are_not_forgotten(tmp_path: Path) -> None:
+def test_edits_recorded_by_an_earlier_build_are_kept(tmp_path: Path) -> None:
     directory, spec = edited(tmp_path)
     file = directory.state / "spec-edits.json"
     values = json.loads(file.read_bytes())["values"]
@@ -73,7 +73,7 @@ def test_edits_that_a_former_build_noted_are_not_forgotten(tmp_path: Path) -> No
         assert edits_of(directory, spec).since(since) == fields
 
 
-def test_the_nodes_stop_together_where_the_node_program_must_know_of_it(tmp_path: Path) -> None:
+def test_node_program_settings_restart_all_nodes_together(tmp_path: Path) -> None:
     before = time.time()
     directory, spec = edited(tmp_path, ports__rpc=9000)
     needed = needed_restart(directory, spec, [status("node1", before), status("node2", None)])
@@ -81,7 +81,7 @@ def test_the_nodes_stop_together_where_the_node_program_must_know_of_it(tmp_path
     assert (needed.nodes, needed.reasons) == (["node1", "node2"], ["ports.rpc", EARLIER])
 
 
-def test_a_node_program_of_another_build_ends_so_that_all_its_programs_are_new(
+def test_outdated_node_program_is_replaced_with_all_its_processes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     directory, spec = edited(tmp_path)
@@ -97,7 +97,7 @@ def test_a_node_program_of_another_build_ends_so_that_all_its_programs_are_new(
     assert needed_restart(directory, compose, statuses) is None
 
 
-def test_rules_about_blocks_change_on_all_nodes_together(tmp_path: Path) -> None:
+def test_block_rules_change_on_all_nodes_together(tmp_path: Path) -> None:
     before = time.time()
     directory, spec = edited(tmp_path, consensus__period=5)
     needed = needed_restart(directory, spec, [status("node1", before)])
@@ -116,7 +116,7 @@ def test_private_transactions_need_a_restart_when_they_are_switched_on_or_off(tm
     assert (needed := needed_restart(directory, spec, statuses)) and needed.reasons == ["transaction_manager"]
 
 
-def test_an_upgrade_and_a_new_network_need_none(tmp_path: Path) -> None:
+def test_upgrade_and_new_network_need_no_restart(tmp_path: Path) -> None:
     before = time.time()
     directory, spec = edited(tmp_path, engine__version="1.13.14")
     assert needed_restart(directory, spec, [status("node1", before)]) is None

@@ -27,7 +27,7 @@ from support.voting_chain import Chain
 
 
 class Pods(RemoteNodes):
-    """They run nowhere."""
+    """Fake pods."""
 
     def __init__(self, platform: FakeNetwork, chain: Chain) -> None:
         super().__init__({}, Path())
@@ -63,7 +63,7 @@ async def leave(pods: Pods, *names: str) -> list[str]:
         return [change.node for change in changes if change.changed]
 
 
-async def test_validators_that_go_are_voted_out_first_and_observers_take_no_vote() -> None:
+async def test_departing_validators_are_voted_out_and_observers_are_not() -> None:
     pods = pods_of(6, 1)
     assert await leave(pods, "node5", "node6", "node7") == ["node6", "node5"]
     assert pods.chain.names == ["node1", "node2", "node3", "node4"]
@@ -72,14 +72,14 @@ async def test_validators_that_go_are_voted_out_first_and_observers_take_no_vote
     assert not pods.platform.calls, "it takes no key"
 
 
-async def test_those_that_go_are_not_taken_in_again_where_members_keep_a_list() -> None:
-    """Nor could they be: a pod's node program takes nothing but votes from the chart's hook."""
+async def test_departing_raft_members_are_not_readmitted() -> None:
+    """Readmission would fail: a pod's node program accepts only votes from the chart's hook."""
     pods = pods_of(5, 0, engine={"kind": "goquorum"}, consensus={"kind": "raft"})
     assert await leave(pods, "node5") == ["node5"]
     assert {call[1] for call in pods.platform.calls} == {"node_validators", "node_propose"}
 
 
-async def test_what_would_leave_too_few_is_refused_before_anybody_votes() -> None:
+async def test_too_few_remaining_validators_are_refused_before_any_vote() -> None:
     pods = pods_of(5, 0)
     with pytest.raises(NodeError, match="node3 is not removed: with 2 validators none may fail") as refused:
         await leave(pods, "node3", "node4", "node5")
@@ -87,7 +87,7 @@ async def test_what_would_leave_too_few_is_refused_before_anybody_votes() -> Non
     assert len(pods.chain.names) == 5
 
 
-async def test_one_that_does_not_answer_may_be_a_validator() -> None:
+async def test_silent_node_is_treated_as_a_possible_validator() -> None:
     pods = pods_of(5, 1)
     pods.silent = {"node5"}
     with pytest.raises(NodeError, match="node5 does not answer, but may be the validator 0x"):
@@ -96,9 +96,7 @@ async def test_one_that_does_not_answer_may_be_a_validator() -> None:
     assert await leave(pods, "node5", "node6") == []
 
 
-async def test_a_node_votes_for_who_has_its_own_key_and_for_nobody_else(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_node_votes_only_for_holders_of_its_own_key(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     keys = tmp_path / "keys"
     keys.mkdir()
     (keys / "127").write_text("the key of this one node\n")
@@ -115,11 +113,11 @@ async def test_a_node_votes_for_who_has_its_own_key_and_for_nobody_else(
     methods["node_stop"] = answer
 
     async def play() -> None:
-        said: list[str] = []
+        messages: list[str] = []
         remote = Remote(Endpoint("127.0.0.1", port), keys / "127")
         with pytest.raises(NotRunningError, match="node1: 127 cannot be reached"):
             await nodes.call("node1", "node_propose")
-        async with remote_control(remote, methods, log=lambda level, text: said.append(text)):
+        async with remote_control(remote, methods, log=lambda level, text: messages.append(text)):
             assert await nodes.call("node1", "node_propose", "node1", {"a": 1}, None) == ["node1", {"a": 1}, None]
             with pytest.raises(RpcError, match="node1: node_propose: that cannot be"):
                 await nodes.call("node1", "node_propose", "wrong")
@@ -131,8 +129,8 @@ async def test_a_node_votes_for_who_has_its_own_key_and_for_nobody_else(
             (keys / "127").unlink()
             with pytest.raises(RpcError, match="no key for 127"):
                 await nodes.call("node1", "node_propose", "node1")
-        async with remote_control(remote, methods, log=lambda level, text: said.append(text)):
-            assert "no such key" in said[-1], "the node runs all the same"
+        async with remote_control(remote, methods, log=lambda level, text: messages.append(text)):
+            assert "no such key" in messages[-1], "the node runs all the same"
 
     await play()
     (keys / "short").write_text("guess me")

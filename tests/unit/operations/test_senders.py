@@ -1,4 +1,4 @@
-"""Who sends a check's transactions: a node's account only while nobody else uses it."""
+"""The sender of verification transactions. A node's account is used only while it is idle."""
 
 from __future__ import annotations
 
@@ -102,13 +102,13 @@ def busy(node: Node) -> Node:
 
 
 def stuck(node: Node) -> Node:
-    """With a transaction that waits for the one before it."""
+    """Returns a node with a transaction that waits for an earlier nonce."""
     node.waiting["queued"] = {"21": {}}
     return node
 
 
 def funding(funder: Node, node: Node) -> None:
-    """What the one gives arrives at the other at once."""
+    """Makes transfers from one node arrive at the other at once."""
     send = funder.eth_sendTransaction
 
     def sending(transaction: dict[str, Any]) -> str:
@@ -118,7 +118,7 @@ def funding(funder: Node, node: Node) -> None:
     funder.eth_sendTransaction = sending  # type: ignore[method-assign]
 
 
-async def test_an_idle_account_sends_by_itself() -> None:
+async def test_idle_account_sends_by_itself() -> None:
     sender = await chosen(Node(1), Node(2))
     assert isinstance(sender, AccountSender)
     assert sender.address == Node(1).account
@@ -131,10 +131,10 @@ async def test_an_idle_account_sends_by_itself() -> None:
         (stuck, set()),
         (busy, {"txpool_contentFrom"}),
         (stuck, {"txpool_contentFrom"}),
-        (busy, {"txpool_contentFrom", "txpool_inspect"}),  # which tells of nobody's queue
+        (busy, {"txpool_contentFrom", "txpool_inspect"}),  # it does not expose its queue
     ],
 )
-async def test_an_account_in_use_is_left_alone(use: Any, without: set[str]) -> None:
+async def test_account_in_use_is_left_alone(use: Any, without: set[str]) -> None:
     first, second, third = use(Node(1)), busy(Node(2)), Node(3)
     first.without = without
     funding(third, first)
@@ -147,20 +147,20 @@ async def test_an_account_in_use_is_left_alone(use: Any, without: set[str]) -> N
     assert "nonce" not in given
 
 
-async def test_an_account_that_sent_a_moment_ago_is_in_use() -> None:
+async def test_recently_used_account_counts_as_busy() -> None:
     first, second = Node(1), Node(2)
     first.sent_lately = 1
     funding(second, first)
     assert isinstance(await chosen(first, second), KeySender)
 
 
-async def test_an_account_without_ether_is_given_some_by_another() -> None:
+async def test_empty_account_is_funded_by_another() -> None:
     observer, validator = Node(1, balance=0), Node(2)
     funding(validator, observer)
     assert isinstance(await chosen(observer, validator), KeySender)
 
 
-async def test_where_gas_is_free_nobodys_account_is_used() -> None:
+async def test_free_gas_uses_no_existing_account() -> None:
     node = Node(1, price=0, balance=0)
     sender = await chosen(node)
     assert isinstance(sender, KeySender)
@@ -169,18 +169,18 @@ async def test_where_gas_is_free_nobodys_account_is_used() -> None:
     assert len(node.raw) == 1
 
 
-async def test_the_only_account_is_shared() -> None:
+async def test_only_account_is_shared() -> None:
     assert isinstance(await chosen(busy(Node(1))), AccountSender)
 
 
-async def test_where_nobody_can_pay_it_is_told() -> None:
+async def test_lack_of_funds_is_reported() -> None:
     with pytest.raises(RpcError, match="node1: no node's account has enough ether") as caught:
         await chosen(Node(1, balance=0), Node(2, balance=5))
     assert "genesis.free_gas" in (caught.value.hint or "")
 
 
-async def test_a_nonce_that_another_took_is_not_the_last() -> None:
-    """Whoever else sends from the account gets its nonces from the client too."""
+async def test_nonce_conflict_is_retried() -> None:
+    """Other senders of this account get their nonces from the client too."""
     node = Node(1)
     node.errors = ["replacement transaction underpriced", "nonce too low: next nonce 3", "authentication needed: x"]
     hash_ = await AccountSender(cast(Rpc, node), node.account, node="node1").send(to=None, data="0x00", gas=1)
@@ -188,21 +188,21 @@ async def test_a_nonce_that_another_took_is_not_the_last() -> None:
     assert [set(sent) for sent in node.sent] == [{"from", "gas", "data", "value"}]
 
 
-async def test_what_a_client_refuses_is_told() -> None:
+async def test_client_refusal_is_reported() -> None:
     node = Node(1)
     node.errors = ["exceeds block gas limit"]
     with pytest.raises(RpcError, match="exceeds block gas limit"):
         await AccountSender(cast(Rpc, node), node.account, node="node1").send(to=None, data="0x00", gas=1)
 
 
-async def test_a_key_that_was_just_given_ether_is_tried_until_the_pool_knows() -> None:
+async def test_newly_funded_key_is_retried_until_the_pool_knows_it() -> None:
     node = Node(1)
     node.errors = ["insufficient funds for gas * price + value"] * 2
     sender = KeySender(cast(Rpc, node), AccountKey(b"\1" * 32), chain_id=1337, gas_price=1)
     assert await sender.send(to=None, data="0x00", gas=1) == "0xe2"
 
 
-async def test_what_a_pool_dropped_is_sent_again() -> None:
+async def test_dropped_transaction_is_resent() -> None:
     node = Node(1, price=0)
     sender = KeySender(cast(Rpc, node), AccountKey(b"\1" * 32), chain_id=1337, gas_price=0)
     await sender.send(to=None, data="0x00", gas=1)
@@ -213,7 +213,7 @@ async def test_what_a_pool_dropped_is_sent_again() -> None:
     assert len(node.raw) == 2
 
 
-async def test_a_private_contract_comes_from_a_node_whose_account_waits_for_nothing() -> None:
+async def test_private_contract_is_sent_from_a_node_without_queued_transactions() -> None:
     assert await first_free(connections(stuck(Node(1)), Node(2))) == "node2"
     assert await first_free(connections(stuck(Node(1)), busy(Node(2)))) == "node1"
 
@@ -228,7 +228,7 @@ async def test_a_private_contract_comes_from_a_node_whose_account_waits_for_noth
     data=st.binary(max_size=300),
     value=st.integers(0, 2**80),
 )
-def test_a_signed_transaction_is_what_others_make_of_it(
+def test_signed_transaction_matches_the_reference(
     secret: bytes, chain_id: int, nonce: int, price: int, gas: int, to: bytes, data: bytes, value: int
 ) -> None:
     key = AccountKey(secret)

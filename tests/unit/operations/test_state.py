@@ -1,4 +1,4 @@
-"""A state is read from a client part by part, written to a file that proves itself, and compared with another."""
+"""Exporting a state page by page to a verifiable file, and comparing states."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ async def exported(network: Network, nodes: Nodes, to: str | None = "a.state", *
     return await export_state(nodes.platform, path, silent, **more)
 
 
-async def test_all_accounts_and_slots_are_in_the_file_with_the_root_of_the_block(network: Network) -> None:
+async def test_export_has_all_accounts_and_slots_and_the_blocks_root(network: Network) -> None:
     found = await exported(network, nodes_of(network, DebugApi(SOME)), None)
     assert (found.node, found.block, found.accounts, found.slots) == ("node1", 5, 10, 12)
     assert found.file == str(Path("bank-5.state").absolute())
@@ -97,9 +97,7 @@ async def test_every_client_gives_the_same_file(network: Network, has_next: bool
     assert ("debug_storageRangeAt" in geth.calls) is has_next
 
 
-async def test_a_part_ends_anywhere_and_the_next_goes_on_there(
-    network: Network, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_pages_can_end_anywhere(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
     whole = await exported(network, nodes_of(network, DebugApi(SOME)))
     monkeypatch.setattr("quorumkit.engines.geth_common.state._PART_SIZE", 1)
     nodes = nodes_of(network, DebugApi(SOME))
@@ -108,8 +106,8 @@ async def test_a_part_ends_anywhere_and_the_next_goes_on_there(
     assert len(nodes.platform.calls) > whole.accounts
 
 
-async def test_what_one_node_does_not_know_another_tells(network: Network) -> None:
-    """The first has no preimages, and the next block changes the contract: its slots are left out."""
+async def test_missing_data_comes_from_another_node(network: Network) -> None:
+    """The first node has no preimages, and the next block changes the contract, so its slots are left out."""
     forgetful = DebugApi(SOME)
     forgetful.forgotten, forgetful.changed_next = {address(21)}, {address(21)}
     assert (await exported(network, nodes_of(network, forgetful, DebugApi(SOME)))).node == "node2"
@@ -118,8 +116,8 @@ async def test_what_one_node_does_not_know_another_tells(network: Network) -> No
     assert not Path("b.state").exists()
 
 
-async def test_addresses_that_no_client_remembers_are_found_in_blocks(network: Network) -> None:
-    """All were killed before they wrote them down: of the contracts their storage cannot be read without."""
+async def test_addresses_without_preimages_are_found_in_blocks(network: Network) -> None:
+    """All clients were killed before storing the preimages, without which a contract's storage cannot be read."""
     client = DebugApi(SOME)
     client.forgotten = {address(1), address(2), address(21)}
     client.changed_next = {address(20)}
@@ -146,7 +144,7 @@ async def test_addresses_that_no_client_remembers_are_found_in_blocks(network: N
     assert [named[hash_of(address(number))] for number in (1, 2, 21)] == [address(1), None, address(21)]
 
 
-async def test_an_account_without_preimage_stands_by_its_hash_unless_the_genesis_names_it(network: Network) -> None:
+async def test_account_without_preimage_is_listed_by_hash_unless_in_the_genesis(network: Network) -> None:
     client = DebugApi(SOME)
     client.forgotten = {address(1), address(20)}
     await exported(network, nodes_of(network, client))
@@ -163,7 +161,7 @@ async def test_an_account_without_preimage_stands_by_its_hash_unless_the_genesis
     assert sorted(path.name for path in Path().iterdir()) == ["a.state", "genesis.json"]
 
 
-async def test_the_accounts_of_a_state_can_begin_another_network(network: Network) -> None:
+async def test_exported_accounts_can_seed_another_network(network: Network) -> None:
     found = await exported(network, nodes_of(network, DebugApi(SOME)), None, form="alloc")
     assert found.file == str(Path("bank-5.alloc.json").absolute())
     alloc = json.loads(Path(found.file).read_text())
@@ -176,8 +174,8 @@ async def test_the_accounts_of_a_state_can_begin_another_network(network: Networ
     assert {int(key, 16): int(value, 16) for key, value in contract.storage.items()} == {0: 42, 1: 7}
 
 
-async def test_a_new_network_is_made_with_them(network: Network, capsys: pytest.CaptureFixture[str]) -> None:
-    """Twice does no harm; and a well-known contract that came along is not put there once more."""
+async def test_new_network_is_created_from_an_export(network: Network, capsys: pytest.CaptureFixture[str]) -> None:
+    """Repeating it does no harm, and an exported predeploy is not added twice."""
     multicall = "0xcA11bde05977b3631167028862bE2a173976CA11"
     await exported(
         network,
@@ -199,7 +197,7 @@ async def test_a_new_network_is_made_with_them(network: Network, capsys: pytest.
     assert "other.json: alloc.0x1: " in capsys.readouterr().err
 
 
-async def test_what_stands_in_the_way_is_said_and_leaves_nothing(network: Network) -> None:
+async def test_failed_export_is_reported_and_leaves_no_file(network: Network) -> None:
     nodes = nodes_of(network, DebugApi(SOME))
     Path("there").touch()
     with pytest.raises(UsageError, match="there already exists"):
@@ -219,7 +217,7 @@ async def test_what_stands_in_the_way_is_said_and_leaves_nothing(network: Networ
     assert sorted(path.name for path in Path().iterdir()) == ["genesis.json", "there"]
 
 
-async def test_contracts_that_every_block_changes_are_read_by_keys_that_anybody_knows(network: Network) -> None:
+async def test_system_contracts_are_read_by_their_known_keys(network: Network) -> None:
     ring = "0x0000f90827f1c53a10cb7a02335b175320002935"
     state = {ring: Account(nonce=1, storage={4: 9, 8190: 10})}
     client = DebugApi(state)
@@ -235,7 +233,7 @@ async def test_contracts_that_every_block_changes_are_read_by_keys_that_anybody_
     assert {int(key, 16): value for key, value in found.items()} == state[ring].storage
 
 
-async def test_a_file_that_was_changed_is_found_out(network: Network) -> None:
+async def test_modified_file_is_detected(network: Network) -> None:
     await exported(network, nodes_of(network, DebugApi(SOME)))
     lines = Path("a.state").read_text().splitlines(keepends=True)
     first_slot = next(place for place, line in enumerate(lines) if line.startswith('{"slot"'))
@@ -266,7 +264,7 @@ async def test_a_file_that_was_changed_is_found_out(network: Network) -> None:
             reading(none)
 
 
-def test_the_command_says_what_it_wrote_and_the_next_what_differs(
+def test_export_and_diff_commands_print_their_results(
     network: Network, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     ring = "0x0000f90827f1c53a10cb7a02335b175320002935"

@@ -1,4 +1,4 @@
-"""Networks are stopped and destroyed though their specs are refused; nothing is started here."""
+"""Stopping and destroying networks whose specs are invalid."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def read(tmp_path: Path, text: str, name: str = "bank") -> NetworkToStop:
     return load_for_stop(written(tmp_path, text, name))
 
 
-def test_a_right_spec_is_taken_as_it_is(tmp_path: Path) -> None:
+def test_valid_spec_is_used_unchanged(tmp_path: Path) -> None:
     directory = written(tmp_path, "name: bank\nnodes: {validators: 2}\n")
     assert load_for_stop(directory) == NetworkToStop(directory.read_spec())
 
@@ -53,7 +53,7 @@ def test_a_right_spec_is_taken_as_it_is(tmp_path: Path) -> None:
 )
 @pytest.mark.parametrize("runtime", ["process", "compose"])
 @pytest.mark.parametrize("identities", ["generated", "exchanged"])
-def test_what_is_wrong_elsewhere_is_in_nobodys_way(
+def test_unrelated_errors_do_not_block_a_stop(
     runtime: str, identities: str, wrong: str, field: str, tmp_path: Path
 ) -> None:
     what = read(tmp_path, f"name: bank\nruntime: {runtime}\nidentities: {identities}\n{wrong}")
@@ -61,18 +61,18 @@ def test_what_is_wrong_elsewhere_is_in_nobodys_way(
     assert (what.spec.name, what.spec.runtime, what.spec.identities) == ("bank", runtime, identities)
 
 
-def test_right_fields_stay_beside_wrong_ones(tmp_path: Path) -> None:
+def test_valid_fields_are_kept_beside_invalid_fields(tmp_path: Path) -> None:
     what = read(tmp_path, f"name: bank\nengine: {{kind: goquorum}}\nnodes: {{validators: 3}}\nchain_id: 0\n{TWICE}")
     assert (what.spec.engine.kind, what.spec.nodes.total, what.spec.chain_id) == ("goquorum", 3, 1337)
 
 
-def test_where_what_is_wrong_cannot_be_named_only_what_is_needed_counts(tmp_path: Path) -> None:
+def test_unlocatable_error_keeps_only_the_required_fields(tmp_path: Path) -> None:
     what = read(tmp_path, "name: bank\nidentities: exchanged\nnull: x\nchain_id: 7\nnodes: {validators: 3}\n")
     assert (what.spec.name, what.spec.identities, what.spec.nodes.total) == ("bank", "exchanged", 3)
     assert what.spec.chain_id == 1337
 
 
-def test_where_the_number_of_nodes_is_wrong_those_that_are_there_count(tmp_path: Path) -> None:
+def test_invalid_node_count_falls_back_to_the_directories(tmp_path: Path) -> None:
     text = "name: bank\nruntime: compose\nnodes: {validators: 0, observers: 2}\n"
     directory = written(tmp_path, text)
     assert load_for_stop(directory).spec.nodes.total == 1
@@ -83,7 +83,7 @@ def test_where_the_number_of_nodes_is_wrong_those_that_are_there_count(tmp_path:
     assert load_for_stop(directory).spec.nodes.total == 12
 
 
-def test_whose_identities_they_are_is_seen_by_the_join_secret(tmp_path: Path) -> None:
+def test_join_secret_reveals_the_identity_mode(tmp_path: Path) -> None:
     text = "name: bank\nidentities: exhanged\n"
     assert read(tmp_path, text).spec.identities == "generated"
     (tmp_path / "bank/join-secret").touch()
@@ -115,14 +115,14 @@ def test_processes_need_no_name(tmp_path: Path) -> None:
         ("name: bank\nruntime: kubernetes\nkubernetes: other\n", "kubernetes"),
     ],
 )
-def test_nothing_is_guessed_of_where_it_runs(text: str, needed: str, tmp_path: Path) -> None:
-    """A wrong guess would stop another network, or say of one that runs that it does not."""
+def test_runtime_location_is_never_guessed(text: str, needed: str, tmp_path: Path) -> None:
+    """A wrong guess would stop another network, or report a running network as stopped."""
     with pytest.raises(SpecError) as caught:
         read(tmp_path, text)
     assert f"fix {needed}," in str(caught.value.hint)
 
 
-def test_containers_are_not_taken_for_processes(tmp_path: Path) -> None:
+def test_containers_are_not_mistaken_for_processes(tmp_path: Path) -> None:
     directory = written(tmp_path, "name: bank\nchain_id: 0\n")
     assert load_for_stop(directory).spec.runtime == "process"
     directory.compose.touch()
@@ -132,18 +132,18 @@ def test_containers_are_not_taken_for_processes(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("text", ["name: [", "name: bank\nname: other\n", "- a\n", "just text", ""])
-def test_what_is_no_yaml_is_told_with_what_to_do(text: str, tmp_path: Path, capsys: Capture) -> None:
+def test_invalid_yaml_is_reported_with_a_hint(text: str, tmp_path: Path, capsys: Capture) -> None:
     directory = written(tmp_path, text)
     assert run(["down", str(directory.path)]) == 2
-    said = capsys.readouterr().err
-    assert "error: " in said
-    assert "name, runtime and identities" in said
+    stderr = capsys.readouterr().err
+    assert "error: " in stderr
+    assert "name, runtime and identities" in stderr
     directory.spec.write_bytes(b"name: b\xff\n")
     with pytest.raises(SpecError, match="not UTF-8"):
         load_for_stop(directory)
 
 
-def test_no_network_and_a_newer_one_are_none_to_stop(tmp_path: Path) -> None:
+def test_missing_or_newer_network_is_refused(tmp_path: Path) -> None:
     with pytest.raises(NotANetworkError):
         load_for_stop(NetworkDirectory(tmp_path))
     with pytest.raises(NewerFormatError):
@@ -167,7 +167,7 @@ def answer(capsys: Capture) -> Any:
     return json.loads(captured.out)
 
 
-def test_down_and_destroy_warn_and_go_on(refused: NetworkDirectory, capsys: Capture) -> None:
+def test_down_and_destroy_warn_and_continue(refused: NetworkDirectory, capsys: Capture) -> None:
     assert run(["init", "bank"]) == 2
     capsys.readouterr()
     assert run(["down", "bank"]) == 0

@@ -16,19 +16,19 @@ def subjects() -> dict[str, str]:
     return {subject: text for subject, text, _ in tested.untested()}
 
 
-def test_a_machine_like_those_that_were_tested_needs_no_word(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_tested_machine_gets_no_warning(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(platform, "machine", lambda: "x86_64")
     monkeypatch.setattr(tested, "NEWEST_PYTHON", sys.version_info[:2])
     assert tested.untested() == []
 
 
 @pytest.mark.parametrize("machine", ["aarch64", "riscv64"])
-def test_another_machine_is_told(machine: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_untested_machine_is_reported(machine: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(platform, "machine", lambda: machine)
     assert subjects()["machine"] == f"{machine}: not tested"
 
 
-def test_a_newer_python_is_told(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_newer_python_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(tested, "NEWEST_PYTHON", (3, 10))
     assert "newer than the newest tested (3.10)" in subjects()["python"]
 
@@ -40,12 +40,12 @@ def program(folder: Path, name: str) -> Path:
     return path
 
 
-def test_podman_alone_is_told_by_doctor(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_doctor_reports_podman_without_docker(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     assert tested.podman() is None
     podman = program(tmp_path, "podman")
-    told = tested.podman()
-    assert told and told[0] == f"{podman}: not tested in place of Docker"
+    reported = tested.podman()
+    assert reported and reported[0] == f"{podman}: not tested in place of Docker"
     (tmp_path / "docker").symlink_to(podman)
     assert tested.podman() is not None
     assert "podman" in [finding.subject for finding in tested._containers()]
@@ -64,5 +64,5 @@ def test_podman_alone_is_told_by_doctor(tmp_path: Path, monkeypatch: pytest.Monk
         ("", None),
     ],
 )
-def test_a_proxy_that_a_build_cannot_reach_is_told(value: str, found: str | None) -> None:
+def test_proxy_unreachable_from_a_build_is_reported(value: str, found: str | None) -> None:
     assert tested.unreachable_proxy({"HTTPS_PROXY": value}) == found

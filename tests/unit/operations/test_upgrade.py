@@ -1,4 +1,4 @@
-"""Upgrading node by node: in which order, who is waited for, and what a call that failed or was killed leaves."""
+"""Rolling upgrades: order, waiting, and recovery from a failed or killed command."""
 
 from __future__ import annotations
 
@@ -30,13 +30,13 @@ from support.samples import fixed_addresses, spec_of
 OLD, NEW = "1.13.14", "1.13.15"
 
 
-class Here(FakeNetwork):
-    """Each node runs the build that it was last given, and comes up with it unless it is one of the `bad`."""
+class UpgradingNetwork(FakeNetwork):
+    """Each node runs the build that it was last given, and starts unless it is in `bad`."""
 
     def __init__(self, network: Network) -> None:
         super().__init__(network, running=True)
         self.bad: dict[tuple[str, str], State] = {}
-        """What becomes of a node with a version, where it does not come up."""
+        """The state of a node with a version that does not start."""
         self.before_renewal: Callable[[str], None] = lambda name: None
 
     def opened(self, directory: NetworkDirectory, spec: NetworkSpec, **programs: Any) -> FakeNetwork:
@@ -56,7 +56,7 @@ class Here(FakeNetwork):
 
     @property
     def renewed(self) -> list[tuple[str, str]]:
-        """The nodes that were started anew, with which version."""
+        """Returns the restarted nodes with their versions."""
         return [call[1:] for call in self.calls if call[0] == "upgrade"]
 
     @property
@@ -68,10 +68,10 @@ def build_of(spec: NetworkSpec) -> ClientBuild:
     return ClientBuild(spec.engine.version, digest=spec.engine.version)
 
 
-def with_platform(directory: NetworkDirectory, monkeypatch: pytest.MonkeyPatch) -> Here:
-    """What runs the network of that directory, whichever spec it has by then."""
+def with_platform(directory: NetworkDirectory, monkeypatch: pytest.MonkeyPatch) -> UpgradingNetwork:
+    """Returns the fake platform of that directory, which follows changes of its spec."""
     network = directory.load()
-    platform = Here(network)
+    platform = UpgradingNetwork(network)
 
     platform.run_by = dict.fromkeys(platform.states, build_of(network.spec))
     platform.replace_all(monkeypatch)
@@ -81,15 +81,15 @@ def with_platform(directory: NetworkDirectory, monkeypatch: pytest.MonkeyPatch) 
 
 @pytest.fixture(scope="module")
 def original(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """Made once: keys take their time."""
+    """A template network, because generating keys is slow."""
     directory = NetworkDirectory(tmp_path_factory.mktemp("original") / "bank")
     generate(directory, spec_of(5, 1, engine={"version": OLD}), fixed_addresses, silent)
     return directory.path
 
 
 @pytest.fixture
-def bank(original: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[NetworkDirectory, Here]:
-    """Five validators and an observer, with an older geth than there is."""
+def bank(original: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[NetworkDirectory, UpgradingNetwork]:
+    """Five validators and an observer with an outdated geth."""
     directory = NetworkDirectory(Path(shutil.copytree(original, tmp_path / "bank")))
     return directory, with_platform(directory, monkeypatch)
 
@@ -98,7 +98,7 @@ def upgraded(directory: NetworkDirectory, asked: RequestedClient | None = None, 
     return upgrade_network(directory, asked or RequestedClient(), silent, **{"timeout": 5.0, **options})
 
 
-def test_nodes_get_what_this_quorumkit_brings_from_the_last_one_on(bank: tuple[NetworkDirectory, Here]) -> None:
+def test_nodes_get_the_bundled_version_in_reverse_order(bank: tuple[NetworkDirectory, UpgradingNetwork]) -> None:
     directory, platform = bank
     foreseen = upgraded(directory, dry_run=True)
     assert (platform.renewed, directory.read_spec().engine.version) == ([], OLD)
@@ -116,7 +116,7 @@ def test_nodes_get_what_this_quorumkit_brings_from_the_last_one_on(bank: tuple[N
     assert platform.renewed == []
 
 
-def test_the_first_node_that_does_not_come_up_leaves_all_as_it_was(bank: tuple[NetworkDirectory, Here]) -> None:
+def test_failure_of_the_first_node_changes_nothing(bank: tuple[NetworkDirectory, UpgradingNetwork]) -> None:
     directory, platform = bank
     platform.bad = {("node6", NEW): "failed"}
     with pytest.raises(NodeError) as failed:
@@ -128,7 +128,7 @@ def test_the_first_node_that_does_not_come_up_leaves_all_as_it_was(bank: tuple[N
     assert not (directory.state / "upgrade.json").exists()
 
 
-def test_a_later_one_can_be_tried_again_and_all_can_go_back(bank: tuple[NetworkDirectory, Here]) -> None:
+def test_later_failure_can_be_retried_or_rolled_back(bank: tuple[NetworkDirectory, UpgradingNetwork]) -> None:
     directory, platform = bank
     platform.bad = {("node4", NEW): "failed"}
     for _ in range(2):
@@ -144,7 +144,7 @@ def test_a_later_one_can_be_tried_again_and_all_can_go_back(bank: tuple[NetworkD
     assert len(upgraded(directory).nodes) == 6
 
 
-def test_one_that_does_not_come_up_either_way_is_told(bank: tuple[NetworkDirectory, Here]) -> None:
+def test_node_that_fails_with_both_versions_is_reported(bank: tuple[NetworkDirectory, UpgradingNetwork]) -> None:
     directory, platform = bank
     platform.bad = {("node6", NEW): "failed", ("node6", OLD): "failed"}
     with pytest.raises(NodeError, match=r"node6 started neither with geth .* \(no way\) nor .* \(no way\)"):
@@ -152,8 +152,8 @@ def test_one_that_does_not_come_up_either_way_is_told(bank: tuple[NetworkDirecto
 
 
 @pytest.mark.parametrize("place", range(8))
-def test_killed_anywhere_the_next_call_finishes_it(
-    bank: tuple[NetworkDirectory, Here], monkeypatch: pytest.MonkeyPatch, place: int
+def test_killed_upgrade_is_resumed(
+    bank: tuple[NetworkDirectory, UpgradingNetwork], monkeypatch: pytest.MonkeyPatch, place: int
 ) -> None:
     directory, platform = bank
     steps = iter(range(100))
@@ -190,7 +190,7 @@ def test_killed_anywhere_the_next_call_finishes_it(
     assert not upgraded(directory).resumed
 
 
-def test_ctrl_c_puts_the_node_back_that_is_under_way(bank: tuple[NetworkDirectory, Here]) -> None:
+def test_ctrl_c_rolls_back_the_current_node(bank: tuple[NetworkDirectory, UpgradingNetwork]) -> None:
     directory, platform = bank
     platform.bad = {("node4", NEW): "starting"}
     platform.when_watched = lambda: (
@@ -204,7 +204,7 @@ def test_ctrl_c_puts_the_node_back_that_is_under_way(bank: tuple[NetworkDirector
     assert [*upgraded(directory).nodes] == ["node4", "node3", "node2", "node1"]
 
 
-def test_nobody_is_taken_who_is_needed(bank: tuple[NetworkDirectory, Here]) -> None:
+def test_required_node_is_not_restarted(bank: tuple[NetworkDirectory, UpgradingNetwork]) -> None:
     directory, platform = bank
     platform.put({"node2": "syncing", "node3": "syncing"})
     with pytest.raises(NodeError, match="node5 cannot be restarted now: node2, node3 not in sync") as refused:
@@ -216,7 +216,7 @@ def test_nobody_is_taken_who_is_needed(bank: tuple[NetworkDirectory, Here]) -> N
     assert read_record(directory.node("node3")).engine.version == NEW  # from its next start on
 
 
-def test_a_small_network_stands_still_and_one_that_does_not_run_is_told_for_its_next_start(
+def test_small_network_pauses_and_stopped_network_upgrades_at_next_start(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     directory = NetworkDirectory(tmp_path / "bank")
@@ -235,7 +235,9 @@ def test_a_small_network_stands_still_and_one_that_does_not_run_is_told_for_its_
     assert platform.renewed == [("node1", NEW)]
 
 
-def test_the_command_says_what_happens(bank: tuple[NetworkDirectory, Here], capsys: pytest.CaptureFixture[str]) -> None:
+def test_command_prints_progress_and_result(
+    bank: tuple[NetworkDirectory, UpgradingNetwork], capsys: pytest.CaptureFixture[str]
+) -> None:
     directory, platform = bank
     assert run(["upgrade", "--dry-run"]) == 0
     assert capsys.readouterr().out.splitlines()[:2] == [
@@ -265,7 +267,7 @@ def test_the_command_says_what_happens(bank: tuple[NetworkDirectory, Here], caps
     assert "another quorumkit upgrade is under way" in capsys.readouterr().err
 
 
-def test_what_a_person_wrote_into_the_spec_is_what_is_wanted(bank: tuple[NetworkDirectory, Here]) -> None:
+def test_version_in_the_spec_is_the_target(bank: tuple[NetworkDirectory, UpgradingNetwork]) -> None:
     directory, platform = bank
     directory.spec.write_text(directory.spec.read_text().replace(OLD, "1.13.13"))
     with pytest.raises(
@@ -276,7 +278,7 @@ def test_what_a_person_wrote_into_the_spec_is_what_is_wanted(bank: tuple[Network
     assert upgraded(directory).client == "geth 1.13.13"
 
 
-def test_a_program_tells_its_own_version(bank: tuple[NetworkDirectory, Here], tmp_path: Path) -> None:
+def test_named_program_reports_its_own_version(bank: tuple[NetworkDirectory, UpgradingNetwork], tmp_path: Path) -> None:
     directory, platform = bank
     program = tmp_path / "geth"
     program.write_text("#!/bin/sh\nprintf 'Geth\\nVersion: 1.13.15-stable\\n'\n")
@@ -291,7 +293,7 @@ def test_a_program_tells_its_own_version(bank: tuple[NetworkDirectory, Here], tm
 
 
 @pytest.mark.parametrize(
-    ("fields", "asked", "said"),
+    ("fields", "asked", "expected"),
     [
         ({}, RequestedClient(image="node:2"), "--image: the nodes are processes"),
         (
@@ -306,12 +308,12 @@ def test_a_program_tells_its_own_version(bank: tuple[NetworkDirectory, Here], tm
         ),
     ],
 )
-def test_what_cannot_be_chosen_is_refused(fields: dict[str, Any], asked: RequestedClient, said: str) -> None:
-    with pytest.raises(UsageError, match=said):
+def test_invalid_choice_is_refused(fields: dict[str, Any], asked: RequestedClient, expected: str) -> None:
+    with pytest.raises(UsageError, match=expected):
         upgrade._fields(spec_of(**fields), asked)
 
 
-def test_a_version_that_cannot_run_private_transactions_is_refused() -> None:
+def test_version_that_cannot_run_private_transactions_is_refused() -> None:
     fields: dict[str, Any] = {"consensus": {"kind": "bft"}, "engine": {"version": "1.99.0"}}
     runs = {"node1": ClientBuild("1.17.11")}
     upgrade._check_private_transactions(spec_of(**fields), runs)
@@ -321,7 +323,7 @@ def test_a_version_that_cannot_run_private_transactions_is_refused() -> None:
     upgrade._check_private_transactions(private, {"node1": ClientBuild("1.99.0")})  # it may stay
 
 
-def test_where_an_image_is_named() -> None:
+def test_upgrade_with_a_named_image() -> None:
     for fields, path in (
         ({"runtime": "compose"}, "compose.image"),
         ({"runtime": "kubernetes"}, "kubernetes.image"),
@@ -330,8 +332,8 @@ def test_where_an_image_is_named() -> None:
         assert upgrade._fields(spec_of(**fields), RequestedClient(image="node:2"))[path] == "node:2"
 
 
-def test_the_spec_names_the_version_that_an_image_has(
-    bank: tuple[NetworkDirectory, Here], monkeypatch: pytest.MonkeyPatch
+def test_spec_gets_the_version_of_the_image(
+    bank: tuple[NetworkDirectory, UpgradingNetwork], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     directory, platform = bank
     monkeypatch.setattr(platform, "install", lambda progress: ClientBuild(NEW, digest="image"))
@@ -339,7 +341,7 @@ def test_the_spec_names_the_version_that_an_image_has(
     assert directory.read_spec().engine.version == NEW
 
 
-def test_the_way_back_to_a_program_that_was_named_is_told(bank: tuple[NetworkDirectory, Here]) -> None:
+def test_rollback_to_a_named_program_is_explained(bank: tuple[NetworkDirectory, UpgradingNetwork]) -> None:
     directory, platform = bank
     platform.run_by = dict.fromkeys(platform.states, ClientBuild(OLD, "../../my geth", digest="mine"))
     platform.bad = {("node5", NEW): "failed"}
@@ -348,7 +350,7 @@ def test_the_way_back_to_a_program_that_was_named_is_told(bank: tuple[NetworkDir
     assert f"quorumkit upgrade --engine-binary '{directory.path / 'my geth'}'" in str(failed.value.hint)
 
 
-def test_an_unreadable_note_is_told(bank: tuple[NetworkDirectory, Here]) -> None:
+def test_unreadable_upgrade_record_is_reported(bank: tuple[NetworkDirectory, UpgradingNetwork]) -> None:
     directory, _ = bank
     (directory.state / "upgrade.json").write_text("[]")
     with pytest.raises(CorruptFileError, match="not a note of an upgrade"):

@@ -30,19 +30,19 @@ def at(*ports: int) -> list[NodeStatus]:
     ]
 
 
-def test_what_stays_is_no_news(generated: NetworkDirectory) -> None:
+def test_unchanged_urls_are_not_reported(generated: NetworkDirectory) -> None:
     before = recorded_urls(generated)
     assert list(before) == ["node1", "node2", "node3", "node4"]
     assert changed_urls(before, at(10001, 10002, 10003, 10004, 10005), spec_of(3, 2)) == []
     assert describe_moves([]) == []
 
 
-def test_a_network_that_is_new_has_moved_nowhere(generated: NetworkDirectory) -> None:
+def test_new_network_reports_no_change(generated: NetworkDirectory) -> None:
     assert recorded_urls(NetworkDirectory(generated.path / "none")) == {}
     assert changed_urls({}, at(1, 2), spec_of(2)) == []
 
 
-def test_who_took_the_port_is_told(taken: int) -> None:
+def test_holder_of_the_old_port_is_named(taken: int) -> None:
     before = {"node1": "http://127.0.0.1:1", "node2": f"http://127.0.0.1:{taken}"}
     found = changed_urls(before, at(9001, 9002), spec_of(2))
     assert [(move.node, move.after) for move in found] == [
@@ -56,12 +56,12 @@ def test_who_took_the_port_is_told(taken: int) -> None:
     assert f"port {taken} is in use by " in line
 
 
-def test_ports_that_a_person_asked_for_need_no_culprit(taken: int) -> None:
+def test_requested_ports_need_no_explanation(taken: int) -> None:
     before = {"node1": f"http://127.0.0.1:{taken}"}
     [line] = describe_moves(changed_urls(before, at(9001), spec_of(1, ports={"rpc": 9001})))
     assert line.endswith("set by ports.rpc in quorumkit.yaml")
 
 
-def test_urls_are_known_of_a_network_that_was_made(generated: NetworkDirectory) -> None:
+def test_urls_of_an_existing_network_are_known(generated: NetworkDirectory) -> None:
     generate(generated, spec_of(3, 1), fixed_addresses, silent)
     assert recorded_urls(generated)["node1"] == "http://127.0.0.1:10001"

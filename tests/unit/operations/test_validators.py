@@ -1,5 +1,4 @@
-"""Voting validators in and out, on nodes that run nowhere: what is asked of whom, what is refused, and what is left
-where it comes to nothing."""
+"""Voting validators in and out on a fake network: voters, refusals, and clean-up after a failure."""
 
 from __future__ import annotations
 
@@ -50,7 +49,7 @@ def voters(platform: FakeNetwork) -> list[str]:
     return [call[0] for call in platform.calls if call[1] == "node_propose" and call[-1] is not None]
 
 
-async def test_as_many_vote_as_it_takes_and_the_next_ones_turn_comes_when_it_is_done() -> None:
+async def test_changes_use_the_needed_votes_and_run_in_turn() -> None:
     network, platform, chain = network_of(4)
     first, second = await changed(network, platform, "node5", "6", "node5")
     assert (first.node, first.validates, first.changed, first.voters) == (
@@ -60,7 +59,7 @@ async def test_as_many_vote_as_it_takes_and_the_next_ones_turn_comes_when_it_is_
         ("node1", "node2", "node3"),
     )
     assert second.node == "node6"
-    assert second.block > first.block + 2  # blocks went on in between
+    assert second.block > first.block + 2  # blocks continued in between
     assert chain.names == [f"node{n}" for n in range(1, 7)]
     assert voters(platform) == ["node1", "node2", "node3"] * 2
 
@@ -73,7 +72,7 @@ async def test_as_many_vote_as_it_takes_and_the_next_ones_turn_comes_when_it_is_
     assert chain.votes == {}
 
 
-async def test_one_that_is_to_go_is_asked_last_and_one_that_cannot_vote_is_stood_in_for() -> None:
+async def test_departing_validator_votes_last_and_failed_voter_is_replaced() -> None:
     network, platform, chain = network_of(5)
     chain.refuses = {"node2": "it cannot"}
     (change,) = await changed(network, platform, "node1", admits=False)
@@ -86,7 +85,7 @@ async def test_one_that_is_to_go_is_asked_last_and_one_that_cannot_vote_is_stood
     assert chain.votes == {}
 
 
-async def test_votes_that_came_into_no_block_are_made_up_for(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_unmined_votes_are_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
     network, platform, chain = network_of(4)
     monkeypatch.setattr(vote, "_VOTE_TIMEOUT", 0.0)
     monkeypatch.setattr(vote, "_PERIODS_WITHIN", 0.0)
@@ -95,7 +94,7 @@ async def test_votes_that_came_into_no_block_are_made_up_for(monkeypatch: pytest
     assert "node4" in change.voters
 
 
-async def test_a_change_that_waits_behind_another_one_gets_one_more_vote() -> None:
+async def test_change_that_waits_behind_another_one_gets_one_more_vote() -> None:
     network, platform, chain = network_of(4)
     chain.passes_over = 1
     await changed(network, platform, "node5")
@@ -103,7 +102,7 @@ async def test_a_change_that_waits_behind_another_one_gets_one_more_vote() -> No
     assert len(voters(platform)) == 4
 
 
-async def test_what_would_halt_the_network_or_leave_it_weaker_is_refused() -> None:
+async def test_change_that_would_halt_or_weaken_the_network_is_refused() -> None:
     network, platform, chain = network_of(3, consensus={"kind": "clique"})
     with pytest.raises(NodeError, match="node3 is not removed: with 2 validators none may fail; now 1 may"):
         await changed(network, platform, "node3", admits=False)
@@ -120,9 +119,9 @@ async def test_what_would_halt_the_network_or_leave_it_weaker_is_refused() -> No
     assert chain.names == ["node1", "node2"]
 
 
-async def test_votes_are_taken_back_when_it_is_given_up_or_interrupted() -> None:
+async def test_votes_are_withdrawn_on_timeout_or_interrupt() -> None:
     network, platform, chain = network_of(4)
-    chain.validators.append("0x" + "f" * 40)  # of another operator, who does not want it
+    chain.validators.append("0x" + "f" * 40)  # another operator's validator, which does not vote
     chain.validators.append("0x" + "e" * 40)
     chain.deaf = {"node4"}
     with pytest.raises(
@@ -132,7 +131,7 @@ async def test_votes_are_taken_back_when_it_is_given_up_or_interrupted() -> None
     chain.next_block()
     assert chain.votes == {}
 
-    said: list[str] = []
+    messages: list[str] = []
     task = asyncio.current_task()
     assert task is not None
     chain.when_block = lambda: chain.votes and task.cancel()  # type: ignore[assignment]
@@ -140,16 +139,16 @@ async def test_votes_are_taken_back_when_it_is_given_up_or_interrupted() -> None
         await change_validators(
             platform,
             [candidate_of(network, "node5", admits=True)],
-            lambda text, *count: said.append(text),
+            lambda text, *count: messages.append(text),
             admits=True,
         )
     chain.when_block = lambda: None
-    assert said[-1] == "interrupted: withdrawing the votes"
+    assert messages[-1] == "interrupted: withdrawing the votes"
     chain.next_block()
     assert chain.votes == {}
 
 
-async def test_what_another_command_had_decided_meanwhile_is_no_failure() -> None:
+async def test_change_decided_by_another_command_is_not_a_failure() -> None:
     network, platform, chain = network_of(4)
 
     def is_decided(name: str, *rest: object) -> None:
@@ -165,7 +164,7 @@ async def test_what_another_command_had_decided_meanwhile_is_no_failure() -> Non
     assert change.outcome == f"node5: validator as of block {change.block}"
 
 
-async def test_the_same_command_finishes_what_was_killed_and_the_opposite_one_undoes_it() -> None:
+async def test_killed_change_is_finished_by_repeating_and_undone_by_the_opposite() -> None:
     network, platform, chain = network_of(4)
     address = chain.of["node5"]
     chain.votes = {(chain.of[name], address): True for name in ("node1", "node2")}
@@ -179,7 +178,7 @@ async def test_the_same_command_finishes_what_was_killed_and_the_opposite_one_un
     assert chain.votes == {}
 
 
-async def test_it_says_so_where_no_blocks_come_after_the_change(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_halt_after_a_change_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     network, platform, chain = network_of(4)
     monkeypatch.setattr(vote, "_NEXT_BLOCKS_TIMEOUT", -4.9)
     chain.ends_at = 9
@@ -189,7 +188,7 @@ async def test_it_says_so_where_no_blocks_come_after_the_change(monkeypatch: pyt
         await changed(network, platform, "node5")
 
 
-async def test_one_whose_node_is_gone_is_named_by_its_address() -> None:
+async def test_validator_without_a_node_is_named_by_address() -> None:
     network, platform, chain = network_of(5)
     lost = "0x" + "ab" * 20
     chain.validators.append(lost)
@@ -206,7 +205,7 @@ async def test_one_whose_node_is_gone_is_named_by_its_address() -> None:
     assert candidate_of(without, "node2", admits=False).name == "node2"
 
 
-def test_one_whose_record_is_lost_is_named_by_its_address_too() -> None:
+def test_validator_without_a_record_is_named_by_address() -> None:
     network, _, _ = network_of(5)
     lost = replace(network.nodes[2], identity=replace(network.nodes[2].identity, account=NO_ACCOUNT))
     network = replace(network, nodes=(*network.nodes[:2], lost, *network.nodes[3:]))
@@ -214,7 +213,7 @@ def test_one_whose_record_is_lost_is_named_by_its_address_too() -> None:
         candidate_of(network, "3", admits=False)
 
 
-async def test_one_that_is_still_catching_up_is_to_be_waited_for() -> None:
+async def test_syncing_candidate_must_be_waited_for() -> None:
     network, platform, _ = network_of(4)
     platform.put({"node5": "syncing"})
     with pytest.raises(NodeError, match="node5 is syncing") as refused:
@@ -222,7 +221,7 @@ async def test_one_that_is_still_catching_up_is_to_be_waited_for() -> None:
     assert "try again when `quorumkit status` shows it running" in str(refused.value.hint)
 
 
-async def test_whoever_answers_is_asked() -> None:
+async def test_any_reachable_node_is_queried() -> None:
     _, platform, _ = network_of(4)
     platform.put({"node1": "failed"})
 
@@ -242,7 +241,7 @@ Capture = pytest.CaptureFixture[str]
 
 @pytest.fixture
 def chain(generated: NetworkDirectory, monkeypatch: pytest.MonkeyPatch) -> Chain:
-    """That of the network where commands are given."""
+    """The chain of the network in the working directory."""
     monkeypatch.chdir(generated.path)
     platform = FakeNetwork(generated.load(), running=True)
     platform.replace_all(monkeypatch)
@@ -254,7 +253,7 @@ def printed(capsys: Capture, *words: str, code: int = 0) -> str:
     return capsys.readouterr().out
 
 
-def test_who_validates_is_listed_with_what_is_pending(chain: Chain, capsys: Capture) -> None:
+def test_validators_are_listed_with_pending_votes(chain: Chain, capsys: Capture) -> None:
     unknown = "0x" + "ab" * 20
     chain.votes = {(chain.validators[0], unknown): True, (chain.validators[1], unknown): True}
     text = printed(capsys)
@@ -264,11 +263,11 @@ def test_who_validates_is_listed_with_what_is_pending(chain: Chain, capsys: Capt
     assert "the first block" in text
     assert "to become a validator, 2 of" in text
     answer = json.loads(printed(capsys, "--json"))
-    assert [one["node"] for one in answer["validators"]] == chain.names
+    assert [validator["node"] for validator in answer["validators"]] == chain.names
     assert answer["votes"][0]["voter"] == "node1"
 
 
-def test_commands_say_what_happened_or_what_would(chain: Chain, capsys: Capture) -> None:
+def test_commands_print_results_and_dry_runs(chain: Chain, capsys: Capture) -> None:
     chain.validators.pop()
     last, before = list(chain.of)[-1], len(chain.validators)
     assert f"afterwards {before + 1} validators" in printed(capsys, "add", last, "--dry-run")
@@ -282,8 +281,8 @@ def test_commands_say_what_happened_or_what_would(chain: Chain, capsys: Capture)
     printed(capsys, "add", "node99", code=2)
 
 
-async def test_a_lost_identity_is_voted_out_of_four_that_were_three() -> None:
-    """While both count one may fail, and afterwards none, as before."""
+async def test_lost_identity_is_voted_out_although_four_become_three() -> None:
+    """With both identities one validator may fail; afterwards none may, as before."""
     _, platform, chain = network_of(3, 1, engine={"kind": "goquorum"}, consensus={"kind": "qbft"})
     lost = chain.of["node3"]
     await replace_validator(platform, "node4", [lost], silent)

@@ -1,4 +1,4 @@
-"""Verification against nodes that answer what they should not."""
+"""Verification, with nodes that give wrong answers."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ async def test_nodes_that_agree_are_verified() -> None:
     }
 
 
-async def test_the_transaction_deploys_the_contract_with_its_value() -> None:
+async def test_transaction_deploys_the_contract_with_its_value() -> None:
     chain = Chain()
     await run(FakeNode(chain))
     (create,) = chain.sent
@@ -58,7 +58,7 @@ async def test_the_transaction_deploys_the_contract_with_its_value() -> None:
 
 
 @pytest.mark.parametrize("value", [41, 0, -1, 2**256 - 1])
-async def test_another_value_is_not_ok(value: int) -> None:
+async def test_different_value_fails(value: int) -> None:
     chain = Chain()
     answer = await run(FakeNode(chain), FakeNode(chain, value=value))
     assert answer.ok is False
@@ -66,7 +66,7 @@ async def test_another_value_is_not_ok(value: int) -> None:
     assert answer.hashes_equal is True
 
 
-async def test_another_block_at_that_height_is_not_ok() -> None:
+async def test_different_block_fails() -> None:
     chain = Chain()
     answer = await run(FakeNode(chain), FakeNode(chain, fork="other"), timeout=0.2)
     assert answer.ok is False
@@ -74,7 +74,7 @@ async def test_another_block_at_that_height_is_not_ok() -> None:
     assert answer.reads == {"node1": 42, "node2": 42}
 
 
-async def test_a_node_that_cannot_be_reached_is_not_ok() -> None:
+async def test_unreachable_node_fails() -> None:
     chain = Chain()
     answer = await run(FakeNode(chain), RpcError("node2: not reachable"), FakeNode(chain))
     assert answer.ok is False
@@ -84,7 +84,7 @@ async def test_a_node_that_cannot_be_reached_is_not_ok() -> None:
 
 
 @pytest.mark.parametrize("method", ["eth_getBlockByNumber", "eth_call"])
-async def test_a_node_that_is_lost_meanwhile_is_not_ok(method: str) -> None:
+async def test_node_lost_during_verification_fails(method: str) -> None:
     chain = Chain()
     answer = await run(FakeNode(chain), FakeNode(chain, broken=method))
     assert answer.ok is False
@@ -92,21 +92,21 @@ async def test_a_node_that_is_lost_meanwhile_is_not_ok(method: str) -> None:
     assert list(answer.errors) == ["node2"]
 
 
-async def test_a_node_that_stays_behind_costs_no_others_answer() -> None:
+async def test_lagging_node_does_not_hide_the_other_results() -> None:
     chain = Chain()
     answer = await run(FakeNode(chain), FakeNode(chain, heights=(2, 3)), FakeNode(chain), timeout=0.2)
     assert answer.ok is False
     assert answer.reads == {"node1": 42, "node2": None, "node3": 42}
 
 
-async def test_a_node_whose_block_is_taken_away_again_is_waited_for() -> None:
+async def test_node_with_a_reorganised_block_is_waited_for() -> None:
     """A chain that is shorter and heavier makes the height fall."""
 
     class Falling(FakeNode):
         async def heads(self) -> AsyncGenerator[int]:
-            for told, height in ((6, 3), (6, 6)):
+            for reported, height in ((6, 3), (6, 6)):
                 self.height = height
-                yield told
+                yield reported
 
     chain = Chain()
     answer = await run(FakeNode(chain), Falling(chain))
@@ -118,17 +118,17 @@ async def test_without_the_first_node_there_is_nothing_to_verify() -> None:
         await run(RpcError("node1: not reachable"), FakeNode(Chain()))
 
 
-async def test_a_first_node_without_an_account_is_told() -> None:
+async def test_first_node_without_an_account_is_reported() -> None:
     with pytest.raises(RpcError, match="has no account"):
         await run(FakeNode(Chain(), accounts=()))
 
 
-async def test_a_transaction_that_fails_is_told() -> None:
+async def test_failed_transaction_is_reported() -> None:
     with pytest.raises(RpcError, match="failed in its block"):
         await run(FakeNode(Chain(), status="0x0"))
 
 
-async def test_blocks_that_do_not_come_are_told() -> None:
+async def test_missing_blocks_are_reported() -> None:
     with pytest.raises(WaitTimeoutError, match="did not get into a block within") as caught:
         await run(FakeNode(Chain(), heights=(3,)), timeout=0.1)
     assert caught.value.hint == "blocks may have stopped: see its log and its peers"
@@ -143,12 +143,12 @@ async def test_blocks_that_do_not_come_are_told() -> None:
         (3, "0xfffd933a0bc612844eaf0c6fe3e5b8e9b6c1d19c"),
     ],
 )
-def test_a_contracts_address_follows_from_sender_and_nonce(nonce: int, address: str) -> None:
+def test_contracts_address_follows_from_sender_and_nonce(nonce: int, address: str) -> None:
     assert contract_address(SENDER, nonce) == address
 
 
 @pytest.mark.parametrize("nonce", [0, 1, 127, 128, 255, 256, 65535, 2**32])
-def test_a_contracts_address_is_what_others_make_of_it(nonce: int) -> None:
+def test_contract_address_matches_the_reference(nonce: int) -> None:
     import rlp  # type: ignore[import-untyped]
 
     expected = keccak(rlp.encode([bytes.fromhex(SENDER[2:]), nonce]))[12:].hex()

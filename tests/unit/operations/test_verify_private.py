@@ -1,4 +1,4 @@
-"""Verification of a private contract, against nodes that show it to whom they should not."""
+"""Verification of a private contract, with nodes that reveal it to non-parties."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ KEYS = {"node1": "key1", "node2": "key2", "node3": "key3"}
 
 
 class Network:
-    """What the nodes share: one private transaction, in block 5."""
+    """The shared chain: one private transaction, in block 5."""
 
     def __init__(self, *, refusals: int = 0, overlooked: int = 0) -> None:
         self.refusals, self.overlooked = refusals, overlooked
@@ -27,7 +27,7 @@ class Network:
 
 
 class Node:
-    """A client; `reads` is what its contract answers, None where it has none."""
+    """A client. `reads` is its contract's value, or None if it has no contract."""
 
     def __init__(self, network: Network, *, reads: int | None = None, busy: bool = False, ends: bool = False) -> None:
         self.network, self.reads, self.busy, self.ends = network, reads, busy, ends
@@ -83,7 +83,7 @@ async def verified(
     return await verify_private(cast("dict[str, Rpc]", nodes), KEYS, 42, always)
 
 
-async def test_its_parties_read_it_and_nobody_else() -> None:
+async def test_only_parties_read_the_contract() -> None:
     network = Network()
     result = await verified(42, 42, None, network=network)
     assert result.ok
@@ -99,15 +99,15 @@ async def test_parties_of_every_contract_read_it_too() -> None:
 
 
 @pytest.mark.parametrize("reads", [(42, 42, 42), (42, None, None), (42, 41, None), (None, 42, None)])
-async def test_anything_else_is_not_ok(reads: tuple[int | None, ...]) -> None:
+async def test_any_other_result_fails(reads: tuple[int | None, ...]) -> None:
     assert not (await verified(*reads)).ok
 
 
-async def test_a_node_that_is_in_use_does_not_send() -> None:
+async def test_busy_node_does_not_send() -> None:
     assert (await verified(None, 42, 42, busy=True)).parties == ["node2", "node3"]
 
 
-async def test_the_caller_can_name_the_sender() -> None:
+async def test_caller_can_name_the_sender() -> None:
     nodes = {f"node{number}": Node(Network(), reads=read) for number, read in enumerate((None, 42, 42), start=1)}
     result = await verify_private(cast("dict[str, Rpc]", nodes), KEYS, 42, sender="node2")
     assert (result.ok, result.parties) == (True, ["node2", "node3"])
@@ -121,19 +121,19 @@ async def test_managers_are_given_time_to_hear_of_each_other(monkeypatch: pytest
         await verified(42, 42, None, network=Network(refusals=10_000))
 
 
-async def test_a_transaction_that_the_minter_overlooked_is_followed_by_another() -> None:
+async def test_transaction_missed_by_the_minter_is_followed_by_another() -> None:
     network = Network(overlooked=1)
     assert (await verified(42, 42, None, network=network)).ok
     assert [("privateFor" in one) for one in network.sent] == [True, False]
 
 
-async def test_a_node_that_sends_no_blocks_is_an_error() -> None:
+async def test_node_that_sends_no_blocks_is_an_error() -> None:
     with pytest.raises(RpcError, match="reports no more blocks"):
         await verified(42, 42, None, ends=True)
 
 
 async def asked(*states: State, timeout: float = 5, body: Any = None) -> dict[str, str]:
-    """What a node program answers that is in one of these states after another."""
+    """Returns the answer of a node program that goes through these states."""
 
     left = list(states)
 
@@ -155,14 +155,14 @@ async def asked(*states: State, timeout: float = 5, body: Any = None) -> dict[st
         await runner.cleanup()
 
 
-async def test_a_node_program_gives_its_managers_key_once_its_client_is_up(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_node_program_gives_its_managers_key_once_its_client_is_up(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(verify, "_RETRY_DELAY", 0.001)
     assert await asked("starting", "starting", "running") == {"node1": "key1"}
     assert await asked("waiting") == {}  # it has no transaction manager
 
 
 @pytest.mark.parametrize("body", [None, [], {}, [1], "x"])
-async def test_a_node_program_that_does_not_answer_is_an_error(body: Any, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_node_program_that_does_not_answer_is_an_error(body: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(verify, "_RETRY_DELAY", 0.001)
     with pytest.raises(RpcError, match="does not report its node's state"):
         await asked("starting", timeout=0.05, body=body)

@@ -20,13 +20,13 @@ def node(tmp_path: Path) -> Path:
     return directory
 
 
-def test_a_file_is_copied_for_its_owner_alone(node: Path, tmp_path: Path) -> None:
+def test_copied_file_is_private(node: Path, tmp_path: Path) -> None:
     copy_local(node, "geth/nodekey", tmp_path / "copy")
     assert (tmp_path / "copy").read_bytes() == b"key\n\x00"
     assert (tmp_path / "copy").stat().st_mode & 0o777 == 0o600
 
 
-def test_what_leads_out_of_the_directory_is_refused(node: Path, tmp_path: Path) -> None:
+def test_path_outside_the_directory_is_refused(node: Path, tmp_path: Path) -> None:
     (tmp_path / "secret").write_text("mine")
     for path in ("../secret", "/etc/passwd", "geth/../../secret", "", "."):
         with pytest.raises(UsageError):
@@ -44,7 +44,7 @@ async def copied_by(script: str, to: Path) -> None:
     await copy_through([sys.executable, "-c", script], to, what="node1: file")
 
 
-async def test_what_a_command_writes_is_taken_when_it_is_whole(tmp_path: Path) -> None:
+async def test_command_output_is_kept_only_if_complete(tmp_path: Path) -> None:
     to = tmp_path / "copy"
     await copied_by(r"import os; os.write(1, b'6\n'); os.write(1, b'a\n\x00b\n\n')", to)
     assert to.read_bytes() == b"a\n\x00b\n\n"
@@ -61,11 +61,11 @@ async def test_what_a_command_writes_is_taken_when_it_is_whole(tmp_path: Path) -
     assert list(tmp_path.iterdir()) == []
 
 
-async def test_a_command_that_is_missing_is_named(tmp_path: Path) -> None:
+async def test_command_that_is_missing_is_named(tmp_path: Path) -> None:
     with pytest.raises(RuntimeUnavailableError, match="no-such-program is not on PATH"):
         await copy_through(["no-such-program"], tmp_path / "copy", what="node1: file")
 
 
-def test_the_file_is_named_to_the_shell_and_not_written_into_its_script() -> None:
+def test_file_name_is_passed_as_an_argument_not_in_the_script() -> None:
     *_, script, path = read_command("geth/$(reboot) x")
     assert path == "/node/geth/$(reboot) x" and "reboot" not in script

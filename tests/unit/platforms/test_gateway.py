@@ -1,4 +1,4 @@
-"""One URL for a whole network: where it may be asked for, what HAProxy is told, and that it runs."""
+"""The gateway, one URL for a whole network: its spec, its HAProxy configuration, and its process."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ PUBLIC = {"public": True, "address": "192.0.2.7"}
 
 
 def configured(spec: NetworkSpec, *, in_container: bool = False) -> list[str]:
-    """The lines of its configuration."""
+    """Returns the lines of the gateway's configuration."""
     nodes = {f"node{n}": Endpoint("127.0.0.1", 8600 + n) for n in spec.nodes.ordinals}
     text = gateway_config(spec, Endpoint("127.0.0.1", 8540), nodes, health_port="9545", in_container=in_container)
     return [line.strip() for line in text.decode().splitlines()]
@@ -65,12 +65,12 @@ def servers(spec: NetworkSpec) -> list[str]:
         ({"ports": {"rpc": 9000, "gateway": 9001}}, "ports.gateway: port 9001 overlaps the block 9000-9004"),
     ],
 )
-def test_where_there_is_none_is_said(fields: dict[str, Any], problem: str) -> None:
+def test_unsupported_gateway_is_refused(fields: dict[str, Any], problem: str) -> None:
     with pytest.raises(SpecError, match=problem):
         parse_spec({"name": "bank", "gateway": True, **fields})
 
 
-def test_where_it_is_follows_from_the_spec() -> None:
+def test_gateway_address_follows_the_spec() -> None:
     nodes = {"validators": 4, "observers": 1}
     assert gateway_url(parse_spec({"name": "bank"})) is None
     assert gateway_url(parse_spec({"name": "bank", "gateway": True})) == "http://127.0.0.1:8540"
@@ -78,7 +78,7 @@ def test_where_it_is_follows_from_the_spec() -> None:
     assert gateway_url(others) == "http://192.0.2.7:80"
 
 
-def test_validators_are_left_to_their_work_where_there_are_observers() -> None:
+def test_observers_are_preferred_to_validators() -> None:
     assert servers(spec_of(2, gateway=True)) == ["node1 127.0.0.1:8601", "node2 127.0.0.1:8602"]
     assert servers(spec_of(1, 1, gateway=True)) == ["node1 127.0.0.1:8601 backup", "node2 127.0.0.1:8602"]
     public = parse_spec({"name": "bank", "gateway": True, "nodes": {"validators": 4, "observers": 1}, "rpc": PUBLIC})
@@ -87,7 +87,7 @@ def test_validators_are_left_to_their_work_where_there_are_observers() -> None:
 
 @pytest.mark.skipif(shutil.which("haproxy") is None, reason="no haproxy on PATH: apt-get install haproxy")
 @pytest.mark.parametrize("in_container", [False, True])
-def test_haproxy_takes_it(tmp_path: Path, in_container: bool) -> None:
+def test_haproxy_accepts_the_configuration(tmp_path: Path, in_container: bool) -> None:
     path = tmp_path / "haproxy.cfg"
     path.write_text("\n".join(configured(spec_of(3, 1, gateway=True), in_container=in_container)) + "\n")
     done = subprocess.run(["haproxy", "-c", "-f", path], capture_output=True, text=True, check=False)
@@ -96,7 +96,7 @@ def test_haproxy_takes_it(tmp_path: Path, in_container: bool) -> None:
 
 
 class Nodes:
-    """Stand-ins that answer with their names, and tell whether they are ready."""
+    """Fake nodes that answer with their names and report their readiness."""
 
     def __init__(self, count: int) -> None:
         self.ready = {f"node{n}": True for n in range(1, count + 1)}
@@ -143,7 +143,7 @@ class Nodes:
 
 @pytest.mark.skipif(shutil.which("haproxy") is None, reason="no haproxy on PATH: apt-get install haproxy")
 @pytest.mark.parametrize("observers", [0, 1])
-async def test_a_client_stays_with_its_node_until_that_is_gone(tmp_path: Path, observers: int) -> None:
+async def test_client_sticks_to_its_node_until_the_node_is_gone(tmp_path: Path, observers: int) -> None:
     (port,) = free_ports(1)
     spec = spec_of(3, observers, gateway=True)
     path, log = tmp_path / "haproxy.cfg", Log()
@@ -181,7 +181,7 @@ async def test_a_client_stays_with_its_node_until_that_is_gone(tmp_path: Path, o
                 assert await socket.receive_str() == first
             nodes.ready[first] = False
             await nodes.stop(first)
-            second = await led_to()  # no request fails, though nobody has looked yet whether it is ready
+            second = await led_to()  # no request fails, even before the next health check
             assert second in {"node1", "node2", "node3"} - {first}, "\n".join(log.lines)
             nodes.ready[second] = False
             await leads_to(*{"node1", "node2", "node3"} - {first, second})
@@ -191,7 +191,7 @@ async def test_a_client_stays_with_its_node_until_that_is_gone(tmp_path: Path, o
             await gateway.close()
 
 
-def test_its_container_is_confined_and_made_anew_when_nodes_come() -> None:
+def test_container_is_confined_and_recreated_for_new_nodes() -> None:
     def services_of(spec: NetworkSpec) -> tuple[Any, dict[str, bytes]]:
         endpoints = [
             container_endpoints(spec, f"172.28.0.{n}", rpc_url=f"http://127.0.0.1:{8600 + n}", rpc_names=())
@@ -222,11 +222,11 @@ def test_its_container_is_confined_and_made_anew_when_nodes_come() -> None:
     assert before["cap_drop"] == ["ALL"]
     assert before["user"] == "1:1"
     after, _ = services_of(spec_of(3, 1, runtime="compose", gateway=True, monitoring=True))
-    # So is Prometheus, which would not look at the new ones.
+    # So is Prometheus, which would not scrape the new nodes otherwise.
     assert all(present[name]["labels"] != after[name]["labels"] for name in ("gateway", "prometheus"))
 
 
-def test_what_it_takes_is_looked_for_before_anything_starts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_haproxy_is_located_before_anything_starts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (port,) = free_ports(1)
     spec = spec_of(2, gateway=True, ports={"gateway": port})
     directory = NetworkDirectory(tmp_path / "bank")
@@ -247,8 +247,8 @@ class _Installer:
     def install(self, *_: Any, **__: Any) -> None: ...
 
 
-async def test_it_runs_beside_the_nodes_and_is_started_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A small program stands for it."""
+async def test_gateway_runs_beside_the_nodes_and_is_restarted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A small program replaces HAProxy."""
     program = tmp_path / "haproxy"
     program.write_text(
         '#!/bin/sh\ntrap "echo reloaded" USR2\ntrap "exit 0" TERM\n'
@@ -267,15 +267,15 @@ async def test_it_runs_beside_the_nodes_and_is_started_again(tmp_path: Path, mon
         await gateway.close()
 
 
-async def test_one_that_does_not_answer_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_silent_gateway_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(waiting, "_TIMEOUT", 0.0)
-    await waiting.wait_for_gateway(spec_of())  # there is none
+    await waiting.wait_for_gateway(spec_of())  # no gateway is configured
     spec = spec_of(gateway=True, ports={"gateway": free_ports(1)[0]})
     with pytest.raises(NodeError, match="the nodes run, but their gateway does not answer"):
         await waiting.wait_for_gateway(spec)
 
 
-def test_people_and_tools_are_told_of_it(
+def test_gateway_is_shown_in_text_and_json(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     directory = NetworkDirectory(tmp_path / "bank")
@@ -284,14 +284,14 @@ def test_people_and_tools_are_told_of_it(
     platform.replace_all(monkeypatch)
     monkeypatch.chdir(tmp_path)
 
-    def said(*words: str) -> str:
+    def output_of(*words: str) -> str:
         assert run([*words]) == 0
         return capsys.readouterr().out
 
     url = "http://127.0.0.1:8540"
-    assert f"one URL for all nodes: {url}" in said("status", "bank")
-    assert json.loads(said("status", "bank", "--json"))["gateway"] == url
-    assert f"bank, through its gateway\n  RPC URL    {url}" in said("connect", "bank")
-    told = json.loads(said("connect", "bank", "--json"))
-    assert (told["node"], told["url"]) == (None, url)
-    assert json.loads(said("connect", "bank", "--json", "--node", "2"))["url"] == "http://127.0.0.1:10002"
+    assert f"one URL for all nodes: {url}" in output_of("status", "bank")
+    assert json.loads(output_of("status", "bank", "--json"))["gateway"] == url
+    assert f"bank, through its gateway\n  RPC URL    {url}" in output_of("connect", "bank")
+    report = json.loads(output_of("connect", "bank", "--json"))
+    assert (report["node"], report["url"]) == (None, url)
+    assert json.loads(output_of("connect", "bank", "--json", "--node", "2"))["url"] == "http://127.0.0.1:10002"

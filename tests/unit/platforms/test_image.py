@@ -1,4 +1,4 @@
-"""What an image is made from, without making one."""
+"""The inputs of the node image, without building it."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ uvloop==1.0 \\
 
 @pytest.fixture
 def packages(monkeypatch: pytest.MonkeyPatch) -> dict[str, list[str]]:
-    """What installed packages ask for, by name."""
+    """The requirements of installed packages, by name."""
     asked = {
         "quorumkit": ["click>=8", "ruamel.yaml", "pip", "server[fast]"],
         "click": ['colorama; sys_platform == "win32"'],
@@ -72,24 +72,24 @@ def names(requirements: str) -> list[str]:
     return re.findall(r"^(\S+)==", requirements, re.MULTILINE)
 
 
-def test_what_a_node_needs_is_taken_and_nothing_else(packages: dict[str, list[str]]) -> None:
+def test_only_runtime_dependencies_are_included(packages: dict[str, list[str]]) -> None:
     # tomli is for the image's Python even where another one builds it; uvloop for an extra that was asked for.
     assert names(needed_requirements(SMALL_LOCK)) == ["click", "Ruamel_Yaml", "tomli", "uvloop"]
 
 
-def test_entries_are_taken_whole_with_their_hashes(packages: dict[str, list[str]]) -> None:
+def test_lock_entries_keep_their_hashes(packages: dict[str, list[str]]) -> None:
     text = needed_requirements(SMALL_LOCK)
     assert "click==8.1 \\\n    --hash=sha256:aa \\\n    --hash=sha256:bb\n" in text
     assert "# via" not in text
 
 
-def test_the_real_lock_gives_every_dependency_and_no_tool() -> None:
+def test_real_lock_gives_every_dependency_and_no_tool() -> None:
     taken = set(names(needed_requirements(LOCK.read_text())))
     assert {"aiohttp", "click", "coincurve", "cffi", "pydantic-core", "ruamel-yaml", "typing-extensions"} <= taken
     assert not taken & {"pip", "hatchling", "editables", "pytest", "ruff", "pygments"}
 
 
-def test_the_digest_follows_base_and_client_and_own_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_digest_follows_base_and_client_and_own_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     package = tmp_path / "package"
     package.mkdir()
     (package / "a.py").write_text("a = 1\n")
@@ -116,7 +116,7 @@ def test_image_has_the_go_module_but_not_the_chart() -> None:
     assert not [path for path in own if path.startswith("platforms/chart") or path.endswith("_test.go")]
 
 
-def test_what_runs_beside_the_client_is_in_the_image_too(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_companion_programs_are_in_the_image(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     built: dict[str, Any] = {}
 
     def look(context: Path, tag: str, arguments: object, labels: dict[str, str], *_: object, **__: object) -> None:
@@ -153,7 +153,7 @@ def test_what_runs_beside_the_client_is_in_the_image_too(monkeypatch: pytest.Mon
     assert built["materials"][1]["hashes"] == [{"alg": "SHA-256", "content": "c" * 64}]
 
 
-def test_two_first_builds_at_once_share_their_packages(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_concurrent_first_builds_share_their_packages(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     def overtaken_pip(command: list[str], **_: object) -> subprocess.CompletedProcess[str]:
         own = Path(command[command.index("--target") + 1])
         for folder in own, own.with_name(own.name.partition(".")[0]):
@@ -166,14 +166,14 @@ def test_two_first_builds_at_once_share_their_packages(monkeypatch: pytest.Monke
     assert list(tmp_path.glob("image/*/*")) == [site / "click"]
 
 
-def test_a_tag_is_one_that_docker_takes(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_tag_is_valid_for_docker(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(build, "__version__", "1.2.0.dev3+g1234")
     assert image_tag("geth", "1.13.15") == "quorumkit/node:1.2.0.dev3-g1234-geth1.13.15"
 
 
 @pytest.fixture
 def builds(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> list[Sequence[str]]:
-    """The bases that images were built in; nothing is built."""
+    """Records the base image of each build, and builds nothing."""
     made: list[Sequence[str]] = []
     monkeypatch.setattr(build, "resolve_base_image", lambda name, progress, accept: Base(name, "sha256:1", None))
     monkeypatch.setattr(build, "_locked_packages", lambda progress, machine: tmp_path)
@@ -190,7 +190,7 @@ def present(monkeypatch: pytest.MonkeyPatch, base: str, inputs: str) -> None:
     monkeypatch.setattr(build, "find_image", lambda tag: image)
 
 
-def test_an_image_of_the_same_inputs_is_not_built_again(
+def test_image_of_the_same_inputs_is_not_built_again(
     builds: list[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     binary = Binary(tmp_path / "geth", "1.13.15", "0" * 64)
@@ -202,7 +202,7 @@ def test_an_image_of_the_same_inputs_is_not_built_again(
     assert builds == [BASE, "mirror/debian:12"]
 
 
-def test_a_base_that_was_named_once_is_kept_when_the_package_changes(
+def test_base_that_was_named_once_is_kept_when_the_package_changes(
     builds: list[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     present(monkeypatch, "mirror/debian:12", "inputs of an older version")
@@ -210,7 +210,7 @@ def test_a_base_that_was_named_once_is_kept_when_the_package_changes(
     assert builds == ["mirror/debian:12"]
 
 
-def test_an_image_that_is_not_there_is_none_and_no_daemon_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_missing_image_is_none_and_missing_daemon_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     from quorumkit.util.commands import refusal
 
     def missing(*arguments: str) -> str:
@@ -229,28 +229,26 @@ def test_an_image_that_is_not_there_is_none_and_no_daemon_is_an_error(monkeypatc
 
 @pytest.fixture
 def earlier_project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[tuple[str, ...]]:
-    """The current directory is a Compose project of Quorumkit 0.1.0; what docker is told while an image is built."""
-    told: list[tuple[str, ...]] = []
+    """Makes the working directory a Compose project of Quorumkit 0.1.0. Returns the docker commands of a build."""
+    reports: list[tuple[str, ...]] = []
     monkeypatch.chdir(unpack("compose", tmp_path))
 
     monkeypatch.setattr(build_image_stage, "image_machine", lambda: "x86_64")
     monkeypatch.setattr(build_image_stage, "install_clients", lambda *_: BINARY)
     monkeypatch.setattr(build_image_stage, "build_image", lambda tag, *_, **__: Image(tag, "sha256:1", "", BASE, 1))
     monkeypatch.setattr(build_image_stage, "find_image", lambda tag: None)
-    monkeypatch.setattr(build_image_stage, "docker", lambda *words: told.append(words))
-    return told
+    monkeypatch.setattr(build_image_stage, "docker", lambda *words: reports.append(words))
+    return reports
 
 
-def test_the_image_gets_the_name_that_an_earlier_project_has_for_it(earlier_project: list[tuple[str, ...]]) -> None:
+def test_image_gets_the_name_that_an_old_project_uses(earlier_project: list[tuple[str, ...]]) -> None:
     result = CliRunner().invoke(image, ["build", "--json"])
     new = image_tag("geth", "1.13.15")
     assert json.loads(result.stdout)["also"] == "quorumkit/node:0.1.0-geth1.13.15"
     assert ("tag", new, "quorumkit/node:0.1.0-geth1.13.15") in earlier_project
 
 
-def test_an_image_that_is_there_keeps_its_name(
-    earlier_project: list[tuple[str, ...]], monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_existing_image_keeps_its_name(earlier_project: list[tuple[str, ...]], monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(build_image_stage, "find_image", lambda tag: Image(tag, "sha256:2", "", BASE, 1))
     assert CliRunner().invoke(image, ["build", "--dir", "."]).exit_code == 0
     assert [words[2] for words in earlier_project] == [build.chart_image_tag("geth", "1.13.15")]
@@ -265,7 +263,7 @@ def test_an_image_that_is_there_keeps_its_name(
         ("1.13.15", "goquorum", "qbft", "not GoQuorum"),
     ],
 )
-def test_an_image_is_checked_for_a_client_that_can_run_the_network(
+def test_image_is_checked_for_a_client_that_can_run_the_network(
     version: str, engine: str, consensus: str, reason: str | None, tmp_path: Path
 ) -> None:
     client = tmp_path / "geth"

@@ -1,4 +1,4 @@
-"""What Prometheus is told, the alerts on it, and the dashboard."""
+"""Prometheus metrics and configuration, the alerts, and the Grafana dashboard."""
 
 from __future__ import annotations
 
@@ -57,18 +57,18 @@ async def running(tmp_path: Path) -> NodeStatus:
     return status
 
 
-def told(status: NodeStatus, **more: Any) -> dict[str, tuple[float, dict[str, str]]]:
-    """By name, the value and labels of the last sample."""
+def samples_of(status: NodeStatus, **more: Any) -> dict[str, tuple[float, dict[str, str]]]:
+    """Returns the value and labels of each metric's last sample."""
     registry = CollectorRegistry()
     registry.register(NodeMetrics("bank", lambda: [status], **more))
     families = text_string_to_metric_families(generate_latest(registry).decode())
     return {sample.name: (sample.value, sample.labels) for family in families for sample in family.samples}
 
 
-async def test_a_node_tells_what_the_alerts_need(tmp_path: Path) -> None:
+async def test_node_exports_the_metrics_that_alerts_need(tmp_path: Path) -> None:
     ca = authority(tmp_path / "ca") / "ca.pem"
     status = await running(tmp_path)
-    metrics = told(status, directories=lambda: {"node1": tmp_path}, certificate=ca)
+    metrics = samples_of(status, directories=lambda: {"node1": tmp_path}, certificate=ca)
     assert metrics["quorumkit_block_number"][0] == 201
     assert metrics["quorumkit_checkpoint_number"][0] == 200
     assert metrics["quorumkit_checkpoint_hash"][0] == 0xAB << 40
@@ -84,21 +84,21 @@ async def test_a_node_tells_what_the_alerts_need(tmp_path: Path) -> None:
     assert 86_000 < metrics["quorumkit_certificate_expiry_timestamp_seconds"][0] - time.time() < 2 * 86_400 + 60
 
 
-async def test_alerts_and_dashboard_name_only_what_there_is(tmp_path: Path) -> None:
+async def test_alerts_and_dashboard_use_only_existing_metrics(tmp_path: Path) -> None:
     ca = authority(tmp_path / "ca") / "ca.pem"
-    there = set(told(await running(tmp_path), directories=lambda: {"node1": tmp_path}, certificate=ca))
+    there = set(samples_of(await running(tmp_path), directories=lambda: {"node1": tmp_path}, certificate=ca))
     there |= {"quorumkit_process_cpu_seconds_total"}
     for text in (shared_file("rules.yaml").decode(), shared_file("dashboard.json").decode()):
         expressions = re.sub(r"\w+\.md|\"(uid|tags|name)\": .*", "", text)
         assert set(re.findall(r"quorumkit_[a-z_]+", expressions)) <= there
 
 
-def test_a_checkpoint_outlives_json() -> None:
+def test_checkpoint_round_trips_through_json() -> None:
     status = NodeStatus("node1", checkpoint=(200, "0xab"))
     assert NodeStatus.from_json(json.loads(json.dumps(status.to_json()))) == status
 
 
-def test_a_turn_is_missed_where_the_height_goes_on_without_a_decision() -> None:
+def test_undecided_round_counts_as_a_missed_turn() -> None:
     def at(height: int, number: int, proposer: str) -> RoundState:
         return RoundState(height, number, Step.PROPOSE, proposer, (), ())
 
@@ -108,7 +108,7 @@ def test_a_turn_is_missed_where_the_height_goes_on_without_a_decision() -> None:
     assert missed.by_proposer == {"A": 1, "C": 1}
 
 
-def test_when_a_certificate_ends(tmp_path: Path) -> None:
+def test_certificate_expiry(tmp_path: Path) -> None:
     ca = authority(tmp_path / "ca")
     assert 2 * 86_400 - 60 < expiry_of(ca / "ca.pem") - time.time() < 2 * 86_400 + 60
     for nonsense in ("", "no certificate", "-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----\n"):
@@ -117,7 +117,7 @@ def test_when_a_certificate_ends(tmp_path: Path) -> None:
             expiry_of(tmp_path / "it.pem")
 
 
-def test_compose_has_both_beside_the_nodes_and_confined() -> None:
+def test_compose_runs_confined_prometheus_and_grafana() -> None:
     spec = spec_of(4, runtime="compose", monitoring=True)
     files = render_compose(planned(spec), image="quorumkit/node:1", user="1000:1000", subnet="172.28.0.0/24")
     project = YAML(typ="safe", pure=True).load(files["compose.yaml"])
@@ -137,13 +137,13 @@ def test_compose_has_both_beside_the_nodes_and_confined() -> None:
     assert b"prometheus" not in without["compose.yaml"]
 
 
-def test_images_from_outside_cannot_be_moved_by_who_publishes_them() -> None:
+def test_third_party_images_are_pinned_by_digest() -> None:
     compose = spec_of(4).compose
     for image in (compose.gateway_image, compose.prometheus_image, compose.grafana_image):
         assert re.fullmatch(r"[a-z/]+:[^@]+@sha256:[0-9a-f]{64}", image)
 
 
-def test_nodes_that_share_nothing_are_watched_too() -> None:
+def test_nodes_without_shared_data_are_scraped_too() -> None:
     spec = spec_of(2, runtime="compose", identities="exchanged", monitoring=True)
     endpoints = [node.endpoints for node in planned(spec).nodes]
     files = render_exchanged_compose(
@@ -152,7 +152,7 @@ def test_nodes_that_share_nothing_are_watched_too() -> None:
     assert {*SERVICES} < set(YAML(typ="safe", pure=True).load(files["compose.yaml"])["services"])
 
 
-def test_processes_are_for_a_prometheus_of_ones_own() -> None:
+def test_processes_need_an_external_prometheus() -> None:
     with pytest.raises(SpecError, match=r"monitoring: only with runtime compose or kubernetes"):
         spec_of(4, monitoring=True)
 
@@ -166,7 +166,7 @@ def check(tmp_path: Path, *arguments: str) -> None:
 
 
 @promtool
-def test_prometheus_takes_the_configuration(tmp_path: Path) -> None:
+def test_prometheus_accepts_the_configuration(tmp_path: Path) -> None:
     (tmp_path / "rules.yaml").write_bytes(shared_file("rules.yaml"))
     (tmp_path / "prometheus.yml").write_text(json.dumps(prometheus_config(["node1:9545"], "rules.yaml")))
     check(tmp_path, "check", "config", "prometheus.yml")
@@ -182,9 +182,9 @@ def node(name: str, values: str, number: int = 1, **labels: str) -> dict[str, st
 
 
 AT = "1h"
-"""When it is looked whether an alert fires. Samples are a minute apart."""
+"""The time at which alerts are evaluated. Samples are a minute apart."""
 CASES: dict[str, tuple[list[dict[str, str]], list[dict[str, str]]]] = {
-    # By alert: what fires it, and what is like that and does not.
+    # For each alert: series that fire it, and similar series that do not.
     "QuorumkitNoBlocks": (
         [
             series("quorumkit_clock_seconds", "0+60x70"),
@@ -262,7 +262,7 @@ CASES: dict[str, tuple[list[dict[str, str]], list[dict[str, str]]]] = {
 }
 
 
-def test_each_alert_is_tried() -> None:
+def test_each_alert_has_a_test_case() -> None:
     assert sorted(CASES) == sorted(ALERTS)
 
 

@@ -1,4 +1,4 @@
-"""What outlived a node program that was killed is found and ended, whatever it is, and nothing else is."""
+"""The orphans of a killed node program are found and stopped, and no other process is."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def node(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def processes(node: Path) -> Iterator[dict[str, subprocess.Popen[bytes]]]:
-    """By what they are: in the node's directory, but for the last."""
+    """Processes by role. All but the last run in the node's directory."""
 
     def start(*words: str, mark: str = "", cwd: Path = node) -> subprocess.Popen[bytes]:
         environment = os.environ | ({MARK: mark} if mark else {})
@@ -50,7 +50,7 @@ def processes(node: Path) -> Iterator[dict[str, subprocess.Popen[bytes]]]:
         process.wait()
 
 
-def test_those_of_the_nodes_are_ended(node: Path, processes: dict[str, subprocess.Popen[bytes]]) -> None:
+def test_orphans_of_the_nodes_are_stopped(node: Path, processes: dict[str, subprocess.Popen[bytes]]) -> None:
     program = NodeProgram(node.parent.parent, [node], network=node.parent.parent)
     found = {process.pid for process in program.orphans()}
     assert found == {processes[what].pid for what in ("of a group", "of an earlier version")}
@@ -63,9 +63,7 @@ def test_those_of_the_nodes_are_ended(node: Path, processes: dict[str, subproces
 
 
 @pytest.mark.parametrize("moved", [False, True])
-def test_a_node_program_whose_directory_was_removed_is_ended_and_one_that_moved_with_it_is_not(
-    tmp_path: Path, *, moved: bool
-) -> None:
+def test_program_of_a_deleted_directory_is_stopped_and_a_moved_one_is_not(tmp_path: Path, *, moved: bool) -> None:
     node = tmp_path / "nodes/node1"
     state = node / ".state"
     state.mkdir(parents=True)
@@ -87,7 +85,7 @@ def test_a_node_program_whose_directory_was_removed_is_ended_and_one_that_moved_
 
 
 @pytest.mark.parametrize("proc", ["/proc", "/nowhere"])
-def test_processes_are_found_by_where_they_work_on_every_system(
+def test_processes_are_found_by_working_directory_on_every_system(
     proc: str, node: Path, processes: dict[str, subprocess.Popen[bytes]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(node_program, "_PROC", Path(proc))

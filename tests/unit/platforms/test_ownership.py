@@ -1,4 +1,4 @@
-"""Whose volumes, releases and claims are: by the mark on them, and from before there were marks by who is on them."""
+"""Ownership of volumes, releases and claims: by label, or by the nodes on them if they predate labels."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def resources(
 
 
 @pytest.mark.parametrize(
-    ("found", "said"),
+    ("found", "expected"),
     [
         (
             resources(chart="postgresql-15.2.1", network_id=None),
@@ -38,8 +38,8 @@ def resources(
         (resources(network_id=OTHER), f"another network is named bank here: .*{OTHER}.*{MINE}"),
     ],
 )
-def test_a_release_of_somebody_else_is_refused(found: ClusterResources, said: str) -> None:
-    with pytest.raises(RuntimeUnavailableError, match=said):
+def test_foreign_release_is_refused(found: ClusterResources, expected: str) -> None:
+    with pytest.raises(RuntimeUnavailableError, match=expected):
         check_release(found, MINE)
 
 
@@ -52,11 +52,11 @@ def test_a_release_of_somebody_else_is_refused(found: ClusterResources, said: st
         resources(chart="quorumkit-0.2.0"),
     ],
 )
-def test_its_own_release_or_none_is_not(found: ClusterResources) -> None:
+def test_own_or_missing_release_is_accepted(found: ClusterResources) -> None:
     check_release(found, MINE)
 
 
-def test_claims_of_another_network_are_not_taken_and_not_removed() -> None:
+def test_foreign_claims_are_neither_used_nor_removed() -> None:
     found = resources(claims={"data-bank-0": OTHER, "data-bank-1": MINE, "data-bank-2": None})
     assert found.claims_of(MINE) == ["data-bank-1"]
     assert found.claims_of(None) == []
@@ -67,13 +67,13 @@ def test_claims_of_another_network_are_not_taken_and_not_removed() -> None:
         assert refused.value.hint and OTHER in refused.value.hint
 
 
-def test_claims_without_a_mark_are_taken_only_where_the_nodes_can_be_compared() -> None:
+def test_unlabelled_claims_are_used_only_if_nodes_can_be_compared() -> None:
     found = resources(chart=None, network_id=None, claims={"data-bank-0": None, "data-bank-1": None})
     check_claims(found, MINE, adopt=True)
     with pytest.raises(RuntimeUnavailableError, match="are not known to belong to this network") as refused:
         check_claims(found, MINE, adopt=False)
-    told = f"kubectl label pvc data-bank-0 data-bank-1 quorumkit.org/network={MINE}"
-    assert refused.value.hint and told in refused.value.hint
+    message = f"kubectl label pvc data-bank-0 data-bank-1 quorumkit.org/network={MINE}"
+    assert refused.value.hint and message in refused.value.hint
     assert f"kubectl label statefulset bank quorumkit.org/network={MINE}" in str(
         unlabelled_error(resources(), MINE).hint
     )
@@ -91,7 +91,7 @@ def test_nodes_are_known_by_their_keys(generated: NetworkDirectory) -> None:
     assert not matches_records(generated, [NodeStatus("node1", 1, "validator")])
 
 
-def test_a_network_without_its_disks_does_not_begin_anew(generated: NetworkDirectory) -> None:
+def test_network_without_its_disks_does_not_start_over(generated: NetworkDirectory) -> None:
     names = ["node1", "node2", "node3", "node4", "node5"]
     assert find_lost_storage(generated, names, set(names), what="volumes") == []
     assert find_lost_storage(generated, names, {"node1", "node2", "node4"}, what="volumes") == ["node3"]
@@ -102,7 +102,7 @@ def test_a_network_without_its_disks_does_not_begin_anew(generated: NetworkDirec
     assert find_lost_storage(new, names, set(), what="volumes") == []
 
 
-def test_nodes_that_lost_their_disks_are_told_with_the_way_out() -> None:
+def test_lost_disks_are_reported_with_a_hint() -> None:
     raise_lost([])
     with pytest.raises(NodeError, match=r"^node3: lost its disk, so it has new keys") as refused:
         raise_lost(["node3"])
@@ -113,7 +113,7 @@ def test_nodes_that_lost_their_disks_are_told_with_the_way_out() -> None:
 
 @pytest.fixture
 def docker(monkeypatch: pytest.MonkeyPatch) -> Callable[..., list[tuple[str, ...]]]:
-    """Makes Docker have these volumes (by name, with their labels) and tell these keys; the commands it was given."""
+    """Fakes Docker with these volumes (labels by name) and these keys. Returns the commands that it receives."""
 
     def have(labels: dict[str, dict[str, str] | None], keys: dict[str, str] | None = None) -> list[tuple[str, ...]]:
         asked: list[tuple[str, ...]] = []
@@ -136,18 +136,18 @@ def found(directory: NetworkDirectory, containers: dict[str, Any] | None = None)
     return find_volumes(directory, "bank", MINE, NODES, containers or {}, image="image")
 
 
-def test_volumes_with_the_mark_are_its_own_and_no_others(
+def test_only_labelled_volumes_belong_to_the_network(
     generated: NetworkDirectory, docker: Callable[..., list[Any]]
 ) -> None:
     mine = f"bank_node1_{MINE}"
     docker({mine: {"org.quorumkit.network": MINE}, f"bank_node2_{OTHER}": None, "bank_node11_x": None})
-    told = found(generated)
-    assert (dict(told.labelled), dict(told.unlabelled)) == ({"node1": mine}, {})
-    assert told.unknown == (f"bank_node2_{OTHER}",)
+    reported = found(generated)
+    assert (dict(reported.labelled), dict(reported.unlabelled)) == ({"node1": mine}, {})
+    assert reported.unknown == (f"bank_node2_{OTHER}",)
 
 
 @pytest.mark.parametrize("labels", [None, {}, {"org.quorumkit.network": OTHER}])
-def test_a_volume_with_its_name_and_without_its_label_is_refused(
+def test_volume_with_its_name_and_without_its_label_is_refused(
     labels: dict[str, str] | None, generated: NetworkDirectory, docker: Callable[..., list[Any]]
 ) -> None:
     docker({f"bank_node1_{MINE}": labels})
@@ -155,7 +155,7 @@ def test_a_volume_with_its_name_and_without_its_label_is_refused(
         found(generated)
 
 
-def test_volumes_from_before_there_were_marks_are_known_by_the_node_on_them(
+def test_unlabelled_old_volumes_are_identified_by_their_node(
     generated: NetworkDirectory, docker: Callable[..., list[Any]]
 ) -> None:
     keys = {node.name: node.identity.enode_key for node in generated.load().nodes}
@@ -165,7 +165,7 @@ def test_volumes_from_before_there_were_marks_are_known_by_the_node_on_them(
     assert "bank_node1:/volumes/node1:ro" in run and run[run.index("--network") :][:2] == ("--network", "none")
 
 
-def test_volumes_that_one_of_its_containers_has_are_its_own(
+def test_volumes_of_its_containers_belong_to_the_network(
     generated: NetworkDirectory, docker: Callable[..., list[Any]]
 ) -> None:
     new = NetworkDirectory(generated.path.parent / "new")

@@ -1,4 +1,4 @@
-"""Blocks of ports: free ones, kept ones, asked ones, and never another network's."""
+"""Port blocks: free, kept, requested, and never shared with another network."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ ANY = PortsSpec()
 
 @pytest.fixture(autouse=True)
 def quiet_ports(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Away from where real networks take their ports, so that one that starts meanwhile does not disturb."""
+    """Uses a range away from real networks, which may start meanwhile."""
     monkeypatch.setattr(ports, "_FIRST", {"rpc": 20000, "p2p": 31000})
 
 
@@ -63,7 +63,7 @@ def choose_ports(
     keep: PortBlocks | None = None,
     running: frozenset[int] = frozenset(),
 ) -> PortBlocks:
-    """Both blocks of a network; `keep` are those that it has."""
+    """Chooses both blocks of a network; `keep` are its current blocks."""
     chosen = {}
     with open_reservations(directory) as register:
         for kind in ("rpc", "p2p"):
@@ -79,13 +79,13 @@ def ports_of(blocks: PortBlocks, total: int) -> set[int]:
     return {*range(blocks.rpc, blocks.rpc + total), *range(blocks.p2p, blocks.p2p + total)}
 
 
-def test_a_listening_port_is_not_free() -> None:
+def test_listening_port_is_not_free() -> None:
     with listening() as port:
         assert not port_is_free(port)
     assert port_is_free(port)
 
 
-def test_a_port_taken_on_all_addresses_is_not_free() -> None:
+def test_port_taken_on_all_addresses_is_not_free() -> None:
     with listening(host="0.0.0.0") as port:
         assert not port_is_free(port)
 
@@ -108,14 +108,14 @@ def test_networks_that_start_together_choose_different_ports(tmp_path: Path, mon
     assert choose("third") == one, "the claims have ended"
 
 
-def test_the_first_ports_of_the_range_come_first_where_they_are_free(tmp_path: Path) -> None:
+def test_range_is_used_from_its_start(tmp_path: Path) -> None:
     blocks = choose_ports(network(tmp_path), ANY, 5)
     assert blocks.rpc >= 20000
     assert blocks.p2p >= 31000
     assert all(port_is_free(port) for port in ports_of(blocks, 5))
 
 
-def test_a_busy_port_moves_the_whole_block(tmp_path: Path) -> None:
+def test_busy_port_moves_the_whole_block(tmp_path: Path) -> None:
     first = choose_ports(network(tmp_path, "first"), ANY, 5)
     with listening(first.rpc + 2) as busy:
         other = choose_ports(tmp_path / "first", ANY, 5)
@@ -123,14 +123,14 @@ def test_a_busy_port_moves_the_whole_block(tmp_path: Path) -> None:
         assert other.p2p == first.p2p
 
 
-def test_ports_of_before_are_kept(tmp_path: Path) -> None:
+def test_previous_ports_are_kept(tmp_path: Path) -> None:
     with listening() as port:
         pass
     keep = PortBlocks(rpc=port, p2p=choose_ports(network(tmp_path), ANY, 1).p2p)
     assert choose_ports(tmp_path / "bank", ANY, 1, keep=keep) == keep
 
 
-def test_ports_of_before_that_are_busy_are_left(tmp_path: Path) -> None:
+def test_busy_previous_ports_are_given_up(tmp_path: Path) -> None:
     with listening() as busy:
         keep = PortBlocks(rpc=busy, p2p=31500)
         assert choose_ports(network(tmp_path), ANY, 1, keep=keep).rpc != busy
@@ -143,7 +143,7 @@ def test_ports_the_network_itself_listens_on_are_kept(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("kind", ["rpc", "p2p"])
-def test_a_port_asked_for_that_is_taken_is_told_with_its_holder(kind: str, tmp_path: Path) -> None:
+def test_requested_port_in_use_is_reported_with_its_holder(kind: str, tmp_path: Path) -> None:
     with listening() as busy, pytest.raises(PortError, match=rf"ports\.{kind}: port {busy} is taken") as caught:
         choose_ports(network(tmp_path), PortsSpec(**{kind: busy}), 1)
     assert f"pid {os.getpid()}" in caught.value.message
@@ -151,13 +151,13 @@ def test_a_port_asked_for_that_is_taken_is_told_with_its_holder(kind: str, tmp_p
     assert caught.value.exit_code == 1
 
 
-def test_a_port_asked_for_that_is_free_is_given(tmp_path: Path) -> None:
+def test_free_requested_port_is_used(tmp_path: Path) -> None:
     with listening() as port:
         pass
     assert choose_ports(network(tmp_path), PortsSpec(rpc=port), 1).rpc == port
 
 
-def test_no_two_networks_share_a_port_though_neither_listens(tmp_path: Path) -> None:
+def test_stopped_networks_do_not_share_ports(tmp_path: Path) -> None:
     taken: set[int] = set()
     for number in range(4):
         mine = ports_of(choose_ports(network(tmp_path, f"n{number}"), ANY, 5), 5)
@@ -165,9 +165,7 @@ def test_no_two_networks_share_a_port_though_neither_listens(tmp_path: Path) -> 
         taken |= mine
 
 
-def test_kinds_that_begin_at_the_same_port_get_blocks_of_their_own(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_kinds_with_the_same_first_port_get_separate_blocks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """As CometBFT's peers and transaction managers do."""
     monkeypatch.setattr(ports, "_FIRST", {"rpc": 20000, "tm": 20000})
     with open_reservations(network(tmp_path)) as register:
@@ -183,13 +181,13 @@ def test_networks_that_choose_at_the_same_moment_do_not_collide(tmp_path: Path) 
     assert len(set().union(*(ports_of(blocks, 4) for blocks in chosen))) == 12 * 8
 
 
-def test_the_same_network_is_given_the_same_ports_again(tmp_path: Path) -> None:
+def test_same_network_is_given_the_same_ports_again(tmp_path: Path) -> None:
     directory = network(tmp_path)
     first = choose_ports(directory, ANY, 5)
     assert choose_ports(directory, ANY, 5, keep=first) == first
 
 
-def test_what_a_destroyed_network_held_is_free_again(tmp_path: Path) -> None:
+def test_ports_of_a_destroyed_network_are_free_again(tmp_path: Path) -> None:
     directory = network(tmp_path, "gone")
     first = choose_ports(directory, ANY, 5)
     (directory / "quorumkit.yaml").unlink()
@@ -197,14 +195,14 @@ def test_what_a_destroyed_network_held_is_free_again(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("content", ["", "{", "[]", "5", '{"x": 5}', '{"x": {"rpc": []}}'])
-def test_a_broken_register_is_begun_anew(content: str, tmp_path: Path, cache: Path) -> None:
+def test_broken_register_is_reset(content: str, tmp_path: Path, cache: Path) -> None:
     one = choose_ports(network(tmp_path, "one"), ANY, 2)
     (register,) = cache.glob("*.json")
     register.write_text(content)
     assert choose_ports(network(tmp_path, "other"), ANY, 2) == one
 
 
-def test_when_there_is_no_free_block_it_says_so(tmp_path: Path) -> None:
+def test_lack_of_a_free_block_is_reported(tmp_path: Path) -> None:
     with pytest.raises(PortError, match="no 15000 free ports in a row"):
         choose_ports(network(tmp_path), ANY, 15000)
 
@@ -214,14 +212,14 @@ def grown(directory: Path, held: list[int], total: int, **options: Any) -> list[
         return choose_each(register, "rpc", options.pop("asked", None), total, held=held, **options)
 
 
-def test_nodes_that_are_added_come_right_after_those_that_are_there(tmp_path: Path) -> None:
+def test_added_nodes_get_the_next_ports(tmp_path: Path) -> None:
     directory = network(tmp_path)
     held = grown(directory, [], 3)
     assert grown(directory, held, 5) == [*range(held[0], held[0] + 5)]
     assert grown(directory, held, 2) == held[:2]
 
 
-def test_where_there_is_no_room_they_come_together_elsewhere_and_nobody_moves(tmp_path: Path) -> None:
+def test_added_nodes_get_a_new_block_if_there_is_no_room(tmp_path: Path) -> None:
     directory = network(tmp_path)
     held = grown(directory, [], 3)
     with listening(held[-1] + 2):
@@ -235,7 +233,7 @@ def test_where_there_is_no_room_they_come_together_elsewhere_and_nobody_moves(tm
         assert not set(grown(network(tmp_path, f"n{number}"), [], 5)) & set(ports_)
 
 
-def test_another_networks_block_is_no_room(tmp_path: Path) -> None:
+def test_another_networks_block_is_not_used(tmp_path: Path) -> None:
     first, second = network(tmp_path, "first"), network(tmp_path, "second")
     held = grown(first, [], 3)
     other = grown(second, [], 3)
@@ -243,7 +241,7 @@ def test_another_networks_block_is_no_room(tmp_path: Path) -> None:
     assert not set(grown(first, held, 4)) & set(other)
 
 
-def test_a_fixed_node_never_moves(tmp_path: Path) -> None:
+def test_fixed_node_never_moves(tmp_path: Path) -> None:
     directory = network(tmp_path)
     held = grown(directory, [], 3)
     with listening(held[1]) as busy:
@@ -255,7 +253,7 @@ def test_a_fixed_node_never_moves(tmp_path: Path) -> None:
     assert grown(directory, held, 3, asked=held[0], fixed=True) == held
 
 
-def test_a_port_of_a_record_that_is_gone_is_its_neighbours_next() -> None:
+def test_port_of_a_lost_record_follows_its_neighbour() -> None:
     def held(*numbers: int | None) -> list[int]:
         present = [endpoints_number(number) if number else None for number in numbers]
         return held_ports(present, lambda node: node.rpc_bind.port)

@@ -1,4 +1,4 @@
-"""Processes of this machine, with node programs of the test's own in place of real ones."""
+"""The process platform, with fake node programs."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ class Control:
         return await self._program.call(method, *params)
 
     async def subscribe(self, *, namespace: str) -> AsyncGenerator[list[dict[str, Any]]]:
-        """All that it has to report; then it ends."""
+        """Yields all pending reports, then ends."""
         for nodes in self._program.reports:
             yield nodes
         self._program.runs = False
@@ -147,8 +147,8 @@ def programs(monkeypatch: pytest.MonkeyPatch) -> list[Program]:
 
 
 @pytest.fixture
-def apart(tmp_path: Path) -> tuple[NetworkDirectory, NetworkSpec]:
-    """Three nodes that are to agree, and one that was the spec's once."""
+def exchanging(tmp_path: Path) -> tuple[NetworkDirectory, NetworkSpec]:
+    """Three nodes that exchange keys, and a node that was removed from the spec."""
     directory = NetworkDirectory(tmp_path / "bank")
     directory.state.mkdir(parents=True)
     for name in ("node1", "node2", "node3", "node4"):
@@ -170,7 +170,7 @@ async def test_one_program_is_asked_for_all_nodes(generated: NetworkDirectory, p
     assert program.calls[-1] == ("node_stop", ["node2", "node3"])
 
 
-async def test_a_program_that_runs_takes_new_nodes_in_and_refuses_a_smaller_spec(
+async def test_running_program_adds_new_nodes_and_refuses_a_smaller_spec(
     generated: NetworkDirectory, programs: list[Program]
 ) -> None:
     nodes = open_platform(generated, generated.read_spec())
@@ -188,10 +188,10 @@ async def test_a_program_that_runs_takes_new_nodes_in_and_refuses_a_smaller_spec
 
 
 @pytest.mark.parametrize("exchanged", [False, True])
-async def test_interrupted_while_programs_start_they_are_ended(
+async def test_interrupt_stops_programs_that_are_starting(
     exchanged: bool, tmp_path: Path, programs: list[Program]
 ) -> None:
-    """The thread that starts one goes on when its command is interrupted, and must not outlive it unseen."""
+    """The thread that starts a program continues after an interrupt, and must not leave the program behind."""
     spec = spec_of(2, identities="exchanged" if exchanged else "generated")
     directory = NetworkDirectory(tmp_path / "bank")
     generate(directory, spec, fixed_addresses, silent)
@@ -209,7 +209,7 @@ async def test_interrupted_while_programs_start_they_are_ended(
     assert programs[0].spawned and not any(program.runs for program in programs)
 
 
-async def test_watching_tells_each_change_and_that_the_program_ended(
+async def test_watch_reports_changes_and_the_programs_exit(
     generated: NetworkDirectory, programs: list[Program]
 ) -> None:
     network = OpenNetwork(generated, generated.read_spec())
@@ -224,20 +224,20 @@ async def test_watching_tells_each_change_and_that_the_program_ended(
                 seen.append([error.message, str(error.hint)])
         return seen
 
-    ((said, hint),) = await watch()
-    assert said.endswith("not running") and "quorumkit up" in hint
+    ((messages, hint),) = await watch()
+    assert messages.endswith("not running") and "quorumkit up" in hint
     (program,) = programs
     program.runs = True
-    program.carried = ["node1", "node2", "node3"]  # the spec has had node4 since
+    program.carried = ["node1", "node2", "node3"]  # node4 was added to the spec later
     program.reports = [program.status()]
-    *_, (said, hint) = await watch()
-    assert said.endswith("have stopped") and "supervisor.log" in hint
+    *_, (messages, hint) = await watch()
+    assert messages.endswith("have stopped") and "supervisor.log" in hint
 
 
-async def test_each_node_of_its_own_is_asked_by_its_own_program(
-    apart: tuple[NetworkDirectory, NetworkSpec], programs: list[Program]
+async def test_separate_nodes_are_queried_through_their_own_programs(
+    exchanging: tuple[NetworkDirectory, NetworkSpec], programs: list[Program]
 ) -> None:
-    network = OpenNetwork(*apart)
+    network = OpenNetwork(*exchanging)
     nodes = network.platform
     assert [program.names for program in programs] == [["node1"], ["node2"], ["node3"], ["node4"]]
     programs[1].runs = True
@@ -252,7 +252,7 @@ async def test_each_node_of_its_own_is_asked_by_its_own_program(
     assert await nodes.stop(None, silent) is False
 
 
-async def test_a_method_that_a_running_release_0_1_0_lacks_is_answered_with_the_way_out(
+async def test_method_missing_in_release_0_1_0_gives_a_hint(
     generated: NetworkDirectory, programs: list[Program], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     network = OpenNetwork(generated, generated.read_spec())
@@ -268,7 +268,7 @@ async def test_a_method_that_a_running_release_0_1_0_lacks_is_answered_with_the_
     assert "quorumkit down, then quorumkit up" in str(caught.value.hint)
 
 
-async def test_a_container_of_release_0_1_0_is_named_as_too_old(
+async def test_container_of_release_0_1_0_is_named_as_too_old(
     generated: NetworkDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Its command line has no `node call`."""
@@ -283,11 +283,11 @@ async def test_a_container_of_release_0_1_0_is_named_as_too_old(
     assert "image build" in str(caught.value.hint)
 
 
-async def test_what_agrees_is_started_with_what_it_needs_and_what_the_spec_has_no_more_is_ended(
-    apart: tuple[NetworkDirectory, NetworkSpec], programs: list[Program]
+async def test_exchange_nodes_get_their_options_and_removed_nodes_are_stopped(
+    exchanging: tuple[NetworkDirectory, NetworkSpec], programs: list[Program]
 ) -> None:
-    directory, _ = apart
-    platform = open_platform(*apart)
+    directory, _ = exchanging
+    platform = open_platform(*exchanging)
     programs[3].runs = True
     assert (await platform.check()).running
     platform.write_files(None)
@@ -303,10 +303,10 @@ async def test_what_agrees_is_started_with_what_it_needs_and_what_the_spec_has_n
     assert words[words.index("--exchange-bind") + 1] == peers[1] and len(set(peers)) == 3
 
 
-async def test_interrupted_while_nodes_start_what_ran_before_runs_on(
-    apart: tuple[NetworkDirectory, NetworkSpec], programs: list[Program]
+async def test_interrupt_keeps_previously_running_nodes(
+    exchanging: tuple[NetworkDirectory, NetworkSpec], programs: list[Program]
 ) -> None:
-    nodes = open_platform(*apart)
+    nodes = open_platform(*exchanging)
     programs[0].runs = True
 
     starting = asyncio.create_task(nodes.start(None, silent))
@@ -316,21 +316,21 @@ async def test_interrupted_while_nodes_start_what_ran_before_runs_on(
     assert programs[0].runs
 
 
-async def test_a_program_that_ended_is_told_in_its_own_words(
-    apart: tuple[NetworkDirectory, NetworkSpec], programs: list[Program]
+async def test_exited_program_is_reported_with_its_message(
+    exchanging: tuple[NetworkDirectory, NetworkSpec], programs: list[Program]
 ) -> None:
-    network = OpenNetwork(*apart)
+    network = OpenNetwork(*exchanging)
     await network.platform.start(None, silent)
     assert {status.state for status in await network.look()} == {"running"}
     programs[2].runs = False
     programs[2].log_path.write_text("starting\nerror: no space left on the disk\nbye\n")
     status = (await network.look())[2]
     assert status.state == "failed" and str(status.error).endswith(": no space left on the disk")
-    assert {status.state for status in await OpenNetwork(*apart).look()} == {"running", "stopped"}
+    assert {status.state for status in await OpenNetwork(*exchanging).look()} == {"running", "stopped"}
 
 
-class Known(FakeInstaller):
-    """Any version, each another program."""
+class AnyVersionInstaller(FakeInstaller):
+    """An installer with a different program for each version."""
 
     def find(
         self, version: str, *, override: Path | None = None, image: str | None = None, alone: bool = False
@@ -338,10 +338,10 @@ class Known(FakeInstaller):
         return Binary(override or Path(f"/cache/{version}"), version, f"digest of {override or version}")
 
 
-async def test_a_node_is_started_anew_with_another_build(
+async def test_node_restarts_with_another_build(
     generated: NetworkDirectory, programs: list[Program], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(processes, "installer_of", lambda *_: Known())
+    monkeypatch.setattr(processes, "installer_of", lambda *_: AnyVersionInstaller())
     network = OpenNetwork(generated, generated.read_spec())
     nodes = network.platform
     programs[0].runs = True
@@ -362,11 +362,11 @@ async def test_a_node_is_started_anew_with_another_build(
         await network.builds()
 
 
-async def test_a_node_of_its_own_gets_another_build_from_its_program(
-    apart: tuple[NetworkDirectory, NetworkSpec], programs: list[Program], monkeypatch: pytest.MonkeyPatch
+async def test_separate_node_gets_another_build_from_its_program(
+    exchanging: tuple[NetworkDirectory, NetworkSpec], programs: list[Program], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(processes, "installer_of", lambda *_: Known())
-    network = OpenNetwork(*apart)
+    monkeypatch.setattr(processes, "installer_of", lambda *_: AnyVersionInstaller())
+    network = OpenNetwork(*exchanging)
     nodes = network.platform
     programs[1].runs = True
     for build, path in ((nodes.install(None), "/cache/1.13.15"), (ClientBuild("1.13.14", "/old"), "/old")):
@@ -377,24 +377,24 @@ async def test_a_node_of_its_own_gets_another_build_from_its_program(
         with monkeypatch.context() as patched:
             patched.setattr(programs[1], "status", ran)
             assert (await network.builds())["node2"].binary == named
-    directory, spec = apart
+    directory, spec = exchanging
     theirs = changed_spec(spec, {"engine.binary": "/theirs"})
     assert open_platform(directory, theirs).install(None).binary == "/theirs"
 
 
-async def test_a_node_whose_peers_know_it_by_another_key_lost_its_disk(
-    apart: tuple[NetworkDirectory, NetworkSpec], programs: list[Program]
+async def test_node_with_a_key_unknown_to_its_peers_counts_as_lost(
+    exchanging: tuple[NetworkDirectory, NetworkSpec], programs: list[Program]
 ) -> None:
-    directory, spec = apart
-    host, network = open_platform(*apart), planned(spec)
+    directory, spec = exchanging
+    host, network = open_platform(*exchanging), planned(spec)
     assert (await host.check()).lost == []  # they have yet to agree
     for node in network.nodes[:2]:
         (directory.node(node.name) / RECORD_NAME).write_text(record_of(network, node).model_dump_json())
     assert (await host.check()).lost == ["node3"]
     write_secrets(directory.node("node3"), generate_secrets())
-    assert (await host.check()).lost == ["node3"]  # with the keys that it made since
+    assert (await host.check()).lost == ["node3"]  # it has generated new keys
     own = load_identity(directory.node("node3"))
     network = replace(network, nodes=(*network.nodes[:2], replace(network.nodes[2], identity=own)))
     for node in network.nodes[:2]:
         (directory.node(node.name) / RECORD_NAME).write_text(record_of(network, node).model_dump_json())
-    assert (await host.check()).lost == []  # its record alone is gone
+    assert (await host.check()).lost == []  # only its record is gone

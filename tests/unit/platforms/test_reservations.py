@@ -16,7 +16,7 @@ def network(tmp_path: Path, name: str) -> Path:
     return directory
 
 
-def test_what_one_network_holds_the_others_see(tmp_path: Path) -> None:
+def test_reservations_are_visible_to_other_networks(tmp_path: Path) -> None:
     one, other = network(tmp_path, "one"), network(tmp_path, "other")
     with open_reservations(one) as register:
         assert register.others == []
@@ -29,7 +29,7 @@ def test_what_one_network_holds_the_others_see(tmp_path: Path) -> None:
         assert register.mine.subnet == "172.28.0.0/24"
 
 
-def test_a_network_that_is_gone_holds_nothing(tmp_path: Path) -> None:
+def test_deleted_network_holds_no_reservation(tmp_path: Path) -> None:
     one = network(tmp_path, "one")
     with open_reservations(one) as register:
         register.mine.subnet = "172.28.0.0/24"
@@ -38,7 +38,7 @@ def test_a_network_that_is_gone_holds_nothing(tmp_path: Path) -> None:
         assert register.others == []
 
 
-def test_a_failed_choice_is_not_noted(tmp_path: Path) -> None:
+def test_failed_choice_is_not_recorded(tmp_path: Path) -> None:
     one = network(tmp_path, "one")
     with pytest.raises(RuntimeError), open_reservations(one) as register:
         register.mine.subnet = "172.28.0.0/24"
@@ -48,7 +48,7 @@ def test_a_failed_choice_is_not_noted(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("content", ["", "nonsense", "[]", "null", '{"/x": 5}', '{"/tmp": {"ports": 1}}'])
-def test_nonsense_in_it_is_forgotten(content: str, tmp_path: Path, cache: Path) -> None:
+def test_invalid_entries_are_dropped(content: str, tmp_path: Path, cache: Path) -> None:
     (cache / "holdings.json").write_text(content)
     with open_reservations(network(tmp_path, "one")) as register:
         register.mine.subnet = "172.28.0.0/24"

@@ -1,4 +1,4 @@
-"""Files of nodes on volumes: read and written by commands beside them, which run here on a directory of the test's."""
+"""Reading and writing node files on volumes, with helper commands that run on a local directory."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ def read(
     return {entry.name: (entry.private, entry.content()) for entry in entries(stream)}
 
 
-async def test_what_is_put_on_a_volume_is_read_from_it(inside: Inside, node: Path, volume: Path) -> None:
+async def test_files_round_trip_through_a_volume(inside: Inside, node: Path, volume: Path) -> None:
     await put(inside, node)
     (volume / "lost+found").mkdir()
     found = read(VolumeFiles(inside, "node1"))
@@ -77,7 +77,7 @@ async def test_what_is_put_on_a_volume_is_read_from_it(inside: Inside, node: Pat
     assert read(VolumeFiles(inside, "node1"), lambda path: False) == {}
 
 
-async def test_a_file_that_goes_once_it_was_listed_is_left_out(inside: Inside, node: Path, volume: Path) -> None:
+async def test_file_deleted_after_listing_is_skipped(inside: Inside, node: Path, volume: Path) -> None:
     await put(inside, node)
 
     def wanted(path: PurePosixPath) -> bool:
@@ -88,7 +88,7 @@ async def test_a_file_that_goes_once_it_was_listed_is_left_out(inside: Inside, n
     assert "nodes/node1/password" not in read(VolumeFiles(inside, "node1"))
 
 
-async def test_a_node_that_is_there_is_not_written_over(inside: Inside, node: Path, volume: Path) -> None:
+async def test_existing_node_is_not_overwritten(inside: Inside, node: Path, volume: Path) -> None:
     await put(inside, node)
     (volume / "data/large").write_text("it has gone on")
     await put(inside, node)
@@ -98,7 +98,7 @@ async def test_a_node_that_is_there_is_not_written_over(inside: Inside, node: Pa
         await put(inside, node)
 
 
-async def test_what_was_cut_off_is_no_node_and_is_done_again(inside: Inside, node: Path, volume: Path) -> None:
+async def test_interrupted_copy_is_not_a_node_and_is_repeated(inside: Inside, node: Path, volume: Path) -> None:
     def cut(command: Sequence[str]) -> list[str]:
         return ["sh", "-c", 'head -c 2000000 | "$@"', "sh", *inside(command)]
 
@@ -111,7 +111,7 @@ async def test_what_was_cut_off_is_no_node_and_is_done_again(inside: Inside, nod
     assert [path.name for path in volume.rglob("*.partial")] == []
 
 
-async def test_links_and_what_fails_are_told(inside: Inside, node: Path, volume: Path) -> None:
+async def test_links_and_failures_are_reported(inside: Inside, node: Path, volume: Path) -> None:
     await put(inside, node)
     (volume / "link").symlink_to("/etc/passwd")
     with pytest.raises(NodeError, match="'link' is not a regular file"):

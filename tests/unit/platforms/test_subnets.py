@@ -20,37 +20,37 @@ def network(tmp_path: Path, name: str) -> Path:
     return directory
 
 
-def test_the_first_free_subnet_comes_first(tmp_path: Path) -> None:
+def test_first_free_subnet_comes_first(tmp_path: Path) -> None:
     assert choose_subnet(network(tmp_path, "a"), 5, []) == "172.28.0.0/24"
 
 
-def test_what_is_in_use_is_left_alone(tmp_path: Path) -> None:
+def test_used_subnets_are_skipped(tmp_path: Path) -> None:
     in_use = [Subnet("172.28.0.0/23"), Subnet("172.28.2.128/25"), Subnet("10.0.0.0/8")]
     assert choose_subnet(network(tmp_path, "a"), 5, in_use) == "172.28.3.0/24"
 
 
-def test_two_networks_never_get_the_same_even_at_once(tmp_path: Path) -> None:
+def test_concurrent_networks_get_different_subnets(tmp_path: Path) -> None:
     directories = [network(tmp_path, f"n{number}") for number in range(12)]
     with ThreadPoolExecutor(12) as pool:
         chosen = list(pool.map(lambda directory: choose_subnet(directory, 5, []), directories))
     assert len(set(chosen)) == 12
 
 
-def test_the_subnet_of_a_network_that_is_gone_is_free_again(tmp_path: Path) -> None:
+def test_subnet_of_a_deleted_network_is_free_again(tmp_path: Path) -> None:
     first = network(tmp_path, "a")
     chosen = choose_subnet(first, 5, [])
     (first / "quorumkit.yaml").unlink()
     assert choose_subnet(network(tmp_path, "b"), 5, []) == chosen
 
 
-def test_none_free_is_told_with_a_way_out(tmp_path: Path) -> None:
+def test_lack_of_free_subnets_is_reported_with_a_hint(tmp_path: Path) -> None:
     with pytest.raises(PortError, match="no free subnet") as error:
         choose_subnet(network(tmp_path, "a"), 5, [Subnet("172.16.0.0/12")])
     assert "compose.subnet" in str(error.value.hint)
 
 
 @given(st.integers(1, 2000))
-def test_a_chosen_subnet_has_an_address_for_every_node(nodes: int) -> None:
+def test_chosen_subnet_has_an_address_for_every_node(nodes: int) -> None:
     import tempfile
 
     with tempfile.TemporaryDirectory() as folder:
@@ -63,7 +63,7 @@ def test_a_chosen_subnet_has_an_address_for_every_node(nodes: int) -> None:
 
 
 @pytest.mark.parametrize("prefix", range(22, 30))
-def test_a_full_subnet_has_an_address_for_every_node(prefix: int) -> None:
+def test_full_subnet_has_an_address_for_every_node(prefix: int) -> None:
     subnet = f"10.9.0.0/{prefix}"
     total = room(subnet)
     last = Subnet(address(subnet, total, total))
@@ -72,12 +72,12 @@ def test_a_full_subnet_has_an_address_for_every_node(prefix: int) -> None:
     assert address(subnet, 1, total) != "10.9.0.1"
 
 
-def test_a_clash_names_what_is_overlapped() -> None:
+def test_conflict_names_the_overlapping_network() -> None:
     in_use = [Subnet("10.1.0.0/16"), Subnet("172.17.0.0/16")]
     assert clash("172.17.5.0/24", in_use) == Subnet("172.17.0.0/16")
     assert clash("172.18.0.0/24", in_use) is None
 
 
-def test_this_machines_own_networks_are_in_use() -> None:
+def test_host_networks_count_as_used() -> None:
     assert any(Subnet("127.0.0.1/32").subnet_of(subnet) for subnet in host_subnets())
     assert Subnet("0.0.0.0/0") not in host_subnets()

@@ -23,7 +23,7 @@ def status(name: str, block: int = 0) -> NodeStatus:
     return NodeStatus(name, block=block)
 
 
-async def test_polling_tells_changes_alone_and_ends_with_what_the_check_raises() -> None:
+async def test_polling_yields_only_changes_and_propagates_errors() -> None:
     blocks = iter([1, 1, 1, 2, 2, 3])
 
     async def look() -> list[NodeStatus]:
@@ -48,7 +48,7 @@ class Program:
     def __init__(self) -> None:
         self.state: State = "running"
         self.runs = True
-        """Whether its process is there."""
+        """Whether its process exists."""
         self.answers = True
         self.reports = asyncio.Event()
 
@@ -74,7 +74,7 @@ class Program:
 
 
 class Platform:
-    """One whose node program is on this machine."""
+    """A platform with a local node program."""
 
     terms = PlatformTerms("node program", "its log", 0.001)
 
@@ -89,7 +89,7 @@ class Platform:
 
 
 async def watched(monkeypatch: pytest.MonkeyPatch, after: Callable[[Program, int], None]) -> list[str]:
-    """The states that are seen until the network has stopped; `after` each of them something happens."""
+    """Returns the states seen until the network stops, and calls `after` for each."""
     seen: list[str] = []
 
     with pytest.raises(NotRunningError):
@@ -107,7 +107,7 @@ async def watched(monkeypatch: pytest.MonkeyPatch, after: Callable[[Program, int
     return seen
 
 
-async def test_each_change_is_told_until_the_network_has_stopped(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_each_change_is_reported_until_the_network_stops(monkeypatch: pytest.MonkeyPatch) -> None:
     def go_on(program: Program, count: int) -> None:
         program.state = "stalled"
         if count == 2:
@@ -116,8 +116,8 @@ async def test_each_change_is_told_until_the_network_has_stopped(monkeypatch: py
     assert await watched(monkeypatch, go_on) == ["running", "stalled"]
 
 
-async def test_a_program_that_is_too_busy_to_answer_has_not_ended(monkeypatch: pytest.MonkeyPatch) -> None:
-    """On a machine with much to do `up` said so of one that was starting."""
+async def test_busy_program_is_not_reported_as_exited(monkeypatch: pytest.MonkeyPatch) -> None:
+    """On a busy machine, `up` used to report a starting program as exited."""
 
     def go_on(program: Program, count: int) -> None:
         if count == 1:

@@ -1,4 +1,4 @@
-"""No file and no output of a command is read in the encoding of whoever happens to start the program."""
+"""No file or command output is decoded with the locale's encoding."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from pathlib import Path
 import quorumkit
 
 BY_LOCALE = re.compile(r"\b(text|universal_newlines)=True")
-"""Of files, ruff finds it (PLW1514)."""
+"""Ruff checks this for files (PLW1514)."""
 
 
-def test_everything_says_its_encoding() -> None:
+def test_every_subprocess_call_names_its_encoding() -> None:
     found = [
         f"{path.name}:{number}: {line.strip()}"
         for path in Path(quorumkit.__file__).parent.rglob("*.py")

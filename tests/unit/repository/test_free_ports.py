@@ -1,4 +1,4 @@
-"""Ports that tests draw: different ones, free ones, and never another process's."""
+"""The ports that tests reserve: distinct, free, and exclusive to a process."""
 
 from __future__ import annotations
 
@@ -32,18 +32,18 @@ def test_ports_are_different_and_free() -> None:
             one.bind(("127.0.0.1", port))
 
 
-def test_a_port_is_drawn_once() -> None:
+def test_port_is_reserved_once() -> None:
     assert set(free_ports(50)).isdisjoint(free_ports(50))
 
 
-def test_no_other_process_draws_what_this_one_drew() -> None:
+def test_other_processes_get_other_ports() -> None:
     command = [sys.executable, "-c", DIAL_REQUESTS, *map(str, free_ports(20))]
     environment = os.environ | {"PYTHONPATH": str(Path(ports.__file__).parents[1])}
     done = subprocess.run(command, env=environment, capture_output=True, text=True, check=True)
     assert done.stdout == "none is left\n"
 
 
-def test_more_ports_than_there_are_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_too_many_ports_are_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(ports, "_PORTS", range(29_990, 30_000))
     with pytest.raises(RuntimeError, match="ports are free, not 11"):
         free_ports(11)

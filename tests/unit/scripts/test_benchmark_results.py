@@ -1,4 +1,4 @@
-"""Figures that are printed and kept say what was measured and when."""
+"""Benchmark results record what was measured and when."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def test_every_figure_of_the_page_names_code_that_exists() -> None:
         assert all((stale.ROOT / path).exists() for path in section.paths), section
 
 
-def test_a_row_has_commit_and_date(capsys: pytest.CaptureFixture[str]) -> None:
+def test_row_has_commit_and_date(capsys: pytest.CaptureFixture[str]) -> None:
     table = measuring.Table("nodes", "ours")
     table.row(5, measuring.spread([3.0, 1.0, 2.0], " s"))
     row = capsys.readouterr().out.splitlines()[-1]
@@ -53,7 +53,7 @@ def test_a_row_has_commit_and_date(capsys: pytest.CaptureFixture[str]) -> None:
 
 
 @pytest.mark.parametrize(("name", "tool"), [("compose", "docker"), ("kubernetes", "helm"), ("rpc", "wrk")])
-def test_what_cannot_run_here_says_so_and_is_no_failure(name: str, tool: str, tmp_path: Path) -> None:
+def test_unavailable_benchmark_is_skipped_with_a_message(name: str, tool: str, tmp_path: Path) -> None:
     script = stale.ROOT / f"benchmarks/{name}.py"
     bare = os.environ | {"PATH": str(tmp_path)}
     done = subprocess.run([sys.executable, script, "--quick"], env=bare, capture_output=True, text=True, check=False)

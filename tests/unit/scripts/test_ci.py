@@ -22,9 +22,9 @@ import newest_python
 def test_the_floor_of_coverage_only_rises(
     total: float, floor: float, earlier: list[float], enough: bool, word: str
 ) -> None:
-    judged, said = coverage_floor.judged(total, floor, earlier)
+    judged, messages = coverage_floor.judged(total, floor, earlier)
     assert judged == enough
-    assert word in said
+    assert word in messages
 
 
 def test_floors_are_found_in_a_diff_where_they_were_added() -> None:

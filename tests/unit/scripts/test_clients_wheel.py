@@ -53,7 +53,7 @@ def pack(folder: Path, target: str) -> Path:
     return wheel
 
 
-def test_the_wheel_holds_programs_that_can_run_and_all_that_their_licences_ask_for(tmp_path: Path) -> None:
+def test_wheel_has_executable_programs_and_their_licences(tmp_path: Path) -> None:
     project(tmp_path)
     wheel = pack(tmp_path, "one")
     machine = "manylinux_2_17_x86_64.manylinux2014_x86_64.musllinux_1_1_x86_64"
@@ -77,7 +77,7 @@ def test_the_wheel_holds_programs_that_can_run_and_all_that_their_licences_ask_f
     assert pack(tmp_path, "two").read_bytes() == wheel.read_bytes()
 
 
-def test_a_program_that_needs_shared_libraries_or_another_system_is_refused(tmp_path: Path) -> None:
+def test_program_that_needs_shared_libraries_or_another_system_is_refused(tmp_path: Path) -> None:
     assert machine_of(elf(tmp_path / "a", ARM64)) == "aarch64"
     with pytest.raises(EngineError, match="not static"):
         machine_of(elf(tmp_path / "a", segment=INTERPRETER))

@@ -1,4 +1,4 @@
-"""A release whose parts do not agree is refused, and says which."""
+"""A release with inconsistent versions is refused, and the mismatch is named."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ def found(**changed: Any) -> list[str]:
     return disagreements("1.2.0", **agreed | changed)
 
 
-def test_what_agrees_is_released_with_or_without_a_tag() -> None:
+def test_consistent_release_passes_with_or_without_a_tag() -> None:
     assert found() == []
     assert found(tags=[]) == []
     assert found(tags=["nightly", "v1.2.0"]) == []
@@ -63,12 +63,12 @@ def test_what_agrees_is_released_with_or_without_a_tag() -> None:
         ({"changelog": CHANGELOG.replace("[Unreleased]\n", "[Unreleased]\n\n- More.\n")}, "under Unreleased"),
     ],
 )
-def test_what_does_not_agree_is_named(changed: dict[str, Any], word: str) -> None:
+def test_mismatch_is_named(changed: dict[str, Any], word: str) -> None:
     (line,) = found(**changed)
     assert word in line
 
 
-def test_the_versions_of_this_checkout_agree() -> None:
+def test_versions_of_this_checkout_agree() -> None:
     chart = dict(
         line.split(": ", 1) for line in (ROOT / "charts/quorumkit/Chart.yaml").read_text().splitlines() if ": " in line
     )
@@ -79,7 +79,7 @@ def test_the_versions_of_this_checkout_agree() -> None:
     assert [line for line in found if "is a development version" not in line] == []
 
 
-def test_a_development_version_is_not_released() -> None:
+def test_development_version_is_not_released() -> None:
     versions = {"chart_version": "1.3.0-dev0", "app_version": "1.3.0.dev0-geth1.13.15", "client": "1.13.15"}
     extra = ["quorumkit-clients==1.3.0.dev0"]
     (line,) = disagreements("1.3.0.dev0", changelog=CHANGELOG, tags=[], clients_extra=extra, **versions)
@@ -91,7 +91,7 @@ def git(folder: Path, *words: str) -> str:
     return subprocess.run(["git", *identity, *words], cwd=folder, check=True, capture_output=True, text=True).stdout
 
 
-def test_a_checkout_tells_its_commit_and_so_does_a_package_made_from_it(tmp_path: Path) -> None:
+def test_checkout_and_its_package_report_the_commit(tmp_path: Path) -> None:
     checkout, worktree = tmp_path / "checkout", tmp_path / "worktree"
     package = checkout / "src/quorumkit"
     package.mkdir(parents=True)
@@ -113,7 +113,7 @@ def test_a_checkout_tells_its_commit_and_so_does_a_package_made_from_it(tmp_path
     assert find_commit(package) == "012345678"
 
 
-def test_builds_of_a_development_version_have_names_of_their_own() -> None:
+def test_development_builds_have_distinct_names() -> None:
     assert __version__.startswith(VERSION)
     if ".dev" in VERSION and (ROOT / ".git").exists():
         assert __version__ == f"{VERSION}+g{git(ROOT, 'rev-parse', 'HEAD')[:9]}"

@@ -1,4 +1,4 @@
-"""`quorumkit tm keygen` and what `tm run` says before it runs."""
+"""`quorumkit tm keygen`, and the checks of `tm run`."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def test_keygen_locks_with_a_password(tmp_path):
     assert b"argon2sbox" in (tmp_path / "two.key").read_bytes()
 
 
-def test_a_password_is_the_bytes_of_the_first_line(tmp_path):
+def test_password_is_the_bytes_of_the_first_line(tmp_path):
     (tmp_path / "password").write_bytes("füß\x0c\n".encode("latin-1"))
     invoke("keygen", str(tmp_path), "--password-file", str(tmp_path / "password"))
     assert load_key_pair(tmp_path / "tm.pub", tmp_path / "tm.key", b"f\xfc\xdf\x0c")
@@ -50,13 +50,13 @@ def test_keygen_refuses_an_empty_password(tmp_path):
     assert not (tmp_path / "tm.key").exists()
 
 
-def test_run_tells_a_wrong_configuration(tmp_path):
+def test_run_reports_an_invalid_configuration(tmp_path):
     (tmp_path / "tm.conf").write_text('url = "nowhere"')
     with pytest.raises(TmConfigError, match="url"):
         invoke("run", str(tmp_path / "tm.conf"))
 
 
-def test_run_has_all_others_resend_if_asked_to(tmp_path, monkeypatch):
+def test_run_requests_a_resend_if_asked(tmp_path, monkeypatch):
     async def ends_at_once(config):
         assert (tmp_path / "recover").read_bytes() == b""
 
@@ -70,7 +70,7 @@ def test_run_has_all_others_resend_if_asked_to(tmp_path, monkeypatch):
     assert invoke("run", "--recover", str(tmp_path / "tm.conf")).exit_code == 0
 
 
-def test_the_module_prints_error_and_hint_and_exits_with_its_code(tmp_path, capsys):
+def test_module_prints_error_and_hint_and_exits_with_its_code(tmp_path, capsys):
     (tmp_path / "tm.conf").write_text("prot = 1")
     assert __main__.main([str(tmp_path / "tm.conf")]) == 2
     assert (

@@ -1,4 +1,4 @@
-"""tm.conf: what is read from it, and that every mistake is told with the name of its field."""
+"""tm.conf: parsing, and errors that name their field."""
 
 from __future__ import annotations
 
@@ -69,15 +69,15 @@ def test_defaults():
     assert config.verbosity == 1
 
 
-def test_the_seeds_file():
+def test_seeds_file():
     config = parse(base=SEED)
     assert config.socket == Path("/qdata/tm.ipc")
     assert config.private_keys == (Path("/qdata/keys/tm.key"),)
-    assert config.other_nodes == ("http://172.13.0.3:9000/",)  # one, in two spellings
+    assert config.other_nodes == ("http://172.13.0.3:9000/",)  # one URL in two spellings
     assert config.database == Path("/qdata/payloads/payloads.sqlite")
 
 
-def test_the_seeds_file_with_the_names_of_constellation_0_0_1():
+def test_seeds_file_with_the_names_of_constellation_0_0_1():
     config = parse(base=SEED_OLD)
     assert config.socket == Path("/qdata/tm.ipc")
     assert config.other_nodes == ("http://172.13.0.3:9000/", "http://172.13.0.4:9000/")  # not itself
@@ -96,7 +96,7 @@ def test_other_keys_belong_to_other_nodes_in_order():
     assert list(parse(others).other_keys.values()) == ["http://b:1/", "http://c:2/"]
 
 
-def test_a_node_with_two_keys_is_listed_twice():
+def test_node_with_two_keys_is_listed_twice():
     config = parse(f'othernodes = ["http://b:1/", "http://b:1"]\notherkeys = ["{KEY}", "{OTHER_KEY}"]')
     assert config.other_nodes == ("http://b:1/",)
     assert set(config.other_keys.values()) == {"http://b:1/"}
@@ -146,7 +146,7 @@ def test_every_mistake_names_its_field(extra, field, message):
     assert message in str(caught.value)
 
 
-def test_a_store_that_release_0_1_0_made_for_memory_is_used(tmp_path):
+def test_store_that_release_0_1_0_made_for_memory_is_used(tmp_path):
     text = f'{MINIMAL}storage = "memory"\nworkdir = "{tmp_path}"\n'
     with pytest.raises(TmConfigError, match="'memory' is not offered"):
         parse_config(text, SOURCE)
@@ -163,18 +163,18 @@ def test_every_missing_field_is_named(field):
         parse(base=without)
 
 
-def test_a_likely_name_is_proposed():
+def test_similar_field_name_is_suggested():
     with pytest.raises(TmConfigError) as caught:
         parse('othernode = ["http://b:1/"]')
     assert caught.value.hint == "did you mean othernodes?"
 
 
-def test_a_socket_may_lie_in_any_depth():
+def test_socket_path_may_be_deep():
     path = "d" * 200 + "/" + "s" * 80
     assert str(parse(f'socket = "{path}"').socket).endswith(path)
 
 
-def test_a_socket_path_is_measured_in_bytes():
+def test_socket_path_is_measured_in_bytes():
     name = "ü" * 50  # 100 bytes and the directory
     with pytest.raises(TmConfigError, match="socket"):
         parse(f'socket = "{name}"')
@@ -225,7 +225,7 @@ def test_every_mistake_about_tls_names_its_field(tls_files, change, field):
         parse_config(TLS.replace(*change), tls_files)
 
 
-def test_what_is_rendered_is_read_back():
+def test_rendered_config_round_trips():
     content = render_tm_conf(
         url="http://node1:9000/",
         port=9000,
@@ -252,7 +252,7 @@ def test_what_is_rendered_is_read_back():
     assert config.verbosity == 2
 
 
-def test_rendering_is_deterministic_and_says_no_more_than_asked():
+def test_rendering_is_deterministic_and_minimal():
     arguments: dict[str, Any] = {"url": "http://node1:9000/", "port": 9000, "other_nodes": ["http://node2:9000/"]}
     content = render_tm_conf(**arguments)
     assert content == render_tm_conf(**arguments)
@@ -282,13 +282,13 @@ def test_rendering_tls(tls_files):
         ("http://10.0.0.1:9000/", "http://10.0.0.1:9000/"),
     ],
 )
-def test_urls_have_one_form(text, normal):
+def test_urls_are_normalised(text, normal):
     assert normalise_url(text) == normal
     assert normalise_url(normal) == normal
 
 
 @pytest.mark.parametrize("text", ["", "http://", "http:///x", "host:9000", "http://h:x/", "http://h/?q", "http://h/#f"])
-def test_what_is_no_url_is_refused(text):
+def test_invalid_url_is_refused(text):
     with pytest.raises(ValueError):
         normalise_url(text)
 
@@ -323,18 +323,18 @@ def test_keys_load_with_their_passwords(tmp_path):
 
 
 @pytest.mark.parametrize("field", ["publickeys", "privatekeys"])
-def test_no_key_file_is_an_empty_name(field):
+def test_empty_key_file_name_is_refused(field):
     with pytest.raises(TmConfigError, match=f"tm.conf: {field}: item 2 is empty"):
         parse(base=MINIMAL.replace(f'{field} = ["tm', f'{field} = ["x", "", "tm'))
 
 
-def test_a_directory_named_memory_can_be_meant():
+def test_directory_named_memory_can_be_used():
     assert parse('storage = "dir:memory"').database == Path("/net/node1/memory/payloads.sqlite")
     old = SEED_OLD.replace("/qdata/constellation", "memory")
     assert parse(base=old).database == Path("/net/node1/memory/payloads.sqlite")
 
 
-def test_a_field_under_both_its_names_is_refused():
+def test_field_under_both_its_names_is_refused():
     with pytest.raises(TmConfigError, match=r"tm.conf: socketPath: is also set as socket"):
         parse('socket = "tm.ipc"', base=SEED_OLD)
 
@@ -352,7 +352,7 @@ def test_passwords_are_the_bytes_of_their_lines(tmp_path, password):
         assert len(read_config(tmp_path / "tm.conf").load_keys()) == 2
 
 
-def test_a_password_in_another_encoding_is_told(tmp_path):
+def test_password_in_another_encoding_is_reported(tmp_path):
     write_key_files(generate_key_pair(), tmp_path, password="füß".encode())
     (tmp_path / "tm.conf").write_text(MINIMAL + 'passwords = "passwords"\n')
     (tmp_path / "passwords").write_bytes("füß".encode("latin-1"))
@@ -361,20 +361,20 @@ def test_a_password_in_another_encoding_is_told(tmp_path):
     assert "not UTF-8" in (caught.value.hint or "")
 
 
-def test_a_file_in_another_encoding_is_told_with_its_line(tmp_path):
+def test_file_in_another_encoding_is_reported_with_its_line(tmp_path):
     (tmp_path / "tm.conf").write_bytes(MINIMAL.encode() + 'socket = "tü.ipc"'.encode("latin-1"))
     with pytest.raises(TmConfigError, match=r"tm\.conf: line 6 is not UTF-8"):
         read_config(tmp_path / "tm.conf")
 
 
-def test_the_field_of_a_file_that_is_no_key_is_named(tmp_path):
+def test_invalid_key_file_names_its_field(tmp_path):
     write_key_files(generate_key_pair(), tmp_path)
     (tmp_path / "tm.conf").write_text(MINIMAL + 'alwayssendto = ["gone.pub"]\n')
     with pytest.raises(TmKeyError, match=r"tm\.conf: alwayssendto: .*gone\.pub: cannot be read"):
         read_config(tmp_path / "tm.conf").load_always_send_to()
 
 
-def test_a_missing_file_is_told(tmp_path):
+def test_missing_file_is_reported(tmp_path):
     with pytest.raises(TmConfigError, match="cannot be read"):
         read_config(tmp_path / "tm.conf")
 
@@ -384,7 +384,7 @@ def rendered(**fields) -> bytes:
     return render_tm_conf(**usual | {"other_keys": [KEY]} | fields)
 
 
-def test_what_an_operator_added_is_kept_and_what_the_network_says_is_not():
+def test_operator_additions_are_kept_and_network_fields_replaced():
     added = 'privateport = 9100\nclassicresend = ["' + KEY + '"]\nipwhitelist = ["10.0.0.1"]\nworkdir = "/elsewhere"\n'
     present = (added + rendered().decode().replace("verbosity = 1", "verbosity = 3")).encode()
     moved = rendered(other_nodes=["http://node3:9000/"], other_keys=[OTHER_KEY])
@@ -399,15 +399,15 @@ def test_what_an_operator_added_is_kept_and_what_the_network_says_is_not():
     parse_config(kept.decode(), SOURCE)
 
 
-def test_the_last_other_node_goes():
+def test_last_peer_can_be_removed():
     assert keep_fields(rendered(), alone := rendered(other_nodes=[], other_keys=[]), source=SOURCE) == alone
 
 
-def test_a_file_that_cannot_be_read_is_not_replaced_silently():
+def test_file_that_cannot_be_read_is_not_replaced_silently():
     with pytest.raises(TmConfigError, match=r"tm\.conf: not TOML") as caught:
         keep_fields(b"privateport = ", rendered(), source=SOURCE)
     assert "remove it" in (caught.value.hint or "")
 
 
-def test_an_empty_file_is_written_again():
+def test_empty_file_is_written_again():
     assert keep_fields(b"", rendered(), source=SOURCE) == rendered()

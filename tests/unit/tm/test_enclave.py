@@ -55,7 +55,7 @@ def test_recipient_box_is_nacls_box(monkeypatch):
     assert box[16:] == BOXED[16:48]
 
 
-def test_every_party_reads_and_nobody_else():
+def test_only_parties_can_read():
     sealed = Enclave([ALICE]).seal(b"payload", ALICE.public, [BOB.public, CAROL.public])
     for pair in (BOB, CAROL):
         part = for_recipient(sealed, pair.public)
@@ -69,7 +69,7 @@ def test_every_party_reads_and_nobody_else():
     assert for_recipient(sealed, generate_key_pair().public) is None
 
 
-def test_a_payload_names_its_first_sender_whoever_seals_it_again():
+def test_resealed_payload_keeps_its_original_sender():
     sealed = Enclave([ALICE]).seal(b"payload", ALICE.public, [BOB.public])
     copy = Enclave([BOB]).readdress(sealed, [CAROL.public], sender=BOB.public)
     assert copy.sender == BOB.public
@@ -78,7 +78,7 @@ def test_a_payload_names_its_first_sender_whoever_seals_it_again():
     assert Enclave([BOB]).named_sender(of_another_program, [ALICE.public, BOB.public]) is None
 
 
-def test_a_box_of_another_party_does_not_open():
+def test_box_of_another_party_does_not_open():
     sealed = Enclave([ALICE]).seal(b"payload", ALICE.public, [BOB.public, CAROL.public])
     bobs = for_recipient(sealed, BOB.public)
     assert bobs is not None
@@ -88,26 +88,26 @@ def test_a_box_of_another_party_does_not_open():
         Enclave([CAROL]).open(replace(bobs, recipient_keys=()))
 
 
-def test_the_sender_reads_what_it_sent():
+def test_sender_reads_what_it_sent():
     alice = Enclave([ALICE])
     sealed = alice.seal(b"payload", ALICE.public, [BOB.public])
     assert alice.open(sealed) == b"payload"
     assert alice.open_with_origin(sealed)[1] == BOB.public
 
 
-def test_a_payload_without_keys_opens_for_its_recipient():
+def test_payload_without_keys_opens_for_its_recipient():
     sealed = Enclave([ALICE]).seal(b"payload", ALICE.public, [BOB.public])
     bare = replace(sealed, recipient_keys=())
     assert Enclave([CAROL, BOB]).open(bare) == b"payload"
     assert Enclave([CAROL, BOB]).open_with_origin(bare)[1] == BOB.public
 
 
-def test_a_payload_for_the_sender_alone():
+def test_payload_for_the_sender_alone():
     alice = Enclave([ALICE])
     assert alice.open(alice.seal(b"secret", ALICE.public, [ALICE.public])) == b"secret"
 
 
-def test_the_reader_asked_for_is_the_one_that_reads():
+def test_requested_reader_is_used():
     sealed = Enclave([ALICE]).seal(b"payload", ALICE.public, [BOB.public])
     both = Enclave([CAROL, BOB])
     assert both.open(sealed, BOB.public) == b"payload"
@@ -115,14 +115,14 @@ def test_the_reader_asked_for_is_the_one_that_reads():
         both.open(sealed, CAROL.public)
 
 
-def test_another_sender_than_the_boxes_was_made_by_is_found_out():
+def test_wrong_sender_is_detected():
     sealed = Enclave([ALICE]).seal(b"payload", ALICE.public, [BOB.public])
     with pytest.raises(PayloadNotFoundError):
         Enclave([BOB]).open(replace(sealed, sender=CAROL.public))
 
 
 @pytest.mark.parametrize("part", ["cipher_text", "nonce", "recipient_nonce", "sender"])
-def test_a_changed_bit_is_found_out(part):
+def test_changed_bit_is_detected(part):
     sealed = Enclave([ALICE]).seal(b"payload", ALICE.public, [BOB.public])
     changed = bytearray(getattr(sealed, part))
     changed[0] ^= 1
@@ -144,18 +144,18 @@ def test_only_the_nodes_own_keys_send():
         Enclave([ALICE]).seal(b"payload", BOB.public, [CAROL.public])
 
 
-def test_a_point_of_low_order_is_no_party():
+def test_low_order_point_is_refused_as_a_party():
     with pytest.raises(UnknownPartyError, match="cannot be a TM public key"):
         Enclave([ALICE]).seal(b"payload", ALICE.public, [bytes(32)])
 
 
-def test_a_payload_from_a_point_of_low_order_is_not_for_this_node():
+def test_payload_from_a_point_of_low_order_is_not_for_this_node():
     sealed = Enclave([ALICE]).seal(b"payload", ALICE.public, [BOB.public])
     with pytest.raises(PayloadNotFoundError):
         Enclave([BOB]).open(replace(sealed, sender=bytes(32)))
 
 
-def test_the_cache_of_shared_keys_is_bounded(monkeypatch):
+def test_cache_of_shared_keys_is_bounded(monkeypatch):
     monkeypatch.setattr(enclave, "_MAX_SHARED_KEYS", 3)
     alice = Enclave([ALICE])
     for _ in range(10):
@@ -163,7 +163,7 @@ def test_the_cache_of_shared_keys_is_bounded(monkeypatch):
     assert len(alice._shared) <= 3
 
 
-def test_private_keys_do_not_show():
+def test_private_keys_are_not_printed():
     pair = generate_key_pair()
     assert pair.private.hex() not in repr(pair)
     assert repr(pair.private)[2:-1] not in repr(pair)
@@ -171,7 +171,7 @@ def test_private_keys_do_not_show():
 
 @settings(max_examples=30)
 @given(st.binary(max_size=5000), st.integers(1, 4))
-def test_what_is_sealed_opens(payload, parties):
+def test_sealed_payload_round_trips(payload, parties):
     pairs = [generate_key_pair() for _ in range(parties)]
     sealed = Enclave([ALICE]).seal(payload, ALICE.public, [pair.public for pair in pairs])
     assert len(sealed.cipher_text) == len(payload) + 16
@@ -179,6 +179,6 @@ def test_what_is_sealed_opens(payload, parties):
         assert Enclave([pair]).open(sealed) == payload
 
 
-def test_the_example_keys_belong_together():
+def test_example_keys_belong_together():
     for pair in (ALICE, BOB):
         assert crypto_scalarmult_base(pair.private) == pair.public

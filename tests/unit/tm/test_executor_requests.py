@@ -20,7 +20,7 @@ from quorumkit.tm import manager as manager_module
 from quorumkit.tm.enclave import Enclave, for_recipient
 from quorumkit.tm.errors import RefusedError
 from quorumkit.tm.wire import PartyList, encode_party_list
-from support.transaction_managers import Place, Running, configure, network, places
+from support.transaction_managers import ManagerSite, Running, configure, network, places
 from support.waiting import until
 
 UNKNOWN = base64.b64encode(bytes(64)).decode()
@@ -67,14 +67,14 @@ async def test_payloads_for_a_party_that_is_away_fail_together(tmp_path: Path, m
 
 
 @pytest.mark.parametrize("payloads", [[], ["AAAA"] * 101, ["AAAA", "?"], "AAAA", None])
-async def test_a_wrong_list_of_payloads_is_refused(tmp_path: Path, payloads: object) -> None:
+async def test_wrong_list_of_payloads_is_refused(tmp_path: Path, payloads: object) -> None:
     async with network(tmp_path, 1) as (only,):
         status, reason = await only.call("POST", "/sendmany", {"payloads": payloads})
         assert (status, "payloads" in reason) == (400, True)
         assert only.manager.arrivals(0) == (0, [])
 
 
-async def test_a_long_response_ends_early_but_never_empty(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_long_response_ends_early_but_never_empty(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(manager_module, "MAX_ANSWER", 10)
 
     async with network(tmp_path, 1) as (only,):
@@ -85,13 +85,13 @@ async def test_a_long_response_ends_early_but_never_empty(tmp_path: Path, monkey
 
 
 @pytest.mark.parametrize("keys", [[UNKNOWN] * 1001, ["AAAA"], "AAAA", [None]])
-async def test_a_wrong_list_of_hashes_is_refused(tmp_path: Path, keys: object) -> None:
+async def test_wrong_list_of_hashes_is_refused(tmp_path: Path, keys: object) -> None:
     async with network(tmp_path, 1) as (only,):
         status, _ = await only.call("POST", "/receivemany", {"keys": keys})
         assert status == 400
 
 
-async def test_a_payload_that_no_key_opens_is_an_error_and_not_the_answer_of_an_outsider(tmp_path: Path) -> None:
+async def test_undecryptable_payload_is_an_error_not_a_non_party_answer(tmp_path: Path) -> None:
     (place,) = places(tmp_path, 1)
     async with place.running() as before:
         key = await before.send(b"x")
@@ -144,7 +144,7 @@ async def test_payloads_refilled_into_a_lost_store_arrive_after_every_earlier_cu
 
             await until(refilled)
             _, answer = await second.call("POST", "/receivemany", {"keys": [received, sent]})
-            assert [(payload_of(each), each["sender"]) for each in answer["payloads"]] == [
+            assert [(payload_of(payload), payload["sender"]) for payload in answer["payloads"]] == [
                 (b"received", first.key),
                 (b"sent", second.key),
             ]
@@ -153,16 +153,16 @@ async def test_payloads_refilled_into_a_lost_store_arrive_after_every_earlier_cu
             assert found["parties"] == sorted([first.key, second.key])
 
 
-def digest(contract: int, block: int, value: int, *parties: Running | Place) -> dict[str, object]:
+def digest(contract: int, block: int, value: int, *parties: Running | ManagerSite) -> dict[str, object]:
     return {
         "contract": f"0x{contract:040x}",
         "block": block,
         "digest": f"0x{value:064x}",
-        "parties": [each.key for each in parties],
+        "parties": [party.key for party in parties],
     }
 
 
-async def told(to: Running, after: int = 0) -> tuple[int, set[tuple[str, int, int, int]]]:
+async def received_digests(to: Running, after: int = 0) -> tuple[int, set[tuple[str, int, int, int]]]:
     """The new cursor; and party, contract, block and value of the digests received after `after`."""
     status, answer = await to.call("GET", f"/digests?after={after}")
     assert status == 200
@@ -173,22 +173,22 @@ async def told(to: Running, after: int = 0) -> tuple[int, set[tuple[str, int, in
 
 async def test_digests_reach_the_other_parties_only(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     async with network(tmp_path, 3) as (first, second, third):
-        waiting = asyncio.create_task(told(second))
+        waiting = asyncio.create_task(received_digests(second))
         sent = [digest(1, 7, 70, first, second), digest(2, 7, 71, second, first), digest(3, 7, 72, third, first)]
         assert await first.call("POST", "/digests", {"digests": sent}) == (200, {})
         cursor, found = await waiting
         assert found == {(first.key, 1, 7, 70), (first.key, 2, 7, 71)}
-        assert (await told(third))[1] == {(first.key, 3, 7, 72)}
+        assert (await received_digests(third))[1] == {(first.key, 3, 7, 72)}
         assert (await second.call("GET", "/digests"))[1] == {"cursor": cursor, "digests": []}
         await first.call("POST", "/digests", {"digests": [digest(1, 9, 73, first, second)]})
-        later, found = await told(second, cursor)
+        later, found = await received_digests(second, cursor)
         assert found == {(first.key, 1, 9, 73)}
         assert later > cursor
         monkeypatch.setattr(digests_module, "_WAIT", 0.01)
-        assert await told(first) == (0, set())
+        assert await received_digests(first) == (0, set())
 
 
-async def test_a_party_that_was_away_gets_the_latest_digest_of_each_contract(
+async def test_party_that_was_away_gets_the_latest_digest_of_each_contract(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Also if this transaction manager stops in the meantime, and if the party has lost its store."""
@@ -206,7 +206,7 @@ async def test_a_party_that_was_away_gets_the_latest_digest_of_each_contract(
                 found: set[object] = set()
                 cursor = 0
                 while len(found) < 2:
-                    cursor, more = await told(second, cursor)
+                    cursor, more = await received_digests(second, cursor)
                     found |= more
                 assert found == {(here.key, 1, 2, 2), (here.key, 2, 3, 3)}
             for file in there.directory.glob("payloads.sqlite*"):
@@ -226,7 +226,7 @@ async def test_wrong_digests_are_refused(tmp_path: Path, change: dict[str, objec
             assert (await only.call("POST", "/digests", {"digests": sent}))[0] == 400
 
 
-async def test_what_others_can_send_as_digests(tmp_path: Path) -> None:
+async def test_digests_from_peers_are_validated(tmp_path: Path) -> None:
     record = struct.Struct(">20sQ32sQ")
 
     here, there = places(tmp_path, 2)
@@ -246,7 +246,7 @@ async def test_what_others_can_send_as_digests(tmp_path: Path) -> None:
 
         one, two = message(1, 10), message(2, 11)
         assert [await send(each) for each in (one, two, one)] == [200] * 3
-        assert {value for _, _, _, value in (await told(first))[1]} == {2}
+        assert {value for _, _, _, value in (await received_digests(first))[1]} == {2}
         assert await send(Enclave([stranger]).seal_message(stranger.public, own, b"")) == 403
         backwards = first.manager.enclave.seal_message(own, pair.public, b"")
         wrong = [
@@ -259,7 +259,7 @@ async def test_what_others_can_send_as_digests(tmp_path: Path) -> None:
         assert [await send(each) for each in wrong] == [400] * len(wrong)
 
 
-async def test_a_party_of_an_earlier_version_is_asked_again_later(
+async def test_party_of_an_earlier_version_is_asked_again_later(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(digests_module, "_FIRST_PAUSE", 0.01)
@@ -278,7 +278,7 @@ async def test_a_party_of_an_earlier_version_is_asked_again_later(
         key = await first.send(b"works", second)
         assert (await second.call("POST", "/receivemany", {"keys": [key]}))[1]["payloads"] != [None]
         routes["POST", "/digests"] = handler
-        assert (await told(second))[1] == {(first.key, 1, 1, 1)}
+        assert (await received_digests(second))[1] == {(first.key, 1, 1, 1)}
 
 
 TRANSACTION = bytes(range(32))
@@ -303,7 +303,7 @@ async def store_raw(manager: Running, payload: bytes) -> str:
     return (await manager.call("POST", "/storeraw", {"payload": base64.b64encode(payload).decode()}))[1]["key"]
 
 
-async def test_the_hash_of_a_stored_payload_creates_no_public_contract(tmp_path: Path) -> None:
+async def test_hash_of_a_stored_payload_creates_no_public_contract(tmp_path: Path) -> None:
     """STOP, the PUSH opcodes and all others that need no stack are below DUP1."""
 
     async with network(tmp_path, 1) as (alone,):
@@ -311,7 +311,7 @@ async def test_the_hash_of_a_stored_payload_creates_no_public_contract(tmp_path:
         assert min(base64.b64decode(key)[0] for key in keys) >= 0x80
 
 
-async def test_a_stored_payload_is_found_with_the_parties_of_its_transaction(tmp_path: Path) -> None:
+async def test_stored_payload_is_found_with_the_parties_of_its_transaction(tmp_path: Path) -> None:
     async with network(tmp_path, 3) as (first, second, third):
         key = await store_raw(first, b"call")
         assert await with_parties(first, key) is None
@@ -330,9 +330,9 @@ async def test_a_stored_payload_is_found_with_the_parties_of_its_transaction(tmp
         assert (await send_signed(second, key, first))[0] == 400
 
 
-async def test_a_lost_store_is_refilled_by_another_party_if_the_sender_has_left(tmp_path: Path) -> None:
+async def test_lost_store_is_refilled_by_another_party_if_the_sender_has_left(tmp_path: Path) -> None:
     members = gone, here, there = places(tmp_path, 3)
-    sealed = json.dumps({"version": 1, "parties": [each.key for each in members]}).encode()
+    sealed = json.dumps({"version": 1, "parties": [member.key for member in members]}).encode()
     async with gone.running() as first, here.running() as second, there.running() as third:
         key = await first.send(sealed, second, third)
         signed = await store_raw(first, b"signed by a client")
@@ -354,10 +354,10 @@ async def test_a_lost_store_is_refilled_by_another_party_if_the_sender_has_left(
         found = await with_parties(third, signed)
         assert found is not None
         assert (payload_of(found), found["sender"]) == (b"signed by a client", gone.key)
-        assert found["parties"] == sorted(each.key for each in members)
+        assert found["parties"] == sorted(member.key for member in members)
 
 
-async def test_only_the_sender_of_a_payload_says_who_the_parties_are(tmp_path: Path) -> None:
+async def test_only_the_sender_of_a_payload_sets_its_parties(tmp_path: Path) -> None:
     async with network(tmp_path, 3) as (first, second, third):
         key = await first.send(b"call", second, third)
         forged = PartyList(base64.b64decode(key), TRANSACTION, (parse_public_key(third.key),))
@@ -365,7 +365,7 @@ async def test_only_the_sender_of_a_payload_says_who_the_parties_are(tmp_path: P
         assert await with_parties(second, key) is None
 
 
-async def test_a_copy_of_a_payload_is_refused_before_the_payload_itself_arrives(tmp_path: Path) -> None:
+async def test_copy_of_a_payload_is_refused_before_the_payload_itself_arrives(tmp_path: Path) -> None:
     async with network(tmp_path, 3) as (first, second, third):
         keys = [parse_public_key(each.key) for each in (first, second, third)]
         sealed = first.manager.enclave.seal(b"call", keys[0], keys[1:])
@@ -382,7 +382,7 @@ async def test_a_copy_of_a_payload_is_refused_before_the_payload_itself_arrives(
         assert answer["payloads"][0]["sender"] == first.key
 
 
-async def test_a_labelled_payload_is_found_by_its_sender_and_label(tmp_path: Path) -> None:
+async def test_labelled_payload_is_found_by_its_sender_and_label(tmp_path: Path) -> None:
     label = bytes(range(32))
 
     def name(sender: Running) -> str:
@@ -411,7 +411,7 @@ async def test_a_labelled_payload_is_found_by_its_sender_and_label(tmp_path: Pat
         ] == [400] * 3
 
 
-async def test_parties_of_every_transaction_are_told_to_the_executor(tmp_path: Path) -> None:
+async def test_executor_learns_the_parties_of_every_transaction(tmp_path: Path) -> None:
     async with network(tmp_path, 3, always_send_to=[2]) as (first, _, third):
         _, answer = await first.call("GET", "/parties")
         assert answer["always"] == [third.key]

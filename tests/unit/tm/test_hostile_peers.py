@@ -1,4 +1,4 @@
-"""Whatever a peer answers: an error that is told in one printable line, and concerns that peer alone."""
+"""Any response of a peer causes at most a one-line error that affects only that peer."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ RAW = {
 
 @contextlib.asynccontextmanager
 async def peer_that(answer: Answer) -> AsyncIterator[tuple[PeerClient, Peer]]:
-    """The client of a manager with that one peer, whose key is known."""
+    """Returns the client of a manager with that one peer, whose key is known."""
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         with contextlib.suppress(OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
@@ -95,16 +95,16 @@ async def peer_that(answer: Answer) -> AsyncIterator[tuple[PeerClient, Peer]]:
 
 
 async def outcome(doing: Awaitable[None]) -> str | None:
-    """What it is told as; None where it was well."""
+    """Returns the error text, or None on success."""
     try:
         async with asyncio.timeout(5):
             await doing
     except (aiohttp.ClientError, OSError, TimeoutError, TmError) as error:
-        told = describe(error)
-        assert told
-        assert told.isprintable()
-        assert len(told) <= 2000
-        return told
+        message = describe(error)
+        assert message
+        assert message.isprintable()
+        assert len(message) <= 2000
+        return message
     return None
 
 
@@ -114,10 +114,10 @@ async def try_everything(content: bytes) -> list[str | None]:
 
     enclave = Enclave([OWN])
     async with peer_that(send) as (client, peer):
-        told = [await outcome(client.ask(peer)), await outcome(client.ask_to_resend(peer, OWN.public, enclave))]
+        reported = [await outcome(client.ask(peer)), await outcome(client.ask_to_resend(peer, OWN.public, enclave))]
         peer.dialect = Dialect.CLASSIC
         sealed = enclave.seal(b"x", OWN.public, [THEIRS.public])
-        return [*told, await outcome(client.push_again(sealed, THEIRS.public, THEIRS.public))]
+        return [*reported, await outcome(client.push_again(sealed, THEIRS.public, THEIRS.public))]
 
 
 @pytest.mark.parametrize("case", RAW)
@@ -149,7 +149,7 @@ async def test_mangled_answers(caplog: pytest.LogCaptureFixture) -> None:
     ],
     ids=["headers", "interim answers", "one line", "a body"],
 )
-async def test_answers_without_end(drop: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_endless_responses(drop: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(peers, "_EXCHANGE_TIMEOUT", 0.5)
 
     async def flood(_: str, writer: asyncio.StreamWriter) -> None:
@@ -162,7 +162,7 @@ async def test_answers_without_end(drop: bytes, monkeypatch: pytest.MonkeyPatch)
         assert await outcome(client.ask(peer)) is not None
 
 
-async def test_a_redirect_is_not_followed() -> None:
+async def test_redirect_is_not_followed() -> None:
     reached = []
 
     async def inner(_: str, writer: asyncio.StreamWriter) -> None:
@@ -178,8 +178,8 @@ async def test_a_redirect_is_not_followed() -> None:
     assert not reached
 
 
-async def test_a_flood_of_keys_is_a_few_lines_in_the_log(caplog: pytest.LogCaptureFixture) -> None:
-    """And what it says of others, or of URLs that are none, counts for nothing."""
+async def test_flood_of_keys_is_a_few_lines_in_the_log(caplog: pytest.LogCaptureFixture) -> None:
+    """The peer's claims about other nodes, and invalid URLs, are ignored."""
 
     async def claim(url: str, writer: asyncio.StreamWriter) -> None:
         keys = [(os.urandom(32), url) for _ in range(5000)]
@@ -197,7 +197,7 @@ async def test_a_flood_of_keys_is_a_few_lines_in_the_log(caplog: pytest.LogCaptu
     assert 0 < len(caplog.records) < 10
 
 
-async def test_a_surprise_in_the_care_of_one_peer_is_told_and_the_others_are_asked_again(
+async def test_unexpected_error_with_one_peer_does_not_stop_the_others(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(peers, "_REFRESH_FIRST", 0.05)
@@ -223,19 +223,19 @@ async def test_a_surprise_in_the_care_of_one_peer_is_told_and_the_others_are_ask
     assert any("does not answer" in record.getMessage() for record in caplog.records)
 
 
-async def test_a_librarys_surprise_is_a_failure_of_that_peer(
+async def test_unexpected_library_error_fails_only_that_peer(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     async def surprise(*_: object) -> None:
         raise UnicodeEncodeError("ascii", "\udcff\x1b", 0, 1, "surprise")
 
     monkeypatch.setattr(PeerHttp, "_posted", surprise)
-    told = await try_everything(b"")
-    assert all(each and "cannot be read (UnicodeEncodeError)" in each for each in told)
+    reported = await try_everything(b"")
+    assert all(each and "cannot be read (UnicodeEncodeError)" in each for each in reported)
     assert "UnicodeEncodeError at peers.py:" in caplog.messages[0]
 
 
-def test_the_list_may_change_while_a_peer_is_asked() -> None:
+def test_peer_list_may_change_during_a_request() -> None:
     parties = Parties(OWN_URL, [OWN.public], [url := "http://b:1/"], {})
     peer = parties.peers[url]
     parties.learn(peer, PartyInfo(url, ((THEIRS.public, url),), ()), Dialect.CLASSIC)

@@ -1,4 +1,4 @@
-"""Who can prove to hold a TM key, and to whom."""
+"""Proofs of holding a transaction manager key."""
 
 from __future__ import annotations
 
@@ -44,28 +44,28 @@ def changed(header: str, at: int) -> str:
     return f"{scheme} {base64.b64encode(content).decode()}"
 
 
-def test_the_holder_proves_it_once(asker: KeyPair, asked: KeyPair) -> None:
+def test_holder_proves_its_key_once(asker: KeyPair, asked: KeyPair) -> None:
     challenges = Challenges(Enclave([asked]))
     proof = proof_of(asker, asked, challenges.header())
     assert challenges.answered_by(asker.public, BODY, proof)
     assert not challenges.answered_by(asker.public, BODY, proof)
 
 
-def test_a_manager_with_several_keys_is_known_by_any(asker: KeyPair, asked: KeyPair) -> None:
+def test_manager_with_several_keys_is_known_by_any_key(asker: KeyPair, asked: KeyPair) -> None:
     challenges = Challenges(Enclave([generate_key_pair(), asked]))
     assert challenges.answered_by(asker.public, BODY, proof_of(asker, asked, challenges.header()))
 
 
-def test_nobody_else_proves_it(asker: KeyPair, asked: KeyPair) -> None:
+def test_others_cannot_prove_the_key(asker: KeyPair, asked: KeyPair) -> None:
     challenges = Challenges(Enclave([asked]))
     other = generate_key_pair()
     assert not challenges.answered_by(asker.public, BODY, proof_of(other, asked, challenges.header()))
-    # Nor the manager that is asked, about itself, with what it can make of its own key and the public one.
+    # Nor can the challenging manager, using its own key and the public key.
     assert not challenges.answered_by(asker.public, BODY, proof_of(asked, asked, challenges.header()))
 
 
-def test_a_proof_is_for_one_manager(asker: KeyPair, asked: KeyPair) -> None:
-    """A member that is asked cannot hand another one's challenge on and use the answer there."""
+def test_proof_is_for_one_manager(asker: KeyPair, asked: KeyPair) -> None:
+    """A member cannot forward another manager's challenge and reuse the answer."""
     challenges = Challenges(Enclave([asked]))
     member = generate_key_pair()
     assert not challenges.answered_by(
@@ -79,8 +79,8 @@ def _renamed(header: str, member: KeyPair) -> str:
     return f"{scheme} {base64.b64encode(content[:-32] + member.public).decode()}"
 
 
-def test_a_proof_does_not_serve_the_other_way(asker: KeyPair, asked: KeyPair) -> None:
-    """The secret is the same for both: what one proves to the other must not prove the other to the one."""
+def test_proof_is_not_valid_in_reverse(asker: KeyPair, asked: KeyPair) -> None:
+    """Both sides share the secret, so a proof must be bound to its direction."""
     theirs, ours = Challenges(Enclave([asked])), Challenges(Enclave([asker]))
     proof = proof_of(asker, asked, theirs.header())
     value = base64.b64decode(proof.split()[1])
@@ -89,7 +89,7 @@ def test_a_proof_does_not_serve_the_other_way(asker: KeyPair, asked: KeyPair) ->
     assert not theirs.answered_by(asked.public, BODY, proof)
 
 
-def test_a_proof_is_for_one_request(asker: KeyPair, asked: KeyPair) -> None:
+def test_proof_is_for_one_request(asker: KeyPair, asked: KeyPair) -> None:
     challenges = Challenges(Enclave([asked]))
     proof = proof_of(asker, asked, challenges.header())
     assert not challenges.answered_by(asker.public, BODY + b" ", proof)
@@ -103,7 +103,7 @@ def test_every_byte_of_a_proof_counts(asker: KeyPair, asked: KeyPair) -> None:
     assert challenges.answered_by(asker.public, BODY, proof)
 
 
-def test_a_challenge_ends(asker: KeyPair, asked: KeyPair) -> None:
+def test_challenge_expires(asker: KeyPair, asked: KeyPair) -> None:
     clock = Clock()
     challenges = Challenges(Enclave([asked]), clock=clock)
     early, late = (proof_of(asker, asked, challenges.header()) for _ in range(2))
@@ -114,7 +114,7 @@ def test_a_challenge_ends(asker: KeyPair, asked: KeyPair) -> None:
     assert not challenges.answered_by(asker.public, BODY, early)
 
 
-def test_another_managers_challenge_is_none(asker: KeyPair, asked: KeyPair) -> None:
+def test_another_managers_challenge_is_refused(asker: KeyPair, asked: KeyPair) -> None:
     proof = proof_of(asker, asked, Challenges(Enclave([asked])).header())
     assert not Challenges(Enclave([asked])).answered_by(asker.public, BODY, proof)
 
@@ -125,7 +125,7 @@ def test_nothing_is_proved_to_a_peer_whose_key_is_not_known(asker: KeyPair, aske
     assert prove(Enclave([asker]), asker.public, set(), BODY, header) is None
 
 
-def test_a_key_of_low_order_proves_nothing(asked: KeyPair) -> None:
+def test_key_of_low_order_proves_nothing(asked: KeyPair) -> None:
     """Its secret with any other key is known to everybody."""
     challenges = Challenges(Enclave([asked]))
     proof = proof_of(generate_key_pair(), asked, challenges.header())
@@ -133,7 +133,7 @@ def test_a_key_of_low_order_proves_nothing(asked: KeyPair) -> None:
 
 
 @given(st.text(max_size=200) | st.binary(max_size=300).map(lambda raw: f"{SCHEME} {base64.b64encode(raw).decode()}"))
-def test_whatever_a_header_says_it_is_judged(header: str) -> None:
+def test_arbitrary_header_is_handled(header: str) -> None:
     pair = generate_key_pair()
     assert not Challenges(Enclave([pair])).answered_by(pair.public, BODY, header)
     prove(Enclave([pair]), pair.public, {pair.public}, BODY, header)

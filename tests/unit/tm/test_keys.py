@@ -50,7 +50,7 @@ def test_locked_key_file_with_numbers_as_strings_as_tessera_writes_them():
     assert decode_private_key(locked(memory="64", iterations="2", parallelism="2"), b"correct horse") == PRIVATE
 
 
-def test_the_argon2_version_counts():
+def test_argon2_version_counts():
     assert decode_private_key(locked(version="1.3"), b"correct horse") == PRIVATE
     with pytest.raises(TmKeyError, match="does not open"):
         decode_private_key(locked(version="1.0"), b"correct horse")
@@ -66,7 +66,7 @@ def test_wrong_or_no_password():
 
 
 @pytest.mark.parametrize("options", [{"memory": 2**40}, {"iterations": 10**9}, {"parallelism": 0}, {"memory": -1}])
-def test_a_key_file_cannot_ask_for_the_whole_machine(options):
+def test_key_file_cost_is_limited(options):
     with pytest.raises(TmKeyError, match="must be between"):
         decode_private_key(locked(**options), b"correct horse")
 
@@ -91,14 +91,14 @@ def test_a_key_file_cannot_ask_for_the_whole_machine(options):
         locked(memory=1),
     ],
 )
-def test_what_is_no_key_file_is_refused(content):
+def test_invalid_key_file_is_refused(content):
     with pytest.raises(TmKeyError) as caught:
         decode_private_key(content, b"correct horse")
     assert PRIVATE_BASE64[:20] not in str(caught.value)
 
 
 @pytest.mark.parametrize("text", ["", "AAAA", "not base64!", "A" * 44, "ü" * 44])
-def test_what_is_no_public_key_is_refused(text):
+def test_invalid_public_key_is_refused(text):
     with pytest.raises(TmKeyError, match="not a TM public key"):
         parse_public_key(text)
 
@@ -121,25 +121,25 @@ def test_locked_files_load_with_the_password_only(tmp_path):
         load_key_pair(public_path, private_path)
 
 
-def test_halves_of_two_pairs_are_refused(tmp_path):
+def test_mismatched_key_pair_is_refused(tmp_path):
     _, public_path = write_key_files(generate_key_pair(), tmp_path, name="one")
     private_path, _ = write_key_files(generate_key_pair(), tmp_path, name="two")
     with pytest.raises(TmKeyError, match=r"two\.key: not the private key of .*one\.pub"):
         load_key_pair(public_path, private_path)
 
 
-def test_a_private_key_in_the_place_of_a_public_one_is_not_shown(tmp_path):
+def test_private_key_in_the_place_of_a_public_one_is_not_shown(tmp_path):
     private_path, _ = write_key_files(generate_key_pair(), tmp_path)
     with pytest.raises(TmKeyError) as caught:
         load_key_pair(private_path, private_path)
     assert caught.value.message == f"{private_path}: not a TM public key"
 
 
-def test_a_missing_file_is_named(tmp_path):
+def test_missing_file_is_named(tmp_path):
     private_path, _ = write_key_files(generate_key_pair(), tmp_path)
     with pytest.raises(TmKeyError, match=r"gone\.pub: cannot be read"):
         load_key_pair(tmp_path / "gone.pub", private_path)
 
 
-def test_every_pair_is_another():
+def test_key_pairs_are_unique():
     assert len({generate_key_pair().private for _ in range(20)}) == 20

@@ -82,7 +82,7 @@ async def test_pushes_to_an_earlier_version(tmp_path: Path, served: list[api.Api
         assert calls["/push"] == COUNT
 
 
-async def test_a_refused_payload_fails_alone_and_with_its_reason(
+async def test_refused_payload_fails_alone_and_with_its_reason(
     tmp_path: Path, served: list[api.Api], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with network(tmp_path, 2) as (first, second):

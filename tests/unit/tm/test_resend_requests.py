@@ -1,4 +1,4 @@
-"""Who is still to resend what a node that came back from a backup has lost."""
+"""The peers that must still resend payloads to a restored node."""
 
 from __future__ import annotations
 
@@ -16,12 +16,12 @@ A, B, C = "http://a:1/", "http://b:1/", "http://c:1/"
 
 
 class Resends:
-    """Every peer does at once."""
+    """Peers that resend at once."""
 
     async def ask_to_resend(self, peer: Peer, key: bytes, enclave: Enclave) -> None: ...
 
 
-async def test_all_are_asked_again_and_one_that_is_gone_for_good_is_waited_for_until_it_is_off_the_list(
+async def test_all_peers_are_asked_again_and_a_dead_peer_until_it_is_removed(
     tmp_path: Path,
 ) -> None:
     enclave, store = Enclave([generate_key_pair()]), Store(tmp_path / "payloads.sqlite")

@@ -22,7 +22,7 @@ def fail(*_: object, **__: object) -> None:
     raise ValueError(f"cannot handle {PAYLOAD}")
 
 
-async def test_a_failed_request(caplog: pytest.LogCaptureFixture) -> None:
+async def test_failed_request_logs_no_payload(caplog: pytest.LogCaptureFixture) -> None:
     async def handler(_: web.BaseRequest, body: bytes) -> web.Response:
         fail(body)
         return web.Response()
@@ -39,7 +39,7 @@ async def test_a_failed_request(caplog: pytest.LogCaptureFixture) -> None:
     assert re.fullmatch(r"POST /send: ValueError at api\.py:\d+ > .*test_secrets_in_logs\.py:\d+", caplog.messages[0])
 
 
-async def test_an_error_that_no_code_handles(caplog: pytest.LogCaptureFixture) -> None:
+async def test_unhandled_error_logs_no_payload(caplog: pytest.LogCaptureFixture) -> None:
     loop = asyncio.get_running_loop()
     loop.set_exception_handler(log_unhandled)
     loop.call_soon(fail, PAYLOAD)
@@ -49,16 +49,16 @@ async def test_an_error_that_no_code_handles(caplog: pytest.LogCaptureFixture) -
     assert "unhandled error: ValueError at " in caplog.text
 
 
-def test_an_error_that_ends_the_program(
+def test_fatal_error_prints_no_payload(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(config, "read_config", fail)
     assert __main__.main([str(tmp_path)]) == 1
-    told = capsys.readouterr().err
-    assert told.startswith("Error: ValueError at __main__.py:")
-    assert PAYLOAD not in told
+    stderr = capsys.readouterr().err
+    assert stderr.startswith("Error: ValueError at __main__.py:")
+    assert PAYLOAD not in stderr
 
 
-def test_a_peers_failure() -> None:
+def test_peer_failure_is_described_without_data() -> None:
     assert describe(ValueError(PAYLOAD)) == "ValueError"
     assert describe(ConnectionResetError(104, "Connection reset by peer")) == "[Errno 104] Connection reset by peer"

@@ -41,7 +41,7 @@ def b64(content: bytes) -> str:
 
 
 def transaction(*parties, version=1) -> bytes:
-    return json.dumps({"version": version, "parties": sorted(each.key for each in parties)}).encode()
+    return json.dumps({"version": version, "parties": sorted(party.key for party in parties)}).encode()
 
 
 def lose_store(place: Place) -> None:
@@ -58,7 +58,7 @@ def copy_store(source: Path, target: Path) -> None:
 @contextlib.asynccontextmanager
 async def running(*members: Place):
     async with contextlib.AsyncExitStack() as stack:
-        yield [await stack.enter_async_context(each.running()) for each in members]
+        yield [await stack.enter_async_context(member.running()) for member in members]
 
 
 async def post(manager: Running, path: str, document: dict):
@@ -68,13 +68,13 @@ async def post(manager: Running, path: str, document: dict):
 
 
 async def members_at(manager: Running) -> dict[str, dict]:
-    return {each["key"]: each for each in (await manager.call("GET", "/parties"))[1]["members"]}
+    return {member["key"]: member for member in (await manager.call("GET", "/parties"))[1]["members"]}
 
 
 async def compared(manager: Running, *others) -> None:
     async def is_done():
         members = await members_at(manager)
-        return all(members[each.key]["comparison"] == "done" for each in others)
+        return all(members[other.key]["comparison"] == "done" for other in others)
 
     await until(is_done)
 
@@ -135,7 +135,7 @@ async def test_sender_of_a_bare_payload_learns_all_recipients_again(tmp_path):
     for index, lost in enumerate(members):
         lose_store(lost)
         async with running(*members) as managers:
-            await compared(managers[index], *(each for each in members if each is not lost))
+            await compared(managers[index], *(member for member in members if member is not lost))
             assert (await received(managers[index], [key]))[0] == {
                 "payload": b64(b"for GoQuorum"),
                 "sender": sender.key,
@@ -225,7 +225,7 @@ async def test_earlier_release_resends_at_each_start_and_has_version_1(tmp_path,
             async with running(new, current) as (manager, third):
                 await post(third, "/parties", {"version": 2})
                 answer = await post(manager, "/parties", {"version": 2, "ask": [old.key, current.key]})
-                assert [each["version"] for each in answer["members"]] == [2, 1, 2]
+                assert [member["version"] for member in answer["members"]] == [2, 1, 2]
                 await compared(manager, old)
                 assert all(await received(manager, [key]))
 
@@ -255,7 +255,7 @@ async def test_outsider_gets_no_bare_payload_by_writing_a_list_of_parties(tmp_pa
     async with network(tmp_path, 3) as managers:
         first, second, outsider = managers
         key = base64.b64decode(await first.send(b"secret", second))
-        everybody = tuple(parse_public_key(each.key) for each in managers)
+        everybody = tuple(parse_public_key(manager.key) for manager in managers)
         content = encode_party_list(PartyList(key, TRANSACTION, everybody))
         for party, origin in itertools.product((first, second), (first, outsider)):
             forged = forge(outsider, origin, party, content)

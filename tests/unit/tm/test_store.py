@@ -1,4 +1,4 @@
-"""The payload store: what it keeps, in which order it answers, and what it refuses to open."""
+"""The payload store: persistence, order, and files that it refuses."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def path(tmp_path):
     return tmp_path / "new" / "payloads.sqlite"
 
 
-async def test_what_was_put_is_there_after_reopening(path):
+async def test_payloads_survive_reopening(path):
     async def put(store):
         await asyncio.gather(*(store.put(payload(number)) for number in range(300)))
 
@@ -51,7 +51,7 @@ async def test_what_was_put_is_there_after_reopening(path):
 
 
 @pytest.mark.parametrize("short", [0, 65_536])
-async def test_many_are_read_together_in_the_order_asked_for(path, monkeypatch, short):
+async def test_batch_read_keeps_the_requested_order(path, monkeypatch, short):
     monkeypatch.setattr(store_module, "_SHORT", short)
 
     async with open_store(path) as store:
@@ -66,7 +66,7 @@ async def test_many_are_read_together_in_the_order_asked_for(path, monkeypatch, 
         ]
 
 
-async def test_a_whole_payload_takes_the_place_of_a_part_that_was_resent(path):
+async def test_complete_payload_replaces_a_resent_part(path):
     whole = replace(payload(1), recipient_boxes=(b"b" * 48, b"c" * 48), recipient_keys=(b"k" * 32, b"l" * 32))
 
     async def work(store):
@@ -94,7 +94,7 @@ async def test_many_puts_share_a_commit(path):
     assert len(commits) <= 3
 
 
-async def test_the_first_of_two_with_one_hash_stays(path):
+async def test_first_payload_with_a_hash_wins(path):
     async with open_store(path) as store:
         await store.put(payload(1))
         other = EncryptedPayload(b"x" * 32, payload(1).cipher_text, b"n" * 24, (b"b" * 48,), b"r" * 24)
@@ -102,7 +102,7 @@ async def test_the_first_of_two_with_one_hash_stays(path):
         assert store.get(payload(1).hash) == payload(1)
 
 
-async def test_a_payload_awaiting_its_parties_is_not_there_yet(path):
+async def test_payload_awaiting_its_parties_is_not_visible(path):
     async with open_store(path) as store:
         await store.put(payload(1), awaits_parties=True)
         assert store.get(payload(1).hash) is None
@@ -124,7 +124,7 @@ async def test_recovery_is_remembered_until_forgotten(path):
         assert not store.recovered_from("http://b:1/")
 
 
-async def test_a_failed_commit_fails_every_put_in_it(path):
+async def test_failed_commit_fails_every_put_in_it(path):
     async with open_store(path) as store:
         store._writer.execute("DROP TABLE payload")
         outcomes = await asyncio.gather(*(store.put(payload(number)) for number in range(5)), return_exceptions=True)
@@ -133,7 +133,7 @@ async def test_a_failed_commit_fails_every_put_in_it(path):
             store.get(payload(1).hash)
 
 
-async def test_a_put_whose_caller_went_away_is_kept_and_harms_no_other(path):
+async def test_cancelled_put_is_kept_and_harms_no_other(path):
     async def put(store):
         gone = asyncio.create_task(store.put(payload(1)))
         stays = asyncio.create_task(store.put(payload(2)))
@@ -146,7 +146,7 @@ async def test_a_put_whose_caller_went_away_is_kept_and_harms_no_other(path):
         assert await put(store) == (payload(1), payload(2))
 
 
-async def test_the_files_are_private(path):
+async def test_files_are_private(path):
     async with open_store(path) as store:
         await store.put(payload(1))
         modes = {each.name: stat.S_IMODE(each.stat().st_mode) for each in path.parent.iterdir()}
@@ -172,7 +172,7 @@ def test_another_programs_database_is_refused(path):
         Store(path)
 
 
-async def test_a_store_of_a_newer_version_is_refused(path, monkeypatch):
+async def test_store_of_a_newer_version_is_refused(path, monkeypatch):
     async with open_store(path):
         pass
     monkeypatch.setattr(store_module, "_FORMAT", 0)
@@ -180,14 +180,14 @@ async def test_a_store_of_a_newer_version_is_refused(path, monkeypatch):
         Store(path)
 
 
-def test_what_is_no_database_is_refused(path):
+def test_non_database_file_is_refused(path):
     path.parent.mkdir()
     path.write_bytes(b"not a database, but long enough to look at" * 100)
     with pytest.raises(StoreError, match="cannot be opened"):
         Store(path)
 
 
-def test_a_place_that_cannot_be_written_is_told(tmp_path):
+def test_unwritable_location_is_reported(tmp_path):
     (tmp_path / "file").touch()
     with pytest.raises(StoreError, match="cannot be opened"):
         Store(tmp_path / "file" / "payloads.sqlite")

@@ -1,4 +1,4 @@
-"""The encoding byte for byte, and that nothing but it is read."""
+"""The exact wire encoding, and the refusal of anything else."""
 
 from __future__ import annotations
 
@@ -124,7 +124,7 @@ def test_party_info_bytes():
     assert decode_party_info(INFO_CRUX) == (INFO, Dialect.CRUX)
 
 
-def test_what_follows_the_parties_is_not_read():
+def test_data_after_the_parties_is_ignored():
     ledger_id = number(4) + b"main"
     assert decode_party_info(INFO_CLASSIC + ledger_id)[0] == INFO
     assert decode_party_info(INFO_CRUX + b"\0" * 100)[0] == INFO
@@ -192,14 +192,14 @@ def test_party_information_survives_every_dialect(recipients, url, parties, dial
 
 @given(st.binary(max_size=400))
 @example(b"\xff" * 64)
-def test_bytes_of_any_kind_are_read_or_refused(data):
+def test_arbitrary_bytes_are_parsed_or_refused(data):
     for decode in (decode_payload, decode_party_info):
         with contextlib.suppress(WireError):
             decode(data)
 
 
 @given(payloads(), st.data())
-def test_a_payload_cut_short_is_never_read_as_one_with_keys(payload, data):
+def test_truncated_payload_never_parses_with_keys(payload, data):
     whole = encode_payload(payload)
     cut = data.draw(st.integers(0, len(whole) - 1))
     try:
@@ -212,7 +212,7 @@ def test_a_payload_cut_short_is_never_read_as_one_with_keys(payload, data):
 
 
 @given(payloads(), st.data())
-def test_whatever_is_read_is_written_back_alike(payload, data):
+def test_parsed_payload_encodes_to_the_same_bytes(payload, data):
     mangled = bytearray(encode_payload(payload))
     mangled[data.draw(st.integers(0, len(mangled) - 1))] = data.draw(st.integers(0, 255))
     try:

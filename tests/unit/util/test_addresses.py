@@ -1,4 +1,4 @@
-"""Hosts and ports, URLs and enode URLs: written and read again, and nothing that only looks like one."""
+"""Parsing and formatting of endpoints, URLs and enode URLs."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ KEY = "ab" * 64
 
 
 @pytest.mark.parametrize("text", ["node1:30303", "10.0.0.1:1", "[::1]:65535", "a.b.svc:80"])
-def test_a_host_and_port_is_read_and_written_alike(text: str) -> None:
+def test_endpoint_round_trips(text: str) -> None:
     assert str(Endpoint.parse(text)) == text
 
 
-def test_a_host_alone_has_the_default_port() -> None:
+def test_host_alone_has_the_default_port() -> None:
     assert Endpoint.parse("node1", default_port=7) == Endpoint("node1", 7)
     assert Endpoint.parse("[::1]", default_port=7) == Endpoint("::1", 7)
     assert Endpoint.parse("node1:8", default_port=7) == Endpoint("node1", 8)
@@ -25,7 +25,7 @@ def test_a_host_alone_has_the_default_port() -> None:
     "text",
     ["", ":", "node1", "node1:", "node1:0", "node1:65536", "node1:x", "::1:80", "[::1]", "a:b:1", "a b:1", "[x]:1"],
 )
-def test_what_is_no_host_and_port_is_refused(text: str) -> None:
+def test_invalid_endpoint_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match="is not HOST:PORT"):
         Endpoint.parse(text)
 
@@ -41,7 +41,7 @@ def test_what_is_no_host_and_port_is_refused(text: str) -> None:
         ("http://@node1:9", Endpoint("node1", 9), "http://@node1:9"),
     ],
 )
-def test_a_url_is_read_and_written_with_its_port(text: str, place: Endpoint, written: str) -> None:
+def test_url_round_trips_with_its_port(text: str, place: Endpoint, written: str) -> None:
     url = HttpUrl.parse(text)
     assert (url.endpoint, str(url)) == (place, written)
     assert HttpUrl.parse(str(url)) == url
@@ -51,7 +51,7 @@ def test_a_url_is_read_and_written_with_its_port(text: str, place: Endpoint, wri
 @pytest.mark.parametrize(
     "text", ["", "node1:80", "ftp://node1/", "http://", "http:///x", "http://a:b/", "http://a:99999/"]
 )
-def test_what_is_no_url_is_refused(text: str) -> None:
+def test_invalid_url_is_refused(text: str) -> None:
     with pytest.raises(ValueError):
         HttpUrl.parse(text)
 
@@ -64,7 +64,7 @@ def test_what_is_no_url_is_refused(text: str) -> None:
         f"enode://{KEY}@node1.svc:30303",
     ],
 )
-def test_an_enode_url_is_read_and_written_alike(text: str) -> None:
+def test_enode_url_round_trips(text: str) -> None:
     enode = Enode.parse(text)
     assert str(enode) == text
     assert enode.key == Enode.key_in(text) == KEY
@@ -90,13 +90,13 @@ def test_an_enode_url_is_read_and_written_alike(text: str) -> None:
         f"enode://{KEY}@a:1#x",
     ],
 )
-def test_what_is_no_enode_url_is_refused(text: str) -> None:
+def test_invalid_enode_url_is_refused(text: str) -> None:
     with pytest.raises(ValueError):
         Enode.parse(text)
 
 
 @pytest.mark.parametrize("text", [f"enode://{KEY}", f"enode://{KEY}@", f"enode://{KEY}@?:x", f"enode://{KEY}@node1:0"])
-def test_the_key_is_found_whatever_the_client_says_of_the_place(text: str) -> None:
+def test_enode_key_is_found_with_any_address(text: str) -> None:
     assert Enode.key_in(text) == KEY
 
 
@@ -111,5 +111,5 @@ def test_the_key_is_found_whatever_the_client_says_of_the_place(text: str) -> No
         ("raftport=50400&other=1", {"raft": 50400}),
     ],
 )
-def test_an_enode_url_tells_named_ports(query: str, ports: dict[str, int]) -> None:
+def test_enode_url_carries_named_ports(query: str, ports: dict[str, int]) -> None:
     assert ports_in(Enode(KEY, Endpoint("node1", 1), query)) == ports

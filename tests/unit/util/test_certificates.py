@@ -13,7 +13,7 @@ from support.certificates import authority
 
 def test_certificates_are_read_at_the_first_connection(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("set_default_verify_paths", "wrap_socket", "wrap_bio"):
-        monkeypatch.setattr(ssl.SSLContext, name, getattr(ssl.SSLContext, name))  # so that it is put back
+        monkeypatch.setattr(ssl.SSLContext, name, getattr(ssl.SSLContext, name))  # so that monkeypatch restores it
     monkeypatch.setenv("SSL_CERT_FILE", str(authority(tmp_path / "ca") / "ca.pem"))
     monkeypatch.setenv("SSL_CERT_DIR", str(tmp_path))
     read_certificates_late.__wrapped__()

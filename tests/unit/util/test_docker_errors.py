@@ -48,15 +48,15 @@ SEEN = [
 ]
 
 
-@pytest.mark.parametrize(("said", "message", "hint"), SEEN)
-def test_a_known_refusal_is_told_with_a_way_out(said: str, message: str, hint: str) -> None:
-    error = refusal(["docker", "compose", "up"], f" Network x  Creating\n{said}\n")
+@pytest.mark.parametrize(("expected", "message", "hint"), SEEN)
+def test_known_error_gets_a_hint(expected: str, message: str, hint: str) -> None:
+    error = refusal(["docker", "compose", "up"], f" Network x  Creating\n{expected}\n")
     assert message in error.message
     assert error.hint is not None and hint in error.hint
     assert "\n" not in error.message
 
 
-def test_any_other_is_told_in_its_own_words_by_its_last_line_of_error() -> None:
+def test_unknown_error_quotes_its_last_line() -> None:
     error = refusal(["docker", "compose", "up"], "Container x  Creating\nError: odd thing\nContainer y  Created\n")
     assert error.message == "docker compose: Error: odd thing"
     assert refusal(["docker", "ps"], "").message == "docker ps: no reason given"
@@ -70,36 +70,36 @@ def test_only_an_image_that_does_not_exist_is_missing(programs: Callable[..., No
         inspect_image("x:1")
 
 
-def test_a_command_that_is_not_there() -> None:
+def test_missing_command() -> None:
     with pytest.raises(RuntimeUnavailableError, match="no-such-docker is not on PATH") as error:
         run(["no-such-docker", "ps"])
     assert "quorumkit doctor" in str(error.value.hint)
 
 
-def test_a_command_that_does_not_answer() -> None:
+def test_hanging_command() -> None:
     with pytest.raises(RuntimeUnavailableError, match=r"sleep 60: no answer in 0\.1 s"):
         run(["sleep", "60"], timeout=0.1)
 
 
-def test_a_failed_commands_own_words_are_told() -> None:
+def test_failed_command_is_quoted() -> None:
     with pytest.raises(RuntimeUnavailableError, match="daemon is not running"):
         run(["sh", "-c", "echo 'Cannot connect to the Docker daemon at x' >&2; exit 1"])
 
 
-def test_the_plugin_is_preferred(programs: Callable[..., None]) -> None:
+def test_plugin_is_preferred(programs: Callable[..., None]) -> None:
     programs("docker", "exit 0")
     programs("docker-compose", "exit 0")
     assert compose_command() == ("docker", "compose")
 
 
-def test_the_standalone_is_taken_where_there_is_no_plugin(programs: Callable[..., None]) -> None:
+def test_standalone_compose_is_the_fallback(programs: Callable[..., None]) -> None:
     programs("docker", "exit 1")
     programs("docker-compose", "exit 0")
     assert compose_command() == ("docker-compose",)
 
 
 @pytest.mark.parametrize(("names", "message"), [([], "Docker is not on PATH"), (["docker"], "no Compose plugin")])
-def test_neither_is_told(names: list[str], message: str, programs: Callable[..., None]) -> None:
+def test_missing_compose_is_reported(names: list[str], message: str, programs: Callable[..., None]) -> None:
     for name in names:
         programs(name, 1)
     with pytest.raises(RuntimeUnavailableError, match=message) as error:

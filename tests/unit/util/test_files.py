@@ -1,4 +1,4 @@
-"""Files are whole or not there, whenever the writer dies."""
+"""Atomic file writes, with the writer dying at any step."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ STEPS = ["mkstemp", "fchmod", "fsync", "replace"]
 
 
 class Crash(BaseException):
-    """Stands for what cannot be handled."""
+    """An error that cannot be handled."""
 
 
 def crash_at(step: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -45,7 +45,7 @@ def crash_at(step: str, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize("step", STEPS)
-def test_an_error_at_any_step_leaves_the_old_content_and_nothing_else(
+def test_error_at_any_step_leaves_the_old_content_and_nothing_else(
     step: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = tmp_path / "file"
@@ -59,7 +59,7 @@ def test_an_error_at_any_step_leaves_the_old_content_and_nothing_else(
 
 
 @pytest.mark.parametrize("step", STEPS)
-def test_a_process_that_dies_at_any_step_leaves_the_old_content(step: str, tmp_path: Path) -> None:
+def test_process_that_dies_at_any_step_leaves_the_old_content(step: str, tmp_path: Path) -> None:
     path = tmp_path / "file"
     path.write_bytes(b"old")
     child = os.fork()
@@ -77,7 +77,7 @@ def test_a_process_that_dies_at_any_step_leaves_the_old_content(step: str, tmp_p
 
 
 @pytest.mark.parametrize("mode", [0o600, 0o644])
-def test_a_file_has_the_mode_asked_for_whatever_the_umask(mode: int, tmp_path: Path) -> None:
+def test_file_mode_ignores_the_umask(mode: int, tmp_path: Path) -> None:
     before = os.umask(0o077)
     try:
         write_atomic(tmp_path / "file", b"x", mode=mode)
@@ -86,14 +86,14 @@ def test_a_file_has_the_mode_asked_for_whatever_the_umask(mode: int, tmp_path: P
     assert stat.S_IMODE((tmp_path / "file").stat().st_mode) == mode
 
 
-def test_a_secret_is_private_before_it_has_its_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_secret_is_private_before_it_is_renamed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     seen = []
     monkeypatch.setattr(os, "fchmod", lambda descriptor, mode: seen.append(stat.S_IMODE(os.fstat(descriptor).st_mode)))
     write_atomic(tmp_path / "file", b"secret", mode=0o644)
     assert seen == [0o600]
 
 
-def test_bytes_are_on_the_disk_before_the_name_points_at_them(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_data_is_synced_before_the_rename(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     order: list[str] = []
     sync, replace = os.fsync, Path.replace
 
@@ -111,7 +111,7 @@ def test_bytes_are_on_the_disk_before_the_name_points_at_them(tmp_path: Path, mo
     assert order[:2] == ["fsync", "replace"]
 
 
-def test_what_has_not_changed_is_not_written(tmp_path: Path) -> None:
+def test_unchanged_content_is_not_written(tmp_path: Path) -> None:
     path = tmp_path / "file"
     assert write_if_changed(path, b"one") is True
     before = path.stat()
@@ -121,7 +121,7 @@ def test_what_has_not_changed_is_not_written(tmp_path: Path) -> None:
     assert path.read_bytes() == b"two"
 
 
-def test_a_staged_directory_appears_whole(tmp_path: Path) -> None:
+def test_staged_directory_appears_whole(tmp_path: Path) -> None:
     target = tmp_path / "node1"
     with staged_directory(target) as stage:
         (stage / "key").write_text("secret")
@@ -131,14 +131,14 @@ def test_a_staged_directory_appears_whole(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == [target]
 
 
-def test_a_staging_that_fails_leaves_nothing(tmp_path: Path) -> None:
+def test_staging_that_fails_leaves_nothing(tmp_path: Path) -> None:
     with pytest.raises(Crash), staged_directory(tmp_path / "node1") as stage:
         (stage / "key").write_text("secret")
         raise Crash
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_staging_never_replaces_what_is_there(tmp_path: Path) -> None:
+def test_staging_never_replaces_an_existing_directory(tmp_path: Path) -> None:
     target = tmp_path / "node1"
     target.mkdir()
     (target / "key").write_text("old")
@@ -165,7 +165,7 @@ def test_private_directories_are_private_under_any_umask(tmp_path: Path) -> None
         os.umask(before)
 
 
-def test_a_new_file_takes_no_others_place(tmp_path: Path) -> None:
+def test_new_file_never_replaces_an_existing_file(tmp_path: Path) -> None:
     elsewhere = tmp_path / "elsewhere"
     elsewhere.write_bytes(b"old")
     (tmp_path / "link").symlink_to(elsewhere)
@@ -177,7 +177,7 @@ def test_a_new_file_takes_no_others_place(tmp_path: Path) -> None:
     assert not (tmp_path / "made").exists()
 
 
-def test_a_new_secret_is_private_from_its_first_moment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_new_secret_is_private_from_creation(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     seen = []
     monkeypatch.setattr(os, "fchmod", lambda descriptor, mode: seen.append(stat.S_IMODE(os.fstat(descriptor).st_mode)))
     before = os.umask(0)
@@ -188,7 +188,7 @@ def test_a_new_secret_is_private_from_its_first_moment(tmp_path: Path, monkeypat
     assert seen == [0o600]
 
 
-def test_all_files_of_all_trees_are_brought_to_the_disk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_all_files_of_all_trees_are_synced(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     wanted = {tmp_path / tree / "deep" / name for tree in ("one", "two") for name in ("a", "b")}
     for path in wanted:
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -199,12 +199,12 @@ def test_all_files_of_all_trees_are_brought_to_the_disk(tmp_path: Path, monkeypa
     assert synced == wanted
 
 
-def test_removing_what_is_not_there_is_fine(tmp_path: Path) -> None:
+def test_removing_a_missing_path_is_fine(tmp_path: Path) -> None:
     remove_tree(tmp_path / "nothing")
 
 
 @pytest.mark.parametrize("content", [b"", b"{", b"\xff", b"{'a': 1}"])
-def test_broken_json_is_told_with_the_file_and_what_it_should_be(content: bytes, tmp_path: Path) -> None:
+def test_broken_json_is_reported_with_file_and_expectation(content: bytes, tmp_path: Path) -> None:
     path = tmp_path / "genesis.json"
     path.write_bytes(content)
     with pytest.raises(CorruptFileError, match=r"genesis\.json: not a valid genesis") as caught:
@@ -220,7 +220,7 @@ json_values = st.recursive(
 
 
 @given(json_values)
-def test_json_for_people_is_read_back_the_same(value: object) -> None:
+def test_pretty_json_round_trips(value: object) -> None:
     import json
 
     written = to_json(value)
@@ -228,10 +228,10 @@ def test_json_for_people_is_read_back_the_same(value: object) -> None:
     assert json.loads(written) == value
 
 
-def test_secrets_that_came_without_their_modes_are_closed_again(
+def test_secrets_with_lost_modes_are_made_private_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """As `git clone` and `unzip` leave them. A directory that is no network stays as it is."""
+    """As `git clone` and `unzip` leave them. A directory without a network is not changed."""
     monkeypatch.chdir(tmp_path)
     assert run(["init", "bank", "-n", "1"]) == 0
     other = Path("other/nodes")
@@ -248,7 +248,7 @@ def test_secrets_that_came_without_their_modes_are_closed_again(
     assert other.stat().st_mode & 0o777 == 0o755
 
 
-def test_a_disk_without_permissions_is_told(
+def test_file_system_without_permissions_is_reported(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run(["init", str(tmp_path / "bank"), "-n", "1"]) == 0
@@ -259,7 +259,7 @@ def test_a_disk_without_permissions_is_told(
 
 
 @pytest.mark.parametrize("number", [errno.EPERM, errno.ENOTSUP])
-def test_a_disk_without_sockets_is_named_as_the_cause(
+def test_disk_without_sockets_is_named_as_the_cause(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int
 ) -> None:
     class Unsupported(socket.socket):

@@ -37,8 +37,8 @@ async def limited_server(bounds: ServerLimits = BOUNDS) -> AsyncIterator[tuple[L
         yield guard, port
 
 
-async def said(port: int, *parts: bytes, pause: float = 0.0) -> bytes:
-    """All that comes back until the server ends the connection."""
+async def read_to_end(port: int, *parts: bytes, pause: float = 0.0) -> bytes:
+    """Returns everything received until the server closes the connection."""
     reader, writer = await asyncio.open_connection("127.0.0.1", port)
     answer = asyncio.create_task(reader.read())
     with contextlib.suppress(ConnectionError):
@@ -56,21 +56,21 @@ async def said(port: int, *parts: bytes, pause: float = 0.0) -> bytes:
 
 
 @pytest.mark.parametrize("parts", [[], [b"G"], [b"GET / HTTP/1.1\r\n"], [b"G", b"E", b"T", b" ", b"/", b" ", b"H"]])
-async def test_a_connection_that_sends_no_request_is_cut_off(parts: list[bytes]) -> None:
+async def test_connection_that_sends_no_request_is_cut_off(parts: list[bytes]) -> None:
     async with limited_server() as (_, port):
-        assert await said(port, *parts, pause=0.1) == b""
+        assert await read_to_end(port, *parts, pause=0.1) == b""
 
 
-async def test_an_idle_connection_is_closed_even_with_half_a_header() -> None:
+async def test_idle_connection_is_closed_even_with_half_a_header() -> None:
     async with limited_server() as (_, port):
         began = time.monotonic()
         for later in (b"", b"GET / HTTP/1.1\r\nX-"):
-            assert (await said(port, REQUEST, later)).count(b"hello") == 1
+            assert (await read_to_end(port, REQUEST, later)).count(b"hello") == 1
         assert time.monotonic() - began < 4
 
 
 async def test_many_connections_do_not_block_new_ones() -> None:
-    """Neither those that say nothing, nor those that asked once and stay."""
+    """Neither silent connections nor idle keep-alive connections."""
     wait_for_start = replace(BOUNDS, first_request=60, resting=60)
 
     async with limited_server(wait_for_start) as (_, port):
@@ -108,7 +108,7 @@ async def test_closed_connections_do_not_count() -> None:
         its.close()
 
 
-async def test_a_trusted_connection_is_never_dropped() -> None:
+async def test_trusted_connection_is_never_dropped() -> None:
     async def trust(request: web.BaseRequest) -> web.Response:
         if request.path == "/member":
             guard.trust(request.protocol)
@@ -129,7 +129,7 @@ async def test_a_trusted_connection_is_never_dropped() -> None:
 async def test_invalid_http_is_answered_and_not_logged(capfd: pytest.CaptureFixture[str]) -> None:
     async with limited_server() as (_, port):
         for rubbish in (b"\xff\x00", b"GET / HTTP/9.9", b"GET / HTTP/1.1\r\nContent-Length: -1"):
-            assert b" 200 " not in await said(port, rubbish + b"\r\n\r\n")
+            assert b" 200 " not in await read_to_end(port, rubbish + b"\r\n\r\n")
     captured = capfd.readouterr()
     assert "Traceback" not in captured.out + captured.err
 
@@ -158,32 +158,32 @@ async def test_invalid_http_is_answered_and_not_logged(capfd: pytest.CaptureFixt
         ("*", False),
     ],
 )
-def test_a_request_must_be_meant_for_this_server(host: str | None, ours: bool) -> None:
+def test_request_must_be_meant_for_this_server(host: str | None, ours: bool) -> None:
     assert accepts_host(host, {"node1"}) is ours
     assert accepts_host(host, {"*"})
 
 
-async def health_says(host: str, server: HealthServer) -> bytes:
+async def health_response(host: str, server: HealthServer) -> bytes:
     port = await server.listen("127.0.0.1", 0)
     try:
-        return await said(port, f"GET /healthz HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())
+        return await read_to_end(port, f"GET /healthz HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n".encode())
     finally:
         await server.close()
 
 
 @pytest.mark.parametrize(("host", "status"), [("10.1.2.3:9545", 200), ("bank-0.peers", 200), ("evil.example", 421)])
-async def test_the_health_server_accepts_only_its_own_names(host: str, status: int) -> None:
-    answer = await health_says(host, HealthServer("bank", list, lambda: {"bank-0.peers"}))
+async def test_health_server_accepts_only_its_own_names(host: str, status: int) -> None:
+    answer = await health_response(host, HealthServer("bank", list, lambda: {"bank-0.peers"}))
     assert answer.startswith(b"HTTP/1.1 %d " % status)
 
 
-async def test_the_health_server_closes_connections_without_requests(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_health_server_closes_connections_without_requests(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(http_api, "BOUNDS", replace(http_api.BOUNDS, first_request=0.2))
 
     server = HealthServer("bank", list)
     port = await server.listen("127.0.0.1", 0)
     try:
-        assert await said(port) == b""
+        assert await read_to_end(port) == b""
     finally:
         await server.close()
 
@@ -205,11 +205,13 @@ def ends(request: pytest.FixtureRequest, tmp_path: Path) -> tuple[ssl.SSLContext
 
 
 @pytest.mark.parametrize("turns", range(8))
-async def test_a_connection_during_shutdown_is_not_answered(
+async def test_connection_during_shutdown_is_not_answered(
     ends: tuple[ssl.SSLContext, ssl.SSLContext] | None, turns: int
 ) -> None:
-    """It was accepted, so many turns of the loop ago, and with TLS has not shaken hands. A client that were answered
-    would keep it, and never learn that another server has the port now."""
+    """The connection was accepted some loop iterations ago and, with TLS, has not finished its handshake.
+
+    A client that got an answer would keep it, and never learn that another server has the port now.
+    """
     asked = False
 
     async def late(_: web.BaseRequest) -> web.Response:
@@ -234,7 +236,7 @@ async def test_a_connection_during_shutdown_is_not_answered(
 
 
 @given(st.lists(st.floats(0, 10), max_size=200))
-def test_a_sender_gets_burst_and_rate_and_no_more(times: list[float]) -> None:
+def test_sender_gets_burst_and_rate_and_no_more(times: list[float]) -> None:
     limiter = RateLimiter(rate=2.0, burst=5.0)
     granted = sum(limiter.take("x", moment) for moment in sorted(times))
     assert granted <= 5 + 2 * 10

@@ -25,12 +25,12 @@ from quorumkit.util.reporting import MAX_LENGTH, one_line
         ("", ""),
     ],
 )
-def test_what_is_left_of_a_text(text: object, line: str) -> None:
+def test_sanitised_text(text: object, line: str) -> None:
     assert one_line(text) == line
 
 
 @given(st.one_of(st.text(alphabet=st.characters(), max_size=2000), st.binary(max_size=4000)), st.integers(1, 500))
-def test_it_is_one_printable_line_of_bounded_length(text: object, longest: int) -> None:
+def test_result_is_one_printable_line_of_bounded_length(text: object, longest: int) -> None:
     line = one_line(text, max_length=longest)
     assert line.isprintable()
     assert len(line) <= longest
@@ -38,12 +38,12 @@ def test_it_is_one_printable_line_of_bounded_length(text: object, longest: int) 
     line.encode()
 
 
-def test_a_long_text_is_cut_and_says_so() -> None:
+def test_long_text_is_truncated_with_a_marker() -> None:
     assert one_line("x" * 10**7) == "x" * (MAX_LENGTH - 1) + "…"
     assert one_line("x" * MAX_LENGTH) == "x" * MAX_LENGTH
 
 
-def test_an_object_that_cannot_be_told_does_no_harm() -> None:
+def test_unprintable_object_does_no_harm() -> None:
     class Hostile:
         def __str__(self) -> str:
             raise RuntimeError

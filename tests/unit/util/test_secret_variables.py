@@ -1,4 +1,4 @@
-"""Secrets that a person gives in the environment."""
+"""Secrets in environment variables."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from quorumkit.platforms import node_program
 from quorumkit.util.commands import MNEMONIC, PASSPHRASE
 
 
-def test_a_program_that_outlives_the_command_inherits_none(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_background_programs_inherit_no_secret(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     inherited: dict[str, str] = {}
 
     def start(*_: Any, env: dict[str, str], **__: Any) -> None:

@@ -41,7 +41,7 @@ saved = pytest.mark.parametrize("save", SAVED.values(), ids=SAVED.keys())
 
 
 @saved
-def test_a_text_is_the_same_however_it_was_saved(tmp_path: Path, save: Save) -> None:
+def test_text_is_the_same_in_any_encoding(tmp_path: Path, save: Save) -> None:
     text = "Grüße an 東京\nzwei\n"
     (tmp_path / "text").write_bytes(save(text))
     assert read_text(tmp_path / "text") == text
@@ -56,7 +56,7 @@ def test_a_text_is_the_same_however_it_was_saved(tmp_path: Path, save: Save) -> 
         (b"x" * 11, "words: more than 10 bytes"),
     ],
 )
-def test_what_would_be_a_guess_is_refused(content: bytes, problem: str) -> None:
+def test_ambiguous_encoding_is_refused(content: bytes, problem: str) -> None:
     with pytest.raises(UnreadableTextError) as caught:
         read_stream(io.BytesIO(content), "words", max_size=10 if len(content) == 11 else 100)
     assert caught.value.message == problem
@@ -64,14 +64,14 @@ def test_what_would_be_a_guess_is_refused(content: bytes, problem: str) -> None:
 
 
 @pytest.mark.parametrize("value", ["correct horse", "correct horse\n", "correct horse\r\n", "\ufeffcorrect horse\n\n"])
-def test_a_variable_ends_before_its_line_end(monkeypatch: pytest.MonkeyPatch, value: str) -> None:
+def test_variable_loses_its_trailing_newline(monkeypatch: pytest.MonkeyPatch, value: str) -> None:
     monkeypatch.setenv("WORDS", value)
     assert read_variable("WORDS") == "correct horse"
     monkeypatch.delenv("WORDS")
     assert read_variable("WORDS") is None
 
 
-def test_a_path_in_a_variable_ends_before_its_line_end(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_path_variable_loses_its_trailing_newline(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     for name, value in (("NETWORK", "net\n"), ("CACHE", f"{tmp_path}\r\n"), ("NODE_DIR", f"{tmp_path}/none\n")):
         monkeypatch.setenv(f"QUORUMKIT_{name}", value)
     assert default_directory() == Path("net")
@@ -81,7 +81,7 @@ def test_a_path_in_a_variable_ends_before_its_line_end(monkeypatch: pytest.Monke
 
 
 @saved
-def test_a_spec_and_a_managers_configuration_are_read(tmp_path: Path, save: Save) -> None:
+def test_spec_and_a_managers_configuration_are_read(tmp_path: Path, save: Save) -> None:
     (tmp_path / "quorumkit.yaml").write_bytes(save("name: bank\nchain_id: 7\n"))
     assert read_spec(tmp_path / "quorumkit.yaml").chain_id == 7
     conf = 'url = "http://127.0.0.1:9/"\nport = 9\npublickeys = ["a"]\nprivatekeys = ["b"]\n'
@@ -90,7 +90,7 @@ def test_a_spec_and_a_managers_configuration_are_read(tmp_path: Path, save: Save
 
 
 @saved
-def test_a_join_secret_is_the_same_on_every_node(tmp_path: Path, save: Save) -> None:
+def test_join_secret_is_the_same_on_every_node(tmp_path: Path, save: Save) -> None:
     secret, other = tmp_path / "secret", tmp_path / "other"
     for path, content in ((secret, b"correct horse battery staple"), (other, save("correct horse battery staple\n"))):
         path.write_bytes(content)
@@ -99,13 +99,13 @@ def test_a_join_secret_is_the_same_on_every_node(tmp_path: Path, save: Save) -> 
     assert read_join_secret(secret) == (keys.as_text or keys)
 
 
-def test_a_join_secret_of_random_bytes_stays_as_it_is() -> None:
+def test_join_secret_of_random_bytes_stays_as_it_is() -> None:
     content = bytes(range(256))
     assert secret_bytes(content) == content
 
 
 @saved
-def test_a_passphrase_opens_a_backup_however_it_was_saved(
+def test_passphrase_opens_a_backup_however_it_was_saved(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, save: Save
 ) -> None:
     (tmp_path / "passphrase").write_bytes(save("correct horse\nnotes\n"))
@@ -113,7 +113,7 @@ def test_a_passphrase_opens_a_backup_however_it_was_saved(
 
 
 @pytest.mark.parametrize("locked_with", ["\ufeffcorrect horse", "correct horse\n", "correct horse\r\n"])
-def test_a_backup_that_was_locked_with_a_mark_or_a_line_end_still_opens(
+def test_backup_locked_with_a_bom_or_line_end_still_opens(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, locked_with: str
 ) -> None:
     monkeypatch.setenv("QUORUMKIT_PASSPHRASE", locked_with)
@@ -123,7 +123,7 @@ def test_a_backup_that_was_locked_with_a_mark_or_a_line_end_still_opens(
 
 
 @pytest.mark.parametrize("typed", ["Grüße 東京", " Gru\u0308ße\u00a0東京 ", "Grüße\t東京\r\n"])
-def test_a_passphrase_is_the_same_if_it_looks_the_same(monkeypatch: pytest.MonkeyPatch, typed: str) -> None:
+def test_passphrases_that_look_the_same_are_equal(monkeypatch: pytest.MonkeyPatch, typed: str) -> None:
     used: list[str] = []
     monkeypatch.setattr("quorumkit.backup.file.key_from_passphrase", used.append)
     monkeypatch.setenv("QUORUMKIT_PASSPHRASE", typed)
@@ -131,7 +131,7 @@ def test_a_passphrase_is_the_same_if_it_looks_the_same(monkeypatch: pytest.Monke
     assert used == _tried(monkeypatch, None, "Grüße 東京") == ["Grüße 東京"]
 
 
-def test_a_backup_that_was_locked_with_invisible_spaces_still_opens(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_backup_that_was_locked_with_invisible_spaces_still_opens(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("QUORUMKIT_PASSPHRASE", "correct horse ")
     assert _tried(monkeypatch, None, "correct horse ") == ["correct horse", "correct horse "]
 
@@ -154,7 +154,7 @@ def _tried(monkeypatch: pytest.MonkeyPatch, file: Path | None, locked_with: str)
 
 
 @saved
-def test_a_private_key_for_backups_is_read(tmp_path: Path, save: Save) -> None:
+def test_private_key_for_backups_is_read(tmp_path: Path, save: Save) -> None:
     identity = pyrage.x25519.Identity.generate()
     (tmp_path / "key").write_bytes(save(f"# public key: {identity.to_public()}\n{identity}\n"))
     (opened,) = identities_of(
@@ -163,7 +163,7 @@ def test_a_private_key_for_backups_is_read(tmp_path: Path, save: Save) -> None:
     assert str(opened) == str(identity)
 
 
-def test_keys_of_a_manager_open_with_the_password_in_a_marked_file() -> None:
+def test_manager_keys_open_with_a_password_file_that_has_a_bom() -> None:
     content = "correct horse\nsecond\n".encode("utf-8-sig")
     assert password_lines(content) == [b"correct horse", b"second"]
     for locked_with in (b"correct horse", codecs.BOM_UTF8 + b"correct horse"):
@@ -173,7 +173,7 @@ def test_keys_of_a_manager_open_with_the_password_in_a_marked_file() -> None:
 
 
 @saved
-def test_words_come_from_files_and_standard_input(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, save: Save) -> None:
+def test_mnemonic_is_read_from_files_and_stdin(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, save: Save) -> None:
     monkeypatch.chdir(tmp_path)
     Path("my words").write_bytes(save(WELL_KNOWN + "\n"))
     assert run(["init", "-n", "1", "--accounts", "1", "one", "--mnemonic", "my words"]) == 0
@@ -182,7 +182,7 @@ def test_words_come_from_files_and_standard_input(tmp_path: Path, monkeypatch: p
     assert Path("one/mnemonic").read_bytes() == Path("two/mnemonic").read_bytes() == f"{WELL_KNOWN}\n".encode()
 
 
-def test_words_in_quotes_may_be_longer_than_a_files_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_quoted_mnemonic_may_be_longer_than_a_file_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     assert run(["init", "-n", "1", "--accounts", "1", "one", "--mnemonic", WELL_KNOWN.replace(" ", " " * 30)]) == 0
 
@@ -197,6 +197,6 @@ def test_accounts_that_are_exported_again_get_the_new_password(tmp_path: Path, m
         assert opens(json.loads(keystore.read_bytes()), password)
 
 
-def test_a_decoded_text_names_its_source() -> None:
+def test_decoded_text_names_its_source() -> None:
     with pytest.raises(UnreadableTextError, match="standard input: line 1"):
         decode_text(b"\xff", "standard input")

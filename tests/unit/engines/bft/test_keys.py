@@ -1,4 +1,4 @@
-"""CometBFT's two keys of a node: made once, read back from their files, never written over."""
+"""A node's two CometBFT keys: generated once, read from their files, never overwritten."""
 
 from __future__ import annotations
 
@@ -50,7 +50,7 @@ def content_of(path: Path) -> Any:
     return json.loads(path.read_bytes())
 
 
-def test_the_files_are_those_of_cometbft_and_private(tmp_path: Path, identity: PublicIdentity) -> None:
+def test_key_files_have_cometbfts_format_and_are_private(tmp_path: Path, identity: PublicIdentity) -> None:
     validator = content_of(tmp_path / VALIDATOR_KEY)
     public = base64.b64decode(validator["pub_key"]["value"])
     assert public.hex() == identity.further_keys["validator"]
@@ -64,13 +64,13 @@ def test_the_files_are_those_of_cometbft_and_private(tmp_path: Path, identity: P
         assert stat.S_IMODE((tmp_path / path).parent.stat().st_mode) == 0o700
 
 
-def test_they_are_read_back_and_no_two_are_alike(tmp_path: Path, identity: PublicIdentity) -> None:
+def test_keys_are_read_back_and_differ(tmp_path: Path, identity: PublicIdentity) -> None:
     assert load_identity(tmp_path, KEYS) == identity
     check_identity(tmp_path, identity, KEYS)
     assert len({*identity.further_keys.values(), *generate_secrets(further=KEYS).identity.further_keys.values()}) == 4
 
 
-def test_another_nodes_key_is_told(tmp_path: Path, identity: PublicIdentity) -> None:
+def test_another_nodes_key_is_reported(tmp_path: Path, identity: PublicIdentity) -> None:
     (tmp_path / VALIDATOR_KEY).write_bytes(KEYS.make().files[VALIDATOR_KEY])
     with pytest.raises(CorruptFileError, match="its key `validator`"):
         check_identity(tmp_path, identity, KEYS)
@@ -81,7 +81,9 @@ def test_another_nodes_key_is_told(tmp_path: Path, identity: PublicIdentity) -> 
     "value",
     [None, [], {"priv_key": 1}, *({"priv_key": {"value": text}} for text in ("", "x", "AAAA", "A" * 86 + "=="))],
 )
-def test_what_is_no_key_is_told_with_its_path(tmp_path: Path, identity: PublicIdentity, path: Path, value: Any) -> None:
+def test_invalid_key_is_reported_with_its_path(
+    tmp_path: Path, identity: PublicIdentity, path: Path, value: Any
+) -> None:
     (tmp_path / path).write_text(json.dumps(value))
     for read in (lambda: load_identity(tmp_path, KEYS), lambda: check_identity(tmp_path, identity, KEYS)):
         with pytest.raises(CorruptFileError, match=path.name):
@@ -89,7 +91,7 @@ def test_what_is_no_key_is_told_with_its_path(tmp_path: Path, identity: PublicId
 
 
 @pytest.mark.parametrize("path", [NODE_KEY, VALIDATOR_KEY])
-def test_a_missing_file_is_told_and_not_made_again(tmp_path: Path, identity: PublicIdentity, path: Path) -> None:
+def test_missing_key_file_is_reported_and_not_regenerated(tmp_path: Path, identity: PublicIdentity, path: Path) -> None:
     (tmp_path / path).unlink()
     with pytest.raises(CorruptFileError, match=f"{path.name}: .*missing"):
         own_identity(tmp_path, locked=False, further=KEYS)
@@ -97,17 +99,15 @@ def test_a_missing_file_is_told_and_not_made_again(tmp_path: Path, identity: Pub
 
 
 @pytest.mark.parametrize("path", [NODE_KEY, VALIDATOR_KEY, SIGNED])
-def test_nothing_is_written_over(tmp_path: Path, path: Path) -> None:
+def test_nothing_is_overwritten(tmp_path: Path, path: Path) -> None:
     (tmp_path / path).parent.mkdir(parents=True)
     (tmp_path / path).write_text("there")
     with pytest.raises(FileExistsError):
         write_secrets(tmp_path, generate_secrets(further=KEYS))
-    assert [each for each in tmp_path.rglob("*") if each.is_file()] == [tmp_path / path]
+    assert [path for path in tmp_path.rglob("*") if path.is_file()] == [tmp_path / path]
 
 
-def test_a_first_start_that_was_killed_before_its_last_key_begins_anew(
-    tmp_path: Path, identity: PublicIdentity
-) -> None:
+def test_interrupted_key_generation_starts_over(tmp_path: Path, identity: PublicIdentity) -> None:
     (tmp_path / NODEKEY).unlink()
     again = own_identity(tmp_path, locked=False, further=KEYS)
     assert set(again.further_keys.values()).isdisjoint(identity.further_keys.values())
@@ -115,13 +115,13 @@ def test_a_first_start_that_was_killed_before_its_last_key_begins_anew(
 
 
 @pytest.mark.parametrize("leak", [repr, str])
-def test_secrets_are_in_no_text(leak: Callable[[object], str]) -> None:
+def test_secrets_are_never_printed(leak: Callable[[object], str]) -> None:
     secrets = generate_secrets(further=KEYS)
     assert "priv_key" not in leak(secrets) + leak(KEYS.make())
 
 
-def test_a_record_without_them_is_what_it_was(tmp_path: Path) -> None:
-    """Versions that do not know them refuse a record that has the field."""
+def test_record_without_bft_keys_is_unchanged(tmp_path: Path) -> None:
+    """Older versions refuse a record that has the field."""
     identities = [identity_number(1), replace(identity_number(2), further_keys={"bft": "02" * 32})]
     network = plan(spec_of(2), identities, [endpoints_number(n) for n in (1, 2)])
     plain, further = (record_of(network, node) for node in network.nodes)
@@ -133,10 +133,10 @@ def test_a_record_without_them_is_what_it_was(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("peers", "pause"), [(0, 25), (4, 25), (6, 36), (15, 90), (99, 100)])
-def test_the_more_peers_there_are_the_longer_it_waits_between_two_looks(peers: int, pause: int) -> None:
+def test_gossip_interval_grows_with_the_number_of_peers(peers: int, pause: int) -> None:
     assert gossip_pause(peers) == pause
 
 
 @pytest.mark.parametrize(("validators", "period", "pause"), [(1, 1.0, 300), (1, 5.0, 1500), (2, 1.0, 0), (4, 1.0, 0)])
-def test_one_that_proposes_alone_listens_between_two_blocks(validators: int, period: float, pause: int) -> None:
+def test_sole_proposer_listens_between_blocks(validators: int, period: float, pause: int) -> None:
     assert listening_pause(validators, period) == pause

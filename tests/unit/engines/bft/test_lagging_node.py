@@ -1,4 +1,4 @@
-"""A node that runs, takes part in consensus, and is far behind."""
+"""A running node that takes part in consensus but is far behind."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from quorumkit.util.addresses import Enode
 
 
 class Record:
-    """Of it, what is read here."""
+    """The fields of a node record that this code reads."""
 
     consensus = ConsensusSpec()
     peers = tuple(
@@ -36,16 +36,16 @@ def own(*, age: float = 900.0, fetches: bool = False) -> CometStatus:
     ("status", "others", "gets", "restarts"),
     [
         (own(), (1400, 1401, None), 1, True),
-        (own(), (1400, 500, 500), 1, False),  # one lies, or has forked off
+        (own(), (1400, 500, 500), 1, False),  # one peer lies or has forked
         (own(), (500, 500, 500), 1, False),  # blocks come on demand
-        (own(), (None, None, None), 1, False),  # its line is still down
+        (own(), (None, None, None), 1, False),  # its connection is still down
         (own(fetches=True), (1400, 1400, 1400), 1, False),
         (own(age=1.0), (1400, 1400, 1400), 1, False),
-        (None, (1400, 1400, 1400), 1, False),  # it starts yet
-        (own(), (1400, 1400, 1400), 0, False),  # nobody gives it any: a new start would cost it connections
+        (None, (1400, 1400, 1400), 1, False),  # it is still starting
+        (own(), (1400, 1400, 1400), 0, False),  # no peer sends blocks: a restart would only drop connections
     ],
 )
-async def test_one_that_is_far_behind_is_started_again(
+async def test_lagging_node_is_restarted(
     status: CometStatus | None,
     others: tuple[int | None, ...],
     gets: int,

@@ -1,5 +1,5 @@
-"""Signed headers of a chain that CometBFT 0.40.0 made: four validators, then a fifth, one that stopped, three removed;
-and what a node that joins makes of them."""
+"""The light client, on headers recorded from CometBFT 0.40.0: four validators, then a fifth, one stopped, three
+removed."""
 
 from __future__ import annotations
 
@@ -53,11 +53,11 @@ def accept(commit: Any, validators: Any, known: Mapping[bytes, int] = FIRST) -> 
         (26, Signed(3, 3, 2, 4)),
     ],
 )
-def test_a_block_that_enough_signed_is_accepted(height: int, by: Signed) -> None:
+def test_block_with_enough_signatures_is_accepted(height: int, by: Signed) -> None:
     assert accept(*recorded(height)) == by
 
 
-def test_one_whose_signers_are_not_known_is_reached_by_one_between() -> None:
+def test_unknown_signers_are_reached_through_an_intermediate_block() -> None:
     with pytest.raises(UnknownValidators, match="1 of 4"):
         accept(*recorded(33))
     assert accept(*recorded(33), known=parse(*recorded(26)).validators) == Signed(2, 2, 2, 3)
@@ -89,13 +89,13 @@ MUTATED = [
     for path in _paths(BOTH)
     if path not in COUNTS_FOR_NOTHING
     and path[-1] not in {"proposer_priority", "address"}
-    # What stands at the place of one who was absent says nothing.
+    # The entry of an absent validator is ignored.
     and not (path[:4] == ("commit", "signed_header", "commit", "signatures") and path[4] == 1)
 ]
 
 
 @pytest.mark.parametrize("path", MUTATED, ids=lambda path: ".".join(map(str, path)))
-def test_whatever_is_changed_in_it_it_is_refused(path: tuple[Any, ...]) -> None:
+def test_any_modification_is_refused(path: tuple[Any, ...]) -> None:
     both = copy.deepcopy(BOTH)
     place: Any = both
     for part in path[:-1]:
@@ -114,7 +114,7 @@ def test_two_thirds_are_not_enough() -> None:
         accept(commit, validators)
 
 
-def test_a_vote_for_no_block_does_not_count() -> None:
+def test_nil_vote_does_not_count() -> None:
     commit, validators = recorded(26)
     commit["signed_header"]["commit"]["signatures"][0]["block_id_flag"] = 3
 
@@ -122,8 +122,8 @@ def test_a_vote_for_no_block_does_not_count() -> None:
         accept(commit, validators)
 
 
-def test_a_block_of_a_set_that_somebody_made_up_is_signed_by_nobody_known() -> None:
-    """He has keys enough, and signs all that has to be: only they are nobody's."""
+def test_forged_validator_set_is_refused() -> None:
+    """The attacker signs everything correctly, but with unknown keys."""
     commit, validators = recorded(1)
     keys = [SigningKey.generate() for _ in validators["validators"]]
     for entry, key in zip(validators["validators"], keys, strict=True):
@@ -142,7 +142,7 @@ def test_a_block_of_a_set_that_somebody_made_up_is_signed_by_nobody_known() -> N
         accept(commit, validators)
 
 
-def test_one_from_the_future_or_of_another_chain_is_refused() -> None:
+def test_future_or_foreign_block_is_refused() -> None:
     block = parse(*recorded(1))
 
     with pytest.raises(InvalidLightBlock, match="ahead"):
@@ -152,7 +152,7 @@ def test_one_from_the_future_or_of_another_chain_is_refused() -> None:
 
 
 @pytest.mark.parametrize("nonsense", [None, [], {}, "x", 1, {"signed_header": None}, {"signed_header": {"header": []}}])
-def test_nonsense_is_refused(nonsense: Any) -> None:
+def test_garbage_is_refused(nonsense: Any) -> None:
     commit, validators = recorded(1)
 
     with pytest.raises(InvalidLightBlock):
@@ -161,7 +161,7 @@ def test_nonsense_is_refused(nonsense: Any) -> None:
         parse(commit, nonsense if isinstance(nonsense, dict) else {"validators": nonsense})
 
 
-def test_the_height_to_trust_is_by_the_middle_one() -> None:
+def test_trusted_height_follows_the_median() -> None:
     assert trusted_height({}) is None
     assert trusted_height({"a": Height(9000, 1)}) is None, "state sync takes two servers"
     assert trusted_height({"a": Height(400, 1), "b": Height(400, 1)}) is None, "block by block is sooner there"
@@ -169,7 +169,7 @@ def test_the_height_to_trust_is_by_the_middle_one() -> None:
     assert trusted_height({"a": Height(9000, 1), "b": Height(9001, 1), "liar": Height(0, 1)}) == 8900
 
 
-def test_settings_are_what_the_configuration_takes() -> None:
+def test_settings_fit_the_configuration_file() -> None:
     block = parse(*recorded(26))
     settings = state_sync_settings([PeerBlock("http://a:1", block), PeerBlock("http://b:2", block)])
     config = b'moniker = "x"\n\n[p2p]\npex = false\n'
@@ -187,13 +187,13 @@ def test_settings_are_what_the_configuration_takes() -> None:
     assert state_sync_settings([PeerBlock("http://a:1", block)]) is None
 
 
-def test_two_chains_are_told() -> None:
+def test_conflicting_chains_are_reported() -> None:
     with pytest.raises(sync.TwoChains, match="different blocks"):
         state_sync_settings([PeerBlock("http://a", parse(*recorded(26))), PeerBlock("http://b", parse(*recorded(33)))])
 
 
 class Members:
-    """Answers as CometBFT's RPC does, from what was recorded; some are dead, and some change their answers."""
+    """Serves the recorded blocks like CometBFT's RPC. Some members are down, and some alter their responses."""
 
     def __init__(self, heights: Mapping[str, tuple[int, int]]) -> None:
         self.heights = heights
@@ -228,7 +228,7 @@ def find(members: Members, *urls: str, named: Mapping[bytes, int] | None = None)
 
 
 @pytest.mark.usefixtures("near")
-def test_it_begins_at_the_validators_of_genesis_and_goes_by_blocks_between() -> None:
+def test_verification_bisects_from_the_genesis_validators() -> None:
     members = Members({"http://a": (34, 1), "http://b": (34, 20)})
 
     settings = find(members, "http://a", "http://b", "http://dead")
@@ -240,7 +240,7 @@ def test_it_begins_at_the_validators_of_genesis_and_goes_by_blocks_between() -> 
 
 
 @pytest.mark.usefixtures("near")
-def test_where_nothing_leads_from_genesis_to_now_the_validators_that_its_files_name_serve() -> None:
+def test_configured_validators_are_the_fallback_for_genesis() -> None:
     members = Members({"http://a": (34, 31), "http://b": (34, 31)})
 
     assert find(members, "http://a", "http://b") is None
@@ -261,7 +261,7 @@ def test_where_nothing_leads_from_genesis_to_now_the_validators_that_its_files_n
         lambda method, params: _status(-5),
     ],
 )
-def test_one_who_lies_among_three_changes_nothing(lie: Any) -> None:
+def test_one_liar_among_three_changes_nothing(lie: Any) -> None:
     members = Members({"http://a": (34, 1), "http://b": (34, 1), "http://liar": (34, 1)})
     members.liars["http://liar"] = lie
 
@@ -280,7 +280,7 @@ def _status(height: int) -> dict[str, Any]:
 
 @pytest.mark.usefixtures("near")
 @pytest.mark.parametrize("at", ["status", "commit"])
-def test_one_who_never_answers_holds_nobody_up(at: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_silent_member_delays_nothing(at: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(light, "_TIMEOUT", 0.1)
     monkeypatch.setattr(light, "_FETCH_BLOCK_TIMEOUT", 0.1)
     members = Members({"http://a": (34, 1), "http://b": (34, 1), "http://slow": (34, 1)})
@@ -297,7 +297,7 @@ def test_one_who_never_answers_holds_nobody_up(at: str, monkeypatch: pytest.Monk
 
 
 @pytest.mark.usefixtures("near")
-def test_two_slow_ones_are_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_two_slow_members_are_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(light, "_FETCH_BLOCK_TIMEOUT", 0.01)
     members = Members({"http://a": (34, 1), "http://b": (34, 1)})
 
@@ -309,7 +309,7 @@ def test_two_slow_ones_are_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 class Record:
-    """Of it, what is read here."""
+    """The fields of a node record that this code reads."""
 
     consensus = ConsensusSpec()
     engine = EngineSpec(state="pruned")
@@ -334,22 +334,22 @@ def node(directory: Path) -> Path:
 
 
 def with_blocks(directory: Path) -> None:
-    """What a bridge and its CometBFT leave there."""
+    """Writes the files that a bridge and CometBFT leave after making blocks."""
     (directory / "cometbft/data/blockstore.db").mkdir(parents=True)
     CommittedFile(directory / COMMITTED_FILE).commit(34, "0x" + "12" * 32)
 
 
 def prepare(directory: Path, members: Members, **fields: Any) -> list[str]:
-    said: list[str] = []
+    messages: list[str] = []
     record: Any = Record()
     vars(record).update(fields)
-    asyncio.run(sync.prepare(directory, record, lambda level, text: said.append(f"{level} {text}"), members.ask))
-    return said
+    asyncio.run(sync.prepare(directory, record, lambda level, text: messages.append(f"{level} {text}"), members.ask))
+    return messages
 
 
 @pytest.mark.usefixtures("near")
 @pytest.mark.parametrize(("manager", "mode"), [(None, "snap"), (TmRecord(kind="builtin"), "full")])
-def test_a_node_with_private_transactions_executes_even_a_long_chain(
+def test_node_with_private_transactions_executes_even_a_long_chain(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, manager: TmRecord | None, mode: str
 ) -> None:
     monkeypatch.setattr(sync, "MAX_EXECUTED_BLOCKS", 10)
@@ -359,7 +359,7 @@ def test_a_node_with_private_transactions_executes_even_a_long_chain(
 
 
 @pytest.mark.usefixtures("near")
-def test_a_node_without_blocks_starts_from_a_block_of_others_and_one_with_blocks_by_itself(tmp_path: Path) -> None:
+def test_only_a_node_without_blocks_uses_state_sync(tmp_path: Path) -> None:
     directory = node(tmp_path)
     config, client = directory / "cometbft/config/config.toml", directory / "geth.toml"
     members = Members({"http://a.example:7001": (34, 1), "http://[::1]:7002": (34, 1)})
@@ -380,7 +380,7 @@ def test_a_node_without_blocks_starts_from_a_block_of_others_and_one_with_blocks
 
 
 @pytest.mark.usefixtures("near")
-def test_where_state_sync_found_nothing_blocks_are_taken_one_by_one(tmp_path: Path) -> None:
+def test_failed_state_sync_falls_back_to_block_sync(tmp_path: Path) -> None:
     directory = node(tmp_path)
     stores = directory / "cometbft/data"
     stores.mkdir()
@@ -399,7 +399,7 @@ def test_where_state_sync_found_nothing_blocks_are_taken_one_by_one(tmp_path: Pa
         assert not (directory / NO_STATE_SYNC).exists(), "geth fetches a state, and executes no blocks before it has it"
         (directory / STATE_SYNC_BEGUN).unlink()
         snapshots.is_accepted.set()
-        with pytest.raises(TimeoutError):  # it has begun: then it takes as long as it takes
+        with pytest.raises(TimeoutError):  # once it has begun, it has no time limit
             await asyncio.wait_for(service.state_sync_begins(snapshots, directory, timeout=0.01), 0.1)
         assert (directory / STATE_SYNC_BEGUN).exists()
         snapshots.is_applied.set()
@@ -409,15 +409,15 @@ def test_where_state_sync_found_nothing_blocks_are_taken_one_by_one(tmp_path: Pa
         (directory / NO_STATE_SYNC).touch()
 
     asyncio.run(begin())
-    [said] = prepare(directory, Members(dict.fromkeys(urls, (34, 1))))
-    assert said == "WARN state sync found no snapshot: fetching all blocks one by one"
+    [messages] = prepare(directory, Members(dict.fromkeys(urls, (34, 1))))
+    assert messages == "WARN state sync found no snapshot: fetching all blocks one by one"
     assert not uses_state_sync(directory)
     prepare(directory, Members(dict.fromkeys(urls, (34, 20))))
     assert uses_state_sync(directory), "nobody has the first blocks any more"
 
 
 @pytest.mark.usefixtures("near")
-def test_one_whose_geth_fetches_a_state_goes_on_with_that(tmp_path: Path) -> None:
+def test_interrupted_state_fetch_is_resumed(tmp_path: Path) -> None:
     """Until geth has a state it executes no block."""
     directory = node(tmp_path)
     (directory / "cometbft/data").mkdir()
@@ -434,8 +434,8 @@ def test_one_whose_geth_fetches_a_state_goes_on_with_that(tmp_path: Path) -> Non
 
 
 @pytest.mark.usefixtures("near")
-def test_one_whose_geth_was_interrupted_by_a_fetched_state_fetches_one_anew(tmp_path: Path) -> None:
-    """Releases up to 0.2.0 left no note of that, and CometBFT has taken blocks since."""
+def test_unrecorded_state_fetch_is_started_again(tmp_path: Path) -> None:
+    """Releases up to 0.2.0 did not record the fetch, and CometBFT has imported blocks since."""
     directory = node(tmp_path)
     (directory / "cometbft/data/blockstore.db").mkdir(parents=True)
     (directory / GETH_IPC).parent.mkdir()
@@ -461,15 +461,15 @@ def test_one_whose_geth_was_interrupted_by_a_fetched_state_fetches_one_anew(tmp_
         asyncio.run(start_bridge())
     with pytest.raises(NodeError, match="no other node has a block"):
         prepare(directory, Members({}))
-    [said] = prepare(directory, Members({"http://a.example:7001": (34, 1)}))
-    assert said.startswith("INFO geth must fetch a state: starting from a block")
+    [messages] = prepare(directory, Members({"http://a.example:7001": (34, 1)}))
+    assert messages.startswith("INFO geth must fetch a state: starting from a block")
     assert uses_state_sync(directory)
     assert sync.height_of(directory) == 0, "CometBFT starts without blocks, as state sync demands"
     with pytest.raises(NodeError, match="no other node has a block"):
         prepare(directory, Members({}))
 
 
-async def test_new_blocks_are_followed_from_one_to_the_next_and_verified(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_new_blocks_are_followed_and_verified(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(light, "_OLD", 1e12)
     members = Members({"http://a": (33, 1), "http://b": (26, 1)})
     blocks = NewBlocks(GENESIS, ["http://a", "http://b", "http://dead"], members.ask, named={})
@@ -479,7 +479,7 @@ async def test_new_blocks_are_followed_from_one_to_the_next_and_verified(monkeyp
         return [block.height if block else None for block in found]
 
     assert await heights() == [33, 34]
-    monkeypatch.setattr(light, "_OLD", 0.0)  # a line over which they come slower than they are made
+    monkeypatch.setattr(light, "_OLD", 0.0)  # a connection that delivers blocks slower than they are made
     members.heights = {"http://a": (16, 1)}
     blocks = NewBlocks(GENESIS, ["http://a"], members.ask, named={})
     assert await heights() == [16, None]
@@ -492,7 +492,7 @@ async def test_new_blocks_are_followed_from_one_to_the_next_and_verified(monkeyp
     assert await heights() == [None, None]
 
 
-def test_who_is_out_of_reach() -> None:
+def test_out_of_reach_detection() -> None:
     kept, pruned, behind = Height(90, 1), Height(100, 41), Height(30, 1)
     assert out_of_reach(0, [kept, pruned]) == []
     assert out_of_reach(0, [pruned, behind]) == [100]
@@ -502,7 +502,7 @@ def test_who_is_out_of_reach() -> None:
 
 
 @pytest.mark.usefixtures("near")
-def test_one_that_was_away_for_longer_than_others_keep_blocks_joins_anew(tmp_path: Path) -> None:
+def test_node_behind_pruned_history_uses_state_sync(tmp_path: Path) -> None:
     directory = node(tmp_path)
     with_blocks(directory)
     CommittedFile(directory / COMMITTED_FILE).commit(3, "0x" + "12" * 32)
@@ -518,8 +518,8 @@ def test_one_that_was_away_for_longer_than_others_keep_blocks_joins_anew(tmp_pat
     assert prepare(directory, Members({})) == []
     assert (stores / "state.db").exists()
 
-    [said] = prepare(directory, members)
-    assert said.startswith("WARN the other nodes no longer have the blocks after height 3: starting from a block")
+    [messages] = prepare(directory, members)
+    assert messages.startswith("WARN the other nodes no longer have the blocks after height 3: starting from a block")
     assert sorted(path.name for path in stores.iterdir()) == ["committed.json", "priv_validator_state.json"]
     state_sync = tomllib.loads((directory / "cometbft/config/config.toml").read_text())["statesync"]
     assert state_sync["rpc_servers"] == "http://a.example:7001,http://a.example:7001"
@@ -527,7 +527,7 @@ def test_one_that_was_away_for_longer_than_others_keep_blocks_joins_anew(tmp_pat
 
 
 @pytest.mark.usefixtures("near")
-def test_one_that_runs_notices_that_it_was_left_behind(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_running_node_notices_that_it_fell_behind(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(sync, "POLL_INTERVAL", 0.02)
     directory = node(tmp_path)
     with_blocks(directory)
@@ -550,7 +550,7 @@ def test_one_that_runs_notices_that_it_was_left_behind(tmp_path: Path, monkeypat
 
 
 @pytest.mark.usefixtures("near")
-def test_where_nobody_answers_it_begins_at_the_first_block(tmp_path: Path) -> None:
+def test_node_starts_at_the_first_block_if_nobody_answers(tmp_path: Path) -> None:
     directory = node(tmp_path)
 
     assert prepare(directory, Members({})) == []
@@ -560,7 +560,7 @@ def test_where_nobody_answers_it_begins_at_the_first_block(tmp_path: Path) -> No
 
 
 @pytest.mark.usefixtures("near")
-def test_files_that_cannot_be_written_are_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unwritable_files_are_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(path: Path, content: bytes) -> bool:
         raise OSError(30, "Read-only file system", str(path))
 

@@ -1,4 +1,4 @@
-"""What a member tells those who join, with a CometBFT that is a double, and clients that mean no good."""
+"""The light server, with a fake CometBFT and hostile clients."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ STATUS = {
 
 
 class Comet:
-    """Answers on a unix socket, and keeps what it was asked."""
+    """Answers on a unix socket and records the requests."""
 
     def __init__(self) -> None:
         self.asked: list[dict[str, Any]] = []
@@ -81,7 +81,7 @@ async def running(
         await runner.cleanup()
 
 
-async def test_it_tells_what_a_light_client_asks_for(tmp_path: Path) -> None:
+async def test_light_client_methods_are_served(tmp_path: Path) -> None:
     async with running(tmp_path) as (comet, url):
         asked = {"height": "7", "page": "1", "per_page": "100"}
         assert await ask_by_http(url, "validators", asked) == {"of": asked}
@@ -97,7 +97,7 @@ async def test_it_tells_what_a_light_client_asks_for(tmp_path: Path) -> None:
             await ask_by_http(url, "commit", {"height": "9"})
 
 
-async def test_why_a_height_is_not_there_is_told_as_light_clients_know_it(tmp_path: Path) -> None:
+async def test_missing_height_uses_the_errors_that_light_clients_expect(tmp_path: Path) -> None:
     """light/provider/http looks for these words in message and data."""
 
     words = "height 9 must be less than or equal to the current blockchain height 8"
@@ -113,7 +113,7 @@ async def test_why_a_height_is_not_there_is_told_as_light_clients_know_it(tmp_pa
     "method",
     ["broadcast_tx_async", "dial_peers", "broadcast_evidence", "net_info", "block", "unsafe_flush_mempool"],
 )
-async def test_it_tells_nothing_else(tmp_path: Path, method: str) -> None:
+async def test_other_methods_are_refused(tmp_path: Path, method: str) -> None:
     async with running(tmp_path) as (comet, url):
         with pytest.raises(RpcError):
             await ask_by_http(url, method, {"tx": "AAAA", "peers": "x"})
@@ -133,7 +133,7 @@ async def test_it_tells_nothing_else(tmp_path: Path, method: str) -> None:
         '[{"id":1,"method":"commit"}]',
     ],
 )
-async def test_what_is_no_request_is_refused_and_asks_nobody(tmp_path: Path, body: str) -> None:
+async def test_invalid_request_is_refused_and_not_forwarded(tmp_path: Path, body: str) -> None:
     async with running(tmp_path) as (comet, url), aiohttp.ClientSession() as session:
         async with session.post(url, data=body) as response:
             assert response.status == 200
@@ -142,7 +142,7 @@ async def test_what_is_no_request_is_refused_and_asks_nobody(tmp_path: Path, bod
         assert await ask_by_http(url, "commit", {}) == {"of": {}}, "it goes on"
 
 
-async def test_a_request_too_large_or_by_another_way_is_refused(tmp_path: Path) -> None:
+async def test_oversized_request_or_wrong_http_method_is_refused(tmp_path: Path) -> None:
     async with running(tmp_path) as (comet, url), aiohttp.ClientSession() as session:
         async with session.post(url, data=b"x" * 5000) as response:
             assert response.status == 413
@@ -153,13 +153,13 @@ async def test_a_request_too_large_or_by_another_way_is_refused(tmp_path: Path) 
         assert comet.asked == []
 
 
-async def test_nothing_but_numbers_goes_on_to_it(tmp_path: Path) -> None:
+async def test_only_numbers_are_forwarded(tmp_path: Path) -> None:
     async with running(tmp_path) as (comet, url):
         await ask_by_http(url, "commit", {"height": "7", "tx": "AAAA", "prove": True})
         assert comet.asked == [{"jsonrpc": "2.0", "id": 1, "method": "commit", "params": {"height": "7"}}]
 
 
-async def test_while_consensus_is_away_or_hangs_it_says_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_absent_or_hanging_cometbft_is_reported(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(light_server, "_ANSWER_TIMEOUT", 0.1)
 
     async with running(tmp_path, comet=False) as (_, url):
@@ -175,7 +175,7 @@ async def test_while_consensus_is_away_or_hangs_it_says_so(tmp_path: Path, monke
             await ask_by_http(url, "status", {})
 
 
-async def test_one_who_asks_on_and_on_is_refused_and_cometbft_is_asked_one_thing_at_a_time(tmp_path: Path) -> None:
+async def test_requests_are_rate_limited_and_serialised(tmp_path: Path) -> None:
     async with running(tmp_path, rate_limiter=RateLimiter(rate=0.0, burst=20)) as (comet, url):
         asking = [asyncio.create_task(ask_by_http(url, "commit", {})) for _ in range(30)]
         answers = await asyncio.gather(*asking, return_exceptions=True)
@@ -183,7 +183,7 @@ async def test_one_who_asks_on_and_on_is_refused_and_cometbft_is_asked_one_thing
         assert (len(comet.asked), comet.max_at_once) == (20, 1)
 
 
-async def test_a_port_that_is_taken_is_told() -> None:
+async def test_port_in_use_is_reported() -> None:
     with socket.socket() as other:
         other.bind(("127.0.0.1", 0))
         other.listen()
@@ -192,7 +192,7 @@ async def test_a_port_that_is_taken_is_told() -> None:
             await LightServer(Path("/nonexistent/rpc.sock")).serve(place, ready=lambda: None)
 
 
-async def test_a_member_that_answers_nonsense_gives_an_error(tmp_path: Path) -> None:
+async def test_garbage_from_a_member_is_an_error(tmp_path: Path) -> None:
     answers = [b"", b"{", b"[]", b"1", json.dumps({"error": "x\x1b[2J"}).encode(), b"[" * 100000]
 
     async def handle(request: web.Request) -> web.Response:
@@ -219,7 +219,7 @@ class TaskContext:
     def __init__(self, directory: Path, port: int) -> None:
         self.directory = directory
         self.listens = asyncio.Event()
-        self.said: list[str] = []
+        self.messages: list[str] = []
         ends = SimpleNamespace(p2p_bind=Endpoint("127.0.0.1", 1), ports={"light": port})
         self._record = SimpleNamespace(endpoints=ends, peers=(), consensus=SimpleNamespace(period=1.0))
 
@@ -227,13 +227,13 @@ class TaskContext:
         return self._record
 
     def log(self, level: str, text: str) -> None:
-        self.said.append(f"{level} {text}")
+        self.messages.append(f"{level} {text}")
 
     def ready(self) -> None:
         self.listens.set()
 
 
-async def test_a_nodes_part_listens_at_its_port_before_cometbft_does(tmp_path: Path) -> None:
+async def test_light_server_listens_before_cometbft_starts(tmp_path: Path) -> None:
     (tmp_path / "cometbft/config").mkdir(parents=True)
     (tmp_path / "cometbft/config/config.toml").write_text("")
     (tmp_path / "cometbft/data/blockstore.db").mkdir(parents=True)
@@ -248,4 +248,4 @@ async def test_a_nodes_part_listens_at_its_port_before_cometbft_does(tmp_path: P
         await ask_by_http(f"http://127.0.0.1:{port}", "status", {})
     serving.cancel()
     await asyncio.wait({serving})
-    assert context.said == []
+    assert context.messages == []

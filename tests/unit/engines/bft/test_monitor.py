@@ -28,8 +28,11 @@ from support.waiting import until
 
 
 def record(hosts: dict[int, str] | None = None, *, members: int = 4, **consensus: Any) -> NodeRecord:
-    """Of node 1. Its peers are node 2 on, at those hosts or else at 127.0.0.1, and their keys are their numbers. Its
-    own is 6: by the ids that follow from them it stands between the others."""
+    """Returns the record of node 1.
+
+    Its peers are node 2 and up, at those hosts or 127.0.0.1, with their numbers as keys. Its own key is 6, which sorts
+    its id between theirs.
+    """
     network = planned(spec_of(members))
     plain = record_of(network, network.node(1))
     peers = []
@@ -60,7 +63,7 @@ def test_members_are_read_out_of_a_record() -> None:
     assert validator_address(key(12)) == hashlib.sha256(bytes.fromhex(key(12))).hexdigest()[:40].upper()
 
 
-async def test_what_cometbft_refuses_is_an_error(tmp_path: Path) -> None:
+async def test_cometbft_error_is_raised(tmp_path: Path) -> None:
     async with FakeComet().listening(tmp_path / "rpc.sock"):
         with pytest.raises(RpcError, match="CometBFT: nonsense: Method not found"):
             await CometRpc(tmp_path / "rpc.sock").call("nonsense", text="a b&c=d")
@@ -69,25 +72,25 @@ async def test_what_cometbft_refuses_is_an_error(tmp_path: Path) -> None:
 
 
 class Dialled:
-    """A dialing of a fake CometBFT, and what came of it."""
+    """Dials through a fake CometBFT and records the results."""
 
     def __init__(self, socket: Path, comet: FakeComet, own: NodeRecord) -> None:
         self.comet = comet
         self.counts: list[int] = []
-        self.said: list[str] = []
+        self.messages: list[str] = []
         self.dialing = PeerDialer(
-            CometRpc(socket), own, on_peers=self.counts.append, log=lambda _, text: self.said.append(text)
+            CometRpc(socket), own, on_peers=self.counts.append, log=lambda _, text: self.messages.append(text)
         )
 
     @property
     def peers(self) -> list[set[str]]:
-        """Those of each time that it was told to dial, but for the first, when it has just started."""
+        """Returns the peers of each dial request, except the first request after the start."""
         return [set(each["peers"]) for each in self.comet.dialled if "persistent" in each]
 
 
 @pytest.fixture
 def names(monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
-    """Addresses, by the names that are known."""
+    """Addresses of the names that resolve."""
     known: dict[str, str] = {}
 
     async def looked_up(self: object, host: str, port: object, **_: object) -> list[Any]:
@@ -117,14 +120,14 @@ async def dialing_peers(tmp_path: Path, own: NodeRecord) -> AsyncIterator[Dialle
 
 
 @pytest.mark.usefixtures("names")
-async def test_those_that_are_connected_are_counted_and_left_alone(tmp_path: Path) -> None:
+async def test_connected_peers_are_counted_and_not_dialled(tmp_path: Path) -> None:
     async with dialing_peers(tmp_path, record()) as dialled:
         dialled.comet.connected = {peer(2), peer(3), peer(4), "a stranger"}
         await until(lambda: len(dialled.counts) > 20)
         assert dialled.comet.dialled == []
 
 
-async def test_one_that_came_back_elsewhere_is_dialled_there(tmp_path: Path, names: dict[str, str]) -> None:
+async def test_moved_peer_is_dialled_at_its_new_address(tmp_path: Path, names: dict[str, str]) -> None:
     """As a pod does, under the same name."""
     names["bank-2.bank"] = "10.0.0.7"
 
@@ -132,24 +135,24 @@ async def test_one_that_came_back_elsewhere_is_dialled_there(tmp_path: Path, nam
         dialled.comet.connected = {peer(2), peer(4)}
         await until(lambda: dialled.peers)
         both = {f"{peer(2)}@127.0.0.1:5002", f"{peer(4)}@127.0.0.1:5004"}
-        # Of all each time: they replace the list of those that it redials.
+        # Each request lists all peers, because it replaces CometBFT's list for redialling.
         assert dialled.peers == [both | {f"{peer(3)}@10.0.0.7:5003"}]
         assert dialled.comet.dialled[-1]["persistent"] is True
         assert dialled.comet.dialled[-1]["unconditional"] is True
-        assert dialled.said == []
+        assert dialled.messages == []
         del names["bank-2.bank"]
         looks = len(dialled.counts)
         await until(lambda: len(dialled.counts) > looks + 5)
         names["bank-2.bank"] = "10.0.0.8"
         await until(lambda: len(dialled.peers) == 2)
         assert dialled.peers[1] == both | {f"{peer(3)}@10.0.0.8:5003"}
-        await until(lambda: dialled.said == ["updated peer addresses in CometBFT: 10.0.0.8:5003"])
+        await until(lambda: dialled.messages == ["updated peer addresses in CometBFT: 10.0.0.8:5003"])
 
 
-async def test_of_two_nodes_that_start_one_has_the_other_dialled_soon(
+async def test_two_starting_nodes_connect_quickly(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, names: dict[str, str]
 ) -> None:
-    """A pod's name is known only when that runs."""
+    """A pod's name resolves only while the pod runs."""
     monkeypatch.setattr(cometbft, "FIRST_DIAL_AFTER", 1000.0)
     monkeypatch.setattr(cometbft, "REDIAL_DELAY", 1000.0)
     early, late = (number for number in (2, 3, 4) if peer(6) < peer(number))
@@ -166,7 +169,7 @@ async def test_of_two_nodes_that_start_one_has_the_other_dialled_soon(
 
 
 @pytest.mark.usefixtures("names")
-async def test_one_that_stays_away_is_dialled_now_and_then(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_absent_peer_is_redialled_periodically(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     looks = itertools.count()
     monkeypatch.setattr(cometbft, "time", SimpleNamespace(monotonic=lambda: float(next(looks))))
     monkeypatch.setattr(cometbft, "REDIAL_DELAY", 10.0)
@@ -178,7 +181,7 @@ async def test_one_that_stays_away_is_dialled_now_and_then(tmp_path: Path, monke
 
 
 @pytest.mark.usefixtures("names")
-async def test_a_member_that_is_new_is_dialled_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_new_member_is_dialled_at_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cometbft, "FIRST_DIAL_AFTER", 1000.0)
     monkeypatch.setattr(cometbft, "REDIAL_DELAY", 1000.0)
     monkeypatch.setattr(cometbft, "MAX_PAUSE", 1000.0)
@@ -189,11 +192,11 @@ async def test_a_member_that_is_new_is_dialled_at_once(tmp_path: Path, monkeypat
         dialled.dialing.update_record(record())
         await until(lambda: dialled.peers)
         assert f"{peer(4)}@127.0.0.1:5004" in dialled.peers[0]
-        await until(lambda: dialled.said == ["updated peer addresses in CometBFT: 127.0.0.1:5004"])
+        await until(lambda: dialled.messages == ["updated peer addresses in CometBFT: 127.0.0.1:5004"])
 
 
 class Reported:
-    """What a node learns."""
+    """Records the monitor's reports."""
 
     def __init__(self) -> None:
         self.is_stalled = False
@@ -234,7 +237,7 @@ def comet(monkeypatch: pytest.MonkeyPatch) -> FakeComet:
 
 
 @pytest.mark.parametrize("power", [1, 0])
-async def test_its_part_in_consensus_is_what_cometbft_says(tmp_path: Path, comet: FakeComet, power: int) -> None:
+async def test_consensus_status_comes_from_cometbft(tmp_path: Path, comet: FakeComet, power: int) -> None:
     comet.power = power
 
     async with following_progress(tmp_path, comet, record()) as (reported, _):
@@ -246,7 +249,7 @@ async def test_its_part_in_consensus_is_what_cometbft_says(tmp_path: Path, comet
         assert "validators" not in comet.asked  # only where a height takes long
 
 
-async def test_one_that_fetches_blocks_is_not_in_step(tmp_path: Path, comet: FakeComet) -> None:
+async def test_syncing_node_is_not_in_sync(tmp_path: Path, comet: FakeComet) -> None:
     comet.catching_up = True
 
     async with following_progress(tmp_path, comet, record()) as (reported, _):
@@ -259,7 +262,7 @@ async def test_one_that_fetches_blocks_is_not_in_step(tmp_path: Path, comet: Fak
         ]
 
 
-def test_it_is_told_how_far_a_node_is_that_fetches() -> None:
+def test_sync_progress_is_reported() -> None:
     state = {
         "currentBlock": "0x0",
         "highestBlock": "0x9",
@@ -274,7 +277,7 @@ def test_it_is_told_how_far_a_node_is_that_fetches() -> None:
     assert cometbft.fetching(False) == "fetching blocks from other nodes"
 
 
-async def test_one_that_takes_old_blocks_one_by_one_is_not_in_step_either(
+async def test_node_replaying_old_blocks_is_not_in_sync(
     tmp_path: Path, comet: FakeComet, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(cometbft, "POLL_INTERVAL", 0.02)
@@ -289,7 +292,7 @@ async def test_one_that_takes_old_blocks_one_by_one_is_not_in_step_either(
 
     async def play(reported: Reported, _: Progress) -> None:
         assert await trouble_at(reported, "8/0/1") is None
-        # The first one after a standstill has the time of the votes before it.
+        # The first block after a halt has the time of the votes before the halt.
         assert await trouble_at(reported, "9/0/1") is None
         assert await trouble_at(reported, "12/0/1") == "fetching blocks from other nodes"
         assert await trouble_at(reported, "13/0/1") == "fetching blocks from other nodes"
@@ -300,7 +303,7 @@ async def test_one_that_takes_old_blocks_one_by_one_is_not_in_step_either(
         await play(reported, _)
 
 
-async def test_new_blocks_with_an_old_time_are_no_old_blocks(
+async def test_new_blocks_with_old_timestamps_count_as_new(
     tmp_path: Path, comet: FakeComet, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The validators' clocks are slow, or were set back."""
@@ -315,7 +318,7 @@ async def test_new_blocks_with_an_old_time_are_no_old_blocks(
         assert reported.standings[-1].trouble is None
 
 
-async def test_it_is_told_why_a_height_takes_long(
+async def test_cause_of_a_slow_height_is_reported(
     tmp_path: Path, comet: FakeComet, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(cometbft, "SLOW_AFTER", -1.0)  # with a period of 1 s: at once
@@ -328,7 +331,7 @@ async def test_it_is_told_why_a_height_takes_long(
         assert reported.standings[-1].trouble is None  # the node is in sync as far as anybody knows
         reported.is_stalled = True
         await until(lambda: reported.standings[-1].trouble == why)
-        # The next block says that it is over, before the next look.
+        # The next block clears the problem before the next poll.
         monkeypatch.setattr(cometbft, "POLL_INTERVAL", 1000.0)
         asked = len(comet.asked)
         await until(lambda: len(comet.asked) > asked)
@@ -337,7 +340,7 @@ async def test_it_is_told_why_a_height_takes_long(
         await until(lambda: reported.standings[-1].trouble is None and reported.figures["waits_for"] is None)
 
 
-async def test_a_store_that_is_gone_everywhere_is_named(
+async def test_store_lost_on_all_nodes_is_reported(
     tmp_path: Path, comet: FakeComet, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(cometbft, "SLOW_AFTER", -1.0)
@@ -353,7 +356,7 @@ async def test_a_store_that_is_gone_everywhere_is_named(
         await until(lambda: "geth still has 18 blocks" in (reported.figures.get("waits_for") or ""))
 
 
-async def test_a_chain_on_demand_that_waits_for_transactions_lacks_nothing(
+async def test_idle_on_demand_chain_reports_no_problem(
     tmp_path: Path, comet: FakeComet, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(cometbft, "SLOW_AFTER", -1.0)

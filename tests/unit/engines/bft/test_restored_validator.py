@@ -1,4 +1,4 @@
-"""A validator that comes back alone votes only above every height where it may have voted."""
+"""A validator that is restored alone votes only above every height at which it may have voted."""
 
 from __future__ import annotations
 
@@ -37,18 +37,18 @@ def at(height: int, power: Mapping[bytes, int] = FIRST) -> LightBlock:
     return replace(parse(*recorded(1)), height=height, validators=power)
 
 
-def test_it_goes_by_the_newest_block_of_a_third_of_all() -> None:
+def test_last_height_is_taken_from_a_third_of_the_validators() -> None:
     assert last_height_signed({}, OTHERS) is None
     assert last_height_signed({OTHERS[0]: at(9)}, OTHERS) is None  # one of four
     assert last_height_signed({OTHERS[0]: at(9), OTHERS[1]: at(7)}, OTHERS) == 11
 
 
-def test_who_is_no_validator_counts_for_nothing() -> None:
+def test_non_validators_do_not_count() -> None:
     unknown, another = b"\1" * 32, b"\2" * 32
     assert last_height_signed({unknown: at(9), another: at(9)}, [*OTHERS, unknown, another]) is None
 
 
-def test_in_a_large_network_two_thirds_of_those_it_knows_are_enough() -> None:
+def test_two_thirds_of_known_validators_suffice_in_a_large_network() -> None:
     everyone = {bytes([number]) * 32: 1 for number in range(100)}
     known = list(everyone)[:12]
     assert last_height_signed({key: at(50, everyone) for key in known[:7]}, known) is None
@@ -57,7 +57,7 @@ def test_in_a_large_network_two_thirds_of_those_it_knows_are_enough() -> None:
 
 @pytest.fixture
 def record(tmp_path: Path) -> NodeRecord:
-    """Of node 1; its peers have the keys of the recorded chain."""
+    """Returns the record of node 1, whose peers have the keys of the recorded chain."""
     spec = parse_spec({"name": "bank", "nodes": {"validators": 4}, "engine": {"state": "pruned"}})
     made = planned_with_keys(planned(spec))
     (tmp_path / GENESIS_FILE).parent.mkdir(parents=True)
@@ -77,7 +77,7 @@ def planned_with_keys(network: Network) -> Network:
 
 
 def members(able: set[int]) -> Ask:
-    """`able` are the ports of those who answer. They have the recorded chain, up to height 9."""
+    """Serves the recorded chain up to height 9, on the ports in `able`."""
 
     async def ask(url: str, method: str, params: Mapping[str, Any]) -> Any:
         if int(url.rpartition(":")[2]) not in able:
@@ -92,22 +92,22 @@ def members(able: set[int]) -> Ask:
 
 async def learn(directory: Path, record: NodeRecord, able: set[int], timeout: float = 5.0) -> list[str]:
     ask = members(able)
-    said: list[str] = []
-    await find_last_signed_height(directory, record, lambda level, text: said.append(text), ask, timeout=timeout)
-    return said
+    messages: list[str] = []
+    await find_last_signed_height(directory, record, lambda level, text: messages.append(text), ask, timeout=timeout)
+    return messages
 
 
 @pytest.mark.parametrize("lost", [False, True])
-async def test_it_notes_what_the_others_prove(lost: bool, tmp_path: Path, record: NodeRecord) -> None:
+async def test_proven_height_is_recorded(lost: bool, tmp_path: Path, record: NodeRecord) -> None:
     if lost:  # with all of CometBFT's data
         shutil.rmtree((tmp_path / SIGNED).parent)
     assert (await learn(tmp_path, record, {21002, 21003}))[-1] == "the node votes from height 12 on"
     assert json.loads((tmp_path / SIGNED).read_text()) == {"height": "11", "round": (1 << 31) - 1, "step": 3}
     assert oct((tmp_path / SIGNED).stat().st_mode & 0o777) == "0o600"
-    assert await learn(tmp_path, record, set()) == []  # from then on it asks nobody
+    assert await learn(tmp_path, record, set()) == []  # from now on it asks no peer
 
 
-async def test_it_waits_while_too_few_answer(tmp_path: Path, record: NodeRecord) -> None:
+async def test_validator_waits_while_too_few_answer(tmp_path: Path, record: NodeRecord) -> None:
     with pytest.raises(NodeError, match="may vote only once enough other nodes"):
         await learn(tmp_path, record, {21004}, timeout=0.1)
     assert (tmp_path / SIGNED).read_bytes() == signing_state(LAST_HEIGHT)
@@ -130,7 +130,7 @@ async def test_node_with_blocks_starts_without_voting_and_restarts_once_others_a
 
 
 def lose_chain(directory: Path, *, height: int, base: int = 1) -> Path:
-    """Has CometBFT's store, from height `base` on, of a node whose geth lost its chain."""
+    """Leaves CometBFT's store from height `base` on, and removes geth's chain."""
     (directory / CHAIN_LOST).parent.mkdir(parents=True, exist_ok=True)
     (directory / CHAIN_LOST).touch()
     (directory / COMMITTED_FILE).write_text(json.dumps({"height": height, "hash": "0x" + "ab" * 32, "base": base}))
@@ -140,34 +140,34 @@ def lose_chain(directory: Path, *, height: int, base: int = 1) -> Path:
 
 
 async def find(directory: Path, record: NodeRecord, able: set[int]) -> str:
-    said: list[str] = []
-    await find_blocks(directory, record, lambda level, text: said.append(text), members(able), timeout=0.1)
-    return " ".join(said)
+    messages: list[str] = []
+    await find_blocks(directory, record, lambda level, text: messages.append(text), members(able), timeout=0.1)
+    return " ".join(messages)
 
 
-async def test_geth_is_filled_again_from_a_store_that_has_all_blocks(tmp_path: Path, record: NodeRecord) -> None:
+async def test_geth_is_refilled_from_a_complete_store(tmp_path: Path, record: NodeRecord) -> None:
     store = lose_chain(tmp_path, height=9)
     assert "from CometBFT's store" in await find(tmp_path, record, {21002, 21003, 21004})
     assert store.exists()
     assert not (tmp_path / CHAIN_LOST).exists()
 
 
-async def test_a_long_chain_that_others_have_comes_from_them(
+async def test_long_chain_is_fetched_from_peers(
     tmp_path: Path, record: NodeRecord, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("quorumkit.engines.bft.sync.MIN_STATE_SYNC_BLOCKS", 8)
     store = lose_chain(tmp_path, height=9)
-    assert "from CometBFT's store" in await find(tmp_path, record, {21002})  # state sync takes two
+    assert "from CometBFT's store" in await find(tmp_path, record, {21002})  # state sync needs two peers
     assert store.exists()
     lose_chain(tmp_path, height=9)
     assert "joining the network again" in await find(tmp_path, record, {21002, 21003})
     assert not store.exists()
 
 
-async def test_a_store_without_the_first_blocks_is_kept_until_another_node_shows_the_chain(
+async def test_store_without_the_first_blocks_is_kept_until_another_node_shows_the_chain(
     tmp_path: Path, record: NodeRecord
 ) -> None:
-    for height, able in ((9, set[int]()), (11, {21002, 21003})):  # nobody answers, or none that is as far
+    for height, able in ((9, set[int]()), (11, {21002, 21003})):  # no peer answers, or none has reached that height
         store = lose_chain(tmp_path, height=height, base=5)
         with pytest.raises(NodeError, match="only the blocks from height 5 on, and no other node"):
             await find(tmp_path, record, able)
@@ -191,7 +191,7 @@ async def test_nodes_that_lost_all_blocks_start_no_new_chain(tmp_path: Path, rec
     assert not (tmp_path / CHAIN_LOST).exists()
 
 
-async def test_a_node_that_lost_nothing_asks_nobody(tmp_path: Path, record: NodeRecord) -> None:
+async def test_intact_node_asks_no_peer(tmp_path: Path, record: NodeRecord) -> None:
     store = lose_chain(tmp_path, height=9, base=5)
     (tmp_path / CHAIN_LOST).unlink()
     assert await find(tmp_path, record, set()) == ""

@@ -1,4 +1,4 @@
-"""What is read of CometBFT's view of a height, and what is said of one that takes long."""
+"""Parsing CometBFT's consensus state, and explaining slow heights."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ NONE = "nil-Vote"
 
 
 def answer(where: str, *, prevotes: list[str], precommits: list[str]) -> dict[str, Any]:
-    """As CometBFT 0.40 gives it: it has a set of votes for the next round too."""
+    """Returns a response of CometBFT 0.40, which also has votes for the next round."""
     number = int(where.split("/")[1])
     nobody = [NONE] * len(prevotes)
     return {
@@ -35,7 +35,7 @@ def answer(where: str, *, prevotes: list[str], precommits: list[str]) -> dict[st
 
 
 def state(where: str, prevotes: int = 0, precommits: int = 0) -> RoundState:
-    """Where that many of four have voted."""
+    """Returns a state in which that many of four validators have voted."""
 
     def votes(count: int) -> list[str]:
         return [VOTE] * count + [NONE] * (4 - count)
@@ -43,7 +43,7 @@ def state(where: str, prevotes: int = 0, precommits: int = 0) -> RoundState:
     return round_state(answer(where, prevotes=votes(prevotes), precommits=votes(precommits)))
 
 
-def test_it_is_read_as_cometbft_gives_it() -> None:
+def test_consensus_state_is_parsed() -> None:
     read = round_state(answer("7/1/4", prevotes=[NONE, NONE, VOTE, NONE], precommits=[NONE] * 4))
     assert (read.height, read.round, read.step, read.proposer) == (7, 1, Step.PREVOTE, "BB")
     assert read.prevotes == (False, False, True, False)
@@ -51,7 +51,7 @@ def test_it_is_read_as_cometbft_gives_it() -> None:
 
 
 @pytest.mark.parametrize("wrong", [None, [], {"round_state": {"height/round/step": "7/1"}}, {"round_state": None}])
-def test_what_is_of_another_shape_is_an_error(wrong: object) -> None:
+def test_malformed_state_is_an_error(wrong: object) -> None:
     with pytest.raises(RpcError, match="consensus_state: unexpected answer"):
         round_state(wrong)
 
@@ -75,18 +75,18 @@ def test_what_is_of_another_shape_is_an_error(wrong: object) -> None:
         (state("8/2/8", 4, 4), "height 8, round 2: decided, but the block has not arrived or is not executed yet"),
     ],
 )
-def test_what_a_height_waits_for_is_said(present: RoundState, text: str | None) -> None:
+def test_slow_height_is_explained(present: RoundState, text: str | None) -> None:
     assert waiting_reason(present, VALIDATORS, NAMES) == text
 
 
-def test_of_many_that_are_missing_some_are_named() -> None:
+def test_long_list_of_missing_validators_is_abbreviated() -> None:
     votes = [NONE] * 10
     text = waiting_reason(round_state(answer("8/0/4", prevotes=votes, precommits=votes)), list("0123456789"), {})
     assert text is not None
     assert text.endswith("not " + ", ".join(f"validator {each}" for each in "01234567") + " and 2 more")
 
 
-def test_a_height_lasts_from_when_it_has_begun() -> None:
+def test_height_duration_counts_from_its_start() -> None:
     height = Height()
     assert height.look(state("8/0/3"), 100.0) == 0
     assert height.look(state("8/1/4"), 107.0) == 7

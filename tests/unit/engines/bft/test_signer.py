@@ -1,4 +1,4 @@
-"""The external signer of current geth: what it signs, compared with eth-account, what it refuses, and its socket."""
+"""The external signer of current geth: signatures compared with eth-account, refusals, and the socket."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def ask(method: str, *params: Any, chain_id: int = CHAIN) -> Any:
 
 
 def arguments(**changes: Any) -> dict[str, Any]:
-    """As geth sends those of a transaction with a base fee: what it does not have is null."""
+    """Returns geth's arguments for a transaction with a base fee. Absent fields are null."""
     return {
         "from": PERSON.address,
         "to": OTHER,
@@ -84,7 +84,7 @@ access_lists = st.lists(st.tuples(addresses, st.lists(st.binary(min_size=32, max
     tip=word,
     access_list=access_lists,
 )
-def test_transactions_are_signed_as_another_implementation_signs_them(
+def test_transaction_signatures_match_eth_account(
     kind: int,
     chain_id: int,
     nonce: int,
@@ -128,7 +128,7 @@ def test_transactions_are_signed_as_another_implementation_signs_them(
     assert signed["raw"] == "0x" + expected.raw_transaction.hex()
     tx = signed["tx"]
     assert tx["hash"] == "0x" + expected.hash.hex()
-    # What geth reads is the JSON form, so it has to say the same.
+    # geth reads the JSON form, so it must match too.
     assert [int(tx[name], 16) for name in ("v", "r", "s")] == [expected.v, expected.r, expected.s]
     assert {name: int(tx[name], 16) for name in common | fees} == common | fees
     assert (int(tx["type"], 16), int(tx["chainId"], 16), tx["input"]) == (kind, chain_id, "0x" + data.hex())
@@ -137,18 +137,18 @@ def test_transactions_are_signed_as_another_implementation_signs_them(
     assert tx.get("yParity") == (tx["v"] if kind else None)
 
 
-def test_a_legacy_transaction_is_bound_to_the_chain_though_nobody_names_it() -> None:
+def test_legacy_transaction_gets_the_chain_id_by_default() -> None:
     signed = ask("account_signTransaction", arguments(**LEGACY, accessList=None, chainId=None))
     assert int(signed["tx"]["v"], 16) in {35 + 2 * CHAIN, 36 + 2 * CHAIN}
 
 
 @given(st.binary(max_size=200))
-def test_messages_are_signed_as_another_implementation_signs_them(message: bytes) -> None:
+def test_message_signatures_match_eth_account(message: bytes) -> None:
     expected = PERSON.sign_message(encode_defunct(message)).signature.hex()
     assert ask("account_signData", "text/plain", ADDRESS, "0x" + message.hex()) == "0x" + expected
 
 
-def test_it_has_the_account_and_a_version() -> None:
+def test_account_and_version_are_returned() -> None:
     assert ask("account_list") == [ADDRESS]
     assert ask("account_version").startswith("quorumkit/")
 
@@ -182,7 +182,7 @@ def test_it_has_the_account_and_a_version() -> None:
         ({"accessList": [{"storageKeys": []}]}, "accessList: address: not bytes"),
     ],
 )
-def test_what_is_not_to_be_signed_is_refused_with_the_reason(changes: dict[str, Any], why: str) -> None:
+def test_unsignable_request_is_refused_with_the_reason(changes: dict[str, Any], why: str) -> None:
     assert why in ask("account_signTransaction", arguments(**changes))
 
 
@@ -215,7 +215,7 @@ names = st.sampled_from(["id", "method", "params", "from", "to", "chainId", "acc
         max_leaves=12,
     )
 )
-def test_whatever_is_asked_is_answered(nonsense: Any) -> None:
+def test_every_request_gets_a_response(nonsense: Any) -> None:
     failures: list[Exception] = []
     requests = Requests(KEY, lambda: CHAIN, failures.append)
     for request in (
@@ -230,8 +230,8 @@ def test_whatever_is_asked_is_answered(nonsense: Any) -> None:
 
 
 @pytest.mark.parametrize("line", [b"\xff\n", b"{\n", b"[" * 100_000 + b"\n", b"[]\n", b"7\n", b'{"id":{}}\n'])
-def test_rubbish_is_answered_with_an_error(line: bytes) -> None:
-    before = sys.getrecursionlimit()  # which a library that tests use sets to more than the stack holds
+def test_garbage_gets_an_error(line: bytes) -> None:
+    before = sys.getrecursionlimit()  # py-evm raises it beyond the size of the stack
     sys.setrecursionlimit(1000)
     try:
         answer = Requests(KEY, lambda: CHAIN, lambda error: None).answer(line)
@@ -240,7 +240,7 @@ def test_rubbish_is_answered_with_an_error(line: bytes) -> None:
     assert "error" in json.loads(answer)
 
 
-def test_a_fault_is_told_and_answered() -> None:
+def test_internal_error_is_logged_and_returned() -> None:
     failures: list[Exception] = []
 
     def lost() -> int:
@@ -253,7 +253,7 @@ def test_a_fault_is_told_and_answered() -> None:
     assert [str(failure) for failure in failures] == ["gone"]
 
 
-def test_the_key_is_shown_by_nothing() -> None:
+def test_key_is_never_shown() -> None:
     assert "11" * 32 not in repr(KEY) + str(vars(KEY))
 
 
@@ -261,7 +261,7 @@ def test_the_key_is_shown_by_nothing() -> None:
 
 
 @pytest.mark.parametrize("kdf", ["scrypt", "ours"])
-def test_a_keystore_of_anybody_is_decrypted(kdf: str) -> None:
+def test_foreign_keystore_is_decrypted(kdf: str) -> None:
     secret = b"\x42" * 32
     if kdf == "ours":
         keystore = encrypt_key(secret, "pässword", address="00" * 20)
@@ -288,7 +288,7 @@ async def running_signer(directory: Path) -> AsyncIterator[SigningNode]:
 
 @pytest.fixture
 def directory(made: Path, tmp_path: Path) -> Path:
-    """A node's directory, too deep for a socket's address, with a socket in it that a killed one left."""
+    """A node's directory, too deep for a socket address, with a stale socket in it."""
     path = tmp_path.joinpath(*["a-directory-with-a-long-name"] * 6)
     path.mkdir(parents=True)
     (path / PASSWORD).write_bytes((made / PASSWORD).read_bytes())
@@ -303,7 +303,7 @@ def directory(made: Path, tmp_path: Path) -> Path:
     return path
 
 
-async def test_its_socket_is_the_owners_and_goes_with_it(directory: Path) -> None:
+async def test_socket_is_private_and_removed_on_exit(directory: Path) -> None:
     async with running_signer(directory) as node:
         assert stat.S_IMODE((directory / SOCKET).stat().st_mode) == 0o600
         async with await IpcRpc.connect(directory / SOCKET) as rpc:
@@ -314,7 +314,7 @@ async def test_its_socket_is_the_owners_and_goes_with_it(directory: Path) -> Non
     assert not (directory / SOCKET).exists()
 
 
-async def test_many_ask_at_once(directory: Path) -> None:
+async def test_concurrent_requests_are_answered(directory: Path) -> None:
     async with running_signer(directory) as node:
         async with await IpcRpc.connect(directory / SOCKET) as rpc:
             signed = await asyncio.gather(
@@ -327,8 +327,8 @@ async def test_many_ask_at_once(directory: Path) -> None:
         assert len({one["raw"] for one in signed}) == 500
 
 
-async def test_one_who_misbehaves_is_in_nobodys_way(directory: Path) -> None:
-    """One sends half a request, one takes no answers, one sends bytes, one more than is read, and many come."""
+async def test_misbehaving_clients_block_nobody(directory: Path) -> None:
+    """Clients send half a request, read no responses, send garbage, send too much, and connect in large numbers."""
 
     async with running_signer(directory) as node:
         with short_socket_path(directory / SOCKET) as name:
@@ -360,7 +360,7 @@ async def test_one_who_misbehaves_is_in_nobodys_way(directory: Path) -> None:
         deaf.transport.abort()
 
 
-async def test_it_can_be_begun_again_where_one_runs_on(directory: Path) -> None:
+async def test_signer_can_start_beside_a_running_signer(directory: Path) -> None:
     async with asyncio.timeout(20):
         node = SigningNode(directory, chain_id=CHAIN)
         async with node.signing():
@@ -371,7 +371,7 @@ async def test_it_can_be_begun_again_where_one_runs_on(directory: Path) -> None:
             assert await rpc.call("account_list") == [node.account]
 
 
-async def test_a_wrong_password_is_told(directory: Path) -> None:
+async def test_wrong_password_is_reported(directory: Path) -> None:
 
     (directory / PASSWORD).write_bytes(b"\xffanother\n")
     with pytest.raises(NodeError, match="could not decrypt key with given password") as raised:
@@ -385,7 +385,7 @@ async def test_a_wrong_password_is_told(directory: Path) -> None:
             pass
 
 
-def test_a_keystore_with_anothers_key_is_told(directory: Path) -> None:
+def test_keystore_with_another_key_is_reported(directory: Path) -> None:
     (path,) = (directory / KEYSTORE).iterdir()
     account = "0x" + json.loads(path.read_bytes())["address"]
     password = (directory / PASSWORD).read_text().strip()
@@ -394,7 +394,7 @@ def test_a_keystore_with_anothers_key_is_told(directory: Path) -> None:
         load_account_key(directory, account)
 
 
-async def test_what_keeps_it_from_listening_is_told(directory: Path) -> None:
+async def test_listen_failure_is_reported(directory: Path) -> None:
     (directory / SOCKET).unlink()
     (directory / SOCKET).mkdir()
     with pytest.raises(NodeError, match="the signer cannot listen there"):

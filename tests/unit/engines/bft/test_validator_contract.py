@@ -1,5 +1,4 @@
-"""The validator contract, run by a virtual machine that is not the client's: its rules, and what a hostile minority
-gets by any sequence of calls."""
+"""The validator contract on py-evm: its rules, and what a hostile minority can achieve with any sequence of calls."""
 
 from __future__ import annotations
 
@@ -65,7 +64,7 @@ class Network:
         return self.send(sender, validator_contract.vote_call(account(about), wanted))
 
     def change(self, voters: list[int], about: int, wanted: bytes) -> list[tuple[bytes, int]]:
-        """All of them vote, and only the last vote changes the set; in a block of its own."""
+        """Lets all vote, in a new block. Only the last vote changes the set."""
         self.evm.next_block()
         for voter in voters[:-1]:
             outcome = self.vote(voter, about, wanted)
@@ -77,8 +76,8 @@ class Network:
 
     def validators(self) -> dict[str, bytes]:
         return {
-            each.account.lower(): each.key
-            for each in validator_contract.read_validators(self.read(validator_contract.validators_call()))
+            validator.account.lower(): validator.key
+            for validator in validator_contract.read_validators(self.read(validator_contract.validators_call()))
         }
 
     def votes(self) -> set[tuple[str, str, bytes]]:
@@ -102,7 +101,7 @@ def refused(outcome: Outcome) -> str | None:
 
 
 @pytest.mark.parametrize("size", [1, 2, 4, 7])
-def test_what_stands_in_genesis_is_what_the_contract_reads(size: int) -> None:
+def test_contract_reads_its_genesis_storage(size: int) -> None:
     network = Network(size)
 
     assert network.validators() == {account(index): key(index) for index in range(size)}
@@ -115,7 +114,7 @@ def test_what_stands_in_genesis_is_what_the_contract_reads(size: int) -> None:
     assert network.number("keyOf(address)", account(size)[2:].rjust(64, "0")) == 0
 
 
-def test_the_programs_numbers_are_the_contracts() -> None:
+def test_python_constants_match_the_contract() -> None:
     network = Network(1)
 
     assert network.number("POWER()") == POWER
@@ -125,7 +124,7 @@ def test_the_programs_numbers_are_the_contracts() -> None:
 
 
 @pytest.mark.parametrize(("size", "needed"), [(1, 1), (2, 2), (3, 2), (4, 3), (5, 3), (6, 4), (7, 4)])
-def test_more_than_half_of_the_validators_admit(size: int, needed: int) -> None:
+def test_majority_admits_a_validator(size: int, needed: int) -> None:
     network = Network(size)
 
     assert network.change(list(range(needed)), 50, key(50)) == [(key(50), POWER)]
@@ -134,7 +133,7 @@ def test_more_than_half_of_the_validators_admit(size: int, needed: int) -> None:
     assert network.number("threshold()") == (size + 1) // 2 + 1
 
 
-def test_one_who_is_admitted_votes_and_one_who_is_removed_does_not() -> None:
+def test_admitted_validator_can_vote_and_removed_validator_cannot() -> None:
     network = Network(4)
     network.change([0, 1, 2], 50, key(50))
 
@@ -144,7 +143,7 @@ def test_one_who_is_admitted_votes_and_one_who_is_removed_does_not() -> None:
     assert account(3) not in network.validators()
 
 
-def test_a_stranger_does_not_vote() -> None:
+def test_outsider_cannot_vote() -> None:
     network = Network(4)
 
     assert refused(network.vote(9, 9, key(9))) == "NotAValidator"
@@ -163,7 +162,7 @@ def test_one_validator_has_one_vote_about_an_account() -> None:
     assert validator_updates(network.vote(2, 50, key(50)).logs) == []
 
 
-def test_a_vote_can_be_taken_back() -> None:
+def test_vote_can_be_taken_back() -> None:
     network = Network(3)
     network.vote(0, 50, key(50))
 
@@ -175,7 +174,7 @@ def test_a_vote_can_be_taken_back() -> None:
     assert refused(network.send(9, validator_contract.withdraw_call(account(50)))) == "NoSuchVote"
 
 
-def test_a_vote_counts_for_a_week_and_is_renewed_by_the_same() -> None:
+def test_vote_lasts_a_week_and_can_be_renewed() -> None:
     network = Network(3)
     network.vote(0, 50, key(50))
     network.evm.next_block(WEEK - 1)
@@ -187,7 +186,7 @@ def test_a_vote_counts_for_a_week_and_is_renewed_by_the_same() -> None:
     assert validator_updates(network.vote(0, 50, key(50)).logs) == [(key(50), POWER)]
 
 
-def test_votes_of_one_who_was_removed_do_not_count_when_he_is_back() -> None:
+def test_votes_of_a_removed_validator_stay_void_after_readmission() -> None:
     network = Network(5)
     network.vote(4, 50, key(50))
     network.change([0, 1, 2], 4, validator_contract.NO_KEY)
@@ -201,7 +200,7 @@ def test_votes_of_one_who_was_removed_do_not_count_when_he_is_back() -> None:
     assert validator_updates(network.vote(2, 50, key(50)).logs) == [(key(50), POWER)]
 
 
-def test_votes_that_admitted_one_do_not_bring_him_back_when_he_was_removed() -> None:
+def test_old_votes_do_not_readmit_a_removed_validator() -> None:
     network = Network(5)
     network.change([0, 1, 2], 50, key(50))
     network.change([2, 3, 4, 0], 50, validator_contract.NO_KEY)
@@ -212,14 +211,14 @@ def test_votes_that_admitted_one_do_not_bring_him_back_when_he_was_removed() -> 
 
 
 @pytest.mark.parametrize("size", [1, 4])
-def test_the_last_one_stays_and_four_stay_four(size: int) -> None:
+def test_set_never_shrinks_to_zero_or_below_four(size: int) -> None:
     network = Network(size)
 
     assert refused(network.vote(0, 0, validator_contract.NO_KEY)) == "TooFewValidators"
 
 
 @pytest.mark.parametrize("size", [2, 3])
-def test_a_small_set_may_become_smaller(size: int) -> None:
+def test_small_set_may_become_smaller(size: int) -> None:
     network = Network(size)
 
     network.change(list(range(2)), size - 1, validator_contract.NO_KEY)
@@ -227,7 +226,7 @@ def test_a_small_set_may_become_smaller(size: int) -> None:
     assert network.number("count()") == size - 1
 
 
-def test_votes_to_remove_that_were_cast_when_there_were_enough_do_nothing_when_there_are_not() -> None:
+def test_earlier_removal_votes_cannot_shrink_the_set_below_its_minimum() -> None:
     network = Network(6)
     for voter in (0, 1, 2):
         network.vote(voter, 5, validator_contract.NO_KEY)
@@ -242,7 +241,7 @@ def test_votes_to_remove_that_were_cast_when_there_were_enough_do_nothing_when_t
     assert network.number("count()") == 4
 
 
-def test_another_key_replaces_the_one_that_a_validator_has() -> None:
+def test_validator_key_can_be_replaced() -> None:
     network = Network(4)
 
     assert network.change([0, 1, 2], 3, key(33)) == [(key(3), 0), (key(33), POWER)]
@@ -254,12 +253,12 @@ def test_another_key_replaces_the_one_that_a_validator_has() -> None:
     assert network.change([0, 1, 2], 50, key(3)) == [(key(3), POWER)], "the key that was replaced is free"
 
 
-def test_the_last_one_keeps_his_key() -> None:
-    """A node that follows the chain would know nobody of the next set."""
+def test_last_validator_cannot_change_its_key() -> None:
+    """A node that follows the chain would know no validator of the next set."""
     assert refused(Network(1).vote(0, 0, key(9))) == "TooFewValidators"
 
 
-def test_no_key_and_no_account_twice() -> None:
+def test_keys_and_accounts_are_unique() -> None:
     network = Network(4)
 
     assert refused(network.vote(0, 50, key(1))) == "KeyInUse"
@@ -269,7 +268,7 @@ def test_no_key_and_no_account_twice() -> None:
     assert refused(network.send(0, validator_contract.vote_call("0x" + "00" * 20, key(50)))) == "NoAccount"
 
 
-def test_of_two_accounts_that_are_to_have_one_key_the_first_gets_it() -> None:
+def test_first_account_wins_a_contested_key() -> None:
     network = Network(4)
     for voter in (0, 1):
         network.vote(voter, 50, key(50))
@@ -281,7 +280,7 @@ def test_of_two_accounts_that_are_to_have_one_key_the_first_gets_it() -> None:
     assert refused(network.vote(2, 51, key(50))) == "KeyInUse"
 
 
-def test_a_second_change_in_a_block_waits_for_the_next_vote() -> None:
+def test_second_change_in_a_block_waits_for_the_next_vote() -> None:
     network = Network(4)
     for voter in (0, 1):
         network.vote(voter, 50, key(50))
@@ -295,7 +294,7 @@ def test_a_second_change_in_a_block_waits_for_the_next_vote() -> None:
     assert validator_updates(network.vote(2, 3, key(33)).logs) == [(key(3), 0), (key(33), POWER)]
 
 
-def test_a_validator_has_so_many_votes_and_void_ones_make_room() -> None:
+def test_open_votes_are_limited_and_void_votes_make_room() -> None:
     network = Network(4)
     for about in range(VOTES_EACH):
         assert network.vote(0, 50 + about, key(50 + about)).ok
@@ -309,20 +308,20 @@ def test_a_validator_has_so_many_votes_and_void_ones_make_room() -> None:
     assert network.votes() == {(account(0), account(90), key(90))}
 
 
-def test_the_set_has_a_largest_size() -> None:
+def test_set_size_is_limited() -> None:
     assert refused(Network(MAX_VALIDATORS).vote(0, 120, key(120))) == "TooManyValidators"
     with pytest.raises(ValueError, match="1 to 100"):
         genesis_account([Validator(account(index), key(index)) for index in range(MAX_VALIDATORS + 1)])
 
 
-def test_the_gas_that_a_vote_demands_is_enough_for_the_dearest_change() -> None:
-    """A client estimates the gas of the vote that it sees to be the second; when the block is made it is the last."""
+def test_required_gas_covers_the_most_expensive_change() -> None:
+    """A client may estimate gas for the second vote, which then becomes the deciding vote in the block."""
     size = 5
     network = Network(size)
     demanded = 500_000 + 50_000 * size
     for about in range(VOTES_EACH):
         assert network.vote(0, 30 + about, key(30 + about)).ok
-    network.evm.next_block(WEEK)  # so the last voter has them all to delete
+    network.evm.next_block(WEEK)  # so the last voter must delete them all
     for voter in range(1, size):
         for about in range(VOTES_EACH - 1):
             assert network.vote(voter, 100 * voter + about, key(100 * voter + about)).ok
@@ -341,7 +340,7 @@ def test_the_gas_that_a_vote_demands_is_enough_for_the_dearest_change() -> None:
     assert 500_000 + 50_000 * MAX_VALIDATORS < GAS_OF_A_TRANSACTION - 100_000, "EIP-7825"
 
 
-def test_it_takes_no_ether() -> None:
+def test_contract_refuses_ether() -> None:
     network = Network(4)
     network.evm = Evm(
         {
@@ -354,7 +353,7 @@ def test_it_takes_no_ether() -> None:
     assert not network.evm.send(account(0), ADDRESS, validator_contract.vote_call(account(1), key(1)), value=1).ok
 
 
-def test_its_answers_are_what_another_decoder_makes_of_them() -> None:
+def test_decoding_matches_another_decoder() -> None:
     network = Network(4)
     network.vote(1, 50, key(50))
 
@@ -367,7 +366,7 @@ def test_its_answers_are_what_another_decoder_makes_of_them() -> None:
 
 
 class Votes(RuleBasedStateMachine):
-    """Any sequence of calls, by anyone, against a model that counts in the plainest way."""
+    """Compares any sequence of calls by any sender with a simple model."""
 
     people = 9
 
@@ -449,7 +448,7 @@ TestVotes = Votes.TestCase
 TestVotes.settings = settings(max_examples=8, stateful_step_count=30, deadline=None)
 
 
-def test_a_log_says_whose_power_changes_and_the_bloom_whether_to_ask() -> None:
+def test_logs_and_bloom_announce_power_changes() -> None:
     network = Network(3)
     network.vote(0, 50, key(50))
     (voted, changed) = network.vote(1, 50, key(50)).logs
@@ -468,7 +467,7 @@ def test_a_log_says_whose_power_changes_and_the_bloom_whether_to_ask() -> None:
     assert updates_filter("0xab")["topics"] == changed["topics"][:1]
 
 
-def test_a_log_of_another_form_is_not_taken_for_an_update() -> None:
+def test_malformed_log_is_not_an_update() -> None:
     network = Network(1)
     (_, changed) = network.vote(0, 50, key(50)).logs
 
@@ -478,7 +477,7 @@ def test_a_log_of_another_form_is_not_taken_for_an_update() -> None:
 
 
 @pytest.mark.parametrize("answer", ["0x", "0x00", "0x" + "00" * 64, "0x" + f"{32:064x}{1:064x}{1:064x}", "nonsense"])
-def test_an_answer_that_is_none_of_the_contracts_is_refused(answer: str) -> None:
+def test_malformed_response_is_refused(answer: str) -> None:
     with pytest.raises(ValueError, match=r"."):
         validator_contract.read_validators(answer)
 
@@ -494,13 +493,13 @@ def test_an_answer_that_is_none_of_the_contracts_is_refused(answer: str) -> None
         [Validator(account(0), key(0)[:31])],
     ],
 )
-def test_a_first_set_that_no_rule_allows_is_refused(first: list[Validator]) -> None:
+def test_invalid_initial_set_is_refused(first: list[Validator]) -> None:
     with pytest.raises(ValueError, match="validator"):
         genesis_account(first)
 
 
-def test_the_code_in_genesis_ends_with_the_hash_of_what_names_the_source() -> None:
-    """Source, by its Keccak-256 hash in the compiler's metadata; that, by its IPFS hash at the end of the code
+def test_genesis_code_ends_with_the_metadata_hash() -> None:
+    """The compiler's metadata has the source's Keccak-256 hash, and the code ends with the metadata's IPFS hash
     (Solidity documentation, "Contract Metadata")."""
     metadata = artifact()["metadata"].encode()
     named = json.loads(metadata)
@@ -512,7 +511,7 @@ def test_the_code_in_genesis_ends_with_the_hash_of_what_names_the_source() -> No
     assert _ipfs(metadata) in bytes.fromhex(artifact()["deployedBytecode"][2:])[-53:]
 
 
-def test_the_artifact_is_what_the_compiler_makes_of_the_source(tmp_path: Path) -> None:
+def test_artifact_matches_the_compiled_source(tmp_path: Path) -> None:
     if shutil.which("npx") is None:
         pytest.skip("there is no Node.js")
     compiler = artifact()["compiler"].partition("+")[0]
@@ -544,7 +543,7 @@ def _varint(number: int) -> bytes:
     return bytes([low | 128]) + _varint(rest) if rest else bytes([low])
 
 
-def test_the_page_about_it_names_it_as_it_is() -> None:
+def test_documentation_matches_the_contract() -> None:
     whole = (ROOT / "docs/how-to/members.md").read_text(encoding="utf-8")
     page = whole.split("\n## The validator contract\n")[1].split("\n## ")[0]
     named = {name.rstrip("`") for name in re.findall(r"`(\w+\(\))` (?:is )?`0x[0-9a-f]{8}`", page.replace("\n", " "))}

@@ -35,20 +35,20 @@ def record() -> NodeRecord:
 
 
 class Reported:
-    """A report that keeps what comes, as far as it is looked at here."""
+    """Records the reports that these tests examine."""
 
     is_stalled = True
 
     def __init__(self) -> None:
         self.seen: list[tuple[str, object]] = []
-        self.said: list[str] = []
+        self.messages: list[str] = []
         self.held = False
 
     def __getattr__(self, name: str) -> Callable[..., None]:
         return lambda *values: self.seen.append((name, values))
 
     def log(self, level: str, text: str) -> None:
-        self.said.append(text)
+        self.messages.append(text)
 
     @contextlib.contextmanager
     def pause_stall_check(self) -> Iterator[None]:
@@ -98,7 +98,7 @@ async def doing(work: Awaitable[None]) -> AsyncGenerator[None]:
 
 
 def moved(before: NodeRecord, host: str) -> NodeRecord:
-    """Its first peer is at another host."""
+    """Returns the record with its first peer at another host."""
     first, *others = before.peers
     place = replace(first.enode.endpoint, host=host)
     peer = first.model_copy(update={"enode": replace(first.enode, endpoint=place)})
@@ -109,25 +109,25 @@ def maintain(client: Client, keeping: PeerUpdater, may_have: asyncio.Event) -> A
     return doing(keeping.maintain(cast("IpcRpc", client), may_have))
 
 
-async def test_a_client_that_must_seal_first_gets_its_peers_after_that_and_however_slow_it_is(
+async def test_peers_are_added_after_sealing_starts_however_slow(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(peers, "RETRY_DELAY", 0.01)
-    client, said, may_have = Client(knows_peers=False), list[str](), asyncio.Event()
+    client, messages, may_have = Client(knows_peers=False), list[str](), asyncio.Event()
     client.fails = 2
 
     async with maintain(
-        client, PeerUpdater(cast("Any", client), record(), lambda _, text: said.append(text)), may_have
+        client, PeerUpdater(cast("Any", client), record(), lambda _, text: messages.append(text)), may_have
     ):
         await asyncio.sleep(0.02)
         assert client.done == []
         may_have.set()
         await until(lambda: len(client.done) == 2)
         assert client.done == ["+127.0.0.1:20002", "+127.0.0.1:20003"]
-        assert said == []  # they are its first
+        assert messages == []  # these are its first peers
 
 
-async def test_geth_dials_the_rest_of_its_peers_later_but_not_a_peer_that_left(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_remaining_peers_are_dialled_later_except_removed_peers(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(peers, "RETRY_DELAY", 0.01)
     client, may_have, before = Client(), asyncio.Event(), record()
     client.dials_in_two_steps, client.fails = True, 1
@@ -141,32 +141,32 @@ async def test_geth_dials_the_rest_of_its_peers_later_but_not_a_peer_that_left(m
         assert time.monotonic() - began >= peers.SECOND_DIAL_DELAY
 
 
-async def test_a_peer_that_moved_is_dialled_anew_once_it_is_away_and_one_that_left_is_dropped(
+async def test_moved_peer_is_redialled_and_removed_peer_is_dropped(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(peers, "OLD_ADDRESS_INTERVAL", 0.01)
-    client, said, may_have = Client(), list[str](), asyncio.Event()
+    client, messages, may_have = Client(), list[str](), asyncio.Event()
     before = record()
     client.connected = {before.peers[0].enode.key}
     may_have.set()
 
     assert before.peers[0].enode.endpoint == Endpoint("127.0.0.1", 20002)
-    keeping = PeerUpdater(cast("Any", client), before, lambda _, text: said.append(text))
+    keeping = PeerUpdater(cast("Any", client), before, lambda _, text: messages.append(text))
     async with maintain(client, keeping, may_have):
         keeping.update_record(moved(before, "10.0.0.9"))
         await asyncio.sleep(0.05)
-        assert client.done == []  # it found its way by itself
+        assert client.done == []  # it reconnected by itself
         client.connected = set()
         await until(lambda: client.done)
         assert client.done == ["-127.0.0.1:20002", "+10.0.0.9:20002"]
-        assert said == ["updated peer addresses in the running client: 10.0.0.9:20002"]
+        assert messages == ["updated peer addresses in the running client: 10.0.0.9:20002"]
         keeping.update_record(before.model_copy(update={"peers": before.peers[1:]}))
         await until(lambda: len(client.done) == 3)
         assert client.done[2] == "-10.0.0.9:20002"
 
 
 class Subscribed:
-    """A connection with news on it."""
+    """A connection with queued notifications."""
 
     def __init__(self, *changes: object) -> None:
         self.changes = changes
@@ -178,21 +178,21 @@ class Subscribed:
         return {"number": "0x5", "hash": "0x05"}
 
     async def subscribe(self, *params: object, namespace: str = "eth") -> AsyncGenerator[object]:
-        for each in self.changes:
-            yield each
+        for change in self.changes:
+            yield change
             await asyncio.sleep(0.01)
         raise RpcError("gone")
 
 
 @pytest.mark.parametrize("torn", [{"number": "0x7"}, {"number": None, "hash": "0x07"}, None])
-async def test_heads_are_followed_until_the_connection_ends_or_speaks_nonsense(torn: object) -> None:
+async def test_heads_are_followed_until_disconnect_or_garbage(torn: object) -> None:
     report = Reported()
     rpc = Subscribed({"number": "0x6", "hash": "0x06"}, torn, {"number": "0x8", "hash": "0x08"})
     await follow_heads(cast("IpcRpc", rpc), cast("ClientEvents", report))
     assert report.seen == [("on_first_head", (5, "0x05")), ("on_head", (6, "0x06"))]
 
 
-async def test_peers_are_counted_at_each_event_and_in_between(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_peers_are_counted_on_events_and_periodically(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(peers, "MIN_PEER_PAUSE", 0.01)
     report = Reported()
     await follow_peers(cast("IpcRpc", Subscribed("added", "dropped")), report.on_peers)
@@ -200,7 +200,7 @@ async def test_peers_are_counted_at_each_event_and_in_between(monkeypatch: pytes
 
 
 class Opening:
-    """A client whose account is opened with one password, the second time."""
+    """A client that unlocks its account on the second attempt with the right password."""
 
     is_open = True
 
@@ -222,7 +222,7 @@ class Opening:
         ("wrong", ("refuse", ("could not decrypt key",))),
     ],
 )
-async def test_an_account_is_opened_or_its_client_refused(
+async def test_account_is_unlocked_or_the_client_refused(
     password: str, outcome: tuple[str, object], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(driver, "_RETRY_DELAY", 0.01)
@@ -236,7 +236,7 @@ async def test_an_account_is_opened_or_its_client_refused(
 
 
 class Search:
-    """A validator among two connected peers, and a branch of theirs or none."""
+    """A validator with two connected peers, which may be on another branch."""
 
     is_unfinished = True
 
@@ -283,7 +283,7 @@ def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("at_once")
 @pytest.mark.parametrize("found", [None, Head(7, "0x07", 9)])
-def test_where_the_chain_stands_still_one_peer_after_the_other_is_looked_at(found: Head | None) -> None:
+def test_stalled_chain_checks_each_peers_branch_in_turn(found: Head | None) -> None:
     search, report = Search(found), Reported()
     watch = watching(search, report)
 
@@ -295,12 +295,12 @@ def test_where_the_chain_stands_still_one_peer_after_the_other_is_looked_at(foun
     asyncio.run(play())
     one = ["stop", "search b", "finish", "seal"]
     assert search.did == ["finish", *one, *(step.replace("b", "a") if "search" in step else step for step in one)]
-    assert ("block 7, 0x07" in report.said[1]) is (found is not None)
+    assert ("block 7, 0x07" in report.messages[1]) is (found is not None)
     assert not report.held
 
 
 @pytest.mark.usefixtures("at_once")
-def test_one_that_could_go_on_by_itself_begins_to_seal_anew() -> None:
+def test_validator_that_could_continue_restarts_sealing() -> None:
     search = Search(None)
     search.waits = False
     asyncio.run(watching(search, Reported()).look(3, 1))
@@ -309,7 +309,7 @@ def test_one_that_could_go_on_by_itself_begins_to_seal_anew() -> None:
 
 @pytest.mark.usefixtures("at_once")
 @pytest.mark.parametrize("case", ["it goes on", "too few peers", "not its turn"])
-def test_else_nothing_is_looked_at(case: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_branches_are_not_checked_otherwise(case: str, monkeypatch: pytest.MonkeyPatch) -> None:
     search, report = Search(None), Reported()
     if case == "it goes on":
         report.is_stalled = False
@@ -321,7 +321,7 @@ def test_else_nothing_is_looked_at(case: str, monkeypatch: pytest.MonkeyPatch) -
 
 
 @pytest.mark.parametrize(("ahead", "reported"), [(7200, True), (3, False), (-7200, False), (10**18, False)])
-async def test_a_block_from_the_future_is_named_as_what_stops_the_chain(ahead: int, reported: bool) -> None:
+async def test_future_block_is_reported_as_the_cause_of_a_stall(ahead: int, reported: bool) -> None:
     class Chain:
         is_open = True
 

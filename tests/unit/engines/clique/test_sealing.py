@@ -1,4 +1,4 @@
-"""When a node seals, and what its state follows from: on clients that only answer."""
+"""When a node seals, and how its state is derived, with fake clients."""
 
 from __future__ import annotations
 
@@ -31,13 +31,13 @@ def record(kind: str = "clique", *, role: str = "validator") -> NodeRecord:
 
 
 class Client:
-    """Answers a validator's client's questions, and notes what it was told."""
+    """Answers like a validator's client and records the commands."""
 
     def __init__(self, validators: list[str]) -> None:
         self.validators = validators
         self.tally: dict[str, dict[str, Any]] = {}
         """Votes in blocks, as `istanbul_getSnapshot` counts them."""
-        self.told: list[str] = []
+        self.commands: list[str] = []
         self.seals = False
         self.syncing = False
         self.block = 0
@@ -53,7 +53,7 @@ class Client:
                 raise RpcError("node1: slow")
             return self.validators
         if method.startswith("miner_"):
-            self.told.append(method)
+            self.commands.append(method)
             self.seals = method == "miner_start"
         return {
             "eth_mining": self.seals,
@@ -72,8 +72,8 @@ class Node:
         self.client = client
         self.record = record
         self.status = NodeStatus("node1", expected_peers=3, peers=peers)
-        self.said: list[str] = []
-        self.state = RunningState(self.status, self._set_state, log=lambda level, text: self.said.append(text))
+        self.messages: list[str] = []
+        self.state = RunningState(self.status, self._set_state, log=lambda level, text: self.messages.append(text))
         self.state.begin(record)
         self.account_open = False
         driver = CliqueDriver() if record.engine.kind == "geth" else GoQuorumDriver()
@@ -123,8 +123,8 @@ async def sealing_loop(node: Node) -> AsyncIterator[None]:
 
 
 @pytest.mark.parametrize("kind", ["clique", "qbft", "ibft"])
-async def test_a_node_seals_while_it_is_in_the_validator_set_and_its_role_says_so(kind: str) -> None:
-    """Whatever its files call it."""
+async def test_node_seals_and_is_a_validator_while_in_the_validator_set(kind: str) -> None:
+    """The role in its files does not matter."""
     observer = record(kind, role="observer")
     own = observer.identity.account
     if kind != "clique":
@@ -138,31 +138,31 @@ async def test_a_node_seals_while_it_is_in_the_validator_set_and_its_role_says_s
         client.validators = [*client.validators, own.lower()]
         await until(lambda: client.seals)
         assert node.status.role == "validator"
-        client.fails = 1  # one answer that does not come changes nothing
+        client.fails = 1  # one missing response changes nothing
         await asyncio.sleep(0.05)
         assert client.seals
         client.validators = client.validators[:1]
         await until(lambda: not client.seals)
         assert node.status.role == "observer"
-        # A machine that is busy for the 0.3 s of `STALL_TIMEOUT` has it say that it lags, too.
-        await until(lambda: len([text for text in node.said if "is behind its peers" not in text]) == 2)
+        # On a machine that is busy for the 0.3 s of `STALL_TIMEOUT`, it also reports lag.
+        await until(lambda: len([text for text in node.messages if "is behind its peers" not in text]) == 2)
 
 
 @pytest.mark.parametrize("kind", ["clique", "qbft"])
-async def test_a_validator_that_was_voted_out_does_not_begin_to_seal(kind: str) -> None:
+async def test_validator_that_was_voted_out_does_not_begin_to_seal(kind: str) -> None:
     client = Client(["0x" + "12" * 20])
     node = Node(client, record(kind), peers=3)
 
     async with sealing_loop(node):
         await until(lambda: node.account_open)
         await asyncio.sleep(0.1)
-        assert client.told == []
+        assert client.commands == []
         assert node.status.role == "observer"
 
 
 @pytest.mark.parametrize("kind", ["qbft", "ibft"])
-async def test_who_is_voted_on_is_ready_to_hear_the_others_before_it_is_a_validator(kind: str) -> None:
-    """One that was not dropped them for half a minute, and a network that needed its vote stood still."""
+async def test_candidate_accepts_consensus_messages_before_it_is_a_validator(kind: str) -> None:
+    """An unprepared candidate dropped them for half a minute, which halted a network that needed its vote."""
     observer = record(kind, role="observer")
     client = Client(["0x" + "12" * 20])
     node = Node(client, observer, peers=3)
@@ -171,40 +171,40 @@ async def test_who_is_voted_on_is_ready_to_hear_the_others_before_it_is_a_valida
         client.tally = {observer.identity.node_address.lower(): {"authorize": True, "votes": 1}}
         await until(lambda: client.seals)
         assert node.status.role == "observer"
-        client.tally = {}  # it came to nothing
+        client.tally = {}  # the vote failed
         await until(lambda: not client.seals)
 
 
-async def test_a_validator_opens_its_account_once_it_has_what_its_peers_have() -> None:
+async def test_validator_unlocks_its_account_once_synced() -> None:
     validator = record()
     client = Client([validator.identity.account, "0x" + "12" * 20, "0x" + "34" * 20])
     client.syncing = True
     node = Node(client, validator, peers=3)
 
     async with sealing_loop(node):
-        for number in range(8):  # blocks come in for longer than it would bear to get none
+        for number in range(8):  # blocks keep arriving for longer than the stall timeout
             node.state.on_head(number, hex(number))
             await asyncio.sleep(0.05)
             assert not node.account_open
-        assert client.told == ["miner_start"]  # so that it takes blocks
+        assert client.commands == ["miner_start"]  # so that it imports blocks
         client.syncing = False
-        await until(lambda: client.told[-2:] == ["miner_setExtra", "miner_start"])
+        await until(lambda: client.commands[-2:] == ["miner_setExtra", "miner_start"])
         assert node.account_open
 
 
-async def test_a_peer_that_claims_blocks_and_gives_none_does_not_keep_it_from_sealing_for_ever() -> None:
+async def test_peer_that_withholds_blocks_does_not_prevent_sealing() -> None:
     validator = record()
     client = Client([validator.identity.account, "0x" + "12" * 20])
     client.syncing = True
     node = Node(client, validator, peers=3)
 
     async with sealing_loop(node):
-        await until(lambda: client.told[-2:] == ["miner_setExtra", "miner_start"])
-        assert any("is behind its peers" in text for text in node.said)
+        await until(lambda: client.commands[-2:] == ["miner_setExtra", "miner_start"])
+        assert any("is behind its peers" in text for text in node.messages)
 
 
-async def test_a_validator_waits_for_as_many_peers_as_todays_validators_need() -> None:
-    """Not for as many as the genesis's did: here there are five by now."""
+async def test_required_peers_follow_the_current_validator_set() -> None:
+    """The genesis no longer decides: there are five validators now."""
     validator = record()
     client = Client([validator.identity.account, *("0x" + str(digit) * 40 for digit in range(1, 5))])
     node = Node(client, validator, peers=1)
@@ -216,7 +216,7 @@ async def test_a_validator_waits_for_as_many_peers_as_todays_validators_need() -
         await until(lambda: node.account_open)
 
 
-async def test_raft_says_when_it_cannot_go_on_and_when_it_has_removed_the_node() -> None:
+async def test_raft_reports_a_halt_and_its_own_removal() -> None:
     node = Node(Client([]), record("raft"), peers=3)
 
     node.state.on_account_unlocked()
@@ -233,7 +233,7 @@ async def test_raft_says_when_it_cannot_go_on_and_when_it_has_removed_the_node()
     assert (node.status.state, node.status.ready, node.status.started) == ("removed", False, True)
 
 
-async def test_a_client_that_does_not_answer_makes_no_ready_node() -> None:
+async def test_silent_client_is_not_ready() -> None:
     node = Node(Client([]), record("raft"), peers=3)
 
     consensus_status = ConsensusStatus(True, 3, members=3)
@@ -246,7 +246,7 @@ async def test_a_client_that_does_not_answer_makes_no_ready_node() -> None:
     assert node.status.ready
 
 
-async def test_a_block_that_is_no_higher_than_one_before_ends_no_stall() -> None:
+async def test_block_that_is_not_higher_does_not_end_a_stall() -> None:
     node = Node(Client([]), record(), peers=3)
 
     node.state.on_account_unlocked()
@@ -260,7 +260,7 @@ async def test_a_block_that_is_no_higher_than_one_before_ends_no_stall() -> None
     assert node.status.state != "stalled"
 
 
-async def test_a_node_that_joins_and_fetches_a_state_is_not_stalled() -> None:
+async def test_state_syncing_node_is_not_stalled() -> None:
     node = Node(Client([]), record(), peers=3)
 
     node.state.on_head(0, "0x0")

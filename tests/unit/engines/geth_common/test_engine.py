@@ -1,4 +1,4 @@
-"""The geth engine without geth: what counts as the right binary, its command line, and its last words."""
+"""The geth engine without geth: finding the binary, its command line, and its exit messages."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def server(cache: Path) -> Path:
     return put_into_cache(program(cache / f"engines/{SERVER.name}-{SERVER.version}/{SERVER.name}", ""), SERVER.version)
 
 
-def test_a_geth_of_that_version_is_taken(tmp_path: Path) -> None:
+def test_matching_geth_version_is_accepted(tmp_path: Path) -> None:
     path = geth(tmp_path / "geth")
     binary = INSTALLER.find("1.13.15", override=path)
     assert binary is not None
@@ -65,7 +65,7 @@ def test_a_geth_of_that_version_is_taken(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("script", "told"),
+    ("script", "expected"),
     [
         ("true", "not geth"),
         ("false", "not geth"),
@@ -74,22 +74,22 @@ def test_a_geth_of_that_version_is_taken(tmp_path: Path) -> None:
         ("printf 'Geth\\nVersion: 1.13.1-stable\\n'", "geth 1.13.1, but the spec requests 1.13.15"),
     ],
 )
-def test_another_program_or_version_is_refused(script: str, told: str, tmp_path: Path) -> None:
+def test_another_program_or_version_is_refused(script: str, expected: str, tmp_path: Path) -> None:
     path = program(tmp_path / "geth", script)
-    with pytest.raises(EngineError, match=told) as caught:
+    with pytest.raises(EngineError, match=expected) as caught:
         INSTALLER.find("1.13.15", override=path)
     assert str(path) in caught.value.message
     assert caught.value.hint
 
 
-def test_what_is_missing_no_file_or_not_executable_is_refused(tmp_path: Path) -> None:
+def test_missing_or_non_executable_binary_is_refused(tmp_path: Path) -> None:
     (tmp_path / "plain").write_text("x")
-    for name, told in (("missing", "no such file"), (".", "no such file"), ("plain", "not executable")):
-        with pytest.raises(EngineError, match=told):
+    for name, reported in (("missing", "no such file"), (".", "no such file"), ("plain", "not executable")):
+        with pytest.raises(EngineError, match=reported):
             INSTALLER.find("1.13.15", override=tmp_path / name)
 
 
-def test_what_cannot_be_run_or_never_ends_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_unrunnable_or_hanging_binary_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     path = program(tmp_path / "geth", "")
     path.write_bytes(b"\x7fELF nonsense")
     with pytest.raises(EngineError, match="cannot be run"):
@@ -103,10 +103,8 @@ def test_what_cannot_be_run_or_never_ends_is_refused(tmp_path: Path, monkeypatch
         INSTALLER.find("1.13.15", override=path)
 
 
-def test_a_binary_named_without_a_directory_is_the_one_that_stands_there(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """And not one of that name on PATH."""
+def test_bare_file_name_refers_to_the_working_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It is not looked up on PATH."""
     program(tmp_path / "bin/geth", "true")
     geth(tmp_path / "here/geth")
     monkeypatch.setenv("PATH", str(tmp_path / "bin"), prepend=":")
@@ -123,7 +121,7 @@ def put_into_cache(path: Path, version: str = "1.13.15") -> Path:
     return path
 
 
-def test_the_binary_in_the_cache_is_found(cache: Path) -> None:
+def test_binary_in_the_cache_is_found(cache: Path) -> None:
     assert INSTALLER.find("1.13.15") is None
     path = put_into_cache(geth(cache / "engines/geth-1.13.15/geth"))
     binary = INSTALLER.find("1.13.15")
@@ -133,13 +131,13 @@ def test_the_binary_in_the_cache_is_found(cache: Path) -> None:
 
 
 @pytest.mark.parametrize("record", ["", "{", "[]", "null", "{}", '{"version": "1.13.15"}'])
-def test_a_cache_whose_record_is_broken_is_built_anew(record: str, cache: Path) -> None:
+def test_broken_cache_record_triggers_a_rebuild(record: str, cache: Path) -> None:
     path = put_into_cache(geth(cache / "engines/geth-1.13.15/geth"))
     path.with_suffix(".json").write_text(record)
     assert INSTALLER.find("1.13.15") is None
 
 
-def test_a_binary_that_was_changed_in_the_cache_is_not_used(cache: Path) -> None:
+def test_modified_cached_binary_is_not_used(cache: Path) -> None:
     path = put_into_cache(geth(cache / "engines/geth-1.13.15/geth"))
     path.write_text("#!/bin/sh\n")
     assert INSTALLER.find("1.13.15") is None
@@ -153,16 +151,14 @@ def test_another_version_cannot_be_built(cache: Path) -> None:
     assert "--engine-binary" in (caught.value.hint or "")
 
 
-def test_a_build_without_room_is_not_begun(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_build_does_not_start_without_disk_space(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("quorumkit.engines.go_build.shutil.disk_usage", lambda place: SimpleNamespace(free=10**9))
     with pytest.raises(EngineError, match="GB of disk") as caught:
         INSTALLER.install("1.13.15", progress=silent)
     assert "QUORUMKIT_CACHE" in (caught.value.hint or "")
 
 
-def test_a_build_that_fails_tells_the_compilers_reason(
-    tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_failed_build_shows_the_compiler_error(tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     program(tmp_path / "bin/go", 'test "$1" = env && echo go1.26.0 && exit\necho "dial tcp: no route" >&2\nexit 1')
     monkeypatch.setenv("PATH", str(tmp_path / "bin"), prepend=":")
     with pytest.raises(EngineError, match="geth could not be built: dial tcp: no route"):
@@ -192,7 +188,7 @@ def fake_go(path: Path, monkeypatch: pytest.MonkeyPatch, build: str) -> Path:
 
 
 @pytest.mark.parametrize(("compiler", "tried"), [("exit 0", ["1", "0"]), ("exit 1", ["0"])])
-def test_c_is_used_where_it_is_compiled_and_else_done_without(
+def test_build_uses_cgo_and_falls_back_without_it(
     compiler: str, tried: list[str], tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Here the build with C fails after all."""
@@ -203,7 +199,7 @@ def test_c_is_used_where_it_is_compiled_and_else_done_without(
     assert [words[0] for words in builds if words[-1].endswith("/geth")] == [f"CGO_ENABLED={each}" for each in tried]
 
 
-def test_programs_are_built_one_after_the_other_so_that_packages_are_compiled_once(
+def test_programs_are_built_in_turn_to_share_compiled_packages(
     tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Go compiles a package again for other tags or another profile."""
@@ -211,8 +207,8 @@ def test_programs_are_built_one_after_the_other_so_that_packages_are_compiled_on
     alone = f"mkdir {tmp_path}/running || exit 1; sleep 0.1; rmdir {tmp_path}/running"
     noted = fake_go(tmp_path, monkeypatch, f"{alone}; echo a/package >&2; echo > $1")
     program(tmp_path / "bin/cc", "exit 0")
-    told: list[tuple[str, int, int]] = []
-    binary = BFT.install("1.17.11", progress=lambda what, done=0, total=0: told.append((what, done, total)))
+    reports: list[tuple[str, int, int]] = []
+    binary = BFT.install("1.17.11", progress=lambda what, done=0, total=0: reports.append((what, done, total)))
     assert set(binary.helpers) == {"cometbft", SERVER.name}
 
     builds = [line.split() for line in noted.read_text().splitlines()]
@@ -220,23 +216,21 @@ def test_programs_are_built_one_after_the_other_so_that_packages_are_compiled_on
     shared = {tuple(word for word in words if word.startswith(("-tags", "-pgo", "-trimpath"))) for words in builds}
     assert shared == {("-trimpath", "-tags=netgo,osusergo", f"-pgo={tmp_path}/module/cmd/geth/default.pgo")}
 
-    assert {(what.partition(" with ")[0], total) for what, _, total in told} == {
-        (f"building geth 1.17.11, CometBFT 0.40.0 and JSON-RPC server {SERVER.version}", told[0][2])
+    assert {(what.partition(" with ")[0], total) for what, _, total in reports} == {
+        (f"building geth 1.17.11, CometBFT 0.40.0 and JSON-RPC server {SERVER.version}", reports[0][2])
     }
-    done = [each for _, each, _ in told]
-    assert done == sorted(done) and done[-1] <= told[0][2]
+    done = [each for _, each, _ in reports]
+    assert done == sorted(done) and done[-1] <= reports[0][2]
 
 
 @pytest.mark.parametrize(("cores", "time"), [(2, "about 4 minutes"), (8, "about a minute"), (64, "about a minute")])
-def test_a_build_says_how_long_it_takes(cores: int, time: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_build_announces_its_duration(cores: int, time: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """geth and CometBFT took 228 s on two cores."""
     monkeypatch.setattr("os.cpu_count", lambda: cores)
     assert go_build._duration(1636) == time
 
 
-def test_after_a_failed_build_the_next_one_is_not_begun(
-    tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_failed_build_cancels_the_next_build(tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     noted = fake_go(tmp_path, monkeypatch, "echo 'dial tcp: no route' >&2; exit 1")
     program(tmp_path / "bin/cc", "exit 1")
     temporary = tmp_path / "tmp"
@@ -261,10 +255,10 @@ def install_clients(folder: Path, monkeypatch: pytest.MonkeyPatch, *names: str) 
     return package / "bin"
 
 
-def test_programs_are_taken_from_the_first_place_that_has_them(
+def test_programs_come_from_the_first_source_that_has_them(
     tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Named by a person, the installed package, the cache."""
+    """The order is: named by the user, the installed package, the cache."""
     built = put_into_cache(geth(cache / "engines/geth-1.17.11/geth", "1.17.11"), "1.17.11")
     comet = put_into_cache(program(cache / "engines/cometbft-0.40.0/cometbft", ""), "0.40.0")
     found = BFT.find("1.17.11")
@@ -291,11 +285,11 @@ def test_each_consensus_kind_has_its_own_geth_in_the_package(
     for installer, version in ((INSTALLER, "1.13.15"), (BFT, "1.17.11")):
         found = installer.find(version)
         assert found and f"geth-{version} of the package" in found.path.read_text()
-        state = next(each for each in installer.findings() if each.subject == f"geth {version}")
+        state = next(finding for finding in installer.findings() if finding.subject == f"geth {version}")
         assert state.verdict == "ok" and "from the package quorumkit-clients" in state.text
 
 
-def test_what_the_package_gave_stays_when_it_is_removed(
+def test_packaged_programs_survive_uninstalling_the_package(
     tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A running network may have to start its client again."""
@@ -306,11 +300,11 @@ def test_what_the_package_gave_stays_when_it_is_removed(
     assert BFT.find("1.17.11") == before
 
 
-def test_a_package_with_another_version_or_a_changed_file_is_not_used_and_doctor_says_why(
+def test_mismatched_package_is_ignored_and_doctor_says_why(
     tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     packaged = install_clients(tmp_path, monkeypatch, "geth-1.17.10", "cometbft-0.40.0")
-    findings = {each.subject: each for each in BFT.findings()}
+    findings = {finding.subject: finding for finding in BFT.findings()}
     assert "from the package quorumkit-clients 0.3.0" in findings["CometBFT 0.40.0"].text
     other = findings["geth 1.17.11"]
     assert (
@@ -321,11 +315,13 @@ def test_a_package_with_another_version_or_a_changed_file_is_not_used_and_doctor
     put_into_cache(geth(cache / "engines/geth-1.17.11/geth", "1.17.11"), "1.17.11")
     (packaged / "cometbft-0.40.0").write_text("changed")
     assert BFT.find("1.17.11") is None
-    text = next(each.text for each in BFT.findings() if each.subject == "CometBFT 0.40.0")
+    text = next(finding.text for finding in BFT.findings() if finding.subject == "CometBFT 0.40.0")
     assert text.startswith("not built yet") and "was changed or is missing" in text
 
 
-def test_only_what_the_package_lacks_is_built(tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_programs_missing_from_the_package_are_built(
+    tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     shutil.rmtree(cache / "engines")
     noted = fake_go(tmp_path, monkeypatch, "echo built > $1")
     install_clients(tmp_path, monkeypatch, "geth-1.17.11", "cometbft-0.40.0")
@@ -335,9 +331,7 @@ def test_only_what_the_package_lacks_is_built(tmp_path: Path, cache: Path, monke
     assert len(noted.read_text().splitlines()) == 1
 
 
-def test_a_network_with_an_older_client_gets_a_new_program_beside_it(
-    tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_older_client_gets_a_new_rpc_server(tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """After an upgrade of Quorumkit, whose JSON-RPC server has changed."""
     older = put_into_cache(geth(cache / "engines/geth-1.17.10/geth", "1.17.10"), "1.17.10")
     fake_go(tmp_path, monkeypatch, "echo built > $1")
@@ -345,7 +339,7 @@ def test_a_network_with_an_older_client_gets_a_new_program_beside_it(
     assert binary.path == older and binary.helpers["cometbft"].path.read_text() == "built\n"
 
 
-def test_a_new_json_rpc_server_replaces_old_ones_that_nothing_uses(
+def test_new_rpc_server_replaces_unused_old_servers(
     tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     older = [cache / f"engines/{SERVER.name}-{name}/{SERVER.name}" for name in ("unused", "running", "used")]
@@ -361,14 +355,14 @@ def test_a_new_json_rpc_server_replaces_old_ones_that_nothing_uses(
     assert [path.exists() for path in (client, *older)] == [True, False, True, True]
 
 
-def test_two_builds_with_a_fetched_compiler_take_turns_and_leave_none(
+def test_builds_with_a_downloaded_compiler_take_turns_and_clean_up(
     tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     home = tmp_path / "go-toolchain"
     monkeypatch.setattr(go_build, "go_on_path", lambda oldest: None)
 
     def fetch(progress: Progress) -> GoToolchain:
-        home.mkdir()  # not there: nobody else is in it
+        home.mkdir()  # fails if another build is using it
         return GoToolchain(str(tmp_path / "go"), "go1.26.6", {}, disposable=home)
 
     def built(programs: object, toolchain: GoToolchain, progress: Progress) -> None:
@@ -392,9 +386,7 @@ def comet(path: Path, monkeypatch: pytest.MonkeyPatch, version: str = "v0.40.0")
     return program(path, "echo 0.39.0")
 
 
-def test_cometbft_is_the_one_beside_the_geth_that_was_named(
-    tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_cometbft_is_found_beside_the_named_geth(tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     named = geth(tmp_path / "bin/geth", "1.17.11")
     assert BFT.find("1.17.11", override=named) is None
     path = comet(tmp_path / "bin/cometbft", monkeypatch)
@@ -436,20 +428,20 @@ def test_commands_name_no_path_below_the_network() -> None:
     assert command[command.index("--datadir") + 1] == "data"
     assert command[command.index("--ipcpath") + 1] == "data/client.ipc"
     assert command[command.index("--networkid") + 1] == "1337"
-    assert "--unlock" not in command  # that would be before it takes others' blocks
+    assert "--unlock" not in command  # it would unlock before it imports its peers' blocks
     assert "--http.addr=" in command  # the JSON-RPC server has the port
     assert "--mine" not in command
 
 
 @pytest.mark.parametrize(("state", "mode"), [("archive", "archive"), ("pruned", "full")])
-def test_state_is_kept_as_the_spec_says(state: str, mode: str) -> None:
+def test_state_scheme_follows_the_spec(state: str, mode: str) -> None:
     network = planned(spec_of(1, engine={"state": state, "cache": 64}))
     command = client_of(GETH.processes(Binary(Path("geth"), "", ""), record_of(network, network.node(1)))).argv
     assert command[command.index("--gcmode") + 1] == mode
     assert command[command.index("--cache") + 1] == "64"
 
 
-def test_the_json_rpc_server_runs_private_transactions_only_where_they_are_switched_on() -> None:
+def test_rpc_server_runs_private_transactions_only_if_enabled() -> None:
     def command(**manager: Any) -> list[str]:
         network = planned(spec_of(2, consensus={"kind": "bft"}, **manager))
         manager_at = Endpoint("127.0.0.1", 9001)
@@ -511,14 +503,14 @@ def test_geth_keeps_past_states_unless_the_spec_says_otherwise(tmp_path: Path) -
         ("", None),
     ],
 )
-def test_last_words_are_understood(line: str, reason: str | None) -> None:
+def test_exit_messages_are_explained(line: str, reason: str | None) -> None:
     network = planned(spec_of(1))
     client = client_of(GETH.processes(Binary(Path("geth"), "", ""), record_of(network, network.node(1))))
     assert client.exit_reason(line) == reason
 
 
-def test_a_geth_whose_database_is_locked_for_good_is_ended_and_says_why() -> None:
-    """It had failed of a write, answered on, and its node stayed behind until somebody started it again."""
+def test_geth_with_a_permanently_locked_database_is_stopped_with_the_reason() -> None:
+    """After a failed write geth kept answering, and its node stayed behind until it was restarted by hand."""
     network = planned(spec_of(1, consensus={"kind": "bft"}))
     binary = Binary(Path("geth"), "", "", helpers={"cometbft": Binary(Path("cometbft"), "", "")})
     geth = client_of(engine_profile("geth", "bft").processes(binary, record_of(network, network.node(1))))
@@ -527,12 +519,12 @@ def test_a_geth_whose_database_is_locked_for_good_is_ended_and_says_why() -> Non
     )
     assert geth.is_hang_message(line)
     assert geth.exit_reason(line) == "write data/5886.log: file too large"
-    # Anybody may ask this of it.
+    # Any client can make this request.
     assert not geth.is_hang_message("ERROR[12-17|19:33:16.302] RPC method debug_traceCall crashed: no such index")
 
 
-def test_a_cometbft_that_cannot_write_any_more_is_ended_and_says_why() -> None:
-    """It lives on, and votes no more: after a full disk that had room again a whole network stood still for good."""
+def test_cometbft_that_cannot_write_is_stopped_with_the_reason() -> None:
+    """It keeps running but no longer votes: a full disk once halted a network even after space was freed."""
     network = planned(spec_of(1, consensus={"kind": "bft"}))
     binary = Binary(Path("geth"), "", "", helpers={"cometbft": Binary(Path("cometbft"), "", "")})
     parts = engine_profile("geth", "bft").processes(binary, record_of(network, network.node(1)))
@@ -553,7 +545,7 @@ def test_a_cometbft_that_cannot_write_any_more_is_ended_and_says_why() -> None:
     assert (comet.is_hang_message(other), comet.exit_reason(other)) == (False, None)
 
 
-def test_the_journal_of_transactions_outlives_the_client_that_acknowledges_them() -> None:
+def test_transaction_journal_stops_after_the_client() -> None:
     """Parts are stopped in reverse order."""
     network = planned(spec_of(1, consensus={"kind": "bft"}))
     binary = Binary(Path("geth"), "", "", helpers={"cometbft": Binary(Path("cometbft"), "", "")})
@@ -564,7 +556,7 @@ def test_the_journal_of_transactions_outlives_the_client_that_acknowledges_them(
 
 
 class FakeClient:
-    """Answers what geth answers while a validator gets ready, and notes what it was asked."""
+    """Answers like geth while a validator gets ready, and records the calls."""
 
     def __init__(self, answers: dict[str, list[Any]]) -> None:
         self.answers = answers
@@ -583,7 +575,7 @@ def peer(eth: object) -> list[dict[str, Any]]:
     return [{"protocols": {"eth": eth}}]
 
 
-async def test_sealing_begins_once_every_peer_hears_of_blocks_and_the_stop_came_through() -> None:
+async def test_sealing_starts_after_peers_are_ready_and_the_stop_took_effect() -> None:
     client = FakeClient(
         {
             "admin_peers": [peer("handshake"), peer("handshake"), peer({"version": 68})],
@@ -605,7 +597,7 @@ async def unlock(client: FakeClient, password: str) -> None:
     await CliqueDriver().open_account(cast("Rpc", client), "0x12", password)
 
 
-async def test_a_wrong_password_is_told_apart_from_a_client_that_is_slow() -> None:
+async def test_wrong_password_is_distinguished_from_a_slow_client() -> None:
     refusal = RpcError("node1: personal_unlockAccount: could not decrypt key with given password")
     with pytest.raises(EngineError, match="could not decrypt key"):
         await unlock(FakeClient({"personal_unlockAccount": [refusal]}), "wrong")
@@ -620,11 +612,11 @@ async def test_a_wrong_password_is_told_apart_from_a_client_that_is_slow() -> No
         (False, True),
         ({"currentBlock": "0x5", "highestBlock": "0x7"}, False),
         ({"currentBlock": "0x5", "highestBlock": "0x5"}, True),
-        # A new chain's client says for half a minute that it indexes.
+        # On a new chain the client reports indexing for half a minute.
         ({"currentBlock": "0x0", "highestBlock": "0x0", "txIndexRemainingBlocks": "0x1"}, True),
     ],
 )
-async def test_a_client_that_only_indexes_is_level(syncing: object, level: bool) -> None:
+async def test_indexing_client_counts_as_synced(syncing: object, level: bool) -> None:
     client = FakeClient({"admin_peers": [peer({"version": 68})], "eth_syncing": [syncing]})
     assert await CliqueDriver().is_synced(cast("Rpc", client)) is level
     client = FakeClient({"admin_peers": [peer("handshake")], "eth_syncing": [False]})
@@ -632,7 +624,7 @@ async def test_a_client_that_only_indexes_is_level(syncing: object, level: bool)
 
 
 @pytest.mark.parametrize("nodes", [1, 2, 3, 10])
-def test_a_client_fetches_from_its_first_peer_on(nodes: int) -> None:
+def test_client_syncs_from_its_first_peer(nodes: int) -> None:
     """What is left of MaxPeers without light clients is 1 (eth/backend.go, Start; eth/sync.go, nextSyncOp)."""
     network = planned(spec_of(nodes))
     config = tomllib.loads(GETH.node_files(network, network.node(1))["geth.toml"].decode())
@@ -643,7 +635,7 @@ def test_a_client_fetches_from_its_first_peer_on(nodes: int) -> None:
 @pytest.mark.parametrize(
     ("content", "stays"), [(b"", False), (b"0x1234", False), (b"0x" + 32 * b"ab", True), (32 * b"ab" + b"\n", True)]
 )
-def test_a_secret_that_was_half_written_is_made_anew(content: bytes, stays: bool, tmp_path: Path) -> None:
+def test_half_written_secret_is_regenerated(content: bytes, stays: bool, tmp_path: Path) -> None:
     path = tmp_path / "data/geth/jwtsecret"
     GETH.clear_unfinished(tmp_path)
     path.parent.mkdir(parents=True)

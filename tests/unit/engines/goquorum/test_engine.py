@@ -1,4 +1,4 @@
-"""The GoQuorum engine without GoQuorum: its files and command line, and how raft takes nodes in."""
+"""The GoQuorum engine without GoQuorum: its files, its command line, and raft admission."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def files_of(network: Network, ordinal: int) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_the_account_is_opened_over_the_socket_and_paths_stay_short(kind: str) -> None:
+def test_account_is_unlocked_over_the_socket_and_paths_are_short(kind: str) -> None:
     command = command_of(network_of(kind), 1)
     assert not {"--unlock", "--password", "--mine", "--http"} & set(command)
     assert not [word for word in command[1:] if word.startswith("/")]
@@ -50,8 +50,8 @@ def test_the_account_is_opened_over_the_socket_and_paths_stay_short(kind: str) -
         assert command.count(word) == 1
 
 
-class Asked:
-    """A client that notes what it was asked."""
+class RecordingClient:
+    """A client that records its calls."""
 
     def __init__(self, answers: dict[str, Any]) -> None:
         self.answers = answers
@@ -62,27 +62,27 @@ class Asked:
         return self.answers.get(method)
 
 
-async def test_clique_seals_as_geths_does() -> None:
+async def test_clique_seals_as_with_geth() -> None:
     for name in ("accept_blocks", "open_account", "stop_sealing"):
         assert getattr(GoQuorumDriver, name) is getattr(CliqueDriver, name)
     network = network_of("clique", 2)
     record, asked = record_of(network, network.node(1)), []
     for driver in (GoQuorumDriver(), CliqueDriver()):
-        client = Asked({"admin_peers": [], "eth_mining": False})
+        client = RecordingClient({"admin_peers": [], "eth_mining": False})
         await driver.seal(cast("Rpc", client), record)
         asked.append(client.asked)
     assert asked[0] == asked[1]
 
 
 @pytest.mark.parametrize("kind", ["qbft", "ibft"])
-async def test_bft_validators_begin_without_a_stop(kind: str) -> None:
-    """A stop would have peers' messages refused, and the peers dropped."""
-    network, client = network_of(kind, 2), Asked({})
+async def test_bft_validators_start_sealing_without_a_stop(kind: str) -> None:
+    """After a stop, the client would refuse its peers' messages and drop the peers."""
+    network, client = network_of(kind, 2), RecordingClient({})
     await GoQuorumDriver().seal(cast("Rpc", client), record_of(network, network.node(1)))
     assert client.asked == ["miner_start"]
 
 
-def test_a_qbft_node_reads_the_validators_from_its_first_start_on() -> None:
+def test_qbft_node_reads_the_validators_at_its_first_start() -> None:
     for kind in KINDS:
         network = network_of(kind, 2)
         commands = GOQUORUM.setup_commands(Path("geth"), record_of(network, network.node(1)), "genesis.json")
@@ -92,14 +92,14 @@ def test_a_qbft_node_reads_the_validators_from_its_first_start_on() -> None:
             assert command[command.index("--maxpeers") + 1] == "0"
 
 
-def test_a_qbft_round_under_load_is_not_begun_anew_by_every_transaction() -> None:
-    """The client would have its round wait from the start every 3 s, and by default one waits 4 s."""
+def test_transactions_do_not_restart_a_qbft_round() -> None:
+    """The client would restart its round timer every 3 s, and the default round lasts 4 s."""
     for kind in KINDS:
         command = command_of(network_of(kind), 1)
         assert ("--miner.recommit" in command) is (kind == "qbft")
 
 
-def test_a_raft_node_is_asked_nothing_before_it_has_read_its_members() -> None:
+def test_raft_node_is_not_queried_before_it_has_read_its_members() -> None:
     opened, started = "INFO [..] IPC endpoint opened   url=data/geth.ipc", "INFO [..] raft node started"
     for kind in KINDS:
         network = network_of(kind, 2)
@@ -109,23 +109,23 @@ def test_a_raft_node_is_asked_nothing_before_it_has_read_its_members() -> None:
         assert client.ready.matches(started) is (kind == "raft")
 
 
-async def test_a_client_with_less_difficulty_than_a_peer_lags() -> None:
+async def test_client_with_less_difficulty_than_a_peer_lags() -> None:
     def peers(*eth: object) -> list[dict[str, Any]]:
         return [{"protocols": {"eth": each}} for each in eth]
 
     head = {"totalDifficulty": "0xa"}
-    for told, level in (
+    for reported, level in (
         (peers({"difficulty": 10}, {"difficulty": 9}), True),
         (peers({"difficulty": 9}, {"difficulty": 11}), False),
         (peers({"difficulty": 9}, "handshake"), False),
         ([], True),
     ):
-        client = Asked({"admin_peers": told, "eth_getBlockByNumber": head})
+        client = RecordingClient({"admin_peers": reported, "eth_getBlockByNumber": head})
         assert await GoQuorumDriver().is_synced(cast("Rpc", client)) is level
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_permitted_are_all_nodes_and_the_first_raft_members_are_the_validators(kind: str) -> None:
+def test_all_nodes_are_permitted_and_validators_found_the_raft_cluster(kind: str) -> None:
     network = network_of(kind, 3, 1)
     for ordinal in range(1, 5):
         files = files_of(network, ordinal)
@@ -134,24 +134,26 @@ def test_permitted_are_all_nodes_and_the_first_raft_members_are_the_validators(k
             assert files["data/static-nodes.json"] == [str(node.enode) for node in network.nodes[:3]]
 
 
-def test_the_first_raft_members_are_the_same_however_many_come_later() -> None:
+def test_raft_founders_do_not_change_when_nodes_are_added() -> None:
     assert (
         files_of(network_of("raft", 3), 1)["data/static-nodes.json"]
         == (files_of(network_of("raft", 3, 5), 8)["data/static-nodes.json"])
     )
 
 
-def test_one_of_the_first_raft_members_that_has_left_keeps_its_number() -> None:
-    """The others would take the next one's at their next start."""
+def test_removed_raft_founder_keeps_its_id() -> None:
+    """Otherwise later members would shift by one id at their next start."""
     network = network_of("raft", 3, 1)
     left = replace(network, nodes=tuple(node for node in network.nodes if node.ordinal != 2))
     first = files_of(left, 4)["data/static-nodes.json"]
-    assert [Enode.parse(each).key for each in first] == [one.enode_key for one in network.genesis_validators]
+    assert [Enode.parse(each).key for each in first] == [
+        validator.enode_key for validator in network.genesis_validators
+    ]
     assert (first[0], first[2]) == (str(network.node(1).enode), str(network.node(3).enode))
-    assert int(Enode.parse(first[1]).fields["raftport"])  # the client skips one without
+    assert int(Enode.parse(first[1]).fields["raftport"])  # the client skips an entry without a raft port
 
 
-def test_a_raft_member_that_comes_in_anew_forgets_its_number_and_keeps_its_chain(tmp_path: Path) -> None:
+def test_rejoining_raft_member_drops_its_id_and_keeps_its_chain(tmp_path: Path) -> None:
     for name in ("raft-wal", "raft-snap", "quorum-raft-state", "geth/chaindata"):
         (tmp_path / "data" / name).mkdir(parents=True)
     for _ in range(2):
@@ -159,7 +161,7 @@ def test_a_raft_member_that_comes_in_anew_forgets_its_number_and_keeps_its_chain
         assert [path.name for path in (tmp_path / "data").iterdir()] == ["geth"]
 
 
-def test_a_raft_member_whose_log_lacks_entries_says_which_commands_bring_it_back() -> None:
+def test_raft_member_with_an_incomplete_log_names_the_recovery_commands() -> None:
     line = "panic: tocommit(8) is out of range [lastIndex(7)]. Was the raft log corrupted, truncated, or lost?"
     network = network_of("raft")
     client = client_of(GOQUORUM.processes(Binary(Path("geth"), "", ""), record_of(network, network.node(1))))
@@ -171,12 +173,12 @@ def test_a_raft_member_whose_log_lacks_entries_says_which_commands_bring_it_back
     assert client.exit_reason("INFO: tocommit(8)") is None
 
 
-def test_a_raft_newcomer_lets_members_in_and_dials_nobody_by_itself() -> None:
+def test_new_raft_node_accepts_members_and_dials_nobody() -> None:
     p2p = files_of(network_of("raft", 3, 1), 4)["geth.toml"]["Node"]["P2P"]
     assert (p2p["StaticNodes"], len(p2p["TrustedNodes"])) == ([], 3)
 
 
-def test_only_raft_observers_need_admission_and_are_told_their_raft_id() -> None:
+def test_only_raft_observers_need_admission_and_a_raft_id() -> None:
     for kind in KINDS:
         network = network_of(kind, 3, 1)
         needing = [node.ordinal for node in network.nodes if GOQUORUM.needs_raft_membership(record_of(network, node))]
@@ -188,7 +190,7 @@ def test_only_raft_observers_need_admission_and_are_told_their_raft_id() -> None
 
 
 class Member:
-    """A raft member's client that applies what it proposed some questions later."""
+    """A raft member's client that applies its proposals a few calls later."""
 
     def __init__(self, role: str, members: list[str], *, applies_after: int = 2) -> None:
         self.role, self.members = role, list(members)
@@ -218,7 +220,7 @@ class Member:
 
 
 def rpc(member: Member) -> Rpc:
-    """It is only called."""
+    """Returns this client, of which only `call` is used."""
     return cast("Rpc", member)
 
 
@@ -228,7 +230,7 @@ def quickly(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("quorumkit.engines.goquorum.driver.RAFT_CHANGE_TIMEOUT", 0.5)
 
 
-async def test_the_leader_takes_a_node_in_and_tells_its_id_once_raft_has_applied_it() -> None:
+async def test_leader_admits_a_node_and_returns_its_id_once_applied() -> None:
     network = network_of("raft", 3, 1)
     leader = Member("minter", [node.identity.enode_key for node in network.nodes[:3]])
     assert await DRIVER.admit(rpc(leader), str(network.node(4).enode)) == "4"
@@ -238,7 +240,7 @@ async def test_the_leader_takes_a_node_in_and_tells_its_id_once_raft_has_applied
     assert len(leader.proposed) == proposed
 
 
-async def test_a_lost_member_is_taken_off_the_list_before_the_node_in_its_place_comes_in() -> None:
+async def test_lost_member_is_removed_before_its_replacement_joins() -> None:
     network = network_of("raft", 3, 1)
     leader = Member("minter", [node.identity.enode_key for node in network.nodes[:3]])
     new = f"enode://{network.node(4).identity.enode_key}@node3:30303?discport=0&raftport=50400"
@@ -246,8 +248,8 @@ async def test_a_lost_member_is_taken_off_the_list_before_the_node_in_its_place_
     assert leader.removed == {3}
 
 
-async def test_who_gives_another_members_place_for_his_own_puts_nobody_out() -> None:
-    """Whoever has the join secret can come as an observer and say what host and port he likes."""
+async def test_claiming_another_members_address_evicts_nobody() -> None:
+    """With the join secret, an attacker can join as an observer and claim any host and port."""
     network = network_of("raft", 3, 1)
     keys = [node.identity.enode_key for node in network.nodes[:3]]
     leader = Member("minter", keys)
@@ -261,7 +263,7 @@ async def test_who_gives_another_members_place_for_his_own_puts_nobody_out() -> 
 
 
 @pytest.mark.parametrize("role", ["verifier", "learner", ""])
-async def test_nobody_but_the_leader_takes_a_node_in(role: str) -> None:
+async def test_only_the_leader_admits_nodes(role: str) -> None:
     network = network_of("raft", 3, 1)
     member = Member(role, [node.identity.enode_key for node in network.nodes[:3]])
     with pytest.raises(NodeError, match="not the raft leader"):
@@ -269,7 +271,7 @@ async def test_nobody_but_the_leader_takes_a_node_in(role: str) -> None:
     assert not member.proposed
 
 
-async def test_a_proposal_that_is_never_applied_is_told() -> None:
+async def test_unapplied_proposal_is_reported() -> None:
     network = network_of("raft", 3, 1)
     leader = Member("minter", [], applies_after=-1)
     with pytest.raises(NodeError, match="did not add the node"):

@@ -1,4 +1,4 @@
-"""What a raft member's own answers say of it."""
+"""A raft member's status, derived from its client's responses."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def test_voters_validate_and_learners_do_not() -> None:
 
 
 @pytest.mark.parametrize(
-    ("members", "told"),
+    ("members", "expected"),
     [
         ([member(1, ""), member(2, "", active=False), member(3, "", active=False)], "has no leader"),
         ([member(1, "minter"), member(2, active=False), member(3, active=False)], "reaches 1 of raft's 3"),
@@ -31,19 +31,19 @@ def test_voters_validate_and_learners_do_not() -> None:
         ([], "not in raft's list"),
     ],
 )
-def test_what_keeps_a_member_from_going_on_is_told(members: list[dict[str, Any]], told: str) -> None:
+def test_reason_for_a_halted_member_is_reported(members: list[dict[str, Any]], expected: str) -> None:
     trouble = parse_raft_status(members, "key1", removed=False).trouble
     assert trouble is not None
-    assert told in trouble
+    assert expected in trouble
 
 
-def test_a_majority_that_is_just_there_is_enough() -> None:
+def test_bare_majority_is_enough() -> None:
     members = [member(1, "minter"), member(2), member(3, active=False), member(4, "learner", active=False)]
     assert parse_raft_status(members, "key1", removed=False).trouble is None
 
 
 class Removed:
-    """A client that raft has removed, or one that is only starting: neither lists a member."""
+    """A client that raft has removed or that is still starting: neither lists a member."""
 
     def __init__(self, refusal: str) -> None:
         self.refusal = refusal
@@ -57,7 +57,7 @@ class Removed:
 
 
 class Leaderless(Removed):
-    """A client whose list of members is not to be asked for."""
+    """A client whose member list must not be requested."""
 
     async def call(self, method: str, *params: Any, timeout: float = 10) -> Any:
         if method == "raft_leader":
@@ -66,21 +66,21 @@ class Leaderless(Removed):
         raise RpcError(self.refusal)
 
 
-async def test_a_removed_member_is_told_apart_from_one_that_is_only_starting() -> None:
+async def test_removed_member_is_distinguished_from_a_starting_member() -> None:
     gone = Removed("node1: raft_promoteToPeer: node not part of raft cluster. operations not allowed")
     assert (await raft_status(gone, "key1")).removed  # type: ignore[arg-type]
     new = Removed("node1: raft_promoteToPeer: 0 is not a learner. only learner can be promoted to peer")
     assert not (await raft_status(new, "key1")).removed  # type: ignore[arg-type]
 
 
-async def test_one_that_knows_no_leader_is_not_asked_for_its_members() -> None:
+async def test_leaderless_member_is_not_asked_for_members() -> None:
     new = Leaderless("node1: raft_promoteToPeer: 0 is not a learner. only learner can be promoted to peer")
     assert "has no leader" in str((await raft_status(new, "key1")).trouble)  # type: ignore[arg-type]
     gone = Leaderless("node1: raft_promoteToPeer: node not part of raft cluster. operations not allowed")
     assert (await raft_status(gone, "key1")).removed  # type: ignore[arg-type]
 
 
-async def test_the_members_are_not_asked_for_again_while_the_leader_stays() -> None:
+async def test_members_are_cached_while_the_leader_is_unchanged() -> None:
     class Client:
         leader, asked = "key1", 0
 
@@ -99,7 +99,7 @@ async def test_the_members_are_not_asked_for_again_while_the_leader_stays() -> N
         client.leader = "key2"
         await raft_status(client, "key1")
         assert client.asked == 2
-        client.leader = "gone"  # with trouble, it is looked at each time
+        client.leader = "gone"  # while there is a problem, the list is read each time
         for asked in (3, 4):
             assert (await raft_status(client, "key1")).trouble is not None
             assert client.asked == asked

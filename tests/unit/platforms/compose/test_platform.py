@@ -1,4 +1,4 @@
-"""Containers, with an engine of the test's own in place of a real one."""
+"""The Compose platform, with a fake container engine."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ NODES = 3
 
 
 class Engine:
-    """What docker answers, and what Compose does."""
+    """Fakes Docker and Compose."""
 
     def __init__(self, directory: NetworkDirectory) -> None:
         self.directory = directory
@@ -44,16 +44,16 @@ class Engine:
         self.containers: dict[str, dict[str, Any]] = {}
         self.volumes: dict[str, dict[str, str]] = {}
         self.created = "2026-12-01T12:00:00Z"
-        """When volumes were made."""
+        """The creation time of volumes."""
         self.log = ""
         self.agreed = True
         self.first = 0
         """The nodes have the identities from number `first` + 1 on."""
         self.keys: dict[str, str] = {}
-        """Those on volumes, by node."""
+        """The keys on the volumes, by node."""
         self.on_up: Callable[[], None] = lambda: None
         self.images = {"quorumkit/node:mine": "sha256:new"}
-        """Their ids, by name."""
+        """Image ids by name."""
 
     def docker(self, *words: str, **options: Any) -> str:
         self.commands.append(words)
@@ -83,7 +83,7 @@ class Engine:
         return ""
 
     def run(self, command: Sequence[str], **_: Any) -> str:
-        """`docker logs`, and what one container asks all."""
+        """Fakes `docker logs`, and the status query that one container sends to all."""
         if "logs" in command:
             return self.log
         return "\n".join(json.dumps([self._status(number).to_json()]) for number in range(1, NODES + 1))
@@ -170,9 +170,7 @@ def form(directory: NetworkDirectory, spec: NetworkSpec = APART) -> list[str]:
     return [node.identity.account for node in network.plan.nodes]
 
 
-def test_containers_that_agree_are_written_down_with_their_ports_here(
-    directory: NetworkDirectory, engine: Engine
-) -> None:
+def test_agreed_containers_are_recorded_with_their_host_ports(directory: NetworkDirectory, engine: Engine) -> None:
     assert form(directory) == ACCOUNTS
     network_id = read_network_id(directory.path)
     assert {*engine.volumes} == {f"bank_node{number}_{network_id}" for number in (1, 2, 3)}
@@ -185,9 +183,7 @@ def test_containers_that_agree_are_written_down_with_their_ports_here(
     assert form(directory) == ACCOUNTS and [node.endpoints.rpc_url for node in directory.load().nodes] == urls
 
 
-def test_a_container_that_comes_later_is_told_how_many_nodes_made_the_network(
-    directory: NetworkDirectory, engine: Engine
-) -> None:
+def test_late_container_is_given_the_number_of_founders(directory: NetworkDirectory, engine: Engine) -> None:
     form(directory)
     before = YAML(typ="safe").load(directory.compose)["services"]
     for observers in (1, 2, 0, 1):
@@ -195,13 +191,11 @@ def test_a_container_that_comes_later_is_told_how_many_nodes_made_the_network(
         open_platform(directory, grown).write_files(None)
         services = YAML(typ="safe").load(directory.compose)["services"]
         assert {name: services[name] for name in before} == before, "those that run are not made anew"
-        told = {name: service["environment"].get("QUORUMKIT_AGREED_NODES") for name, service in services.items()}
-        assert [*told.values()] == [None] * NODES + [str(NODES)] * observers
+        reported = {name: service["environment"].get("QUORUMKIT_AGREED_NODES") for name, service in services.items()}
+        assert [*reported.values()] == [None] * NODES + [str(NODES)] * observers
 
 
-async def test_containers_that_were_started_by_hand_made_the_network_too(
-    directory: NetworkDirectory, engine: Engine
-) -> None:
+async def test_manually_started_containers_count_as_founders(directory: NetworkDirectory, engine: Engine) -> None:
     write_before_start(OpenNetwork(directory, APART), silent)
     engine.put("node1")
     platform = open_platform(directory, spec_of(NODES, 1, runtime="compose", identities="exchanged"))
@@ -211,7 +205,7 @@ async def test_containers_that_were_started_by_hand_made_the_network_too(
     assert services["node4"]["environment"]["QUORUMKIT_AGREED_NODES"] == str(NODES)
 
 
-def test_destroyed_it_takes_its_volumes_along_and_no_others(directory: NetworkDirectory, engine: Engine) -> None:
+def test_destroy_removes_only_its_own_volumes(directory: NetworkDirectory, engine: Engine) -> None:
     form(directory)
     network_id = str(read_network_id(directory.path))
     others = {
@@ -220,14 +214,16 @@ def test_destroyed_it_takes_its_volumes_along_and_no_others(directory: NetworkDi
         "mine": {DOCKER_LABEL: network_id},
         f"bank_node1_{network_id}_copy": {DOCKER_LABEL: network_id},
     }
-    engine.volumes |= others | {f"bank_node7_{network_id}": {DOCKER_LABEL: network_id}}  # an observer of before
+    engine.volumes |= others | {f"bank_node7_{network_id}": {DOCKER_LABEL: network_id}}  # a former observer
     engine.keys = {"node1": "f" * 128}
     platform = open_platform(directory, APART)
     assert asyncio.run(platform.stop(None, silent, delete_storage=True)) is True
     assert engine.volumes == others
 
 
-def test_a_lost_volume_is_told_and_all_lost_ones_start_nothing(directory: NetworkDirectory, engine: Engine) -> None:
+def test_lost_volume_is_reported_and_nothing_starts_if_all_are_lost(
+    directory: NetworkDirectory, engine: Engine
+) -> None:
     form(directory)
     network_id = read_network_id(directory.path)
     del engine.volumes[f"bank_node2_{network_id}"]
@@ -249,7 +245,7 @@ PLAIN = {f"bank_node{number}": dict[str, str]() for number in (1, 2, 3)}
 
 
 def written_by_first_release(directory: NetworkDirectory, at: str) -> None:
-    """What `init --no-shared-data` of Quorumkit 0.1.0 left, at that time, as far as it is about volumes."""
+    """Writes the volume settings that `init --no-shared-data` of Quorumkit 0.1.0 left at that time."""
     directory.path.mkdir()
     directory.spec.write_bytes(spec_to_yaml(APART))
     services = {f"node{n}": {"ports": [f"127.0.0.1:{8544 + n}:8545"], "volumes": [f"node{n}:/node"]} for n in (1, 2, 3)}
@@ -267,7 +263,7 @@ def test_volumes_that_compose_made_by_itself_are_used(directory: NetworkDirector
     assert engine.volumes == PLAIN, "no new ones, on which a new chain would begin"
 
 
-def test_volumes_that_may_be_another_networks_are_not_used(directory: NetworkDirectory, engine: Engine) -> None:
+def test_possibly_foreign_volumes_are_not_used(directory: NetworkDirectory, engine: Engine) -> None:
     written_by_first_release(directory, "2026-12-01T12:01:00Z")
     engine.volumes |= PLAIN
     with pytest.raises(RuntimeUnavailableError, match="bank_node1 is older than this directory"):
@@ -275,7 +271,7 @@ def test_volumes_that_may_be_another_networks_are_not_used(directory: NetworkDir
     assert not engine.did("up")
 
 
-def test_strangers_on_the_volumes_are_stopped_again(directory: NetworkDirectory, engine: Engine) -> None:
+def test_foreign_nodes_on_the_volumes_are_stopped(directory: NetworkDirectory, engine: Engine) -> None:
     form(directory)
     asyncio.run(open_platform(directory, APART).stop(None, silent))
     engine.first = 10
@@ -284,7 +280,7 @@ def test_strangers_on_the_volumes_are_stopped_again(directory: NetworkDirectory,
     assert engine.containers == {}
 
 
-def test_of_two_projects_of_one_name_neither_touches_the_other(directory: NetworkDirectory, engine: Engine) -> None:
+def test_projects_with_the_same_name_do_not_interfere(directory: NetworkDirectory, engine: Engine) -> None:
     form(directory)
     engine.directory = NetworkDirectory(directory.path.parent / "other")
     engine.put("node1")
@@ -303,7 +299,7 @@ def test_of_two_projects_of_one_name_neither_touches_the_other(directory: Networ
     assert not engine.did("up") and not engine.did("down")
 
 
-def test_without_an_answer_the_container_says_how_the_node_is(directory: NetworkDirectory, engine: Engine) -> None:
+def test_container_state_is_the_fallback_for_node_status(directory: NetworkDirectory, engine: Engine) -> None:
     form(directory)
     network = OpenNetwork(directory, APART)
     engine.log = "starting\nerror: no space left on the disk\n"
@@ -327,7 +323,7 @@ def test_without_an_answer_the_container_says_how_the_node_is(directory: Network
 
 @pytest.fixture
 def mapped(directory: NetworkDirectory, engine: Engine, monkeypatch: pytest.MonkeyPatch) -> NetworkDirectory:
-    """A network whose files are on this side; its node programs do not answer."""
+    """A network with files on the host, whose node programs do not answer."""
     open_platform(directory, MAPPED).write_files(generate(directory, MAPPED, fixed_addresses, silent))
 
     async def connect(path: Path, *, where: str = "") -> None:
@@ -344,16 +340,16 @@ async def test_mapped_containers_are_started_and_watched_by_their_state(
     platform = network.platform
     with pytest.raises(NotRunningError):
         await platform.stop(["node1"], silent)
-    said: list[str] = []
+    messages: list[str] = []
 
     def say(text: str, done: int | None = None, total: int | None = None) -> None:
-        said.append(f"{text} {done}")
+        messages.append(f"{text} {done}")
 
     assert await platform.start(None, say) is True
-    assert said[-1] == "starting containers 3"
+    assert messages[-1] == "starting containers 3"
     assert await platform.start(None, silent) is False
 
-    """How all are at first, and then until one has failed."""
+    """The initial states, and then the states until a node has failed."""
     seen: list[str] = []
     async with asyncio.timeout(10), contextlib.aclosing(network.watch()) as changes:
         async for statuses in changes:
@@ -367,9 +363,7 @@ async def test_mapped_containers_are_started_and_watched_by_their_state(
     assert status.error == f"{mapped.node('node2')} is full", "in terms of where it lies outside"
 
 
-async def test_interrupted_while_containers_start_they_are_stopped_and_those_that_ran_are_not(
-    mapped: NetworkDirectory, engine: Engine
-) -> None:
+async def test_interrupt_stops_only_the_containers_it_started(mapped: NetworkDirectory, engine: Engine) -> None:
     platform = open_platform(mapped, MAPPED)
 
     def interrupt() -> None:
@@ -386,7 +380,7 @@ async def test_interrupted_while_containers_start_they_are_stopped_and_those_tha
     assert [*engine.containers] == ["node1"]
 
 
-def test_commands_are_composes_own_on_this_project(mapped: NetworkDirectory, engine: Engine) -> None:
+def test_commands_run_compose_on_this_project(mapped: NetworkDirectory, engine: Engine) -> None:
     network = OpenNetwork(mapped, MAPPED)
     project = ["docker", "compose", "--project-name", "bank", "--file", "compose.yaml"]
     command = network.logs(["node2"], follow=True, lines=5)
@@ -397,10 +391,10 @@ def test_commands_are_composes_own_on_this_project(mapped: NetworkDirectory, eng
 
 
 @pytest.mark.parametrize("spec", [MAPPED, APART])
-def test_one_container_gets_another_image_and_the_others_keep_theirs(
+def test_one_container_can_get_another_image(
     directory: NetworkDirectory, engine: Engine, monkeypatch: pytest.MonkeyPatch, spec: NetworkSpec
 ) -> None:
-    """And once all have it, the project names it for all, so that the next `up` makes none anew."""
+    """Once all have the image, the project names it for all, so that the next `up` recreates no container."""
     tag = "quorumkit/node:mine"
     spec = spec.model_copy(update={"compose": spec.compose.model_copy(update={"image": tag})})
     image = Image(tag, "sha256:new", "", "", 0, "1.13.15")

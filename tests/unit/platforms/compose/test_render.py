@@ -1,4 +1,4 @@
-"""The Compose project: a golden file, the same bytes every time, and what differs with the spec."""
+"""The Compose project: a golden file, determinism, and the effect of spec fields."""
 
 from __future__ import annotations
 
@@ -54,16 +54,16 @@ def parsed(spec: NetworkSpec, **options: str) -> Any:
     return YAML(typ="safe", pure=True).load(io.BytesIO(rendered(spec, **options)["compose.yaml"]))
 
 
-def test_it_is_the_file_that_was_agreed_on() -> None:
-    """Change the golden file when the change is meant."""
+def test_output_matches_the_golden_file() -> None:
+    """Update the golden file if the change is intended."""
     assert rendered(spec_of(2, 1))["compose.yaml"].decode() == GOLDEN.read_text()
 
 
-def test_the_same_network_gives_the_same_bytes() -> None:
+def test_same_network_gives_the_same_bytes() -> None:
     assert rendered(spec_of(7)) == rendered(spec_of(7))
 
 
-def test_the_projects_name_is_where_both_versions_of_compose_look() -> None:
+def test_project_name_works_with_both_compose_versions() -> None:
     assert rendered(spec_of())[".env"] == b"COMPOSE_PROJECT_NAME=bank\n"
     assert "name" not in parsed(spec_of())
 
@@ -88,7 +88,7 @@ def test_each_service_has_its_own_directory_port_and_address_and_all_limits() ->
         assert service["restart"] == "unless-stopped"
 
 
-def test_an_image_of_our_own_is_never_fetched_and_one_that_was_named_may_be() -> None:
+def test_own_image_is_never_pulled_and_a_named_image_may_be() -> None:
     assert parsed(spec_of())["services"]["node1"]["pull_policy"] == "never"
     named = spec_of(compose={"image": "registry.example/node:1"})
     assert "pull_policy" not in parsed(named)["services"]["node1"]
@@ -102,7 +102,7 @@ def tessera_spec(nodes: int = 3, observers: int = 0, **fields: Any) -> NetworkSp
     )
 
 
-def test_tessera_is_a_container_of_its_own_that_shares_nothing_but_its_directory() -> None:
+def test_tessera_has_its_own_container_and_shares_only_its_directory() -> None:
     spec = tessera_spec(2, compose={"memory": "512m", "pids": 100})
     project = parsed(spec, user="1000:1000")
     assert list(project) == ["x-node", "x-manager", "services", "networks"]
@@ -119,7 +119,7 @@ def test_tessera_is_a_container_of_its_own_that_shares_nothing_but_its_directory
         assert "ports" not in manager
 
 
-def test_a_network_that_grows_has_its_managers_made_anew_and_no_node() -> None:
+def test_added_node_recreates_the_managers_and_no_node() -> None:
     before, after = parsed(tessera_spec(2))["services"], parsed(tessera_spec(2, observers=1))["services"]
     assert before["node1"] == after["node1"]
     assert before["node1-tm"] != after["node1-tm"]  # it has one more peer
@@ -127,26 +127,26 @@ def test_a_network_that_grows_has_its_managers_made_anew_and_no_node() -> None:
     assert set(after) - set(before) == {"node3", "node3-tm"}
 
 
-def test_tessera_is_confined_as_the_nodes_are() -> None:
+def test_tessera_is_confined_like_the_nodes() -> None:
     services = parsed(tessera_spec(2))["services"]
     for field in ("user", "restart", "read_only", "cap_drop", "security_opt", "mem_limit", "pids_limit", "logging"):
         assert services["node1-tm"][field] == services["node1"][field], field
-    # It cannot load its library from where nothing may be executed.
+    # It cannot load its library from a noexec mount.
     assert services["node1-tm"]["tmpfs"] == ["/tmp:exec"]
     assert "/upcheck" in services["node1-tm"]["healthcheck"]["test"][1]
 
 
-def test_without_another_the_official_image_of_the_version_is_taken() -> None:
+def test_tessera_defaults_to_the_official_image() -> None:
     spec = spec_of(1, runtime="compose", engine={"kind": "goquorum"}, transaction_manager={"kind": "tessera"})
     assert parsed(spec)["services"]["node1-tm"]["image"] == "quorumengineering/tessera:24.4.2"
 
 
-def test_ours_has_no_container_of_its_own() -> None:
+def test_builtin_manager_has_no_container() -> None:
     project = parsed(spec_of(2, runtime="compose", engine={"kind": "goquorum"}))
     assert list(project["services"]) == ["node1", "node2"] and "x-manager" not in project
 
 
-def test_what_is_done_to_a_node_is_done_to_its_manager() -> None:
+def test_node_commands_include_its_manager() -> None:
     assert services_of(tessera_spec(), ["node2"]) == ["node2", "node2-tm"]
     assert services_of(spec_of(), ["node2"]) == ["node2"]
 
@@ -162,7 +162,7 @@ def _init(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[NetworkDirec
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can give files away")
-def test_files_that_root_makes_are_given_to_the_images_user(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_files_made_by_root_go_to_the_image_user(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     directory, project = _init(tmp_path, monkeypatch)
     assert project["services"]["node1"]["user"] == "10001:10001"
     assert {path.stat().st_uid for path in directory.node("node1").rglob("*")} == {10001}
@@ -170,14 +170,12 @@ def test_files_that_root_makes_are_given_to_the_images_user(tmp_path: Path, monk
 
 
 @pytest.mark.skipif(os.geteuid() == 0, reason="for anybody but root")
-def test_files_that_a_user_makes_stay_theirs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_files_made_by_a_user_keep_their_owner(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     _, project = _init(tmp_path, monkeypatch)
     assert project["services"]["node1"]["user"] == f"{os.geteuid()}:{os.getegid()}"
 
 
-def test_a_rendered_network_keeps_its_subnet_and_one_that_outgrew_it_gets_another(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_subnet_is_kept_until_the_network_outgrows_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     directory, project = _init(tmp_path, monkeypatch)
     subnet = project["networks"]["quorum"]["ipam"]["config"][0]["subnet"]
     assert ComposePlatform(directory, spec_of(10, runtime="compose"))._subnet.choose() == subnet

@@ -1,4 +1,4 @@
-"""A spec as values of the chart, and where pods are found."""
+"""Chart values from a spec, and the addresses of pods."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def test_observers_are_nodes_beyond_the_validators() -> None:
     assert (values["replicaCount"], values["validators"]) == (6, 4)
 
 
-def test_amounts_that_a_float_cannot_hold_go_as_text() -> None:
+def test_large_amounts_are_passed_as_text() -> None:
     account = "0x00000000000000000000000000000000000000aa"
     genesis = values_of(on_kubernetes(genesis={"node_balance": 10**21 + 1, "alloc": {account: 2**255 + 1}}))["network"][
         "genesis"
@@ -41,7 +41,7 @@ def test_amounts_that_a_float_cannot_hold_go_as_text() -> None:
     assert genesis["alloc"] == {account: str(2**255 + 1)}
 
 
-def test_every_value_is_one_that_the_chart_knows() -> None:
+def test_chart_knows_every_value() -> None:
     def check(values: dict[str, Any], schema: dict[str, Any], path: str = "") -> None:
         for name, value in values.items():
             assert name in schema["properties"], f"{path}{name}"
@@ -53,7 +53,7 @@ def test_every_value_is_one_that_the_chart_knows() -> None:
     check(values_of(on_kubernetes(engine={"kind": "goquorum"}, consensus={"kind": "raft"})), SCHEMA)
 
 
-def test_what_json_rpc_serves_and_flags_go_on_to_the_chart() -> None:
+def test_rpc_settings_and_flags_reach_the_chart() -> None:
     rpc = {
         "http": {"modules": ["eth", "debug"], "origins": ["*"]},
         "ws": {"enabled": True},
@@ -69,7 +69,7 @@ def test_what_json_rpc_serves_and_flags_go_on_to_the_chart() -> None:
     )
 
 
-def test_goquorum_stands_beside_its_manager() -> None:
+def test_goquorum_gets_its_transaction_manager() -> None:
     spec = on_kubernetes(engine={"kind": "goquorum"}, consensus={"kind": "raft"})
     network = values_of(spec)["network"]
     assert (network["engine"]["kind"], network["consensus"]["kind"]) == ("goquorum", "raft")
@@ -88,19 +88,19 @@ def test_goquorum_stands_beside_its_manager() -> None:
         ("node@sha256:" + "ab" * 32, ("node", "latest", "sha256:" + "ab" * 32)),
     ],
 )
-def test_an_image_name_is_taken_apart(image: str, parts: tuple[str, str, str]) -> None:
+def test_image_name_is_split(image: str, parts: tuple[str, str, str]) -> None:
     found = values_of(on_kubernetes(), image)["image"]
     assert (found["repository"], found["tag"], found["digest"]) == parts
 
 
-def test_further_values_go_before_ours_and_leave_their_neighbours_alone() -> None:
+def test_extra_values_override_and_merge() -> None:
     spec = on_kubernetes(kubernetes={"values": {"image": {"pullPolicy": "Never"}, "replicaCount": 9, "spread": "hard"}})
     values = values_of(spec)
     assert values["image"] == {"repository": "quorumkit/node", "tag": "1", "digest": "", "pullPolicy": "Never"}
     assert (values["replicaCount"], values["spread"]) == (9, "hard")
 
 
-def test_pods_are_found_by_names_that_last() -> None:
+def test_pods_have_stable_names() -> None:
     spec = on_kubernetes()
     endpoints = pod_endpoints(spec, 3, "prod")
     assert pod_name(spec, 3) == "bank-2"

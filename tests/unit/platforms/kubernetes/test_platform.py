@@ -1,4 +1,4 @@
-"""Pods, with a cluster of the test's own in place of a real one."""
+"""The Kubernetes platform, with a fake cluster."""
 
 from __future__ import annotations
 
@@ -29,12 +29,12 @@ from support.samples import identity_number, spec_of
 
 NODES = 3
 HELM_FLAGS: dict[str, dict[str, list[str]]] = json.loads((DATA / "helm-flags.json").read_bytes())
-"""The flags of each of Helm's commands, by version, as `helm COMMAND --help` tells them; and `template --validate`,
-which Helm 4 takes with a warning."""
+"""The flags of each Helm command by version, from `helm COMMAND --help`, plus `template --validate`, which Helm 4
+accepts with a warning."""
 
 
 class Cluster:
-    """What kubectl and helm answer. Nothing else is asked."""
+    """Fakes kubectl and helm."""
 
     def __init__(self, network_id: Callable[[], str | None]) -> None:
         self.commands: list[str] = []
@@ -47,14 +47,14 @@ class Cluster:
         self.first = 0
         """The nodes have the identities from number `first` + 1 on."""
         self.claims: dict[str, str | None] = {}
-        """Their marks by name."""
+        """The network id of each claim, by name."""
         self.events: list[str] = []
         self.mark = network_id
         self.restarted = 0
         self.helm_version = "v3.19.5"
         self.image = "node:1"
         self.record_on_claim = ""
-        """The first node's, as its claim has it."""
+        """The first node's record on its claim."""
 
     async def run(self, command: Sequence[str], *, stdin: bytes | None = None, **_: Any) -> str:
         words = [word for word in command if not word.startswith("--")]
@@ -170,7 +170,7 @@ def form(directory: NetworkDirectory, timeout: float = 10) -> list[str]:
 ACCOUNTS = [identity_number(number).account for number in (1, 2, 3)]
 
 
-def test_pods_that_agree_are_written_down_and_no_key_is(directory: NetworkDirectory, cluster: Cluster) -> None:
+def test_agreed_pods_are_recorded_without_keys(directory: NetworkDirectory, cluster: Cluster) -> None:
     assert form(directory) == ACCOUNTS
     assert cluster.did("helm upgrade bank")
     network = directory.load()
@@ -181,7 +181,7 @@ def test_pods_that_agree_are_written_down_and_no_key_is(directory: NetworkDirect
     assert cluster.claims == {}
 
 
-def test_what_another_network_has_under_the_name_is_left_alone(directory: NetworkDirectory, cluster: Cluster) -> None:
+def test_foreign_release_with_the_same_name_is_left_alone(directory: NetworkDirectory, cluster: Cluster) -> None:
     cluster.claims = {"data-bank-0": "b" * 16}
     with pytest.raises(RuntimeUnavailableError, match="another network named bank left data-bank-0"):
         form(directory)
@@ -197,7 +197,9 @@ def test_what_another_network_has_under_the_name_is_left_alone(directory: Networ
     )
 
 
-def test_claims_without_a_mark_get_it_once_their_nodes_are_known(directory: NetworkDirectory, cluster: Cluster) -> None:
+def test_unlabelled_claims_are_labelled_once_their_nodes_are_known(
+    directory: NetworkDirectory, cluster: Cluster
+) -> None:
     form(directory)
     cluster.claims = dict.fromkeys(cluster.claims)
     cluster.first = 10
@@ -210,9 +212,7 @@ def test_claims_without_a_mark_get_it_once_their_nodes_are_known(directory: Netw
     assert set(cluster.claims.values()) == {read_network_id(directory.path)}
 
 
-def test_a_network_from_before_there_were_marks_is_removed_with_its_claims(
-    directory: NetworkDirectory, cluster: Cluster
-) -> None:
+def test_unlabelled_old_network_is_removed_with_its_claims(directory: NetworkDirectory, cluster: Cluster) -> None:
     async def destroy() -> None:
         await open_platform(directory, SPEC).stop(None, silent, delete_storage=True)
 
@@ -232,7 +232,7 @@ def test_a_network_from_before_there_were_marks_is_removed_with_its_claims(
 
 
 @pytest.mark.parametrize("version", HELM_FLAGS)
-def test_helm_has_every_flag_that_it_is_given(version: str, directory: NetworkDirectory, cluster: Cluster) -> None:
+def test_helm_supports_every_flag_used(version: str, directory: NetworkDirectory, cluster: Cluster) -> None:
     """By the help texts of each major version. `tests/kubernetes` runs whichever Helm is on PATH."""
     cluster.helm_version = f"v{version}"
     form(directory)
@@ -243,14 +243,16 @@ def test_helm_has_every_flag_that_it_is_given(version: str, directory: NetworkDi
     with network.files("node1"):
         pass
     asyncio.run(network.platform.stop(None, silent))
-    with network.files("node1"):  # through a pod that the chart's StatefulSet tells of
+    with network.files("node1"):  # through a pod derived from the chart's StatefulSet
         pass
     used = {(words[1], word.partition("=")[0]) for words in cluster.helm for word in words if word.startswith("--")}
     assert {words[1] for words in cluster.helm} == {"list", "rollback", "template", "uninstall", "upgrade", "version"}
     assert not {f"{command} {flag}" for command, flag in used if flag not in HELM_FLAGS[version][command]}
 
 
-def test_a_lost_claim_is_told_and_all_lost_ones_start_nothing(directory: NetworkDirectory, cluster: Cluster) -> None:
+def test_lost_claim_is_reported_and_nothing_starts_if_all_are_lost(
+    directory: NetworkDirectory, cluster: Cluster
+) -> None:
     form(directory)
     del cluster.claims["data-bank-1"]
     with pytest.raises(NodeError, match="node2: lost its disk"):
@@ -262,14 +264,14 @@ def test_a_lost_claim_is_told_and_all_lost_ones_start_nothing(directory: Network
     assert not cluster.did("helm upgrade")
 
 
-def test_pods_that_never_come_are_told_with_the_clusters_reason(directory: NetworkDirectory, cluster: Cluster) -> None:
+def test_pending_pods_are_reported_with_the_clusters_reason(directory: NetworkDirectory, cluster: Cluster) -> None:
     cluster.ready = False
     cluster.events = ["pods are forbidden:\n exceeded quota"]
     with pytest.raises(WaitTimeoutError, match=r"node1 is stopped \(pods are forbidden: exceeded quota\)"):
         form(directory, timeout=0.1)
 
 
-def test_pods_that_do_not_agree_are_told_with_what_they_wait_for(directory: NetworkDirectory, cluster: Cluster) -> None:
+def test_pods_that_do_not_agree_report_what_they_wait_for(directory: NetworkDirectory, cluster: Cluster) -> None:
     cluster.agreed = False
     with pytest.raises(WaitTimeoutError, match=r"node3 is exchanging \(waits for node2\)$") as late:
         form(directory, timeout=0.1)
@@ -303,10 +305,10 @@ def test_restarted_pods_are_waited_for(directory: NetworkDirectory, cluster: Clu
         asyncio.run(platform.restart(["node2"]))
 
 
-def test_what_was_restored_is_brought_to_claims_before_any_pod_is_made(
+def test_restored_files_reach_the_claims_before_pods_are_created(
     directory: NetworkDirectory, cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The cluster's own parts of it are in `tests/kubernetes`."""
+    """`tests/kubernetes` tests this on a real cluster."""
     key = directory.node("node2") / "data/geth/nodekey"
     key.parent.mkdir(parents=True)
     key.write_text("a key")
@@ -323,7 +325,7 @@ def test_what_was_restored_is_brought_to_claims_before_any_pod_is_made(
     assert [path.name for path in directory.node("node2").iterdir()] == ["node.json"]
 
 
-def test_a_pod_beside_a_claim_can_run_where_the_nodes_own_can_and_is_none_of_them() -> None:
+def test_helper_pod_is_scheduled_like_a_node_but_is_not_one() -> None:
     labels = {"app.kubernetes.io/instance": "bank", "app.kubernetes.io/component": "node"}
     apart = {"podAntiAffinity": {"required": [{"labelSelector": {"matchLabels": labels}}]}}
     node = {"name": "node", "image": "node:1", "args": ["/node"], "securityContext": {"runAsNonRoot": True}}
@@ -368,7 +370,7 @@ def test_commands_name_their_pod(directory: NetworkDirectory, cluster: Cluster) 
     assert network.console(plan.node(1), execute="1").arguments[-2:] == ["--exec", "1"]
 
 
-def test_a_pod_gets_another_image_and_its_old_one_back(directory: NetworkDirectory, cluster: Cluster) -> None:
+def test_pod_gets_another_image_and_its_old_one_back(directory: NetworkDirectory, cluster: Cluster) -> None:
     form(directory)
 
     def of(**fields: Any) -> OpenNetwork:
@@ -389,7 +391,7 @@ def test_a_pod_gets_another_image_and_its_old_one_back(directory: NetworkDirecto
         asyncio.run(of(values={"updateStrategy": {"type": "RollingUpdate"}}).builds())
 
 
-def test_an_image_is_called_as_the_chart_calls_it() -> None:
+def test_image_name_matches_the_chart() -> None:
     names = {
         "node": "node:latest",
         "a:5000/node": "a:5000/node:latest",

@@ -1,4 +1,4 @@
-"""What is told of pods and of refusals, from what Kubernetes and Helm were seen to say."""
+"""Pod states and errors, from recorded output of Kubernetes and Helm."""
 
 from __future__ import annotations
 
@@ -25,23 +25,23 @@ def ended(message: str, reason: str = "Error", code: int = 1) -> dict[str, Any]:
     return {"terminated": {"reason": reason, "exitCode": code, "message": message}}
 
 
-def test_a_running_container_can_be_asked() -> None:
+def test_running_container_can_be_queried() -> None:
     assert unit_of(pod({"state": {"running": {}}, "restartCount": 2})) == Unit("starting", host="", restarts=2)
 
 
-def test_a_pod_that_is_only_just_made() -> None:
+def test_newly_created_pod() -> None:
     assert unit_of(pod()) == Unit("starting")
     assert unit_of(pod(waiting("ContainerCreating"))) == Unit("starting")
 
 
-def test_a_pod_that_goes() -> None:
+def test_terminating_pod() -> None:
     going = pod({"state": {"running": {}}})
     going["metadata"]["deletionTimestamp"] = "2026-11-24T20:00:00Z"
     state = unit_of(going)
     assert (state.state, state.host) == ("restarting", None)
 
 
-def test_no_node_takes_it() -> None:
+def test_unschedulable_pod() -> None:
     message = "0/1 nodes are available: 1 Insufficient cpu.\n no new claims to deallocate"
     state = unit_of(
         pod(conditions=[{"type": "PodScheduled", "status": "False", "reason": "Unschedulable", "message": message}])
@@ -53,7 +53,7 @@ def test_no_node_takes_it() -> None:
 
 
 @pytest.mark.parametrize("reason", ["ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"])
-def test_an_image_that_is_not_there(reason: str) -> None:
+def test_missing_image(reason: str) -> None:
     message = (
         'Back-off pulling image "quorumkit/node:1": ErrImagePull: rpc error: code = NotFound desc = failed to pull and '
         'unpack image "docker.io/quorumkit/node:1": failed to resolve reference "docker.io/quorumkit/node:1": '
@@ -66,13 +66,13 @@ def test_an_image_that_is_not_there(reason: str) -> None:
     )
 
 
-def test_a_missing_secret() -> None:
+def test_missing_secret() -> None:
     state = unit_of(pod(waiting("CreateContainerConfigError", 'secret "join" not found')))
     assert state == Unit("failed", 'CreateContainerConfigError: secret "join" not found')
 
 
 @pytest.mark.parametrize(("count", "verdict"), [(0, "restarting"), (FAILED_AFTER, "failed")])
-def test_a_crash_tells_the_programs_last_complaint(count: int, verdict: str) -> None:
+def test_crash_shows_the_last_error(count: int, verdict: str) -> None:
     log = "INFO something\nerror: /etc/quorumkit/quorumkit.yaml: chain_id: Input should be positive\n  try: mend it\n"
     crash = waiting("CrashLoopBackOff", "back-off 10s", lastState=ended(log), restartCount=count)
     assert unit_of(pod(crash)) == Unit(
@@ -82,18 +82,18 @@ def test_a_crash_tells_the_programs_last_complaint(count: int, verdict: str) -> 
     )
 
 
-def test_a_crash_without_words() -> None:
+def test_crash_without_a_message() -> None:
     assert unit_of(pod({"state": ended("", "OOMKilled", 137)})).error == "crashed: out of memory"
     assert unit_of(pod({"state": ended("", "Error", 3)})).error == "crashed: Error, exit code 3"
 
 
-def test_an_evicted_pod() -> None:
+def test_evicted_pod() -> None:
     state = unit_of(pod(phase="Failed", reason="Evicted", message="The node was low on resource: memory."))
     assert state == Unit("failed", "Evicted: The node was low on resource: memory.")
 
 
 @pytest.mark.parametrize(
-    ("said", "message", "hint"),
+    ("expected", "message", "hint"),
     [
         (
             "The connection to the server 10.0.0.1:6443 was refused - did you specify the right host or port?",
@@ -143,14 +143,14 @@ def test_an_evicted_pod() -> None:
         ),
     ],
 )
-def test_a_refusal_is_told_with_a_way_out(said: str, message: str, hint: str) -> None:
-    error = refusal(["helm"], said)
+def test_known_refusal_gets_a_hint(expected: str, message: str, hint: str) -> None:
+    error = refusal(["helm"], expected)
     assert message in error.message
     assert hint in str(error.hint)
     assert "\n" not in error.message
 
 
-def test_any_other_refusal_is_told_in_its_own_words() -> None:
+def test_unknown_refusal_is_quoted() -> None:
     assert refusal(["kubectl"], "W1124 20:31:28 warning\nError: odd thing\n").message == "kubectl: odd thing"
     assert refusal(["kubectl"], "").message == "kubectl: no reason given"
 
@@ -169,18 +169,18 @@ def test_any_other_refusal_is_told_in_its_own_words() -> None:
         ("stalled", True),
     ],
 )
-def test_a_node_has_started_once_its_client_answers(state: Any, started: bool) -> None:
+def test_node_has_started_once_its_client_answers(state: Any, started: bool) -> None:
     assert NodeStatus("node1", state=state).started is started
 
 
-def test_the_node_is_told_of_whatever_stands_beside_it() -> None:
+def test_node_status_ignores_sidecars() -> None:
     beside = {"name": "audit", "image": "audit:1", "restartCount": 9, **waiting("CrashLoopBackOff")}
     node = {"name": "node", "image": "quorumkit/node:1", "restartCount": 1, "state": {"running": {}}}
     both = {"metadata": {"name": "mynet-0"}, "status": {"containerStatuses": [beside, node]}}
     assert unit_of(both) == Unit("starting", host="", restarts=1)
 
 
-def test_a_container_that_does_not_let_the_node_begin_is_named() -> None:
+def test_blocking_init_container_is_named() -> None:
     first = {"name": "wait", "image": "no:such", "restartCount": 0, **waiting("ErrImagePull", "not found")}
     before = pod(waiting("PodInitializing"), initContainerStatuses=[first])
     assert (unit_of(before).state, unit_of(before).error) == ("failed", "wait: image no:such not found: not found")

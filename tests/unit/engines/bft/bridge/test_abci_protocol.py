@@ -8,12 +8,12 @@ from abci_protocol import BRIDGE, generate
 from quorumkit.engines.bft.bridge import abci_pb2 as abci
 
 
-def test_the_generated_code_is_what_the_description_gives(tmp_path: Path) -> None:
+def test_generated_code_matches_the_proto_file(tmp_path: Path) -> None:
     for path in generate(tmp_path):
         assert path.read_bytes() == (BRIDGE / path.name).read_bytes(), "run `make protocol`"
 
 
-def test_messages_have_the_form_that_cometbft_gives_them() -> None:
+def test_messages_match_cometbfts_encoding() -> None:
     """Bytes written by hand after the interface's own description (proto/tendermint/abci/types.proto of v0.40)."""
     request = abci.Request.FromString(
         bytes.fromhex(

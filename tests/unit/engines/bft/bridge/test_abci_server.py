@@ -1,4 +1,4 @@
-"""CometBFT's socket protocol, from its side."""
+"""The ABCI socket server, as CometBFT uses it."""
 
 from __future__ import annotations
 
@@ -42,24 +42,24 @@ class Client:
 
 @contextlib.asynccontextmanager
 async def serving(path: Path, handlers: dict[str, Handler]) -> AsyncIterator[tuple[Server, Client, list[str]]]:
-    said: list[str] = []
-    server = Server(handlers, log=lambda level, text: said.append(f"{level} {text}"))
+    messages: list[str] = []
+    server = Server(handlers, log=lambda level, text: messages.append(f"{level} {text}"))
     await server.listen(path)
     client = await Client.connect(path)
     try:
         async with asyncio.timeout(10):
-            yield server, client, said
+            yield server, client, messages
     finally:
         client.writer.close()
         await server.close()
 
 
-async def test_answers_come_in_the_order_of_the_requests(tmp_path: Path) -> None:
+async def test_responses_keep_the_request_order(tmp_path: Path) -> None:
     async def query(request: abci.RequestQuery) -> abci.ResponseQuery:
         await asyncio.sleep(0.02 if request.path == "slow" else 0)
         return abci.ResponseQuery(value=request.path.encode())
 
-    async with serving(tmp_path / "abci.sock", {"query": query}) as (_, client, _said):
+    async with serving(tmp_path / "abci.sock", {"query": query}) as (_, client, _output):
         client.send(query={"path": "slow"})
         client.send(query={"path": "quick"})
         client.send(flush={})
@@ -77,7 +77,7 @@ async def test_one_connection_does_not_wait_for_another(tmp_path: Path) -> None:
         await release.wait()
         return abci.ResponseInfo()
 
-    async with serving(tmp_path / "abci.sock", {"info": info}) as (_, client, _said):
+    async with serving(tmp_path / "abci.sock", {"info": info}) as (_, client, _output):
         client.send(info={})
         other = await Client.connect(tmp_path / "abci.sock")
         other.send(echo={"message": "there"})
@@ -87,8 +87,8 @@ async def test_one_connection_does_not_wait_for_another(tmp_path: Path) -> None:
         other.writer.close()
 
 
-async def test_a_flood_on_one_connection_leaves_the_others_their_turns(tmp_path: Path) -> None:
-    """What one hostile member put into the mempool once stopped a network: nothing else was answered meanwhile."""
+async def test_flood_on_one_connection_does_not_starve_the_others(tmp_path: Path) -> None:
+    """A hostile member's mempool flood once halted a network, because no other request was answered."""
     maximum = 20_000
 
     checked = 0
@@ -104,7 +104,7 @@ async def test_a_flood_on_one_connection_leaves_the_others_their_turns(tmp_path:
         return abci.ResponseCommit(retain_height=checked)
 
     handlers: dict[str, Handler] = {"check_tx": check_tx, "commit": commit}
-    async with serving(tmp_path / "abci.sock", handlers) as (_, mempool, _said):
+    async with serving(tmp_path / "abci.sock", handlers) as (_, mempool, _output):
         consensus = await Client.connect(tmp_path / "abci.sock")
         mempool.writer.write(framed(abci.Request(check_tx=abci.RequestCheckTx(tx=b"12345678"))) * maximum)
         assert 0 < (await consensus.answer()).commit.retain_height < maximum / 10
@@ -113,13 +113,13 @@ async def test_a_flood_on_one_connection_leaves_the_others_their_turns(tmp_path:
         consensus.writer.close()
 
 
-async def test_a_large_request_comes_whole(tmp_path: Path) -> None:
+async def test_large_request_is_read_completely(tmp_path: Path) -> None:
     async def process_proposal(request: abci.RequestProcessProposal) -> abci.ResponseProcessProposal:
         answers = abci.ResponseProcessProposal
         return answers(status=answers.ACCEPT if list(request.txs) == [large] else answers.REJECT)
 
     large = bytes(range(256)) * 12_000
-    async with serving(tmp_path / "abci.sock", {"process_proposal": process_proposal}) as (_, client, _said):
+    async with serving(tmp_path / "abci.sock", {"process_proposal": process_proposal}) as (_, client, _output):
         client.send(process_proposal={"txs": [large]})
         client.send(flush={})
         assert (await client.answer()).process_proposal.status == abci.ResponseProcessProposal.ACCEPT
@@ -127,20 +127,20 @@ async def test_a_large_request_comes_whole(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("error", [NodeError("the disk is full"), RuntimeError("the disk is full")])
-async def test_a_request_that_fails_ends_the_bridge_with_its_reason(tmp_path: Path, error: Exception) -> None:
+async def test_failed_request_stops_the_bridge_with_its_reason(tmp_path: Path, error: Exception) -> None:
     async def commit(_: abci.RequestCommit) -> abci.ResponseCommit:
         raise error
 
-    async with serving(tmp_path / "abci.sock", {"commit": commit}) as (server, client, said):
+    async with serving(tmp_path / "abci.sock", {"commit": commit}) as (server, client, messages):
         client.send(commit={})
         assert "the disk is full" in (await client.answer()).exception.error
         with pytest.raises(QuorumkitError, match="the disk is full"):
             await server.wait()
-        assert "ERROR" in said[0]
+        assert "ERROR" in messages[0]
 
 
 @pytest.mark.parametrize(
-    ("sent", "said"),
+    ("sent", "expected"),
     [
         (b"\x05\xff\xff\xff\xff\xff", "invalid ABCI request"),
         (b"\xff\xff\xff\xff\x0f", "more than"),
@@ -148,41 +148,41 @@ async def test_a_request_that_fails_ends_the_bridge_with_its_reason(tmp_path: Pa
         (b"\x00", "unsupported request"),
     ],
 )
-async def test_what_is_no_abci_ends_the_bridge(tmp_path: Path, sent: bytes, said: str) -> None:
+async def test_invalid_abci_stops_the_bridge(tmp_path: Path, sent: bytes, expected: str) -> None:
     async with serving(tmp_path / "abci.sock", {}) as (server, client, _):
         client.writer.write(sent)
-        with pytest.raises(WireError, match=said):
+        with pytest.raises(WireError, match=expected):
             await server.wait()
 
 
-async def test_a_cometbft_that_ends_in_the_middle_of_a_message_is_no_failure(tmp_path: Path) -> None:
-    async with serving(tmp_path / "abci.sock", {}) as (server, client, said):
+async def test_disconnect_within_a_message_is_not_a_failure(tmp_path: Path) -> None:
+    async with serving(tmp_path / "abci.sock", {}) as (server, client, messages):
         client.writer.write(b"\x20half")
         client.writer.close()
         other = await Client.connect(tmp_path / "abci.sock")
         other.send(echo={"message": "anew"})
         assert (await other.answer()).echo.message == "anew"
         other.writer.close()
-        assert not said
+        assert not messages
         waiting = asyncio.ensure_future(server.wait())
         await asyncio.sleep(0)
         assert not waiting.done()
         waiting.cancel()
 
 
-async def test_the_socket_is_its_owners_alone_and_replaces_a_stale_one(tmp_path: Path) -> None:
+async def test_socket_is_private_and_replaces_a_stale_socket(tmp_path: Path) -> None:
     path = tmp_path.joinpath(*["a-directory-with-a-long-name"] * 6, "abci.sock")
     path.parent.mkdir(parents=True)
     path.write_text("left by a killed one")
 
-    async with serving(path, {}) as (_, client, _said):
+    async with serving(path, {}) as (_, client, _output):
         assert stat.S_IMODE(path.stat().st_mode) == 0o600
         client.send(echo={"message": "deep"})
         assert (await client.answer()).echo.message == "deep"
     assert not path.exists()
 
 
-async def test_one_that_cannot_listen_says_so(tmp_path: Path) -> None:
+async def test_listen_failure_is_reported(tmp_path: Path) -> None:
     server = Server({}, log=lambda level, text: None)
     with pytest.raises(WireError, match="cannot listen"):
         await server.listen(tmp_path / "nowhere" / "abci.sock")

@@ -1,4 +1,4 @@
-"""What CometBFT is answered, by a node whose geth is played."""
+"""The ABCI application, with a fake geth."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def block_hash(number: int) -> str:
 
 
 class Geth:
-    """Finds everything valid, and builds blocks whose hash is their number."""
+    """Accepts every block, and builds blocks whose hash is their number."""
 
     def __init__(self, head: Head | None = None) -> None:
         self.head = head or Head(0, block_hash(0), START - 100, 0)
@@ -83,7 +83,7 @@ class Clock:
         """Seconds that the wall clock is ahead."""
 
     async def sleep(self, seconds: float) -> None:
-        """Passes the time at once."""
+        """Advances the time without waiting."""
         self.time += seconds + 0.001
 
     def __call__(self) -> Instant:
@@ -94,14 +94,14 @@ class Node:
     def __init__(
         self, geth: Geth | None = None, *, empty_blocks: bool = True, pruned: bool = True, period: float = 1
     ) -> None:
-        self.geth, self.clock, self.said = geth or Geth(), Clock(), list[str]()
+        self.geth, self.clock, self.messages = geth or Geth(), Clock(), list[str]()
         self.app = Application(
             self.geth,
             Rules(period, empty_blocks),
             fee_recipient="0x" + "01" * 20,
             pruned=pruned,
             members=lambda: frozenset([MEMBER]),
-            log=lambda level, text: self.said.append(f"{level} {text}"),
+            log=lambda level, text: self.messages.append(f"{level} {text}"),
             has_signed=lambda block: block == b"signed",
             now=self.clock,
         )
@@ -125,39 +125,39 @@ class Node:
         return answer
 
 
-async def test_a_proposal_that_this_node_voted_for_before_a_restart_is_never_too_old() -> None:
+async def test_proposal_voted_for_before_a_restart_is_never_too_old() -> None:
     node = Node()
     txs = await node.prepared(1)
     node.clock.time += 3600
     assert not await node.accepts(1, *txs, block=b"another")
-    assert "s too early" in node.said[-1]
+    assert "s too early" in node.messages[-1]
     assert await node.accepts(1, *txs, block=b"signed")
 
 
-async def test_a_height_goes_from_proposal_to_commit() -> None:
+async def test_height_goes_from_proposal_to_commit() -> None:
     node = Node()
     (data,) = await node.prepared(1)
     assert decode_proposal(data).timestamp == START
     assert await node.accepts(1, data)
     answer = await node.decided(1, data)
     assert answer.app_hash.hex() == block_hash(1)[2:]
-    assert [(each.code, each.gas_used) for each in answer.tx_results] == [(0, 0x5208)]
+    assert [(result.code, result.gas_used) for result in answer.tx_results] == [(0, 0x5208)]
     assert node.geth.asked == [
         "take",
         "commit",
-    ]  # it has executed what it built: nobody waits for it to do so again
+    ]  # it executed the block while building it, so it does not execute it again
     info = await node.app.info(abci.RequestInfo())
     assert (info.last_block_height, info.last_block_app_hash.hex()) == (1, block_hash(1)[2:])
 
 
-async def test_geth_is_moved_in_commit_and_not_before() -> None:
+async def test_geth_head_moves_only_in_commit() -> None:
     node = Node()
     (data,) = await node.prepared(1)
     await node.app.finalize_block(abci.RequestFinalizeBlock(height=1, time=node.time(), txs=[data]))
     assert node.geth.asked == ["take"]
 
 
-async def test_a_replayed_block_is_answered_the_same_whatever_the_clock_says() -> None:
+async def test_replay_does_not_depend_on_the_clock() -> None:
     one, other = Node(), Node()
     one.geth.changes = other.geth.changes = [(b"\x02" * 32, 1), (b"\x01" * 32, 1), (b"\x02" * 32, 0)]
     (data,) = await one.prepared(1)
@@ -171,7 +171,7 @@ async def test_a_replayed_block_is_answered_the_same_whatever_the_clock_says() -
     ]
 
 
-async def test_what_a_hostile_proposer_sends_is_refused_and_told() -> None:
+async def test_hostile_proposal_is_refused_and_logged() -> None:
     node = Node()
     (data,) = await node.prepared(1)
     for txs in ([], [data, data], [b""], [b"rubbish"], [data + b"\x00"], [data[:-1]]):
@@ -179,18 +179,18 @@ async def test_what_a_hostile_proposer_sends_is_refused_and_told() -> None:
     assert "judge" not in node.geth.asked
     assert node.app.figures.rejected == 6
     assert node.app.figures.rejected_because is not None
-    assert all("rejected" in line for line in node.said)
+    assert all("rejected" in line for line in node.messages)
     assert await node.accepts(1, data)
 
 
-async def test_what_geth_finds_invalid_is_refused() -> None:
+async def test_block_that_geth_finds_invalid_is_refused() -> None:
     node = Node()
     node.geth.verdict = "INVALID: wrong state root"
     assert not await node.accepts(1, encode_proposal(node.geth.block(1, START)))
     assert "wrong state root" in str(node.app.figures.rejected_because)
 
 
-async def test_a_block_from_the_future_is_refused_until_that_is_the_only_way() -> None:
+async def test_future_block_is_accepted_only_as_a_last_resort() -> None:
     node = Node()
     late = encode_proposal(node.geth.block(1, START + 3_600))
     assert not await node.accepts(1, late)
@@ -199,8 +199,8 @@ async def test_a_block_from_the_future_is_refused_until_that_is_the_only_way() -
     assert await node.accepts(1, encode_proposal(node.geth.block(1, START - 1)))
 
 
-async def test_a_later_round_brings_the_block_again_that_was_checked_already() -> None:
-    """Once: should the others refuse it, the next one is new."""
+async def test_later_round_proposes_the_checked_block_again() -> None:
+    """Only once: if the others refuse it, the next proposal is a new block."""
 
     node = Node()
     node.clock.time += 2
@@ -220,8 +220,8 @@ async def test_a_later_round_brings_the_block_again_that_was_checked_already() -
     assert decode_proposal(next_).number == 2
 
 
-async def test_another_block_under_the_hash_of_one_that_was_checked_is_checked_too() -> None:
-    """Who proposes writes the hash there himself. Were it taken at its word, all would decide what none can execute."""
+async def test_different_block_with_a_checked_hash_is_checked_again() -> None:
+    """The proposer supplies the hash. Trusting it would let the validators decide a block that none can execute."""
 
     node = Node()
     node.clock.time += 2
@@ -234,20 +234,20 @@ async def test_another_block_under_the_hash_of_one_that_was_checked_is_checked_t
     assert await node.accepts(1, encode_proposal(replace(block, mark=block.mark + 1)))
 
 
-async def test_no_block_of_geths_means_that_another_one_proposes() -> None:
+async def test_failed_build_leaves_the_proposal_to_another_validator() -> None:
     node = Node()
     node.geth.none = True
     assert await node.prepared(1) == []
 
 
-async def test_a_block_that_is_too_large_is_not_proposed() -> None:
+async def test_block_that_is_too_large_is_not_proposed() -> None:
     node = Node()
     request = abci.RequestPrepareProposal(height=1, time=node.time(), max_tx_bytes=100)
     assert not (await node.app.prepare_proposal(request)).txs
-    assert "too large" in node.said[0]
+    assert "too large" in node.messages[0]
 
 
-async def test_what_was_decided_and_is_no_block_ends_the_node() -> None:
+async def test_invalid_decided_block_stops_the_node() -> None:
     with pytest.raises(ExecutionError, match="height 1"):
         await Node().decided(1, b"rubbish")
     with pytest.raises(ExecutionError, match="has not decided"):
@@ -269,7 +269,7 @@ async def test_on_demand_a_height_without_transactions_has_no_block() -> None:
     assert (await node.decided(2, data)).app_hash.hex() == block_hash(1)[2:]
 
 
-async def test_without_a_period_blocks_follow_each_other_at_once() -> None:
+async def test_zero_period_makes_blocks_without_delay() -> None:
     node = Node(empty_blocks=False, period=0)
     node.geth.pool = 1
     async with asyncio.timeout(5):  # the clock stands still
@@ -287,9 +287,7 @@ async def test_on_demand_a_block_without_transactions_is_refused() -> None:
     assert await node.accepts(1, encode_proposal(node.geth.block(1, START, transactions=1)))
 
 
-async def test_on_demand_heights_without_anything_follow_each_other_a_period_apart_however_often_somebody_rings() -> (
-    None
-):
+async def test_empty_heights_are_rate_limited() -> None:
     node = Node(empty_blocks=False)
     await node.decided(1)
     preparing = asyncio.ensure_future(node.prepared(2))
@@ -306,7 +304,7 @@ async def test_on_demand_heights_without_anything_follow_each_other_a_period_apa
         assert len(await preparing) == 1
 
 
-async def test_doorbells_are_taken_on_demand_alone_and_until_their_height_is_done() -> None:
+async def test_wake_ups_are_accepted_only_on_demand_and_for_open_heights() -> None:
     node = Node(empty_blocks=False)
 
     async def taken(data: bytes) -> bool:
@@ -320,7 +318,7 @@ async def test_doorbells_are_taken_on_demand_alone_and_until_their_height_is_don
     assert (await Node().app.check_tx(abci.RequestCheckTx(tx=wake_up(0)))).code != 0
 
 
-async def test_members_alone_may_connect() -> None:
+async def test_only_members_may_connect() -> None:
     node = Node()
 
     async def code(path: str) -> int:
@@ -331,13 +329,13 @@ async def test_members_alone_may_connect() -> None:
     assert await code(f"/p2p/filter/id/{'cd' * 20}") != 0
     assert await code("/p2p/filter/id/") != 0
     assert await code("/store/anything") != 0
-    assert "unknown peer" in node.said[0]
-    # CometBFT would take a second one for the first, were both to come at once.
+    assert "unknown peer" in node.messages[0]
+    # With two connections at once, CometBFT would mistake the second for the first.
     assert await code(f"/p2p/filter/id/{MEMBER}") != 0
-    assert len(node.said) == 2
+    assert len(node.messages) == 2
 
 
-async def test_a_chain_that_starts_anew_on_a_geth_with_blocks_is_refused() -> None:
+async def test_new_chain_on_a_geth_with_blocks_is_refused() -> None:
     node = Node(Geth(Head(5, block_hash(5), START, 5)))
     with pytest.raises(ExecutionError, match="5 blocks"):
         await node.app.init_chain(abci.RequestInitChain(chain_id="other"))
@@ -345,7 +343,7 @@ async def test_a_chain_that_starts_anew_on_a_geth_with_blocks_is_refused() -> No
     assert answer.app_hash.hex() == block_hash(0)[2:]
 
 
-async def test_old_blocks_are_dropped_where_pruned() -> None:
+async def test_pruned_nodes_drop_old_blocks() -> None:
     for pruned in (True, False):
         node = Node(pruned=pruned)
         node.geth.retain = 77
@@ -368,7 +366,7 @@ async def test_snapshots_are_blocks_whose_hash_can_be_proved() -> None:
     assert await heights() == [48, 64, 80]
 
 
-async def test_a_node_that_joins_takes_the_block_that_the_validators_signed_for() -> None:
+async def test_joining_node_adopts_the_signed_block() -> None:
     node = Node()
     result = abci.ResponseOfferSnapshot.Result
     right = bytes.fromhex("cc" * 32)
@@ -389,7 +387,7 @@ async def test_a_node_that_joins_takes_the_block_that_the_validators_signed_for(
     assert (info.last_block_height, info.last_block_app_hash) == (32, right)
 
 
-async def test_a_snapshot_that_nobody_has_any_more_is_passed_over() -> None:
+async def test_unavailable_snapshot_is_skipped() -> None:
     class Away(Geth):
         async def adopt(self, block_hash: str) -> Head:
             raise ExecutionError(f"no peer gives geth block {block_hash}")
@@ -401,8 +399,8 @@ async def test_a_snapshot_that_nobody_has_any_more_is_passed_over() -> None:
     assert answer.result == abci.ResponseApplySnapshotChunk.Result.REJECT_SNAPSHOT
 
 
-async def test_a_clock_that_is_wrong_by_thirty_seconds_is_no_objection_once_blocks_were_seen() -> None:
-    """Its proposals bear network time, and it judges by that."""
+async def test_clock_offset_is_tolerated_once_blocks_were_seen() -> None:
+    """The node proposes and judges by network time."""
 
     right, wrong = Node(), Node()
     wrong.clock.time += 30
@@ -427,7 +425,7 @@ async def test_a_clock_that_is_wrong_by_thirty_seconds_is_no_objection_once_bloc
             await node.app.commit(abci.RequestCommit())
 
 
-async def test_a_proposal_whose_consensus_time_is_far_ahead_is_refused_and_teaches_nothing(
+async def test_proposal_with_future_consensus_time_is_refused_and_ignored(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     node = Node()
@@ -447,7 +445,7 @@ async def test_a_proposal_whose_consensus_time_is_far_ahead_is_refused_and_teach
     assert await node.accepts(4, data)
 
 
-async def test_the_pace_goes_on_when_all_clocks_are_set_back(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_pacing_survives_clocks_set_back(monkeypatch: pytest.MonkeyPatch) -> None:
     node = Node()
     monkeypatch.setattr(asyncio, "sleep", node.clock.sleep)
     for height in range(1, 4):
@@ -486,7 +484,7 @@ async def pass_height(node: Node, height: int, consensus_time: float, *, propose
 
 
 @pytest.mark.parametrize("empty_blocks", [True, False])
-async def test_a_node_that_catches_up_neither_waits_nor_blames_its_clock(
+async def test_node_that_catches_up_neither_waits_nor_blames_its_clock(
     monkeypatch: pytest.MonkeyPatch, empty_blocks: bool
 ) -> None:
     node = Node(empty_blocks=empty_blocks)
@@ -502,9 +500,7 @@ async def test_a_node_that_catches_up_neither_waits_nor_blames_its_clock(
 
 
 @pytest.mark.parametrize("wrong", [0, 3600, -30])
-async def test_a_node_in_sync_keeps_the_period_and_reports_its_clock(
-    monkeypatch: pytest.MonkeyPatch, wrong: int
-) -> None:
+async def test_node_in_sync_keeps_the_period_and_reports_its_clock(monkeypatch: pytest.MonkeyPatch, wrong: int) -> None:
     node = Node()
     monkeypatch.setattr(asyncio, "sleep", node.clock.sleep)
     await pass_height(node, 1, START - 1)

@@ -1,4 +1,4 @@
-"""What was decided, asked of CometBFT over its socket."""
+"""Reading decided blocks from CometBFT's socket."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def decoded(data: bytes) -> Payload:
     return Payload({"blockHash": data.decode("ascii"), BEACON_ROOT: beacon_root(1)})
 
 
-async def asked(socket: Path, answers: dict[str, Any], first: int, last: int) -> list[str]:
+async def read_hashes(socket: Path, answers: dict[str, Any], first: int, last: int) -> list[str]:
     async def answer(request: web.Request) -> web.Response:
         asked_for = await request.json()
         assert asked_for["method"] == "block"
@@ -36,13 +36,13 @@ async def asked(socket: Path, answers: dict[str, Any], first: int, last: int) ->
 
 
 def block(*transactions: bytes) -> dict[str, Any]:
-    txs = [base64.b64encode(each).decode() for each in transactions]
+    txs = [base64.b64encode(transaction).decode() for transaction in transactions]
     return {"result": {"block_id": {}, "block": {"header": {}, "data": {"txs": txs or None}}}}
 
 
-async def test_payloads_come_in_order_and_heights_without_one_are_passed_over(tmp_path: Path) -> None:
+async def test_payloads_come_in_order_and_empty_heights_are_skipped(tmp_path: Path) -> None:
     answers = {"3": block(b"0x03"), "4": block(), "5": block(b"0x05")}
-    assert await asked(tmp_path / "rpc.sock", answers, 3, 5) == ["0x03", "0x05"]
+    assert await read_hashes(tmp_path / "rpc.sock", answers, 3, 5) == ["0x03", "0x05"]
 
 
 @pytest.mark.parametrize(
@@ -58,14 +58,12 @@ async def test_payloads_come_in_order_and_heights_without_one_are_passed_over(tm
         ({"result": {"block": {"data": {"txs": ["!"]}}}}, "not a payload"),
     ],
 )
-async def test_what_it_does_not_have_or_is_no_block_is_an_error(
-    tmp_path: Path, answer: dict[str, Any], words: str
-) -> None:
+async def test_missing_or_invalid_block_is_an_error(tmp_path: Path, answer: dict[str, Any], words: str) -> None:
     with pytest.raises(RpcError, match=words):
-        await asked(tmp_path / "rpc.sock", {"3": answer}, 3, 3)
+        await read_hashes(tmp_path / "rpc.sock", {"3": answer}, 3, 3)
 
 
-async def test_a_cometbft_that_is_not_there_is_an_error(tmp_path: Path) -> None:
+async def test_unreachable_cometbft_is_an_error(tmp_path: Path) -> None:
     with pytest.raises(RpcError, match="CometBFT: block"):
         async for _ in CometBlockStore(tmp_path / "rpc.sock", decoded).payloads(1, 2):
             pass

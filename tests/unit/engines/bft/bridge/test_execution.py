@@ -1,4 +1,4 @@
-"""What the bridge asks of geth, with a geth that ends, forgets and lies."""
+"""The bridge's calls to geth, with a geth that exits, loses blocks and gives wrong answers."""
 
 from __future__ import annotations
 
@@ -25,24 +25,24 @@ NOBODY = "0x" + "00" * 20
 
 @dataclass
 class Node:
-    """A bridge's side of geth, and what CometBFT decided so far."""
+    """The bridge's execution side, and the blocks that CometBFT has decided."""
 
     geth: FakeGeth
     directory: Path
     store: Store = field(default_factory=Store)
-    said: list[str] = field(default_factory=list)
+    messages: list[str] = field(default_factory=list)
     height: int = 0
 
     def __post_init__(self) -> None:
         self.execution = self.anew()
 
     def anew(self) -> Execution:
-        """As after a restart of the bridge."""
+        """Simulates a restart of the bridge."""
         self.execution = Execution(
             self.geth.socket,
             store=self.store,
             remembered=self.directory / "committed.json",
-            log=lambda _, text: self.said.append(text),
+            log=lambda _, text: self.messages.append(text),
         )
         return self.execution
 
@@ -51,7 +51,7 @@ class Node:
         payload = await execution.build(
             timestamp=execution.head.timestamp + 1, height=self.height + 1, fee_recipient=NOBODY, wait=0
         )
-        assert payload is not None, self.said
+        assert payload is not None, self.messages
         return payload
 
     async def decide(self, payload: Payload) -> None:
@@ -84,7 +84,7 @@ async def running_node(directory: Path, blocks: int = 0) -> AsyncIterator[Node]:
         yield node
 
 
-async def test_blocks_are_built_judged_taken_and_committed(tmp_path: Path) -> None:
+async def test_blocks_are_built_checked_imported_and_committed(tmp_path: Path) -> None:
     async with running_node(tmp_path) as node:
         assert node.geth.gas_price == 0
         await node.make(3)
@@ -94,7 +94,7 @@ async def test_blocks_are_built_judged_taken_and_committed(tmp_path: Path) -> No
         assert CommittedFile(tmp_path / "committed.json").last is not None
 
 
-async def test_a_block_that_was_checked_is_executed_again_only_where_geth_may_have_lost_it(tmp_path: Path) -> None:
+async def test_checked_block_is_executed_again_only_if_geth_may_have_lost_it(tmp_path: Path) -> None:
     async with running_node(tmp_path) as node:
 
         async def executions(payload: Payload, *, lose: bool = False) -> int:
@@ -112,7 +112,7 @@ async def test_a_block_that_was_checked_is_executed_again_only_where_geth_may_ha
         other = await node.build()
         changed = replace(other, fields={**other.fields, "transactions": ["0x02"]})
         assert await node.execution.validate(other) is None
-        with pytest.raises(ExecutionError, match="invalid"):  # under its hash, and not the one that was checked
+        with pytest.raises(ExecutionError, match="invalid"):  # the same hash, but not the block that was checked
             await node.execution.take(changed)
         assert node.geth.head == 2
 
@@ -128,9 +128,7 @@ async def test_a_block_that_was_checked_is_executed_again_only_where_geth_may_ha
         "miner_setGasPrice",
     ],
 )
-async def test_a_geth_that_ends_at_any_step_and_comes_back_is_asked_again(
-    tmp_path: Path, method: str, after: bool
-) -> None:
+async def test_calls_are_retried_after_geth_restarts_at_any_step(tmp_path: Path, method: str, after: bool) -> None:
     async with running_node(tmp_path, blocks=2) as node:
         if method == "miner_setGasPrice":
             ends_once(node.geth, "eth_getHeaderByNumber")
@@ -142,7 +140,7 @@ async def test_a_geth_that_ends_at_any_step_and_comes_back_is_asked_again(
 
 @pytest.mark.parametrize("keep_blocks", [False, True])
 @pytest.mark.parametrize("lost_to", [0, 1, 59, 69])
-async def test_what_geth_lost_it_gets_again_while_consensus_goes_on(
+async def test_lost_blocks_are_resent_while_consensus_continues(
     tmp_path: Path, lost_to: int, keep_blocks: bool
 ) -> None:
     async with running_node(tmp_path, blocks=70) as node:
@@ -155,13 +153,13 @@ async def test_what_geth_lost_it_gets_again_while_consensus_goes_on(
         assert node.geth.head == 71
 
 
-async def test_a_block_that_geth_has_without_its_state_is_executed_again_before_the_next(tmp_path: Path) -> None:
+async def test_block_without_state_is_executed_again_before_the_next(tmp_path: Path) -> None:
     async with running_node(tmp_path, blocks=8) as node:
         node.geth.without_state.add(node.geth.chain[4])
         payload = await node.build()
         await node.geth.stop()
         node.geth.fall_back(3, keep_blocks=True)
-        # It has block 4 yet, beside its chain, and not those after it.
+        # geth still has block 4, outside its chain, but no later block.
         for lost in node.geth.chain[5:]:
             del node.geth.known[lost]
         del node.geth.chain[4:]
@@ -170,7 +168,7 @@ async def test_a_block_that_geth_has_without_its_state_is_executed_again_before_
         assert node.geth.head == 8
 
 
-async def test_what_geth_lost_before_a_start_cometbft_replays(tmp_path: Path) -> None:
+async def test_cometbft_replays_blocks_lost_before_a_start(tmp_path: Path) -> None:
     async with running_node(tmp_path, blocks=10) as node:
         node.geth.fall_back(4)
         head = await node.anew().start()
@@ -181,7 +179,7 @@ async def test_what_geth_lost_before_a_start_cometbft_replays(tmp_path: Path) ->
         assert node.geth.head == 10
 
 
-async def test_blocks_that_outlived_the_head_are_taken_again_at_a_start(tmp_path: Path) -> None:
+async def test_blocks_beyond_the_head_are_imported_again_at_start(tmp_path: Path) -> None:
     async with running_node(tmp_path, blocks=37) as node:
         node.geth.fall_back(0, keep_blocks=True)
         node.geth.synced = False
@@ -189,7 +187,7 @@ async def test_blocks_that_outlived_the_head_are_taken_again_at_a_start(tmp_path
         assert node.geth.head == 37
 
 
-async def test_a_start_with_an_older_copy_of_cometbfts_store_answers_its_height(tmp_path: Path) -> None:
+async def test_start_with_an_older_cometbft_store_reports_its_height(tmp_path: Path) -> None:
     async with running_node(tmp_path, blocks=5) as node:
         older = (tmp_path / "committed.json").read_bytes()
         await node.make(5)
@@ -200,7 +198,7 @@ async def test_a_start_with_an_older_copy_of_cometbfts_store_answers_its_height(
         for height in (6, 7):
             await node.execution.take(node.store.decided[height])
             await node.execution.commit(node.store.decided[height], height)
-        # From here on the validators decide others: all of them came from older copies.
+        # From here on the validators decide other blocks: all were restored from older copies.
         node.height = 7
         await node.make(1)
         assert node.geth.head == 8
@@ -208,9 +206,7 @@ async def test_a_start_with_an_older_copy_of_cometbfts_store_answers_its_height(
 
 
 @pytest.mark.parametrize("left", [False, True], ids=["its note too", "its note left"])
-async def test_an_empty_store_of_cometbft_begins_at_the_first_block_whatever_geth_has(
-    tmp_path: Path, left: bool
-) -> None:
+async def test_empty_cometbft_store_starts_at_the_first_block(tmp_path: Path, left: bool) -> None:
     async with running_node(tmp_path, blocks=5) as node:
         CommittedFile(tmp_path / "committed.json").drop_below(3)
         if not left:
@@ -219,12 +215,12 @@ async def test_an_empty_store_of_cometbft_begins_at_the_first_block_whatever_get
         assert (await node.anew().start()).number == 0
         assert (last := CommittedFile(tmp_path / "committed.json").last) is not None
         assert (last.height, last.base) == (0, 1)
-        # It was ended before it decided anything.
+        # CometBFT was stopped before it decided a block.
         (tmp_path / "blockstore.db").mkdir()
         assert (await node.anew().start()).number == 0
 
 
-async def test_where_cometbfts_stores_are_gone_everywhere_geths_chain_stays(tmp_path: Path) -> None:
+async def test_geth_chain_is_kept_when_all_cometbft_stores_are_lost(tmp_path: Path) -> None:
     async with running_node(tmp_path, blocks=5) as node:
         decided = dict(node.store.decided)
         (tmp_path / "blockstore.db").rmdir()
@@ -238,7 +234,7 @@ async def test_where_cometbfts_stores_are_gone_everywhere_geths_chain_stays(tmp_
                 await execution.take(other)
             assert node.geth.head == 5
             (tmp_path / "blockstore.db").mkdir(exist_ok=True)
-        # The others have the chain: CometBFT gets it again, and the node goes on.
+        # The other nodes have the chain: CometBFT fetches it again, and the node continues.
         for height, payload in decided.items():
             assert await execution.validate(payload) is None
             await execution.take(payload)
@@ -249,7 +245,7 @@ async def test_where_cometbfts_stores_are_gone_everywhere_geths_chain_stays(tmp_
 
 
 @pytest.mark.parametrize("content", [b"", b"{}", b'{"height": 3, "hash": "0x12"}', b"[]"])
-async def test_where_what_was_committed_is_forgotten_geths_own_head_counts(tmp_path: Path, content: bytes) -> None:
+async def test_geth_head_is_used_when_the_commit_record_is_lost(tmp_path: Path, content: bytes) -> None:
     async with running_node(tmp_path, blocks=5) as node:
         (tmp_path / "committed.json").write_bytes(content)
         assert (await node.anew().start()).number == 5
@@ -270,7 +266,7 @@ async def test_blocks_that_cometbft_dropped_come_from_peers(tmp_path: Path, monk
         assert "let the node join again" in (caught.value.hint or "")
 
 
-async def test_a_geth_that_snap_syncs_with_its_head_there_ends_the_node(tmp_path: Path) -> None:
+async def test_snap_syncing_geth_at_the_head_stops_the_node(tmp_path: Path) -> None:
     async with running_node(tmp_path, blocks=3) as node:
         payload = await node.build()
         node.geth.snap_syncing = True
@@ -292,7 +288,7 @@ async def test_valid_is_not_believed_when_the_head_did_not_move(tmp_path: Path) 
         assert node.execution.head.number == 3
 
 
-async def test_a_proposal_that_geth_finds_invalid_or_cannot_read_is_objected_to(tmp_path: Path) -> None:
+async def test_invalid_or_unreadable_proposal_is_rejected(tmp_path: Path) -> None:
     async with running_node(tmp_path, blocks=3) as node:
         payload = await node.build()
         wrong = replace(payload, fields={**payload.fields, "timestamp": "0x99"})
@@ -309,7 +305,7 @@ async def test_a_proposal_that_geth_finds_invalid_or_cannot_read_is_objected_to(
         assert "0x7777" in str(await node.execution.validate(payload))
 
 
-async def test_a_decided_block_that_geth_finds_invalid_ends_the_node(tmp_path: Path) -> None:
+async def test_invalid_decided_block_stops_the_node(tmp_path: Path) -> None:
     async with running_node(tmp_path, blocks=3) as node:
         payload = await node.build()
         wrong = replace(payload, fields={**payload.fields, "timestamp": "0x99"})
@@ -321,14 +317,14 @@ async def test_a_decided_block_that_geth_finds_invalid_ends_the_node(tmp_path: P
         assert node.geth.head == 3
 
 
-async def test_a_geth_that_is_too_old_is_refused(tmp_path: Path) -> None:
+async def test_geth_that_is_too_old_is_refused(tmp_path: Path) -> None:
     async with running_node(tmp_path) as node:
         node.geth.methods.discard("engine_getPayloadV5")
         with pytest.raises(ExecutionError, match=r"too old .* engine_getPayloadV5"):
             await node.anew().start()
 
 
-def test_a_block_has_no_more_than_validators_pass_on_at_once_and_no_more_gas_than_keeps_it_free() -> None:
+def test_block_size_and_gas_are_limited() -> None:
     small, large = "0x" + "00" * 100, "0x" + "00" * 128_000
     assert fitting_count([small] * 10, used=10, max_gas=10) == 10
     assert fitting_count([small] * 10, used=20, max_gas=10) == 5
@@ -338,7 +334,7 @@ def test_a_block_has_no_more_than_validators_pass_on_at_once_and_no_more_gas_tha
     assert fitting_count([], used=0, max_gas=10) == 0
 
 
-async def test_a_geth_that_cannot_build_at_once_builds_in_the_way_of_the_engine_api(tmp_path: Path) -> None:
+async def test_build_falls_back_to_the_engine_api(tmp_path: Path) -> None:
     async with running_node(tmp_path) as node:
         node.geth.without.add("testing_buildBlockV1")
         await node.make(2)
@@ -346,7 +342,7 @@ async def test_a_geth_that_cannot_build_at_once_builds_in_the_way_of_the_engine_
         assert "engine_getPayloadV5" in node.geth.calls
 
 
-async def test_transactions_that_went_into_no_block_wake_nobody_until_something_changes(tmp_path: Path) -> None:
+async def test_unincludable_transactions_wake_nobody_until_something_changes(tmp_path: Path) -> None:
     async with running_node(tmp_path, blocks=1) as node:
         own = node.geth.testing_buildBlockV1
 
@@ -366,7 +362,7 @@ async def test_transactions_that_went_into_no_block_wake_nobody_until_something_
         assert await node.execution.pending() == 4
 
 
-async def test_a_snapshot_is_adopted_from_peers_and_remembered(tmp_path: Path) -> None:
+async def test_snapshot_is_adopted_from_peers_and_remembered(tmp_path: Path) -> None:
     async with running_node(tmp_path, blocks=30) as node:
         target = node.geth.head_hash
         node.geth.peers_have = set(node.geth.chain)
@@ -379,8 +375,8 @@ async def test_a_snapshot_is_adopted_from_peers_and_remembered(tmp_path: Path) -
         assert (last.height, last.hash, last.base) == (30, target, 31)
 
 
-async def test_a_node_that_joins_names_newer_blocks_to_geth_as_the_chain_goes_on(tmp_path: Path) -> None:
-    """Peers no longer have the state at the block that it began with."""
+async def test_joining_node_gives_geth_newer_sync_targets(tmp_path: Path) -> None:
+    """Peers no longer have the state of the first sync target."""
 
     async with running_node(tmp_path, blocks=30) as node:
         chain = list(node.geth.chain)
@@ -403,10 +399,8 @@ async def test_a_node_that_joins_names_newer_blocks_to_geth_as_the_chain_goes_on
         assert node.geth.head == 30
 
 
-async def test_a_node_that_joins_has_fetched_all_that_it_was_told_of(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Otherwise its head would go back while CometBFT hands it the same blocks."""
+async def test_joining_node_fetches_every_announced_block(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Otherwise its head would move back while CometBFT delivers the same blocks."""
     monkeypatch.setattr(application, "_SNAPSHOT_POLL", 0.02)
 
     async with running_node(tmp_path, blocks=30) as node:
@@ -434,7 +428,7 @@ async def test_a_node_that_joins_has_fetched_all_that_it_was_told_of(
         assert node.geth.head == 28
 
 
-async def test_a_geth_that_is_ahead_of_the_snapshot_goes_on_at_once(tmp_path: Path) -> None:
+async def test_geth_ahead_of_the_snapshot_continues_at_once(tmp_path: Path) -> None:
     """Only CometBFT lost its blocks."""
 
     async with running_node(tmp_path, blocks=30) as node:
@@ -443,7 +437,7 @@ async def test_a_geth_that_is_ahead_of_the_snapshot_goes_on_at_once(tmp_path: Pa
         assert node.geth.head == 30
 
 
-async def test_state_that_grows_is_progress(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_growing_state_counts_as_progress(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(application, "_SNAPSHOT_POLL", 0.02)
     monkeypatch.setattr(execution, "_SNAPSHOT_TIMEOUT", 0.2)
 
@@ -471,14 +465,16 @@ async def test_state_that_grows_is_progress(tmp_path: Path, monkeypatch: pytest.
             assert accounts == 20
 
 
-async def test_a_chain_that_stands_still_after_a_start_can_be_joined(tmp_path: Path) -> None:
+async def test_idle_chain_can_be_joined_after_a_start(tmp_path: Path) -> None:
     async with running_node(tmp_path, blocks=5) as node:
         block = await node.execution.provable()
         assert block is not None
         assert block.height == node.execution.head.height - 2
 
 
-async def test_cometbft_may_drop_what_geth_will_never_lose(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_cometbft_may_drop_blocks_that_geth_has_persisted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     assert execution.kept_blocks(200) == 1000
     monkeypatch.setattr(execution, "MIN_KEPT_BLOCKS", 10)
 
@@ -494,7 +490,7 @@ async def test_cometbft_may_drop_what_geth_will_never_lose(tmp_path: Path, monke
         assert last.base == 72
 
 
-async def test_changes_of_the_validators_are_read_from_a_taken_blocks_events(tmp_path: Path) -> None:
+async def test_validator_changes_are_read_from_block_events(tmp_path: Path) -> None:
     async with running_node(tmp_path, blocks=2) as node:
         payload = node.geth.payload(2)
         assert await node.execution.validator_changes(payload) == []
@@ -511,7 +507,7 @@ async def test_changes_of_the_validators_are_read_from_a_taken_blocks_events(tmp
             await node.execution.validator_changes(full)
 
 
-async def test_a_second_start_beside_other_questions_leaves_them_their_head(tmp_path: Path) -> None:
+async def test_second_start_keeps_the_head_for_concurrent_calls(tmp_path: Path) -> None:
     async with running_node(tmp_path, blocks=3) as node:
         built = asyncio.gather(*(node.build() for _ in range(5)))
         heads = await asyncio.gather(*(node.execution.start() for _ in range(5)))
@@ -519,7 +515,7 @@ async def test_a_second_start_beside_other_questions_leaves_them_their_head(tmp_
         assert {payload.number for payload in await built} == {4}
 
 
-async def test_where_gas_is_free_a_block_leaves_out_what_would_give_it_a_price(tmp_path: Path) -> None:
+async def test_free_gas_blocks_stay_below_the_base_fee_threshold(tmp_path: Path) -> None:
     async with running_node(tmp_path) as node:
         node.geth.pool = 30_000
         payload = await node.build()

@@ -1,4 +1,4 @@
-"""When blocks are released, and which times they bear."""
+"""The release times and timestamps of blocks."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ from quorumkit.engines.bft.bridge.proposal import (
 NOW = Instant(wall=1_000_000.0, steady=500.0)
 
 
-def sure(network: float = NOW.wall) -> NetworkClock:
-    """One that knows that it is `network` now."""
+def synced_clock(network: float = NOW.wall) -> NetworkClock:
+    """Returns a clock that knows that the network time is `network`."""
     clock = NetworkClock()
     clock.learn(network, NOW)
     return clock
@@ -38,14 +38,16 @@ def at(seconds: float) -> Instant:
     return Instant(NOW.wall + seconds, NOW.steady + seconds)
 
 
-def test_the_next_block_is_due_a_period_after_the_mark_of_the_last() -> None:
+def test_next_block_is_due_one_period_after_the_last_mark() -> None:
     last = Released(mark=NOW.wall - 0.030, seen=NOW)
-    assert release_time(last, parent=0, period=1, clock=sure(), now=at(0.1)) == pytest.approx(NOW.steady + 0.970)
+    assert release_time(last, parent=0, period=1, clock=synced_clock(), now=at(0.1)) == pytest.approx(
+        NOW.steady + 0.970
+    )
 
 
-def test_a_block_that_is_late_already_is_due_now() -> None:
+def test_late_block_is_due_now() -> None:
     last = Released(mark=NOW.wall, seen=NOW)
-    assert release_time(last, parent=0, period=1, clock=sure(), now=at(7)) == NOW.steady + 7
+    assert release_time(last, parent=0, period=1, clock=synced_clock(), now=at(7)) == NOW.steady + 7
 
 
 def test_after_a_start_a_block_is_due_at_once() -> None:
@@ -53,35 +55,38 @@ def test_after_a_start_a_block_is_due_at_once() -> None:
 
 
 @pytest.mark.parametrize("wrong", [-30.0, 30.0, -1e9, 1e9, -NOW.wall])
-def test_a_mark_that_cannot_be_counts_for_nothing(wrong: float) -> None:
+def test_impossible_mark_is_ignored(wrong: float) -> None:
     last = Released(mark=NOW.wall + wrong, seen=NOW)
-    assert release_time(last, parent=0, period=1, clock=sure(), now=at(0.1)) == NOW.steady + 1
+    assert release_time(last, parent=0, period=1, clock=synced_clock(), now=at(0.1)) == NOW.steady + 1
 
 
-def test_a_clock_that_is_set_while_a_proposer_waits_changes_nothing() -> None:
+def test_clock_change_while_waiting_has_no_effect() -> None:
     last = Released(mark=NOW.wall - 0.030, seen=NOW)
     now = Instant(NOW.wall - 3_600, NOW.steady + 0.1)
-    assert release_time(last, parent=0, period=1, clock=sure(), now=now) == pytest.approx(NOW.steady + 0.970)
+    assert release_time(last, parent=0, period=1, clock=synced_clock(), now=now) == pytest.approx(NOW.steady + 0.970)
 
 
-def test_block_time_that_ran_ahead_waits_for_real_time_by_half_a_period() -> None:
+def test_block_time_that_ran_ahead_waits_half_a_period() -> None:
     last = Released(mark=NOW.wall, seen=NOW)
     ahead = math.floor(NOW.wall) + 30
-    assert release_time(last, parent=ahead, period=1, clock=sure(), now=NOW) == NOW.steady + 1.5
+    assert release_time(last, parent=ahead, period=1, clock=synced_clock(), now=NOW) == NOW.steady + 1.5
 
 
-def test_the_mark_keeps_to_the_pace_where_the_block_is_a_little_late() -> None:
+def test_mark_keeps_the_pace_for_slightly_late_blocks() -> None:
     assert release_mark(NOW.steady - 0.1, NOW, 1) == pytest.approx(NOW.wall - 0.1)
     assert release_mark(NOW.steady - 0.6, NOW, 1) == NOW.wall
 
 
-def test_building_begins_earlier_the_more_there_is() -> None:
+def test_larger_blocks_start_building_earlier() -> None:
     assert build_lead(0, 1) < build_lead(1_000, 1) < build_lead(10**9, 1) <= 0.5
 
 
 def simulated(offsets: list[float], blocks: int, period: float = 1.0, jitter: float = 0.02) -> list[tuple[float, int]]:
-    """When blocks were released in real time, and their timestamps, where the validators' wall clocks are off by
-    `offsets` and each proposal is seen after up to `jitter` seconds. Each proposer takes its turn."""
+    """Returns the real release times and the timestamps of blocks.
+
+    The validators propose in turn, their clocks are off by `offsets`, and each proposal arrives within `jitter`
+    seconds.
+    """
     chance = random.Random(1)
     clocks = [NetworkClock() for _ in offsets]
     last: list[Released | None] = [None] * len(offsets)
@@ -115,73 +120,73 @@ def simulated(offsets: list[float], blocks: int, period: float = 1.0, jitter: fl
     return found
 
 
-def test_the_pace_is_exact() -> None:
+def test_pace_is_exact() -> None:
     blocks = simulated([0.0] * 4, 400)
     steps = [after - before for (before, _), (after, _) in itertools.pairwise(blocks[8:])]
     assert max(abs(step - 1) for step in steps) < 0.020
     assert blocks[-1][0] - blocks[8][0] == pytest.approx(391, abs=0.1)
 
 
-def test_timestamps_go_with_real_time() -> None:
+def test_timestamps_follow_real_time() -> None:
     assert all(-1.5 < stamp - released < 1.1 for released, stamp in simulated([0.0, 0.01, -0.01, 0.02], 400)[8:])
 
 
 @pytest.mark.parametrize("offsets", [[0, 0, 0, 30], [0, 0, 0, -30], [0, 0, -30, 30], [0, 0, 0, 0.4], [0, 0, 0.4, 0.4]])
-def test_wrong_clocks_of_a_minority_move_neither_the_pace_nor_block_time(offsets: list[float]) -> None:
-    """Every proposal is accepted by all (`simulated` sees to that)."""
+def test_wrong_minority_clocks_change_neither_pace_nor_block_time(offsets: list[float]) -> None:
+    """`simulated` asserts that all validators accept every proposal."""
     blocks = simulated(offsets, 400)
     assert (blocks[-1][0] - blocks[100][0]) / 299 == pytest.approx(1, abs=0.03)
     median = sorted(offsets)[len(offsets) // 2]
     assert all(-2 < stamp - released - median < 2 for released, stamp in blocks[100:])
 
 
-def test_clocks_of_two_halves_that_differ_go_with_one_of_them() -> None:
+def test_evenly_split_clocks_follow_one_half() -> None:
     blocks = simulated([0, 0, 30, 30], 200)
     assert all(28 < stamp - released < 32 for released, stamp in blocks[50:])
 
 
-def test_what_a_node_that_knows_network_time_accepts() -> None:
+def test_timestamps_accepted_with_known_network_time() -> None:
     now = NOW.wall
-    times = acceptable_timestamps(int(now) - 3_600, now - 3_000, sure(), NOW, seen=0)
+    times = acceptable_timestamps(int(now) - 3_600, now - 3_000, synced_clock(), NOW, seen=0)
     assert (times.earliest, times.latest) == (now - BEHIND, now + AHEAD)
 
 
-def test_no_block_is_before_the_time_of_consensus_or_its_parents() -> None:
+def test_timestamp_never_precedes_consensus_time_or_parent() -> None:
     now = int(NOW.wall)
-    assert acceptable_timestamps(now - 1, now - 5.0, sure(), NOW, seen=0).earliest == now
-    assert acceptable_timestamps(now - 20, now - 5.5, sure(), NOW, seen=0).earliest == now - 6
+    assert acceptable_timestamps(now - 1, now - 5.0, synced_clock(), NOW, seen=0).earliest == now
+    assert acceptable_timestamps(now - 20, now - 5.5, synced_clock(), NOW, seen=0).earliest == now - 6
 
 
-def test_a_node_that_just_started_is_more_generous() -> None:
+def test_freshly_started_node_accepts_a_wider_range() -> None:
     times = acceptable_timestamps(0, 0.0, NetworkClock(), NOW, seen=0)
     assert (times.earliest, times.latest) == (NOW.wall - BEHIND - UNSURE, NOW.wall + AHEAD + UNSURE)
 
 
-def test_who_saw_more_proposals_fail_than_others_proposes_a_time_that_they_accept() -> None:
-    """A height with large blocks took minutes on a busy machine: some had seen three proposals, and others fewer."""
+def test_timestamp_is_valid_after_failed_rounds() -> None:
+    """On a busy machine a height took minutes: some validators had seen three proposals, others fewer."""
     parent, block_time = int(NOW.wall) - 100, NOW.wall - 99
-    stamp = chosen_timestamp(parent, block_time, sure(), NOW, seen=PATIENT)
-    times = acceptable_timestamps(parent, block_time, sure(), NOW, seen=PATIENT - 1)
+    stamp = chosen_timestamp(parent, block_time, synced_clock(), NOW, seen=PATIENT)
+    times = acceptable_timestamps(parent, block_time, synced_clock(), NOW, seen=PATIENT - 1)
     assert times.earliest <= stamp <= times.latest
 
 
-def test_the_first_possible_time_is_accepted_whatever_the_clocks_say_once_some_proposals_failed() -> None:
-    """Else clocks could stop the chain."""
+def test_earliest_timestamp_is_always_accepted_after_failed_rounds() -> None:
+    """Otherwise wrong clocks could halt the chain."""
     for network in (NOW.wall - 1e6, NOW.wall + 1e6):
-        clock = sure(network)
+        clock = synced_clock(network)
         stamp = chosen_timestamp(999_000, 999_500.0, clock, NOW, seen=2 * PATIENT)
         times = acceptable_timestamps(999_000, 999_500.0, clock, NOW, seen=PATIENT)
         assert stamp == 999_500
         assert times.earliest <= stamp <= times.latest
 
 
-def test_one_failed_proposal_does_not_have_the_next_date_its_block_back() -> None:
+def test_one_failed_proposal_does_not_backdate_the_next() -> None:
     now = NOW.wall
-    assert chosen_timestamp(int(now) - 3_600, now - 3_000, sure(), NOW, seen=1) == now
+    assert chosen_timestamp(int(now) - 3_600, now - 3_000, synced_clock(), NOW, seen=1) == now
 
 
-def test_network_time_goes_on_with_the_steady_clock() -> None:
-    clock = sure(NOW.wall + 30)
+def test_network_time_follows_the_monotonic_clock() -> None:
+    clock = synced_clock(NOW.wall + 30)
     assert clock.at(Instant(wall=5.0, steady=NOW.steady + 10)) == NOW.wall + 40
 
 
@@ -192,19 +197,20 @@ def judged(block_time: float, *, parent: float = NOW.wall - 1, clock: NetworkClo
     return too_far_ahead(block_time, int(parent), clock, NOW, seen=seen, members=7)
 
 
-def test_clocks_that_are_set_right_stop_no_chain() -> None:
-    """All were two hours fast, and the last votes bear that time."""
+def test_corrected_clocks_do_not_halt_the_chain() -> None:
+    """All clocks were two hours fast, and the last votes carry that time."""
     ahead = NOW.wall + HOURS
     assert judged(ahead + 1, parent=ahead, clock=NetworkClock()) is None  # a node that was started again
-    assert judged(ahead + 600, parent=ahead, clock=sure(ahead + 600)) is None  # no block for ten minutes, on demand
+    # no block for ten minutes, on demand
+    assert judged(ahead + 600, parent=ahead, clock=synced_clock(ahead + 600)) is None
 
 
-def test_a_few_fast_clocks_do_not_push_the_chain_ahead() -> None:
-    for clock in (sure(), NetworkClock()):
+def test_few_fast_clocks_do_not_push_the_chain_ahead() -> None:
+    for clock in (synced_clock(), NetworkClock()):
         assert judged(NOW.wall + HOURS, clock=clock) == HOURS
         assert judged(NOW.wall + HOURS, clock=clock, seen=6) == HOURS
         assert judged(NOW.wall + 59, clock=clock) is None
 
 
-def test_a_time_that_every_proposer_gathered_is_accepted() -> None:
-    assert judged(NOW.wall + HOURS, clock=sure(), seen=7) is None
+def test_time_that_all_proposers_observed_is_accepted() -> None:
+    assert judged(NOW.wall + HOURS, clock=synced_clock(), seen=7) is None

@@ -1,4 +1,4 @@
-"""What proposals carry, and what is refused of others' ones."""
+"""The encoding and validation of proposals."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ from support.bft_payloads import HEAD, HEIGHT, payload
 TIMES = Times(earliest=1_000, latest=1_010)
 
 
-def objected(**changes: Any) -> str | None:
+def objection(**changes: Any) -> str | None:
     return find_problem(decode_proposal(encode_proposal(payload(**changes))), head=HEAD, height=HEIGHT, times=TIMES)
 
 
-def test_a_payload_comes_back_as_it_was() -> None:
+def test_payload_round_trips() -> None:
     assert decode_proposal(encode_proposal(payload())) == payload()
 
 
@@ -41,7 +41,7 @@ def test_transactions_and_requests_stay_apart() -> None:
     requests=st.lists(st.binary(max_size=40), max_size=3),
     microseconds=st.integers(0, 2**53),
 )
-def test_every_payload_has_one_form(
+def test_payload_encoding_is_canonical(
     numbers: list[int], base_fee: int, extra: bytes, transactions: list[bytes], requests: list[bytes], microseconds: int
 ) -> None:
     changes = {
@@ -50,24 +50,24 @@ def test_every_payload_has_one_form(
         "timestamp": hex(numbers[2]),
         "baseFeePerGas": hex(base_fee),
         "extraData": "0x" + extra.hex(),
-        "transactions": ["0x" + each.hex() for each in transactions],
+        "transactions": ["0x" + transaction.hex() for transaction in transactions],
     }
     sent = Payload(
         fields=payload(**changes).fields,
-        requests=tuple("0x" + each.hex() for each in requests),
+        requests=tuple("0x" + request.hex() for request in requests),
         mark=microseconds / 1e6,
     )
     assert decode_proposal(encode_proposal(sent)) == sent
 
 
 @given(st.binary(max_size=700))
-def test_rubbish_is_no_payload_and_nothing_else_goes_wrong(data: bytes) -> None:
+def test_garbage_is_refused_cleanly(data: bytes) -> None:
     with pytest.raises(ValueError, match=r"."):
         decode_proposal(data)
 
 
 @given(at=st.integers(0, len(encode_proposal(payload())) - 1), value=st.integers(0, 255))
-def test_whatever_is_read_is_written_the_same_way(at: int, value: int) -> None:
+def test_decoded_payload_encodes_to_the_same_bytes(at: int, value: int) -> None:
     changed = bytearray(encode_proposal(payload()))
     changed[at] = value
     try:
@@ -78,7 +78,7 @@ def test_whatever_is_read_is_written_the_same_way(at: int, value: int) -> None:
 
 
 @given(st.integers(0, len(encode_proposal(payload())) - 1))
-def test_a_part_of_a_payload_is_none(length: int) -> None:
+def test_truncated_payload_is_refused(length: int) -> None:
     with pytest.raises(ValueError, match=r"."):
         decode_proposal(encode_proposal(payload())[:length])
 
@@ -88,19 +88,19 @@ def test_trailing_bytes_are_refused() -> None:
         decode_proposal(encode_proposal(payload()) + b"\x00")
 
 
-def test_too_large_a_payload_is_refused_before_it_is_read() -> None:
+def test_oversized_payload_is_refused_before_parsing() -> None:
     with pytest.raises(ValueError, match="bytes"):
         decode_proposal(b"\x01" + b"\x00" * proposal.MAX_PROPOSAL_SIZE)
 
 
-def test_numbers_of_entries_that_cannot_be_are_refused_at_once() -> None:
+def test_impossible_entry_counts_are_refused_at_once() -> None:
     data = encode_proposal(dataclasses.replace(payload(transactions=[]), requests=()))
     with pytest.raises(ValueError, match="too early"):
         decode_proposal(data[:-4] + struct.pack(">I", 0xFFFFFFFF))
 
 
 @pytest.mark.parametrize(
-    ("changes", "said"),
+    ("changes", "expected"),
     [
         ({"withdrawals": [{"index": "0x0"}]}, "withdrawals"),
         ({"blobGasUsed": "0x20000"}, "blobGasUsed"),
@@ -110,17 +110,17 @@ def test_numbers_of_entries_that_cannot_be_are_refused_at_once() -> None:
         ({"stateRoot": "02" * 32}, "hexadecimal"),
     ],
 )
-def test_what_no_block_may_have_has_no_form(changes: dict[str, Any], said: str) -> None:
-    with pytest.raises(ValueError, match=said):
+def test_invalid_block_fields_cannot_be_encoded(changes: dict[str, Any], expected: str) -> None:
+    with pytest.raises(ValueError, match=expected):
         encode_proposal(payload(**changes))
 
 
-def test_a_right_proposal_has_no_objection() -> None:
-    assert objected() is None
+def test_valid_proposal_is_accepted() -> None:
+    assert objection() is None
 
 
 @pytest.mark.parametrize(
-    ("changes", "said"),
+    ("changes", "expected"),
     [
         ({"parentHash": "0x" + "bb" * 32}, "not this node's head"),
         ({"blockNumber": "0x8"}, "number is 8"),
@@ -132,19 +132,19 @@ def test_a_right_proposal_has_no_objection() -> None:
         ({"transactions": ["0x02f8", "0x03f8"]}, "blob"),
     ],
 )
-def test_what_a_hostile_proposer_sends_is_objected_to(changes: dict[str, Any], said: str) -> None:
-    found = objected(**changes)
+def test_hostile_proposal_is_rejected(changes: dict[str, Any], expected: str) -> None:
+    found = objection(**changes)
     assert found is not None
-    assert said in found
+    assert expected in found
 
 
-def test_a_time_before_the_earliest_is_objected_to() -> None:
+def test_too_early_timestamp_is_rejected() -> None:
     times = Times(earliest=1_005, latest=1_010)
     found = find_problem(payload(), head=HEAD, height=HEIGHT, times=times)
     assert found == "the time is 4 s too early"
 
 
-def test_a_block_has_one_payload_or_none_where_that_may_be() -> None:
+def test_block_has_one_payload_or_none_where_allowed() -> None:
     data = encode_proposal(payload())
     assert read_proposal([data], may_be_none=False) == payload()
     assert read_proposal([], may_be_none=True) is None
@@ -154,8 +154,8 @@ def test_a_block_has_one_payload_or_none_where_that_may_be() -> None:
         read_proposal([data, data], may_be_none=True)
 
 
-def test_where_gas_is_free_no_block_may_give_it_a_price() -> None:
-    """One that is more than half full has the next one ask for a base fee."""
+def test_free_gas_block_may_not_raise_the_base_fee() -> None:
+    """A block that is more than half full gives the next block a base fee."""
     full = payload(gasUsed=hex(10**9 // 2 + 1))
     assert find_problem(full, head=HEAD, height=HEIGHT, times=TIMES) is None
     found = find_problem(full, head=HEAD, height=HEIGHT, times=TIMES, free_gas=True)

@@ -1,4 +1,4 @@
-"""The pure parts of the bridge's side of geth."""
+"""Small parts of the bridge that need no geth."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from quorumkit.engines.bft.cometbft_files import Committed, CommittedFile
 from quorumkit.errors import QuorumkitError
 
 
-def test_cometbft_keeps_what_geth_can_lose() -> None:
+def test_cometbft_keeps_the_blocks_that_geth_can_lose() -> None:
     assert kept_blocks(200) == 1000
     assert kept_blocks(5000) == 5000
     assert retain_height(oldest_kept=0, height=50) == 0
@@ -21,14 +21,14 @@ def test_cometbft_keeps_what_geth_can_lose() -> None:
     assert retain_height(oldest_kept=70, height=2000) == 70
 
 
-def test_a_head_is_read_from_a_header() -> None:
+def test_head_is_read_from_a_header() -> None:
     header = {"number": "0x5", "hash": "0x01", "timestamp": "0x10", "parentBeaconBlockRoot": "0x07"}
     assert Head.of(header) == Head(number=5, hash="0x01", timestamp=16, height=7)
-    # Whatever the first block has there, consensus did not decide it.
+    # Consensus did not decide the genesis block, whatever that field holds.
     assert Head.of({**header, "number": "0x0", "parentBeaconBlockRoot": None}).height == 0
 
 
-def test_what_was_committed_is_noted_whole_or_not_at_all(tmp_path: Path) -> None:
+def test_commit_record_is_written_atomically(tmp_path: Path) -> None:
     path = tmp_path / "committed.json"
     (tmp_path / ".committed.json.killed.partial").write_text("{")
     remembered = CommittedFile(path)
@@ -44,7 +44,7 @@ def test_what_was_committed_is_noted_whole_or_not_at_all(tmp_path: Path) -> None
     assert repeated.last == Committed(8, "0x" + "34" * 32, base=5)
 
 
-def test_a_store_has_no_blocks_until_its_first_one_is_committed(tmp_path: Path) -> None:
+def test_store_is_empty_until_the_first_commit(tmp_path: Path) -> None:
     path, store = tmp_path / "committed.json", tmp_path / "blockstore.db"
     assert CommittedFile(path).is_empty
     store.mkdir()
@@ -60,13 +60,13 @@ def test_a_store_has_no_blocks_until_its_first_one_is_committed(tmp_path: Path) 
     assert CommittedFile(path).is_first
 
 
-def test_a_note_that_cannot_be_written_is_an_error_and_not_passed_over(tmp_path: Path) -> None:
+def test_unwritable_commit_record_is_an_error(tmp_path: Path) -> None:
     (tmp_path / "data").write_text("")
     with pytest.raises(QuorumkitError, match="cannot record"):
         CommittedFile(tmp_path / "data" / "committed.json").commit(1, "0x" + "12" * 32)
 
 
-def test_one_connection_of_a_member_is_let_in_at_a_time() -> None:
+def test_one_connection_per_member_is_admitted_at_a_time() -> None:
     now = 100.0
     door = PeerFilter(lambda: frozenset(["aa", "bb"]), lambda: now)
     assert door.refusal("AA") is None
@@ -78,7 +78,7 @@ def test_one_connection_of_a_member_is_let_in_at_a_time() -> None:
     assert door.refusal("aa") is None
 
 
-def test_a_member_that_was_denied_is_told_of_once_and_again_when_it_was_let_in_meanwhile() -> None:
+def test_denied_member_is_logged_once_per_denial() -> None:
     members = frozenset(["aa"])
     door = PeerFilter(lambda: members)
     assert not door.is_new_stranger("aa")

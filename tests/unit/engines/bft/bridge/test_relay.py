@@ -1,4 +1,4 @@
-"""Transactions that waited in vain for a block, on their way to the other nodes."""
+"""The relay of transactions that blocks left out to the other nodes."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ ALL = 10_000
 
 
 @given(st.lists(st.binary(min_size=1, max_size=200_000), max_size=8))
-def test_parcels_hold_all_in_order(transactions: list[bytes]) -> None:
+def test_parcels_hold_all_transactions_in_order(transactions: list[bytes]) -> None:
     made = list(pack_transactions(transactions))
     assert all(len(pack) <= MAX_PACK_SIZE for pack in made)
     assert [raw for pack in made for raw in unpack_transactions(pack, maximum=ALL) or ()] == transactions
 
 
-def test_one_that_fits_into_no_parcel_is_left_out() -> None:
+def test_oversized_transaction_is_left_out() -> None:
     [pack] = pack_transactions([b"one", bytes(MAX_PACK_SIZE), b"two"])
     assert unpack_transactions(pack, maximum=ALL) == [b"one", b"two"]
 
@@ -48,12 +48,12 @@ def test_one_that_fits_into_no_parcel_is_left_out() -> None:
         (MARK + b"\0\0\0\1a").ljust(MAX_PACK_SIZE + 5, b"\0"),
     ],
 )
-def test_what_is_no_parcel_holds_nothing(data: bytes) -> None:
+def test_invalid_parcel_is_empty(data: bytes) -> None:
     assert unpack_transactions(data, maximum=ALL) is None
 
 
-class Others:
-    """CometBFT's mempool, or none."""
+class FakeMempool:
+    """A fake CometBFT mempool, which can be unreachable."""
 
     def __init__(self) -> None:
         self.packs: list[bytes] = []
@@ -73,24 +73,22 @@ def _at_once(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @contextlib.asynccontextmanager
-async def relaying(directory: Path) -> AsyncIterator[tuple[Pool, Relay, Others]]:
-    pool, others = Pool(directory), Others()
+async def relaying(directory: Path) -> AsyncIterator[tuple[Pool, Relay, FakeMempool]]:
+    pool, others = Pool(directory), FakeMempool()
     relay = Relay(pool.socket, others.put, time.monotonic)
     async with beside_pool(pool, relay.run()):
         yield pool, relay, others
 
 
-async def test_what_a_block_left_out_is_given_to_the_others_and_given_again_later(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_left_out_transactions_are_relayed_repeatedly(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(mempool, "GOSSIP", 0.1)
     monkeypatch.setattr(mempool, "_FIRST_RESEND_DELAY", 0.3)
     included, late, gone, fresh = signed(0), signed(0, BOB), signed(1), signed(1, BOB)
 
     async with relaying(tmp_path) as (pool, relay, others):
-        told = b"".join(notification(one[0]) for one in (included, late, gone))
-        for at in range(0, len(told), 50):  # in pieces
-            relay.on_pool_event(told[at : at + 50])
+        reported = b"".join(notification(one[0]) for one in (included, late, gone))
+        for at in range(0, len(reported), 50):  # in pieces
+            relay.on_pool_event(reported[at : at + 50])
         pool.take(late, fresh)
         await asyncio.sleep(0.12)
         relay.on_pool_event(notification(fresh[0]))
@@ -99,14 +97,14 @@ async def test_what_a_block_left_out_is_given_to_the_others_and_given_again_late
         await until(lambda: others.packs)
         assert others.given == [late[1]]
 
-        pool.blocks += [[], [fresh[0]["hash"]], []]  # it is in one that nobody looked at
+        pool.blocks += [[], [fresh[0]["hash"]], []]  # it is in a block that was not examined
         await asyncio.sleep(0.35)
         relay.decided(2, released=time.monotonic())
         await until(lambda: len(others.packs) > 1)
         assert others.given == [late[1], late[1]]
 
 
-async def test_once_one_was_left_out_those_that_come_after_it_are_given_at_once(
+async def test_successors_of_a_left_out_transaction_are_relayed_at_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(mempool, "GOSSIP", 0.05)
@@ -126,14 +124,14 @@ async def test_once_one_was_left_out_those_that_come_after_it_are_given_at_once(
         assert others.given == [late[1], fresh[1]]
 
 
-async def test_nothing_is_given_while_blocks_are_full(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_nothing_is_relayed_while_blocks_are_full(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(mempool, "GOSSIP", 0.0)
     monkeypatch.setattr(mempool, "_MAX_LATE", 2)
 
     async with relaying(tmp_path) as (pool, relay, others):
         several = [signed(nonce) for nonce in range(3)]
         pool.take(*several)
-        relay.on_pool_event(b"".join(notification(told) for told, _ in several))
+        relay.on_pool_event(b"".join(notification(reported) for reported, _ in several))
         pool.blocks.append([])
         relay.decided(1, released=time.monotonic())
         await until(lambda: "eth_getBlockByNumber" in pool.asked)
@@ -145,7 +143,9 @@ async def test_nothing_is_given_while_blocks_are_full(tmp_path: Path, monkeypatc
         assert others.given == [raw for _, raw in several[1:]]
 
 
-async def test_what_another_gave_first_is_not_given_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_transaction_relayed_by_a_peer_is_not_relayed_again(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(mempool, "GOSSIP", 0.0)
     first, second = signed(0), signed(0, BOB)
 
@@ -164,13 +164,13 @@ async def test_what_another_gave_first_is_not_given_again(tmp_path: Path, monkey
         assert pool.offered == []
 
 
-async def test_what_others_give_goes_to_geth_and_a_hostile_one_costs_little(tmp_path: Path) -> None:
+async def test_received_transactions_go_to_geth_at_bounded_cost(tmp_path: Path) -> None:
     async with relaying(tmp_path) as (pool, relay, _):
         [pack] = pack_transactions([b"one", b"two"])
         assert relay.take(pack)
         assert not relay.take(b"else")
         await until(lambda: pool.offered)
-        assert pool.offered == ["0x" + raw.hex() for raw in (b"two", b"one")]  # the fake one begins at the end
+        assert pool.offered == ["0x" + raw.hex() for raw in (b"two", b"one")]  # the fake pool starts at the end
 
         [many] = pack_transactions([b"a"] * 1000)
         assert [relay.take(many) for _ in range(3)] == [True, False, False]
@@ -181,7 +181,7 @@ async def test_what_others_give_goes_to_geth_and_a_hostile_one_costs_little(tmp_
         assert not relay.take(pack), "it has cost enough in this height"
 
 
-async def test_it_waits_for_a_geth_that_is_started_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_relay_waits_for_a_restarting_geth(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(mempool, "_RETRY_DELAY", 0.02)
 
     async with relaying(tmp_path) as (pool, relay, _):
@@ -196,7 +196,7 @@ async def test_it_waits_for_a_geth_that_is_started_again(tmp_path: Path, monkeyp
         await until(lambda: len(pool.offered) > 1)
 
 
-async def test_a_bridge_that_ended_hears_no_more_of_the_pool(tmp_path: Path) -> None:
+async def test_stopped_bridge_unsubscribes_from_the_pool(tmp_path: Path) -> None:
     settings = BridgeSettings(
         directory=tmp_path,
         period=1,

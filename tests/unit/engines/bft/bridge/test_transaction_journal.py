@@ -1,4 +1,4 @@
-"""Acknowledged transactions, written down and handed back to a geth that lost them."""
+"""The journal that stores acknowledged transactions and resubmits them to a geth that lost them."""
 
 from __future__ import annotations
 
@@ -36,19 +36,19 @@ ACCESS = [{"address": TO, "storageKeys": ["0x" + "22" * 32]}]
         {"maxFeePerGas": 5, "maxPriorityFeePerGas": 1, "accessList": ACCESS, "data": "0x" + "ab" * 100},
     ],
 )
-def test_the_raw_form_is_made_of_what_geth_tells(fields: dict[str, Any]) -> None:
-    told, raw = signed(3, **fields)
-    one = PoolTransaction.of(told).with_raw()
+def test_raw_transaction_is_rebuilt_from_json(fields: dict[str, Any]) -> None:
+    reported, raw = signed(3, **fields)
+    one = PoolTransaction.of(reported).with_raw()
     assert one is not None
     assert (one.raw, one.nonce, one.sender) == (raw, 3, ALICE.address.lower())
     assert PoolTransaction.read(one.line) == one
 
 
-def test_one_that_allows_code_too() -> None:
+def test_set_code_transaction_is_rebuilt_too() -> None:
     allowed = BOB.sign_authorization({"chainId": 1337, "address": TO, "nonce": 0})
     asked = {"maxFeePerGas": 1, "maxPriorityFeePerGas": 0, "gas": 90000, "authorizationList": [allowed]}
-    told, raw = signed(0, **asked)
-    told["authorizationList"] = [
+    reported, raw = signed(0, **asked)
+    reported["authorizationList"] = [
         {
             "chainId": "0x539",
             "address": TO,
@@ -58,27 +58,36 @@ def test_one_that_allows_code_too() -> None:
             "s": hex(allowed.s),
         }
     ]
-    one = PoolTransaction.of(told).with_raw()
+    one = PoolTransaction.of(reported).with_raw()
     assert one is not None
     assert one.raw == raw
 
 
-def test_what_is_not_understood_is_left_out() -> None:
-    told, _ = signed(0)
-    assert PoolTransaction.of(told | {"type": "0x3", "chainId": "0x1"}).with_raw() is None
-    assert PoolTransaction.of(told | {"value": "0x8"}).with_raw() is None  # another transaction than its hash says
+def test_unknown_transaction_is_skipped() -> None:
+    reported, _ = signed(0)
+    assert PoolTransaction.of(reported | {"type": "0x3", "chainId": "0x1"}).with_raw() is None
+    assert PoolTransaction.of(reported | {"value": "0x8"}).with_raw() is None  # the transaction does not match its hash
     assert PoolTransaction.of({"hash": "0x1", "from": "0x2", "nonce": "0x0"}).with_raw() is None
-    for line in (b"", b"\n", b"{", b"[]\n", b"[1,2]\n", b"7\n", b'{"id":1,"result":"0x1"}\n', notification(told)[:99]):
+    for line in (
+        b"",
+        b"\n",
+        b"{",
+        b"[]\n",
+        b"[1,2]\n",
+        b"7\n",
+        b'{"id":1,"result":"0x1"}\n',
+        notification(reported)[:99],
+    ):
         assert PoolTransaction.read(line) is None
 
 
 def hashes(journal: Journal, **nonces: int) -> list[int]:
-    """The nonces of what waits."""
+    """Returns the nonces of the pending transactions."""
     journal.rotate()
     return [one.nonce for one in journal.waiting({"0x" + name: nonce for name, nonce in nonces.items()})]
 
 
-def test_pieces_of_lines_are_whole_again_also_in_two_files(tmp_path: Path) -> None:
+def test_split_lines_are_joined_across_files(tmp_path: Path) -> None:
     journal = Journal(tmp_path / "j")
     text = b"".join(notification(signed(nonce)[0]) for nonce in range(6))
     size = len(text) // 6
@@ -90,12 +99,12 @@ def test_pieces_of_lines_are_whole_again_also_in_two_files(tmp_path: Path) -> No
     assert hashes(journal) == [0, 1, 2, 3]
     journal.append(text[5 * size - 7 :])
     journal.replace_kept(journal.waiting({}))
-    # Killed now, the next one finds all.
+    # After a kill at this point, the next journal finds every transaction.
     assert hashes(Journal(tmp_path / "j")) == list(range(6))
     assert hashes(Journal(tmp_path / "j"), **{ALICE.address[2:].lower(): 4}) == [4, 5]
 
 
-def test_what_a_full_disk_refuses_is_held_until_there_is_room(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_entries_are_held_in_memory_while_the_disk_is_full(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     lines = [notification(signed(nonce)[0]) for nonce in range(5)]
     journal = Journal(tmp_path / "j")
     journal.append(lines[0] + lines[1][:50])
@@ -127,7 +136,7 @@ def test_what_a_full_disk_refuses_is_held_until_there_is_room(tmp_path: Path, mo
     assert sorted(hashes(Journal(tmp_path / "j"))) == [0, 1, 2, 3, 4]
 
 
-def test_what_is_over_leaves_nothing_on_the_disk(tmp_path: Path) -> None:
+def test_finished_transactions_leave_nothing_on_disk(tmp_path: Path) -> None:
     journal = Journal(tmp_path / "j")
     journal.append(notification(signed(0)[0]))
     journal.rotate()
@@ -138,7 +147,7 @@ def test_what_is_over_leaves_nothing_on_the_disk(tmp_path: Path) -> None:
     journal.replace_kept([])
 
 
-def test_a_flood_is_bounded_and_large_ones_go_first(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_flood_is_bounded_and_drops_large_transactions_first(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(transaction_journal, "MAX_NEW_BYTES", 20_000)
     monkeypatch.setattr(transaction_journal, "MAX_KEPT_BYTES", 8_000)
     journal = Journal(tmp_path / "j")
@@ -160,9 +169,9 @@ def test_a_flood_is_bounded_and_large_ones_go_first(tmp_path: Path, monkeypatch:
 
 
 @contextlib.asynccontextmanager
-async def kept(directory: Path, said: list[str]) -> AsyncIterator[Pool]:
+async def kept(directory: Path, messages: list[str]) -> AsyncIterator[Pool]:
     pool = Pool(directory)
-    keeping = TransactionKeeper(directory, lambda level, text: said.append(f"{level} {text}"))
+    keeping = TransactionKeeper(directory, lambda level, text: messages.append(f"{level} {text}"))
     async with beside_pool(pool, keeping.run()):
         yield pool
 
@@ -181,19 +190,19 @@ def _quick(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def written(directory: Path, one: tuple[dict[str, Any], str] | None = None) -> bool:
-    """Whether anything is on the disk, or that transaction."""
+    """Returns whether the disk has any transaction, or the given transaction."""
     found = b""
     for path in (directory / JOURNAL).glob("[kt]*"):
-        with contextlib.suppress(FileNotFoundError):  # it was looked through just now
+        with contextlib.suppress(FileNotFoundError):  # the file was just compacted
             found += path.read_bytes()
     return (one[0]["hash"].encode() if one else b"") in found and bool(found)
 
 
-async def test_a_geth_that_lost_its_pool_is_given_what_is_in_no_block(tmp_path: Path) -> None:
-    said: list[str] = []
+async def test_unmined_transactions_are_resubmitted_after_pool_loss(tmp_path: Path) -> None:
+    messages: list[str] = []
     early, late, gapped, mined = signed(0), signed(1), signed(9, BOB), signed(0, BOB)
 
-    async with kept(tmp_path, said) as pool:
+    async with kept(tmp_path, messages) as pool:
         await pool.followed.wait()
         pool.take(early, mined)
         pool.queued[gapped[0]["hash"]] = gapped
@@ -202,7 +211,8 @@ async def test_a_geth_that_lost_its_pool_is_given_what_is_in_no_block(tmp_path: 
         journal = tmp_path / JOURNAL / "kept"
         await until(lambda: journal.exists() and len(journal.read_bytes().splitlines()) == 4)
         assert not pool.offered  # it has them
-        assert pool.looked_for <= {gapped[0]["hash"]}  # and was asked for those alone that its counts do not tell of
+        # geth was asked only for transactions that its counts do not explain
+        assert pool.looked_for <= {gapped[0]["hash"]}
         await pool.end()
         pool.nonces[BOB.address.lower()] = "0x1"
         await pool.start()
@@ -210,10 +220,10 @@ async def test_a_geth_that_lost_its_pool_is_given_what_is_in_no_block(tmp_path: 
         assert set(pool.offered) == {early[1], late[1], gapped[1]}
         pool.nonces |= {BOB.address.lower(): "0xa", ALICE.address.lower(): "0x2"}
         await until(lambda: not written(tmp_path))
-    assert any("that it had lost: 3" in line for line in said)
+    assert any("that it had lost: 3" in line for line in messages)
 
 
-async def test_queued_transactions_of_a_large_pool_are_stored_unless_their_account_may_have_too_much(
+async def test_queued_transactions_of_a_large_pool_are_stored_within_account_limits(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(transaction_journal, "_MAX_QUERIED_POOL", 2)
@@ -227,8 +237,8 @@ async def test_queued_transactions_of_a_large_pool_are_stored_unless_their_accou
         assert "txpool_content" not in pool.asked
 
 
-async def test_a_geth_that_fetches_a_state_is_not_asked_for_nonces(tmp_path: Path) -> None:
-    """It has none then, and logs a warning for each."""
+async def test_state_syncing_geth_is_not_asked_for_nonces(tmp_path: Path) -> None:
+    """It has no nonces then, and logs a warning for each request."""
 
     async with kept(tmp_path, []) as pool:
         pool.fetches = True
@@ -241,17 +251,17 @@ async def test_a_geth_that_fetches_a_state_is_not_asked_for_nonces(tmp_path: Pat
         await until(lambda: "eth_getTransactionCount" in pool.asked)
 
 
-async def test_what_geth_tells_last_is_written_down_too(tmp_path: Path) -> None:
+async def test_last_notifications_of_geth_are_stored(tmp_path: Path) -> None:
     last = signed(0)
 
     async with kept(tmp_path, []) as pool:
         await pool.followed.wait()
-        await pool.end_and_tell(last)
+        await pool.shut_down_after(last)
         await until(lambda: written(tmp_path, last))
 
 
-async def test_the_pool_is_stored_before_geth_stops(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    untold, told = signed(0), signed(1)
+async def test_pool_is_stored_before_geth_stops(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    untold, reported = signed(0), signed(1)
 
     async with kept(tmp_path, []) as pool:
         await pool.followed.wait()
@@ -260,15 +270,15 @@ async def test_the_pool_is_stored_before_geth_stops(tmp_path: Path, monkeypatch:
         await store_pool(tmp_path)
         assert written(tmp_path, untold)
         monkeypatch.setattr(transaction_journal, "_MAX_QUERIED_POOL", 1)
-        pool.take(told)
+        pool.take(reported)
         await store_pool(tmp_path)
-        assert written(tmp_path, told)
+        assert written(tmp_path, reported)
         await pool.end()
-        await store_pool(tmp_path)  # there is nobody to be asked
+        await store_pool(tmp_path)  # geth is not running
         await pool.start()
 
 
-async def test_what_came_before_it_followed_is_found_and_what_is_refused_for_long_given_up(
+async def test_earlier_transactions_are_found_and_rejected_ones_expire(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(transaction_journal, "_MAX_REFUSALS", 3)
@@ -283,18 +293,16 @@ async def test_what_came_before_it_followed_is_found_and_what_is_refused_for_lon
         assert 3 <= len(pool.offered) <= 5
 
 
-async def test_a_disk_that_takes_nothing_is_told_once_and_written_to_soon_after_there_is_room(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_full_disk_is_reported_once_and_writing_resumes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(transaction_journal, "_MAX_RESEND_DELAY", 60.0)
-    said: list[str] = []
+    messages: list[str] = []
     (tmp_path / JOURNAL.parent).mkdir()
     (tmp_path / JOURNAL).write_text("in the way")
 
-    async with kept(tmp_path, said) as pool:
-        await until(lambda: said)
+    async with kept(tmp_path, messages) as pool:
+        await until(lambda: messages)
         await asyncio.sleep(0.1)
         (tmp_path / JOURNAL).unlink()
         await pool.followed.wait()
-    assert len(said) == 1
-    assert "cannot be stored on disk" in said[0]
+    assert len(messages) == 1
+    assert "cannot be stored on disk" in messages[0]

@@ -13,7 +13,7 @@ from quorumkit.engines.bft.bridge.mempool import Mempool, WakeUp, is_wake_up, wa
 from quorumkit.errors import RpcError
 
 
-def test_a_doorbell_rings_for_two_heights_and_then_no_more() -> None:
+def test_wake_up_is_valid_for_two_heights() -> None:
     rung = wake_up(10)
     assert [is_wake_up(rung, height=height) for height in (8, 9, 10, 11, 12, 13)] == [False, True, True, True] + [
         False
@@ -21,11 +21,11 @@ def test_a_doorbell_rings_for_two_heights_and_then_no_more() -> None:
 
 
 @pytest.mark.parametrize("data", [b"", b"\x00" * 8, b"\xff" * 8, wake_up(10)[1:], wake_up(10) + b"\x00"])
-def test_nothing_else_rings(data: bytes) -> None:
+def test_other_transactions_are_not_wake_ups(data: bytes) -> None:
     assert not is_wake_up(data, height=10)
 
 
-async def test_it_rings_once_a_height_while_there_is_something_and_waits_else() -> None:
+async def test_one_wake_up_is_sent_per_height_with_pending_transactions() -> None:
     pool, rung, arrived, waiting = [0], list[bytes](), asyncio.Event(), asyncio.Event()
     rang = asyncio.Event()
 
@@ -64,7 +64,7 @@ async def test_it_rings_once_a_height_while_there_is_something_and_waits_else() 
         await task
 
 
-async def test_it_goes_on_when_cometbft_was_away() -> None:
+async def test_wake_ups_resume_after_cometbft_returns() -> None:
     tries, rang = [0], asyncio.Event()
 
     async def ring(_: bytes) -> None:
@@ -87,7 +87,7 @@ async def test_it_goes_on_when_cometbft_was_away() -> None:
         await task
 
 
-async def test_the_mempool_is_told_over_the_socket(tmp_path: Path) -> None:
+async def test_wake_up_is_sent_over_the_socket(tmp_path: Path) -> None:
     path = tmp_path / "rpc.sock"
     got = []
 
