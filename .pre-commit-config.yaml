@@ -1,5 +1,4 @@
-# `pre-commit install` has git run this before each commit. Everything comes from .venv (`make setup-dev`), in the versions
-# that the lock names: nothing is fetched, and the result is that of `make lint`.
+# `pre-commit install` makes git run these hooks. They use the locked tools in .venv (`make setup-dev`), like `make lint`.
 default_install_hook_types: [pre-commit, pre-push]
 repos:
   - repo: local
@@ -15,7 +14,7 @@ repos:
         language: system
         types_or: [python, pyi]
       - id: reference-pages
-        name: generated pages are those of the code
+        name: generated pages are up to date
         entry: .venv/bin/python -m pytest -q tests/unit/docs/test_reference_pages.py tests/unit/docs/test_chart_readme.py
         language: system
         files: ^(src/quorumkit/model/.*\.py|src/quorumkit/cli/|charts/quorumkit/|docs/reference/|scripts/)

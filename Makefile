@@ -1,4 +1,4 @@
-# Quorumkit. `make` lists what there is.
+# Quorumkit. `make` lists the targets.
 
 # The first Python on PATH that is new enough.
 PYTHON ?= $(shell for p in python3 python3.13 python3.12 python3.11 python3.14; do \
@@ -9,8 +9,8 @@ PYTEST_ARGS ?=
 BENCH_ARGS ?=
 
 bin := .venv/bin
-# The same options every time, so that a lock differs only where a version does. No index is written into it.
-# Extras stay: pip takes `coverage[toml]` for unpinned where only `coverage` is, once there is a newer one.
+# Fixed options, so that a lock file changes only where a version does. It names no package index.
+# Keep extras, or pip treats `coverage[toml]` as unpinned.
 compile := $(bin)/uv pip compile --quiet --universal --no-strip-extras --python-version 3.11 --generate-hashes \
 	--no-emit-index-url --no-emit-find-links --no-header
 
@@ -22,17 +22,18 @@ help: ## Show this list
 up: setup ## Start five nodes in ./mynet and verify them (N=5 DIR=mynet)
 	@$(bin)/quorumkit up -n $(N) --verify $(DIR)
 
-down: setup ## Stop them; their chain and keys stay
+down: setup ## Stop the nodes; their chain and keys stay
 	@$(bin)/quorumkit down $(DIR)
 
-test: setup-dev ## Unit tests, and one real network for each way to start (PYTEST_ARGS="-k verify")
-	@$(bin)/python -m pytest tests/unit tests/network -m "smoke or not network" -n auto $(PYTEST_ARGS)
+test: setup-dev ## Run the unit tests of Go and Python, and a few real networks (PYTEST_ARGS="-k verify")
+	@$(bin)/python scripts/go.py test ./...
+	@$(bin)/python -m pytest tests/unit tests/network -m "(smoke or not network) and not slow" -n auto $(PYTEST_ARGS)
 
-test-all: test ## All tests; those on containers and pods need Docker and a cluster
-	@$(bin)/python -m pytest tests/network -m "not smoke" -n 3 --dist loadfile $(PYTEST_ARGS)
+test-all: test ## Run all tests, the slow ones too; containers and pods need Docker and a cluster
+	@$(bin)/python -m pytest tests/unit tests/network -m "slow or (network and not smoke)" -n 3 --dist loadfile $(PYTEST_ARGS)
 	@$(bin)/python -m pytest tests/compose tests/kubernetes $(PYTEST_ARGS)
 
-bench: setup-dev ## Measure everything; prints the rows of benchmarks/README.md (BENCH_ARGS=up)
+bench: setup-dev ## Run the benchmarks, and print the rows of benchmarks/README.md (BENCH_ARGS=up)
 	@$(bin)/python benchmarks/all.py $(BENCH_ARGS)
 
 lint: setup-dev ## Check style and types
@@ -40,38 +41,41 @@ lint: setup-dev ## Check style and types
 	@$(bin)/ruff format --check
 	@$(bin)/mypy
 	@$(bin)/lint-imports --no-logo --cache-dir .mypy_cache/imports
+	@! command -v gofmt >/dev/null || ! gofmt -l rpc | sed 's/$$/: not formatted; run make format/' | grep .
+	@$(bin)/python scripts/go.py vet ./...
 
-format: setup-dev ## Mend style
+format: setup-dev ## Format the code
 	@$(bin)/ruff check --fix
 	@$(bin)/ruff format
+	@! command -v gofmt >/dev/null || gofmt -w rpc
 
-docs: setup-dev ## Write the generated reference pages again
+docs: setup-dev ## Regenerate the reference pages
 	@$(bin)/python scripts/reference.py
 	@$(bin)/python scripts/surface.py --update
 	@$(bin)/python scripts/chart_readme.py
 
-lock: setup-dev ## Write the lock files again (LOCK_ARGS=--upgrade for newer versions)
+lock: setup-dev ## Regenerate the lock files (LOCK_ARGS=--upgrade for newer versions)
 	@$(compile) $(LOCK_ARGS) pyproject.toml --group build --output-file requirements.lock
 	@$(compile) $(LOCK_ARGS) pyproject.toml --group build --group dev --constraint requirements.lock \
 		--output-file requirements-dev.lock
 
-protocol: setup-dev ## Generate the code for CometBFT's application interface again
+protocol: setup-dev ## Regenerate the code for CometBFT's application interface
 	@$(bin)/python scripts/abci_protocol.py
 
-contracts: ## Compile the contracts again (needs Node.js)
+contracts: ## Recompile the contracts (needs Node.js)
 	@cd src/quorumkit/ethereum/solidity && npx --yes --package solc@0.8.28 -- node compile.mjs
 	@cd src/quorumkit/engines/bft/validators && npx --yes --package solc@0.8.37 -- node compile.mjs
 
-clients: setup ## Build the package quorumkit-clients in ./dist: geth and CometBFT, ready to run
-	@$(bin)/python scripts/clients_wheel.py
+clients: setup ## Build the package quorumkit-clients in ./dist (MACHINE=aarch64 for ARM64)
+	@$(bin)/python scripts/clients_wheel.py $(if $(MACHINE),--machine $(MACHINE))
 
 release: setup-dev ## Build the packages in ./dist and check them (TAG=v0.1.0)
 	@$(bin)/python scripts/release.py $(if $(TAG),--tag $(TAG))
 
-setup: # what `up` needs
+setup: # installs the packages for `up`
 	@$(call set_up)
 
-setup-dev: # what `test` and `lint` need
+setup-dev: # installs the packages for `test` and `lint`
 	@$(call set_up,--dev)
 
 define set_up

@@ -24,7 +24,7 @@ from quorumkit.ethereum.accounts import AccountKey
 from quorumkit.ethereum.contracts import USUAL
 from quorumkit.ethereum.hashing import checksum_address
 from quorumkit.ethereum.mnemonics import WELL_KNOWN, derived_keys
-from quorumkit.model.engine import all_engine_profiles
+from quorumkit.model.engine import all_engine_profiles, engine_profile, kinds
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import spec_to_yaml
 from quorumkit.model.values import OneOf
@@ -183,17 +183,19 @@ def _model(model: type[BaseModel], path: str) -> list[str]:
         if parts:
             sections += _model(parts[0], full)
             continue
-        rows.append([f"`{full}`", _values(field), _default(field), comments.get(name, "")])
+        rows.append([f"`{full}`", _values(field), _default(field, full), comments.get(name, "")])
     heading = [f"## {path}", " ".join(inspect.getdoc(model).split())] if path else ["## Top level"]  # type: ignore[union-attr]
     return [*heading, _table(["field", "values", "default", "meaning"], rows), *sections]
 
 
 def _values(field: FieldInfo) -> str:
     """Describes the values that a field accepts."""
-    kinds = [kind for kind in _members(field.annotation) if kind is not type(None)]
-    kinds = next((list(constraint.values()) for constraint in field.metadata if isinstance(constraint, OneOf)), kinds)
-    if all(isinstance(kind, str) for kind in kinds):
-        return " or ".join(f"`{kind}`" for kind in kinds)
+    choices = [kind for kind in _members(field.annotation) if kind is not type(None)]
+    choices = next(
+        (list(constraint.values()) for constraint in field.metadata if isinstance(constraint, OneOf)), choices
+    )
+    if all(isinstance(kind, str) for kind in choices):
+        return " or ".join(f"`{kind}`" for kind in choices)
     bounds = {
         name: getattr(constraint, name)
         for constraint in field.metadata
@@ -201,7 +203,7 @@ def _values(field: FieldInfo) -> str:
         if hasattr(constraint, name)
     }
     words = {int: "integer", str: "text", bool: "true or false", dict: "mapping", tuple: "list"}
-    text = ", ".join(words.get(typing.get_origin(kind) or kind, str(kind)) for kind in kinds)
+    text = ", ".join(words.get(typing.get_origin(kind) or kind, str(kind)) for kind in choices)
     if "le" in bounds:
         return f"{text}, {_number(bounds['ge'])} to {_number(bounds['le'])}"
     return f"{text}, {_number(bounds['ge'])} or more" if "ge" in bounds else text
@@ -227,11 +229,16 @@ def _number(value: int) -> str:
     return str(value)
 
 
-def _default(field: FieldInfo) -> str:
+def _default(field: FieldInfo, path: str) -> str:
+    """Describes a field's default on the default engine."""
     if field.is_required():
         return "required"
+    section, _, name = path.rpartition(".")
     value = field.default if field.default is not PydanticUndefined else {}
-    return "none" if value in (None, {}, ()) else f"`{list(value) if isinstance(value, tuple) else value}`"
+    value = engine_profile(kinds()[0], None).spec_defaults.get(section, {}).get(name, value)
+    if value in (None, {}, ()):
+        return "none"
+    return f"`{list(value) if isinstance(value, tuple) else str(value).lower() if isinstance(value, bool) else value}`"
 
 
 def _table(columns: list[str], rows: list[list[str]]) -> str:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import subprocess
 from pathlib import Path
 from typing import Any
 
@@ -14,8 +13,6 @@ from quorumkit.engines.base import Binary, engine_of
 from quorumkit.engines.bft.bridge import recovery
 from quorumkit.engines.bft.bridge.engine_api import BEACON_ROOT
 from quorumkit.engines.bft.cometbft_files import CAUGHT_UP, COMMITTED_FILE, GETH_IPC
-from quorumkit.engines.geth_common.install import SERVER
-from quorumkit.engines.go_build import flags_for, go_on_path, links_c, write_source
 from quorumkit.engines.node_files import record_of
 from quorumkit.engines.process_spec import ProcessSpec, client_of
 from support.fake_geth import FakeGeth
@@ -23,24 +20,6 @@ from support.samples import planned, spec_of
 from support.waiting import until
 
 COMETBFT = {"cometbft": Binary(Path("cometbft"), "", "")}
-
-
-def test_go_tests_pass(tmp_path: Path) -> None:
-    """They compile with the modules that geth is built from."""
-    go = go_on_path(SERVER.oldest_go)
-    if go is None:
-        pytest.skip("no Go on PATH")
-    write_source(SERVER, tmp_path)
-    flags, environment = flags_for(SERVER, go, tmp_path, c=links_c(tmp_path))
-    done = subprocess.run(
-        [go.command, "test", *flags, "-vet=off", "-timeout=120s", "./..."],
-        cwd=tmp_path,
-        env=environment,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    assert done.returncode == 0, done.stdout + done.stderr
 
 
 @pytest.mark.parametrize("consensus", ["bft", "clique"])
