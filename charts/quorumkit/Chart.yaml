@@ -1,9 +1,9 @@
 apiVersion: v2
 name: quorumkit
-description: A permissioned Ethereum network whose nodes share nothing but a join secret, one pod a node
+description: A permissioned Ethereum network, one pod per node
 type: application
 version: 0.3.0-dev0
 appVersion: 0.3.0.dev0-geth1.17.11
-# 1.28 is the first that labels a StatefulSet's pods with their index, which the disruption budget counts validators by.
+# The disruption budget selects validators by the pod index label, which Kubernetes sets since 1.28.
 kubeVersion: ">=1.28.0-0"
-keywords: [ethereum, quorum, permissioned, clique, blockchain]
+keywords: [ethereum, quorum, permissioned, bft, blockchain]

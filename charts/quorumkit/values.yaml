@@ -2,6 +2,8 @@
 
 # -- Only for charts that depend on this chart with `condition: quorumkit.enabled`.
 enabled: true
+# -- Do not set it. It is missing from the defaults of earlier charts, which `helm upgrade --reuse-values` keeps.
+defaultsVersion: 2
 
 # -- Number of nodes. Nodes after the first `validators` are observers, which only follow the chain. For scaling down
 # see `force.scaleDown`.
@@ -27,8 +29,9 @@ image:
   tag: ""
   # -- Digest of the image (`sha256:…`). Takes precedence over the tag.
   digest: ""
-  # -- Image pull policy.
-  pullPolicy: IfNotPresent
+  # -- Image pull policy. Empty means `IfNotPresent`, and `Never` if the repository begins with `quorumkit/`: that is
+  # the name of a local build, and this project does not own the namespace on Docker Hub.
+  pullPolicy: ""
 # -- Names of Secrets for pulling the image: `[{name: …}]`.
 imagePullSecrets: []
 
@@ -102,6 +105,10 @@ network:
     # -- Well-known contracts at the addresses where tools expect them, such as `[multicall3,
     # deterministic_deployment_proxy]`. Never changes after the install.
     predeploys: []
+
+# -- Fields of `quorumkit.yaml` that have no value in this chart, such as `{transaction_manager: {always_for: [node4]}}`.
+# They go into the nodes' spec unchanged, and the nodes check them when they start. Write large numbers in quotes.
+spec: {}
 
 joinSecret:
   # -- Your own Secret with the join secret. Empty means that the chart creates one at the install, and keeps it in
@@ -272,8 +279,8 @@ extraContainerPorts: []
 extraPorts: []
 
 rpc:
-  # -- Type of the JSON-RPC Service: `ClusterIP`, `NodePort` or `LoadBalancer`. Everybody who can reach it can spend the
-  # ether of the nodes' accounts.
+  # -- Type of the shared JSON-RPC Service: `ClusterIP`, `NodePort` or `LoadBalancer`. Everybody who can reach it can
+  # spend the ether of the nodes' accounts. It leads to any node, so it is not for private transactions.
   type: ClusterIP
   # -- Port of the Service.
   port: 8545
@@ -300,6 +307,13 @@ rpc:
   # -- Additional host names for which JSON-RPC accepts requests. Those of the Services and the Ingress are always
   # accepted.
   hostNames: []
+  perNode:
+    # -- Create a Service for each node, `POD-rpc`, with the port `rpc.port`.
+    enabled: true
+    # -- Type of these Services. `LoadBalancer` uses `rpc.loadBalancerClass` and `rpc.loadBalancerSourceRanges`.
+    type: ClusterIP
+    # -- Annotations of these Services.
+    annotations: {}
   http:
     # -- API modules over HTTP. Modules that can change the node must also be in `rpc.dangerousModules`.
     modules: [eth, net, web3, txpool]
@@ -358,6 +372,18 @@ ingress:
   path: /
   # -- Secret with the certificate for `host`. Empty means no TLS.
   tlsSecret: ""
+  perNode:
+    # -- Create an Ingress for each node, with the host `POD.DOMAIN`. Empty means true if the network has private
+    # transactions or `domain` is set.
+    enabled: null
+    # -- Domain of the nodes' hosts. Empty means the first host of the shared Ingress. With a domain and no such host,
+    # there is no shared Ingress.
+    domain: ""
+    # -- Secret with a certificate for `*.DOMAIN`. Empty means `POD-rpc-tls` for each node if the shared Ingress has
+    # TLS, and otherwise no TLS.
+    tlsSecret: ""
+    # -- Annotations in addition to `ingress.annotations`, by pod, such as each party's authentication: `{mynet-0: {…}}`.
+    annotations: {}
 
 serviceMonitor:
   # -- Create a ServiceMonitor for the Prometheus Operator.

@@ -33,10 +33,9 @@ def engine() -> None:
 
 @pytest.fixture(scope="session")
 def image(engine: None) -> Built:
-    """Built once; anew where nobody waits for it, so that the test of that need not do it again."""
-    anew = bool(os.environ.get("CI"))
-    answer = quorumkit("image", "build", *CLIQUE, "--json", *(["--no-cache"] if anew else [])).json
-    return Built(answer["tag"], answer["size"], answer["base"], anew)
+    """The Clique image, built once."""
+    answer = quorumkit("image", "build", *CLIQUE, "--json").json
+    return Built(answer["tag"], answer["size"], answer["base"])
 
 
 _SHARED = ("bank", "still")

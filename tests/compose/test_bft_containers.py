@@ -12,7 +12,7 @@ import pytest
 from support.compose_projects import TIMEOUT, Project, docker, eventually, quorumkit
 from support.ports import free_ports
 
-pytestmark = pytest.mark.compose
+pytestmark = [pytest.mark.compose, pytest.mark.slow]
 
 NODES = (1, 2, 3, 4)
 

@@ -90,6 +90,7 @@ def test_a_subnet_that_was_asked_for_is_in_use(
     assert project.record(1).endpoints.p2p.host == f"{free}.2"
 
 
+@pytest.mark.slow
 def test_a_chosen_subnet_that_was_taken_meanwhile_is_left_for_another(
     new_project: Callable[[str], Project], docker_network: Callable[[str], str]
 ) -> None:
@@ -142,6 +143,7 @@ def test_a_port_that_was_asked_for_is_taken(tmp_path: Path) -> None:
         refused(quorumkit("up", tmp_path, code=None), f"ports.rpc: port {port} is taken", "remove ports.rpc")
 
 
+@pytest.mark.slow
 def test_a_port_taken_after_init_is_told_by_node_start(new_project: Callable[[str], Project]) -> None:
     project = new_project("late")
     project.init(1)

@@ -11,6 +11,7 @@ from support.compose_projects import Project
 from support.goquorum import GOQUORUM, needs_goquorum
 
 pytestmark = [
+    pytest.mark.slow,
     pytest.mark.compose,
     needs_goquorum,
 ]

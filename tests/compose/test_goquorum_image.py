@@ -104,6 +104,7 @@ def node_image(engine: None) -> Iterator[str]:
 
 
 @pytest.mark.parametrize("consensus", ["raft", "qbft"])
+@pytest.mark.slow
 def test_containers_that_run_take_in_another_node(
     node_image: str, new_project: Callable[[str], Project], consensus: str
 ) -> None:

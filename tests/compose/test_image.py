@@ -113,20 +113,18 @@ print(len(names))
     assert docker("run", "--rm", "--entrypoint", "quorumkit", image.tag, "--version").strip().endswith(__version__)
 
 
+@pytest.mark.slow
 def test_built_again_elsewhere_it_has_the_same_layers(image: Built) -> None:
     """Without any cache, and from a base image of another name."""
     tags = [f"quorumkit-test/{os.getpid()}:{name}" for name in ("one", "two")]
     base = f"quorumkit-test/{os.getpid()}:base"
     docker("tag", image.base, base)
     try:
-        one = image.tag
-        if not image.anew:
-            one = tags[0]
-            quorumkit("image", "build", *CLIQUE, "--no-cache", "--tag", one)
+        quorumkit("image", "build", *CLIQUE, "--no-cache", "--tag", tags[0])
         answer = quorumkit("image", "build", *CLIQUE, "--no-cache", "--tag", tags[1], "--base", base, "--json").json
         assert answer["base"] == base and answer["tag"] == tags[1]
         two = inspect(tags[1])
-        assert two["RootFS"] == inspect(one)["RootFS"]
+        assert two["RootFS"] == inspect(tags[0])["RootFS"]
         assert two["Config"]["Labels"]["org.quorumkit.base"] == base  # type: ignore[index]
         # The base named once is the one that is asked for from then on: nothing is built now.
         again = quorumkit("image", "build", *CLIQUE, "--tag", tags[1], "--json")

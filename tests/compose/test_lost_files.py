@@ -10,7 +10,7 @@ import pytest
 
 from support.compose_projects import Project, Statuses, quorumkit
 
-pytestmark = pytest.mark.compose
+pytestmark = [pytest.mark.compose, pytest.mark.slow]
 
 
 @contextmanager

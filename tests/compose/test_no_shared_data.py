@@ -63,11 +63,13 @@ def test_the_join_secret_is_in_no_environment_and_no_argument(project: Project) 
         assert secret not in json.dumps(project.container(number)["Config"])
 
 
+@pytest.mark.slow
 def test_a_container_that_comes_back_with_another_address_is_found_again(project: Project) -> None:
     with project.moved(2):
         project.verify()
 
 
+@pytest.mark.slow
 def test_a_node_restarts_with_all_others_down(project: Project) -> None:
     key = read_node_file(project.path, "node3", "data/geth/nodekey")
     project.compose("docker compose", "stop")
@@ -78,6 +80,7 @@ def test_a_node_restarts_with_all_others_down(project: Project) -> None:
     project.until_complete()
 
 
+@pytest.mark.slow
 def test_a_node_comes_is_denied_and_goes_while_the_others_run_on(project: Project) -> None:
     before = [project.container(number)["State"]["Pid"] for number in range(1, 5)]
     assert project.on_node("node add", "--json").json["added"] == ["node5"]
@@ -91,6 +94,7 @@ def test_a_node_comes_is_denied_and_goes_while_the_others_run_on(project: Projec
     assert len(project.until_complete()) == 4
 
 
+@pytest.mark.slow
 def test_a_node_that_lost_its_disk_is_told_and_replaced(project: Project) -> None:
     genesis, key = (project.path / "genesis.json").read_bytes(), project.record(4).identity.enode_key
     [volume] = [mount["Name"] for mount in project.container(4)["Mounts"] if mount["Type"] == "volume"]
@@ -129,6 +133,7 @@ def an_image_that_does_not_come_up_is_taken_back_and_another_is_not(project: Pro
     assert present() == newer
 
 
+@pytest.mark.slow
 def test_destroy_removes_the_volumes_and_a_backup_brings_them_back(
     new_project: Callable[[str], Project], tmp_path: Path
 ) -> None:

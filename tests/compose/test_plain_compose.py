@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from support.clique import CLIQUE
-from support.compose_projects import OTHER_USER, TIMEOUT, Built, Project, quorumkit, run
+from support.compose_projects import OTHER_USER, TIMEOUT, Project, quorumkit, run
 from support.earlier import FACTS, unpack
 from support.paths import ROOT
 from support.ports import free_ports
@@ -20,6 +20,7 @@ from support.ports import free_ports
 pytestmark = pytest.mark.compose
 
 
+@pytest.mark.slow
 def test_compose_runs_what_another_user_made_and_leaves_it_theirs(
     new_project: Callable[[str], Project], tmp_path: Path
 ) -> None:
@@ -57,6 +58,7 @@ def test_compose_runs_what_another_user_made_and_leaves_it_theirs(
     project.compose("docker compose", "down")
 
 
+@pytest.mark.slow
 def test_a_project_of_release_0_1_0_goes_on(new_project: Callable[[str], Project]) -> None:
     project = new_project("compose")
     project.name = "compose"
@@ -72,6 +74,7 @@ def test_a_project_of_release_0_1_0_goes_on(new_project: Callable[[str], Project
     assert int(project.ask(2, "eth_getStorageAt", facts["contract"], "0x0", "latest"), 16) == 42
 
 
+@pytest.mark.slow
 def test_docker_compose_1_runs_it_by_hand_and_for_the_commands(
     new_project: Callable[[str], Project], without_plugin: dict[str, str]
 ) -> None:
@@ -102,6 +105,7 @@ def test_docker_compose_1_runs_it_by_hand_and_for_the_commands(
     assert project.containers() == []
 
 
+@pytest.mark.slow
 def test_twenty_nodes_are_verified_then_stopped_then_gone(new_project: Callable[[str], Project]) -> None:
     project = new_project("twenty")
     waited = str(2 * TIMEOUT)
@@ -124,7 +128,7 @@ def test_twenty_nodes_are_verified_then_stopped_then_gone(new_project: Callable[
     assert not project.path.exists()
 
 
-def test_containers_of_ones_own_as_the_page_says(image: Built, tmp_path: Path) -> None:
+def test_containers_of_ones_own_as_the_page_says(engine: None, tmp_path: Path) -> None:
     """The page's own commands, under names and ports that nobody else has."""
     page = (ROOT / "docs/how-to/several-machines.md").read_text()
     [script] = re.findall(r"```bash\n(.*?)```", page, re.DOTALL)
@@ -134,8 +138,7 @@ def test_containers_of_ones_own_as_the_page_says(image: Built, tmp_path: Path) -
         "--network quorum": f"--network {mine}",
         "network create quorum": f"network create {mine}",
         "$((8544 + n))": f"$(echo {' '.join(ports)} | cut -d ' ' -f $n)",
-        "--env QUORUMKIT_EXCHANGE=1": f"--env QUORUMKIT_EXCHANGE=1 --env QUORUMKIT_CONSENSUS={CLIQUE[1]}",
-        re.search(r"quorumkit/node:\S+", script)[0]: image.tag,  # type: ignore[index]
+        "quorumkit image": '"$PYTHON" -P -m quorumkit image',
         "quorumkit verify": '"$PYTHON" -P -m quorumkit verify',
         "sudo ": "",
         **{f"--rpc http://127.0.0.1:{8545 + n}": f"--rpc http://127.0.0.1:{ports[n]}" for n in range(3)},

@@ -14,6 +14,7 @@ from support.goquorum import GOQUORUM, needs_goquorum
 
 IMAGE = os.environ.get("QUORUMKIT_TESSERA_IMAGE")
 pytestmark = [
+    pytest.mark.slow,
     pytest.mark.compose,
     needs_goquorum,
     pytest.mark.skipif(IMAGE is None, reason="QUORUMKIT_TESSERA_IMAGE names no image of Tessera"),

@@ -14,7 +14,7 @@ from support.compose_projects import Project, docker, eventually
 from support.goquorum import GOQUORUM, needs_goquorum
 from support.validator_outages import UP_TO_F_AND_MORE, settled, wait_for_blocks
 
-pytestmark = pytest.mark.compose
+pytestmark = [pytest.mark.compose, pytest.mark.slow]
 
 
 NODES = (1, 2, 3, 4)

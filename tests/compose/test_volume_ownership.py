@@ -12,7 +12,7 @@ import pytest
 from support.clique import CLIQUE
 from support.compose_projects import Project, docker, quorumkit
 
-pytestmark = pytest.mark.compose
+pytestmark = [pytest.mark.compose, pytest.mark.slow]
 
 
 def volumes(project: Project) -> set[str]:

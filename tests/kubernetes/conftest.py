@@ -7,7 +7,7 @@ node image with, and in QUORUMKIT_TEST_IMAGE_LOADER the command that brings a lo
 
 from __future__ import annotations
 
-import functools
+import json
 import os
 import shlex
 import shutil
@@ -18,11 +18,8 @@ from pathlib import Path
 
 import pytest
 
-from quorumkit.engines.base import installer_of
-from quorumkit.model.engine import engine_profile
-from quorumkit.platforms.image import build_image
-from quorumkit.util.reporting import silent
 from support.cluster import IMAGE, LOADER, NEXT_TAG, TAG, Release, command
+from support.commands import COMMAND
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -49,46 +46,43 @@ def cluster(helm: None) -> None:
 
 
 @pytest.fixture(scope="session")
-def image(cluster: None) -> str:
-    """The node image of this checkout in the cluster, under two tags."""
+def load_image(cluster: None) -> Callable[[str], None]:
+    """Loads an image of the Docker engine into the cluster."""
     loader = os.environ.get(LOADER)
     if not loader:
-        pytest.skip(f"{LOADER} does not say how to bring a local image into the cluster")
+        pytest.skip(f"{LOADER} does not say how to load a local image into the cluster")
     docker = shutil.which("docker")
     if docker is None or subprocess.run([docker, "info"], capture_output=True, check=False).returncode != 0:
         pytest.skip("no Docker engine to build the node image with")
-    profile = engine_profile("geth", "clique")
-    build_image(
-        f"{IMAGE}:{TAG}",
-        profile,
-        installer_of("geth", "clique").install(profile.default_version, progress=silent),
-        silent,
-    )
-    command("docker", "tag", f"{IMAGE}:{TAG}", f"{IMAGE}:{NEXT_TAG}")
+
+    def load(name: str) -> None:
+        command(*shlex.split(loader), name)
+
+    return load
+
+
+def _build(consensus: str, tag: str) -> str:
+    name = f"{IMAGE}:{tag}"
+    command(*COMMAND, "image", "build", "--consensus", consensus, "--tag", name)
+    return name
+
+
+@pytest.fixture(scope="session")
+def image(load_image: Callable[[str], None]) -> str:
+    """The Clique image of this checkout in the cluster, under two tags."""
+    name = _build("clique", TAG)
+    command("docker", "tag", name, f"{IMAGE}:{NEXT_TAG}")
     for tag in (TAG, NEXT_TAG):
-        command(*shlex.split(loader), f"{IMAGE}:{tag}")
-    return f"{IMAGE}:{TAG}"
+        load_image(f"{IMAGE}:{tag}")
+    return name
 
 
 @pytest.fixture(scope="session")
-def tag_of(image: str) -> Callable[[str], str]:
-    """Builds geth's node image for a consensus kind and brings it into the cluster; its tag."""
-
-    @functools.cache
-    def tag_of(consensus: str) -> str:
-        profile, tag = engine_profile("geth", consensus), f"{TAG}-{consensus}"
-        binary = installer_of("geth", consensus).install(profile.default_version, progress=silent)
-        build_image(f"{IMAGE}:{tag}", profile, binary, silent)
-        command(*shlex.split(os.environ[LOADER]), f"{IMAGE}:{tag}")
-        return tag
-
-    return tag_of
-
-
-@pytest.fixture(scope="session")
-def default_tag(tag_of: Callable[[str], str]) -> str:
-    """The tag of the node image for the consensus that is the default, which is in the cluster too."""
-    return tag_of(engine_profile("geth").consensus[0])
+def default_tag(load_image: Callable[[str], None]) -> str:
+    """The tag of this checkout's image for the default consensus kind, which is in the cluster."""
+    built = json.loads(command(*COMMAND, "image", "build", "--json").stdout)["chart_tag"]
+    load_image(built)
+    return str(built.partition(":")[2])
 
 
 @pytest.fixture(scope="session")

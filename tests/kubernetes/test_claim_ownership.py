@@ -15,6 +15,8 @@ from support.clique import on_clique
 from support.cluster import TIMEOUT, Release, eventually
 from support.commands import COMMAND
 
+pytestmark = pytest.mark.slow
+
 LABEL = "quorumkit.org/network"
 
 

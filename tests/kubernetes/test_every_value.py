@@ -19,11 +19,9 @@ from ruamel.yaml import YAML
 
 from quorumkit.ethereum.hashing import checksum_address
 from quorumkit.model.engine import all_engine_profiles
-from quorumkit.model.spec import NetworkSpec
-from quorumkit.model.spec_file import parse_spec
 from quorumkit.model.spec_sections import SAFE_MODULES, AccountSpec
-from quorumkit.model.values import load_yaml
 from support.cluster import CHART, template
+from support.rendered_chart import by_name, refused, rendered, run, spec_in
 
 FIRST = Path(__file__).parent / "first-values.yaml"
 """All values that the chart had at first."""
@@ -47,31 +45,6 @@ def paths(value: Any, path: str = "") -> Iterator[str]:
             yield from paths(inner, f"{path}.{name}" if path else name)
 
 
-def run(values: dict[str, Any], chart: Path = CHART, *more: str) -> subprocess.CompletedProcess[str]:
-    words = ["helm", "template", "mynet", str(chart), "--kube-version", "1.34.0", "--values=-", *more]
-    return subprocess.run(words, input=json.dumps(values), capture_output=True, text=True, check=False, timeout=120)
-
-
-def rendered(values: dict[str, Any] | None = None, chart: Path = CHART) -> dict[tuple[str, str], Any]:
-    done = run(values or {}, chart)
-    assert done.returncode == 0, done.stderr
-    return by_name(done.stdout)
-
-
-def by_name(text: str) -> dict[tuple[str, str], Any]:
-    found = YAML(typ="safe", pure=True).load_all(text)
-    result = {(each["kind"], each["metadata"]["name"]): each for each in found if each}
-    for secret in ("mynet-join", "mynet-operator"):
-        result.get(("Secret", secret), {}).pop("data", None)  # another each time
-    return result
-
-
-def refused(values: dict[str, Any]) -> str:
-    done = run(values)
-    assert done.returncode != 0, "taken"
-    return done.stderr
-
-
 def put(values: dict[str, Any], path: str, value: Any) -> None:
     *outer, last = path.split(".")
     for name in outer:
@@ -84,10 +57,6 @@ def at(path: str, value: Any) -> dict[str, Any]:
     values: dict[str, Any] = {}
     put(values, path, value)
     return values
-
-
-def spec_in(documents: dict[tuple[str, str], Any]) -> NetworkSpec:
-    return parse_spec(load_yaml(documents["ConfigMap", "mynet-spec"]["data"]["quorumkit.yaml"]))
 
 
 def nulls(value: Any, path: str = "") -> Iterator[str]:
@@ -271,7 +240,7 @@ def test_every_document_has_the_common_labels_and_no_key_twice() -> None:
     assert {document["metadata"]["labels"]["team"] for document in documents.values()} == {"ledger"}
     template_ = documents["StatefulSet", "mynet"]["spec"]["template"]
     assert template_["metadata"]["labels"]["team"] == "pods"
-    assert len(documents) == 14
+    assert len(documents) == 24
 
 
 def test_another_name_label_is_what_everything_is_found_by() -> None:

@@ -22,7 +22,7 @@ from support.cluster import LOADER, TIMEOUT, Release, command
 from support.goquorum import GOQUORUM, needs_goquorum
 from support.pod_outages import check_outages
 
-pytestmark = needs_goquorum
+pytestmark = [needs_goquorum, pytest.mark.slow]
 ENGINE = parse_spec({"name": "bank", "engine": {"kind": "goquorum"}}).engine
 
 

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
+
 from support.cluster import Release, eventually
+
+pytestmark = pytest.mark.slow
 
 PARTLY = 3
 """The exit code of `node replace` while it takes effect only when others have signed too."""

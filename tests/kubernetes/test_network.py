@@ -9,6 +9,8 @@ import pytest
 
 from support.cluster import CHART, IMAGE, NEXT_TAG, TAG, Release, command, eventually, is_ready, restarts
 
+pytestmark = pytest.mark.slow
+
 QUORUM = 3  # of 4
 
 

@@ -83,6 +83,7 @@ def test_pods_with_their_old_image_read_the_same_after_an_upgrade(
         assert spec() == before
 
 
+@pytest.mark.slow
 def test_a_network_of_the_first_chart_goes_on_with_another_image_and_not_with_a_wrong_one(
     release: Release, default_tag: str, tmp_path: Path
 ) -> None:

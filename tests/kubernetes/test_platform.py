@@ -15,6 +15,8 @@ from support.cluster import CHART, IMAGE, TAG, Release, command, eventually, is_
 
 OVER_WEBSOCKET = """
 import asyncio, aiohttp, sys
+
+pytestmark = pytest.mark.slow
 async def main():
     async with aiohttp.ClientSession() as session, session.ws_connect(sys.argv[1]) as socket:
         await socket.send_str('{"jsonrpc": "2.0", "id": 1, "method": "eth_chainId", "params": []}')

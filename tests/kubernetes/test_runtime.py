@@ -126,6 +126,7 @@ def test_up_on_a_network_that_runs_starts_a_stopped_node_and_changes_no_pod(netw
     assert {name: pod["metadata"]["uid"] for name, pod in network.release.pods().items()} == before
 
 
+@pytest.mark.slow
 def test_a_restarted_node_has_another_pod_and_is_who_it_was(network: Network) -> None:
     before = network.release.pod(1)
     account = network.ask("status")["nodes"][1]["account"]
@@ -136,6 +137,7 @@ def test_a_restarted_node_has_another_pod_and_is_who_it_was(network: Network) ->
     assert node and node["account"] == account
 
 
+@pytest.mark.slow
 def test_a_node_that_lost_its_claim_is_told_and_replaced(network: Network) -> None:
     account = network.ask("status")["nodes"][3]["account"]
     network.release.kubectl("delete", "pvc", "data-bank-3", "--wait=false")
@@ -146,6 +148,7 @@ def test_a_node_that_lost_its_claim_is_told_and_replaced(network: Network) -> No
     assert network.ask("status")["nodes"][3]["account"] != account
 
 
+@pytest.mark.slow
 def test_down_keeps_the_claims_destroy_removes_them_and_a_backup_brings_all_back(network: Network) -> None:
     before = network.ask("status")["nodes"]
     assert network.ask("down")["stopped"] is True
@@ -188,6 +191,7 @@ def test_a_missing_image_is_told_at_once_and_another_takes_its_place(make: Calla
     assert node["state"] == "running"
 
 
+@pytest.mark.slow
 def test_pods_that_no_node_takes_are_told(make: Callable[[str], Network]) -> None:
     network = make("noroom")
     network.write(validators=1, observers=0, values={"nodeSelector": {"example/none": "here"}})
@@ -197,6 +201,7 @@ def test_pods_that_no_node_takes_are_told(make: Callable[[str], Network]) -> Non
     assert "unschedulable" in progress
 
 
+@pytest.mark.slow
 def test_interrupted_up_leaves_no_pods(make: Callable[[str], Network]) -> None:
     network = make("ctrlc")
     network.write(validators=1, observers=0, values={"nodeSelector": {"example/none": "here"}})
@@ -211,6 +216,7 @@ def test_interrupted_up_leaves_no_pods(make: Callable[[str], Network]) -> None:
     assert network.release.kubectl("get", "statefulsets,pods,secrets", "--output=name") == ""
 
 
+@pytest.mark.slow
 def test_a_crash_is_told_in_the_programs_words(make: Callable[[str], Network]) -> None:
     network = make("crash")
     network.write(validators=1, observers=0, values={"extraEnv": [{"name": "QUORUMKIT_HEALTH", "value": "nowhere"}]})
@@ -223,6 +229,7 @@ def test_what_the_chart_refuses_is_told(make: Callable[[str], Network]) -> None:
     assert "at '/spread'" in up_fails(network)
 
 
+@pytest.mark.slow
 def test_a_namespace_that_allows_no_pods_is_told(make: Callable[[str], Network]) -> None:
     network = make("forbidden")
     network.write(validators=1, observers=0, values={"securityContext": {"allowPrivilegeEscalation": True}})

@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import pytest
+
 from support.cluster import Release
 from support.pod_outages import check_outages
+
+pytestmark = pytest.mark.slow
 
 
 def test_blocks_go_on_after_pods_were_deleted_and_clients_killed_at_once(release: Release) -> None:

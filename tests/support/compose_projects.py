@@ -204,8 +204,6 @@ class Built:
     tag: str
     size: int
     base: str
-    anew: bool
-    """Whether this test run built it without a cache."""
 
 
 @dataclass

@@ -49,6 +49,10 @@ ingress:
   className: nginx
   host: quorum.example
   tlsSecret: quorum-tls
+  perNode:
+    enabled: true
+    annotations:
+      bank-1: {ingress.example/auth-secret: second-bank}
 serviceMonitor:
   enabled: true
   labels: {release: prometheus}

@@ -26,6 +26,19 @@
 {{- end -}}
 {{- end -}}
 
+{{/* Pull policy of the node image. Kubernetes would look for a name such as quorumkit/node on Docker Hub, where the
+     namespace is not this project's, so by default such an image is never pulled. `helm upgrade --reuse-values`
+     keeps the defaults of an earlier chart, whose IfNotPresent is not the user's choice. */}}
+{{- define "quorumkit.pullPolicy" -}}
+{{- $policy := .Values.image.pullPolicy -}}
+{{- $isEarlierDefault := and (not .Values.defaultsVersion) (eq (toString $policy) "IfNotPresent") -}}
+{{- if and $policy (not $isEarlierDefault) -}}
+{{ $policy }}
+{{- else -}}
+{{ ternary "Never" "IfNotPresent" (hasPrefix "quorumkit/" .Values.image.repository) }}
+{{- end -}}
+{{- end -}}
+
 {{/* Properties of the client with the consensus kind (_engines.tpl), as JSON. */}}
 {{- define "quorumkit.engine" -}}
 {{ get (get (include "quorumkit.engines" . | fromJson) .Values.network.engine.kind) (include "quorumkit.consensus" .) | toJson }}
@@ -293,101 +306,4 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- else if and (include "quorumkit.shrinksFrom" .) (lt $replicas $quorum) (not (include "quorumkit.votesOut" .)) -}}
 {{- fail (printf "replicaCount: blocks need %d of the %d validators, so %d nodes would stop the chain: vote validators out first, or set force.scaleDown=true" $quorum $validators $replicas) -}}
 {{- end -}}
-{{- end -}}
-
-{{/* `engine.state` in the spec of an earlier upgrade, as nodes with an older image may not support a new default. If it
-     is not set there, each node program has its own default. */}}
-{{- define "quorumkit.keptState" -}}
-{{- $spec := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-spec" (include "quorumkit.name" .)) -}}
-{{- regexFind "(?m)^  state: .*$" (dig "data" "quorumkit.yaml" "" $spec) | trimPrefix "  state: " -}}
-{{- end -}}
-
-{{/* Spec of the network, the same on all nodes. Nodes after the validators join later, so the spec has no observers.
-     Texts from users are in quotes, as JSON, which is valid YAML. Fields that older node programs do not know are only
-     included if they are set. If neither the values nor a cluster determine the consensus kind, it is left out with all
-     fields that depend on it: existing nodes then keep their kind, and new ones use the defaults. */}}
-{{- define "quorumkit.spec" -}}
-{{- $kind := include "quorumkit.consensus" . -}}
-{{- $isGuessed := .Values.network.consensus.isGuessed -}}
-{{- $engine := include "quorumkit.engine" . | fromJson -}}
-{{- $network := .Values.network -}}
-format: 1
-name: {{ $network.name | default (include "quorumkit.name" .) | toJson }}
-runtime: kubernetes
-chain_id: {{ int64 $network.chainId }}
-nodes:
-  validators: {{ include "quorumkit.validators" . }}
-  observers: 0
-consensus:
-  {{- if not $isGuessed }}
-  kind: {{ $kind }}
-  {{- end }}
-  period: {{ int64 $network.consensus.period }}
-  {{- if eq (toString $network.consensus.emptyBlocks) "false" }}
-  empty_blocks: false
-  {{- end }}
-  epoch: {{ int64 $network.consensus.epoch }}
-  {{- if has "qbft" (splitList " " (get (include "quorumkit.engines" . | fromJson) $network.engine.kind).all) }}
-  request_timeout: {{ int64 $network.consensus.requestTimeout }}
-  max_request_timeout: {{ int64 $network.consensus.maxRequestTimeout }}
-  raft_block_time: {{ int64 $network.consensus.raftBlockTime }}
-  {{- end }}
-engine:
-  kind: {{ $network.engine.kind }}
-  {{- if or $network.engine.version (not $isGuessed) }}
-  version: {{ include "quorumkit.engineVersion" . | toJson }}
-  {{- end }}
-  {{- with $network.engine.state | default (include "quorumkit.keptState" .) }}
-  state: {{ . }}
-  {{- end }}
-  cache: {{ int64 $network.engine.cache }}
-  {{- with $network.engine.verbosity }}
-  verbosity: {{ int . }}
-  {{- end }}
-  {{- with include "quorumkit.clientArguments" . | fromYamlArray }}
-  client_arguments: {{ toJson . }}
-  {{- end }}
-{{- if or $engine.privateByDefault (include "quorumkit.hasManager" .) }}
-transaction_manager: {{ if include "quorumkit.hasManager" . }}{kind: builtin}{{ else }}null{{ end }}
-{{- end }}
-genesis:
-  {{- if or $network.genesis.gasLimit (not $isGuessed) }}
-  gas_limit: {{ int64 ($network.genesis.gasLimit | default $engine.gasLimit) }}
-  {{- end }}
-  {{- if or $network.genesis.freeGas (and $engine.freeGas (kindIs "bool" $network.genesis.freeGas)) }}
-  free_gas: {{ $network.genesis.freeGas }}
-  {{- end }}
-  {{- range $field, $wei := dict "base_fee" $network.genesis.baseFee "gas_price" $network.genesis.gasPrice }}
-  {{- $amount := include "quorumkit.amount" ($wei | default "0") }}
-  {{- if not (has ($amount | replace "\"" "") (list "" "0")) }}
-  {{ $field }}: {{ $amount }}
-  {{- end }}
-  {{- end }}
-  node_balance: {{ include "quorumkit.amount" $network.genesis.nodeBalance }}
-  {{- with include "quorumkit.alloc" . | fromYaml }}
-  alloc:
-    {{- range $account, $wei := . }}
-    {{ $account | toJson }}: {{ if kindIs "map" $wei }}{{ toJson $wei }}{{ else }}{{ include "quorumkit.amount" $wei }}{{ end }}
-    {{- end }}
-  {{- end }}
-  {{- with $network.genesis.predeploys }}
-  predeploys: {{ toJson . }}
-  {{- end }}
-{{- with include "quorumkit.rpc" . | fromYaml }}
-rpc: {{ toJson . }}
-{{- end }}
-{{- end -}}
-
-{{/* Host names for JSON-RPC. The client rejects requests for other names, to protect against web pages. */}}
-{{- define "quorumkit.rpcNames" -}}
-{{- $names := list "localhost" -}}
-{{- $namespace := .Release.Namespace -}}
-{{- $domain := .Values.clusterDomain -}}
-{{- range $service := list (include "quorumkit.rpcService" .) (printf "$(POD_NAME).%s" (include "quorumkit.peersService" .)) -}}
-{{- $names = concat $names (list $service (printf "%s.%s" $service $namespace) (printf "%s.%s.svc" $service $namespace) (printf "%s.%s.svc.%s" $service $namespace $domain)) -}}
-{{- end -}}
-{{- range include "quorumkit.ingressHosts" . | fromYamlArray -}}
-{{- $names = append $names .host -}}
-{{- end -}}
-{{- concat $names (.Values.rpc.hostNames | default list) | uniq | join "," -}}
 {{- end -}}

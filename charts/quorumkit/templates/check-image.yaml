@@ -23,7 +23,7 @@ spec:
   containers:
     - name: check-image
       image: {{ $image | quote }}
-      imagePullPolicy: {{ .Values.image.pullPolicy }}
+      imagePullPolicy: {{ include "quorumkit.pullPolicy" . }}
       # Images before 0.3.0 do not have this command. Their pods report the problem.
       command: [sh, -c, 'quorumkit image check --help >/dev/null 2>&1 || exit 0; exec quorumkit image check "$@"', sh]
       args:

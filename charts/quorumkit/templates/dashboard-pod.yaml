@@ -30,7 +30,7 @@ spec:
       containers:
         - name: dashboard
           image: {{ include "quorumkit.image" . | quote }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          imagePullPolicy: {{ include "quorumkit.pullPolicy" . }}
           command: [quorumkit, dashboard]
           args:
             - --address=0.0.0.0

@@ -1,15 +1,16 @@
 {{- if .Values.ingress.enabled -}}
 {{- $hosts := include "quorumkit.ingressHosts" . | fromYamlArray -}}
-{{- if not $hosts -}}
+{{- if not (or $hosts (include "quorumkit.nodeDomain" .)) -}}
 {{- fail "ingress.hosts: the Ingress needs a host name (ingress.host, or a list in ingress.hosts), because JSON-RPC only accepts known host names" -}}
 {{- end -}}
+{{- if $hosts -}}
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
   name: {{ include "quorumkit.rpcService" . }}
   labels:
     {{- include "quorumkit.labels" . | nindent 4 }}
-  {{- with include "quorumkit.annotations" (list .Values.ingress.annotations) }}
+  {{- with include "quorumkit.annotations" (list (include "quorumkit.sharedWarning" . | fromYaml) .Values.ingress.annotations) }}
   {{- . | nindent 2 }}
   {{- end }}
 spec:
@@ -41,4 +42,5 @@ spec:
                   name: rpc
           {{- end }}
     {{- end }}
+{{- end }}
 {{- end }}

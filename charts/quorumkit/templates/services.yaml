@@ -18,14 +18,14 @@ spec:
     - {name: {{ $name }}, port: {{ $port }}, targetPort: {{ $name }}}
     {{- end }}
 ---
-# JSON-RPC of any node that is in sync.
+# JSON-RPC of any node that is in sync. Not for private transactions: node-rpc.yaml has a Service for each node.
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "quorumkit.rpcService" . }}
   labels:
     {{- include "quorumkit.labelsOf" (dict "top" . "component" "rpc" "more" (dict "rpc.labels" .Values.rpc.labels)) | nindent 4 }}
-  {{- with include "quorumkit.annotations" (list .Values.rpc.annotations) }}
+  {{- with include "quorumkit.annotations" (list (include "quorumkit.sharedWarning" . | fromYaml) .Values.rpc.annotations) }}
   {{- . | nindent 2 }}
   {{- end }}
 spec:

@@ -61,7 +61,7 @@ spec:
       containers:
         - name: node
           image: {{ include "quorumkit.image" . | quote }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          imagePullPolicy: {{ include "quorumkit.pullPolicy" . }}
           args: [/node, --exchange]
           env:
             {{- include "quorumkit.env" . | nindent 12 }}

@@ -23,7 +23,7 @@ spec:
   containers:
     - name: vote-out
       image: {{ include "quorumkit.image" . | quote }}
-      imagePullPolicy: {{ .Values.image.pullPolicy }}
+      imagePullPolicy: {{ include "quorumkit.pullPolicy" . }}
       command: [quorumkit, node, vote-out]
       args:
         - --of={{ include "quorumkit.shrinksFrom" . }}

@@ -184,10 +184,21 @@ def doctor(as_json: bool) -> None:
     multiple=True,
     help="With --rpc, in the same order: each node program's --health URL, for its transaction manager's key.",
 )
+@click.option(
+    "--always-for",
+    metavar="URL",
+    multiple=True,
+    help="With --rpc: the URL of a node in transaction_manager.always_for, which reads every private contract.",
+)
 @click.option("--timeout", type=Seconds(min=1), default=TIMEOUT, show_default=True, metavar="SECONDS")
 @json_option
 def verify(
-    directory: NetworkDirectory, urls: tuple[str, ...], health_urls: tuple[str, ...], as_json: bool, timeout: float
+    directory: NetworkDirectory,
+    urls: tuple[str, ...],
+    health_urls: tuple[str, ...],
+    always_for: tuple[str, ...],
+    as_json: bool,
+    timeout: float,
 ) -> None:
     """Verify that a network works: create a contract through node 1 and read it from every node.
 
@@ -203,8 +214,8 @@ def verify(
     from quorumkit.operations.verify import verify_network, verify_urls
 
     with ProgressLine(quiet=as_json) as progress:
-        if urls or health_urls:
-            verification = asyncio.run(verify_urls(urls, health_urls, progress, timeout))
+        if urls or health_urls or always_for:
+            verification = asyncio.run(verify_urls(urls, health_urls, progress, timeout, always_for=always_for))
         else:
             network = load_network(directory)
             verification = asyncio.run(verify_network(network, progress, timeout))

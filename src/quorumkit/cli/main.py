@@ -76,6 +76,8 @@ _COMMANDS = {
     "export": ("state:export", "Write the state of a network to a file: balances, code and storage of all accounts."),
     "diff": ("state:diff", "Compare two exported states, account by account."),
     "image": ("network:image", "Build the node image for containers."),
+    "chart": ("deploy:chart", "Print the path of the Helm chart that comes with this Quorumkit."),
+    "systemd": ("deploy:systemd", "Print a systemd unit that starts a network of processes at boot."),
     "tm": ("programs:tm", "The transaction manager, which stores and distributes private transactions."),
     "doctor": (
         "checks:doctor",

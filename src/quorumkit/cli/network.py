@@ -79,6 +79,7 @@ def image() -> None:
     help="A Debian 12 image to build in.  [default: that of the existing image, else debian:bookworm-slim]",
 )
 @click.option("--no-cache", "again", is_flag=True, help="Build it again even if nothing changed.")
+@click.option("-q", "--quiet", is_flag=True, help="Print only the image's name, for scripts.")
 @json_option
 def build(
     directory: Path | None,
@@ -88,6 +89,7 @@ def build(
     engine_binary: Path | None,
     base: str | None,
     again: bool,
+    quiet: bool,
     as_json: bool,
 ) -> None:
     """Build the node image: the client and the node program on a minimal base.
@@ -117,6 +119,8 @@ def build(
         )
     if as_json:
         print_json(built.to_json())
+    elif quiet:
+        click.echo(built.chart_tag or built.tag)
     else:
         print_done(f"{built.tag}: {built.size / 1e6:.0f} MB, {built.id[:19]}")
         if built.also:

@@ -222,21 +222,29 @@ async def verify_network(
 
 
 async def verify_urls(
-    urls: Sequence[str], health_urls: Sequence[str], progress: Progress, timeout: float = TIMEOUT
+    urls: Sequence[str],
+    health_urls: Sequence[str],
+    progress: Progress,
+    timeout: float = TIMEOUT,
+    *,
+    always_for: Sequence[str] = (),
 ) -> Verification:
     """See `verify`; the first of `urls` sends. With `health_urls`, those of the same nodes' health, private
-    transactions too. Nodes that are not up yet are waited for; `timeout` is in seconds, for each step.
+    transactions too. Nodes that are not up yet are waited for; `timeout` is in seconds, for each step. `always_for`
+    are the URLs of the nodes that are parties of every private contract.
 
     Raises:
         UsageError: see `check_urls`.
         RpcError, WaitTimeoutError: see `verify`.
     """
     check_urls(urls, health_urls)
+    if not set(always_for) <= set(urls):
+        raise UsageError("--always-for: not one of the URLs of --rpc", hint="repeat the node's URL exactly")
     progress("waiting for the nodes to answer")
     names = shown_urls(urls)
     keys = await ask_tm_keys(dict(zip(names.values(), health_urls, strict=False)), timeout=timeout)
     nodes = {names[url]: partial(connect_patiently, url, timeout=timeout) for url in urls}
-    return await verify(nodes, progress, timeout=timeout, tm_keys=keys)
+    return await verify(nodes, progress, timeout=timeout, tm_keys=keys, always=[names[url] for url in always_for])
 
 
 def check_urls(urls: Sequence[str], health_urls: Sequence[str]) -> None:

@@ -979,6 +979,106 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
+  name: bank-0-rpc
+  labels:
+    app.kubernetes.io/component: node-rpc
+    app.kubernetes.io/instance: mynet
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: quorumkit
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    helm.sh/chart: quorumkit-0.3.0-dev0
+spec:
+  type: ClusterIP
+  selector:
+    app.kubernetes.io/name: "quorumkit"
+    app.kubernetes.io/instance: "mynet"
+    statefulset.kubernetes.io/pod-name: bank-0
+  ports:
+    - {name: rpc, port: 80, targetPort: rpc}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: bank-1-rpc
+  labels:
+    app.kubernetes.io/component: node-rpc
+    app.kubernetes.io/instance: mynet
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: quorumkit
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    helm.sh/chart: quorumkit-0.3.0-dev0
+spec:
+  type: ClusterIP
+  selector:
+    app.kubernetes.io/name: "quorumkit"
+    app.kubernetes.io/instance: "mynet"
+    statefulset.kubernetes.io/pod-name: bank-1
+  ports:
+    - {name: rpc, port: 80, targetPort: rpc}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: bank-2-rpc
+  labels:
+    app.kubernetes.io/component: node-rpc
+    app.kubernetes.io/instance: mynet
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: quorumkit
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    helm.sh/chart: quorumkit-0.3.0-dev0
+spec:
+  type: ClusterIP
+  selector:
+    app.kubernetes.io/name: "quorumkit"
+    app.kubernetes.io/instance: "mynet"
+    statefulset.kubernetes.io/pod-name: bank-2
+  ports:
+    - {name: rpc, port: 80, targetPort: rpc}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: bank-3-rpc
+  labels:
+    app.kubernetes.io/component: node-rpc
+    app.kubernetes.io/instance: mynet
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: quorumkit
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    helm.sh/chart: quorumkit-0.3.0-dev0
+spec:
+  type: ClusterIP
+  selector:
+    app.kubernetes.io/name: "quorumkit"
+    app.kubernetes.io/instance: "mynet"
+    statefulset.kubernetes.io/pod-name: bank-3
+  ports:
+    - {name: rpc, port: 80, targetPort: rpc}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: bank-4-rpc
+  labels:
+    app.kubernetes.io/component: node-rpc
+    app.kubernetes.io/instance: mynet
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: quorumkit
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    helm.sh/chart: quorumkit-0.3.0-dev0
+spec:
+  type: ClusterIP
+  selector:
+    app.kubernetes.io/name: "quorumkit"
+    app.kubernetes.io/instance: "mynet"
+    statefulset.kubernetes.io/pod-name: bank-4
+  ports:
+    - {name: rpc, port: 80, targetPort: rpc}
+---
+apiVersion: v1
+kind: Service
+metadata:
   name: bank-peers
   labels:
     app.kubernetes.io/component: peers
@@ -1212,7 +1312,7 @@ spec:
             - name: QUORUMKIT_RPC_URL
               value: http://$(POD_NAME).bank-peers.default.svc:8545
             - name: QUORUMKIT_RPC_NAMES
-              value: localhost,bank-rpc,bank-rpc.default,bank-rpc.default.svc,bank-rpc.default.svc.cluster.local,$(POD_NAME).bank-peers,$(POD_NAME).bank-peers.default,$(POD_NAME).bank-peers.default.svc,$(POD_NAME).bank-peers.default.svc.cluster.local,quorum.example,rpc.example
+              value: localhost,bank-rpc,bank-rpc.default,bank-rpc.default.svc,bank-rpc.default.svc.cluster.local,$(POD_NAME)-rpc,$(POD_NAME)-rpc.default,$(POD_NAME)-rpc.default.svc,$(POD_NAME)-rpc.default.svc.cluster.local,$(POD_NAME).bank-peers,$(POD_NAME).bank-peers.default,$(POD_NAME).bank-peers.default.svc,$(POD_NAME).bank-peers.default.svc.cluster.local,quorum.example,$(POD_NAME).quorum.example,rpc.example
             - name: TZ
               value: UTC
           ports:
@@ -1364,6 +1464,148 @@ spec:
             backend:
               service:
                 name: bank-rpc
+                port:
+                  name: rpc
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata:
+  name: bank-0-rpc
+  labels:
+    app.kubernetes.io/component: node-rpc
+    app.kubernetes.io/instance: mynet
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: quorumkit
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    helm.sh/chart: quorumkit-0.3.0-dev0
+spec:
+  ingressClassName: "nginx"
+  tls:
+    - secretName: "bank-0-rpc-tls"
+      hosts: ["bank-0.quorum.example"]
+  rules:
+    - host: "bank-0.quorum.example"
+      http:
+        paths:
+          - path: /
+            pathType: Prefix
+            backend:
+              service:
+                name: bank-0-rpc
+                port:
+                  name: rpc
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata:
+  name: bank-1-rpc
+  labels:
+    app.kubernetes.io/component: node-rpc
+    app.kubernetes.io/instance: mynet
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: quorumkit
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    helm.sh/chart: quorumkit-0.3.0-dev0
+  annotations:
+    ingress.example/auth-secret: second-bank
+spec:
+  ingressClassName: "nginx"
+  tls:
+    - secretName: "bank-1-rpc-tls"
+      hosts: ["bank-1.quorum.example"]
+  rules:
+    - host: "bank-1.quorum.example"
+      http:
+        paths:
+          - path: /
+            pathType: Prefix
+            backend:
+              service:
+                name: bank-1-rpc
+                port:
+                  name: rpc
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata:
+  name: bank-2-rpc
+  labels:
+    app.kubernetes.io/component: node-rpc
+    app.kubernetes.io/instance: mynet
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: quorumkit
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    helm.sh/chart: quorumkit-0.3.0-dev0
+spec:
+  ingressClassName: "nginx"
+  tls:
+    - secretName: "bank-2-rpc-tls"
+      hosts: ["bank-2.quorum.example"]
+  rules:
+    - host: "bank-2.quorum.example"
+      http:
+        paths:
+          - path: /
+            pathType: Prefix
+            backend:
+              service:
+                name: bank-2-rpc
+                port:
+                  name: rpc
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata:
+  name: bank-3-rpc
+  labels:
+    app.kubernetes.io/component: node-rpc
+    app.kubernetes.io/instance: mynet
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: quorumkit
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    helm.sh/chart: quorumkit-0.3.0-dev0
+spec:
+  ingressClassName: "nginx"
+  tls:
+    - secretName: "bank-3-rpc-tls"
+      hosts: ["bank-3.quorum.example"]
+  rules:
+    - host: "bank-3.quorum.example"
+      http:
+        paths:
+          - path: /
+            pathType: Prefix
+            backend:
+              service:
+                name: bank-3-rpc
+                port:
+                  name: rpc
+---
+apiVersion: networking.k8s.io/v1
+kind: Ingress
+metadata:
+  name: bank-4-rpc
+  labels:
+    app.kubernetes.io/component: node-rpc
+    app.kubernetes.io/instance: mynet
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: quorumkit
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    helm.sh/chart: quorumkit-0.3.0-dev0
+spec:
+  ingressClassName: "nginx"
+  tls:
+    - secretName: "bank-4-rpc-tls"
+      hosts: ["bank-4.quorum.example"]
+  rules:
+    - host: "bank-4.quorum.example"
+      http:
+        paths:
+          - path: /
+            pathType: Prefix
+            backend:
+              service:
+                name: bank-4-rpc
                 port:
                   name: rpc
 ---

@@ -201,6 +201,66 @@ data:
 apiVersion: v1
 kind: Service
 metadata:
+  name: bank-0-rpc
+  labels:
+    app.kubernetes.io/component: node-rpc
+    app.kubernetes.io/instance: mynet
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: quorumkit
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    helm.sh/chart: quorumkit-0.3.0-dev0
+spec:
+  type: ClusterIP
+  selector:
+    app.kubernetes.io/name: "quorumkit"
+    app.kubernetes.io/instance: "mynet"
+    statefulset.kubernetes.io/pod-name: bank-0
+  ports:
+    - {name: rpc, port: 8545, targetPort: rpc}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: bank-1-rpc
+  labels:
+    app.kubernetes.io/component: node-rpc
+    app.kubernetes.io/instance: mynet
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: quorumkit
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    helm.sh/chart: quorumkit-0.3.0-dev0
+spec:
+  type: ClusterIP
+  selector:
+    app.kubernetes.io/name: "quorumkit"
+    app.kubernetes.io/instance: "mynet"
+    statefulset.kubernetes.io/pod-name: bank-1
+  ports:
+    - {name: rpc, port: 8545, targetPort: rpc}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: bank-2-rpc
+  labels:
+    app.kubernetes.io/component: node-rpc
+    app.kubernetes.io/instance: mynet
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: quorumkit
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    helm.sh/chart: quorumkit-0.3.0-dev0
+spec:
+  type: ClusterIP
+  selector:
+    app.kubernetes.io/name: "quorumkit"
+    app.kubernetes.io/instance: "mynet"
+    statefulset.kubernetes.io/pod-name: bank-2
+  ports:
+    - {name: rpc, port: 8545, targetPort: rpc}
+---
+apiVersion: v1
+kind: Service
+metadata:
   name: bank-peers
   labels:
     app.kubernetes.io/component: peers
@@ -235,6 +295,9 @@ metadata:
     app.kubernetes.io/name: quorumkit
     app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
     helm.sh/chart: quorumkit-0.3.0-dev0
+  annotations:
+    quorumkit.org/warning: Not for private transactions, as it leads to any node. Use
+      the address of your own node.
 spec:
   type: ClusterIP
   sessionAffinity: ClientIP
@@ -298,7 +361,7 @@ spec:
       containers:
         - name: node
           image: "quorumkit/node:0.3.0.dev0-goquorum24.4.1"
-          imagePullPolicy: IfNotPresent
+          imagePullPolicy: Never
           args: [/node, --exchange]
           env:
             - name: POD_NAME
@@ -332,7 +395,7 @@ spec:
             - name: QUORUMKIT_RPC_URL
               value: http://$(POD_NAME).bank-peers.default.svc:8545
             - name: QUORUMKIT_RPC_NAMES
-              value: localhost,bank-rpc,bank-rpc.default,bank-rpc.default.svc,bank-rpc.default.svc.cluster.local,$(POD_NAME).bank-peers,$(POD_NAME).bank-peers.default,$(POD_NAME).bank-peers.default.svc,$(POD_NAME).bank-peers.default.svc.cluster.local
+              value: localhost,bank-rpc,bank-rpc.default,bank-rpc.default.svc,bank-rpc.default.svc.cluster.local,$(POD_NAME)-rpc,$(POD_NAME)-rpc.default,$(POD_NAME)-rpc.default.svc,$(POD_NAME)-rpc.default.svc.cluster.local,$(POD_NAME).bank-peers,$(POD_NAME).bank-peers.default,$(POD_NAME).bank-peers.default.svc,$(POD_NAME).bank-peers.default.svc.cluster.local
           ports:
             - name: rpc
               containerPort: 8545
@@ -489,7 +552,7 @@ spec:
   containers:
     - name: verify
       image: "quorumkit/node:0.3.0.dev0-goquorum24.4.1"
-      imagePullPolicy: IfNotPresent
+      imagePullPolicy: Never
       command: [quorumkit, verify, --timeout, "120"]
       args:
         - --rpc=http://bank-0.bank-peers:8545

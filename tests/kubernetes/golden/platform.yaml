@@ -251,6 +251,94 @@ data:
 apiVersion: v1
 kind: Service
 metadata:
+  name: mynet-0-rpc
+  labels:
+    app.kubernetes.io/component: node-rpc
+    app.kubernetes.io/instance: mynet
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: ledger
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    example.org/audited: "true"
+    example.org/cost-centre: "4711"
+    helm.sh/chart: quorumkit-0.3.0-dev0
+spec:
+  type: ClusterIP
+  selector:
+    app.kubernetes.io/name: "ledger"
+    app.kubernetes.io/instance: "mynet"
+    statefulset.kubernetes.io/pod-name: mynet-0
+  ports:
+    - {name: rpc, port: 8545, targetPort: rpc}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: mynet-1-rpc
+  labels:
+    app.kubernetes.io/component: node-rpc
+    app.kubernetes.io/instance: mynet
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: ledger
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    example.org/audited: "true"
+    example.org/cost-centre: "4711"
+    helm.sh/chart: quorumkit-0.3.0-dev0
+spec:
+  type: ClusterIP
+  selector:
+    app.kubernetes.io/name: "ledger"
+    app.kubernetes.io/instance: "mynet"
+    statefulset.kubernetes.io/pod-name: mynet-1
+  ports:
+    - {name: rpc, port: 8545, targetPort: rpc}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: mynet-2-rpc
+  labels:
+    app.kubernetes.io/component: node-rpc
+    app.kubernetes.io/instance: mynet
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: ledger
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    example.org/audited: "true"
+    example.org/cost-centre: "4711"
+    helm.sh/chart: quorumkit-0.3.0-dev0
+spec:
+  type: ClusterIP
+  selector:
+    app.kubernetes.io/name: "ledger"
+    app.kubernetes.io/instance: "mynet"
+    statefulset.kubernetes.io/pod-name: mynet-2
+  ports:
+    - {name: rpc, port: 8545, targetPort: rpc}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: mynet-3-rpc
+  labels:
+    app.kubernetes.io/component: node-rpc
+    app.kubernetes.io/instance: mynet
+    app.kubernetes.io/managed-by: Helm
+    app.kubernetes.io/name: ledger
+    app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
+    example.org/audited: "true"
+    example.org/cost-centre: "4711"
+    helm.sh/chart: quorumkit-0.3.0-dev0
+spec:
+  type: ClusterIP
+  selector:
+    app.kubernetes.io/name: "ledger"
+    app.kubernetes.io/instance: "mynet"
+    statefulset.kubernetes.io/pod-name: mynet-3
+  ports:
+    - {name: rpc, port: 8545, targetPort: rpc}
+---
+apiVersion: v1
+kind: Service
+metadata:
   name: mynet-peers
   labels:
     app.kubernetes.io/component: peers
@@ -399,7 +487,7 @@ spec:
       containers:
         - name: node
           image: "quorumkit/node:0.3.0.dev0-geth1.13.15"
-          imagePullPolicy: IfNotPresent
+          imagePullPolicy: Never
           args: [/node, --exchange]
           env:
             - name: POD_NAME
@@ -431,7 +519,7 @@ spec:
             - name: QUORUMKIT_RPC_URL
               value: http://$(POD_NAME).mynet-peers.default.svc:8545
             - name: QUORUMKIT_RPC_NAMES
-              value: localhost,mynet-rpc,mynet-rpc.default,mynet-rpc.default.svc,mynet-rpc.default.svc.cluster.local,$(POD_NAME).mynet-peers,$(POD_NAME).mynet-peers.default,$(POD_NAME).mynet-peers.default.svc,$(POD_NAME).mynet-peers.default.svc.cluster.local,rpc.example,ws.example
+              value: localhost,mynet-rpc,mynet-rpc.default,mynet-rpc.default.svc,mynet-rpc.default.svc.cluster.local,$(POD_NAME)-rpc,$(POD_NAME)-rpc.default,$(POD_NAME)-rpc.default.svc,$(POD_NAME)-rpc.default.svc.cluster.local,$(POD_NAME).mynet-peers,$(POD_NAME).mynet-peers.default,$(POD_NAME).mynet-peers.default.svc,$(POD_NAME).mynet-peers.default.svc.cluster.local,rpc.example,ws.example
             - name: API_TOKEN
               valueFrom:
                 secretKeyRef:
@@ -717,7 +805,7 @@ spec:
   containers:
     - name: verify
       image: "quorumkit/node:0.3.0.dev0-geth1.13.15"
-      imagePullPolicy: IfNotPresent
+      imagePullPolicy: Never
       command: [quorumkit, verify, --timeout, "120"]
       args:
         - --rpc=http://mynet-0.mynet-peers:8545

@@ -25,7 +25,7 @@ spec:
   containers:
     - name: verify
       image: {{ include "quorumkit.image" . | quote }}
-      imagePullPolicy: {{ .Values.image.pullPolicy }}
+      imagePullPolicy: {{ include "quorumkit.pullPolicy" . }}
       command: [quorumkit, verify, --timeout, {{ int $test.timeout | default 120 | quote }}]
       args:
         {{- range until (int .Values.replicaCount) }}
@@ -33,6 +33,9 @@ spec:
         {{- if include "quorumkit.hasManager" $ }}
         - --health=http://{{ $name }}-{{ . }}.{{ include "quorumkit.peersService" $ }}:9545
         {{- end }}
+        {{- end }}
+        {{- range ((.Values.spec | default dict).transaction_manager | default dict).always_for }}
+        - --always-for=http://{{ $name }}-{{ sub (toString . | trimPrefix "node" | int) 1 }}.{{ include "quorumkit.peersService" $ }}:8545
         {{- end }}
       resources:
         {{- toYaml ($test.resources | default (dict "requests" (dict "cpu" "50m" "memory" "64Mi") "limits" (dict "memory" "256Mi"))) | nindent 8 }}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any
 
 from quorumkit.ethereum.contracts import predeploys
@@ -10,7 +11,33 @@ from quorumkit.model.network import NodeEndpoints
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.platforms.ports import NODE_CONTAINER, RPC_PORT, container_endpoints
 
+CHART = (Path(__file__).parent.parent / "chart").resolve()
+"""Directory of the Helm chart: in the installed package, or charts/quorumkit of a checkout."""
+
 _MONITORING = ("serviceMonitor", "prometheusRule", "dashboard")
+_NOT_PASSED_THROUGH: dict[str, Any] = {
+    **dict.fromkeys(["format", "name", "runtime", "identities", "chain_id", "nodes"], True),
+    **dict.fromkeys(["monitoring", "gateway", "dashboard", "ports", "compose", "kubernetes"], True),
+    "consensus": {
+        "kind",
+        "period",
+        "empty_blocks",
+        "epoch",
+        "request_timeout",
+        "max_request_timeout",
+        "raft_block_time",
+    },
+    "engine": {"kind", "version", "binary", "image", "state", "cache", "verbosity", "client_arguments"},
+    "transaction_manager": {"kind"},
+    "genesis": {"gas_limit", "free_gas", "base_fee", "gas_price", "node_balance", "alloc", "accounts", "predeploys"},
+    "rpc": {
+        **dict.fromkeys(["host_names", "dangerous_modules", "developer", "address"], True),
+        "http": {"modules", "origins"},
+        "ws": {"enabled", "modules", "origins"},
+    },
+}
+"""Fields of the spec that have their own value in the chart, or do not concern pods. All other fields reach the pods
+through the value `spec`, so a new field needs no change here or in the chart."""
 
 
 def chart_values(spec: NetworkSpec, *, image: str, network_id: str) -> dict[str, Any]:
@@ -58,6 +85,7 @@ def chart_values(spec: NetworkSpec, *, image: str, network_id: str) -> dict[str,
                 "predeploys": list(spec.genesis.predeploys),
             },
         },
+        "spec": _without_empty(spec.model_dump(mode="json", exclude_defaults=True, exclude=_NOT_PASSED_THROUGH)),
         "rpc": {
             "http": {"modules": list(spec.rpc.http.modules), "origins": list(spec.rpc.http.origins or ())},
             "ws": {
@@ -76,6 +104,12 @@ def chart_values(spec: NetworkSpec, *, image: str, network_id: str) -> dict[str,
         "force": {"image": True},
     }
     return _merged(values, kubernetes.values)
+
+
+def _without_empty(fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns the fields without sections that have no fields left."""
+    inner = {name: _without_empty(value) if isinstance(value, dict) else value for name, value in fields.items()}
+    return {name: value for name, value in inner.items() if value != {}}
 
 
 def _alloc(spec: NetworkSpec) -> dict[str, Any]:

@@ -182,6 +182,8 @@ def _container_unit(container: dict[str, Any], status: dict[str, Any]) -> Unit:
 
 
 def _image_problem(waiting: dict[str, Any]) -> str:
+    if waiting["reason"] == "ErrImageNeverPull":
+        return "it is never pulled; load it into the cluster, or set kubernetes.image to an image in your registry"
     text = _one_line(waiting.get("message", waiting["reason"]))
     # The message repeats the reason: `Back-off pulling image "X": ErrImagePull: … failed to resolve …: not found`.
     return text.rpartition("failed to resolve reference ")[2] or text

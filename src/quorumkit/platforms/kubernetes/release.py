@@ -8,7 +8,6 @@ import json
 import tempfile
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
-from importlib.resources import as_file, files
 from pathlib import Path
 from typing import Any
 
@@ -30,7 +29,7 @@ from quorumkit.platforms.base import CHART_POLL, HELPER_PODS_TIMEOUT, PODS_STOP_
 from quorumkit.platforms.copies import check_no_copy_uses
 from quorumkit.platforms.identities import has_node_records, matches_records, recorded_key
 from quorumkit.platforms.image import image_tag
-from quorumkit.platforms.kubernetes.chart import Manifest, chart_values, claim, helper_pod, pulled_image
+from quorumkit.platforms.kubernetes.chart import CHART, Manifest, chart_values, claim, helper_pod, pulled_image
 from quorumkit.platforms.kubernetes.cluster import Cluster, Pods, node_image, run, unit_of
 from quorumkit.platforms.storage import Inventory, find_lost_storage
 
@@ -131,9 +130,7 @@ class Release:
         values = json.dumps(
             chart_values(self._spec, image=self.image, network_id=ensure_network_id(self._directory.path))
         ).encode()
-        with as_file(files("quorumkit").joinpath("platforms", "chart")) as chart:
-            command = self._cluster.helm(*arguments, self._spec.name, str(chart), "--values=-")
-            return await run(command, stdin=values)
+        return await run(self._cluster.helm(*arguments, self._spec.name, str(CHART), "--values=-"), stdin=values)
 
     async def have_next_pods_run(self, image: str) -> None:
         """Sets the image of pods that are created from now on; running pods keep theirs. The image is the spec's, or

@@ -52,7 +52,7 @@ def test_unschedulable_pod() -> None:
     )
 
 
-@pytest.mark.parametrize("reason", ["ErrImagePull", "ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName"])
+@pytest.mark.parametrize("reason", ["ErrImagePull", "ImagePullBackOff", "InvalidImageName"])
 def test_missing_image(reason: str) -> None:
     message = (
         'Back-off pulling image "quorumkit/node:1": ErrImagePull: rpc error: code = NotFound desc = failed to pull and '
@@ -64,6 +64,12 @@ def test_missing_image(reason: str) -> None:
     assert state.error == (
         'image quorumkit/node:1 not found: "docker.io/quorumkit/node:1": docker.io/quorumkit/node:1: not found'
     )
+
+
+def test_image_that_is_never_pulled_is_reported_with_the_way_out() -> None:
+    state = unit_of(pod(waiting("ErrImageNeverPull", "not present with pull policy of Never")))
+    assert state.state == "failed"
+    assert "load it into the cluster" in str(state.error)
 
 
 def test_missing_secret() -> None:

@@ -1,0 +1,50 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: true
+
+jobs:
+  ci:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.11"
+          cache: pip
+          cache-dependency-path: requirements*.lock
+      - uses: actions/setup-go@v5
+        with:
+          go-version-file: rpc/go.mod
+          cache-dependency-path: "**/go.sum"
+      - name: Install the programs that tests use
+        run: |
+          sudo apt-get update
+          sudo apt-get install --yes --no-install-recommends haproxy prometheus wrk
+      - name: Create a cluster
+        uses: helm/kind-action@v1
+        with:
+          cluster_name: kind
+      - run: .ci/run
+        env:
+          QUORUMKIT_TEST_IMAGE_LOADER: kind load docker-image
+      - name: Keep the reports
+        if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: reports
+          path: |
+            build/ci/*.xml
+            build/ci/*.log

@@ -1,0 +1,44 @@
+"""Renders the chart without a cluster."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from pathlib import Path
+from typing import Any
+
+from ruamel.yaml import YAML
+
+from quorumkit.model.spec import NetworkSpec
+from quorumkit.model.spec_file import parse_spec
+from quorumkit.model.values import load_yaml
+from support.cluster import CHART
+
+
+def run(values: dict[str, Any], chart: Path = CHART, *more: str) -> subprocess.CompletedProcess[str]:
+    words = ["helm", "template", "mynet", str(chart), "--kube-version", "1.34.0", "--values=-", *more]
+    return subprocess.run(words, input=json.dumps(values), capture_output=True, text=True, check=False, timeout=120)
+
+
+def rendered(values: dict[str, Any] | None = None, chart: Path = CHART) -> dict[tuple[str, str], Any]:
+    done = run(values or {}, chart)
+    assert done.returncode == 0, done.stderr
+    return by_name(done.stdout)
+
+
+def by_name(text: str) -> dict[tuple[str, str], Any]:
+    found = YAML(typ="safe", pure=True).load_all(text)
+    result = {(each["kind"], each["metadata"]["name"]): each for each in found if each}
+    for secret in ("mynet-join", "mynet-operator"):
+        result.get(("Secret", secret), {}).pop("data", None)  # another each time
+    return result
+
+
+def refused(values: dict[str, Any]) -> str:
+    done = run(values)
+    assert done.returncode != 0, "taken"
+    return done.stderr
+
+
+def spec_in(documents: dict[tuple[str, str], Any]) -> NetworkSpec:
+    return parse_spec(load_yaml(documents["ConfigMap", "mynet-spec"]["data"]["quorumkit.yaml"]))

@@ -1,0 +1,72 @@
+"""Runs the commands of docs/tutorial.md, and compares their output with the page."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import subprocess
+import sys
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from support.paths import ROOT
+from support.waiting import poll
+
+PAGE = ROOT / "docs/tutorial.md"
+_TIMEOUT = 600
+
+
+@dataclass
+class Step:
+    """A command of the page, with the lines of output that the page shows. `…` stands for any text."""
+
+    command: str
+    lines: list[str] = field(default_factory=list)
+
+    def matches(self, output: str) -> bool:
+        patterns = (".*".join(re.escape(part.strip()) for part in line.split("…")) for line in self.lines)
+        return all(re.search(rf"(?m)^ *{pattern} *$", output) for pattern in patterns)
+
+
+def steps(first: str, end: str) -> Iterator[Step]:
+    """Yields the steps from the heading `first` up to the heading `end`."""
+    page = PAGE.read_text(encoding="utf-8")
+    text = page[page.index(f"\n## {first}\n") : page.index(f"\n## {end}\n")]
+    for block in re.findall(r"```console\n(.*?)```", text, re.DOTALL):
+        for entry in re.split(r"(?m)^\$ ", block)[1:]:
+            command, *lines = entry.splitlines()
+            yield Step(command, lines)
+
+
+def follow(first: str, end: str, folder: Path, replacements: Mapping[str, str]) -> None:
+    """Runs these steps in `folder`, as if in one shell. `replacements` change the commands' text."""
+    state = folder / "shell"
+    state.write_text(f"export PWD={shlex.quote(str(folder))}\n")
+    environment = os.environ | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+
+    def run(step: Step) -> tuple[bool, str]:
+        command = step.command
+        for old, new in replacements.items():
+            command = command.replace(old, new)
+        script = f'set -ae; source "$0"; cd "$PWD"; {command}; export -p > "$0"'
+        done = subprocess.run(
+            ["bash", "-c", script, state],
+            env=environment,
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            text=True,
+            timeout=_TIMEOUT,
+            check=False,
+        )
+        output = f"$ {command}\n{done.stdout}{done.stderr}"
+        print(output)
+        return done.returncode == 0 and step.matches(done.stdout), output
+
+    for step in steps(first, end):
+        if ".get()" in step.command:  # a reader types more slowly than a block reaches the other nodes
+            poll(lambda step=step: run(step)[0], step.command, timeout=120, pause=1)
+        else:
+            has_passed, output = run(step)
+            assert has_passed, output
