@@ -8,6 +8,9 @@ N ?= 5
 PYTEST_ARGS ?=
 BENCH_ARGS ?=
 
+# The tests start many interpreters, which should not compile the package each time.
+unexport PYTHONDONTWRITEBYTECODE
+
 bin := .venv/bin
 # Fixed options, so that a lock file changes only where a version does. It names no package index.
 # Keep extras, or pip treats `coverage[toml]` as unpinned.
