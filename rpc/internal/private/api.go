@@ -13,7 +13,7 @@ import (
 // MarkerAddress is the recipient of all markers, the same as GoQuorum's.
 var MarkerAddress = common.HexToAddress("0x7a")
 
-// Settings of an executor.
+// Settings configures an executor.
 type Settings struct {
 	Geth    string   // socket of the node's geth
 	Manager string   // socket of the node's transaction manager
@@ -29,9 +29,21 @@ type Transaction struct {
 	Data    []byte
 	Gas     uint64
 	Parties []string // keys of all parties in their transaction managers, sorted
+	Version int      // of the payload, which selects the rules of execution; set by Seal
+
+	// The following fields need payload version 2.
+
+	// Signed is a transaction that a user has signed for the chain id of the parties. It provides To, Data and Gas, and
+	// runs with its own sender and nonce. From and Nonce remain those of the marker.
+	Signed     []byte
+	GroupChain bool     // the opcode CHAINID returns the chain id of the parties; implied by Signed
+	Message    bool     // To is an account: the data is delivered, and nothing runs
+	Mandatory  []string // parties that cannot be removed from the contracts that the transaction creates
+
+	Raw bool // the payload is bare data, so only Data is set; see Executor.Payload
 }
 
-// Result of a call that changes nothing.
+// Result is the result of a call that changes nothing.
 type Result struct {
 	Return  []byte
 	GasUsed uint64
@@ -39,7 +51,7 @@ type Result struct {
 	Revert  []byte // data that the contract reverted with
 }
 
-// Receipt of a private transaction.
+// Receipt is the receipt of a private transaction.
 type Receipt struct {
 	Transaction common.Hash
 	Index       uint
@@ -51,8 +63,9 @@ type Receipt struct {
 	Status      uint64
 	GasUsed     uint64
 	Logs        []*types.Log
-	Reason      string // why the transaction failed
+	Reason      string // why the transaction failed; parties appear as keys, see Executor.WithNames
 	Revert      []byte // data that the contract reverted with
+	Signed      []byte `rlp:"optional"` // Transaction.Signed, if it used its nonce
 }
 
 // Block is a block whose private transactions have run.

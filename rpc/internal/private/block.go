@@ -2,8 +2,8 @@ package private
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
+	"math/big"
 	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -20,8 +20,9 @@ type block struct {
 	header  *types.Header
 	hash    common.Hash
 	private []privateTransaction
-	missing [][]byte // hashes of the other payloads
-	size    int      // bytes of the block and the payloads
+	missing [][]byte                    // hashes of the other payloads
+	aliases map[common.Hash]common.Hash // hashes of transactions, by their markedHash
+	size    int                         // bytes of the block and the payloads
 }
 
 func (b *block) number() uint64 { return b.header.Number.Uint64() }
@@ -80,10 +81,14 @@ func (x *Executor) fetch(ctx context.Context, numbers []uint64) ([]*block, error
 		if whole.NumberU64() != number {
 			return nil, fmt.Errorf("block %d: geth answered block %d", number, whole.NumberU64())
 		}
-		blocks[i] = &block{header: whole.Header(), hash: whole.Hash(), size: len(raw[i])}
+		blocks[i] = &block{header: whole.Header(), hash: whole.Hash(), size: len(raw[i]), aliases: map[common.Hash]common.Hash{}}
 		for index, tx := range whole.Transactions() {
-			if len(tx.Data()) == hashBytes {
-				candidates = append(candidates, candidate{blocks[i], index, tx})
+			if len(tx.Data()) != hashBytes {
+				continue
+			}
+			candidates = append(candidates, candidate{blocks[i], index, tx})
+			if alias, ok := markedHash(tx); ok {
+				blocks[i].aliases[alias] = tx.Hash()
 			}
 		}
 	}
@@ -128,27 +133,29 @@ func (x *Executor) open(ctx context.Context, candidates []candidate) error {
 }
 
 // transaction returns the private transaction that a public one stands for, or nil if the payload does not belong to it, as
-// with copies of somebody else's marker. All parties decide this alike.
+// with a copy of another account's marker. All parties decide this alike.
 func (c candidate) transaction(sender common.Address, found *sealed) *Transaction {
-	tx := c.tx
-	t := &Transaction{From: sender, Nonce: tx.Nonce(), To: tx.To(), Data: found.Payload, Gas: tx.Gas(), Parties: found.Parties}
+	var t *Transaction
 	if c.isMarker() {
-		if t = decode(found.Payload); t == nil || t.From != sender || t.Nonce != tx.Nonce() {
-			return nil
-		}
+		t = decode(found.Payload)
+	} else {
+		t = decodeStored(c.tx, sender, found)
 	}
-	isSorted := slices.Equal(t.Parties, partiesOf(slices.Clone(t.Parties)...))
-	if !isSorted || !slices.Contains(t.Parties, found.Sender) {
+	if t == nil || t.From != sender || t.Nonce != c.tx.Nonce() || !isSet(t.Parties) || !slices.Contains(t.Parties, found.Sender) {
 		return nil
 	}
 	return t
 }
 
-// decode returns nil if the text is no payload of this version.
-func decode(text []byte) *Transaction {
-	var p payload
-	if json.Unmarshal(text, &p) != nil || p.Version != payloadVersion {
-		return nil
+// markedHash returns the hash that GoQuorum's clients compute for a signed private transaction. They add 10 to v, and the
+// chain has the transaction without that mark.
+func markedHash(tx *types.Transaction) (hash common.Hash, ok bool) {
+	if tx.Protected() {
+		return hash, false
 	}
-	return &Transaction{p.From, uint64(p.Nonce), p.To, p.Data, uint64(p.Gas), p.Parties}
+	v, r, s := tx.RawSignatureValues()
+	return types.NewTx(&types.LegacyTx{
+		Nonce: tx.Nonce(), GasPrice: tx.GasPrice(), Gas: tx.Gas(), To: tx.To(), Value: tx.Value(), Data: tx.Data(),
+		V: new(big.Int).Add(v, big.NewInt(10)), R: r, S: s,
+	}).Hash(), true
 }

@@ -14,11 +14,14 @@ import (
 // results are what a block's private transactions leave behind.
 type results struct {
 	state    *privateState
-	parties  map[common.Hash][]string // of new contracts, by their hash
-	gas      map[common.Hash]uint64   // used by the transactions of the same parties
-	extended []common.Address         // extensions that all parties have approved
+	gas      map[common.Hash]uint64 // used by the transactions of the same parties
+	approved []common.Address       // party changes that got their last approval
 	receipts []*Receipt
 	missing  [][]byte // payload hashes that the transaction manager did not know
+}
+
+func newResults(state *privateState) *results {
+	return &results{state: state, gas: map[common.Hash]uint64{}}
 }
 
 // commit writes a block's results and the new head together, and returns the digests of all contracts that have changed.
@@ -36,12 +39,7 @@ func (s *store) commit(to head, time uint64, r *results, sync bool) (map[common.
 		stored.Changed[i] = []byte(key)
 		batch.Set(versioned([]byte(key), to.Number), r.state.changes[key], nil)
 	}
-	for hash, code := range r.state.codes {
-		batch.Set(key(codeKey, hash[:]), code, nil)
-	}
-	for hash, parties := range r.parties {
-		save(batch, key(partiesKey, hash[:]), parties, nil)
-	}
+	r.state.saveCodesAndGroups(batch)
 	for _, receipt := range r.receipts {
 		batch.Set(key(markerKey, receipt.Transaction[:]), number(to.Number), nil)
 	}
@@ -58,10 +56,22 @@ func (s *store) commit(to head, time uint64, r *results, sync bool) (map[common.
 	return digests, batch.Commit(&pebble.WriteOptions{Sync: sync})
 }
 
+func (s *privateState) saveCodesAndGroups(batch *pebble.Batch) {
+	for hash, code := range s.codes {
+		batch.Set(key(codeKey, hash[:]), code, nil)
+	}
+	for hash, parties := range s.groups {
+		save(batch, key(partiesKey, hash[:]), parties, nil)
+	}
+}
+
 // addDigests updates the sums of changed contracts, and adds their digests to the changes.
 func (s *store) addDigests(batch *pebble.Batch, after *privateState) (map[common.Address]common.Hash, error) {
 	sums := map[common.Address]*sum{}
 	for changed, value := range after.changes {
+		if !isContractKey([]byte(changed)) {
+			continue
+		}
 		contract, part := contractOf([]byte(changed))
 		total := sums[contract]
 		if total == nil {
@@ -99,8 +109,10 @@ func (s *store) undo(from head, block uint64, isNewChain bool) (head, error) {
 			return false, err
 		}
 		for _, changed := range undone.Changed {
-			contract, _ := contractOf(changed)
-			touched[contract] = true
+			if isContractKey(changed) {
+				contract, _ := contractOf(changed)
+				touched[contract] = true
+			}
 			batch.Delete(versioned(changed, binary.BigEndian.Uint64(at[1:])), nil)
 		}
 		for _, receipt := range undone.Receipts {

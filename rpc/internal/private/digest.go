@@ -79,7 +79,7 @@ func loadSum(from pebble.Reader, contract common.Address) (*sum, error) {
 // sumAt adds up a contract's sum from all its values as they were after a block.
 func sumAt(from pebble.Reader, contract common.Address, block uint64) (*sum, error) {
 	total := new(sum)
-	for _, kind := range []byte{accountKey, slotKey} {
+	for _, kind := range contractKinds {
 		err := eachAt(from, key(kind, contract[:]), block, func(which, value []byte) error {
 			_, part := contractOf(which)
 			total.replace(part, nil, value)

@@ -2,6 +2,7 @@ package private
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -9,6 +10,7 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
+	"github.com/ethereum/go-ethereum/params"
 )
 
 // gasTimes is how many times a block's gas limit the private transactions of the same parties can use in it. Nobody pays for that
@@ -27,22 +29,21 @@ func (x *Executor) runBlock(ctx context.Context, b *block, isLatest bool) error 
 		x.lock.Unlock()
 		return x.saveSometimes()
 	}
-	found := &results{
-		state: &privateState{
-			from: x.store.db, block: b.number() - 1, changes: map[string][]byte{}, codes: map[common.Hash][]byte{},
-		},
-		parties: map[common.Hash][]string{}, gas: map[common.Hash]uint64{}, missing: b.missing,
+	found := newResults(newState(x.store.db, b.number()-1))
+	found.missing = b.missing
+	for alias, hash := range b.aliases {
+		found.state.setAlias(alias, hash)
 	}
 	machine := newMachine(ctx, x.geth, x.config, b.header)
-	for i := range b.private {
-		receipt, err := machine.transaction(ctx, found, &b.private[i])
+	for _, t := range b.private {
+		receipt, err := machine.transaction(ctx, found, t)
 		if err != nil {
 			return err
 		}
 		found.receipts = append(found.receipts, receipt)
 	}
-	for _, extension := range found.extended {
-		if err := x.changeParties(ctx, found, extension, b.number()); err != nil {
+	for _, change := range found.approved {
+		if err := x.applyChange(ctx, found, change, b.number(), isLatest); err != nil {
 			return err
 		}
 	}
@@ -53,23 +54,14 @@ func (x *Executor) runBlock(ctx context.Context, b *block, isLatest bool) error 
 	x.lock.Lock()
 	defer x.lock.Unlock()
 	for contract := range digests {
-		if x.contracts[contract] == nil || len(found.extended) > 0 {
-			changed, err := found.state.account(contract)
-			if err != nil {
+		if found.state.changes[string(key(accountKey, contract[:]))] != nil {
+			if err := x.directory.update(found.state, contract); err != nil {
 				return err
-			}
-			if parties := found.parties[changed.Parties]; parties != nil {
-				x.contracts[contract] = parties
-			}
-			if changed.isExtension() {
-				if x.extensions[contract], err = found.state.extension(changed); err != nil {
-					return err
-				}
 			}
 		}
 		x.agreement.changed(contract)
 	}
-	if len(found.extended) > 0 {
+	if len(found.approved) > 0 {
 		wake(x.handing)
 	}
 	x.move(to, b.header)
@@ -78,29 +70,44 @@ func (x *Executor) runBlock(ctx context.Context, b *block, isLatest bool) error 
 	return nil
 }
 
-// transaction runs a private transaction, and adds what it changes to the results.
-func (m *machine) transaction(ctx context.Context, found *results, t *privateTransaction) (*Receipt, error) {
+// transaction runs a private transaction and adds its changes to the results.
+func (m *machine) transaction(ctx context.Context, found *results, t privateTransaction) (*Receipt, error) {
 	receipt := t.receipt()
 	if t.isVoid {
 		receipt.Reason = "the payload is not valid for this sender and nonce: sign the transaction as eth_fillTransaction returns it"
 		return receipt, nil
 	}
-	if receipt, err := found.extend(t); receipt != nil || err != nil {
+	if t.Signed != nil {
+		if refusal, err := found.state.admitSigned(&t, m.config.ChainID); refusal != nil || err != nil {
+			return receipt.fail(refusal), err
+		}
+		receipt.From, receipt.Signed = t.From, t.Signed
+	}
+	if !isSubset(t.Mandatory, t.Parties) {
+		return receipt.fail(errMandatory), nil
+	}
+	if handled, err := found.runChange(&t, receipt); handled || err != nil {
 		return receipt, err
 	}
-	parties := partiesHash(t.Parties)
+	group := partiesHash(t.Parties)
 	if t.To != nil {
 		contract, err := found.state.account(*t.To)
 		if err != nil {
 			return nil, err
 		}
-		// Parties that know the contract and others of this transaction must come to the same receipt.
-		if contract == nil || contract.Parties != parties {
+		// A contract of other parties counts as none, so that all parties get the same receipt.
+		switch exists := contract != nil && contract.Parties == group; {
+		case t.Message && exists:
+			return receipt.fail(errMessageToContract), nil
+		case t.Message:
+			receipt.Status, receipt.GasUsed = types.ReceiptStatusSuccessful, params.TxGas
+			return receipt, nil
+		case !exists:
 			receipt.Reason = "the transaction's parties have no private contract at this address"
 			return receipt, nil
 		}
 	}
-	if found.gas[parties] >= gasTimes*m.header.GasLimit {
+	if found.gas[group] >= gasTimes*m.header.GasLimit {
 		receipt.Reason = "private transactions of these parties have used up the block's private gas: send it again"
 		return receipt, nil
 	}
@@ -109,24 +116,33 @@ func (m *machine) transaction(ctx context.Context, found *results, t *privateTra
 		return nil, err
 	}
 	receipt.GasUsed = result.UsedGas
-	found.gas[parties] += result.UsedGas
-	switch {
-	case state.refusal != nil:
-		receipt.Reason = state.refusal.Error()
-	case result.Err != nil:
-		receipt.Revert = result.Revert()
-		receipt.Reason = reasonOf(result.Err, receipt.Revert)
-	default:
-		receipt.Status = types.ReceiptStatusSuccessful
-		receipt.Logs = append(receipt.Logs, state.GetLogs(t.marker, 0, common.Hash{}, 0)...)
-		if t.To == nil {
-			created := crypto.CreateAddress(t.From, t.Nonce)
-			receipt.Contract = &created
+	found.gas[group] += result.UsedGas
+	if receipt.Reason = state.failure(result); receipt.Reason != "" {
+		if state.refusal == nil {
+			receipt.Revert = result.Revert()
 		}
-		found.parties[parties] = t.Parties // a call can create contracts, too
-		return receipt, state.keep()
+		return receipt, nil
 	}
-	return receipt, nil
+	receipt.Status = types.ReceiptStatusSuccessful
+	receipt.Logs = append(receipt.Logs, state.GetLogs(t.marker, 0, common.Hash{}, 0)...)
+	if t.To == nil {
+		created := crypto.CreateAddress(t.From, t.Nonce)
+		receipt.Contract = &created
+	}
+	return receipt, state.keep()
+}
+
+var (
+	errMandatory         = errors.New("the mandatory recipients must be parties of the transaction")
+	errMessageToContract = errors.New("a private message cannot go to a contract")
+)
+
+// fail sets the reason of a receipt, unless it is nil.
+func (r *Receipt) fail(reason error) *Receipt {
+	if reason != nil {
+		r.Reason = reason.Error()
+	}
+	return r
 }
 
 // reasonOf adds a contract's own words to an error.

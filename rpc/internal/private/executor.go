@@ -10,7 +10,6 @@ import (
 	"github.com/ethereum/go-ethereum/common/lru"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/params"
-	"github.com/ethereum/go-ethereum/rlp"
 	"github.com/ethereum/go-ethereum/rpc"
 )
 
@@ -29,18 +28,23 @@ type Executor struct {
 	arrived  *uint64   // how far the arrivals of payloads have been read; for Run only, like the next field
 	saved    time.Time // when the head was written last
 
-	lock        sync.RWMutex        // for what follows; only Run changes the head and the contracts
-	config      *params.ChainConfig // set before the first block runs
-	head        head
-	latest      *types.Header               // of the head, if known
-	present     uint64                      // geth's latest block
-	contracts   map[common.Address][]string // and extensions, with their parties
-	extensions  map[common.Address]*extension
+	lock    sync.RWMutex        // for what follows; only Run changes the head and the contracts
+	config  *params.ChainConfig // set before the first block runs
+	head    head
+	latest  *types.Header // of the head, if known
+	present uint64        // geth's latest block
+	directory
 	handing     chan struct{} // wakes who gives contracts to new parties
 	agreement   *agreement
 	problem     error
 	moved       chan struct{} // closed when the head moves
 	subscribers map[chan Block]bool
+
+	callers *lru.Cache[common.Address, bool]      // whether a contract's code can reach other contracts
+	warned  *lru.Cache[common.Address, []Warning] // by proposal
+
+	stagingLock sync.Mutex
+	staged      *store // contracts to import; opened on first use
 
 	decoding sync.Mutex // between readers, for the next field
 	decoded  lru.BasicLRU[uint64, map[common.Hash]*Receipt]
@@ -61,9 +65,11 @@ func Open(settings Settings) (*Executor, error) {
 		settings: settings, geth: geth, manager: newManager(settings.Manager), store: store, agreement: newAgreement(),
 		moved: make(chan struct{}), subscribers: map[chan Block]bool{}, handing: make(chan struct{}, 1),
 		decoded: lru.NewBasicLRU[uint64, map[common.Hash]*Receipt](mostDecoded),
+		callers: lru.NewCache[common.Address, bool](maxCachedCallers),
+		warned:  lru.NewCache[common.Address, []Warning](maxCachedWarnings),
 	}
 	if _, err = store.load(key(headKey), &x.head); err == nil {
-		x.contracts, x.extensions, err = store.contracts()
+		x.directory, err = store.directory()
 	}
 	if err != nil {
 		return nil, errors.Join(err, x.Close())
@@ -74,6 +80,9 @@ func Open(settings Settings) (*Executor, error) {
 // Close closes the store, once Run has returned.
 func (x *Executor) Close() error {
 	x.geth.Close()
+	if x.staged != nil {
+		return errors.Join(x.staged.close(), x.store.close())
+	}
 	return x.store.close()
 }
 
@@ -173,7 +182,7 @@ func (x *Executor) goBack(block uint64, isNewChain bool) error {
 	if err != nil {
 		return err
 	}
-	if x.contracts, x.extensions, err = x.store.contracts(); err != nil {
+	if x.directory, err = x.store.directory(); err != nil {
 		return lasting{err} // what remains in memory is of the future
 	}
 	for _, each := range undone {
@@ -185,37 +194,4 @@ func (x *Executor) goBack(block uint64, isNewChain bool) error {
 	x.reopen(block)
 	x.move(to, nil)
 	return nil
-}
-
-// contracts reads all private contracts and extensions, with their parties.
-func (s *store) contracts() (map[common.Address][]string, map[common.Address]*extension, error) {
-	found, extensions := map[common.Address][]string{}, map[common.Address]*extension{}
-	sets := map[common.Hash][]string{}
-	err := each(s.db, key(accountKey), nil, func(at, value []byte) (bool, error) {
-		a := common.BytesToAddress(at[1 : 1+common.AddressLength])
-		if found[a] != nil {
-			return true, nil
-		}
-		var contract account
-		if err := rlp.DecodeBytes(value, &contract); err != nil {
-			return false, err
-		}
-		if sets[contract.Parties] == nil {
-			var parties []string
-			if _, err := s.load(key(partiesKey, contract.Parties[:]), &parties); err != nil {
-				return false, err
-			}
-			sets[contract.Parties] = parties
-		}
-		found[a] = sets[contract.Parties]
-		if contract.isExtension() {
-			asked, err := (&privateState{from: s.db}).extension(&contract)
-			if err != nil {
-				return false, err
-			}
-			extensions[a] = asked
-		}
-		return true, nil
-	})
-	return found, extensions, err
 }

@@ -16,12 +16,14 @@ import (
 
 // box stores the second word of its input in the slot that the first names, with an event that has the slot as its topic. With
 // one word as input it returns the slot's value.
-var box = creationOf(
+var box = creationOf(boxCode...)
+
+var boxCode = []vm.OpCode{
 	vm.PUSH1, 64, vm.CALLDATASIZE, vm.LT, vm.PUSH1, 23, vm.JUMPI,
 	vm.PUSH1, 32, vm.CALLDATALOAD, vm.PUSH1, 0, vm.CALLDATALOAD, vm.SSTORE,
 	vm.PUSH1, 0, vm.CALLDATALOAD, vm.PUSH1, 0, vm.PUSH1, 0, vm.LOG1, vm.STOP,
 	vm.JUMPDEST, vm.PUSH1, 0, vm.CALLDATALOAD, vm.SLOAD, vm.PUSH1, 0, vm.MSTORE, vm.PUSH1, 32, vm.PUSH1, 0, vm.RETURN,
-)
+}
 
 // creationOf returns the code that creates a contract with this one.
 func creationOf(code ...vm.OpCode) []byte {
@@ -151,7 +153,7 @@ func TestRefusedTransactionsHaveTheirReason(t *testing.T) {
 			t.Errorf("%+v %v", result, err)
 		}
 	}
-	if _, err := a.Seal(t.Context(), &Transaction{To: &contract}, "", nil); err == nil || !strings.Contains(err.Error(), "send the transaction to all") {
+	if _, err := a.Seal(t.Context(), &Transaction{To: &contract}, "", nil); err == nil || !strings.Contains(err.Error(), `is private to A and B: set privateFor to ["B"]`) {
 		t.Error(err)
 	}
 	if _, err := a.Seal(t.Context(), &Transaction{To: &public}, "", nil); err == nil || !strings.Contains(err.Error(), "no private contract") {

@@ -44,8 +44,11 @@ func (n *network) has(x *Executor, contract common.Address) func() bool {
 	}
 }
 
-func TestAContractIsExtendedOnceAllAgree(t *testing.T) {
+func TestExtensionNeedsAllApprovals(t *testing.T) { inBothVersions(t, testExtensionNeedsAllApprovals) }
+
+func testExtensionNeedsAllApprovals(t *testing.T, version int) {
 	n := newNetwork(t, "A", "B", "C")
+	n.managers["C"].version = version
 	b, placeOfA, place := n.running("B"), t.TempDir(), t.TempDir()
 	a, c := n.node("A", placeOfA), n.node("C", place)
 	kill, stop := n.start(a), n.start(c)
@@ -128,8 +131,13 @@ func TestAContractIsExtendedOnceAllAgree(t *testing.T) {
 	check(c)
 }
 
-func TestAnExtensionThatIsDeclinedOrCancelledChangesNothing(t *testing.T) {
+func TestDeclinedExtensionChangesNothing(t *testing.T) {
+	inBothVersions(t, testDeclinedExtensionChangesNothing)
+}
+
+func testDeclinedExtensionChangesNothing(t *testing.T, version int) {
 	n := newNetwork(t, "A", "B", "C")
+	n.managers["C"].version = version
 	a, b, c := n.running("A"), n.running("B"), n.running("C")
 	_, contract := n.private(a, 0, nil, box, "B")
 	n.commit(a, b, c)
@@ -177,8 +185,9 @@ func TestAnExtensionThatIsDeclinedOrCancelledChangesNothing(t *testing.T) {
 }
 
 // Two parties ask in the same block. The first request counts; the other new party can only dismiss its own.
-func TestTwoRequestsAtOnce(t *testing.T) {
+func TestConcurrentExtensionsInVersion1(t *testing.T) {
 	n := newNetwork(t, "A", "B", "C", "D")
+	n.managers["C"].version, n.managers["D"].version = version1, version1
 	a, b, c, d := n.running("A"), n.running("B"), n.running("C"), n.running("D")
 	_, contract := n.private(a, 0, nil, box, "B")
 	n.commit(a, b, c, d)
@@ -206,8 +215,11 @@ func TestTwoRequestsAtOnce(t *testing.T) {
 }
 
 // The state that a new party gets must be the one that all parties have stated.
-func TestAWrongStateIsNotTaken(t *testing.T) {
+func TestForgedStateIsRejected(t *testing.T) { inBothVersions(t, testForgedStateIsRejected) }
+
+func testForgedStateIsRejected(t *testing.T, version int) {
 	n := newNetwork(t, "A", "B", "C")
+	n.managers["C"].version = version
 	a, b, c := n.running("A"), n.running("B"), n.running("C")
 	_, contract := n.private(a, 0, nil, box, "B")
 	n.commit(a, b, c)
@@ -222,6 +234,14 @@ func TestAWrongStateIsNotTaken(t *testing.T) {
 	n.vote(b, 1, extension, ExtensionVote(true))
 	n.vote(c, 2, extension, ExtensionVote(true))
 	n.commit(a, b, c)
+	n.until("the state has arrived", func() bool {
+		found, err := c.manager.payloads(t.Context(), [][]byte{
+			nameOf("A", (&handover{address: extension}).label(0)), nameOf("B", (&handover{address: extension}).label(0)),
+		})
+		return err == nil && found[0] != nil && found[1] != nil
+	})
+	n.commit(c)
+	n.commit(c) // C has read the arrivals
 	n.until("C notices", func() bool { return len(c.Status().Stopped) > 0 })
 	if _, isPrivate := c.Contract(contract); isPrivate {
 		t.Error("C has taken a state that nobody stated")

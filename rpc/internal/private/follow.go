@@ -106,6 +106,10 @@ func (x *Executor) prepare(ctx context.Context) error {
 	if err = x.store.own(genesis.Hash()); err != nil {
 		return lasting{err}
 	}
+	// This also declares the payload version, which other nodes need before they send.
+	if _, err = x.manager.refresh(ctx, nil); err != nil {
+		return err
+	}
 	// Payloads that arrive from here on are noticed, even if their blocks are read before.
 	if x.arrived, err = x.store.cursor(); err == nil && x.arrived == nil {
 		var now uint64

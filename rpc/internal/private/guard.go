@@ -1,7 +1,9 @@
 package private
 
 import (
+	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/state"
@@ -11,63 +13,88 @@ import (
 	"github.com/holiman/uint256"
 )
 
-// guard is go-ethereum's state for one private transaction. It refuses changes of the public state, and notes which private
-// values may have changed, as go-ethereum does not tell without tries.
+// guard is go-ethereum's state for one private transaction. It refuses changes to accounts that the transaction may only
+// read, and records which private values may have changed, which go-ethereum does not report without tries.
 type guard struct {
 	*state.StateDB
-	view      *view
-	isRunning bool // from here on contracts ask, and no longer the checks before them
-	hasNonce  bool // the sender's nonce has been raised
-	refusal   error
-	touched   map[common.Address]map[common.Hash]bool // accounts with their slots
+	frames
+	view        *view
+	precompiles []common.Address
+	running     bool // the checks before execution are over
+	nonceRaised bool // of the sender
+	refusal     error
+	touched     map[common.Address]map[common.Hash]bool // accounts with their slots
+	onLog       tracing.LogHook
 }
 
-// unread is a panic with an account that has to be read from the public state. The transaction then runs again.
-type unread common.Address
+// needAccount is a panic value: the account must be read from the public state, and the transaction must run again.
+type needAccount common.Address
 
 func newGuard(v *view) *guard {
 	v.created = map[common.Address]bool{}
-	reading, _ := state.NewWithReader(common.Hash{}, noTries{}, v) // never fails
-	return &guard{StateDB: reading, view: v, touched: map[common.Address]map[common.Hash]bool{}}
+	db, _ := state.NewWithReader(common.Hash{}, noTries{}, v) // never fails
+	return &guard{StateDB: db, view: v, touched: map[common.Address]map[common.Hash]bool{}}
 }
 
-func (g *guard) refuse(format string, values ...any) {
+// refuse fails the whole transaction, whatever its contracts do afterwards. The first reason counts.
+func (g *guard) refuse(reason error) {
 	if g.refusal == nil {
-		g.refusal = fmt.Errorf(format, values...)
+		g.refusal = reason
 	}
 }
 
-// isPrivate tells whether the transaction may change an account.
-func (g *guard) isPrivate(a common.Address) bool {
-	if g.view.created[a] || g.touched[a] != nil {
-		return true
-	}
-	contract, err := g.view.contract(a)
+// must aborts the run if the store could not be read.
+func must[T any](value T, err error) T {
 	if err != nil {
 		panic(retry{err})
 	}
-	return contract != nil
+	return value
 }
 
-// touch notes that an account may have changed.
+// mayChange reports whether the transaction may change an account, and refuses the transaction if not.
+func (g *guard) mayChange(a common.Address, change, kind string) bool {
+	if g.view.created[a] || g.touched[a] != nil {
+		return true
+	}
+	switch contract := must(g.view.contract(a)); {
+	case contract == nil:
+		g.refuse(fmt.Errorf("a private transaction cannot %s the public %s %v", change, kind, a))
+	case !g.view.canWrite(contract):
+		g.refuse(&readOnlyError{a, must(g.view.private.parties(contract.Parties)), g.view.tx.Parties})
+	default:
+		return true
+	}
+	return false
+}
+
+// readOnlyError reports a change to a contract that has more parties than the transaction.
+type readOnlyError struct {
+	contract           common.Address
+	parties, txParties []string
+}
+
+func (e *readOnlyError) Error() string {
+	return fmt.Sprintf("%v is private to %s: a transaction of only %s can read it, but not change it",
+		e.contract, joinWithAnd(e.parties), joinWithAnd(e.txParties))
+}
+
+// touch records that an account may have changed.
 func (g *guard) touch(a common.Address, change string) {
-	if !g.isPrivate(a) {
-		g.refuse("a private transaction cannot %s the public account %v", change, a)
-	} else if g.touched[a] == nil {
+	if g.mayChange(a, change, "account") && g.touched[a] == nil {
 		g.touched[a] = map[common.Hash]bool{}
 	}
 }
 
-// need has the account read from the public state if it has not been so far.
+// need restarts the run if a contract asks for an account that has not been read from the public state.
 func (g *guard) need(a common.Address) {
-	if g.isRunning && g.view.lazily[a] {
-		panic(unread(a))
+	if g.running && g.view.lazy[a] {
+		panic(needAccount(a))
 	}
 }
 
 func (g *guard) Prepare(rules params.Rules, sender, coinbase common.Address, to *common.Address, precompiles []common.Address, access types.AccessList) {
 	g.StateDB.Prepare(rules, sender, coinbase, to, precompiles, access)
-	g.isRunning = true
+	g.running, g.precompiles = true, precompiles
 }
 
 func (g *guard) GetBalance(a common.Address) *uint256.Int {
@@ -75,23 +102,53 @@ func (g *guard) GetBalance(a common.Address) *uint256.Int {
 	return g.StateDB.GetBalance(a)
 }
 
+func (g *guard) Exist(a common.Address) bool {
+	exists := g.StateDB.Exist(a)
+	if !exists {
+		g.noCode(a)
+	}
+	return exists
+}
+
 func (g *guard) GetCode(a common.Address) []byte {
 	g.need(a)
-	return g.StateDB.GetCode(a)
+	if g.failing != nil && *g.failing == a {
+		return revertCode
+	}
+	code := g.StateDB.GetCode(a)
+	if len(code) == 0 {
+		g.noCode(a)
+	}
+	return code
 }
 
 func (g *guard) GetCodeSize(a common.Address) int {
 	g.need(a)
-	return g.StateDB.GetCodeSize(a)
+	size := g.StateDB.GetCodeSize(a)
+	if size == 0 {
+		g.noCode(a)
+	}
+	return size
 }
 
 func (g *guard) GetCodeHash(a common.Address) common.Hash {
 	g.need(a)
-	return g.StateDB.GetCodeHash(a)
+	hash := g.StateDB.GetCodeHash(a)
+	if hash == (common.Hash{}) || hash == types.EmptyCodeHash {
+		g.noCode(a)
+	}
+	return hash
+}
+
+func (g *guard) GetNonce(a common.Address) uint64 {
+	if g.colliding != nil && *g.colliding == a {
+		return 1
+	}
+	return g.StateDB.GetNonce(a)
 }
 
 func (g *guard) Empty(a common.Address) bool {
-	if a != g.view.sender { // it has sent a transaction, so it is not empty
+	if a != g.view.tx.From { // it has sent a transaction, so it is not empty
 		g.need(a)
 	}
 	return g.StateDB.Empty(a)
@@ -105,8 +162,8 @@ func (g *guard) SetState(a common.Address, slot, value common.Hash) common.Hash 
 }
 
 func (g *guard) SetNonce(a common.Address, nonce uint64, reason tracing.NonceChangeReason) {
-	if a == g.view.sender && !g.hasNonce {
-		g.hasNonce = true
+	if a == g.view.tx.From && !g.nonceRaised {
+		g.nonceRaised = true
 	} else {
 		g.touch(a, "create a contract from")
 	}
@@ -121,7 +178,7 @@ func (g *guard) SetCode(a common.Address, code []byte, reason tracing.CodeChange
 func (g *guard) CreateContract(a common.Address) {
 	g.view.created[a] = true
 	g.StateDB.CreateContract(a)
-	// Ether that somebody has sent to the address belongs to the public account.
+	// Ether that was sent to the address belongs to the public account.
 	if balance := g.StateDB.GetBalance(a); !balance.IsZero() {
 		g.StateDB.SubBalance(a, balance.Clone(), tracing.BalanceChangeUnspecified)
 	}
@@ -133,49 +190,63 @@ func (g *guard) SelfDestruct(a common.Address) {
 	g.StateDB.SelfDestruct(a)
 }
 
-// AddBalance does not read the account if the amount is 0, as for the fees of each private transaction.
+// AddBalance does not read the account if the amount is 0, as it is for the fees of every private transaction.
 func (g *guard) AddBalance(a common.Address, amount *uint256.Int, _ tracing.BalanceChangeReason) uint256.Int {
 	if !amount.IsZero() {
-		g.refuse("a private transaction cannot move ether")
+		g.refuse(errMovesEther)
 	}
 	return uint256.Int{}
 }
+
+var errMovesEther = errors.New("a private transaction cannot move ether")
 
 func (g *guard) SubBalance(a common.Address, amount *uint256.Int, reason tracing.BalanceChangeReason) uint256.Int {
 	return g.AddBalance(a, amount, reason)
 }
 
-// AddLog refuses events of public contracts: nobody else would know of them, and a party could not tell them from real ones.
+// AddLog refuses events of contracts that the transaction may only read: their other users would not see these events.
 func (g *guard) AddLog(event *types.Log) {
-	if !g.isPrivate(event.Address) {
-		g.refuse("a private transaction cannot emit events of the public contract %v", event.Address)
-	}
+	g.mayChange(event.Address, "emit events of", "contract")
 	g.StateDB.AddLog(event)
+	if g.onLog != nil {
+		g.onLog(event)
+	}
 }
 
-// keep adds what the transaction has changed to the private state.
+// isGone reports whether the transaction created a contract and then undid the creation or destroyed the contract.
+func (g *guard) isGone(a common.Address) bool {
+	return g.view.created[a] && (!g.IsNewContract(a) || g.HasSelfDestructed(a))
+}
+
+// keep adds the transaction's changes to the private state.
 func (g *guard) keep() error {
+	private := g.view.private
 	for a, slots := range g.touched {
-		if g.view.created[a] && (!g.IsNewContract(a) || g.HasSelfDestructed(a)) {
-			continue // the creation was undone
+		if g.isGone(a) {
+			continue
 		}
 		before, err := g.view.contract(a)
 		if err != nil {
 			return err
 		}
-		after := account{Nonce: g.GetNonce(a), Code: g.GetCodeHash(a), Parties: g.view.parties}
+		var after account
 		if before != nil {
-			after.Extension = before.Extension
+			after = *before
+		} else {
+			after.Parties = private.addGroup(g.view.tx.Parties)
+			after.setMandatory(slices.Concat(g.view.tx.Mandatory, g.inheritedMandatory(a)))
+			g.recordChild(a)
 		}
+		after.Nonce, after.Code = g.StateDB.GetNonce(a), g.StateDB.GetCodeHash(a)
 		if before == nil || *before != after {
-			g.view.private.setAccount(a, after)
+			private.setAccount(a, after)
 		}
 		if before == nil && after.Code != types.EmptyCodeHash {
-			g.view.private.codes[after.Code] = g.StateDB.GetCode(a)
+			private.codes[after.Code] = g.StateDB.GetCode(a)
 		}
 		for slot := range slots {
 			if now, before := g.GetStateAndCommittedState(a, slot); now != before {
-				g.view.private.setSlot(a, slot, now)
+				private.setSlot(a, slot, now)
 			}
 		}
 	}

@@ -4,12 +4,12 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
@@ -17,22 +17,34 @@ import (
 )
 
 var (
-	partSize  = 1 << 20 // bytes of the state that one payload has, about
-	handAgain = 10 * time.Second
+	partSize      = 1 << 20 // approximate bytes of state in one payload
+	handoverRetry = 10 * time.Second
 )
 
-// statement is what each party of a contract tells the new one: the digest of the state that it gets.
-type statement struct {
-	Block  uint64 // whose end the state is of
-	Digest common.Hash
-	Parts  uint64
+// handover is the transfer of contracts to their new parties. Each witness states the digest of the state, and one of them
+// also sends the state. These payloads are not on the chain: their recipients find them by sender and label.
+type handover struct {
+	*proposal
+	address common.Address // of the proposal
+	block   uint64         // with the last approval; the state is that of its end
 }
 
-// statePart is a part of a contract's state.
+// statement is what a witness says about the state.
+type statement struct {
+	Block  uint64
+	Digest common.Hash // zero if the change is void
+	Parts  uint64      // number of payloads with the state that this witness has sent
+}
+
+// statePart is a part of a contract's state. A contract's first part has its account. A payload has one part for an
+// extension of version 1, and a list of parts otherwise.
 type statePart struct {
-	Nonce uint64
-	Code  []byte
-	Slots []slotValue
+	Nonce     uint64
+	Code      []byte
+	Slots     []slotValue
+	Contract  common.Address `rlp:"optional"`
+	Mandatory string         `rlp:"optional"`
+	Children  []childID      `rlp:"optional"`
 }
 
 type slotValue struct {
@@ -40,196 +52,155 @@ type slotValue struct {
 	Value []byte // as stored
 }
 
-// labelOf names a payload about an extension: 0 is the statement, and the parts of the state follow.
-func labelOf(extension common.Address, number uint64) (label common.Hash) {
-	copy(label[:], extension[:])
+// label names a payload of the handover: 0 is the statement, and the parts of the state follow.
+func (h *handover) label(number uint64) (label common.Hash) {
+	copy(label[:], h.address[:])
 	binary.BigEndian.PutUint64(label[common.HashLength-8:], number)
 	return label
 }
 
-// changeParties adds the new party to a contract, at the end of the block in which the last party has agreed. The new party
-// itself takes over the state, if it has arrived.
-func (x *Executor) changeParties(ctx context.Context, found *results, address common.Address, block uint64) error {
-	opened, err := found.state.account(address)
-	if err != nil {
-		return err
+// witnesses returns the parties that remain, or else all parties that have the state and vote.
+func (h *handover) witnesses() []string {
+	if remaining := without(h.Before, h.leaving()...); len(remaining) > 0 {
+		return remaining
 	}
-	asked, err := found.state.extension(opened)
-	if err != nil {
-		return err
-	}
-	if found.parties[opened.Parties] == nil {
-		found.parties[opened.Parties] = x.contracts[address]
-	}
-	contract, err := found.state.account(asked.Contract)
-	if err != nil {
-		return err
-	}
-	if contract != nil {
-		if contract.Extension == address {
-			found.state.setAccount(asked.Contract, account{Nonce: contract.Nonce, Code: contract.Code, Parties: opened.Parties})
-		}
-		return nil
-	}
-	identity, err := x.manager.identity(ctx)
-	if err != nil || !slices.Contains(identity.Keys, asked.Party) {
-		return err
-	}
-	return x.takeOver(ctx, found, asked, address, opened.Parties, block)
+	return h.proposers()
 }
 
-// takeOver adds the state of a contract that other parties have given to this node. It needs the statements of all of them, and
-// a state with the digest that they state. Until then, each of these payloads that arrives has the block run again.
-func (x *Executor) takeOver(
-	ctx context.Context, found *results, asked *extension, address common.Address, parties common.Hash, block uint64,
-) error {
-	missing := found.missing
-	before := without(found.parties[parties], asked.Party)
-	texts, err := x.named(ctx, found, before, labelOf(address, 0))
-	if err != nil {
-		return err
-	}
-	var stated statement
-	for i, text := range texts {
-		var next statement
-		if text == nil || rlp.DecodeBytes(text, &next) != nil || next.Block != block || i > 0 && next.Digest != stated.Digest {
-			return nil
-		}
-		stated.Block, stated.Digest = next.Block, next.Digest
-		if before[i] == asked.Provider {
-			stated.Parts = next.Parts
+// provider returns the witness that sends the state: the proposer if possible.
+func (h *handover) provider(identity *identity) string {
+	witnesses := h.witnesses()
+	for _, party := range slices.Concat([]string{h.Proposer}, witnesses) {
+		if slices.Contains(witnesses, party) && identity.isMember(party) {
+			return party
 		}
 	}
-	total, code := new(sum), []byte(nil)
-	changes := map[string][]byte{}
-	add := func(key, value []byte) {
-		if changes[string(key)] == nil { // a sum has room for 65,536 copies of a value that nobody has stated
-			_, part := contractOf(key)
-			total.replace(part, nil, value)
-			changes[string(key)] = value
-		}
-	}
-	for number := range stated.Parts {
-		texts, err := x.named(ctx, found, []string{asked.Provider}, labelOf(address, number+1))
-		if err != nil {
-			return err
-		}
-		var part statePart
-		if texts[0] == nil || rlp.DecodeBytes(texts[0], &part) != nil {
-			return nil
-		}
-		if number == 0 {
-			code = part.Code
-			value, _ := rlp.EncodeToBytes(account{Nonce: part.Nonce, Code: crypto.Keccak256Hash(code), Parties: parties})
-			add(key(accountKey, asked.Contract[:]), value)
-		}
-		for _, each := range part.Slots {
-			add(key(slotKey, asked.Contract[:], each.Slot[:]), each.Value)
-		}
-	}
-	if total.digest(asked.Contract) != stated.Digest {
-		return nil
-	}
-	maps.Copy(found.state.changes, changes)
-	found.state.codes[crypto.Keccak256Hash(code)] = code
-	found.missing = missing
-	return nil
+	return ""
 }
 
-// named returns the payloads of some parties with this label, or nil for those that have not arrived. It notes all as missing, as
-// their senders may replace them.
-func (x *Executor) named(ctx context.Context, found *results, senders []string, label common.Hash) ([][]byte, error) {
-	names := make([][]byte, len(senders))
-	for i, sender := range senders {
-		names[i] = nameOf(sender, label)
+// combine returns the digest of all contracts.
+func (h *handover) combine(digests []common.Hash) common.Hash {
+	if h.isExtension {
+		return digests[0]
 	}
-	payloads, err := x.manager.payloads(ctx, names)
-	if err != nil {
-		return nil, err
-	}
-	texts := make([][]byte, len(payloads))
-	for i, each := range payloads {
-		if each != nil {
-			texts[i] = each.Payload
-		}
-	}
-	found.missing = append(found.missing, names...)
-	return texts, nil
+	text, _ := rlp.EncodeToBytes(digests)
+	return crypto.Keccak256Hash(text)
 }
 
-// handOver gives contracts to their new parties, until `ctx` ends.
+// statements returns the witnesses' statements that have arrived, and the names of all.
+func (h *handover) statements(ctx context.Context, m *manager) (map[string]statement, [][]byte, error) {
+	witnesses := h.witnesses()
+	names := make([][]byte, len(witnesses))
+	for i, witness := range witnesses {
+		names[i] = nameOf(witness, h.label(0))
+	}
+	payloads, err := m.payloads(ctx, names)
+	statements := map[string]statement{}
+	for i, payload := range payloads {
+		var stated statement
+		if payload != nil && rlp.DecodeBytes(payload.Payload, &stated) == nil && stated.Block == h.block {
+			statements[witnesses[i]] = stated
+		}
+	}
+	return statements, names, err
+}
+
+// agreed returns the digest if all statements have the same one. Only witnesses that have left the network may be silent.
+func (h *handover) agreed(statements map[string]statement, identity *identity) (digest common.Hash, ok bool) {
+	for _, witness := range h.witnesses() {
+		stated, has := statements[witness]
+		if !has && identity.isMember(witness) || has && ok && stated.Digest != digest {
+			return common.Hash{}, false
+		}
+		if has {
+			digest, ok = stated.Digest, true
+		}
+	}
+	return digest, ok
+}
+
+// handOver sends contracts to their new parties until ctx ends.
 func (x *Executor) handOver(ctx context.Context) {
 	wake(x.handing)
+	var retry <-chan time.Time
 	for {
 		select {
 		case <-x.handing:
+		case <-retry:
 		case <-ctx.Done():
 			return
 		}
+		retry = nil
 		x.lock.RLock()
-		extensions := make([]common.Address, 0, len(x.extensions))
-		for address := range x.extensions {
-			extensions = append(extensions, address)
-		}
+		proposals := maps.Clone(x.extensions)
 		x.lock.RUnlock()
-		for _, address := range extensions {
-			if x.handOne(ctx, address) != nil { // a party is away, for instance
-				time.AfterFunc(handAgain, func() { wake(x.handing) })
+		for address, p := range proposals {
+			if len(p.joining()) > 0 && x.handOverOne(ctx, &handover{proposal: p, address: address}) != nil {
+				retry = time.After(handoverRetry) // a party is down, for instance
 			}
 		}
 	}
 }
 
-// handOne tells the new party of a contract about its state, if all have agreed. The party that asked also gives the state.
-func (x *Executor) handOne(ctx context.Context, address common.Address) error {
+// handOverOne does this node's part of a handover, unless it has been done.
+func (x *Executor) handOverOne(ctx context.Context, h *handover) error {
 	identity, err := x.manager.identity(ctx)
-	if err != nil {
+	if err != nil || !overlaps(identity.Keys, h.witnesses()) {
 		return err
 	}
-	x.lock.RLock()
-	asked, parties := x.extensions[address], x.contracts[address]
-	snapshot, head := x.store.db.NewSnapshot(), x.head.Number
-	x.lock.RUnlock()
-	defer snapshot.Close()
-	if asked == nil || slices.Contains(identity.Keys, asked.Party) {
-		return nil
-	}
-	outcome, block, err := versionAt(snapshot, key(slotKey, address[:], outcomeSlot[:]), head)
+	state, done := x.latestState()
+	defer done()
+	outcome, block, err := versionAt(state.from, key(slotKey, h.address[:], outcomeSlot[:]), state.block)
 	if err != nil || common.BytesToHash(outcome) != approved {
 		return err
 	}
-	digest, err := readAt(snapshot, key(digestKey, asked.Contract[:]), block)
-	if err != nil || digest == nil {
+	h.block, state.block = block, block
+	digest, known, err := h.digest(state)
+	if err != nil || !known {
 		return err
 	}
-	stated := statement{Block: block, Digest: common.BytesToHash(digest)}
+	statements, _, err := h.statements(ctx, x.manager)
+	if err != nil {
+		return err
+	}
+	if agreed, ok := h.agreed(statements, identity); ok && agreed != digest && !h.isExtension {
+		return nil // the handover is final, and this node's state is not the one that counts
+	}
+	// Since version 2 all parties keep the handover, so that each can give it to any other that loses it.
+	recipients := h.after()
+	if h.isExtension {
+		recipients = h.joining()
+	}
+	recipients = slices.DeleteFunc(recipients, func(party string) bool { return !identity.isMember(party) })
 	for _, own := range identity.Keys {
-		if !slices.Contains(parties, own) {
+		to := without(recipients, own)
+		if len(to) == 0 && h.isImport() {
+			to = []string{own} // the only party needs the payloads too, to rebuild its state
+		}
+		provides := own == h.provider(identity) && digest != common.Hash{}
+		before, hasStated := statements[own]
+		if !slices.Contains(h.witnesses(), own) || len(to) == 0 || hasStated && before.Digest == digest && (before.Parts > 0 || !provides) {
 			continue
 		}
-		known, err := x.manager.payloads(ctx, [][]byte{nameOf(own, labelOf(address, 0))})
-		if err != nil {
-			return err
-		}
-		var before statement
-		if known[0] != nil && rlp.DecodeBytes(known[0].Payload, &before) == nil && before.Block == block && before.Digest == stated.Digest {
-			continue
-		}
+		stated := statement{Block: block, Digest: digest}
 		send := func(number uint64, content any) error {
 			text, err := rlp.EncodeToBytes(content)
 			if err != nil {
 				return err
 			}
-			return x.manager.sendLabelled(ctx, text, own, []string{asked.Party}, labelOf(address, number))
+			return x.manager.sendLabelled(ctx, text, own, to, h.label(number))
 		}
-		if stated.Parts = 0; own == asked.Provider {
-			err = stateParts(snapshot, asked.Contract, block, func(part *statePart) error {
+		if provides {
+			if state, err = x.sourceOf(h, state); err != nil {
+				return err
+			}
+			err = h.eachPayload(state, func(content any) error {
 				stated.Parts++
-				return send(stated.Parts, part)
+				return send(stated.Parts, content)
 			})
 		}
 		if err == nil {
-			err = send(0, stated) // last, so that the state is there
+			err = send(0, stated) // last, so that the state has arrived
 		}
 		if err != nil {
 			return err
@@ -238,37 +209,102 @@ func (x *Executor) handOne(ctx context.Context, address common.Address) error {
 	return nil
 }
 
-// stateParts gives the state of a contract after a block, in parts.
-func stateParts(from pebble.Reader, contract common.Address, block uint64, give func(*statePart) error) error {
-	then := &privateState{from: from, block: block}
-	found, err := then.account(contract)
-	if err != nil {
-		return err
+// sourceOf returns the state to hand over: that after the handover's block, or the staged one for a new import.
+func (x *Executor) sourceOf(h *handover, state *privateState) (*privateState, error) {
+	if effect, err := state.slot(h.address, effectSlot); err != nil || !h.isImport() || effect == applied {
+		return state, err
 	}
-	if found == nil {
-		return fmt.Errorf("the private state lacks the contract %v", contract)
+	staged, _, err := x.staging()
+	return staged, err
+}
+
+// digest returns the digest that this node states. It is not known if the node lacks a contract.
+func (h *handover) digest(state *privateState) (digest common.Hash, known bool, err error) {
+	if effect, err := state.slot(h.address, effectSlot); err != nil || effect == void {
+		return digest, true, err
 	}
-	part, size := &statePart{Nonce: found.Nonce}, 0
-	if found.Code != types.EmptyCodeHash {
-		if part.Code, err = then.code(found.Code); err != nil {
+	if h.isImport() { // each party has compared its copy before it approved
+		return h.combine(h.Imports), true, nil
+	}
+	digests, after := make([]common.Hash, len(h.Contracts)), partiesHash(h.after())
+	for i, address := range h.Contracts {
+		contract, err := state.account(address)
+		if err != nil || contract == nil || contract.Parties != after {
+			return digest, false, err
+		}
+		value, err := state.read(key(digestKey, address[:]))
+		if err != nil {
+			return digest, false, err
+		}
+		digests[i] = common.BytesToHash(value)
+	}
+	return h.combine(digests), true, nil
+}
+
+// eachPayload splits the contracts' state into the contents of payloads.
+func (h *handover) eachPayload(state *privateState, send func(content any) error) error {
+	var parts []*statePart
+	size := 0
+	flush := func() error {
+		full := parts
+		if parts, size = nil, 0; h.isExtension {
+			full[0].Contract = common.Address{}
+			return send(full[0])
+		}
+		return send(full)
+	}
+	// reserve returns the part that takes the next bytes of a contract.
+	reserve := func(contract common.Address, bytes int) (part *statePart, err error) {
+		if size >= partSize {
+			err = flush()
+		}
+		if len(parts) == 0 || parts[len(parts)-1].Contract != contract {
+			parts = append(parts, &statePart{Contract: contract})
+		}
+		size += bytes
+		return parts[len(parts)-1], err
+	}
+	for _, address := range h.Contracts {
+		contract, code, err := state.contractWithCode(address)
+		if err != nil {
+			return err
+		}
+		if contract == nil {
+			return fmt.Errorf("the private state lacks the contract %v", address)
+		}
+		first, err := reserve(address, common.HashLength+len(code)+len(contract.Mandatory))
+		if err != nil {
+			return err
+		}
+		first.Nonce, first.Code, first.Mandatory = contract.Nonce, code, contract.Mandatory
+		visit := func(key, value []byte) error {
+			if len(value) == 0 {
+				return nil
+			}
+			_, which := contractOf(key)
+			part, err := reserve(address, len(which)+len(value))
+			if key[0] == childKey {
+				part.Children = append(part.Children, childID(which))
+			} else {
+				part.Slots = append(part.Slots, slotValue{common.BytesToHash(which), bytes.Clone(value)})
+			}
+			return err
+		}
+		err = errors.Join(
+			eachAt(state.from, key(slotKey, address[:]), state.block, visit),
+			eachAt(state.from, key(childKey, address[:]), state.block, visit),
+		)
+		if err != nil {
 			return err
 		}
 	}
-	err = eachAt(from, key(slotKey, contract[:]), block, func(which, value []byte) error {
-		if len(value) == 0 {
-			return nil
-		}
-		_, slot := contractOf(which)
-		part.Slots = append(part.Slots, slotValue{common.BytesToHash(slot), bytes.Clone(value)})
-		if size += common.HashLength + len(value); size < partSize {
-			return nil
-		}
-		full := part
-		part, size = &statePart{}, 0
-		return give(full)
-	})
-	if err != nil {
-		return err
+	return flush()
+}
+
+// contractWithCode returns nil if there is no private contract at the address.
+func (s *privateState) contractWithCode(a common.Address) (contract *account, code []byte, err error) {
+	if contract, err = s.account(a); err == nil && contract != nil && contract.Code != types.EmptyCodeHash {
+		code, err = s.code(contract.Code)
 	}
-	return give(part)
+	return contract, code, err
 }

@@ -18,14 +18,8 @@ import (
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/common/hexutil"
 
 	"quorumkit.invalid/rpc/internal/combine"
-)
-
-const (
-	payloadVersion = 1
-	latestVersion  = 1 // highest payload version that this executor runs
 )
 
 const (
@@ -68,17 +62,6 @@ type sealed struct {
 	Sender  string   `json:"sender"`
 	Parties []string `json:"parties"` // of a signed transaction, whose payload is bare data
 	Terms   []byte   `json:"terms"`   // of a signed transaction; see sendSigned
-}
-
-// payload is the JSON in the payload of a marker.
-type payload struct {
-	Version int             `json:"version"`
-	From    common.Address  `json:"from"`
-	Nonce   hexutil.Uint64  `json:"nonce"`
-	To      *common.Address `json:"to"`
-	Data    hexutil.Bytes   `json:"data"`
-	Gas     hexutil.Uint64  `json:"gas"`
-	Parties []string        `json:"parties"`
 }
 
 // payloads returns the payloads with these names, in order. An element is nil if this node is not a party, or if the payload has

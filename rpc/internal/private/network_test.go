@@ -1,11 +1,14 @@
 package private
 
 import (
+	"cmp"
 	"context"
 	"crypto/ecdsa"
 	"fmt"
 	"math/big"
 	"path/filepath"
+	"reflect"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -22,7 +25,7 @@ import (
 )
 
 func init() {
-	partSize, handAgain = 64, 50*time.Millisecond
+	partSize, handoverRetry = 64, 50*time.Millisecond
 	mostUnknown, hearAgain = 5, 50*time.Millisecond
 }
 
@@ -52,6 +55,7 @@ func newNetwork(t *testing.T, parties ...string) *network {
 	}
 	n.chain = simulated.NewBackend(alloc, func(node *node.Config, eth *ethconfig.Config) {
 		node.Name, node.Version, node.IPCPath = "geth", fmt.Sprintf("%d.%d.%d-stable", version.Major, version.Minor, version.Patch), n.geth
+		node.AllowUnprotectedTxs = true
 		eth.Genesis.Config = n.config
 		eth.Genesis.GasLimit, eth.Miner.GasCeil = 10_000_000, 10_000_000
 		eth.NoPruning, eth.StateScheme = true, rawdb.HashScheme // or an executor that is late finds no state
@@ -99,6 +103,68 @@ func (n *network) private(x *Executor, i int, to *common.Address, data []byte, p
 		n.Fatal(err)
 	}
 	return n.public(i, &MarkerAddress, hash).Hash(), crypto.CreateAddress(t.From, t.Nonce)
+}
+
+// force sends a transaction of the given version without the sender's checks.
+func (n *network) force(x *Executor, i int, t Transaction) (common.Hash, common.Address) {
+	n.Helper()
+	t.From, t.Nonce, t.Gas, t.Version = n.account(i), n.nonces[n.account(i)], 5_000_000, cmp.Or(t.Version, latestVersion)
+	identity, err := x.manager.identity(n.Context())
+	if err != nil {
+		n.Fatal(err)
+	}
+	text, _ := t.encode()
+	hash, err := x.manager.send(n.Context(), text, identity.Keys[0], without(t.Parties, identity.Keys[0]))
+	if err != nil {
+		n.Fatal(err)
+	}
+	return n.public(i, &MarkerAddress, hash).Hash(), crypto.CreateAddress(t.From, t.Nonce)
+}
+
+// edit changes a party's transaction manager, and has the executors notice it.
+func (n *network) edit(party string, change func(*fakeManager), executors ...*Executor) {
+	n.Helper()
+	n.Lock()
+	change(n.managers[party])
+	n.Unlock()
+	for _, x := range executors {
+		if _, err := x.manager.refresh(n.Context(), nil); err != nil {
+			n.Fatal(err)
+		}
+	}
+}
+
+// wantError checks that an error has all these texts.
+func (n *network) wantError(err error, texts ...string) {
+	n.Helper()
+	for _, text := range texts {
+		if err == nil || !strings.Contains(err.Error(), text) {
+			n.Errorf("got error %v, want %q", err, text)
+		}
+	}
+}
+
+// wantReceipt checks that all executors have the same receipt, which failed with this reason or succeeded if that is empty.
+func (n *network) wantReceipt(tx common.Hash, reason string, executors ...*Executor) {
+	n.Helper()
+	first := n.receipt(executors[0], tx)
+	if (first.Status == 1) != (reason == "") || !strings.Contains(first.Reason, reason) {
+		n.Errorf("got status %d and reason %q, want reason %q", first.Status, first.Reason, reason)
+	}
+	for _, x := range executors[1:] {
+		if other := n.receipt(x, tx); !reflect.DeepEqual(first, other) {
+			n.Errorf("receipts differ: %+v and %+v", first, other)
+		}
+	}
+}
+
+func (n *network) wantValue(contract common.Address, slot, want uint64, executors ...*Executor) {
+	n.Helper()
+	for _, x := range executors {
+		if got := n.value(x, contract, slot); got != common.BytesToHash(word(want)) {
+			n.Errorf("slot %d is %v, want %d", slot, got, want)
+		}
+	}
 }
 
 // node opens the executor of a party.

@@ -27,14 +27,15 @@ type world struct {
 	*network
 	*rand.Rand
 	model
-	public common.Address // a public box
-	nodes  map[string]*Executor
-	sent   map[common.Hash]uint64 // expected status by marker
+	version int
+	public  common.Address // a public box
+	nodes   map[string]*Executor
+	sent    map[common.Hash]uint64 // expected status by marker
 }
 
 var partySets = [][]string{{"A", "B"}, {"A", "B", "C"}, {"B", "C"}, {"C"}}
 
-func newWorld(t *testing.T) *world {
+func newWorld(t *testing.T, version int) *world {
 	seed := uint64(2026)
 	if given, err := strconv.ParseUint(os.Getenv("SEED"), 10, 64); err == nil {
 		seed = given
@@ -42,6 +43,10 @@ func newWorld(t *testing.T) *world {
 	w := &world{
 		network: newNetwork(t, "A", "B", "C"), Rand: rand.New(rand.NewPCG(seed, 0)), nodes: map[string]*Executor{},
 		model: model{map[common.Address]map[uint64]uint64{}, map[common.Address][]string{}}, sent: map[common.Hash]uint64{},
+	}
+	w.version = version
+	for _, manager := range w.managers {
+		manager.version = version
 	}
 	for party := range w.managers {
 		w.nodes[party] = w.running(party)
@@ -78,13 +83,17 @@ func (w *world) send() {
 		case 0, 1, 2, 3: // its own slots
 			code.Sstore(slot, value)
 			set(created, slot, value)
-		case 4, 5, 6, 7: // another contract: without effect if that has other parties
+		case 4, 5, 6, 7: // another contract
 			contracts := slices.SortedFunc(maps.Keys(w.slots), common.Address.Cmp)
 			contract := contracts[w.IntN(len(contracts))]
 			input()
 			code.Call(nil, contract, 0, 0, 64, 0, 0).Op(vm.POP)
-			if slices.Equal(w.parties[contract], parties) && w.boxes(contract) {
+			switch access := accessOf(parties, w.parties[contract]); {
+			case access == writeAccess && w.boxes(contract):
 				set(contract, slot, value)
+			case w.version == version1: // the call does nothing
+			case access == noAccess, access == readAccess && w.boxes(contract):
+				status = 0
 			}
 		case 8: // reads a public contract
 			input()
@@ -104,7 +113,7 @@ func (w *world) send() {
 		}
 	}
 	code.ReturnData([]byte{byte(vm.STOP)})
-	tx, _ := w.private(w.nodes[parties[0]], sender, nil, code.Bytes(), parties...)
+	tx, _ := w.force(w.nodes[parties[0]], sender, Transaction{Data: code.Bytes(), Parties: parties, Version: w.version})
 	w.sent[tx] = status
 	if status == 1 {
 		maps.Copy(w.slots, slots)
@@ -186,8 +195,16 @@ func (n *network) isComplete(x *Executor) bool {
 }
 
 // Some payloads come late, so blocks are undone and run again.
-func TestRandomProgramsDoAsInAPlainModel(t *testing.T) {
-	w := newWorld(t)
+func TestRandomProgramsMatchModel(t *testing.T) { inBothVersions(t, testRandomPrograms) }
+
+func inBothVersions(t *testing.T, test func(t *testing.T, version int)) {
+	for _, version := range []int{version1, version2} {
+		t.Run("version"+strconv.Itoa(version), func(t *testing.T) { test(t, version) })
+	}
+}
+
+func testRandomPrograms(t *testing.T, version int) {
+	w := newWorld(t, version)
 	parties := slices.Sorted(maps.Keys(w.managers))
 	late := func() { // from any party to any
 		for _, from := range parties {
@@ -264,7 +281,7 @@ func TestKilled(t *testing.T) {
 		}
 		t.Fatal(x.Run(t.Context()))
 	}
-	w := newWorld(t)
+	w := newWorld(t, latestVersion)
 	store := t.TempDir()
 	for range 8 {
 		process := exec.Command(os.Args[0], "-test.run=^TestKilled$")

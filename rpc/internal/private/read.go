@@ -5,20 +5,29 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/crypto"
+	"github.com/ethereum/go-ethereum/params"
 	"github.com/ethereum/go-ethereum/rlp"
+	"github.com/ethereum/go-ethereum/trie"
 )
 
-// Contract returns the parties of a private contract that this node is a party of.
+// Contract returns the parties of a private contract that this node has.
 func (x *Executor) Contract(a common.Address) (parties []string, isPrivate bool) {
 	x.lock.RLock()
 	defer x.lock.RUnlock()
 	parties, isPrivate = x.contracts[a]
 	return parties, isPrivate
+}
+
+func (x *Executor) isPrivate(a common.Address) bool {
+	_, isPrivate := x.Contract(a)
+	return isPrivate
 }
 
 // at returns the private state after a block. It stays as it is until `done` is called, also if blocks are undone meanwhile.
@@ -29,7 +38,29 @@ func (x *Executor) at(block uint64) (then *privateState, done func() error, err 
 		return nil, nil, fmt.Errorf("the private transactions of block %d have not run yet", block)
 	}
 	snapshot := x.store.db.NewSnapshot()
-	return &privateState{from: snapshot, block: block}, snapshot.Close, nil
+	return newState(snapshot, block), snapshot.Close, nil
+}
+
+// latestState is like at, for the last block that has run.
+func (x *Executor) latestState() (state *privateState, done func() error) {
+	x.lock.RLock()
+	defer x.lock.RUnlock()
+	snapshot := x.store.db.NewSnapshot()
+	return newState(snapshot, x.head.Number), snapshot.Close
+}
+
+// ChainConfig returns the chain's rules, or nil while the executor is starting.
+func (x *Executor) ChainConfig() *params.ChainConfig {
+	x.lock.RLock()
+	defer x.lock.RUnlock()
+	return x.config
+}
+
+func (x *Executor) chainConfig() (*params.ChainConfig, error) {
+	if config := x.ChainConfig(); config != nil {
+		return config, nil
+	}
+	return nil, errors.New("private transactions are starting")
 }
 
 // check fails if other parties have another state of one of these contracts.
@@ -45,85 +76,73 @@ func (x *Executor) check(contracts ...common.Address) error {
 	return nil
 }
 
-// Code returns the code of a private contract as it was after a block.
+// readContract reads from the state after a block, unless the contract is stopped.
+func readContract[T any](x *Executor, a common.Address, block uint64, read func(*privateState) (T, error)) (value T, err error) {
+	if err := x.check(a); err != nil {
+		return value, err
+	}
+	state, done, err := x.at(block)
+	if err != nil {
+		return value, err
+	}
+	defer done()
+	return read(state)
+}
+
+// Code returns the code of a private contract after a block.
 func (x *Executor) Code(a common.Address, block uint64) ([]byte, error) {
-	if err := x.check(a); err != nil {
-		return nil, err
-	}
-	then, done, err := x.at(block)
-	if err != nil {
-		return nil, err
-	}
-	defer done()
-	contract, err := then.account(a)
-	if err != nil || contract == nil || contract.Code == types.EmptyCodeHash {
-		return nil, err
-	}
-	return then.code(contract.Code)
+	return readContract(x, a, block, func(state *privateState) ([]byte, error) {
+		_, code, err := state.contractWithCode(a)
+		return code, err
+	})
 }
 
-// Storage returns the value of a private contract's slot as it was after a block.
+// Storage returns the value of a private contract's slot after a block.
 func (x *Executor) Storage(a common.Address, slot common.Hash, block uint64) (common.Hash, error) {
-	if err := x.check(a); err != nil {
-		return common.Hash{}, err
-	}
-	then, done, err := x.at(block)
-	if err != nil {
-		return common.Hash{}, err
-	}
-	defer done()
-	return then.slot(a, slot)
+	return readContract(x, a, block, func(state *privateState) (common.Hash, error) { return state.slot(a, slot) })
 }
 
-// Call runs a transaction on the state after a block, without keeping its changes. Without parties it runs as one of the
-// contract's.
-func (x *Executor) Call(ctx context.Context, t *Transaction, block uint64) (*Result, error) {
-	then, done, err := x.at(block)
-	if err != nil {
-		return nil, err
+// Nonce returns the nonce of a private contract after a block.
+func (x *Executor) Nonce(a common.Address, block uint64) (uint64, error) {
+	return readContract(x, a, block, func(state *privateState) (uint64, error) {
+		contract, err := state.account(a)
+		if err != nil || contract == nil {
+			return 0, err
+		}
+		return contract.Nonce, nil
+	})
+}
+
+// StorageRoot returns the root that a private contract's storage trie would have after a block.
+func (x *Executor) StorageRoot(a common.Address, block uint64) (common.Hash, error) {
+	return readContract(x, a, block, func(state *privateState) (common.Hash, error) {
+		return state.storageRoot(a)
+	})
+}
+
+func (s *privateState) storageRoot(a common.Address) (common.Hash, error) {
+	leaves := map[common.Hash][]byte{}
+	err := eachAt(s.from, key(slotKey, a[:]), s.block, func(key, value []byte) (err error) {
+		if _, slot := contractOf(key); len(value) > 0 {
+			leaves[crypto.Keccak256Hash(slot)], err = rlp.EncodeToBytes(value)
+		}
+		return err
+	})
+	storage := trie.NewStackTrie(nil)
+	for _, path := range slices.SortedFunc(maps.Keys(leaves), common.Hash.Cmp) {
+		err = errors.Join(err, storage.Update(path[:], leaves[path]))
 	}
+	return storage.Hash(), err
+}
+
+// Mandatory returns the parties that cannot be removed from a private contract.
+func (x *Executor) Mandatory(a common.Address) []string {
+	state, done := x.latestState()
 	defer done()
-	call := *t
-	if len(call.Parties) == 0 && call.To != nil {
-		var isPrivate bool
-		if call.Parties, isPrivate = x.Contract(*call.To); !isPrivate {
-			return nil, notPrivate(*call.To)
-		}
+	if contract, err := state.account(a); err == nil && contract != nil {
+		return contract.mandatory()
 	}
-	if len(call.Parties) == 0 {
-		return nil, errors.New("a private call needs a private contract or parties")
-	}
-	call.Parties = partiesOf(slices.Clone(call.Parties)...)
-	x.lock.RLock()
-	header, config := x.latest, x.config
-	x.lock.RUnlock()
-	if config == nil {
-		return nil, errors.New("private transactions are starting")
-	}
-	if header == nil || header.Number.Uint64() != block {
-		if header, err = headerAt(ctx, x.geth, block); err != nil {
-			return nil, err
-		}
-	}
-	if x.isExtension(&call) {
-		return &Result{GasUsed: extensionGas}, nil // whether it does anything depends on the party, which is known when it is sealed
-	}
-	then.changes, then.codes = map[string][]byte{}, map[common.Hash][]byte{}
-	state, result, err := newMachine(ctx, x.geth, config, header).run(ctx, then, &call, common.Hash{}, 0)
-	if err != nil {
-		return nil, err
-	}
-	for a, contract := range state.view.known {
-		if contract != nil {
-			if err = x.check(a); err != nil {
-				return nil, err
-			}
-		}
-	}
-	if state.refusal != nil {
-		return &Result{GasUsed: result.UsedGas, Err: state.refusal}, nil
-	}
-	return &Result{Return: result.Return(), GasUsed: result.UsedGas, Err: result.Err, Revert: result.Revert()}, nil
+	return nil
 }
 
 // Receipt returns the receipt of a private transaction by the marker's hash, or nil if this node has none. Callers share the
@@ -183,12 +202,17 @@ func (x *Executor) Creation(a common.Address) (*common.Hash, error) {
 	if _, err := x.store.load(key(blockKey, number(first)), &found); err != nil {
 		return nil, err
 	}
-	for _, receipt := range found.Receipts {
+	return found.creation(a), nil
+}
+
+// creation returns the hash of the block's transaction that created a contract directly, or nil.
+func (r *record) creation(a common.Address) *common.Hash {
+	for _, receipt := range r.Receipts {
 		if receipt.Contract != nil && *receipt.Contract == a {
-			return &receipt.Transaction, nil
+			return &receipt.Transaction
 		}
 	}
-	return nil, nil
+	return nil
 }
 
 // contracts returns the contracts that the receipt says something about.
@@ -210,9 +234,13 @@ func (r *record) block(number uint64, isRemoved bool) Block {
 	index := uint(firstLog)
 	for _, receipt := range r.Receipts {
 		receipt.Block, receipt.BlockHash = number, r.Hash
+		hash := receipt.Transaction
+		if len(receipt.Signed) > 0 {
+			hash = crypto.Keccak256Hash(receipt.Signed) // the hash that the signer knows
+		}
 		for _, log := range receipt.Logs {
 			log.BlockNumber, log.BlockHash, log.BlockTimestamp = number, r.Hash, r.Time
-			log.TxHash, log.TxIndex, log.Index, log.Removed = receipt.Transaction, receipt.Index, index, isRemoved
+			log.TxHash, log.TxIndex, log.Index, log.Removed = hash, receipt.Index, index, isRemoved
 			index++
 		}
 		all.Logs = append(all.Logs, receipt.Logs...)
@@ -229,17 +257,9 @@ func (x *Executor) Logs(ctx context.Context, from, to uint64, addresses []common
 	if to > last {
 		return nil, fmt.Errorf("the private transactions of block %d have not run yet", to)
 	}
-	// A contract that differs may lack logs here. Any member can claim a digest for a public address, which must not count.
-	asked := slices.Clone(addresses)
-	if len(asked) == 0 {
-		for _, each := range x.Status().Stopped {
-			asked = append(asked, each.Contract)
-		}
-	}
-	asked = slices.DeleteFunc(asked, func(a common.Address) bool {
-		_, isPrivate := x.Contract(a)
-		return !isPrivate
-	})
+	// A stopped contract may lack logs here, which fails only the queries that name it. Any member can claim a digest for a
+	// public address, so those do not count.
+	asked := slices.DeleteFunc(slices.Clone(addresses), func(a common.Address) bool { return !x.isPrivate(a) })
 	if err := x.check(asked...); err != nil {
 		return nil, err
 	}

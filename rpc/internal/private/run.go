@@ -9,6 +9,7 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core"
+	"github.com/ethereum/go-ethereum/core/tracing"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/core/vm"
 	"github.com/ethereum/go-ethereum/params"
@@ -16,8 +17,8 @@ import (
 	"github.com/holiman/uint256"
 )
 
-// retry is an error that says nothing about the transaction: it has to run again. It is also a panic, where go-ethereum takes
-// no error.
+// retry is an error that says nothing about the transaction, which has to run again. It is also used as a panic value where
+// go-ethereum takes no error.
 type retry struct{ error }
 
 func (r retry) Unwrap() error { return r.error }
@@ -28,70 +29,88 @@ type machine struct {
 	config *params.ChainConfig
 	header *types.Header
 	public *public
+	tracer *tracing.Hooks // may be nil
 }
 
 func newMachine(ctx context.Context, geth *rpc.Client, config *params.ChainConfig, header *types.Header) *machine {
-	return &machine{geth, config, header, newPublic(ctx, geth, header.Hash())}
+	return &machine{geth: geth, config: config, header: header, public: newPublic(ctx, geth, header.Hash())}
 }
 
-// run runs a transaction on go-ethereum's EVM. It returns an error only if there is no result; a transaction that was refused
-// has its reason in the guard, and one that cannot even begin has it in `Err`.
+// run runs a transaction on go-ethereum's EVM. It returns an error only if there is no result. The guard has the reason for a
+// refused transaction, and the result's Err has the reason for one that cannot start.
 func (m *machine) run(ctx context.Context, private *privateState, t *Transaction, marker common.Hash, index int) (*guard, *core.ExecutionResult, error) {
 	rules := m.config.Rules(m.header.Number, true, m.header.Time)
 	if !rules.IsCancun {
 		return nil, nil, errors.New("private transactions need the rules of the Cancun fork or later")
 	}
-	seen := &view{
-		private: private, public: m.public, parties: partiesHash(t.Parties), sender: t.From, nonce: t.Nonce,
-		lazily: map[common.Address]bool{t.From: true}, known: map[common.Address]*account{},
+	view := newView(private, m.public, t)
+	if m.tracer == nil { // a tracer must see a single run
+		view.lazy[t.From] = true
+		for _, precompile := range vm.ActivePrecompiles(rules) {
+			view.lazy[precompile] = true
+		}
 	}
-	for _, precompile := range vm.ActivePrecompiles(rules) {
-		seen.lazily[precompile] = true
-	}
+	hooked := m.tracer != nil || t.Version >= version2 && t.To == nil
 	for {
-		state, result, missing, err := m.try(ctx, seen, t, marker, index)
-		if missing == nil {
+		state := newGuard(view)
+		state.SetTxContext(marker, index, uint32(index+1))
+		result, restart, err := m.try(ctx, state, hooked)
+		switch reason := restart.(type) {
+		case needAccount:
+			delete(view.lazy, common.Address(reason))
+		case needHooks:
+			hooked = true
+		default:
 			return state, result, err
 		}
-		delete(seen.lazily, *missing)
 	}
 }
 
-// try returns an account instead of a result if that has to be read first.
-func (m *machine) try(ctx context.Context, seen *view, t *Transaction, marker common.Hash, index int) (
-	state *guard, result *core.ExecutionResult, missing *common.Address, err error,
-) {
+// try runs a transaction once. It returns the reason for a restart if the guard asks for one.
+func (m *machine) try(ctx context.Context, state *guard, hooked bool) (result *core.ExecutionResult, restart any, err error) {
 	defer func() {
 		switch reason := recover().(type) {
 		case nil:
-		case unread:
-			missing = (*common.Address)(&reason)
+		case needAccount, needHooks:
+			restart = reason
 		case retry:
 			err = reason
 		default:
 			panic(reason)
 		}
 	}()
-	state = newGuard(seen)
-	state.SetTxContext(marker, index, uint32(index+1))
-	evm := vm.NewEVM(m.context(), state, m.config, vm.Config{NoBaseFee: true})
+	t, config, vmConfig := state.view.tx, m.config, vm.Config{NoBaseFee: true}
+	if t.GroupChain {
+		group := *config
+		group.ChainID = GroupChainID(config.ChainID, t.Parties)
+		config = &group
+	}
+	if hooked {
+		vmConfig.Tracer = state.hooks(m.tracer)
+	}
+	evm := vm.NewEVM(m.context(), state, config, vmConfig)
 	defer context.AfterFunc(ctx, evm.Cancel)()
-	none := new(uint256.Int)
+	if m.tracer != nil && m.tracer.OnTxStart != nil {
+		tx := types.NewTx(&types.LegacyTx{Nonce: t.Nonce, To: t.To, Data: t.Data, Gas: t.Gas})
+		m.tracer.OnTxStart(evm.GetVMContext(), tx, t.From)
+	}
+	zero := new(uint256.Int)
 	message := core.Message{
 		From: t.From, Nonce: t.Nonce, To: t.To, Data: t.Data, GasLimit: t.Gas,
-		Value: none, GasPrice: none, GasFeeCap: none, GasTipCap: none,
+		Value: zero, GasPrice: zero, GasFeeCap: zero, GasTipCap: zero,
 	}
-	// The chain has checked the marker's nonce and sender.
+	// The sender and the nonce have been checked, by the chain or by admitSigned.
 	result, err = core.ApplyMessage(evm, message.SkipNonceCheck().SkipEOACheck(), nil)
+	if err != nil {
+		result = &core.ExecutionResult{Err: err}
+	}
+	m.tracer.EmitTxEnd(&types.Receipt{GasUsed: result.UsedGas}, nil, err)
 	evm.Release()
 	// After a failed read go-ethereum goes on with zeros.
 	if failure := errors.Join(state.Error(), ctx.Err()); failure != nil {
-		return nil, nil, nil, retry{failure}
+		return nil, nil, retry{failure}
 	}
-	if err != nil {
-		result, err = &core.ExecutionResult{Err: err}, nil
-	}
-	return state, result, nil, err
+	return result, nil, nil
 }
 
 func (m *machine) context() vm.BlockContext {

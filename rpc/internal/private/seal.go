@@ -6,136 +6,205 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
 )
 
-// Seal gives the payload of a transaction to its parties' transaction managers, and returns the payload's hash: the marker's
-// data. It sets the transaction's parties. `from` is the sender's key, or empty for one of the node's own.
+// draft is a transaction on its way to its parties.
+type draft struct {
+	*Transaction
+	identity   *identity
+	sender     string   // key of this node
+	recipients []string // keys that get the payload
+	isStored   bool     // the data is fixed, in a stored payload
+}
+
+// Seal gives the payload of a transaction to its parties' transaction managers and returns the payload's hash, which is the
+// marker's data. It sets the transaction's parties and version. from is the sender's key, or empty for one of the node's own.
 func (x *Executor) Seal(ctx context.Context, t *Transaction, from string, to []string) ([]byte, error) {
-	var err error
-	if asked := decodeExtension(t.Data); t.To == nil && asked != nil {
-		from, t.Parties, err = x.partiesAfter(ctx, asked, from)
-	} else {
-		from, t.Parties, err = x.partiesFor(ctx, t.To, from, to)
+	d := &draft{Transaction: t}
+	if err := x.complete(ctx, d, from, to); err != nil {
+		return nil, x.withNames(err)
 	}
-	if err == nil && x.isExtension(t) {
-		err = x.refuse(t, from)
-	}
+	text, err := t.encode()
 	if err != nil {
 		return nil, err
 	}
-	text, err := json.Marshal(payload{
-		payloadVersion, t.From, hexutil.Uint64(t.Nonce), t.To, t.Data, hexutil.Uint64(t.Gas), t.Parties,
-	})
-	if err != nil {
-		return nil, err
-	}
-	return x.manager.send(ctx, text, from, without(t.Parties, from))
+	hash, err := x.manager.send(ctx, text, d.sender, d.recipients)
+	return hash, x.withNames(err)
 }
 
-// partiesAfter returns the sender's key and all parties of a contract that is to be extended, the new one included.
-func (x *Executor) partiesAfter(ctx context.Context, asked *extension, from string) (string, []string, error) {
-	contract, isPrivate := x.Contract(asked.Contract)
-	if !isPrivate {
-		return "", nil, notPrivate(asked.Contract)
-	}
-	if slices.Contains(contract, asked.Party) {
-		return "", nil, fmt.Errorf("%s is a party of %v already", asked.Party, asked.Contract)
-	}
-	from, _, err := x.partiesFor(ctx, &asked.Contract, from, contract)
-	return from, partiesOf(append(slices.Clone(contract), asked.Party)...), err
-}
-
-// refuse returns why a request for an extension, or a vote, would do nothing.
-func (x *Executor) refuse(t *Transaction, from string) error {
-	now, done, err := x.at(x.Block())
-	if err != nil {
-		return err
-	}
-	defer done()
-	now.changes, now.codes = map[string][]byte{}, map[common.Hash][]byte{}
-	trial := &results{state: now, parties: map[common.Hash][]string{}}
-	receipt, err := trial.extend(&privateTransaction{Transaction: *t, sender: from})
-	if err == nil && receipt != nil && receipt.Status == types.ReceiptStatusFailed {
-		err = errors.New(receipt.Reason)
-	}
-	return err
-}
-
-// SealSigned does the same for a transaction that its sender has signed. Its data is the hash of a payload that the node's
-// transaction manager has stored; the transaction itself is the marker.
+// SealSigned is SealStored without options.
 func (x *Executor) SealSigned(ctx context.Context, tx *types.Transaction, to []string) error {
-	from, parties, err := x.partiesFor(ctx, tx.To(), "", to)
+	return x.SealStored(ctx, tx, new(Transaction), "", to)
+}
+
+// SealStored is like Seal for a signed public transaction that serves as its own marker. Its data is the hash of a payload
+// that the node's transaction manager has stored. Of options, only Message, Mandatory and Data are used; Data is the
+// stored payload, which the sender's checks need.
+func (x *Executor) SealStored(ctx context.Context, tx *types.Transaction, options *Transaction, from string, to []string) error {
+	d := &draft{Transaction: &Transaction{Nonce: tx.Nonce(), To: tx.To(), Data: options.Data, Gas: tx.Gas()}, isStored: true}
+	d.setOptions(options.options())
+	config, err := x.chainConfig()
 	if err != nil {
 		return err
 	}
-	return x.manager.sendSigned(ctx, tx.Data(), tx.Hash(), without(parties, from), nil)
+	if d.From, err = types.Sender(types.LatestSigner(config), tx); err != nil {
+		return err
+	}
+	if err := x.complete(ctx, d, from, to); err != nil {
+		return x.withNames(err)
+	}
+	terms, err := d.encodeTerms()
+	if err != nil {
+		return err
+	}
+	return x.withNames(x.manager.sendSigned(ctx, tx.Data(), tx.Hash(), d.recipients, terms))
 }
 
-// PartiesOfNew returns all parties that a contract would have if `from` created it for these recipients.
+// complete chooses a draft's parties and version, and refuses a transaction that cannot do what its sender means.
+func (x *Executor) complete(ctx context.Context, d *draft, from string, to []string) (err error) {
+	if d.identity, err = x.manager.identity(ctx); err != nil {
+		return err
+	}
+	if d.Signed != nil {
+		if err := d.unpackSigned(); err != nil {
+			return err
+		}
+	}
+	if d.To == nil && d.Signed == nil && !d.isStored {
+		if p := decodeProposal(d.Data, nil); p != nil {
+			return x.completeProposal(ctx, d, p, from)
+		}
+	} else if p := x.proposalAt(d.To); p != nil {
+		return x.completeVote(ctx, d, p, from)
+	}
+	contract := d.To
+	if d.Message {
+		if contract = nil; d.To == nil || x.isPrivate(*d.To) {
+			return errMessageToContract
+		}
+	}
+	if d.sender, d.Parties, err = x.partiesFor(d.identity, contract, from, to); err != nil {
+		return err
+	}
+	d.recipients = without(d.Parties, d.sender)
+	if departed := d.identity.departed(d.recipients); contract != nil && len(departed) > 0 {
+		return fmt.Errorf("%v is private to %s: remove or replace each party that is no longer a member, with "+
+			"`quorumkit private remove-party`", *contract, joinWithAnd(d.Parties))
+	}
+	if d.Mandatory = union(d.Mandatory); !isSubset(d.Mandatory, d.Parties) {
+		return fmt.Errorf("%w, and %s is not", errMandatory, without(d.Mandatory, d.Parties...)[0])
+	}
+	if err := x.setVersion(ctx, d); err != nil {
+		return err
+	}
+	return x.checkReach(ctx, d)
+}
+
+// departed returns the keys that belong to no member of the network.
+func (i *identity) departed(keys []string) []string {
+	return slices.DeleteFunc(slices.Clone(keys), i.isMember)
+}
+
+// setVersion chooses the latest version that all parties run.
+func (x *Executor) setVersion(ctx context.Context, d *draft) (err error) {
+	if d.Version, err = x.manager.commonVersion(ctx, d.Parties); err != nil || d.Version >= version2 {
+		return err
+	}
+	switch {
+	case d.Signed != nil:
+		return x.errOutdated("a transaction that is signed for the private URL", d.Parties)
+	case d.Message:
+		return x.errOutdated("a private message", d.Parties)
+	case len(d.Mandatory) > 0:
+		return x.errOutdated("a mandatory recipient", d.Parties)
+	}
+	d.GroupChain = false
+	return nil
+}
+
+func (x *Executor) errOutdated(feature string, parties []string) error {
+	return fmt.Errorf("%s needs this release of Quorumkit on all parties: upgrade %s",
+		feature, joinWithAnd(x.manager.lastIdentity().outdated(parties)))
+}
+
+// PartiesOfNew returns all parties that a contract would have if from created it for these recipients.
 func (x *Executor) PartiesOfNew(ctx context.Context, from string, to []string) ([]string, error) {
-	_, parties, err := x.partiesFor(ctx, nil, from, to)
-	return parties, err
+	identity, err := x.manager.identity(ctx)
+	if err != nil {
+		return nil, err
+	}
+	_, parties, err := x.partiesFor(identity, nil, from, to)
+	return parties, x.withNames(err)
 }
 
-// partiesFor returns the sender's key and all parties of a transaction to a contract, or of one that creates a contract.
-func (x *Executor) partiesFor(ctx context.Context, address *common.Address, from string, to []string) (string, []string, error) {
-	identity, err := x.manager.identity(ctx)
+// partiesFor returns the sender's key and all parties of a transaction to a contract, or of one without a contract.
+func (x *Executor) partiesFor(identity *identity, contract *common.Address, from string, to []string) (string, []string, error) {
+	always, alwaysErr := identity.alwaysFor(x.settings.Always)
+	if contract == nil {
+		sender, err := identity.sender(from, nil)
+		return sender, union([]string{sender}, to, always), errors.Join(err, alwaysErr)
+	}
+	parties, err := x.writableParties(*contract)
+	if err == nil {
+		err = x.check(*contract)
+	}
 	if err != nil {
 		return "", nil, err
 	}
-	own, always := identity.Keys, append(slices.Clone(identity.Always), x.settings.Always...)
-	var contract []string
-	if address != nil {
-		var isPrivate bool
-		if contract, isPrivate = x.Contract(*address); !isPrivate {
-			return "", nil, notPrivate(*address)
-		}
-		if err = x.check(*address); err != nil {
-			return "", nil, err
-		}
+	sender, err := identity.sender(from, parties)
+	if err != nil {
+		return "", nil, err
 	}
+	// The sender need not name the parties of every new contract, and an older contract may not have them.
+	if named := union([]string{sender}, to); isSubset(named, parties) && isSubset(parties, union(named, always)) {
+		return sender, parties, nil
+	}
+	others, _ := json.Marshal(x.Names(without(parties, sender)...))
+	return "", nil, fmt.Errorf("%v is private to %s: set privateFor to %s", *contract, joinWithAnd(parties), others)
+}
+
+// writableParties returns the parties of a contract that this node is still a party of.
+func (x *Executor) writableParties(contract common.Address) ([]string, error) {
+	x.lock.RLock()
+	defer x.lock.RUnlock()
+	parties, ok := x.contracts[contract]
+	if !ok {
+		return nil, notPrivate(contract)
+	}
+	if x.left[contract] {
+		return nil, fmt.Errorf("this node is no longer a party of %v, which is now private to %s: it can only read the state "+
+			"that it had when it was removed", contract, joinWithAnd(parties))
+	}
+	return parties, nil
+}
+
+// sender returns the key that the node sends with: from if that is set, or else preferably a key among the parties.
+func (i *identity) sender(from string, parties []string) (string, error) {
 	if from == "" {
-		from = own[0]
-		if i := slices.IndexFunc(own, func(key string) bool { return slices.Contains(contract, key) }); i >= 0 {
-			from = own[i]
-		}
-	} else if !slices.Contains(own, from) {
-		return "", nil, fmt.Errorf("%s is no key of this node's transaction manager", from)
+		index := slices.IndexFunc(i.Keys, func(key string) bool { return slices.Contains(parties, key) })
+		return i.Keys[max(index, 0)], nil
 	}
-	parties := partiesOf(append(append([]string{from}, to...), always...)...)
-	if contract == nil || slices.Equal(parties, contract) {
-		return from, parties, nil
+	if !slices.Contains(i.Keys, from) {
+		return "", fmt.Errorf("%s is no key of this node's transaction manager", from)
 	}
-	// Parties that came to be for all contracts later do not belong to this one.
-	if named := partiesOf(append([]string{from}, to...)...); slices.Equal(named, contract) {
-		return from, contract, nil
-	}
-	return "", nil, fmt.Errorf("the parties of a contract cannot change: send the transaction to all of %v's, %s",
-		*address, strings.Join(without(contract, from), ", "))
+	return from, nil
 }
 
-func notPrivate(a common.Address) error {
-	return fmt.Errorf("%v is no private contract of this node's", a)
-}
+var errNotPrivate = errors.New("no private contract of this node's")
 
-func without(keys []string, key string) []string {
-	return slices.DeleteFunc(slices.Clone(keys), func(each string) bool { return each == key })
-}
+func notPrivate(a common.Address) error { return fmt.Errorf("%v is %w", a, errNotPrivate) }
 
-// Payload returns the transaction with that payload hash, or nil if this node is not a party.
+// Payload returns the transaction with the given payload hash, or nil if this node is not a party.
 func (x *Executor) Payload(ctx context.Context, hash []byte) (*Transaction, error) {
 	found, err := x.manager.payloads(ctx, [][]byte{hash})
 	if err != nil || found[0] == nil {
 		return nil, err
 	}
-	t := decode(found[0].Payload)
-	if t == nil {
-		return nil, fmt.Errorf("the payload %s is no private transaction of this network's", hexutil.Encode(hash))
+	if t := decode(found[0].Payload); t != nil {
+		return t, nil
 	}
-	return t, nil
+	return &Transaction{Data: found[0].Payload, Raw: true}, nil
 }

@@ -2,12 +2,10 @@ package private
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/ethereum/go-ethereum/rlp"
 )
 
@@ -15,8 +13,16 @@ import (
 type privateState struct {
 	from    pebble.Reader
 	block   uint64
-	changes map[string][]byte // by keys without version; nil if there are none
+	changes map[string][]byte // by keys without version
 	codes   map[common.Hash][]byte
+	groups  map[common.Hash][]string // parties of the changed contracts, by their hash
+}
+
+func newState(from pebble.Reader, block uint64) *privateState {
+	return &privateState{
+		from: from, block: block,
+		changes: map[string][]byte{}, codes: map[common.Hash][]byte{}, groups: map[common.Hash][]string{},
+	}
 }
 
 func (s *privateState) read(key []byte) ([]byte, error) {
@@ -52,6 +58,51 @@ func (s *privateState) code(hash common.Hash) ([]byte, error) {
 	return code, err
 }
 
+// parties returns the parties with the given hash.
+func (s *privateState) parties(hash common.Hash) ([]string, error) {
+	if parties, ok := s.groups[hash]; ok {
+		return parties, nil
+	}
+	value, err := read(s.from, key(partiesKey, hash[:]))
+	if err != nil {
+		return nil, err
+	}
+	if value == nil {
+		return nil, fmt.Errorf("the private state lacks the parties %v", hash)
+	}
+	var parties []string
+	err = rlp.DecodeBytes(value, &parties)
+	return parties, err
+}
+
+// addGroup records a set of parties and returns its hash.
+func (s *privateState) addGroup(parties []string) common.Hash {
+	hash := partiesHash(parties)
+	s.groups[hash] = parties
+	return hash
+}
+
+// has reports whether a key has a value.
+func (s *privateState) has(key []byte) (bool, error) {
+	value, err := s.read(key)
+	return len(value) > 0, err
+}
+
+// setFlag gives a key a value, or removes the value.
+func (s *privateState) setFlag(key []byte, set bool) {
+	s.changes[string(key)] = nil
+	if set {
+		s.changes[string(key)] = []byte{1}
+	}
+}
+
+// mandatory returns the parties that cannot be removed from the contract.
+func (a *account) mandatory() []string { return strings.Fields(a.Mandatory) }
+
+func (a *account) setMandatory(parties []string) {
+	a.Mandatory = strings.Join(partiesOf(parties...), " ")
+}
+
 func (s *privateState) setAccount(a common.Address, to account) {
 	value, _ := rlp.EncodeToBytes(to)
 	s.changes[string(key(accountKey, a[:]))] = value
@@ -59,15 +110,4 @@ func (s *privateState) setAccount(a common.Address, to account) {
 
 func (s *privateState) setSlot(a common.Address, slot, to common.Hash) {
 	s.changes[string(key(slotKey, a[:], slot[:]))] = common.TrimLeftZeroes(to[:])
-}
-
-// partiesHash names a set of parties. Their keys are sorted, without duplicates.
-func partiesHash(parties []string) common.Hash {
-	return crypto.Keccak256Hash([]byte(strings.Join(parties, "\n")))
-}
-
-// partiesOf sorts keys of parties and removes duplicates.
-func partiesOf(keys ...string) []string {
-	slices.Sort(keys)
-	return slices.Compact(keys)
 }

@@ -24,7 +24,13 @@ const storeFormat = 1
 const (
 	accountKey = 'a' // address, block: account
 	slotKey    = 's' // address, slot, block: value without leading zeros
+	childKey   = 'k' // address, hash of a child's address, block: 1; the contract has created that child
 	digestKey  = 'd' // address, block: digest of the contract
+
+	// These have versions too, but belong to no contract's digest.
+	nonceKey = 'n' // hash of parties, account, block: next nonce of the account's signed transactions
+	aliasKey = 'h' // hash that a signer computed, block: hash of the transaction on the chain
+	leftKey  = 'x' // address, block: set if this node has left the contract; to the proposal if it was removed as absent
 
 	sumKey     = 'l' // address: sum that the contract's latest digest is the hash of
 	codeKey    = 'c' // hash: code
@@ -39,12 +45,18 @@ const (
 	arrivalKey = 'A' // how far the arrivals of payloads have been read
 )
 
+// contractKinds are the kinds of keys that make up a contract's state, and so its digest.
+var contractKinds = []byte{accountKey, slotKey, childKey}
+
+func isContractKey(key []byte) bool { return slices.Contains(contractKinds, key[0]) }
+
 // account is a private contract.
 type account struct {
 	Nonce     uint64
 	Code      common.Hash
 	Parties   common.Hash
-	Extension common.Address `rlp:"optional"` // the extension that is under way
+	Extension common.Address `rlp:"optional"` // the version 1 extension that is under way
+	Mandatory string         `rlp:"optional"` // parties that cannot be removed, separated by spaces
 }
 
 // record is what the store keeps of a block with private transactions.
@@ -197,8 +209,10 @@ func read(from pebble.Reader, key []byte) ([]byte, error) {
 }
 
 // load decodes a value, if it exists.
-func (s *store) load(key []byte, into any) (bool, error) {
-	value, err := read(s.db, key)
+func (s *store) load(key []byte, into any) (bool, error) { return load(s.db, key, into) }
+
+func load(from pebble.Reader, key []byte, into any) (bool, error) {
+	value, err := read(from, key)
 	if err != nil || value == nil {
 		return false, err
 	}

@@ -77,8 +77,11 @@ func TestALatePayloadHealsTheContract(t *testing.T) {
 		if _, err = x.Seal(t.Context(), &Transaction{To: &contract}, "", []string{party}); err == nil {
 			t.Error("it takes more transactions")
 		}
-		if _, err = x.Logs(t.Context(), 0, at+1, nil, nil); err == nil {
-			t.Error("it tells logs")
+		if _, err = x.Logs(t.Context(), 0, at+1, []common.Address{contract}, nil); err == nil {
+			t.Error("the stopped contract's logs are returned")
+		}
+		if _, err = x.Logs(t.Context(), 0, at+1, nil, nil); err != nil {
+			t.Error("the stopped contract hides all logs:", err)
 		}
 		if n.value(x, other, 3) != common.BytesToHash(word(4)) {
 			t.Error("the other contract stops, too")

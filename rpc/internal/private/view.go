@@ -7,38 +7,69 @@ import (
 	"github.com/holiman/uint256"
 )
 
-// view is what a private transaction sees: the contracts of its parties over the public state. It is the `state.Reader` of
-// go-ethereum's state.
+// view is the state that a private transaction sees: private contracts over the public state. It implements go-ethereum's
+// state.Reader.
 //
-// Private contracts of other parties do not exist in it. A party that knows them must get the same result as one that does not.
+// Every party must get the same result, so the view has only contracts that all parties of the transaction have. Version 1
+// sees the contracts with exactly these parties, version 2 also those with more. A call without parties sees all contracts.
 type view struct {
 	private *privateState
 	public  *public
-	parties common.Hash
-	sender  common.Address
-	nonce   uint64
+	tx      *Transaction
+	group   common.Hash // of the transaction's parties
 
 	created map[common.Address]bool     // by this transaction: their storage begins empty
-	lazily  map[common.Address]bool     // accounts whose public state is read only if a contract asks for it
-	known   map[common.Address]*account // private contracts that the result depends on, and nil for other addresses
+	lazy    map[common.Address]bool     // accounts whose public state is read only if a contract asks for it
+	visible map[common.Address]*account // private contracts that the result depends on, and nil for other addresses
+	hidden  map[common.Address]*account // contracts that this node has and the transaction does not see
 }
 
-// contract returns the private contract at that address as it was before the transaction, or nil.
+func newView(private *privateState, public *public, t *Transaction) *view {
+	return &view{
+		private: private, public: public, tx: t, group: partiesHash(t.Parties),
+		lazy: map[common.Address]bool{}, visible: map[common.Address]*account{}, hidden: map[common.Address]*account{},
+	}
+}
+
+func (v *view) seesAll() bool { return len(v.tx.Parties) == 0 }
+
+// contract returns the private contract at an address as it was before the transaction, or nil.
 func (v *view) contract(a common.Address) (*account, error) {
-	found, isKnown := v.known[a]
-	if isKnown {
+	found, ok := v.visible[a]
+	if ok {
 		return found, nil
 	}
 	found, err := v.private.account(a)
 	if err != nil {
 		return nil, err
 	}
-	if found != nil && found.Parties != v.parties {
-		found = nil
+	if found != nil {
+		sees, err := v.sees(found)
+		if err != nil {
+			return nil, err
+		}
+		if !sees {
+			v.hidden[a], found = found, nil
+		}
 	}
-	v.known[a] = found
+	v.visible[a] = found
 	return found, nil
 }
+
+func (v *view) sees(contract *account) (bool, error) {
+	switch {
+	case v.tx.Version == version1:
+		return contract.Parties == v.group, nil
+	case contract.isProposal():
+		return false, nil
+	case v.canWrite(contract):
+		return true, nil
+	}
+	parties, err := v.private.parties(contract.Parties)
+	return isSubset(v.tx.Parties, parties), err
+}
+
+func (v *view) canWrite(contract *account) bool { return contract.Parties == v.group || v.seesAll() }
 
 func (v *view) Account(a common.Address) (*types.StateAccount, error) {
 	contract, err := v.contract(a)
@@ -50,9 +81,9 @@ func (v *view) Account(a common.Address) (*types.StateAccount, error) {
 			Nonce: contract.Nonce, Balance: new(uint256.Int), Root: types.EmptyRootHash, CodeHash: contract.Code[:],
 		}, nil
 	}
-	if !v.lazily[a] {
+	if !v.lazy[a] {
 		public, err := v.public.account(a)
-		if a != v.sender || err != nil {
+		if a != v.tx.From || err != nil {
 			return copyAccount(public), err
 		}
 		sender := v.plainSender()
@@ -61,16 +92,16 @@ func (v *view) Account(a common.Address) (*types.StateAccount, error) {
 		}
 		return sender, nil
 	}
-	if a == v.sender {
+	if a == v.tx.From {
 		return v.plainSender(), nil
 	}
 	return nil, nil
 }
 
-// plainSender is the sender with the nonce of the marker: the address of a new contract comes from it.
+// plainSender returns the sender with the transaction's nonce, which determines the address of a new contract.
 func (v *view) plainSender() *types.StateAccount {
 	return &types.StateAccount{
-		Nonce: v.nonce, Balance: new(uint256.Int), Root: types.EmptyRootHash, CodeHash: types.EmptyCodeHash[:],
+		Nonce: v.tx.Nonce, Balance: new(uint256.Int), Root: types.EmptyRootHash, CodeHash: types.EmptyCodeHash[:],
 	}
 }
 

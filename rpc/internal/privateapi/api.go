@@ -17,6 +17,7 @@ import (
 
 // executor is the part of [private.Executor] that the methods use.
 type executor interface {
+	partyExecutor
 	Status() private.Status
 	Block() uint64
 	Wait(ctx context.Context, block uint64) error
@@ -116,6 +117,7 @@ func (api *API) Register(table *methods.Table) {
 		method.Private = true
 		table.Add(name, method)
 	}
+	api.registerPartyChanges(table)
 }
 
 func (api *API) status(*jsonrpc.Request) (methods.Handler, error) {

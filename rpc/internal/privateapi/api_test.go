@@ -40,6 +40,7 @@ func key(number byte) string {
 
 // fakeExecutor knows one private contract. It has run the blocks up to `block`.
 type fakeExecutor struct {
+	fakeParties
 	sync.Mutex
 	block   uint64
 	born    uint64 // the block that created the contract

@@ -21,17 +21,21 @@ func (api *API) extendContract(req *jsonrpc.Request) (methods.Handler, error) {
 	if err := req.DecodeParams(&contract, &party, &recipient, &fields); err != nil {
 		return nil, err
 	}
-	if !isKey(party) {
-		return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "%q is not the key of a transaction manager (32 bytes in base64)", party)
-	}
 	if recipient == (common.Address{}) {
 		return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "the third argument is the account that approves the extension for the new party")
 	}
 	return func(ctx context.Context) (any, error) {
-		if _, err := api.isPrivateNow(ctx, contract); err != nil {
+		key, err := api.KeyOf(ctx, party)
+		if err != nil {
 			return nil, err
 		}
-		return api.sendTo(ctx, fields, nil, private.ExtensionRequest(contract, party, recipient), []string{party}) // and to all others
+		if !isKey(key) {
+			return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "%q is not the key of a transaction manager (32 bytes in base64)", party)
+		}
+		if _, err := api.executedBlock(ctx, nil); err != nil {
+			return nil, err
+		}
+		return api.sendTo(ctx, fields, nil, private.ExtensionRequest(contract, key, recipient), []string{key}) // and to all others
 	}, nil
 }
 
@@ -139,12 +143,19 @@ func (api *API) activeExtensions(*jsonrpc.Request) (methods.Handler, error) {
 		all, err := api.Extensions()
 		active := []any{}
 		for _, each := range all {
-			if !each.HasEnded {
-				active = append(active, map[string]any{
-					"contractExtended": each.Contract, "initiator": each.Initiator, "recipient": each.Recipient,
-					"managementContractAddress": each.Address, "recipientPtmKey": each.Party,
-				})
+			if each.HasEnded {
+				continue
 			}
+			fields := map[string]any{
+				"contractExtended": each.Contract, "initiator": each.Initiator, "recipient": each.Recipient,
+				"managementContractAddress": each.Address, "recipientPtmKey": each.Party,
+			}
+			if warnings, err := api.Warnings(ctx, each.Address); err != nil {
+				return nil, err
+			} else if len(warnings) > 0 {
+				fields["warnings"] = warnings
+			}
+			active = append(active, fields)
 		}
 		return active, err
 	}, nil

@@ -1,0 +1,164 @@
+package private
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/ethereum/go-ethereum/common"
+)
+
+// applyChange changes the parties of contracts, at the end of the block with a proposal's last approval.
+func (x *Executor) applyChange(ctx context.Context, found *results, address common.Address, block uint64, isLatest bool) error {
+	state := found.state
+	opened, err := state.account(address)
+	if err != nil {
+		return err
+	}
+	p, err := state.proposal(opened)
+	if err != nil {
+		return err
+	}
+	identity, err := x.manager.identity(ctx)
+	if err != nil {
+		return err
+	}
+	incoming := &takeover{handover: handover{p, address, block}, manager: x.manager, identity: identity}
+	if p.isExtension {
+		return incoming.applyExtension(ctx, found)
+	}
+	isApplied, remains := false, overlaps(identity.Keys, p.after())
+	if p.isImport() {
+		if exists, err := state.hasAny(p.Contracts); err != nil {
+			return err
+		} else if exists {
+			state.setSlot(address, effectSlot, void)
+		}
+	} else if overlaps(identity.Keys, p.Before) {
+		refusal, err := state.canApply(p)
+		switch {
+		case err != nil:
+			return err
+		case refusal == nil:
+			var left []byte
+			if overlaps(identity.Keys, p.absent()) && !remains {
+				left = address[:]
+			} else if !remains {
+				left = []byte{1}
+			}
+			if err := state.apply(p, left); err != nil {
+				return err
+			}
+			isApplied = true
+			state.setSlot(address, effectSlot, applied)
+		case !errors.Is(refusal, errNotPrivate): // a party that has lost a contract cannot tell
+			state.setSlot(address, effectSlot, void)
+		}
+	}
+	// The state that was handed over is final, also for a present party: that party may have lost earlier payloads that
+	// the remaining parties never had. There is no handover yet if the approval has only just happened.
+	if !remains || len(p.joining()) == 0 || isApplied && isLatest {
+		return nil
+	}
+	return incoming.run(ctx, found)
+}
+
+// applyExtension is applyChange for version 1.
+func (t *takeover) applyExtension(ctx context.Context, found *results) error {
+	address := t.Contracts[0]
+	contract, err := found.state.account(address)
+	switch {
+	case err != nil:
+		return err
+	case contract == nil && overlaps(t.identity.Keys, t.Add):
+		return t.run(ctx, found)
+	case contract != nil && contract.Extension == t.address:
+		contract.Parties, contract.Extension = found.state.addGroup(t.after()), common.Address{}
+		found.state.setAccount(address, *contract)
+	}
+	return nil
+}
+
+// canApply checks a proposal against the contracts. Only their present parties can do that.
+func (s *privateState) canApply(p *proposal) (refusal, err error) {
+	before := partiesHash(p.Before)
+	for _, address := range p.Contracts {
+		contract, err := s.account(address)
+		if err != nil {
+			return nil, err
+		}
+		if contract == nil || contract.isProposal() {
+			return notPrivate(address), nil
+		}
+		if contract.Parties != before {
+			return fmt.Errorf("the parties of %v have changed since the proposal", address), nil
+		}
+		for _, d := range p.Leave {
+			if d.Successor == "" && slices.Contains(contract.mandatory(), d.Party) {
+				return fmt.Errorf("%s is a mandatory party of %v: it can be replaced, but not removed", d.Party, address), nil
+			}
+		}
+	}
+	return nil, nil
+}
+
+// apply gives the contracts their new parties. A node that leaves keeps their present state, and sets leftKey to left.
+func (s *privateState) apply(p *proposal, left []byte) error {
+	after := s.addGroup(p.after())
+	for _, address := range p.Contracts {
+		contract, err := s.account(address)
+		if err != nil {
+			return err
+		}
+		mandatory := contract.mandatory()
+		for _, d := range p.Leave {
+			if i := slices.Index(mandatory, d.Party); i >= 0 {
+				mandatory[i] = d.Successor
+			}
+		}
+		contract.setMandatory(mandatory)
+		contract.Parties, contract.Extension = after, common.Address{} // an open extension can no longer take effect
+		s.setAccount(address, *contract)
+		if left != nil {
+			s.changes[string(key(leftKey, address[:]))] = left
+		}
+	}
+	for _, c := range p.Children {
+		if p.names(c.Factory) {
+			s.setFlag(c.ID.key(c.Factory), true)
+		}
+	}
+	return nil
+}
+
+// object undoes a change on the nodes that it removed as absent, and has no effect elsewhere. Those nodes cannot verify
+// that they were no members, so without this one dishonest party could take a contract away from all the others.
+func (s *privateState) object(p *proposal, address common.Address) error {
+	for _, a := range p.Contracts {
+		left, err := s.read(key(leftKey, a[:]))
+		if err != nil {
+			return err
+		}
+		if !bytes.Equal(left, address[:]) {
+			continue
+		}
+		contract, err := s.account(a)
+		if err != nil {
+			return err
+		}
+		mandatory := contract.mandatory()
+		for _, d := range p.Leave {
+			if i := slices.Index(mandatory, d.Successor); i >= 0 {
+				mandatory[i] = d.Party
+			}
+		}
+		contract.setMandatory(mandatory)
+		contract.Parties = s.addGroup(p.Before)
+		s.setAccount(a, *contract)
+		s.setFlag(key(leftKey, a[:]), false)
+		s.setSlot(address, effectSlot, void)
+	}
+	return nil
+}

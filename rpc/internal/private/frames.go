@@ -1,0 +1,190 @@
+package private
+
+import (
+	"errors"
+	"fmt"
+	"iter"
+	"math/big"
+	"slices"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core"
+	"github.com/ethereum/go-ethereum/core/tracing"
+	"github.com/ethereum/go-ethereum/core/vm"
+)
+
+// frames holds what the guard needs to apply version 2's rules for calls and creations.
+//
+// A contract of other parties looks like an empty address, and the EVM treats a call to an empty address as a success. Some
+// parties know that contract and some do not, so the rules cannot depend on it: every call to an address that is not known
+// to be an account fails. Likewise a factory remembers its children, as not all its parties may have them.
+//
+// The rules need the EVM's tracing hooks, which select its slower interpreter. So a transaction first runs without hooks,
+// and starts again with hooks when it meets an address without code.
+type frames struct {
+	hooked    bool
+	creators  map[common.Address]common.Address // of the contracts that this transaction created
+	failing   *common.Address                   // target of the present static call, which is to revert
+	colliding *common.Address                   // target of the present creation, which is to collide
+	unknown   *common.Address                   // last address without code that is not known to be an account
+	foreign   *common.Address                   // first hidden contract whose code was asked for; has no effect on the result
+}
+
+// needHooks is a panic value: the transaction must run again with hooks.
+type needHooks struct{}
+
+var revertCode = []byte{byte(vm.PUSH0), byte(vm.PUSH0), byte(vm.REVERT)}
+
+// noCode is called when the EVM finds no code at an address.
+func (g *guard) noCode(a common.Address) {
+	if !g.running || g.colliding != nil {
+		return
+	}
+	if hidden := g.view.hidden[a]; hidden != nil && !hidden.isProposal() && g.foreign == nil {
+		g.foreign = &a
+	}
+	if g.view.tx.Version == version1 || g.isAccount(a) {
+		return
+	}
+	if !g.hooked {
+		panic(needHooks{})
+	}
+	if _, isNew := g.creators[a]; !isNew {
+		g.unknown = &a
+	}
+}
+
+// isAccount reports whether all parties can tell that an address without code hides no contract.
+func (g *guard) isAccount(a common.Address) bool {
+	return a == g.view.tx.From || slices.Contains(g.precompiles, a) || g.StateDB.GetNonce(a) > 0 ||
+		must(g.view.private.has(groupNonceKey(g.view.group, a)))
+}
+
+// hooks returns the hooks that apply the rules and then call the tracer, which may be nil.
+func (g *guard) hooks(tracer *tracing.Hooks) *tracing.Hooks {
+	g.hooked, g.creators = true, map[common.Address]common.Address{}
+	var hooks tracing.Hooks
+	if tracer != nil {
+		hooks, g.onLog = *tracer, tracer.OnLog
+	}
+	if g.view.tx.Version == version1 || g.view.seesAll() {
+		return &hooks
+	}
+	hooks.OnEnterV2 = func(depth int, op byte, from, to common.Address, input []byte, gas tracing.Gas, value *big.Int) {
+		g.enter(depth, vm.OpCode(op), from, to)
+		tracer.EmitEnter(depth, op, from, to, input, gas, value)
+	}
+	if exit := hooks.OnExitV2; exit != nil {
+		hooks.OnExitV2 = func(depth int, output []byte, gasLeft tracing.Gas, err error, reverted bool) {
+			g.failing, g.colliding = nil, nil
+			exit(depth, output, gasLeft, err, reverted)
+		}
+		return &hooks
+	}
+	exit := hooks.OnExit
+	hooks.OnExit = func(depth int, output []byte, gasUsed uint64, err error, reverted bool) {
+		g.failing, g.colliding = nil, nil
+		if exit != nil {
+			exit(depth, output, gasUsed, err, reverted)
+		}
+	}
+	return &hooks
+}
+
+func (g *guard) enter(depth int, op vm.OpCode, from, to common.Address) {
+	switch op {
+	case vm.CREATE, vm.CREATE2:
+		g.enterCreation(from, to)
+	case vm.CALL, vm.CALLCODE, vm.DELEGATECALL, vm.STATICCALL:
+		if depth == 0 || g.StateDB.GetCodeSize(to) > 0 || g.isAccount(to) {
+			return
+		}
+		g.noCode(to)
+		// A static call loses no write, and libraries use it to probe addresses, so only the call itself fails.
+		if op == vm.STATICCALL {
+			g.failing = &to
+		} else {
+			g.refuse(fmt.Errorf("a contract called %v, %s", to, notShared))
+		}
+	}
+}
+
+const notShared = "where there is no contract that all parties of the transaction have"
+
+func (g *guard) enterCreation(from, to common.Address) {
+	g.creators[to] = from
+	for creator := range g.ancestors(to) {
+		if must(g.view.contract(creator)) != nil && must(g.view.private.has(childIDOf(to).key(creator))) {
+			g.colliding = &to
+			return
+		}
+	}
+	// Version 1 recorded no children. Parties that lack such a child will differ, but the child is never overwritten.
+	if must(g.view.contract(to)); g.view.hidden[to] != nil {
+		g.noCode(to)
+		g.colliding = &to
+	}
+}
+
+// ancestors yields the creator of a new contract, then that creator's creator if it is new too, and so on.
+func (g *guard) ancestors(a common.Address) iter.Seq[common.Address] {
+	return func(yield func(common.Address) bool) {
+		for creator, ok := g.creators[a]; ok && yield(creator); creator, ok = g.creators[creator] {
+		}
+	}
+}
+
+// recordChild records a new contract in the state of its closest ancestor that outlives the transaction.
+func (g *guard) recordChild(a common.Address) {
+	for creator := range g.ancestors(a) {
+		if g.touched[creator] != nil && !g.isGone(creator) {
+			g.view.private.setFlag(childIDOf(a).key(creator), true)
+			return
+		}
+	}
+}
+
+// inheritedMandatory returns the mandatory parties of the existing contract that a new contract descends from.
+func (g *guard) inheritedMandatory(a common.Address) []string {
+	for creator := range g.ancestors(a) {
+		if contract := g.view.visible[creator]; contract != nil {
+			return contract.mandatory()
+		}
+	}
+	return nil
+}
+
+// failure returns the reason for a receipt, or "" if the transaction succeeded. It is the same on all parties.
+func (g *guard) failure(result *core.ExecutionResult) string {
+	switch {
+	case g.refusal != nil:
+		return g.refusal.Error()
+	case result.Err == nil:
+		return ""
+	case g.unknown != nil && errors.Is(result.Err, vm.ErrExecutionReverted) && len(result.Revert()) == 0:
+		return fmt.Sprintf("%v after a contract looked at %v, %s", result.Err, *g.unknown, notShared)
+	}
+	return reasonOf(result.Err, result.Revert())
+}
+
+// conflict returns an error if the transaction needs a contract with other parties. Unlike failure, it uses all that this
+// node knows, so it serves to refuse a transaction before it is sent.
+func (g *guard) conflict() error {
+	if readOnly := (*readOnlyError)(nil); errors.As(g.refusal, &readOnly) {
+		return readOnly
+	}
+	if g.foreign == nil {
+		return nil
+	}
+	parties, err := g.view.private.parties(g.view.hidden[*g.foreign].Parties)
+	if err != nil {
+		return err
+	}
+	outsiders := without(g.view.tx.Parties, parties...)
+	if len(outsiders) == 0 {
+		return fmt.Errorf("the transaction uses %v, which is private to %s: reading a contract with more parties needs this "+
+			"release of Quorumkit on %s", *g.foreign, joinWithAnd(parties), joinWithAnd(g.view.tx.Parties))
+	}
+	return fmt.Errorf("the transaction uses %v, which is private to %s: add %s to that contract too",
+		*g.foreign, joinWithAnd(parties), joinWithAnd(outsiders))
+}

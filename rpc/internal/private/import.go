@@ -1,0 +1,185 @@
+package private
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
+	"github.com/ethereum/go-ethereum/crypto"
+)
+
+// An import brings contracts from another network to their old addresses. Each party stages its own copy of the state. The
+// import is then a party change from no parties to all: a party approves only if its copy has the proposed digests, and the
+// state arrives by a handover, which the transaction managers keep like any other payload.
+
+// ImportPart is a part of the state of a contract that is to be imported.
+type ImportPart struct {
+	Contract common.Address              `json:"contract"`
+	Account  *ImportAccount              `json:"account"` // in the first part; discards what was staged for the contract
+	Storage  map[common.Hash]common.Hash `json:"storage"`
+}
+
+// ImportAccount describes a contract that is to be imported.
+type ImportAccount struct {
+	Parties   []string      `json:"parties"`
+	Mandatory []string      `json:"mandatory"`
+	Nonce     uint64        `json:"nonce"`
+	Code      hexutil.Bytes `json:"code"`
+}
+
+// staging returns the store with the staged contracts. It has the layout of the private state, with everything at block 0.
+func (x *Executor) staging() (*privateState, *pebble.DB, error) {
+	x.stagingLock.Lock()
+	defer x.stagingLock.Unlock()
+	if x.staged == nil {
+		opened, err := openStore(filepath.Join(x.settings.Store, "import"))
+		if err != nil {
+			return nil, nil, err
+		}
+		x.staged = opened
+	}
+	return newState(x.staged.db, 0), x.staged.db, nil
+}
+
+// StageImport stores parts of contracts for an import. Nothing leaves the node.
+func (x *Executor) StageImport(parts []ImportPart) error {
+	state, db, err := x.staging()
+	if err != nil {
+		return err
+	}
+	batch := db.NewBatch()
+	defer batch.Close()
+	for _, part := range parts {
+		if part.Account != nil {
+			if err := state.stageAccount(part.Contract, part.Account); err != nil {
+				return err
+			}
+			discard(batch, part.Contract)
+		} else if has, err := state.has(key(accountKey, part.Contract[:])); err != nil || !has {
+			return errors.Join(err, fmt.Errorf("the first part of %v needs its account", part.Contract))
+		}
+		account, _ := state.read(key(accountKey, part.Contract[:]))
+		batch.Set(versioned(key(accountKey, part.Contract[:]), 0), account, nil)
+		for slot, value := range part.Storage {
+			batch.Set(versioned(key(slotKey, part.Contract[:], slot[:]), 0), common.TrimLeftZeroes(value[:]), nil)
+		}
+	}
+	state.saveCodesAndGroups(batch)
+	return batch.Commit(pebble.Sync)
+}
+
+func (s *privateState) stageAccount(address common.Address, given *ImportAccount) error {
+	if len(given.Parties) == 0 || !isSubset(given.Mandatory, given.Parties) {
+		return fmt.Errorf("%v needs parties, which include the mandatory ones", address)
+	}
+	// Contracts from before EIP-161 can have the nonce 0, which marks a proposal here.
+	contract := account{Nonce: max(given.Nonce, 1), Code: crypto.Keccak256Hash(given.Code), Parties: s.addGroup(union(given.Parties))}
+	contract.setMandatory(slices.Clone(given.Mandatory))
+	s.codes[contract.Code] = given.Code
+	s.setAccount(address, contract)
+	return nil
+}
+
+func discard(batch *pebble.Batch, contract common.Address) {
+	for _, kind := range contractKinds {
+		prefix := key(kind, contract[:])
+		batch.DeleteRange(prefix, past(prefix), nil)
+	}
+}
+
+// DiscardImport deletes everything that was staged.
+func (x *Executor) DiscardImport() error {
+	_, db, err := x.staging()
+	if err != nil {
+		return err
+	}
+	return db.DeleteRange([]byte{0}, []byte{0xff}, pebble.Sync)
+}
+
+// StagedStorageRoot returns the storage root of a staged contract, for comparison with the old network's.
+func (x *Executor) StagedStorageRoot(contract common.Address) (common.Hash, error) {
+	state, _, err := x.staging()
+	if err != nil {
+		return common.Hash{}, err
+	}
+	if _, err := state.stagedAccount(contract); err != nil {
+		return common.Hash{}, err
+	}
+	return state.storageRoot(contract)
+}
+
+func (s *privateState) stagedAccount(address common.Address) (*account, error) {
+	contract, err := s.account(address)
+	if err == nil && contract == nil {
+		err = fmt.Errorf("this node has not staged the state of %v", address)
+	}
+	return contract, err
+}
+
+// newImport returns the proposal to import staged contracts, which must have the same parties.
+func (x *Executor) newImport(contracts []common.Address) (*proposal, error) {
+	state, _, err := x.staging()
+	if err != nil {
+		return nil, err
+	}
+	p := &proposal{Contracts: contracts}
+	for i, address := range contracts {
+		contract, err := state.stagedAccount(address)
+		if err != nil {
+			return nil, err
+		}
+		parties, err := state.parties(contract.Parties)
+		if err != nil {
+			return nil, err
+		}
+		if i > 0 && !slices.Equal(parties, p.Add) {
+			return nil, errOtherParties(contracts[0], p.Add, address, parties)
+		}
+		total, err := sumAt(state.from, address, 0)
+		if err != nil {
+			return nil, err
+		}
+		p.Add, p.Imports = parties, append(p.Imports, total.digest(address))
+	}
+	return p, nil
+}
+
+// checkImport refuses to approve an import unless this node has staged the same state and has none of the contracts.
+func (x *Executor) checkImport(ctx context.Context, identity *identity, p *proposal) error {
+	own, err := x.newImport(p.Contracts)
+	if err != nil {
+		return err
+	}
+	if !slices.Equal(own.Add, p.Add) {
+		return fmt.Errorf("this node has staged %v for %s, and the proposal is for %s",
+			p.Contracts[0], joinWithAnd(own.Add), joinWithAnd(p.Add))
+	}
+	var differing []string
+	for i, contract := range p.Contracts {
+		if x.isPrivate(contract) {
+			return fmt.Errorf("this node has %v already", contract)
+		}
+		if own.Imports[i] != p.Imports[i] {
+			differing = append(differing, contract.String())
+		}
+	}
+	if len(differing) > 0 {
+		return fmt.Errorf("this node has staged another state of %s than the proposer", joinWithAnd(differing))
+	}
+	return x.checkJoining(ctx, identity, p)
+}
+
+// hasAny reports whether the state has one of the contracts.
+func (s *privateState) hasAny(contracts []common.Address) (bool, error) {
+	for _, contract := range contracts {
+		if has, err := s.has(key(accountKey, contract[:])); has || err != nil {
+			return has, err
+		}
+	}
+	return false, nil
+}

@@ -1,0 +1,61 @@
+package private
+
+import (
+	"errors"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/crypto"
+)
+
+// partiesHash identifies a set of parties. The keys must be sorted, without duplicates.
+func partiesHash(parties []string) common.Hash {
+	return crypto.Keccak256Hash([]byte(strings.Join(parties, "\n")))
+}
+
+// partiesOf sorts keys in place and removes duplicates.
+func partiesOf(keys ...string) []string {
+	slices.Sort(keys)
+	return slices.Compact(keys)
+}
+
+// union returns the sorted keys of all lists, without duplicates.
+func union(lists ...[]string) []string { return partiesOf(slices.Concat(lists...)...) }
+
+// without returns a copy of keys that lacks the excluded keys.
+func without(keys []string, excluded ...string) []string {
+	return slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return slices.Contains(excluded, key) })
+}
+
+// isSet reports whether keys are sorted and have no duplicates.
+func isSet(keys []string) bool { return slices.Equal(keys, union(keys)) }
+
+func isSubset(keys, of []string) bool { return len(without(keys, of...)) == 0 }
+
+func overlaps(a, b []string) bool { return len(without(a, b...)) < len(a) }
+
+// keyPattern matches a transaction manager's key with the quotes or parentheses around it, if any.
+var keyPattern = regexp.MustCompile(`["(]?[A-Za-z0-9+/]{43}=`)
+
+// WithNames rewrites each key in a message as "name (key)". A quoted key stays as it is, as it is meant to be copied.
+func (x *Executor) WithNames(message string) string {
+	return keyPattern.ReplaceAllStringFunc(message, func(key string) string {
+		if key[0] == '"' || key[0] == '(' {
+			return key
+		}
+		return x.Describe(key)
+	})
+}
+
+// withNames applies WithNames to an error.
+func (x *Executor) withNames(err error) error {
+	if err == nil {
+		return nil
+	}
+	if message := x.WithNames(err.Error()); message != err.Error() {
+		return errors.New(message)
+	}
+	return err
+}

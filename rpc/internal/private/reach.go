@@ -1,0 +1,80 @@
+package private
+
+import (
+	"context"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/vm"
+	"github.com/ethereum/go-ethereum/params"
+)
+
+const maxCachedCallers = 10_000
+
+// checkReach refuses a transaction that needs a contract with other parties. The sender's node can name that contract,
+// while the receipt may say only what all parties know.
+func (x *Executor) checkReach(ctx context.Context, d *draft) error {
+	t, err := x.asExecuted(d.Transaction)
+	if err != nil || t.Message || !x.hasOtherGroups(t.Parties) {
+		return err
+	}
+	if mayReach, err := x.mayReachOthers(t.To); err != nil || !mayReach {
+		return err
+	}
+	t.Gas = min(t.Gas, params.MaxTxGas)
+	state, done := x.latestState()
+	defer done()
+	guard, _, err := x.simulate(ctx, state, &t, nil)
+	if err != nil {
+		return err
+	}
+	return guard.conflict()
+}
+
+// hasOtherGroups reports whether this node may have a contract with other parties than these.
+func (x *Executor) hasOtherGroups(parties []string) bool {
+	x.lock.RLock()
+	defer x.lock.RUnlock()
+	return len(x.groups) > 1 || len(x.groups) == 1 && x.groups[partiesHash(parties)] == nil
+}
+
+// mayReachOthers reports whether a transaction to a contract, or a creation, can involve a further contract.
+func (x *Executor) mayReachOthers(contract *common.Address) (bool, error) {
+	if contract == nil {
+		return true, nil
+	}
+	if reaches, ok := x.callers.Get(*contract); ok {
+		return reaches, nil
+	}
+	state, done := x.latestState()
+	defer done()
+	_, code, err := state.contractWithCode(*contract)
+	if err != nil {
+		return false, err
+	}
+	reaches := reachesOthers(code)
+	x.callers.Add(*contract, reaches)
+	return reaches, nil
+}
+
+// reachesOthers reports whether code has a reachable instruction that calls, inspects or creates another contract.
+func reachesOthers(code []byte) bool {
+	reachable := true
+	for pc := 0; pc < len(code); pc++ {
+		switch op := vm.OpCode(code[pc]); op {
+		case vm.CALL, vm.CALLCODE, vm.DELEGATECALL, vm.STATICCALL, vm.CREATE, vm.CREATE2,
+			vm.EXTCODESIZE, vm.EXTCODECOPY, vm.EXTCODEHASH:
+			if reachable {
+				return true
+			}
+		case vm.STOP, vm.RETURN, vm.REVERT, vm.INVALID, vm.JUMP:
+			reachable = false // as is the metadata that compilers append
+		case vm.JUMPDEST:
+			reachable = true
+		default:
+			if op.IsPush() {
+				pc += int(op - vm.PUSH0)
+			}
+		}
+	}
+	return false
+}

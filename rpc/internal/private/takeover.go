@@ -1,0 +1,143 @@
+package private
+
+import (
+	"context"
+	"maps"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/crypto"
+	"github.com/ethereum/go-ethereum/rlp"
+)
+
+// takeover is the receiving side of a handover.
+type takeover struct {
+	handover
+	manager  *manager
+	identity *identity
+	awaited  [][]byte // names of the payloads that were asked for; their senders may still send or replace them
+}
+
+// run adds the contracts to the results if the witnesses agree on a digest and a state with that digest has arrived.
+// Otherwise the block runs again when one of the payloads arrives.
+func (t *takeover) run(ctx context.Context, found *results) error {
+	statements, names, err := t.statements(ctx, t.manager)
+	if err != nil {
+		return err
+	}
+	t.awaited = names
+	digest, ok := t.agreed(statements, t.identity)
+	if ok && digest == (common.Hash{}) && !t.isExtension {
+		found.state.setSlot(t.address, effectSlot, void)
+		return nil
+	}
+	ok = ok && (!t.isImport() || digest == t.combine(t.Imports))
+	for _, witness := range t.witnesses() {
+		if !ok || statements[witness].Parts == 0 {
+			continue
+		}
+		received, err := t.receive(ctx, witness, statements[witness].Parts)
+		if err != nil {
+			return err
+		}
+		if received != nil && digest != (common.Hash{}) && t.digestOf(received) == digest {
+			return t.adopt(found.state, received)
+		}
+	}
+	found.missing = append(found.missing, t.awaited...)
+	return nil
+}
+
+// receive reads the state that a witness has sent. It returns nil if a payload is missing or malformed.
+func (t *takeover) receive(ctx context.Context, witness string, payloads uint64) (*privateState, error) {
+	received := newState(nil, t.block)
+	after := received.addGroup(t.after())
+	for number := range payloads {
+		name := nameOf(witness, t.label(number+1))
+		t.awaited = append(t.awaited, name)
+		found, err := t.manager.payloads(ctx, [][]byte{name})
+		if err != nil || found[0] == nil {
+			return nil, err
+		}
+		parts := make([]statePart, 1)
+		if t.isExtension {
+			err = rlp.DecodeBytes(found[0].Payload, &parts[0])
+			parts[0].Contract = t.Contracts[0]
+		} else {
+			err = rlp.DecodeBytes(found[0].Payload, &parts)
+		}
+		if err != nil {
+			return nil, nil
+		}
+		for _, part := range parts {
+			if !t.names(part.Contract) {
+				return nil, nil
+			}
+			received.addPart(&part, after)
+		}
+	}
+	return received, nil
+}
+
+func (s *privateState) addPart(part *statePart, parties common.Hash) {
+	if part.Nonce != 0 {
+		hash := crypto.Keccak256Hash(part.Code)
+		s.codes[hash] = part.Code
+		s.setAccount(part.Contract, account{Nonce: part.Nonce, Code: hash, Parties: parties, Mandatory: part.Mandatory})
+	}
+	for _, slot := range part.Slots {
+		s.changes[string(key(slotKey, part.Contract[:], slot.Slot[:]))] = slot.Value
+	}
+	for _, id := range part.Children {
+		s.setFlag(id.key(part.Contract), true)
+	}
+}
+
+// digestOf returns the digest of a received state, or zero if a contract lacks its account.
+func (t *takeover) digestOf(received *privateState) common.Hash {
+	sums := map[common.Address]*sum{}
+	for _, contract := range t.Contracts {
+		if received.changes[string(key(accountKey, contract[:]))] == nil {
+			return common.Hash{}
+		}
+		sums[contract] = new(sum)
+	}
+	for key, value := range received.changes {
+		contract, part := contractOf([]byte(key))
+		sums[contract].replace(part, nil, value)
+	}
+	digests := make([]common.Hash, len(t.Contracts))
+	for i, contract := range t.Contracts {
+		digests[i] = sums[contract].digest(contract)
+	}
+	return t.combine(digests)
+}
+
+// adopt replaces whatever the state has of the contracts, as it does on a node that was a party before.
+func (t *takeover) adopt(state, received *privateState) error {
+	for changed := range state.changes {
+		if contract, _ := contractOf([]byte(changed)); isContractKey([]byte(changed)) && t.names(contract) {
+			delete(state.changes, changed)
+		}
+	}
+	for _, contract := range t.Contracts {
+		for _, kind := range contractKinds {
+			err := eachAt(state.from, key(kind, contract[:]), state.block, func(key, value []byte) error {
+				if len(value) > 0 {
+					state.changes[string(key)] = nil
+				}
+				return nil
+			})
+			if err != nil {
+				return err
+			}
+		}
+		state.setFlag(key(leftKey, contract[:]), false)
+	}
+	maps.Copy(state.changes, received.changes)
+	maps.Copy(state.codes, received.codes)
+	maps.Copy(state.groups, received.groups)
+	if !t.isExtension {
+		state.setSlot(t.address, effectSlot, applied)
+	}
+	return nil
+}

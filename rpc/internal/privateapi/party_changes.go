@@ -1,0 +1,262 @@
+package privateapi
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
+	"github.com/ethereum/go-ethereum/crypto"
+
+	"quorumkit.invalid/rpc/internal/jsonrpc"
+	"quorumkit.invalid/rpc/internal/methods"
+	"quorumkit.invalid/rpc/internal/private"
+)
+
+// partyExecutor is the part of [private.Executor] that lists and changes parties.
+type partyExecutor interface {
+	Members(ctx context.Context) ([]private.Member, error)
+	KeyOf(ctx context.Context, nameOrKey string) (string, error)
+	Contracts(ctx context.Context) ([]private.ContractInfo, error)
+	PartyChanges() ([]private.PartyChange, error)
+	PlanChange(ctx context.Context, request private.ChangeRequest) (*private.Plan, error)
+	Warnings(ctx context.Context, proposal common.Address) ([]private.Warning, error)
+	StageImport(parts []private.ImportPart) error
+	StagedStorageRoot(contract common.Address) (common.Hash, error)
+	DiscardImport() error
+}
+
+// registerPartyChanges adds the methods that list and change the parties of contracts. A client that can send private
+// transactions can use them.
+func (api *API) registerPartyChanges(table *methods.Table) {
+	for name, route := range map[string]methods.Route{
+		"quorumkit_privateMembers":     api.privateMembers,
+		"quorumkit_privateContracts":   api.privateContracts,
+		"quorumkit_privateParties":     api.privateParties,
+		"quorumkit_partyChanges":       api.partyChanges,
+		"quorumkit_proposePartyChange": api.proposePartyChange,
+		"quorumkit_votePartyChange":    api.votePartyChange,
+	} {
+		table.Add(name, methods.Method{Route: route, Module: "eth", Private: true})
+	}
+	// These write to the node's disk, so they belong to the module of the owner's socket.
+	table.Add("quorumkit_stageImport", methods.Method{Route: api.stageImport})
+	table.Add("quorumkit_stagedStorageRoot", methods.Method{Route: api.stagedStorageRoot})
+	table.Add("quorumkit_discardImport", methods.Method{Route: api.discardImport})
+}
+
+// afterLatestBlock delays a handler until the private transactions of geth's latest block have run.
+func (api *API) afterLatestBlock(handler methods.Handler) methods.Handler {
+	return func(ctx context.Context) (any, error) {
+		if _, err := api.executedBlock(ctx, nil); err != nil {
+			return nil, err
+		}
+		return handler(ctx)
+	}
+}
+
+func (api *API) privateMembers(*jsonrpc.Request) (methods.Handler, error) {
+	return func(ctx context.Context) (any, error) {
+		members, err := api.Members(ctx)
+		all := make([]map[string]any, len(members))
+		for i, m := range members {
+			all[i] = map[string]any{"key": m.Key, "name": m.Name, "member": m.IsMember, "denied": m.IsDenied, "version": m.Version}
+		}
+		return all, err
+	}, nil
+}
+
+func (api *API) privateContracts(*jsonrpc.Request) (methods.Handler, error) {
+	return api.afterLatestBlock(func(ctx context.Context) (any, error) { return api.Contracts(ctx) }), nil
+}
+
+func (api *API) privateParties(req *jsonrpc.Request) (methods.Handler, error) {
+	var address *common.Address
+	if err := req.DecodeParams(&address); err != nil {
+		return nil, err
+	}
+	if address == nil {
+		return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "the first argument is the contract's address")
+	}
+	return api.afterLatestBlock(func(context.Context) (any, error) {
+		parties, _ := api.Contract(*address)
+		return parties, nil
+	}), nil
+}
+
+func (api *API) partyChanges(*jsonrpc.Request) (methods.Handler, error) {
+	type withWarnings struct {
+		private.PartyChange
+		Warnings []private.Warning `json:"warnings,omitempty"`
+	}
+	return api.afterLatestBlock(func(ctx context.Context) (any, error) {
+		changes, err := api.PartyChanges()
+		all := make([]withWarnings, len(changes))
+		for i, change := range changes {
+			if all[i].PartyChange = change; err == nil && change.State == private.ChangeOpen {
+				all[i].Warnings, err = api.Warnings(ctx, change.Address)
+			}
+		}
+		return all, err
+	}), nil
+}
+
+// proposed is the result of quorumkit_proposePartyChange.
+type proposed struct {
+	Address     *common.Address   `json:"address"`
+	Transaction *common.Hash      `json:"transaction"`
+	Voters      []string          `json:"voters"`
+	Warnings    []private.Warning `json:"warnings"`
+}
+
+func (api *API) proposePartyChange(req *jsonrpc.Request) (methods.Handler, error) {
+	var raw json.RawMessage
+	if err := req.DecodeParams(&raw); err != nil {
+		return nil, err
+	}
+	var args struct {
+		private.ChangeRequest
+		From   *common.Address `json:"from"`
+		DryRun bool            `json:"dryRun"`
+	}
+	decoder := json.NewDecoder(bytes.NewReader(raw))
+	decoder.DisallowUnknownFields() // a misspelt dryRun must not send anything
+	if err := decoder.Decode(&args); err != nil {
+		return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams,
+			"the argument is an object with contracts, add, remove, replace, import, from and dryRun: %v; nothing was sent", err)
+	}
+	return api.afterLatestBlock(func(ctx context.Context) (any, error) {
+		request, err := api.withKeys(ctx, args.ChangeRequest)
+		if err != nil {
+			return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "%v; nothing was sent", err)
+		}
+		plan, err := api.PlanChange(ctx, request)
+		if err != nil {
+			return nil, jsonrpc.Errorf(jsonrpc.CodeServer, "%v; nothing was sent", err)
+		}
+		result := proposed{Address: plan.Open, Voters: plan.Voters, Warnings: plan.Warnings}
+		if args.DryRun || plan.Open != nil {
+			return result, nil
+		}
+		hash, err := api.sendChange(ctx, args.From, nil, plan.Data)
+		if err != nil {
+			return nil, err
+		}
+		var marker *struct {
+			From  common.Address
+			Nonce hexutil.Uint64
+		}
+		if err := api.geth.Call(ctx, &marker, "eth_getTransactionByHash", hash); err != nil || marker == nil {
+			return nil, jsonrpc.Errorf(jsonrpc.CodeServer, "the proposal was sent as %v, but geth does not return it", hash)
+		}
+		address := crypto.CreateAddress(marker.From, uint64(marker.Nonce))
+		result.Address, result.Transaction = &address, &hash
+		return result, nil
+	}), nil
+}
+
+// withKeys replaces the names of nodes in a request with their keys.
+func (api *API) withKeys(ctx context.Context, request private.ChangeRequest) (private.ChangeRequest, error) {
+	var errs []error
+	keyOf := func(party string) string {
+		key, err := api.KeyOf(ctx, party)
+		if err == nil && !isKey(key) {
+			err = jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "%q is neither a node's name nor the key of a transaction manager", party)
+		}
+		errs = append(errs, err)
+		return key
+	}
+	resolved := private.ChangeRequest{Contracts: request.Contracts, Import: request.Import, Replace: map[string]string{}}
+	for _, party := range request.Add {
+		resolved.Add = append(resolved.Add, keyOf(party))
+	}
+	for _, party := range request.Remove {
+		resolved.Remove = append(resolved.Remove, keyOf(party))
+	}
+	for party, successor := range request.Replace {
+		resolved.Replace[keyOf(party)] = keyOf(successor)
+	}
+	return resolved, errors.Join(errs...)
+}
+
+func (api *API) votePartyChange(req *jsonrpc.Request) (methods.Handler, error) {
+	var address common.Address
+	var approves *bool
+	var options *struct{ From *common.Address }
+	if err := req.DecodeParams(&address, &approves, &options); err != nil {
+		return nil, err
+	}
+	if approves == nil {
+		return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "the second argument is true to approve or false to decline")
+	}
+	return api.afterLatestBlock(func(ctx context.Context) (any, error) {
+		changes, err := api.PartyChanges()
+		if err != nil {
+			return nil, err
+		}
+		i := slices.IndexFunc(changes, func(change private.PartyChange) bool { return change.Address == address })
+		if i < 0 {
+			return nil, jsonrpc.Errorf(jsonrpc.CodeServer, "%v is no party change that this node knows", address)
+		}
+		switch change := changes[i]; {
+		case *approves && change.HasApproved && change.State != private.ChangeDeclined && change.State != private.ChangeVoid,
+			!*approves && change.State == private.ChangeDeclined:
+			return nil, nil
+		case !*approves && change.WasAbsent && change.State == private.ChangeDone: // an objection
+		case change.State != private.ChangeOpen:
+			return nil, jsonrpc.Errorf(jsonrpc.CodeServer, "the party change %v takes no more votes: it is %s", address, change.State)
+		}
+		var from *common.Address
+		if options != nil {
+			from = options.From
+		}
+		return api.sendChange(ctx, from, &address, private.ExtensionVote(*approves))
+	}), nil
+}
+
+// sendChange sends a proposal or a vote, by default from the node's account. The executor knows the recipients.
+func (api *API) sendChange(ctx context.Context, from, to *common.Address, data []byte) (common.Hash, error) {
+	if from == nil {
+		var accounts []common.Address
+		if err := api.geth.Call(ctx, &accounts, "eth_accounts"); err != nil {
+			return common.Hash{}, err
+		}
+		if len(accounts) == 0 {
+			return common.Hash{}, errors.New("this node has no account that its clients may use")
+		}
+		from = &accounts[0]
+	}
+	account, _ := json.Marshal(from)
+	gas, _ := json.Marshal(hexutil.Uint64(maxGas))
+	sent, err := api.sendTo(ctx, map[string]json.RawMessage{"from": account, "gas": gas}, to, data, []string{})
+	hash, _ := sent.(common.Hash)
+	return hash, err
+}
+
+func (api *API) stageImport(req *jsonrpc.Request) (methods.Handler, error) {
+	var parts []private.ImportPart
+	if err := req.DecodeParams(&parts); err != nil {
+		return nil, err
+	}
+	for _, part := range parts {
+		if part.Account != nil && slices.ContainsFunc(part.Account.Parties, func(party string) bool { return !isKey(party) }) {
+			return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "the parties of %v must be keys of transaction managers", part.Contract)
+		}
+	}
+	return func(context.Context) (any, error) { return nil, api.StageImport(parts) }, nil
+}
+
+func (api *API) stagedStorageRoot(req *jsonrpc.Request) (methods.Handler, error) {
+	var contract common.Address
+	if err := req.DecodeParams(&contract); err != nil {
+		return nil, err
+	}
+	return func(context.Context) (any, error) { return api.StagedStorageRoot(contract) }, nil
+}
+
+func (api *API) discardImport(*jsonrpc.Request) (methods.Handler, error) {
+	return func(context.Context) (any, error) { return nil, api.DiscardImport() }, nil
+}

@@ -1,0 +1,93 @@
+package privateapi
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/crypto"
+
+	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/rpctest"
+)
+
+// fakeParties is the part of fakeExecutor that lists and changes parties.
+type fakeParties struct {
+	partyExecutor // for the methods that no test calls
+	changes       []private.PartyChange
+	planned       private.ChangeRequest
+	open          *common.Address
+}
+
+func (x *fakeParties) KeyOf(_ context.Context, party string) (string, error) {
+	if party == "node2" {
+		return keys[1], nil
+	}
+	return party, nil
+}
+
+func (x *fakeParties) PartyChanges() ([]private.PartyChange, error) { return x.changes, nil }
+
+func (x *fakeParties) PlanChange(_ context.Context, request private.ChangeRequest) (*private.Plan, error) {
+	x.planned = request
+	return &private.Plan{Data: []byte{0xef}, Open: x.open}, nil
+}
+
+func (x *fakeParties) Warnings(context.Context, common.Address) ([]private.Warning, error) {
+	return nil, nil
+}
+
+func TestProposalIsSentOnlyWhenNeeded(t *testing.T) {
+	fake, x, port := servingPrivate(t)
+	results := fake.Results
+	fake.Results = func(method, params string) string {
+		if method == "eth_getTransactionByHash" {
+			return fmt.Sprintf(`"result":{"from":"%v","nonce":"0x7"}`, alice)
+		}
+		return results(method, params)
+	}
+	propose := func(fields, want string, sends int) {
+		t.Helper()
+		x.sealed = nil
+		got := rpctest.Call(t, port, "quorumkit_proposePartyChange", fmt.Sprintf(`[{"contracts":["%v"],"from":"%v",%s}]`, contract, alice, fields))
+		if !strings.Contains(got, want) || len(x.sealed) != sends {
+			t.Errorf("%s: got %s after %d sends, want %s", fields, got, len(x.sealed), want)
+		}
+	}
+	propose(`"add":["node2"]`, fmt.Sprintf(`{"address":"%s","transaction":"%v"`, lower(crypto.CreateAddress(alice, 7)), markerTx), 1)
+	if !slices.Equal(x.planned.Add, keys[1:2]) {
+		t.Error("the name was not resolved:", x.planned.Add)
+	}
+	propose(`"add":["node2"],"dryRun":true`, `{"address":null,"transaction":null`, 0)
+	propose(`"add":["node2"],"dry_run":true`, "unknown field", 0)
+	propose(`"replace":{"node2":""}`, "neither a node's name nor the key", 0)
+	x.open = &public
+	propose(`"remove":["node2"]`, fmt.Sprintf(`{"address":"%s","transaction":null`, lower(public)), 0)
+}
+
+func TestRepeatedVoteSendsNothing(t *testing.T) {
+	_, x, port := servingPrivate(t)
+	for _, tc := range []struct {
+		change     private.PartyChange
+		vote, want string
+	}{
+		{private.PartyChange{State: private.ChangeOpen}, "true", markerTx.Hex()},
+		{private.PartyChange{State: private.ChangeOpen, HasApproved: true}, "false", markerTx.Hex()},
+		{private.PartyChange{State: private.ChangeOpen, HasApproved: true}, "true", `"result":null`},
+		{private.PartyChange{State: private.ChangeDeclined}, "false", `"result":null`},
+		{private.PartyChange{State: private.ChangeDeclined, HasApproved: true}, "true", "it is declined"},
+		{private.PartyChange{State: private.ChangeOpen}, "null", "true to approve"},
+	} {
+		tc.change.Address = contract
+		x.sealed, x.changes = nil, []private.PartyChange{tc.change}
+		got := rpctest.Call(t, port, "quorumkit_votePartyChange", fmt.Sprintf(`["%v",%s,{"from":"%v"}]`, contract, tc.vote, alice))
+		sent := len(x.sealed) == 1 && bytes.Equal(x.sealed[0].Data, private.ExtensionVote(tc.vote == "true"))
+		if !strings.Contains(got, tc.want) || sent != (tc.want == markerTx.Hex()) {
+			t.Errorf("%+v: got %s, and sent %v", tc, got, x.sealed)
+		}
+	}
+}
