@@ -270,8 +270,8 @@ initContainers: []
 extraContainers: []
 # -- Additional volumes of the pods.
 extraVolumes: []
-# -- Mounts of these volumes in the node's container. The paths /node, /tmp, /etc/quorumkit and /etc/quorumkit-join are
-# in use.
+# -- Mounts of these volumes in the node's container. The paths /node, /tmp, /etc/quorumkit and /etc/quorumkit-* are in
+# use.
 extraVolumeMounts: []
 # -- Additional ports of the node's container: `[{name: …, containerPort: …}]`.
 extraContainerPorts: []
@@ -307,6 +307,24 @@ rpc:
   # -- Additional host names for which JSON-RPC accepts requests. Those of the Services and the Ingress are always
   # accepted.
   hostNames: []
+  # -- Require an API key or a token for every request. Only with geth.
+  apiKeys: false
+  jwt:
+    # -- The claim `iss` of the identity provider whose tokens work like API keys. Needs `rpc.apiKeys`.
+    issuer: ""
+    # -- URL of the provider's public keys.
+    jwksUrl: ""
+    # -- The claim `aud` that a node requires. Empty means `{network}/{node}`, with the names of both.
+    audience: ""
+    # -- Addresses of the provider: a list of NetworkPolicy peers. Empty lets the pods reach the URL's port anywhere.
+    to: []
+  tls:
+    # -- Secret of the type `kubernetes.io/tls`, with which the nodes themselves serve TLS. Only with geth.
+    existingSecret: ""
+  operatorKey:
+    # -- Your own Secret with the key `api-key`, which gives `helm test` and the dashboard all rights on the nodes. Only
+    # with API keys or TLS. Empty means that the chart creates one.
+    existingSecret: ""
   perNode:
     # -- Create a Service for each node, `POD-rpc`, with the port `rpc.port`.
     enabled: true

@@ -1,25 +1,47 @@
-"""A `bft` network with private transactions as pods. The tests share one release."""
+"""A `bft` network with private transactions, API keys and TLS as pods. The tests share one release."""
 
 from __future__ import annotations
 
 import json
+from collections.abc import Callable, Iterator
 
 import pytest
 
-from support.cluster import Release, eventually
+from support.cluster import Release, command, eventually
 
 VALUES = {
     "replicaCount": 4,
     "network": {"privateTransactions": True},
     "spec": {"transaction_manager": {"always_for": ["node4"]}},
+    "rpc": {"apiKeys": True, "tls": {"existingSecret": "certificate"}},
     "dashboardPod": {"enabled": True},
 }
+ASK_ACCOUNTS = """
+import json, ssl, sys, urllib.error, urllib.request
+body = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "eth_accounts", "params": []}).encode()
+request = urllib.request.Request(sys.argv[1], body, {"Content-Type": "application/json"})
+context = ssl.create_default_context(cafile="/etc/quorumkit-tls/tls.crt")
+try:
+    print(*json.load(urllib.request.urlopen(request, context=context))["result"])
+except urllib.error.HTTPError as error:
+    print(error.code)
+"""
 
 
-@pytest.fixture(scope="module", autouse=True)
-def installed(release: Release, default_tag: str) -> None:
+@pytest.fixture(scope="module")
+def release(
+    default_tag: str, new_namespace: Callable[[], str], tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Release]:
+    made, folder = Release(new_namespace()), tmp_path_factory.mktemp("certificate")
+    key, certificate = folder / "key", folder / "certificate"
+    names = f"subjectAltName=DNS:*.{made.namespace}.svc"
+    request = ["req", "-x509", "-newkey", "rsa:2048", "-nodes", "-subj", "/CN=mynet", "-addext", names]
+    command("openssl", *request, "-keyout", key, "-out", certificate)
+    made.kubectl("create", "secret", "tls", "certificate", f"--key={key}", f"--cert={certificate}")
     values = [f"--set-json={name}={json.dumps(value)}" for name, value in VALUES.items()]
-    release.install("--set", f"image.tag={default_tag},network.consensus.kind=bft", *values)
+    made.install("--set", f"image.tag={default_tag},network.consensus.kind=bft", *values)
+    yield made
+    made.abandon()
 
 
 def test_helm_test_verifies_a_private_contract(release: Release) -> None:
@@ -33,13 +55,20 @@ def test_spec_value_reaches_the_nodes(release: Release) -> None:
     assert first["tm"]["always_for"] == [last["node"]["identity"]["tm_key"]]
 
 
-def test_node_service_leads_to_its_node(release: Release) -> None:
-    request = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "eth_accounts", "params": []})
-    post = ["exec", "mynet-0", "--", "wget", "-qO-", "--header=Content-Type: application/json", "--post-data", request]
-    for index, node in enumerate(release.whole(4)):
-        url = f"http://mynet-{index}-rpc.{release.namespace}.svc:8545"
-        answer = eventually(lambda url=url: release.kubectl(*post, url, code=None), f"{url} answers")
-        assert json.loads(answer)["result"] == [node["account"].lower()]
+def ask_accounts(release: Release, index: int, key: str = "") -> str:
+    """Returns a node's accounts, or the HTTP status of its refusal. Asks from the first pod, through the Service."""
+    url = f"https://mynet-{index}-rpc.{release.namespace}.svc:8545?key={key}"
+    ask = ["exec", "mynet-0", "--", "python3", "-c", ASK_ACCOUNTS, url]
+    return eventually(lambda: release.kubectl(*ask, code=None).strip(), f"node{index + 1} answers")
+
+
+def test_node_service_leads_to_its_node_with_tls_and_its_key(release: Release) -> None:
+    nodes = release.whole(4)
+    for index in (1, 2):
+        add = ["quorumkit", "api-key", "add", "app", "--rights", "read,sign", "--json"]
+        key = json.loads(release.kubectl("exec", f"mynet-{index}", "--", *add))["key"]
+        assert ask_accounts(release, index, key) == nodes[index]["account"].lower()
+    assert ask_accounts(release, 1, key) == ask_accounts(release, 1) == "401"
 
 
 def test_dashboard_shows_all_nodes(release: Release) -> None:

@@ -70,7 +70,7 @@ securityContext:
 {{/* Volumes from users. */}}
 {{- define "quorumkit.volumes" -}}
 {{- range .Values.extraVolumes -}}
-{{- if has .name (list "data" "spec" "join" "operator" "tmp") -}}
+{{- if has .name (list "data" "spec" "join" "operator" "rpc-tls" "tmp") -}}
 {{- fail (printf "extraVolumes: the name %s is reserved for a volume of the chart" .name) -}}
 {{- end -}}
 {{- end -}}
@@ -114,6 +114,9 @@ securityContext:
 {{- if not (hasKey $named (first .)) -}}
 {{- $env = append $env (dict "name" (first .) "value" (last .)) -}}
 {{- end -}}
+{{- end -}}
+{{- range include "quorumkit.operatorKeyEnv" . | fromYamlArray -}}
+{{- if not (hasKey $named .name) }}{{ $env = append $env . }}{{ end -}}
 {{- end -}}
 {{- range $variable, $_ := .Values.secretEnv -}}
 {{- if not (hasKey $named $variable) -}}

@@ -29,6 +29,9 @@ genesis.accounts: network.genesis.alloc
 genesis.predeploys: network.genesis.predeploys
 rpc.host_names: rpc.hostNames
 rpc.dangerous_modules: rpc.dangerousModules
+rpc.api_keys: rpc.apiKeys
+rpc.jwt: rpc.jwt
+rpc.tls: rpc.tls.existingSecret
 rpc.http.modules: rpc.http.modules
 rpc.http.origins: rpc.http.origins
 rpc.ws.enabled: rpc.ws.enabled
@@ -166,7 +169,7 @@ genesis:
   {{- with include "quorumkit.fields" ($more.genesis | default dict) }}
   {{- . | nindent 2 }}
   {{- end }}
-{{- with merge (include "quorumkit.rpc" . | fromYaml) ($more.rpc | default dict) }}
+{{- with merge (include "quorumkit.rpc" . | fromYaml) (include "quorumkit.access" . | fromYaml) ($more.rpc | default dict) }}
 rpc: {{ toJson . }}
 {{- end }}
 {{- with include "quorumkit.fields" (omit $more "consensus" "engine" "transaction_manager" "genesis" "rpc") }}

@@ -42,6 +42,10 @@ spec:
             - --rpc={{ $node }}:8545
             - --health={{ $node }}:9545
             {{- end }}
+          {{- with include "quorumkit.operatorKeyEnv" . }}
+          env:
+            {{- . | nindent 12 }}
+          {{- end }}
           ports:
             - name: page
               containerPort: 4545

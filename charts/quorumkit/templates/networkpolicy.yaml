@@ -65,6 +65,9 @@ spec:
               {{- $pods | nindent 14 }}
               app.kubernetes.io/component: node
     {{- include "quorumkit.dnsEgress" . | nindent 4 }}
+    {{- with include "quorumkit.jwksEgress" . }}
+    {{- . | nindent 4 }}
+    {{- end }}
     {{- with .Values.networkPolicy.extraEgress }}
     {{- toYaml . | nindent 4 }}
     {{- end }}

@@ -130,6 +130,12 @@ spec:
               readOnly: true
             - name: tmp
               mountPath: /tmp
+            {{- if include "quorumkit.tlsSecret" . }}
+            # Without a subPath, so that a renewed certificate reaches the running pod.
+            - name: rpc-tls
+              mountPath: /etc/quorumkit-tls
+              readOnly: true
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- tpl (toYaml .) $ | nindent 12 }}
             {{- end }}
@@ -154,6 +160,12 @@ spec:
         - name: tmp
           emptyDir:
             sizeLimit: 64Mi
+        {{- with include "quorumkit.tlsSecret" . }}
+        - name: rpc-tls
+          secret:
+            secretName: {{ . | quote }}
+            defaultMode: 0440
+        {{- end }}
         {{- with .Values.persistence.existingClaim }}
         - name: data
           persistentVolumeClaim:

@@ -37,6 +37,10 @@ spec:
         {{- range ((.Values.spec | default dict).transaction_manager | default dict).always_for }}
         - --always-for=http://{{ $name }}-{{ sub (toString . | trimPrefix "node" | int) 1 }}.{{ include "quorumkit.peersService" $ }}:8545
         {{- end }}
+      {{- with include "quorumkit.operatorKeyEnv" . }}
+      env:
+        {{- . | nindent 8 }}
+      {{- end }}
       resources:
         {{- toYaml ($test.resources | default (dict "requests" (dict "cpu" "50m" "memory" "64Mi") "limits" (dict "memory" "256Mi"))) | nindent 8 }}
       {{- with .Values.securityContext }}

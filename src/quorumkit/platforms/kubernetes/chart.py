@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from quorumkit.errors import SpecError
 from quorumkit.ethereum.contracts import predeploys
 from quorumkit.model.network import NodeEndpoints
 from quorumkit.model.spec import NetworkSpec
@@ -31,7 +32,7 @@ _NOT_PASSED_THROUGH: dict[str, Any] = {
     "transaction_manager": {"kind"},
     "genesis": {"gas_limit", "free_gas", "base_fee", "gas_price", "node_balance", "alloc", "accounts", "predeploys"},
     "rpc": {
-        **dict.fromkeys(["host_names", "dangerous_modules", "developer", "address"], True),
+        **dict.fromkeys(["host_names", "dangerous_modules", "developer", "address", "api_keys", "jwt", "tls"], True),
         "http": {"modules", "origins"},
         "ws": {"enabled", "modules", "origins"},
     },
@@ -44,8 +45,11 @@ def chart_values(spec: NetworkSpec, *, image: str, network_id: str) -> dict[str,
     """Returns the chart's values that differ from its defaults. `network_id` is the label of the network's resources.
 
     Observers are the pods after the first `validators`.
+
+    Raises:
+        SpecError: only one of the spec and its `kubernetes.values` switches TLS on.
     """
-    kubernetes = spec.kubernetes
+    kubernetes, jwt = spec.kubernetes, spec.rpc.jwt
     values: dict[str, Any] = {
         "replicaCount": spec.nodes.total,
         "validators": spec.nodes.validators,
@@ -95,6 +99,8 @@ def chart_values(spec: NetworkSpec, *, image: str, network_id: str) -> dict[str,
             },
             "hostNames": list(spec.rpc.host_names),
             "dangerousModules": list(spec.rpc.dangerous_modules),
+            "apiKeys": spec.rpc.api_keys,
+            "jwt": {"issuer": jwt.issuer, "jwksUrl": jwt.jwks_url, "audience": jwt.audience} if jwt else {},
         },
         **({part: {"enabled": True} for part in _MONITORING} if spec.monitoring else {}),
         **({"dashboardPod": {"enabled": True}} if spec.dashboard else {}),
@@ -103,7 +109,14 @@ def chart_values(spec: NetworkSpec, *, image: str, network_id: str) -> dict[str,
         # reverts the first pod that does not start.
         "force": {"image": True},
     }
-    return _merged(values, kubernetes.values)
+    values = _merged(values, kubernetes.values)
+    has_certificate = bool(((values["rpc"] or {}).get("tls") or {}).get("existingSecret"))
+    if has_certificate != (spec.rpc.tls is not None):
+        raise SpecError(
+            "rpc.tls: with runtime kubernetes, the certificate comes from a Secret",
+            hint="set both `rpc: {tls: true}` and `kubernetes: {values: {rpc: {tls: {existingSecret: NAME}}}}`",
+        )
+    return values
 
 
 def _without_empty(fields: Mapping[str, Any]) -> dict[str, Any]:
