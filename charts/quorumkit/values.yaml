@@ -117,6 +117,27 @@ joinSecret:
   # -- Key in the Secret.
   key: join-secret
 
+consortium:
+  # -- For a network in several clusters: the host name or IP address of every node of every organisation, from node1
+  # on. Empty means that this release is the whole network.
+  hosts: []
+  # -- Number of this release's first node. Never changes after the install.
+  firstNode: 1
+  # -- Addresses of all organisations' nodes, including this release's: a list of NetworkPolicy peers. Empty opens the
+  # peer ports to and from every address.
+  peers: []
+  service:
+    # -- Type of each node's Service `POD-peer`, to which its host must lead: `LoadBalancer` or `ClusterIP`.
+    type: LoadBalancer
+    # -- Annotations of these Services.
+    annotations: {}
+    # -- Further annotations by pod, such as a fixed address or a DNS name: `{mynet-0: {…}}`.
+    annotationsByPod: {}
+    # -- With LoadBalancer: allowed addresses, as CIDRs. Empty means all.
+    loadBalancerSourceRanges: []
+    # -- With LoadBalancer: its class. Empty means the cluster's default.
+    loadBalancerClass: ""
+
 persistence:
   # -- Size of each node's volume. Existing volumes keep their size.
   size: 10Gi

@@ -300,7 +300,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- $validators := int (include "quorumkit.validators" .) -}}
 {{- $quorum := int (include "quorumkit.quorum" .) -}}
 {{- $isNew := not (or (include "quorumkit.present" . | fromJson) (lookup "v1" "PersistentVolumeClaim" .Release.Namespace (include "quorumkit.firstClaim" .))) -}}
-{{- if .Values.force.scaleDown -}}
+{{- if or .Values.force.scaleDown (include "quorumkit.isPart" .) -}}
 {{- else if and $isNew (lt $replicas $validators) -}}
 {{- fail (printf "replicaCount: a new network of %d validators needs all of them, not only %d nodes" $validators $replicas) -}}
 {{- else if and (include "quorumkit.shrinksFrom" .) (lt $replicas $quorum) (not (include "quorumkit.votesOut" .)) -}}

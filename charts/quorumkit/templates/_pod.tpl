@@ -95,12 +95,15 @@ securityContext:
 {{- $extra = append $extra $variable -}}
 {{- end -}}
 {{- $env := list (dict "name" "POD_NAME" "valueFrom" (dict "fieldRef" (dict "fieldPath" "metadata.name"))) -}}
-{{- range list
+{{- $names := list (list "QUORUMKIT_PEER_PREFIX" (printf "%s-" $name)) (list "QUORUMKIT_PEER_SUFFIX" (printf ".%s" $peers)) -}}
+{{- if include "quorumkit.isPart" . -}}
+{{- $names = list (list "QUORUMKIT_PEERS" (join "," .Values.consortium.hosts)) -}}
+{{- end -}}
+{{- range concat (list
   (list "QUORUMKIT_NODE_NAME" "$(POD_NAME)")
   (list "QUORUMKIT_SPEC" "/etc/quorumkit/quorumkit.yaml")
   (list "QUORUMKIT_JOIN_SECRET_FILE" "/etc/quorumkit-join/secret")
-  (list "QUORUMKIT_PEER_PREFIX" (printf "%s-" $name))
-  (list "QUORUMKIT_PEER_SUFFIX" (printf ".%s" $peers))
+) $names (list
   (list "QUORUMKIT_FIRST_INDEX" "0")
   (list "QUORUMKIT_EXCHANGE_BIND" "0.0.0.0:9546")
   (list "QUORUMKIT_P2P_BIND" "0.0.0.0:30303")
@@ -110,7 +113,7 @@ securityContext:
   (list "QUORUMKIT_RPC_BIND" "0.0.0.0:8545")
   (list "QUORUMKIT_RPC_URL" (printf "http://$(POD_NAME).%s.%s.svc:8545" $peers .Release.Namespace))
   (list "QUORUMKIT_RPC_NAMES" (include "quorumkit.rpcNames" .))
--}}
+) -}}
 {{- if not (hasKey $named (first .)) -}}
 {{- $env = append $env (dict "name" (first .) "value" (last .)) -}}
 {{- end -}}
@@ -128,7 +131,7 @@ securityContext:
 
 {{/* Claim of the first node. */}}
 {{- define "quorumkit.firstClaim" -}}
-{{ .Values.persistence.existingClaim | default (printf "data-%s-0" (include "quorumkit.name" .)) }}
+{{ .Values.persistence.existingClaim | default (printf "data-%s-%s" (include "quorumkit.name" .) (include "quorumkit.firstIndex" .)) }}
 {{- end -}}
 
 {{- define "quorumkit.checkClaims" -}}

@@ -1,6 +1,6 @@
 {{/* Names of the nodes' pods, as a list. */}}
 {{- define "quorumkit.pods" -}}
-{{- range until (int .Values.replicaCount) }}
+{{- range untilStep (int (include "quorumkit.firstIndex" .)) (int (include "quorumkit.endIndex" .)) 1 }}
 - {{ printf "%s-%d" (include "quorumkit.name" $) . | quote }}
 {{- end }}
 {{- end -}}

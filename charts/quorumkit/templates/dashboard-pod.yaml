@@ -37,8 +37,8 @@ spec:
             - --port=4545
             {{- $service := printf "%s.%s" $name .Release.Namespace }}
             - {{ printf "--names=%s" (join "," (concat (list $name $service (printf "%s.svc" $service) (printf "%s.svc.cluster.local" $service)) ($pod.hostNames | default list))) }}
-            {{- range until (int .Values.replicaCount) }}
-            {{- $node := printf "http://%s-%d.%s" (include "quorumkit.name" $) . (include "quorumkit.peersService" $) }}
+            {{- range include "quorumkit.pods" . | fromYamlArray }}
+            {{- $node := printf "http://%s.%s" . (include "quorumkit.peersService" $) }}
             - --rpc={{ $node }}:8545
             - --health={{ $node }}:9545
             {{- end }}

@@ -54,6 +54,9 @@ spec:
       ports:
         - {protocol: TCP, port: health}
     {{- end }}
+    {{- if include "quorumkit.isPart" . }}
+    {{- include "quorumkit.consortiumRule" (list . "from") | nindent 4 }}
+    {{- end }}
     {{- with .Values.networkPolicy.extraIngress }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
@@ -65,6 +68,9 @@ spec:
               {{- $pods | nindent 14 }}
               app.kubernetes.io/component: node
     {{- include "quorumkit.dnsEgress" . | nindent 4 }}
+    {{- if include "quorumkit.isPart" . }}
+    {{- include "quorumkit.consortiumRule" (list . "to") | nindent 4 }}
+    {{- end }}
     {{- with include "quorumkit.jwksEgress" . }}
     {{- . | nindent 4 }}
     {{- end }}

@@ -1,11 +1,12 @@
-{{- if .Values.podDisruptionBudget.enabled -}}
+{{- $pods := int (include "quorumkit.ownValidators" .) -}}
+{{- if and .Values.podDisruptionBudget.enabled $pods -}}
 {{- $budget := .Values.podDisruptionBudget -}}
 {{- $least := not (kindIs "invalid" $budget.minAvailable) -}}
 {{- $most := not (kindIs "invalid" $budget.maxUnavailable) -}}
 {{- if and $least $most -}}
 {{- fail "podDisruptionBudget: minAvailable and maxUnavailable cannot both be set" -}}
 {{- end -}}
-{{- $pods := min (int .Values.replicaCount) (int (include "quorumkit.validators" .)) -}}
+{{- $validators := int (include "quorumkit.validators" .) -}}
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -22,6 +23,9 @@ spec:
   minAvailable: {{ sub $pods (include "quorumkit.share" (list $budget.maxUnavailable $pods)) | max 0 }}
   {{- else if $least }}
   minAvailable: {{ include "quorumkit.share" (list $budget.minAvailable $pods) }}
+  {{- else if include "quorumkit.isPart" . }}
+  # This release's share of the validators that may fail, rounded down, as all clusters may be drained at once.
+  minAvailable: {{ sub $pods (div (mul (sub $validators (include "quorumkit.quorum" .)) $pods) $validators) }}
   {{- else }}
   minAvailable: {{ include "quorumkit.quorumOf" (list . $pods) }}
   {{- end }}
@@ -35,7 +39,7 @@ spec:
       - key: apps.kubernetes.io/pod-index
         operator: In
         values:
-          {{- range until (int (include "quorumkit.validators" .)) }}
+          {{- range until $validators }}
           - {{ . | quote }}
           {{- end }}
 {{- end }}

@@ -24,7 +24,6 @@ metadata:
     {{- include "quorumkit.labels" . | nindent 4 }}
 type: Opaque
 data:
-  {{- range until (int .Values.replicaCount) }}
-  {{- $pod := printf "%s-%d" (include "quorumkit.name" $) . }}
+  {{- range $pod := include "quorumkit.pods" . | fromYamlArray }}
   {{ $pod }}: {{ dig "data" $pod (randAlphaNum 43 | b64enc) $present | quote }}
   {{- end }}

@@ -1,3 +1,4 @@
+{{- include "quorumkit.checkConsortium" . -}}
 {{- include "quorumkit.checkScale" . -}}
 {{- include "quorumkit.checkGenesis" . -}}
 {{- include "quorumkit.checkClaims" . -}}
@@ -20,6 +21,9 @@ metadata:
 spec:
   serviceName: {{ $peers }}
   replicas: {{ int .Values.replicaCount }}
+  {{- with int (include "quorumkit.firstIndex" .) }}
+  ordinals: {start: {{ . }}}
+  {{- end }}
   # Before the first block, every pod waits for all others, so the pods must start in parallel.
   podManagementPolicy: Parallel
   minReadySeconds: {{ int .Values.minReadySeconds }}
@@ -62,6 +66,10 @@ spec:
         - name: node
           image: {{ include "quorumkit.image" . | quote }}
           imagePullPolicy: {{ include "quorumkit.pullPolicy" . }}
+          {{- if include "quorumkit.isPart" . }}
+          # The node's number is one more than the number in the pod's name. Kubernetes turns $$ into $.
+          command: [sh, -c, 'exec quorumkit node run "$$@" --ordinal "$$(($${POD_NAME##*-} + 1))"', sh]
+          {{- end }}
           args: [/node, --exchange]
           env:
             {{- include "quorumkit.env" . | nindent 12 }}

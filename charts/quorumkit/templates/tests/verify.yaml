@@ -1,4 +1,5 @@
 {{- $name := include "quorumkit.name" . -}}
+{{- $pods := include "quorumkit.pods" . | fromYamlArray -}}
 {{- $test := .Values.test | default dict -}}
 # `helm test`: creates a contract through the first node, and reads it from all nodes.
 apiVersion: v1
@@ -28,14 +29,17 @@ spec:
       imagePullPolicy: {{ include "quorumkit.pullPolicy" . }}
       command: [quorumkit, verify, --timeout, {{ int $test.timeout | default 120 | quote }}]
       args:
-        {{- range until (int .Values.replicaCount) }}
-        - --rpc=http://{{ $name }}-{{ . }}.{{ include "quorumkit.peersService" $ }}:8545
+        {{- range $pods }}
+        - --rpc=http://{{ . }}.{{ include "quorumkit.peersService" $ }}:8545
         {{- if include "quorumkit.hasManager" $ }}
-        - --health=http://{{ $name }}-{{ . }}.{{ include "quorumkit.peersService" $ }}:9545
+        - --health=http://{{ . }}.{{ include "quorumkit.peersService" $ }}:9545
         {{- end }}
         {{- end }}
         {{- range ((.Values.spec | default dict).transaction_manager | default dict).always_for }}
-        - --always-for=http://{{ $name }}-{{ sub (toString . | trimPrefix "node" | int) 1 }}.{{ include "quorumkit.peersService" $ }}:8545
+        {{- $pod := printf "%s-%d" $name (sub (toString . | trimPrefix "node" | int) 1) }}
+        {{- if has $pod $pods }}
+        - --always-for=http://{{ $pod }}.{{ include "quorumkit.peersService" $ }}:8545
+        {{- end }}
         {{- end }}
       {{- with include "quorumkit.operatorKeyEnv" . }}
       env:
