@@ -83,6 +83,7 @@ type Status struct {
 	Contracts int       `json:"contracts"`
 	Stopped   []Stopped `json:"stopped"`
 	Problem   string    `json:"problem,omitempty"`
+	Recovery
 }
 
 // Stopped is a contract whose state differs between this node and another party.

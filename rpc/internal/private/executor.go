@@ -91,6 +91,7 @@ func (x *Executor) Status() Status {
 	x.lock.RLock()
 	defer x.lock.RUnlock()
 	status := Status{Block: x.head.Number, Head: x.present, Contracts: len(x.contracts) - len(x.extensions), Stopped: x.stopped(nil)}
+	status.Recovery = x.agreement.recovery.status()
 	if x.problem != nil {
 		status.Problem = x.problem.Error()
 	}

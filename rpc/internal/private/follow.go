@@ -39,8 +39,7 @@ func (x *Executor) Run(ctx context.Context) error {
 		if !isReady {
 			if err = x.prepare(ctx); err == nil {
 				isReady = true
-				others.Go(func() { x.tellOthers(ctx) })
-				others.Go(func() { x.hearOthers(ctx) })
+				others.Go(func() { x.keepInAgreement(ctx) })
 				others.Go(func() { x.handOver(ctx) })
 			}
 		}

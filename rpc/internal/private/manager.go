@@ -172,6 +172,11 @@ func (m *manager) tell(ctx context.Context, digests []digest) error {
 	return m.ask(ctx, http.MethodPost, "/digests", map[string]any{"digests": digests}, nil)
 }
 
+// withdrawDigests cancels the digests that were sent before the manager's clock had this value.
+func (m *manager) withdrawDigests(ctx context.Context, before uint64) error {
+	return m.ask(ctx, http.MethodPost, "/digests", map[string]any{"withdraw": before}, nil)
+}
+
 // receivedDigests returns the digests from other parties after a cursor. It waits some seconds if there are none.
 func (m *manager) receivedDigests(ctx context.Context, after uint64) (cursor uint64, digests []digest, err error) {
 	var answer struct {

@@ -33,6 +33,7 @@ type fakeManager struct {
 	version     int               // payload version that the others see; 0 for the latest
 	hasLeft     bool              // the party is no member any more
 	comparisons map[string]string // progress of the comparison with each party; done by default
+	suspects    []string          // parties that the executor has asked to compare with
 }
 
 func (n *network) manager(party string) *fakeManager {
@@ -55,6 +56,12 @@ func (n *network) manager(party string) *fakeManager {
 		})
 	}
 	route("/parties", m.parties)
+	route("/compare", func(request *http.Request) (any, error) {
+		var asked struct{ Parties []string }
+		err := json.NewDecoder(request.Body).Decode(&asked)
+		m.suspects = append(m.suspects, asked.Parties...)
+		return map[string]any{}, err
+	})
 	route("/sendmany", m.send)
 	route("/sendsignedtx", m.sendSigned)
 	route("/sendlabelled", m.sendLabelled)

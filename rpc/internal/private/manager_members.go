@@ -11,8 +11,11 @@ import (
 	"time"
 )
 
-// identityTTL is the time for which the transaction manager's keys and members are cached.
-const identityTTL = time.Second
+const (
+	identityTTL = time.Second     // for which the transaction manager's keys and members are cached
+	versionWait = 4 * time.Second // for a party whose executor is starting for the first time
+	versionPoll = 200 * time.Millisecond
+)
 
 var nodeNamePattern = regexp.MustCompile(`(?i)^node\d+$`)
 
@@ -102,15 +105,26 @@ func (m *manager) commonVersion(ctx context.Context, parties []string) (int, err
 	if len(outdated) == 0 {
 		return latestVersion, nil
 	}
-	if identity, err = m.refresh(ctx, outdated); err != nil { // they may have been upgraded
-		return 0, err
-	}
-	for _, party := range identity.outdated(parties) {
-		if identity.member(party).Version == 0 {
-			return 0, fmt.Errorf("party %s does not answer: send again when its transaction manager is up", identity.describe(party))
+	for deadline := time.Now().Add(versionWait); ; {
+		if identity, err = m.refresh(ctx, outdated); err != nil { // they may have been upgraded
+			return 0, err
+		}
+		unknown := slices.IndexFunc(outdated, func(party string) bool {
+			member := identity.member(party)
+			return member.IsMember && member.Version == 0
+		})
+		if unknown < 0 {
+			return identity.lastVersion(parties), nil
+		}
+		if time.Now().After(deadline) {
+			return 0, fmt.Errorf("party %s does not answer: send again when its node is up", identity.describe(outdated[unknown]))
+		}
+		select {
+		case <-time.After(versionPoll):
+		case <-ctx.Done():
+			return 0, ctx.Err()
 		}
 	}
-	return identity.lastVersion(parties), nil
 }
 
 // member returns what is known about a key.

@@ -26,7 +26,7 @@ import (
 
 func init() {
 	partSize, handoverRetry = 64, 50*time.Millisecond
-	mostUnknown, hearAgain = 5, 50*time.Millisecond
+	maxUnknownContracts, rereadDelay = 5, 50*time.Millisecond
 }
 
 // network is a real chain with the transaction managers of some parties.

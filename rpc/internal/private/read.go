@@ -63,19 +63,6 @@ func (x *Executor) chainConfig() (*params.ChainConfig, error) {
 	return nil, errors.New("private transactions are starting")
 }
 
-// check fails if other parties have another state of one of these contracts.
-func (x *Executor) check(contracts ...common.Address) error {
-	x.lock.RLock()
-	defer x.lock.RUnlock()
-	for _, contract := range contracts {
-		if found := x.stopped(&contract); len(found) > 0 {
-			return fmt.Errorf("private contract %v is stopped: its state at block %d differs from that of party %s",
-				contract, found[0].Block, found[0].Party)
-		}
-	}
-	return nil
-}
-
 // readContract reads from the state after a block, unless the contract is stopped.
 func readContract[T any](x *Executor, a common.Address, block uint64, read func(*privateState) (T, error)) (value T, err error) {
 	if err := x.check(a); err != nil {

@@ -135,7 +135,7 @@ func TestAWithheldContractIsNoticed(t *testing.T) {
 func TestAWithheldContractIsNoticedAfterManyUnknownOnes(t *testing.T) {
 	n := newNetwork(t, "A", "B")
 	a := n.running("A")
-	for range 2 * mostUnknown {
+	for range 2 * maxUnknownContracts {
 		n.private(a, 0, nil, box, "B")
 	}
 	n.commit(a)
@@ -147,13 +147,13 @@ func TestAWithheldContractIsNoticedAfterManyUnknownOnes(t *testing.T) {
 			return len(manager.digests) >= count
 		})
 	}
-	told(2 * mostUnknown)
+	told(2 * maxUnknownContracts)
 	n.managers["A"].withheld = []string{"B"}
 	_, withheld := n.private(a, 0, nil, box, "B")
 	block := n.commit(a)
-	told(2*mostUnknown + 1)
+	told(2*maxUnknownContracts + 1)
 	n.Lock()
-	for i := range mostUnknown {
+	for i := range maxUnknownContracts {
 		manager.digests = slices.Insert(manager.digests, 0, digest{Contract: common.Address{byte(i)}, Block: 1 << 60, Party: "C"})
 	}
 	manager.failure = "not yet"
@@ -162,7 +162,7 @@ func TestAWithheldContractIsNoticedAfterManyUnknownOnes(t *testing.T) {
 	n.until("B has no room", func() bool {
 		b.lock.RLock()
 		defer b.lock.RUnlock()
-		return len(b.agreement.claims) == 2*mostUnknown
+		return len(b.agreement.claims) == 2*maxUnknownContracts
 	})
 	n.Lock()
 	manager.failure = ""

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Mapping
-from dataclasses import asdict, dataclass, field, fields
+from dataclasses import asdict, dataclass, field, fields, replace
 from datetime import datetime
 from typing import Any, Literal
 
@@ -180,6 +181,15 @@ STOPPED_CONTRACTS = "stopped_private_contracts"
 """Figure of a node with private transactions: the block at which a party's state differed, by contract."""
 OTHER_PARTIES = "disagreeing_parties"
 """Figure of the same node: that party's TM public key, by contract."""
+CATCHING_UP = "private_catching_up"
+"""Figure of the same node: the number of members whose private transactions it is still fetching or running."""
+NOT_COMPARED = "private_not_compared"
+"""Figure of the same node: the number of members that it could not compare payloads with since its start."""
+COMPARISON_PROBLEM = "private_comparison_problem"
+"""Figure of the same node: a text with the names of those members and a reason."""
+
+_ANOTHER_PARTY = "another party"
+_ADDRESS_OR_KEY = re.compile(r"0x[0-9a-fA-F]{40,}|[A-Za-z0-9+/]{43}=")
 
 
 PRIVATE_BEHIND = 20
@@ -187,19 +197,40 @@ PRIVATE_BEHIND = 20
 
 
 def private_words(status: NodeStatus, names: Mapping[str, str]) -> list[str]:
-    """Warnings about private transactions: contracts that are stopped because their parties have different states, and
-    a node that does not run new private transactions, with the reason. `names` are the nodes' names by TM public
-    key."""
+    """Returns warnings about private transactions: stopped contracts, and a node that may lack transactions or does not
+    run new ones. `names` are the nodes' names by TM public key."""
     parties: dict[str, str] = status.figures.get(OTHER_PARTIES) or {}
     found = [
         f"the private contract {contract} is stopped: its state at block {block} differs from that of "
         f"{names.get(parties[contract], parties[contract])}"
         for contract, block in (status.figures.get(STOPPED_CONTRACTS) or {}).items()
     ]
+    if status.figures.get(CATCHING_UP):
+        found.append("private contracts may be behind: comparing with the other parties and running what is missing")
+    if (problem := status.figures.get(COMPARISON_PROBLEM)) and status.state != "removed":
+        found.append(f"private contracts may be behind: could not compare with {problem}")
     if problem := status.figures.get("private_problem"):
         return [*found, f"private transactions wait: {problem}"]
     behind = (status.block or 0) - status.figures.get("private_block", status.block or 0)
     return [*found, f"private transactions are {behind} blocks behind"] if behind > PRIVATE_BEHIND else found
+
+
+def without_private_details(status: NodeStatus) -> NodeStatus:
+    """Returns the status for the health port, which others can reach: stopped contracts have numbers in place of their
+    addresses, and no party is named."""
+    figures = dict(status.figures)
+    if stopped := figures.get(STOPPED_CONTRACTS):
+        figures[STOPPED_CONTRACTS] = {f"#{n}": block for n, block in enumerate(stopped.values(), start=1)}
+        figures[OTHER_PARTIES] = dict.fromkeys(figures[STOPPED_CONTRACTS], _ANOTHER_PARTY)
+    if problem := figures.get("private_problem"):
+        figures["private_problem"] = _ADDRESS_OR_KEY.sub("(hidden)", problem)
+    return replace(status, figures=figures)
+
+
+def lacks_private_details(status: NodeStatus) -> bool:
+    """Whether `without_private_details` has hidden a stopped contract."""
+    parties = status.figures.get(OTHER_PARTIES)
+    return isinstance(parties, dict) and _ANOTHER_PARTY in parties.values()
 
 
 def names_by_key(statuses: Iterable[NodeStatus]) -> dict[str, str]:

@@ -15,7 +15,7 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.registry import Collector
 
 from quorumkit.errors import QuorumkitError
-from quorumkit.model.node_status import NodeStatus
+from quorumkit.model.node_status import NodeStatus, without_private_details
 from quorumkit.node.metrics import NodeMetrics, Statuses
 from quorumkit.util.http_server import LimitedServer, ServerLimits
 
@@ -107,7 +107,8 @@ class HealthServer:
     def _status(self) -> web.Response:
         # On one line, so that concatenated answers of several nodes can be separated.
         return web.Response(
-            text=json.dumps([status.to_json() for status in self._statuses()]) + "\n", content_type="application/json"
+            text=json.dumps([without_private_details(status).to_json() for status in self._statuses()]) + "\n",
+            content_type="application/json",
         )
 
     async def _validators_page(self, read_validators: Validators) -> web.Response:

@@ -17,7 +17,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from prometheus_client.registry import Collector
 
 from quorumkit import __version__
-from quorumkit.model.node_status import NodeStatus
+from quorumkit.model.node_status import NodeStatus, without_private_details
 
 Statuses = Callable[[], Iterable[NodeStatus]]
 Directories = Callable[[], Mapping[str, Path]]
@@ -99,7 +99,7 @@ class NodeMetrics(Collector):
         counters."""
         families: dict[str, GaugeMetricFamily | CounterMetricFamily] = {}
         for status in self._statuses():
-            for name, figure in status.figures.items():
+            for name, figure in without_private_details(status).figures.items():
                 by_label = figure if isinstance(figure, dict) else {None: figure}
                 for label, number in by_label.items():
                     if not isinstance(number, int | float):

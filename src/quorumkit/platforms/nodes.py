@@ -18,6 +18,7 @@ from quorumkit.engines.base import engine_of, installer_of
 from quorumkit.errors import (
     NodeError,
     NotRunningError,
+    QuorumkitError,
     RpcError,
     RuntimeUnavailableError,
     UsageError,
@@ -33,7 +34,7 @@ from quorumkit.model.node_record import (
     recorded_build,
     unknown_to_first_release,
 )
-from quorumkit.model.node_status import NodeStatus, of_spec, stopped_status
+from quorumkit.model.node_status import NodeStatus, lacks_private_details, of_spec, stopped_status
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import SPEC_NAME
 from quorumkit.node.control import METHOD_NOT_FOUND
@@ -514,8 +515,18 @@ async def ask_through(platform: Platform, hosts: Mapping[str, str]) -> dict[str,
     for name in [*hosts][:3]:  # the first one may be about to stop
         command = await asyncio.to_thread(platform.command, name, ["sh", "-c", status_script(hosts.values())], {})
         with contextlib.suppress(RuntimeUnavailableError):
-            return parse_statuses(await output_of(command.arguments, directory=command.directory))
+            statuses = parse_statuses(await output_of(command.arguments, directory=command.directory))
+            await asyncio.gather(*(_add_private_details(platform, each) for each in statuses.values()))
+            return statuses
     return {}
+
+
+async def _add_private_details(platform: Platform, status: NodeStatus) -> None:
+    """Asks the node program for the addresses and parties of stopped contracts, which its health port hides."""
+    if lacks_private_details(status):
+        with contextlib.suppress(QuorumkitError):
+            [own] = await call_program(platform, status.name, "node_status")
+            status.figures = NodeStatus.from_json(own).figures
 
 
 def status_script(hosts: Iterable[str]) -> str:

@@ -14,7 +14,6 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from support.managers import Place, Running, configure, network, places
 
 from quorumkit.model.tm_keys import generate_key_pair, parse_public_key
 from quorumkit.tm import api, recovery, server, sharing
@@ -24,6 +23,7 @@ from quorumkit.tm.enclave import for_recipient
 from quorumkit.tm.errors import RefusedError
 from quorumkit.tm.members import render_members
 from quorumkit.tm.signatures import Signer, is_signed_by
+from support.transaction_managers import Place, Running, configure, network, places
 from support.waiting import until
 
 TRANSACTION = bytes(range(32))
@@ -324,3 +324,21 @@ def test_signature_is_valid_only_for_its_key_and_message():
         assert not is_signed_by(pair.public, message + b"!", signature)
         assert not is_signed_by(other, message, signature)
     assert not any(is_signed_by(key, message, signature) for key in (bytes(32), b"\xff" * 32))
+
+
+async def test_digests_that_the_executor_does_not_repeat_are_withdrawn(tmp_path):
+    async with network(tmp_path, 2) as (first, second):
+
+        def digest(contract: int) -> dict:
+            parties = [first.key, second.key]
+            return {"contract": f"0x{contract:040x}", "block": 7, "digest": "0x" + "ab" * 32, "parties": parties}
+
+        await post(first, "/digests", {"digests": [digest(1), digest(2)]})
+        clock = (await post(first, "/parties", {"version": 2}))["clock"]
+        await post(first, "/digests", {"digests": [digest(2)], "withdraw": clock})
+
+        async def is_withdrawn():
+            found = (await second.call("GET", "/digests?after=0"))[1]["digests"]
+            return {int(each["contract"], 16): each["block"] for each in found} == {1: 0, 2: 7}
+
+        await until(is_withdrawn)

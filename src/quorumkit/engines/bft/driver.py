@@ -40,7 +40,7 @@ from quorumkit.ethereum.accounts import TRANSFER_GAS, AccountKey, Transaction, s
 from quorumkit.ethereum.client_errors import NONCE_TAKEN, ONE_AT_A_TIME, is_one_of
 from quorumkit.ethereum.rpc import IpcRpc, Rpc, expecting, quantity
 from quorumkit.model.node_keys import load_account_key
-from quorumkit.model.node_status import OTHER_PARTIES, STOPPED_CONTRACTS
+from quorumkit.model.node_status import CATCHING_UP, COMPARISON_PROBLEM, NOT_COMPARED, OTHER_PARTIES, STOPPED_CONTRACTS
 
 if TYPE_CHECKING:
     from quorumkit.engines.base import StateReader
@@ -92,6 +92,7 @@ DRIVER: Driver = BftDriver()
 _ACCOUNT_POLL = 1.0
 _POOL_POLL = 5.0  # seconds
 _PRIVATE_POLL = 2.0  # seconds
+_RECOVERY_POLL = 0.25  # seconds
 
 GETH, COMETBFT = "geth", "cometbft"
 
@@ -196,10 +197,21 @@ async def publish_private_state(socket: Path, report: ClientEvents) -> None:
                         report.publish(STOPPED_CONTRACTS, {name: each["block"] for name, each in stopped.items()})
                         report.publish(OTHER_PARTIES, {name: each["party"] for name, each in stopped.items()})
                         report.publish("private_problem", status.get("problem") or None)
-                    await asyncio.sleep(_PRIVATE_POLL)
+                        is_current = _publish_recovery(status, report)
+                    await asyncio.sleep(_PRIVATE_POLL if is_current else _RECOVERY_POLL)
             finally:
                 await rpc.close()
         await asyncio.sleep(_PRIVATE_POLL)
+
+
+def _publish_recovery(status: Mapping[str, Any], report: ClientEvents) -> bool:
+    """Publishes whether the node may lack private transactions. Returns whether it has them all."""
+    behind, not_compared = status.get("behind") or (), status.get("notCompared") or ()
+    report.publish(CATCHING_UP, len(behind))
+    report.publish(NOT_COMPARED, len(not_compared))
+    names = ", ".join(each.get("name") or each["party"] or "any member" for each in not_compared)
+    report.publish(COMPARISON_PROBLEM, f"{names} ({not_compared[0]['reason']})" if not_compared else None)
+    return not behind and not not_compared
 
 
 class _Peers:

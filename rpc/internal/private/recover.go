@@ -1,0 +1,230 @@
+package private
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
+)
+
+const (
+	recoveryPoll = 50 * time.Millisecond // while the node is behind
+	membersPoll  = time.Second
+
+	// Values of Member.Comparison.
+	comparing        = "comparing"
+	comparisonFailed = "failed"
+)
+
+// recoveryWait is the time for which a request waits for a node that is behind.
+var recoveryWait = 10 * time.Second
+
+// Recovery is the part of the status that tells whether this node may lack private transactions.
+type Recovery struct {
+	Behind      []string      `json:"behind"` // keys of the members whose payloads are still being fetched or run
+	NotCompared []NotCompared `json:"notCompared"`
+}
+
+// NotCompared is a member that has not answered since this node's start. It may have payloads that this node lacks.
+type NotCompared struct {
+	Party  string `json:"party"`
+	Name   string `json:"name,omitempty"`
+	Reason string `json:"reason"`
+}
+
+// recovery follows the comparisons of payloads that the transaction manager makes with all members at its start. The node is
+// current with a member once the comparison is done and the fetched payloads have run. Executor.lock guards the fields.
+type recovery struct {
+	identity   *identity       // nil until the transaction manager has answered
+	startClock uint64          // the manager's clock in its first answer
+	current    map[string]bool // by key; this node's own keys are current once it has run the chain
+	progressed chan struct{}   // closed when the fields above change
+	rewinds    int             // number of times that blocks were undone
+	suspects   map[string]bool // members to compare with again, because digests differ
+	wake       chan struct{}
+}
+
+func newRecovery() recovery {
+	return recovery{
+		current: map[string]bool{}, progressed: make(chan struct{}), suspects: map[string]bool{}, wake: make(chan struct{}, 1),
+	}
+}
+
+// milestone is the point at which the payloads from a comparison have run.
+type milestone struct {
+	cursor   uint64 // of the arrivals
+	block    uint64 // geth's latest block after the executor has read the arrivals
+	hasBlock bool
+}
+
+// followComparisons keeps the recovery up to date until ctx ends.
+func (x *Executor) followComparisons(ctx context.Context) {
+	milestones := map[string]*milestone{}
+	for {
+		pause := membersPoll
+		if identity, err := x.manager.refresh(ctx, nil); err == nil {
+			if x.updateRecovery(identity, x.currentMembers(ctx, identity, milestones)) {
+				pause = recoveryPoll
+			}
+			x.compareWithSuspects(ctx)
+		}
+		select {
+		case <-x.agreement.recovery.wake:
+		case <-time.After(pause):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// currentMembers returns the members with which this node is current. It sets a milestone for each finished comparison.
+func (x *Executor) currentMembers(ctx context.Context, identity *identity, milestones map[string]*milestone) map[string]bool {
+	var arrived uint64
+	if cursor, err := x.store.cursor(); err == nil && cursor != nil {
+		arrived = *cursor
+	}
+	var latest *hexutil.Uint64
+	head, current := x.Block(), map[string]bool{}
+	for _, member := range identity.Members {
+		if !member.IsMember || member.Comparison == comparing || member.Comparison == comparisonFailed {
+			delete(milestones, member.Key)
+			continue
+		}
+		goal := milestones[member.Key]
+		if goal == nil {
+			goal = &milestone{cursor: identity.Fetched}
+			milestones[member.Key] = goal
+		}
+		if !goal.hasBlock && arrived >= goal.cursor && (latest != nil || x.geth.CallContext(ctx, &latest, "eth_blockNumber") == nil) {
+			goal.block, goal.hasBlock = uint64(*latest), true
+		}
+		if goal.hasBlock && head >= goal.block {
+			goal.block, current[member.Key] = 0, true // undoing blocks later does not change this
+		}
+	}
+	return current
+}
+
+// updateRecovery applies an answer of the transaction manager, and reports whether the node is behind.
+func (x *Executor) updateRecovery(identity *identity, current map[string]bool) bool {
+	x.lock.Lock()
+	defer x.lock.Unlock()
+	r := &x.agreement.recovery
+	if r.identity == nil {
+		r.startClock = identity.Clock
+	} else if !slices.EqualFunc(r.identity.Members, identity.Members, haveSameStanding) {
+		wake(x.handing) // a party that was to hand over a contract may have left
+	}
+	r.identity, r.current = identity, current
+	close(r.progressed)
+	r.progressed = make(chan struct{})
+	wake(x.agreement.wake) // digests may have been held back
+	return slices.ContainsFunc(identity.Members, r.isBehind)
+}
+
+func haveSameStanding(a, b Member) bool { return a.Key == b.Key && a.IsMember == b.IsMember }
+
+// compareWithSuspects makes the transaction manager compare payloads with the parties of contracts whose digests differ.
+func (x *Executor) compareWithSuspects(ctx context.Context) {
+	r := &x.agreement.recovery
+	x.lock.Lock()
+	var parties []string
+	for party := range r.suspects {
+		parties = append(parties, party)
+	}
+	clear(r.suspects)
+	x.lock.Unlock()
+	if parties != nil && x.manager.ask(ctx, http.MethodPost, "/compare", map[string]any{"parties": parties}, nil) != nil {
+		x.lock.Lock()
+		defer x.lock.Unlock()
+		for _, party := range parties {
+			r.suspects[party] = true
+		}
+	}
+}
+
+// suspect schedules a comparison of payloads with these members.
+func (r *recovery) suspect(parties ...string) {
+	for _, party := range parties {
+		r.suspects[party] = true
+	}
+	wake(r.wake)
+}
+
+// isBehind reports whether payloads from a member are being fetched or run.
+func (r *recovery) isBehind(member Member) bool {
+	return member.IsMember && !r.current[member.Key] && member.Comparison != comparisonFailed
+}
+
+// isMember reports whether a key is a member's, as far as this node knows.
+func (r *recovery) isMember(key string) bool { return r.identity == nil || r.identity.isMember(key) }
+
+// isCurrentWith reports whether this node has run all payloads of those parties that are members.
+func (r *recovery) isCurrentWith(parties []string) bool {
+	return r.identity != nil && !slices.ContainsFunc(parties, func(party string) bool { return !r.current[party] && r.isMember(party) })
+}
+
+// isCurrent reports whether this node has run the payloads of all members.
+func (r *recovery) isCurrent() bool {
+	return r.identity != nil && !slices.ContainsFunc(r.identity.Members, func(m Member) bool { return m.IsMember && !r.current[m.Key] })
+}
+
+// status returns the recovery for Executor.Status.
+func (r *recovery) status() Recovery {
+	status := Recovery{Behind: []string{}, NotCompared: []NotCompared{}}
+	if r.identity == nil {
+		status.NotCompared = append(status.NotCompared, NotCompared{Reason: "the transaction manager has not answered yet"})
+		return status
+	}
+	for _, member := range r.identity.Members {
+		if r.isBehind(member) {
+			status.Behind = append(status.Behind, member.Key)
+		} else if member.IsMember && member.Comparison == comparisonFailed {
+			status.NotCompared = append(status.NotCompared, NotCompared{member.Key, member.Name, member.Problem})
+		}
+	}
+	return status
+}
+
+// awaitCurrent waits while payloads for one of these contracts may be on their way. It fails if that takes too long, or if
+// blocks have run again meanwhile, as the caller may have read the old state. A party that does not answer delays nothing; the
+// status names it.
+func (x *Executor) awaitCurrent(contracts ...common.Address) error {
+	r := &x.agreement.recovery
+	var timeout <-chan time.Time
+	var rewinds int
+	var waitedFor common.Address
+	for {
+		x.lock.RLock()
+		i := slices.IndexFunc(contracts, x.isContractBehind)
+		progressed, rewindsNow := r.progressed, r.rewinds
+		x.lock.RUnlock()
+		if i < 0 {
+			if timeout != nil && rewindsNow != rewinds {
+				return fmt.Errorf("this node was behind with the private contract %v, and has just caught up: try again", waitedFor)
+			}
+			return nil
+		}
+		if timeout == nil {
+			timeout, rewinds, waitedFor = time.After(recoveryWait), rewindsNow, contracts[i]
+		}
+		select {
+		case <-progressed:
+		case <-timeout:
+			return fmt.Errorf("this node is behind with the private contract %v: it is fetching and running transactions "+
+				"from the other parties; try again later", contracts[i])
+		}
+	}
+}
+
+// isContractBehind reports whether payloads from a contract's parties are being fetched or run. The caller holds the lock.
+func (x *Executor) isContractBehind(contract common.Address) bool {
+	r := &x.agreement.recovery
+	return slices.ContainsFunc(x.contracts[contract], func(party string) bool {
+		return !r.current[party] && (r.identity == nil || r.isBehind(r.identity.member(party)))
+	})
+}

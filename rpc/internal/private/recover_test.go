@@ -1,0 +1,93 @@
+package private
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ethereum/go-ethereum/common"
+)
+
+// setComparison sets the progress that a party's transaction manager reports for its comparison with another party.
+func (n *network) setComparison(party, other, progress string) {
+	n.Lock()
+	defer n.Unlock()
+	n.managers[party].comparisons = map[string]string{other: progress}
+}
+
+// missedWrite returns A's executor, a contract of A and B, and a write to it that B has not received. B does not run.
+func missedWrite(n *network) (*Executor, common.Address) {
+	a := n.running("A")
+	_, contract := n.private(a, 0, nil, box, "B")
+	n.commit(a)
+	n.Lock()
+	n.managers["A"].withheld = []string{"B"}
+	n.Unlock()
+	n.set(a, 0, contract, 1, 2, "B")
+	n.commit(a)
+	return a, contract
+}
+
+func TestNodeThatIsBehindRefusesReadsAndSendsNoDigests(t *testing.T) {
+	defer func(before time.Duration) { recoveryWait = before }(recoveryWait)
+	n := newNetwork(t, "A", "B")
+	a, contract := missedWrite(n)
+	n.setComparison("B", "A", comparing)
+	b := n.running("B")
+	n.set(a, 0, contract, 3, 4, "B")
+	n.deliverLatest("A", "B")
+	block := n.commit(a, b)
+	n.until("B is behind A", func() bool { return slices.Equal(b.Status().Behind, []string{"A"}) })
+	recoveryWait = 200 * time.Millisecond
+	if _, err := b.Storage(contract, common.Hash{}, block); err == nil || !strings.Contains(err.Error(), "is behind") {
+		t.Error(err)
+	}
+	recoveryWait = time.Minute
+	if stopped := a.Status().Stopped; len(stopped) > 0 {
+		t.Errorf("B has stopped the contract on A: %v", stopped)
+	}
+	n.deliver("A", "B")
+	n.setComparison("B", "A", "done")
+	n.until("B is current", func() bool { return len(b.Status().Behind) == 0 })
+	if got := n.value(b, contract, 1); got != common.BytesToHash(word(2)) {
+		t.Error(got)
+	}
+}
+
+// deliverLatest gives a party the latest payload of another party.
+func (n *network) deliverLatest(from, to string) {
+	n.Lock()
+	defer n.Unlock()
+	hash := n.managers[from].arrivals[len(n.managers[from].arrivals)-1]
+	n.managers[to].take(hash, n.managers[from].payloads[string(hash)])
+}
+
+func TestPartyThatHasLeftNeitherStopsAContractNorKeepsTheNodeBehind(t *testing.T) {
+	n := newNetwork(t, "A", "B")
+	_, contract := missedWrite(n)
+	n.setComparison("B", "A", comparisonFailed)
+	b := n.running("B")
+	n.until("B reports A and the difference", func() bool {
+		status := b.Status()
+		return len(status.Stopped) == 1 && len(status.Behind) == 0 && slices.Equal(status.NotCompared, []NotCompared{{Party: "A"}})
+	})
+	n.Lock()
+	n.managers["A"].hasLeft = true
+	n.Unlock()
+	n.until("B is current", func() bool { status := b.Status(); return len(status.Stopped)+len(status.NotCompared) == 0 })
+	if got := n.value(b, contract, 1); got != (common.Hash{}) {
+		t.Error(got)
+	}
+}
+
+func TestDifferentDigestStartsAComparisonOfPayloads(t *testing.T) {
+	n := newNetwork(t, "A", "B")
+	missedWrite(n)
+	n.running("B")
+	n.until("B asks for a comparison with A", func() bool {
+		n.Lock()
+		defer n.Unlock()
+		return slices.Contains(n.managers["B"].suspects, "A")
+	})
+}
