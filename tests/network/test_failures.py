@@ -18,6 +18,7 @@ from quorumkit.engines.base import Binary
 from quorumkit.model.node_keys import generate_secrets
 from support.clique import CLIQUE
 from support.networks import TIMEOUT, RunningNetwork, destroy, eventually, processes_of, quorumkit
+from support.ports import free_block
 
 pytestmark = pytest.mark.network
 
@@ -26,11 +27,19 @@ NewNetwork = Callable[[str], RunningNetwork]
 
 @pytest.fixture(scope="module")
 def template(geth: Binary, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningNetwork]:
-    """A stopped network of two nodes that has made blocks."""
+    """A stopped network of two nodes that has made blocks.
+
+    Its ports are reserved for this process: another test's network could take default ports while a copy is stopped.
+    """
     network = RunningNetwork(tmp_path_factory.mktemp("template") / "bank")
     try:
-        network.up(*CLIQUE, "-n", "2", "--verify")
+        network.run("init", *CLIQUE, "-n", "2")
+        spec = network.path / "quorumkit.yaml"
+        text = spec.read_text()
+        spec.write_text(f"{text}ports:\n  rpc: {free_block(2).start}\n  p2p: {free_block(2).start}\n")
+        network.up("--verify")
         network.down()
+        spec.write_text(text)  # the nodes keep their ports, but may now move
         yield network
     finally:
         destroy(network.path)
@@ -203,7 +212,7 @@ def programs(network: RunningNetwork) -> set[Path]:
 def taken(port: int = 0) -> Iterator[int]:
     with socket.socket() as server:
         server.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        server.bind(("127.0.0.1", port))
+        server.bind(("127.0.0.1", port or free_block(2).start))
         server.listen()
         yield server.getsockname()[1]
 

@@ -10,8 +10,10 @@ import random
 import socket
 from pathlib import Path
 
-_PORTS = range(20_000, 30_000)
-"""Below 32768, where no outgoing connection takes one before its server starts (ip(7), ip_local_port_range)."""
+# Both ranges are away from the first ports that networks choose, and below 32768, where outgoing connections begin
+# (ip(7), ip_local_port_range).
+_PORTS = range(12_000, 15_000)
+_BLOCKS = range(15_000, 20_000)
 
 _drawn: set[int] = set()
 """Ports reserved by this process, which its own locks do not exclude."""
@@ -33,6 +35,17 @@ def free_ports(count: int) -> list[int]:
     raise RuntimeError(f"{len(found)} ports are free, not {count}")
 
 
+def free_block(count: int) -> range:
+    """Reserves that many consecutive free ports, like `free_ports`."""
+    starts = _BLOCKS[: len(_BLOCKS) - count + 1 : count]
+    for first in random.sample(starts, len(starts)):
+        block = range(first, first + count)
+        if _drawn.isdisjoint(block) and all(map(_is_free, block)) and _keep(first, count):
+            _drawn.update(block)
+            return block
+    raise RuntimeError(f"no {count} consecutive ports are free")
+
+
 def _is_free(port: int) -> bool:
     with socket.socket() as probe, contextlib.suppress(OSError):
         probe.bind(("127.0.0.1", port))
@@ -40,10 +53,10 @@ def _is_free(port: int) -> bool:
     return False
 
 
-def _keep(port: int) -> bool:
-    """Locks the byte of that number in a file that all share; the kernel unlocks it when the process ends."""
+def _keep(port: int, count: int = 1) -> bool:
+    """Locks one byte for each port in a shared file. The kernel unlocks them when the process exits."""
     try:
-        fcntl.lockf(_locks(), fcntl.LOCK_EX | fcntl.LOCK_NB, 1, port)
+        fcntl.lockf(_locks(), fcntl.LOCK_EX | fcntl.LOCK_NB, count, port)
     except OSError:
         return False
     return True

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import sys
+import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -10,6 +12,7 @@ import pytest
 
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.operations.create import generate
+from quorumkit.platforms import ports
 from quorumkit.util.commands import compose_command
 from quorumkit.util.reporting import silent
 from support.samples import fixed_addresses, spec_of
@@ -18,11 +21,19 @@ from support.samples import fixed_addresses, spec_of
 @pytest.fixture(autouse=True)
 def cache(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> Path:
     """A separate cache for each test."""
-    path = tmp_path_factory.mktemp("cache")
+    # `mktemp` would list the directories of all earlier tests.
+    path = Path(tempfile.mkdtemp(prefix="cache", dir=tmp_path_factory.getbasetemp()))
     monkeypatch.setenv("QUORUMKIT_CACHE", str(path))
     monkeypatch.delenv("QUORUMKIT_NETWORK", raising=False)
     monkeypatch.delenv("QUORUMKIT_MNEMONIC", raising=False)
     return path
+
+
+@pytest.fixture(autouse=True)
+def isolated_ports(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Lets networks get the default ports, whatever else runs on this machine. Unit tests never listen on them."""
+    monkeypatch.setattr(ports, "port_is_free", lambda port: True)
+    monkeypatch.setattr(ports, "_CLAIM", f"\0quorumkit-test-{os.getpid()}-port-{{}}")
 
 
 @pytest.fixture

@@ -20,22 +20,28 @@ from quorumkit.platforms import ports
 from quorumkit.platforms.ports import choose_each, claimed_ports, held_ports, port_is_free
 from quorumkit.platforms.reservations import open_reservations
 from quorumkit.util.addresses import LOOPBACK
+from support.ports import free_block, free_ports
 from support.samples import endpoints_number
 
 ANY = PortsSpec()
 
 
+@pytest.fixture(scope="module")
+def first_ports() -> dict[str, int]:
+    return {kind: free_block(50).start for kind in ("rpc", "p2p")}
+
+
 @pytest.fixture(autouse=True)
-def quiet_ports(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Uses a range away from real networks, which may start meanwhile."""
-    monkeypatch.setattr(ports, "_FIRST", {"rpc": 20000, "p2p": 31000})
+def isolated_ports(first_ports: dict[str, int], monkeypatch: pytest.MonkeyPatch) -> None:
+    """Probes real ports, unlike the other unit tests, in ranges that this process has reserved."""
+    monkeypatch.setattr(ports, "_FIRST", first_ports)
 
 
 @contextmanager
 def listening(port: int = 0, host: str = LOOPBACK) -> Iterator[int]:
     with socket.socket() as server:
         server.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        server.bind((host, port))
+        server.bind((host, port or free_ports(1)[0]))
         server.listen()
         yield server.getsockname()[1]
 
@@ -108,10 +114,9 @@ def test_networks_that_start_together_choose_different_ports(tmp_path: Path, mon
     assert choose("third") == one, "the claims have ended"
 
 
-def test_range_is_used_from_its_start(tmp_path: Path) -> None:
+def test_range_is_used_from_its_start(tmp_path: Path, first_ports: dict[str, int]) -> None:
     blocks = choose_ports(network(tmp_path), ANY, 5)
-    assert blocks.rpc >= 20000
-    assert blocks.p2p >= 31000
+    assert blocks == PortBlocks(**first_ports)
     assert all(port_is_free(port) for port in ports_of(blocks, 5))
 
 
@@ -132,7 +137,7 @@ def test_previous_ports_are_kept(tmp_path: Path) -> None:
 
 def test_busy_previous_ports_are_given_up(tmp_path: Path) -> None:
     with listening() as busy:
-        keep = PortBlocks(rpc=busy, p2p=31500)
+        keep = PortBlocks(rpc=busy, p2p=free_ports(1)[0])
         assert choose_ports(network(tmp_path), ANY, 1, keep=keep).rpc != busy
 
 
@@ -167,7 +172,7 @@ def test_stopped_networks_do_not_share_ports(tmp_path: Path) -> None:
 
 def test_kinds_with_the_same_first_port_get_separate_blocks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """As CometBFT's peers and transaction managers do."""
-    monkeypatch.setattr(ports, "_FIRST", {"rpc": 20000, "tm": 20000})
+    monkeypatch.setattr(ports, "_FIRST", dict.fromkeys(("rpc", "tm"), ports._FIRST["rpc"]))
     with open_reservations(network(tmp_path)) as register:
         first, second = (choose_each(register, kind, None, 4) for kind in ("rpc", "tm"))
         assert not set(first) & set(second)

@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from support import ports
-from support.ports import free_ports
+from support.ports import free_block, free_ports
 
-DIAL_REQUESTS = """
+RESERVE_ONE = """
 import sys
 from support import ports
 ports._PORTS = [int(port) for port in sys.argv[1:]]
@@ -36,14 +36,19 @@ def test_port_is_reserved_once() -> None:
     assert set(free_ports(50)).isdisjoint(free_ports(50))
 
 
+def test_blocks_do_not_overlap() -> None:
+    first, second = free_block(20), free_block(20)
+    assert len({*first, *second}) == 40
+
+
 def test_other_processes_get_other_ports() -> None:
-    command = [sys.executable, "-c", DIAL_REQUESTS, *map(str, free_ports(20))]
+    command = [sys.executable, "-c", RESERVE_ONE, *map(str, free_ports(20))]
     environment = os.environ | {"PYTHONPATH": str(Path(ports.__file__).parents[1])}
     done = subprocess.run(command, env=environment, capture_output=True, text=True, check=True)
     assert done.stdout == "none is left\n"
 
 
 def test_too_many_ports_are_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(ports, "_PORTS", range(29_990, 30_000))
+    monkeypatch.setattr(ports, "_PORTS", ports._PORTS[:10])
     with pytest.raises(RuntimeError, match="ports are free, not 11"):
         free_ports(11)
