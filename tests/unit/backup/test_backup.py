@@ -460,15 +460,13 @@ def test_backup_larger_than_the_disk_or_its_declared_size_is_refused(
     refused(1 << 21, QuorumkitError, "no space left on the disk for genesis.json")
 
 
-def test_commands_print_their_results(
+def test_backup_verify_and_restore_print_their_results(
     bank: NetworkDirectory, monkeypatch: pytest.MonkeyPatch, capsys: Capture, tmp_path: Path
 ) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.delenv("QUORUMKIT_PASSPHRASE", raising=False)
     (tmp_path / "store").mkdir()
     copies_of(bank)
-    assert run(["backup", "bank", "--to", "store"]) == 2
-    assert "needs a passphrase" in capsys.readouterr().err
     (tmp_path / "secret").write_text("correct horse\n")
     assert run(["backup", "bank", "--to", "store", "--passphrase-file", "secret", "--json"]) == 0
     made = json.loads(capsys.readouterr().out)
@@ -485,6 +483,16 @@ def test_commands_print_their_results(
     assert run(["restore", made["file"], "copy", "--node", "3", "--json"]) == 0
     assert json.loads(capsys.readouterr().out)["nodes"] == ["node3"]
     assert run(["restore", made["file"], "copy", "--node", "3", "--runtime", "compose"]) == 2
+
+
+def test_backup_needs_either_a_passphrase_or_a_recipient(
+    bank: NetworkDirectory, monkeypatch: pytest.MonkeyPatch, capsys: Capture, tmp_path: Path
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("QUORUMKIT_PASSPHRASE", raising=False)
+    assert run(["backup", "bank", "--to", "x"]) == 2
+    assert "needs a passphrase" in capsys.readouterr().err
+    (tmp_path / "secret").write_text("correct horse\n")
     assert run(["backup", "bank", "--to", "x", "--recipient", "age1", "--passphrase-file", "secret"]) == 2
     monkeypatch.setenv("QUORUMKIT_PASSPHRASE", "")
     assert run(["backup", "bank", "--to", "x"]) == 2

@@ -180,7 +180,7 @@ def test_nodes_are_stopped_started_and_restarted(platform: FakeNetwork, capsys: 
     assert printed(capsys, "node", "start", "2", "-d", "bank") == "node2: started\n"
 
 
-def test_stop_warns_if_it_halts_the_chain(platform: FakeNetwork, capsys: Capture, monkeypatch: Any) -> None:
+def test_stop_warns_if_it_halts_the_chain(platform: FakeNetwork, capsys: Capture) -> None:
     running = dict.fromkeys(platform.states, "running")
     platform.put(running)
     stops = ["node", "stop", "1", "2", "3", "-d", "bank"]
@@ -190,7 +190,11 @@ def test_stop_warns_if_it_halts_the_chain(platform: FakeNetwork, capsys: Capture
     platform.put(running)
     assert run(stops) == 0, "a script goes on"
     assert "warning: Blocks stop: " in capsys.readouterr().err
-    platform.put(running)
+
+
+def test_stop_that_halts_the_chain_asks_at_a_terminal(platform: FakeNetwork, monkeypatch: Any) -> None:
+    platform.put(dict.fromkeys(platform.states, "running"))
+    stops = ["node", "stop", "1", "2", "3", "-d", "bank"]
     monkeypatch.setattr(nodes, "is_terminal", lambda stream: True)
     monkeypatch.setattr("sys.stdin", io.StringIO("n\n"))
     asked = len(platform.calls)

@@ -237,7 +237,7 @@ def test_settings_are_local_to_a_node_and_kept_in_the_file() -> None:
 PUBLIC: dict[str, Any] = {"name": "mynet", "nodes": {"validators": 1, "observers": 1}, "rpc": {"public": True}}
 
 
-def test_public_observers_serve_everybody_and_sign_nothing() -> None:
+def test_public_observers_serve_everybody() -> None:
     spec = parse_spec(PUBLIC)
     network = planned(spec)
     validator, observer = (
@@ -247,6 +247,11 @@ def test_public_observers_serve_everybody_and_sign_nothing() -> None:
     assert not {"HTTPCors", "WSOrigins"} & set(validator)
     assert "*" not in validator["HTTPVirtualHosts"]
     assert observer["HTTPCors"] == observer["WSOrigins"] == observer["HTTPVirtualHosts"] == ["*"]
+
+
+def test_public_observers_sign_nothing() -> None:
+    spec = parse_spec(PUBLIC)
+    network = planned(spec)
     records = [record_of(network, node) for node in network.nodes]
     assert [record.public for record in records] == [False, True]
     assert "public" not in records[0].model_dump(), "earlier versions read it"

@@ -252,6 +252,10 @@ def test_init_accepts_the_mnemonic_from_every_source(
         assert ("other users of this machine" in err) is (given_as == OTHER)
         expected = WELL_KNOWN if given_as == "test" else OTHER
         assert (tmp_path / f"net{number}/mnemonic").read_text() == expected + "\n"
+
+
+def test_init_refuses_invalid_account_options(tmp_path: Path, capsys: Capture, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
     for wrong, problem in {"nothing": "no file nothing", "a b": "12, 15"}.items():
         assert run(["init", "net9", "--mnemonic", wrong]) == 2
         assert problem in capsys.readouterr().err

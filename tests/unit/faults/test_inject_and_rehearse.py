@@ -172,10 +172,17 @@ def test_same_seed_gives_the_same_faults() -> None:
     assert drawn == plan_faults(7, 300, names, processes, KINDS)
     assert drawn[:9] == plan_faults(7, 9, names, processes, KINDS)
     assert drawn != plan_faults(8, 300, names, processes, KINDS)
+
+
+def test_planned_faults_cover_all_kinds_and_sizes() -> None:
+    drawn = plan_faults(7, 300, [f"node{n}" for n in range(1, 5)], ["geth", "cometbft"], KINDS)
     assert {each.fault.kind for each in drawn} == set(KINDS)
     assert {len(each.nodes) for each in drawn} == {1, 2, 3, 4}
     assert all(len(each.nodes) < 4 for each in drawn if each.fault.kind == "partition")
     assert {each.fault.processes for each in drawn} == {(), ("geth",), ("cometbft",)}
+
+
+def test_single_node_is_never_partitioned() -> None:
     assert {fault.fault.kind for fault in plan_faults(7, 50, ["node1"], ["geth"], KINDS)} == set(KINDS) - {"partition"}
 
 
@@ -337,19 +344,37 @@ def printed(capsys: pytest.CaptureFixture[str], *words: str, code: int = 0) -> s
     return capsys.readouterr().out
 
 
-def test_fault_output(commanded: NodePrograms, capsys: pytest.CaptureFixture[str]) -> None:
+def test_pause_and_heal_output(commanded: NodePrograms, capsys: pytest.CaptureFixture[str]) -> None:
     assert printed(capsys, "fault", "pause", "2") == "node2: paused, until `quorumkit fault heal`\n"
     assert printed(capsys, "fault", "heal") == "healed: node2 (pause)\n"
     assert printed(capsys, "fault", "heal") == "no active faults\n"
+
+
+def test_kill_output(commanded: NodePrograms, capsys: pytest.CaptureFixture[str]) -> None:
     assert printed(capsys, "fault", "kill", "1", "--process", "geth") == "node1: killed and restarted\n"
+
+
+def test_timed_fault_output(commanded: NodePrograms, capsys: pytest.CaptureFixture[str]) -> None:
     assert printed(capsys, "fault", "loss", "1", "--for", "0.01") == "node1: packet loss added for 0.01 s, and healed\n"
+
+
+def test_partition_and_heal_as_json(commanded: NodePrograms, capsys: pytest.CaptureFixture[str]) -> None:
     answer = json.loads(printed(capsys, "fault", "partition", "1", "--json"))
     assert answer == {"network": "bank", "nodes": ["node1"], "fault": "partition", "seconds": None}
     assert json.loads(printed(capsys, "fault", "heal", "--json"))["healed"]["node3"] == ["partition"]
+
+
+def test_clock_fault_needs_an_offset(commanded: NodePrograms, capsys: pytest.CaptureFixture[str]) -> None:
     assert printed(capsys, "fault", "clock", "1", "--by", "-30").startswith("node1: clock set wrong, until")
     assert run(["fault", "clock", "1", "--by", "0"]) == 2
+
+
+def test_delay_fault_passes_its_latency(commanded: NodePrograms, capsys: pytest.CaptureFixture[str]) -> None:
     assert printed(capsys, "fault", "delay", "1", "--by", "250").startswith("node1: latency added, until")
     assert commanded.present["node1"] == Fault("delay", late=250)
+
+
+def test_corrupt_fault_needs_confirmation(commanded: NodePrograms, capsys: pytest.CaptureFixture[str]) -> None:
     assert printed(capsys, "fault", "disk-full", "1").startswith("node1: disk full, until")
     assert run(["fault", "corrupt", "1"]) == 2
     stderr = capsys.readouterr().err
@@ -389,8 +414,14 @@ def test_fault_list_output(
     assert json.loads(printed(capsys, "fault", "list", "--json"))["faults"]["node1"]["loss"]["percent"] == 20
 
 
-def test_check_output(commanded: NodePrograms, capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
+def test_check_reports_a_healthy_chain(commanded: NodePrograms, capsys: pytest.CaptureFixture[str]) -> None:
     assert "3 nodes have the same chain up to block 20 (0xa20)" in printed(capsys, "check")
+    assert json.loads(printed(capsys, "check", "--json"))["ok"] is True
+
+
+def test_check_reads_a_file_of_transaction_hashes(
+    commanded: NodePrograms, capsys: pytest.CaptureFixture[str], tmp_path: Path
+) -> None:
     listed = tmp_path / "sent.txt"
     for line in (
         "0x{}",
@@ -401,11 +432,12 @@ def test_check_output(commanded: NodePrograms, capsys: pytest.CaptureFixture[str
     ):  # as jq and spreadsheets write it
         listed.write_text(line.format("ab" * 32) + "\n\n", encoding="utf-16")
         assert "all 1 acknowledged transactions" in printed(capsys, "check", "--transactions", str(listed))
-    assert json.loads(printed(capsys, "check", "--json"))["ok"] is True
     listed.write_text("0xab\n")
     assert run(["check", "--transactions", str(listed)]) == 2
     assert "'0xab'" in capsys.readouterr().err
 
+
+def test_check_reports_a_fork(commanded: NodePrograms, capsys: pytest.CaptureFixture[str]) -> None:
     clients = {"node1": Ledger(20), "node2": Ledger(20, fork_at=7), "node3": Ledger(20)}
     commanded.platform.clients = {name: lambda name=name: clients[name] for name in clients}  # type: ignore[misc]
     assert printed(capsys, "check", code=1).splitlines() == [
@@ -421,9 +453,7 @@ def test_check_output(commanded: NodePrograms, capsys: pytest.CaptureFixture[str
 
 
 @pytest.mark.usefixtures("quick")
-def test_rehearse_output(
-    commanded: NodePrograms, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
+def test_rehearse_reports_success(commanded: NodePrograms, capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     page = tmp_path / "rehearsal.html"
     lines = printed(capsys, "rehearse", "--rounds", "2", "--seed", "1", "--html", str(page)).splitlines()
     assert lines[0].endswith(": quorumkit rehearse --seed 1 --rounds 2")
@@ -436,6 +466,13 @@ def test_rehearse_output(
     assert "http" not in written
     assert "<script" not in written
     assert json.loads(printed(capsys, "rehearse", "--rounds", "1", "--json"))["ok"] is True
+
+
+@pytest.mark.usefixtures("quick")
+def test_rehearse_reports_the_failed_round(
+    commanded: NodePrograms, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    page = tmp_path / "rehearsal.html"
     monkeypatch.setattr(Ledger, "loses", True)
     monkeypatch.setattr(background_load, "startup_timeout", lambda nodes: 0.5)
     lines = printed(capsys, "rehearse", "--seed", "1", "--html", str(page), code=1).splitlines()

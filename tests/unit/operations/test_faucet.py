@@ -161,6 +161,14 @@ def test_command_prints_the_payment(
     assert run(["faucet", SOMEBODY, "1 gwei", "--json"]) == 0
     answer = json.loads(capsys.readouterr().out)
     assert (answer["wei"], answer["balance"]) == (str(10**9), str(7 * ETHER))
+
+
+def test_command_refuses_invalid_amounts_and_addresses(
+    bank: Any, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    directory, platform, _ = bank
+    platform.replace_all(monkeypatch)
+    monkeypatch.chdir(directory.path)
     for words, problem in {
         (SOMEBODY, "10"): "'10' is not an amount of ether",
         (SOMEBODY, "0", "ether"): "is not an amount of ether",

@@ -416,14 +416,20 @@ def test_last_observer_with_own_keys_can_leave_and_return(
     assert reports == [(name, "node6", True) for name in others]
 
 
-def test_required_node_cannot_be_denied(
-    bank: tuple[NetworkDirectory, DirectoryNetwork], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+def test_validator_cannot_be_denied(
+    bank: tuple[NetworkDirectory, DirectoryNetwork], capsys: pytest.CaptureFixture[str]
 ) -> None:
     directory, _ = bank
     assert run(["members", "deny", "node2"]) == 2
     assert "node2 is a validator" in (refused := capsys.readouterr().err)
     assert "quorumkit validators remove node2" in refused
     assert directory.read_spec().nodes.denied == ()
+
+
+def test_denial_is_recorded_although_the_node_stays_connected(
+    bank: tuple[NetworkDirectory, DirectoryNetwork], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    directory, _ = bank
     monkeypatch.setattr(waiting, "SYNC_TIMEOUT", 0.01)
     with pytest.raises(WaitTimeoutError, match="node5: still connected"):
         asyncio.run(set_peer_access(directory, "node5", silent, allowed=False))
@@ -434,6 +440,9 @@ def test_required_node_cannot_be_denied(
     assert "node5  denied" in capsys.readouterr().out
     asyncio.run(remove_node(directory, "node5", silent))
     assert directory.read_spec().nodes == NodesSpec(validators=4, observers=2, removed=(5,))
+
+
+def test_spec_refuses_impossible_denials() -> None:
     with pytest.raises(SpecError, match="denied: node5"):
         parse_spec({"name": "bank", "nodes": {"validators": 4, "denied": [5]}})
     with pytest.raises(SpecError, match="denied: at least one node"):

@@ -167,7 +167,7 @@ def answer(capsys: Capture) -> Any:
     return json.loads(captured.out)
 
 
-def test_down_and_destroy_warn_and_continue(refused: NetworkDirectory, capsys: Capture) -> None:
+def test_down_warns_of_an_invalid_spec_and_continues(refused: NetworkDirectory, capsys: Capture) -> None:
     assert run(["init", "bank"]) == 2
     capsys.readouterr()
     assert run(["down", "bank"]) == 0
@@ -177,6 +177,9 @@ def test_down_and_destroy_warn_and_continue(refused: NetworkDirectory, capsys: C
     assert line.startswith("warning: bank/quorumkit.yaml: genesis.alloc")
     assert run(["down", "bank", "--json"]) == 0
     assert "genesis.alloc" in answer(capsys)["warning"]
+
+
+def test_destroy_warns_of_an_invalid_spec_and_continues(refused: NetworkDirectory, capsys: Capture) -> None:
     assert run(["destroy", "bank", "--yes"]) == 0
     captured = capsys.readouterr()
     assert captured.out == "bank: destroyed, bank is gone\n"

@@ -235,10 +235,9 @@ def test_small_network_pauses_and_stopped_network_upgrades_at_next_start(
     assert platform.renewed == [("node1", NEW)]
 
 
-def test_command_prints_progress_and_result(
+def test_command_prints_plan_and_result(
     bank: tuple[NetworkDirectory, UpgradingNetwork], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    directory, platform = bank
     assert run(["upgrade", "--dry-run"]) == 0
     assert capsys.readouterr().out.splitlines()[:2] == [
         f"bank: would upgrade to geth {NEW}, one node after the other:",
@@ -251,10 +250,24 @@ def test_command_prints_progress_and_result(
     for option in ([], ["--dry-run"]):
         assert run(["upgrade", *option]) == 0
         assert capsys.readouterr().out == f"bank: all nodes already run geth {NEW}\n"
+
+
+def test_command_reports_a_resumed_upgrade(
+    bank: tuple[NetworkDirectory, UpgradingNetwork], capsys: pytest.CaptureFixture[str]
+) -> None:
+    directory, _ = bank
+    upgraded(directory)
     note = {"fields": {}, "node": "node1", "before": {"version": OLD}}
     (directory.state / "upgrade.json").write_text(json.dumps(note))  # killed before its last step
     assert run(["upgrade"]) == 0
     assert capsys.readouterr().out.endswith("; the interrupted upgrade is complete\n")
+
+
+def test_command_reports_the_upgrade_of_a_stopped_network(
+    bank: tuple[NetworkDirectory, UpgradingNetwork], capsys: pytest.CaptureFixture[str]
+) -> None:
+    directory, platform = bank
+    upgraded(directory)
     platform.put(dict.fromkeys(platform.states, "stopped"))
     assert run(["upgrade"]) == 0
     assert run(["upgrade", "--dry-run"]) == 0
@@ -262,6 +275,12 @@ def test_command_prints_progress_and_result(
         f" will run geth {NEW} from the next start",
         f" would run geth {NEW} from the next start",
     ]
+
+
+def test_concurrent_upgrade_is_refused(
+    bank: tuple[NetworkDirectory, UpgradingNetwork], capsys: pytest.CaptureFixture[str]
+) -> None:
+    directory, _ = bank
     with FileLock(directory.state / "upgrade.lock"):
         assert run(["upgrade"]) == 1
     assert "another quorumkit upgrade is under way" in capsys.readouterr().err

@@ -184,6 +184,10 @@ def test_settings_fit_the_configuration_file() -> None:
     assert hours > 50 * 365 * 24, "the newest block of a network that was switched off may have any age"
     assert sync.with_state_sync(written, settings) == written
     assert sync.with_state_sync(written, None) == config
+
+
+def test_state_sync_needs_two_peers() -> None:
+    block = parse(*recorded(26))
     assert state_sync_settings([PeerBlock("http://a:1", block)]) is None
 
 

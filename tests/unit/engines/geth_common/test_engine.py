@@ -427,6 +427,11 @@ def test_commands_name_no_path_below_the_network() -> None:
     assert not [word for word in command[1:] if word.startswith("/")]
     assert command[command.index("--datadir") + 1] == "data"
     assert command[command.index("--ipcpath") + 1] == "data/client.ipc"
+
+
+def test_client_starts_without_account_sealing_or_http_port() -> None:
+    network = planned(spec_of(2))
+    command = client_of(GETH.processes(Binary(Path("/cache/geth"), "", ""), record_of(network, network.node(1)))).argv
     assert command[command.index("--networkid") + 1] == "1337"
     assert "--unlock" not in command  # it would unlock before it imports its peers' blocks
     assert "--http.addr=" in command  # the JSON-RPC server has the port
