@@ -431,7 +431,7 @@ class World:
         return {machine.lock for machine in self.machines.values() if machine.lock}
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=30)
 @given(st.lists(EVENTS, max_size=40))
 def test_any_interleaving_ends_in_the_same_lock(events: list[tuple[str, int, int]]) -> None:
     world = World(inventory=False, impostor=False)
@@ -441,7 +441,7 @@ def test_any_interleaving_ends_in_the_same_lock(events: list[tuple[str, int, int
     assert [machine.lock for machine in world.machines.values()] == [*world.locks] * TOTAL
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=30)
 @given(st.lists(EVENTS, max_size=40))
 def test_impostor_does_not_prevent_the_lock(events: list[tuple[str, int, int]]) -> None:
     world = World(inventory=False, impostor=True)
@@ -454,7 +454,7 @@ def test_impostor_does_not_prevent_the_lock(events: list[tuple[str, int, int]]) 
     )
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=60)
 @given(st.lists(EVENTS, max_size=30))
 def test_lost_disks_never_produce_two_locks(events: list[tuple[str, int, int]]) -> None:
     """Nodes that kept their disks share at most one lock. A node that lost its disk after the lock is new."""

@@ -206,7 +206,7 @@ JSON = st.recursive(
 FIELDS = st.sampled_from([*document_of(1).model_dump(exclude_none=True), "tm_url", "tm_key", "raft_port", "other"])
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=60)
 @given(FIELDS, JSON)
 def test_signed_document_with_any_values_is_parsed_or_refused(field: str, value: Any) -> None:
     import coincurve

@@ -124,8 +124,9 @@ def sockets(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> 
 copied_or_lent = pytest.mark.usefixtures("sockets")
 
 
-def answers(line: socket.socket) -> bool:
-    """Returns whether a reply arrives."""
+def answers(line: socket.socket, timeout: float = 10) -> bool:
+    """Returns whether a reply arrives within that many seconds."""
+    line.settimeout(timeout)
     with contextlib.suppress(TimeoutError):
         line.send(b"x")
         return bool(line.recv(100))
@@ -200,7 +201,7 @@ async def test_partitioned_node_hears_only_its_own_side(node: Node) -> None:
             await node.faults.put(Fault("partition", kept=kept))
             assert answers(friend)
             assert answers(person)
-            assert not answers(other)
+            assert not answers(other, timeout=0.4)
             with pytest.raises(TimeoutError):
                 node.connect()
             # A restarted process is partitioned too.
@@ -255,8 +256,8 @@ async def test_lossy_link_drops_some_packets(node: Node) -> None:
 async def test_latency_delays_every_response(node: Node) -> None:
     async with asyncio.timeout(30):
         line, person = node.connect(), node.connect(port=1)
-        line.settimeout(10)
         assert answers(line)
+        assert answers(person)
 
         async def took(connection: socket.socket) -> float:
             began = time.monotonic()

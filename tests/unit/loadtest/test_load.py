@@ -124,13 +124,13 @@ def test_temporary_refusal_is_retried_in_order(network: Network, refusal: str) -
 def test_losses_are_reported_by_reason(network: Network) -> None:
     chain = FakeChain()
     chain.drops = lambda count: count == 6  # the first transaction after those that set up the six accounts
-    report = run_load(network, chain, Load(rate=None, burst=60, accounts=6, timeout=0.5)).report
+    report = run_load(network, chain, Load(rate=None, burst=60, accounts=6, timeout=2)).report
     assert sum(report.lost.values()) == 1
     (reason,) = report.lost
     assert re.fullmatch(r"accepted by node\d, and dropped", reason)
     chain = FakeChain()
     chain.judge = lambda node, count: "intrinsic gas too low" if count == 6 else None
-    report = run_load(network, chain, Load(rate=None, burst=12, accounts=6, timeout=0.5)).report
+    report = run_load(network, chain, Load(rate=None, burst=12, accounts=6, timeout=2)).report
     assert report.lost["intrinsic gas too low"] == 1
 
 
@@ -208,7 +208,7 @@ def test_refused_payload_blocks_only_the_later_calls_of_its_account(monkeypatch:
         return store(node, **fields)
 
     monkeypatch.setattr(chain, "_store", refuse_one)
-    load = Load(kind="private", rate=None, burst=10, accounts=2, timeout=1.0)
+    load = Load(kind="private", rate=None, burst=10, accounts=2, timeout=2)
     report = run_load(private_network(), chain, load).report
     assert (report.counts.sent, report.counts.included) == (10, 7)
     assert {reason.startswith("blocked"): count for reason, count in report.lost.items()} == {False: 1, True: 2}

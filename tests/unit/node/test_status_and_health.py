@@ -207,23 +207,26 @@ async def test_wait_timeout_says_what_each_node_lacks() -> None:
     assert "node1" not in caught.value.message
 
 
-def test_node_that_fetches_a_long_chain_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorumkit.operations.waiting.startup_timeout", lambda nodes: 0.4)
+async def test_node_that_fetches_a_long_chain_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorumkit.operations.waiting.startup_timeout", lambda nodes: 40)
+    clock = [0.0]
+    monkeypatch.setattr(asyncio.get_running_loop(), "time", lambda: clock[0])
 
     class Slow(Watched):
         async def watch(self) -> AsyncGenerator[list[NodeStatus]]:
             async for step in super().watch():
                 yield step
-                await asyncio.sleep(0.15)
+                clock[0] += 15
+                for _ in range(3):  # lets an expired timeout fire
+                    await asyncio.sleep(0)
 
-    def joins(*blocks: int) -> list[NodeStatus]:
+    async def joins(*blocks: int) -> list[NodeStatus]:
         steps = [[status(1), status(2, "syncing", block=block)] for block in blocks]
-        waiting: Callable[..., Coroutine[Any, Any, list[NodeStatus]]] = wait_until_complete
-        return asyncio.run(waiting(Slow(*steps, [status(1), status(2)]), silent))
+        return await wait_until_complete(Slow(*steps, [status(1), status(2)]), silent)
 
-    assert joins(1, 2, 3, 4)
+    assert await joins(1, 2, 3, 4)
     with pytest.raises(WaitTimeoutError):
-        joins(1, 2, 1, 2, 1)
+        await joins(1, 2, 1, 2, 1)
 
 
 def test_timeout_grows_with_the_network() -> None:
