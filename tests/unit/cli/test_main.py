@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import json
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -250,7 +251,7 @@ def test_every_command_has_help_with_an_example(path: tuple[str, ...], capsys: C
     assert run([*path, "--help"]) == 0
     text = capsys.readouterr().out
     assert text.startswith(f"Usage: quorumkit {' '.join(path)}")
-    example = [line for line in text.splitlines() if line.strip().startswith(f"quorumkit {path[0]}")]
+    example = [line for line in text.splitlines() if re.match(rf"\s+(.*\$\()?quorumkit {path[0]}", line)]
     assert example, text
 
 

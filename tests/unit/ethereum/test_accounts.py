@@ -178,7 +178,7 @@ def test_mnemonic_from_the_environment_applies_to_new_networks(
         ([int(ANVILS_FIRST, 16)], "in quotes"),
         (["0x12"], "not an account address"),
         ([ANVILS_FIRST.replace("f39F", "f39f")], "mistyped"),
-        ([], "at least 1 item"),
+        ([], "must not be empty"),
     ],
 )
 def test_wrong_addresses_are_refused_by_path(addresses: list[object], problem: str) -> None:
