@@ -1,4 +1,4 @@
-"""What tests on a real container engine share. They take no port, subnet or name of anybody else's network."""
+"""Fixtures for tests on a real container engine. They use no port, subnet or name of another network."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ from support.clique import CLIQUE
 from support.compose_projects import Bank, Built, Project, complete, quorumkit, run
 
 
-def _lacks() -> str | None:
-    """Why these tests cannot run here, if they cannot."""
+def _skip_reason() -> str | None:
+    """Returns the reason why these tests cannot run here, if any."""
     for command in (["docker", "version"], ["docker", "compose", "version"]):
         if shutil.which("docker") is None:
             return "docker is not on PATH"
@@ -27,7 +27,7 @@ def _lacks() -> str | None:
 
 @pytest.fixture(scope="session")
 def engine() -> None:
-    if lacking := _lacks():
+    if lacking := _skip_reason():
         pytest.skip(lacking)
 
 
@@ -39,13 +39,13 @@ def image(engine: None) -> Built:
 
 
 _SHARED = ("bank", "still")
-"""Projects of several files' tests."""
+"""Projects that several test files share."""
 
 _made: dict[str, list[Project]] = {}
-"""All that there are, by name."""
+"""All projects, by name."""
 
 
-def _leave_nothing_of(names: Iterable[str]) -> None:
+def _remove_projects(names: Iterable[str]) -> None:
     for name in names:
         for project in _made.pop(name):
             project.remove()
@@ -53,7 +53,7 @@ def _leave_nothing_of(names: Iterable[str]) -> None:
 
 @pytest.fixture(scope="session")
 def new_project(image: Built, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[[str], Project]]:
-    """Makes projects, of which nothing is left after the tests of a file. Nothing is in their directories yet."""
+    """Returns a factory for empty projects, which are removed after the file's tests."""
 
     def make(name: str) -> Project:
         project = Project(tmp_path_factory.mktemp("compose") / name, f"qk{os.getpid()}-{name}")
@@ -61,14 +61,14 @@ def new_project(image: Built, tmp_path_factory: pytest.TempPathFactory) -> Itera
         return project
 
     yield make
-    _leave_nothing_of([*_made])
+    _remove_projects([*_made])
 
 
 @pytest.fixture(scope="module", autouse=True)
-def _rest() -> Iterator[None]:
-    """What has nothing to do still makes blocks, and so takes the next tests' processors."""
+def _stop_idle_projects() -> Iterator[None]:
+    """Stops idle projects, whose blocks would take processor time from later tests."""
     yield
-    _leave_nothing_of([name for name in _made if name not in _SHARED])
+    _remove_projects([name for name in _made if name not in _SHARED])
 
 
 @pytest.fixture(scope="session")
@@ -79,7 +79,7 @@ def started_bank(new_project: Callable[[str], Project]) -> Bank:
 
 @pytest.fixture
 def bank(started_bank: Bank) -> Project:
-    """The five nodes, complete: whatever an earlier test has done to them is mended."""
+    """Five complete nodes, repaired after whatever earlier tests did."""
     project = started_bank.project
     if not complete(project.status()):
         project.until_complete()
@@ -88,7 +88,7 @@ def bank(started_bank: Bank) -> Project:
 
 @pytest.fixture(scope="session")
 def generated(new_project: Callable[[str], Project]) -> Project:
-    """A network of two that nobody starts."""
+    """A network of two nodes that is never started."""
     project = new_project("still")
     project.init(2)
     return project
@@ -107,7 +107,7 @@ def without_plugin(tmp_path: Path) -> dict[str, str]:
 
 @pytest.fixture
 def docker_network() -> Iterator[Callable[[str], str]]:
-    """Makes networks of the container engine's own, which are gone at the end."""
+    """Returns a factory for Docker networks, which are removed at the end."""
     made: list[str] = []
 
     def make(subnet: str) -> str:

@@ -1,5 +1,7 @@
-"""BFT consensus in containers that share nothing: two clients and a transaction manager in each, killed with all
-that is in them."""
+"""BFT consensus in containers without shared data.
+
+Each has two clients and a transaction manager, and is killed as a whole.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +37,7 @@ def project(new_project: Callable[[str], Project]) -> Project:
     return project
 
 
-def test_one_that_is_killed_comes_back_and_so_do_all(project: Project) -> None:
+def test_one_or_all_killed_containers_come_back(project: Project) -> None:
     for victims in ((2,), NODES):
         known = min(map(project.height, NODES))
         known_hash = project.block_hash(1, known)
@@ -51,11 +53,11 @@ def test_one_that_is_killed_comes_back_and_so_do_all(project: Project) -> None:
         )
         assert {project.block_hash(number, known) for number in NODES} == {known_hash}
     assert project.verify()["private"]["ok"]
-    the_dashboard_beside_them_shows_it(project)
-    faults_reach_into_containers(project)
+    check_dashboard(project)
+    check_faults(project)
 
 
-def the_dashboard_beside_them_shows_it(project: Project) -> None:
+def check_dashboard(project: Project) -> None:
     url = quorumkit("status", project.path, "--json").json["dashboard"]
 
     def shown() -> bool:
@@ -70,13 +72,13 @@ def the_dashboard_beside_them_shows_it(project: Project) -> None:
         assert json.load(answer)["hash"] == project.block_hash(1, 1)
 
 
-def faults_reach_into_containers(project: Project) -> None:
-    """To their connections too, although nobody there has any further right."""
+def check_faults(project: Project) -> None:
+    """Faults reach the containers' connections too, without extra privileges."""
     project.on_node("fault clock", "node1", "--by", "30")
     project.on_node("fault partition", "node3")
-    project.until(lambda statuses: statuses["node1"]["block"] > statuses["node3"]["block"] + 2, "one hears no more")
+    project.until(lambda statuses: statuses["node1"]["block"] > statuses["node3"]["block"] + 2, "a partitioned node")
     project.on_node("fault pause", "node2")
-    project.until(lambda statuses: "pause" in statuses["node2"]["faults"], "one is paused")
+    project.until(lambda statuses: "pause" in statuses["node2"]["faults"], "a paused node")
     assert "clock" in project.status()["node1"]["faults"]
     project.on_node("fault heal")
     # TCP pauses for up to as long as the partition has lasted, which is a minute on a busy machine.

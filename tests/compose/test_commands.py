@@ -20,7 +20,7 @@ from support.node_files import read_node_file
 pytestmark = pytest.mark.compose
 
 
-def test_up_tells_what_it_is_at_and_says_nothing_twice(started_bank: Bank) -> None:
+def test_up_reports_progress_without_repeating_itself(started_bank: Bank) -> None:
     lines = started_bank.started.err.splitlines()
     assert "starting containers (0/5)" in lines
     assert any(line.startswith(("starting clients", "waiting for")) for line in lines)
@@ -31,7 +31,7 @@ def test_up_tells_what_it_is_at_and_says_nothing_twice(started_bank: Bank) -> No
     assert out.count(" running ") >= 5
 
 
-def test_up_on_a_network_that_runs_changes_nothing(bank: Project) -> None:
+def test_up_on_a_running_network_changes_nothing(bank: Project) -> None:
     before = {bank.container(number)["Id"]: bank.container(number)["State"]["StartedAt"] for number in range(1, 6)}
     answer = bank.up("--json").json
     assert [node["state"] for node in answer["nodes"]] == ["running"] * 5
@@ -44,7 +44,7 @@ def test_on_a_terminal_progress_is_one_live_line(bank: Project) -> None:
     with subprocess.Popen([*COMMAND, "up", bank.path], stdout=follower, stderr=follower, stdin=follower) as up:
         os.close(follower)
         shown = b""
-        with contextlib.suppress(OSError):  # Linux's way to tell that the other side is closed
+        with contextlib.suppress(OSError):  # Linux reports a closed terminal this way
             while part := os.read(leader, 65536):
                 shown += part
     os.close(leader)
@@ -55,13 +55,13 @@ def test_on_a_terminal_progress_is_one_live_line(bank: Project) -> None:
     assert re.sub(r"\x1b\[[0-9;?]*[a-zA-Z]", "", text.rsplit("\x1b[2K", 1)[-1]).strip().startswith("✓")
 
 
-def test_status_tells_each_node(bank: Project) -> None:
-    told = quorumkit("status", bank.path).out
-    assert "5 of 5 running" in told
+def test_status_lists_each_node(bank: Project) -> None:
+    output = quorumkit("status", bank.path).out
+    assert "5 of 5 running" in output
     statuses = bank.status()
     assert list(statuses) == [f"node{number}" for number in range(1, 6)]
     for number, (name, status) in enumerate(statuses.items(), start=1):
-        assert name in told and status["rpc_url"] in told
+        assert name in output and status["rpc_url"] in output
         assert status["ordinal"] == number and status["role"] == "validator"
         assert status["peers"] == 4 and status["block"] > 0 and status["error"] is None
         assert int(bank.ask(number, "net_peerCount"), 16) == 4
@@ -80,11 +80,11 @@ def test_logs_of_one_node_and_of_all(bank: Project) -> None:
     assert all(f"node{number}" in everything for number in range(1, 6))
 
 
-def test_a_file_is_copied_out_of_a_nodes_directory(bank: Project) -> None:
+def test_file_is_copied_out_of_a_nodes_directory(bank: Project) -> None:
     assert read_node_file(bank.path, "node2", "node.json") == (bank.path / "nodes/node2/node.json").read_bytes()
 
 
-def test_exec_runs_in_the_nodes_container_and_tells_it_which_node_it_is(bank: Project) -> None:
+def test_exec_runs_in_the_nodes_container_with_its_identity(bank: Project) -> None:
     script = "echo $QUORUMKIT_NODE $QUORUMKIT_ACCOUNT; hostname; test -S $QUORUMKIT_IPC && echo socket"
     answer = bank.on_node("exec", "--json", "node4", "--", "sh", "-c", script).json
     account = bank.record(4).identity.account
@@ -96,13 +96,13 @@ def test_exec_runs_in_the_nodes_container_and_tells_it_which_node_it_is(bank: Pr
     assert (failed["exit_code"], failed["stderr"].strip()) == (7, "no")
 
 
-def test_commands_keep_to_their_network_whatever_the_environment_names(bank: Project) -> None:
+def test_commands_ignore_other_networks_in_the_environment(bank: Project) -> None:
     other = {"COMPOSE_PROJECT_NAME": "another", "COMPOSE_FILE": "another.yaml"}
     assert bank.on_node("exec", "node1", "--", "hostname", env=other).out.strip() == "node1"
     bank.on_node("node start", "node1", env=other)
 
 
-def test_a_node_is_stopped_started_and_restarted(bank: Project) -> None:
+def test_node_is_stopped_started_and_restarted(bank: Project) -> None:
     answer = bank.on_node("node stop", "node3", "--json").json
     assert answer == {"network": bank.name, "nodes": ["node3"], "done": "stopped"}
     statuses = bank.until(lambda nodes: nodes["node1"]["peers"] == 3, "node1 misses node3")
@@ -119,7 +119,7 @@ def test_a_node_is_stopped_started_and_restarted(bank: Project) -> None:
     bank.verify()
 
 
-def test_a_killed_container_comes_back_and_follows(bank: Project) -> None:
+def test_killed_container_comes_back_and_follows(bank: Project) -> None:
     before = bank.container(2)
     height = bank.height(1)
     os.kill(before["State"]["Pid"], signal.SIGKILL)

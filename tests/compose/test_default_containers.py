@@ -1,4 +1,4 @@
-"""Containers on the consensus that is the default: no test here names one."""
+"""Containers with the default consensus."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from support.compose_projects import Project, quorumkit
 pytestmark = pytest.mark.compose
 
 
-def test_four_nodes_are_verified_and_go_on(new_project: Callable[[str], Project]) -> None:
+def test_four_nodes_are_verified_and_keep_making_blocks(new_project: Callable[[str], Project]) -> None:
     project = new_project("default")
     up = project.up("-n", "4", "--runtime", "compose", "--name", project.name, "--verify", "--json")
     assert up.json["verify"]["reads"] == {f"node{number}": 42 for number in range(1, 5)}

@@ -1,4 +1,4 @@
-"""What is missing, forbidden or taken: one clear message each, and a way out."""
+"""Missing, forbidden or occupied resources: one clear message and a hint for each."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ COMMANDS = [["up"], ["status"], ["down"], ["verify"]]
 
 
 def refused(result: Result, message: str, hint: str) -> None:
-    """Exactly two lines of that, and no traceback; progress may stand before them."""
+    """Checks for exactly two lines of error, after any progress, and no traceback."""
     assert result.code == 1
     assert result.out == ""
-    said, tip = result.err.splitlines()[-2:]
-    assert said.startswith("error: ") and message in said, result.err
+    messages, tip = result.err.splitlines()[-2:]
+    assert messages.startswith("error: ") and message in messages, result.err
     assert tip.startswith("  try: ") and hint in tip, result.err
 
 
@@ -35,7 +35,7 @@ def test_no_docker(command: list[str], generated: Project, tmp_path: Path) -> No
     refused(quorumkit(*command, generated.path, code=None, env=nowhere), "ocker is not on PATH", "install Docker")
 
 
-def test_no_docker_is_no_hindrance_to_init(tmp_path: Path) -> None:
+def test_init_works_without_docker(tmp_path: Path) -> None:
     Project(tmp_path / "net", "nodocker").init(1, env={"PATH": str(tmp_path)})
     assert (tmp_path / "net/compose.yaml").exists()
 
@@ -46,7 +46,7 @@ def test_no_daemon(command: list[str], generated: Project, tmp_path: Path) -> No
     refused(quorumkit(*command, generated.path, code=None, env=dead), "daemon is not running", "systemctl start docker")
 
 
-def test_a_refusal_in_json(generated: Project, tmp_path: Path) -> None:
+def test_refusal_in_json(generated: Project, tmp_path: Path) -> None:
     dead = {"DOCKER_HOST": f"unix://{tmp_path}/docker.sock"}
     error = quorumkit("up", generated.path, "--json", code=1, env=dead).json["error"]
     assert error["kind"] == "RuntimeUnavailableError"
@@ -70,28 +70,28 @@ def _own_cache() -> dict[str, str]:
     return {"QUORUMKIT_CACHE": str(cache_directory())}
 
 
-def test_a_subnet_that_was_asked_for_is_in_use(
+def test_requested_subnet_is_in_use(
     new_project: Callable[[str], Project], docker_network: Callable[[str], str]
 ) -> None:
     project = new_project("asked")
     project.path.mkdir()
     spec = project.path / "quorumkit.yaml"
     text = f"name: {project.name}\nruntime: compose\n{ONE_ON_CLIQUE}compose: {{subnet: %s.0/29}}\n"
-    # Not the same each time: a run that was killed leaves its networks behind.
+    # Random, because a killed run leaves its networks behind.
     taken, free = (f"10.213.{os.getpid() % 127 * 2 + each}" for each in (0, 1))
     spec.write_text(text % taken)
     docker_network(f"{taken}.0/24")
     refused(project.up(code=None), f"{taken}.0/29 overlaps {taken}.0/24", "set another compose.subnet")
     assert project.containers() == []
 
-    # And the way out that the hint names is one.
+    # The remedy in the hint works.
     spec.write_text(text % free)
     project.up()
     assert project.record(1).endpoints.p2p.host == f"{free}.2"
 
 
 @pytest.mark.slow
-def test_a_chosen_subnet_that_was_taken_meanwhile_is_left_for_another(
+def test_chosen_subnet_that_was_taken_is_replaced(
     new_project: Callable[[str], Project], docker_network: Callable[[str], str]
 ) -> None:
     project = new_project("taken")
@@ -102,7 +102,7 @@ def test_a_chosen_subnet_that_was_taken_meanwhile_is_left_for_another(
     assert project.record(1).endpoints.p2p.host != host
 
 
-def test_an_image_that_is_missing(new_project: Callable[[str], Project]) -> None:
+def test_image_that_is_missing(new_project: Callable[[str], Project]) -> None:
     project = new_project("imageless")
     project.path.mkdir()
     (project.path / "quorumkit.yaml").write_text(
@@ -111,7 +111,7 @@ def test_an_image_that_is_missing(new_project: Callable[[str], Project]) -> None
     refused(project.up(code=None), "quorumkit.invalid/no:1", "docker pull quorumkit.invalid/no:1")
 
 
-def test_an_image_that_is_missing_by_hand_is_not_fetched_from_a_stranger(new_project: Callable[[str], Project]) -> None:
+def test_missing_image_is_not_pulled_by_plain_compose(new_project: Callable[[str], Project]) -> None:
     project = new_project("byhand")
     project.init(1)
     compose = project.path / "compose.yaml"
@@ -120,7 +120,7 @@ def test_an_image_that_is_missing_by_hand_is_not_fetched_from_a_stranger(new_pro
         project.compose("docker compose", "up", "-d")
 
 
-def test_the_same_name_in_another_directory(bank: Project, tmp_path: Path) -> None:
+def test_same_name_in_another_directory(bank: Project, tmp_path: Path) -> None:
     namesake = Project(tmp_path / "namesake", bank.name)
     namesake.init(1)
     for command in (["up"], ["status"], ["down"], ["destroy", "--yes"]):
@@ -132,7 +132,7 @@ def test_the_same_name_in_another_directory(bank: Project, tmp_path: Path) -> No
     bank.until_complete()
 
 
-def test_a_port_that_was_asked_for_is_taken(tmp_path: Path) -> None:
+def test_requested_port_is_in_use(tmp_path: Path) -> None:
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
         taken.listen()
@@ -144,7 +144,7 @@ def test_a_port_that_was_asked_for_is_taken(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-def test_a_port_taken_after_init_is_told_by_node_start(new_project: Callable[[str], Project]) -> None:
+def test_node_start_reports_a_port_taken_after_init(new_project: Callable[[str], Project]) -> None:
     project = new_project("late")
     project.init(1)
     port = int(project.record(1).endpoints.rpc_url.rpartition(":")[2])
@@ -153,6 +153,6 @@ def test_a_port_taken_after_init_is_told_by_node_start(new_project: Callable[[st
         taken.bind(("127.0.0.1", port))
         taken.listen()
         refused(project.on_node("node start", "node1", code=None), "a port is in use", "quorumkit up")
-        # which then moves to another
+        # the node then moves to another port
         project.up()
         assert int(project.record(1).endpoints.rpc_url.rpartition(":")[2]) != port

@@ -35,7 +35,7 @@ def reads(project: Project) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("consensus", ["qbft", "raft"])
-def test_a_private_contract_is_read_by_its_parties_alone(quorum: Callable[..., Project], consensus: str) -> None:
+def test_only_parties_read_a_private_contract(quorum: Callable[..., Project], consensus: str) -> None:
     project = quorum(f"private-{consensus}", consensus)
     assert reads(project) == {"node1": 42, "node2": 42, "node3": None, "node4": None}
     project.compose("docker compose", "restart")
@@ -45,7 +45,7 @@ def test_a_private_contract_is_read_by_its_parties_alone(quorum: Callable[..., P
 
 @pytest.mark.parametrize("consensus", ["qbft", "raft"])
 def test_nothing_is_shared_and_a_moved_node_is_found_again(quorum: Callable[..., Project], consensus: str) -> None:
-    """Client, raft and transaction manager of the node that moves are all party to the private contract."""
+    """The moved node's client, raft member and transaction manager all take part in the private contract."""
     project = quorum(f"moved-{consensus}", consensus, "--no-shared-data")
     assert reads(project) == {"node1": 42, "node2": 42, "node3": None, "node4": None}
     assert not list(project.path.rglob("tm.key"))

@@ -1,4 +1,4 @@
-"""GoQuorum's binary, taken out of an image; and its networks as containers, where there is a real binary."""
+"""Extracting GoQuorum's binary from an image, and GoQuorum in containers if a real binary is available."""
 
 from __future__ import annotations
 
@@ -25,8 +25,8 @@ VERSION = "24.4.1"
 
 
 @pytest.fixture
-def made(engine: None, tmp_path: Path) -> Iterator[Callable[[str], str]]:
-    """Makes images that hold a stand-in for the client, which says that it is of that version."""
+def fake_image(engine: None, tmp_path: Path) -> Iterator[Callable[[str], str]]:
+    """Returns a factory for images with a fake client that reports that version."""
     tags: list[str] = []
 
     def make(version: str, place: str = "/usr/local/bin/geth") -> str:
@@ -54,8 +54,8 @@ def containers_of(image: str) -> list[str]:
     return docker("ps", "--all", "--quiet", "--filter", f"ancestor={image}").split()
 
 
-def test_it_is_taken_once_and_kept(made: Callable[[str], str], cache: Path) -> None:
-    image = made(VERSION)
+def test_binary_is_extracted_once_and_cached(fake_image: Callable[[str], str], cache: Path) -> None:
+    image = fake_image(VERSION)
     assert GOQUORUM.find(VERSION, image=image) is None
     taken = GOQUORUM.install(VERSION, image=image, progress=silent)
     assert taken.path.is_relative_to(cache) and os.access(taken.path, os.X_OK)
@@ -63,28 +63,28 @@ def test_it_is_taken_once_and_kept(made: Callable[[str], str], cache: Path) -> N
     assert containers_of(image) == []
     docker("rmi", image)
     assert GOQUORUM.install(VERSION, image=image, progress=silent) == taken
-    assert GOQUORUM.find(VERSION, image="qk-other:1") is None  # what another image holds may be another build
+    assert GOQUORUM.find(VERSION, image="qk-other:1") is None  # another image may hold another build
 
 
 @pytest.mark.parametrize(
-    ("version", "place", "told"),
+    ("version", "place", "expected"),
     [
         ("23.4.0", "/usr/local/bin/geth", "GoQuorum 23.4.0, but the spec requests 24.4.1"),
         (VERSION, "/elsewhere", "could not be copied from"),
     ],
 )
-def test_another_version_or_none_is_refused_and_nothing_is_left(
-    made: Callable[..., str], cache: Path, version: str, place: str, told: str
+def test_wrong_or_missing_version_is_refused_and_cleaned_up(
+    fake_image: Callable[..., str], cache: Path, version: str, place: str, expected: str
 ) -> None:
-    image = made(version, place)
-    with pytest.raises(EngineError, match=told):
+    image = fake_image(version, place)
+    with pytest.raises(EngineError, match=expected):
         GOQUORUM.install(VERSION, image=image, progress=silent)
     assert GOQUORUM.find(VERSION, image=image) is None
     assert containers_of(image) == []
     assert not [path for path in cache.rglob("*") if path.is_file()]
 
 
-def test_an_image_that_cannot_be_had_is_told_with_a_way_out(engine: None, cache: Path) -> None:
+def test_unavailable_image_is_reported_with_a_hint(engine: None, cache: Path) -> None:
     with pytest.raises(EngineError, match=r"could not be copied from localhost:1/no/such:1") as caught:
         GOQUORUM.install(VERSION, image="localhost:1/no/such:1", progress=silent)
     assert "--engine-binary" in (caught.value.hint or "")
@@ -92,7 +92,7 @@ def test_an_image_that_cannot_be_had_is_told_with_a_way_out(engine: None, cache:
 
 @pytest.fixture
 def node_image(engine: None) -> Iterator[str]:
-    """A node image of its own, so that nobody's is replaced."""
+    """A separate node image, so that the user's image is not replaced."""
     if BINARY is None:
         pytest.skip("QUORUMKIT_GOQUORUM names no GoQuorum binary")
     tag = f"qk{os.getpid()}/node:goquorum"
@@ -105,7 +105,7 @@ def node_image(engine: None) -> Iterator[str]:
 
 @pytest.mark.parametrize("consensus", ["raft", "qbft"])
 @pytest.mark.slow
-def test_containers_that_run_take_in_another_node(
+def test_running_containers_admit_another_node(
     node_image: str, new_project: Callable[[str], Project], consensus: str
 ) -> None:
     project = new_project(f"grows-{consensus}")
@@ -118,7 +118,7 @@ def test_containers_that_run_take_in_another_node(
     project.up("--verify")
     assert before == {
         number: docker("compose", "ps", "--quiet", f"node{number}", cwd=project.path) for number in (1, 2, 3)
-    }  # nobody was made anew
+    }  # no container was recreated
     assert len(project.verify()["reads"]) == 4
     project.compose("docker compose restart")
     project.until_complete()

@@ -1,4 +1,4 @@
-"""The node image: small, labelled, told by its bill of materials, without secrets, and the same when built again."""
+"""The node image: size, labels, bill of materials, absence of secrets, and reproducibility."""
 
 from __future__ import annotations
 
@@ -45,11 +45,11 @@ def files(image: Built) -> Iterator[tarfile.TarFile]:
         yield archive
 
 
-def test_it_is_small(image: Built) -> None:
+def test_image_is_small(image: Built) -> None:
     assert image.size < 170_000_000
 
 
-def test_its_labels_tell_the_versions(image: Built) -> None:
+def test_labels_have_the_versions(image: Built) -> None:
     config = inspect(image.tag)["Config"]
     assert isinstance(config, dict)
     labels = config["Labels"]
@@ -62,7 +62,7 @@ def test_its_labels_tell_the_versions(image: Built) -> None:
     assert config["Entrypoint"] == ["quorumkit", "node", "run"]
 
 
-def test_the_bill_of_materials_lists_what_is_in_it(image: Built, files: tarfile.TarFile) -> None:
+def test_bill_of_materials_lists_the_contents(image: Built, files: tarfile.TarFile) -> None:
     member = files.extractfile("usr/share/sbom/quorumkit-node.cdx.json")
     assert member is not None
     document = json.load(member)
@@ -85,7 +85,7 @@ def test_the_bill_of_materials_lists_what_is_in_it(image: Built, files: tarfile.
     assert not debian & {"apt", "coreutils", "dpkg", "grep", "perl-base", "python3-pip"}
 
 
-def test_no_keys_and_no_tools_to_get_more_are_in_it(files: tarfile.TarFile) -> None:
+def test_image_has_no_keys_and_no_package_tools(files: tarfile.TarFile) -> None:
     names = [member.name for member in files.getmembers()]
     assert "usr/local/bin/geth" in names
     secrets = re.compile(r"(^|/)(nodekey|password|keystore|UTC--.*|id_[a-z0-9]+|.*\.(key|p12)|secrets?\.json)$")
@@ -114,7 +114,7 @@ print(len(names))
 
 
 @pytest.mark.slow
-def test_built_again_elsewhere_it_has_the_same_layers(image: Built) -> None:
+def test_rebuild_gives_the_same_layers(image: Built) -> None:
     """Without any cache, and from a base image of another name."""
     tags = [f"quorumkit-test/{os.getpid()}:{name}" for name in ("one", "two")]
     base = f"quorumkit-test/{os.getpid()}:base"
@@ -126,7 +126,7 @@ def test_built_again_elsewhere_it_has_the_same_layers(image: Built) -> None:
         two = inspect(tags[1])
         assert two["RootFS"] == inspect(tags[0])["RootFS"]
         assert two["Config"]["Labels"]["org.quorumkit.base"] == base  # type: ignore[index]
-        # The base named once is the one that is asked for from then on: nothing is built now.
+        # The base image is remembered, so nothing is built now.
         again = quorumkit("image", "build", *CLIQUE, "--tag", tags[1], "--json")
         assert again.json["id"] == answer["id"]
     finally:

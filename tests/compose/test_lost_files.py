@@ -1,4 +1,4 @@
-"""Nodes whose files went away: told with a reason, and mended when they are back."""
+"""Nodes with missing files report the reason, and recover when the files return."""
 
 from __future__ import annotations
 
@@ -33,8 +33,8 @@ def unreadable(path: Path) -> Iterator[None]:
         path.chmod(mode)
 
 
-def told(project: Project, number: int, reason: str) -> Statuses:
-    """Once the node is called failed for that reason, in both forms; the others run."""
+def wait_for_failure(project: Project, number: int, reason: str) -> Statuses:
+    """Waits until the node has failed for that reason, in text and JSON, while the others run."""
     name = f"node{number}"
     statuses = project.until(
         lambda nodes: nodes[name]["state"] == "failed" and reason in (nodes[name]["error"] or ""),
@@ -47,32 +47,32 @@ def told(project: Project, number: int, reason: str) -> Statuses:
 
 
 @pytest.mark.parametrize("file", ["data/geth/nodekey", "password", "geth.toml"])
-def test_a_file_that_is_gone_is_named_where_it_lies_on_the_host(file: str, bank: Project) -> None:
+def test_missing_file_is_named_by_its_host_path(file: str, bank: Project) -> None:
     path = bank.node(4) / file
     with gone(path):
         bank.on_node("node restart", "node4")
         # geth names its configuration file itself, by the path it was given.
-        told(bank, 4, "geth.toml" if file == "geth.toml" else str(path))
-        # The program lives on and tries again: no container dies and is started anew, over and over.
+        wait_for_failure(bank, 4, "geth.toml" if file == "geth.toml" else str(path))
+        # The node program keeps running and retries, so the container does not restart in a loop.
         assert bank.container(4)["RestartCount"] == 0
     bank.until_complete()
 
 
-def test_a_file_that_cannot_be_read_is_named(bank: Project) -> None:
+def test_file_that_cannot_be_read_is_named(bank: Project) -> None:
     with unreadable(bank.node(5) / "data/geth/nodekey"):
         bank.on_node("node restart", "node5")
-        told(bank, 5, "nodekey: Permission denied")
+        wait_for_failure(bank, 5, "nodekey: Permission denied")
     bank.until_complete()
 
 
-def test_a_directory_that_cannot_be_read_is_told_from_the_containers_end(bank: Project) -> None:
+def test_unreadable_directory_is_reported_from_the_containers_exit(bank: Project) -> None:
     with unreadable(bank.node(5)):
         bank.on_node("node restart", "node5")
-        told(bank, 5, f"'{bank.node(5)}' is not readable")
+        wait_for_failure(bank, 5, f"'{bank.node(5)}' is not readable")
     bank.until_complete()
 
 
-def test_a_record_that_is_gone_is_told_and_the_other_nodes_with_it(bank: Project) -> None:
+def test_missing_record_is_reported_with_the_other_nodes(bank: Project) -> None:
     with gone(bank.node(3) / "node.json"):
         statuses = bank.status()
         assert "node.json" in statuses["node3"]["error"]

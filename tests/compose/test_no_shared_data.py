@@ -33,7 +33,7 @@ def project(new_project: Callable[[str], Project]) -> Project:
     return project
 
 
-def test_it_is_verified_although_it_was_started_by_hand(project: Project) -> None:
+def test_manually_started_network_is_verified(project: Project) -> None:
     statuses = project.until_complete()
     assert {node["rpc_url"].rpartition(":")[0] for node in statuses.values()} == {"http://127.0.0.1"}
     assert not (project.path / "genesis.json").exists()
@@ -44,7 +44,7 @@ def test_it_is_verified_although_it_was_started_by_hand(project: Project) -> Non
     ]
 
 
-def test_no_volume_is_in_two_containers_and_no_key_on_this_side(project: Project) -> None:
+def test_no_volume_is_shared_and_no_key_is_on_the_host(project: Project) -> None:
     mounts = [
         mount["Name"]
         for number in range(1, 5)
@@ -56,7 +56,7 @@ def test_no_volume_is_in_two_containers_and_no_key_on_this_side(project: Project
         assert not list(project.path.rglob(secret))
 
 
-def test_the_join_secret_is_in_no_environment_and_no_argument(project: Project) -> None:
+def test_join_secret_is_in_no_environment_and_no_argument(project: Project) -> None:
     secret = (project.path / "join-secret").read_text().strip()
     assert secret
     for number in range(1, 5):
@@ -64,13 +64,13 @@ def test_the_join_secret_is_in_no_environment_and_no_argument(project: Project) 
 
 
 @pytest.mark.slow
-def test_a_container_that_comes_back_with_another_address_is_found_again(project: Project) -> None:
+def test_container_that_comes_back_with_another_address_is_found_again(project: Project) -> None:
     with project.moved(2):
         project.verify()
 
 
 @pytest.mark.slow
-def test_a_node_restarts_with_all_others_down(project: Project) -> None:
+def test_node_restarts_with_all_others_down(project: Project) -> None:
     key = read_node_file(project.path, "node3", "data/geth/nodekey")
     project.compose("docker compose", "stop")
     assert read_node_file(project.path, "node3", "data/geth/nodekey") == key and len(key) == 64, "read from its volume"
@@ -81,7 +81,7 @@ def test_a_node_restarts_with_all_others_down(project: Project) -> None:
 
 
 @pytest.mark.slow
-def test_a_node_comes_is_denied_and_goes_while_the_others_run_on(project: Project) -> None:
+def test_node_is_added_denied_and_removed_without_restarts(project: Project) -> None:
     before = [project.container(number)["State"]["Pid"] for number in range(1, 5)]
     assert project.on_node("node add", "--json").json["added"] == ["node5"]
     assert project.on_node("members deny", "node5", "--json").json["changed"] is True
@@ -95,14 +95,14 @@ def test_a_node_comes_is_denied_and_goes_while_the_others_run_on(project: Projec
 
 
 @pytest.mark.slow
-def test_a_node_that_lost_its_disk_is_told_and_replaced(project: Project) -> None:
+def test_node_with_a_lost_disk_is_reported_and_replaced(project: Project) -> None:
     genesis, key = (project.path / "genesis.json").read_bytes(), project.record(4).identity.enode_key
     [volume] = [mount["Name"] for mount in project.container(4)["Mounts"] if mount["Type"] == "volume"]
     docker("rm", "--force", project.container(4)["Id"])
     docker("volume", "rm", volume)
-    said = project.up(code=1).err
-    assert "node4: lost its disk, so it has new keys, which the others refuse" in said
-    assert "quorumkit node replace node4" in said
+    stderr = project.up(code=1).err
+    assert "node4: lost its disk, so it has new keys, which the others refuse" in stderr
+    assert "quorumkit node replace node4" in stderr
     project.until(lambda nodes: nodes["node4"]["state"] == "exchanging", "node4 waits")
     assert project.on_node("node replace", "node4", "--json").json["validates"] is True
     project.until_complete()
@@ -111,8 +111,8 @@ def test_a_node_that_lost_its_disk_is_told_and_replaced(project: Project) -> Non
     assert (project.path / "genesis.json").read_bytes() == genesis
 
 
-def an_image_that_does_not_come_up_is_taken_back_and_another_is_not(project: Project, folder: Path) -> None:
-    """The second by a command that is killed in the middle, and called again."""
+def check_image_upgrade_and_rollback(project: Project, folder: Path) -> None:
+    """The second upgrade is killed half-way and repeated."""
 
     def image(name: str, line: str) -> str:
         (folder / "Dockerfile").write_text(f"FROM {before}\n{line}\n")
@@ -127,7 +127,7 @@ def an_image_that_does_not_come_up_is_taken_back_and_another_is_not(project: Pro
     refused = quorumkit("upgrade", project.path, "--image", broken, code=1).err
     assert "node1 did not start" in refused and "nothing else was changed" in refused
     with subprocess.Popen([*COMMAND, "upgrade", project.path, "--image", newer]) as upgrade:
-        eventually(lambda: present() == newer, "its container is made anew")
+        eventually(lambda: present() == newer, "its container is recreated")
         upgrade.kill()
     assert quorumkit("upgrade", project.path, "--json").json["resumed"] is True
     assert present() == newer
@@ -139,8 +139,8 @@ def test_destroy_removes_the_volumes_and_a_backup_brings_them_back(
 ) -> None:
     project = new_project("gone")
     project.up(*CLIQUE, "-n", "1", "--runtime", "compose", "--no-shared-data", "--name", project.name)
-    an_image_that_does_not_come_up_is_taken_back_and_another_is_not(project, tmp_path)
-    # One that the spec had once and has no more, whose keys are the network's too.
+    check_image_upgrade_and_rollback(project, tmp_path)
+    # The volume of a node that was removed from the spec; its keys belong to the network too.
     [volume] = [name for name in docker("volume", "ls", "--format", "{{.Name}}").split() if project.name in name]
     network_id = volume.rpartition("_")[2]
     docker("volume", "create", "--label", f"org.quorumkit.network={network_id}", volume.replace("node1", "node2"))

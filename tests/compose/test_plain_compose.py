@@ -1,4 +1,4 @@
-"""`init`, then plain Compose: no Quorumkit is needed to run what it made."""
+"""`init`, then plain Compose: the generated project runs without Quorumkit."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.compose
 
 
 @pytest.mark.slow
-def test_compose_runs_what_another_user_made_and_leaves_it_theirs(
+def test_compose_runs_another_users_project_and_keeps_its_owner(
     new_project: Callable[[str], Project], tmp_path: Path
 ) -> None:
     project = new_project("own")
@@ -59,7 +59,7 @@ def test_compose_runs_what_another_user_made_and_leaves_it_theirs(
 
 
 @pytest.mark.slow
-def test_a_project_of_release_0_1_0_goes_on(new_project: Callable[[str], Project]) -> None:
+def test_project_of_release_0_1_0_keeps_working(new_project: Callable[[str], Project]) -> None:
     project = new_project("compose")
     project.name = "compose"
     facts = FACTS["compose"]
@@ -75,7 +75,7 @@ def test_a_project_of_release_0_1_0_goes_on(new_project: Callable[[str], Project
 
 
 @pytest.mark.slow
-def test_docker_compose_1_runs_it_by_hand_and_for_the_commands(
+def test_docker_compose_1_works_by_hand_and_for_the_commands(
     new_project: Callable[[str], Project], without_plugin: dict[str, str]
 ) -> None:
     if shutil.which("docker-compose") is None:
@@ -90,7 +90,7 @@ def test_docker_compose_1_runs_it_by_hand_and_for_the_commands(
     project.compose("docker-compose", "down")
     assert project.containers() == []
 
-    # Where there is no plugin, every command finds this one.
+    # Without the plugin, every command finds the standalone program.
     up = project.up("--verify", env=without_plugin)
     assert "starting containers (" in up.err
     assert "holds 42 on all 5 nodes" in up.out
@@ -106,7 +106,7 @@ def test_docker_compose_1_runs_it_by_hand_and_for_the_commands(
 
 
 @pytest.mark.slow
-def test_twenty_nodes_are_verified_then_stopped_then_gone(new_project: Callable[[str], Project]) -> None:
+def test_twenty_nodes_are_verified_stopped_and_destroyed(new_project: Callable[[str], Project]) -> None:
     project = new_project("twenty")
     waited = str(2 * TIMEOUT)
     up = project.up(
@@ -128,8 +128,8 @@ def test_twenty_nodes_are_verified_then_stopped_then_gone(new_project: Callable[
     assert not project.path.exists()
 
 
-def test_containers_of_ones_own_as_the_page_says(engine: None, tmp_path: Path) -> None:
-    """The page's own commands, under names and ports that nobody else has."""
+def test_documented_docker_commands_work(engine: None, tmp_path: Path) -> None:
+    """Runs the page's commands with unique names and ports."""
     page = (ROOT / "docs/how-to/several-machines.md").read_text()
     [script] = re.findall(r"```bash\n(.*?)```", page, re.DOTALL)
     mine, ports = f"qk{os.getpid()}-own", [str(port) for port in free_ports(3)]
@@ -147,8 +147,8 @@ def test_containers_of_ones_own_as_the_page_says(engine: None, tmp_path: Path) -
         assert old in script
         script = script.replace(old, new)
     try:
-        said = run("bash", "-euc", script, cwd=tmp_path, env={"PYTHON": sys.executable})
-        assert "holds 42 on all 3 nodes" in said.out
+        result = run("bash", "-euc", script, cwd=tmp_path, env={"PYTHON": sys.executable})
+        assert "holds 42 on all 3 nodes" in result.out
     finally:
         nodes = [f"{mine}-node{n}" for n in (1, 2, 3)]
         run("docker", "rm", "--force", *nodes, code=None)
@@ -156,12 +156,10 @@ def test_containers_of_ones_own_as_the_page_says(engine: None, tmp_path: Path) -
         run("docker", "network", "rm", mine, code=None)
 
 
-def test_the_image_of_a_network_is_made_by_the_command_that_init_names(
-    new_project: Callable[[str], Project], tmp_path: Path
-) -> None:
+def test_command_that_init_suggests_builds_the_image(new_project: Callable[[str], Project], tmp_path: Path) -> None:
     project = new_project("said")
-    told = project.init(1).out
+    output = project.init(1).out
     command = f"quorumkit image build --dir {project.path}"
-    assert f"or with Compose alone: {command}, then docker compose up -d in {project.path}" in told
+    assert f"or with Compose alone: {command}, then docker compose up -d in {project.path}" in output
     tag = quorumkit(*command.split()[1:], "--json").json["tag"]
     assert f"image: {tag}" in (project.path / "compose.yaml").read_text()

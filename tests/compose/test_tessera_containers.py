@@ -21,7 +21,7 @@ pytestmark = [
 ]
 
 
-def test_nodes_have_their_private_contracts_from_it(
+def test_private_contracts_work_with_tessera(
     new_project: Callable[[str], Project], without_plugin: dict[str, str]
 ) -> None:
     project = new_project("tessera")
@@ -44,7 +44,7 @@ def test_nodes_have_their_private_contracts_from_it(
         return docker("inspect", "--format", what, found).strip()
 
     eventually(lambda: manager("{{.State.Health.Status}}") == "healthy", "a healthy manager")
-    # Its socket is left, and does not keep the next one from listening.
+    # Its stale socket does not keep the next Tessera from listening.
     docker("kill", manager("{{.Id}}"))
     assert (project.node(2) / "tm/tm.ipc").exists()
     project.on_node("node stop", "node2")

@@ -1,6 +1,6 @@
-"""Containers of validators that end at once and come back: up to as many as blocks go on without, and more.
+"""Validator containers that stop together and return: up to f, and more.
 
-The GoQuorum ones need a GoQuorum 24.4.1 binary in QUORUMKIT_GOQUORUM.
+The GoQuorum cases need a GoQuorum 24.4.1 binary in QUORUMKIT_GOQUORUM.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ NODES = (1, 2, 3, 4)
 
 
 def restart(project: Project, victims: tuple[int, ...]) -> None:
-    """Stopped and started again, as they are."""
+    """Stops and starts the containers."""
     containers = [project.container(number)["Id"] for number in victims]
     docker("stop", *containers)
     docker("start", *containers)
@@ -29,7 +29,7 @@ def restart(project: Project, victims: tuple[int, ...]) -> None:
 
 
 def create_again(project: Project, victims: tuple[int, ...]) -> None:
-    """Killed, removed, and made anew on their volumes."""
+    """Kills and removes the containers, and creates them again on their volumes."""
     containers = [project.container(number)["Id"] for number in victims]
     docker("rm", "--force", *containers)
     project.compose("docker compose", "up", "-d", *(f"node{number}" for number in victims))
@@ -39,7 +39,7 @@ def create_again(project: Project, victims: tuple[int, ...]) -> None:
 @pytest.mark.parametrize(
     "consensus", ["geth", *(pytest.param(kind, marks=needs_goquorum) for kind in ("clique", "qbft", "ibft", "raft"))]
 )
-def test_blocks_go_on_after_up_to_f_validators_were_restarted_or_created_again_at_once_and_after_more(
+def test_blocks_continue_after_validators_restart_or_are_recreated_together(
     new_project: Callable[[str], Project], consensus: str
 ) -> None:
     project = new_project(f"away-{consensus}")
@@ -63,6 +63,6 @@ def test_blocks_go_on_after_up_to_f_validators_were_restarted_or_created_again_a
             send_away(project, victims)
             project.until_complete()
             assert {project.block_hash(number, known) for number in NODES} == {known_hash}
-            if consensus != "raft":  # makes blocks for transactions alone
+            if consensus != "raft":  # raft makes blocks only for transactions
                 wait_for_blocks(project.height, NODES, eventually, f"{send_away.__name__} {victims}: blocks go on")
     project.verify()

@@ -1,4 +1,4 @@
-"""Two networks of one name: neither takes nor removes what is the other's."""
+"""Two networks with the same name never use or remove each other's volumes."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ def accounts(project: Project) -> list[str]:
 
 
 @pytest.fixture(scope="module")
-def before_marks(new_project: Callable[[str], Project]) -> Project:
-    """A network that was made before networks had marks, down again."""
+def unlabelled_network(new_project: Callable[[str], Project]) -> Project:
+    """A stopped network that predates network ids."""
     project = new_project("old")
     project.init(1, "--no-shared-data")
     compose = project.path / "compose.yaml"
@@ -40,8 +40,8 @@ def before_marks(new_project: Callable[[str], Project]) -> Project:
     return project
 
 
-def test_another_network_of_that_name_has_volumes_of_its_own(before_marks: Project, tmp_path: Path) -> None:
-    old, new = before_marks, Project(tmp_path / "new", before_marks.name)
+def test_network_with_the_same_name_has_separate_volumes(unlabelled_network: Project, tmp_path: Path) -> None:
+    old, new = unlabelled_network, Project(tmp_path / "new", unlabelled_network.name)
     mine = accounts(old)
     new.up(*CLIQUE, "-n", "1", "--runtime", "compose", "--no-shared-data", "--name", new.name)
     assert accounts(new) != mine
@@ -62,10 +62,10 @@ def test_another_network_of_that_name_has_volumes_of_its_own(before_marks: Proje
     quorumkit("down", old.path)
 
 
-def test_a_network_whose_keys_are_gone_does_not_begin_anew(before_marks: Project) -> None:
-    docker("volume", "rm", *volumes(before_marks))
-    said = before_marks.up(code=1).err
-    assert f"{before_marks.path}: the nodes' volumes are gone" in said
-    assert f"quorumkit destroy {before_marks.path}" in said
-    assert volumes(before_marks) == set()
-    assert before_marks.containers() == []
+def test_network_without_its_keys_does_not_start_over(unlabelled_network: Project) -> None:
+    docker("volume", "rm", *volumes(unlabelled_network))
+    stderr = unlabelled_network.up(code=1).err
+    assert f"{unlabelled_network.path}: the nodes' volumes are gone" in stderr
+    assert f"quorumkit destroy {unlabelled_network.path}" in stderr
+    assert volumes(unlabelled_network) == set()
+    assert unlabelled_network.containers() == []

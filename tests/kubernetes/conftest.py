@@ -1,8 +1,8 @@
-"""What tests on a cluster share.
+"""Fixtures for tests on a cluster.
 
-They need helm, kubectl and a cluster that KUBECONFIG leads to; those that run pods also a Docker engine to build the
-node image with, and in QUORUMKIT_TEST_IMAGE_LOADER the command that brings a local image into the cluster, such as
-`kind load docker-image`. Where one is missing they are skipped, and say which.
+They need helm, kubectl and a cluster in KUBECONFIG. Tests that run pods also need Docker to build the node image, and
+in QUORUMKIT_TEST_IMAGE_LOADER a command that loads a local image into the cluster, such as `kind load docker-image`.
+Tests are skipped with the name of whatever is missing.
 """
 
 from __future__ import annotations
@@ -87,7 +87,8 @@ def default_tag(load_image: Callable[[str], None]) -> str:
 
 @pytest.fixture(scope="session")
 def new_namespace(cluster: None) -> Iterator[Callable[[], str]]:
-    """Makes namespaces that enforce the Pod Security Standard `restricted`; they are gone at the end."""
+    """Returns a factory for namespaces that enforce the Pod Security Standard `restricted`, and removes them at the
+    end."""
     made: list[str] = []
 
     def make() -> str:

@@ -22,34 +22,36 @@ VALUES = sorted((CHART / "ci").glob("*-values.yaml"))
 
 
 def rendered(*arguments: str | Path) -> str:
-    """What `helm template` gives, with the secrets, which are others each time, replaced, and without blank lines, of
-    which Helm 4 writes more."""
+    """Returns the output of `helm template` with random secrets replaced and without blank lines, of which Helm 4
+    writes more."""
     text = re.sub(r"\n{2,}", "\n", template(*arguments).stdout)
     return re.sub(r'(?m)^(  ("join-secret"|[a-z]+-\d+): )"[^"]+"$', r'\1"c2VjcmV0"', text)
 
 
 def documents(*arguments: str | Path) -> dict[tuple[str, str], Any]:
-    """By kind and name."""
+    """Returns the rendered documents by kind and name."""
     found = YAML(typ="safe", pure=True).load_all(rendered(*arguments))
     return {(each["kind"], each["metadata"]["name"]): each for each in found if each}
 
 
 def refused(*settings: str) -> str:
-    """What helm says of wrong values."""
+    """Returns Helm's error for invalid values."""
     return template("--set", ",".join(settings), code=1).stderr
 
 
 @pytest.mark.parametrize("values", VALUES, ids=lambda path: path.name)
-def test_it_lints_clean(values: Path) -> None:
-    said = command("helm", "lint", "--strict", "--kube-version", "1.34.0", CHART, "--values", values).stdout
-    assert "[WARNING]" not in said
-    assert "[ERROR]" not in said
+def test_chart_passes_lint(values: Path) -> None:
+    output = command("helm", "lint", "--strict", "--kube-version", "1.34.0", CHART, "--values", values).stdout
+    assert "[WARNING]" not in output
+    assert "[ERROR]" not in output
 
 
 @pytest.mark.parametrize("values", VALUES, ids=lambda path: path.name)
-def test_it_renders_what_it_did_before(values: Path) -> None:
-    """A change of the chart shows in the review as a change of these files. They have no comments, so that rewording
-    one is no change."""
+def test_output_matches_the_golden_files(values: Path) -> None:
+    """A change of the chart shows in review as a change of these files.
+
+    They have no comments, so rewording changes nothing.
+    """
     golden = GOLDEN / values.name.replace("-values", "")
     text = re.sub(r"(?m)^ *#.*\n", "", rendered("--values", values))
     if not golden.exists():
@@ -59,10 +61,10 @@ def test_it_renders_what_it_did_before(values: Path) -> None:
 
 
 @pytest.mark.parametrize("values", VALUES, ids=lambda path: path.name)
-def test_the_cluster_knows_every_field(values: Path, new_namespace: Callable[[], str]) -> None:
+def test_cluster_knows_every_field(values: Path, new_namespace: Callable[[], str]) -> None:
     """Checked by the API server itself, strictly, in a namespace that warns of what `restricted` forbids."""
     all_texts = rendered("--values", values).split("\n---\n")
-    texts = [each for each in all_texts if "\napiVersion: monitoring.coreos.com/" not in each]  # another's kinds
+    texts = [each for each in all_texts if "\napiVersion: monitoring.coreos.com/" not in each]  # custom resources
     namespace = new_namespace()
     apply = ["kubectl", "--namespace", namespace, "apply", "--dry-run=server", "--validate=strict", "--filename=-"]
     done = command(*apply, input="\n---\n".join(texts))
@@ -70,7 +72,7 @@ def test_the_cluster_knows_every_field(values: Path, new_namespace: Callable[[],
     assert "Warning" not in done.stderr
 
 
-def test_the_spec_that_pods_get_is_one() -> None:
+def test_pods_get_a_valid_spec() -> None:
     values = CHART / "ci/everything-values.yaml"
     text = documents("--values", values)["ConfigMap", "bank-spec"]["data"]["quorumkit.yaml"]
     spec = parse_spec(YAML(typ="safe", pure=True).load(text))
@@ -87,7 +89,7 @@ def test_the_spec_that_pods_get_is_one() -> None:
     assert (spec.genesis.alloc, spec.genesis.predeploys) == (accounts, ("multicall3",))
 
 
-def test_defaults_are_those_of_the_spec() -> None:
+def test_defaults_match_the_spec() -> None:
     text = documents()["ConfigMap", "mynet-spec"]["data"]["quorumkit.yaml"]
     spec = parse_spec(YAML(typ="safe", pure=True).load(text))
     default = parse_spec({"name": "mynet", "runtime": "kubernetes", "nodes": {"validators": 10}})
@@ -95,7 +97,7 @@ def test_defaults_are_those_of_the_spec() -> None:
 
 
 @pytest.mark.parametrize("validators", [1, 2, 3, 4, 5, 7, 10])
-def test_the_disruption_budget_keeps_a_quorum_of_the_validators_and_counts_no_observer(validators: int) -> None:
+def test_disruption_budget_keeps_a_quorum_and_ignores_observers(validators: int) -> None:
     budget = documents("--set", f"replicaCount={validators + 2},validators={validators},network.consensus.kind=clique")[
         "PodDisruptionBudget", "mynet-validators"
     ]["spec"]
@@ -112,13 +114,13 @@ def test_the_disruption_budget_keeps_a_quorum_of_the_validators_and_counts_no_ob
     ("engine", "kind"), [(each.kind, kind) for each in all_engine_profiles() for kind in each.consensus]
 )
 @pytest.mark.parametrize("validators", [1, 3, 4, 6, 7, 10])
-def test_the_disruption_budget_goes_by_the_consensus_kind(engine: str, kind: str, validators: int) -> None:
+def test_disruption_budget_follows_the_consensus_kind(engine: str, kind: str, validators: int) -> None:
     settings = f"replicaCount={validators},network.engine.kind={engine},network.consensus.kind={kind}"
     budget = documents("--set", settings)["PodDisruptionBudget", "mynet-validators"]["spec"]
     assert budget["minAvailable"] == consensus_of(kind).quorum(validators)
 
 
-def test_goquorums_defaults_are_those_of_the_spec() -> None:
+def test_goquorum_defaults_match_the_spec() -> None:
     rendered = documents("--set", "network.engine.kind=goquorum,replicaCount=4")
     spec = parse_spec(YAML(typ="safe", pure=True).load(rendered["ConfigMap", "mynet-spec"]["data"]["quorumkit.yaml"]))
     engine = {"kind": "goquorum"}
@@ -137,7 +139,7 @@ def test_private_transactions_are_switched_on_for_geth() -> None:
     assert "use history or archive" in refused("network.privateTransactions=true", "network.engine.state=pruned")
 
 
-def test_no_manager_stands_beside_a_client_where_none_is_wanted() -> None:
+def test_transaction_manager_can_be_disabled() -> None:
     for settings in ("network.engine.kind=goquorum,network.transactionManager=none", "network.engine.kind=geth"):
         rendered = documents("--set", settings)
         text = rendered["ConfigMap", "mynet-spec"]["data"]["quorumkit.yaml"]
@@ -146,19 +148,19 @@ def test_no_manager_stands_beside_a_client_where_none_is_wanted() -> None:
 
 
 @pytest.mark.parametrize(
-    ("settings", "said"),
+    ("settings", "expected"),
     [
         (("network.consensus.kind=qbft",), "network.consensus.kind: geth does not support qbft"),
     ],
 )
-def test_what_a_client_cannot_do_is_refused(settings: tuple[str, ...], said: str) -> None:
-    assert said in refused(*settings)
+def test_unsupported_client_setting_is_refused(settings: tuple[str, ...], expected: str) -> None:
+    assert expected in refused(*settings)
 
 
 @pytest.mark.parametrize(
     ("engine", "consensus", "ports"), [("goquorum", "raft", {"raft", "tm"}), ("geth", "bft", {"bft", "light"})]
 )
-def test_only_peers_reach_what_peers_use(engine: str, consensus: str, ports: set[str]) -> None:
+def test_only_peers_reach_the_peer_ports(engine: str, consensus: str, ports: set[str]) -> None:
     rendered = documents("--set", f"network.engine.kind={engine},network.consensus.kind={consensus}")
     policy = rendered["NetworkPolicy", "mynet"]["spec"]
     peers = [{"podSelector": policy["podSelector"]}]
@@ -185,7 +187,7 @@ def test_only_peers_reach_the_peer_and_exchange_ports() -> None:
     }
 
 
-def test_nobody_but_the_network_may_use_json_rpc_where_the_list_is_empty() -> None:
+def test_empty_allow_list_limits_json_rpc_to_the_network() -> None:
     policy = documents("--set-json", "networkPolicy.rpcFrom=[]", "--set-json", "networkPolicy.healthFrom=[]")
     rules = policy["NetworkPolicy", "mynet"]["spec"]["ingress"]
     own = {"app.kubernetes.io/name": "quorumkit", "app.kubernetes.io/instance": "mynet"}
@@ -193,7 +195,7 @@ def test_nobody_but_the_network_may_use_json_rpc_where_the_list_is_empty() -> No
         assert [each["podSelector"]["matchLabels"].items() >= own.items() for each in rule["from"]] == [True]
 
 
-def test_the_pod_has_no_rights_it_does_not_need() -> None:
+def test_pod_has_minimal_privileges() -> None:
     pod = documents()["StatefulSet", "mynet"]["spec"]["template"]["spec"]
     assert pod["automountServiceAccountToken"] is False
     assert pod["enableServiceLinks"] is False
@@ -207,7 +209,7 @@ def test_the_pod_has_no_rights_it_does_not_need() -> None:
     assert {mount["mountPath"] for mount in container["volumeMounts"] if not mount.get("readOnly")} == {"/node", "/tmp"}
 
 
-def test_json_rpc_answers_to_every_name_that_leads_to_it() -> None:
+def test_json_rpc_accepts_all_service_names() -> None:
     [container] = documents("--set", "ingress.enabled=true,ingress.host=quorum.example,rpc.hostNames[0]=more.example")[
         "StatefulSet", "mynet"
     ]["spec"]["template"]["spec"]["containers"]
@@ -244,25 +246,25 @@ def test_json_rpc_answers_to_every_name_that_leads_to_it() -> None:
         ("persistence.size=0", "/persistence/size"),
     ],
 )
-def test_a_wrong_value_is_refused_by_name(setting: str, named: str) -> None:
-    said = refused(setting)
-    assert "don't meet the specifications of the schema" in said
-    assert named in said
+def test_wrong_value_is_refused_by_name(setting: str, named: str) -> None:
+    message = refused(setting)
+    assert "don't meet the specifications of the schema" in message
+    assert named in message
 
 
-def test_a_network_begins_with_all_its_validators() -> None:
+def test_network_starts_with_all_its_validators() -> None:
     assert "replicaCount: a new network of 4 validators" in refused("replicaCount=3", "validators=4")
 
 
-def test_an_ingress_without_a_host_is_refused() -> None:
+def test_ingress_without_a_host_is_refused() -> None:
     assert "ingress.host" in refused("ingress.enabled=true")
 
 
 @pytest.mark.parametrize("name", ["1st", "a" * 41])
-def test_a_name_that_services_cannot_have_is_refused(name: str) -> None:
+def test_invalid_service_name_is_refused(name: str) -> None:
     assert "fullnameOverride" in refused(f"fullnameOverride={name}")
 
 
-def test_a_release_name_that_services_cannot_have_is_refused() -> None:
-    said = command("helm", "template", "1st", CHART, "--kube-version", "1.34.0", code=1).stderr
-    assert "set fullnameOverride" in said
+def test_invalid_release_name_is_refused() -> None:
+    stderr = command("helm", "template", "1st", CHART, "--kube-version", "1.34.0", code=1).stderr
+    assert "set fullnameOverride" in stderr

@@ -1,4 +1,4 @@
-"""What stays as it was made: the genesis of a network, and who its release and claims belong to."""
+"""A network's genesis, and the ownership of its release and claims, never change."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ LABEL = "quorumkit.org/network"
 
 
 class Directory:
-    """One, of a network of a single node."""
+    """The directory of a single-node network."""
 
     def __init__(self, path: Path, namespace: str, image: str) -> None:
         path.mkdir(parents=True)
@@ -50,13 +50,13 @@ def release(new_namespace: Callable[[], str]) -> Release:
 
 @pytest.fixture(scope="module")
 def one(release: Release, image: str, tmp_path_factory: pytest.TempPathFactory) -> Directory:
-    """A network that is up."""
+    """A running network."""
     directory = Directory(tmp_path_factory.mktemp("one") / "twin", release.namespace, image)
     directory.up()
     return directory
 
 
-def test_what_the_genesis_says_is_not_changed(release: Release, one: Directory) -> None:
+def test_genesis_settings_cannot_change(release: Release, one: Directory) -> None:
     spec, pod = json.loads((one.path / "quorumkit.yaml").read_text()), release.pod(0)
     (one.path / "quorumkit.yaml").write_text(json.dumps({**spec, "consensus": {"kind": "clique", "period": 5}}))
     assert "error: consensus.period: 5 " in one.run("up", code=1)
@@ -69,29 +69,31 @@ def test_what_the_genesis_says_is_not_changed(release: Release, one: Directory) 
         'network.genesis.alloc={"0x00000000000000000000000000000000000000aa": "1"}': "network.genesis.alloc: ",
     }.items():
         assert named in release.install("--reuse-values", "--set-json", setting, code=1).stderr
-    release.install("--reuse-values", "--set", "network.engine.cache=256")  # what is no part of it may change
+    release.install("--reuse-values", "--set", "network.engine.cache=256")  # settings outside the genesis may change
 
-    # Where nothing is looked up beforehand, the pod that is restarted refuses.
+    # Without Helm's lookup, the restarted pod refuses the change.
     config = release.get("configmap", "twin-spec")
     was = config["data"]["quorumkit.yaml"]
     changed = json.dumps({"data": {"quorumkit.yaml": was.replace("period: 1", "period: 5")}})
     release.kubectl("patch", "configmap", "twin-spec", "--patch", changed)
     release.delete_pods(0)
     assert release.pod(0)["metadata"]["uid"] != pod["metadata"]["uid"]
-    told = eventually(lambda: release.last_words(0), "the pod ended")
-    assert "consensus.period: 5 " in told
+    reported = eventually(lambda: release.last_words(0), "the pod ended")
+    assert "consensus.period: 5 " in reported
     release.kubectl("patch", "configmap", "twin-spec", "--patch", json.dumps({"data": {"quorumkit.yaml": was}}))
     release.delete_pods(0)
     release.whole(1)
 
 
-def test_what_is_another_networks_is_left_alone(release: Release, one: Directory, image: str, tmp_path: Path) -> None:
+def test_foreign_release_and_claims_are_left_alone(
+    release: Release, one: Directory, image: str, tmp_path: Path
+) -> None:
     account, other = one.up(), Directory(tmp_path / "other/twin", release.namespace, image)
     for words in (["up"], ["down"], ["destroy", str(other.path), "--yes"]):
         assert "another network is named twin here" in other.run(*words, code=1)
     assert len(release.pods()) == 1
 
-    # A release and claims from before there were marks are its own if the nodes are those that are known.
+    # An unlabelled release and its claims belong to the network if their nodes are the known nodes.
     release.kubectl("label", "statefulset,pvc", "--all", f"{LABEL}-")
     assert "a network named twin exists already" in other.run("up", code=1)
     one.run("down")

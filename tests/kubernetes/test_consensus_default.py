@@ -1,6 +1,6 @@
-"""A network keeps the consensus kind that it was made with, where nobody names one and the default is another by now.
+"""A network keeps its consensus kind when none is named and the default has changed.
 
-Nothing of it runs: no image has that name.
+No pod runs: the image does not exist.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ LABEL = "quorumkit.org/consensus"
 
 
 class Charts:
-    """The chart with one default of geth or the other, and as it was before it marked what it had made."""
+    """Copies of the chart with either default consensus, and from before it recorded the kind."""
 
     def __init__(self, path: Path) -> None:
         self.clique = self._with_default(path / "clique", "clique bft")
@@ -55,7 +55,7 @@ def release(cluster: None, new_namespace: Callable[[], str]) -> Release:
 
 
 def install(release: Release, chart: Path, *settings: str) -> None:
-    """Or upgrades it."""
+    """Installs or upgrades the release."""
     options = ["--namespace", release.namespace, "--reset-values"]
     options += [
         "--set",
@@ -70,7 +70,7 @@ def uninstall(release: Release) -> None:
 
 
 def made_with(release: Release) -> tuple[str, str]:
-    """What nodes are told, and the client that they run."""
+    """Returns the nodes' consensus kind and their client."""
     spec = release.get("configmap", "mynet-spec")["data"]["quorumkit.yaml"]
     [container] = release.get("statefulset", "mynet")["spec"]["template"]["spec"]["containers"]
     found = re.search(r"^consensus:\n  kind: (.*)$", spec, re.MULTILINE)
@@ -86,7 +86,7 @@ def labels(thing: dict[str, Any]) -> str | None:
 CLIQUE, BFT = ("clique", "geth1.13.15"), ("bft", "geth1.17.11")
 
 
-def test_what_was_made_before_it_was_marked_stays_what_it_is(release: Release, charts: Charts) -> None:
+def test_unmarked_release_keeps_its_consensus(release: Release, charts: Charts) -> None:
     install(release, charts.before)
     assert made_with(release) == CLIQUE
     assert labels(release.get("statefulset", "mynet")) is None
@@ -97,7 +97,7 @@ def test_what_was_made_before_it_was_marked_stays_what_it_is(release: Release, c
     assert labels(release.get("pvc", "data-mynet-0")) is None
     install(release, charts.bft)
     assert made_with(release) == CLIQUE
-    # With a kind that was named then, and is not now.
+    # The kind was named at installation, and is not named now.
     uninstall(release)
     release.kubectl("delete", "pvc", "--all")
     install(release, charts.before, "network.consensus.kind=bft")
@@ -105,7 +105,7 @@ def test_what_was_made_before_it_was_marked_stays_what_it_is(release: Release, c
     assert made_with(release) == BFT
 
 
-def test_what_is_made_now_is_marked(release: Release, charts: Charts) -> None:
+def test_new_release_is_marked(release: Release, charts: Charts) -> None:
     install(release, charts.bft)
     assert made_with(release) == BFT
     install(release, charts.clique)
@@ -114,14 +114,14 @@ def test_what_is_made_now_is_marked(release: Release, charts: Charts) -> None:
     assert labels(release.get("pvc", "data-mynet-0")) == "bft"
     install(release, charts.clique)
     assert made_with(release) == BFT
-    # Another network begins with what is the default now.
+    # A new network gets the current default.
     uninstall(release)
     release.kubectl("delete", "pvc", "--all")
     install(release, charts.clique)
     assert made_with(release) == CLIQUE
 
 
-def test_goquorums_default_stays_what_it_is(release: Release, charts: Charts) -> None:
+def test_goquorum_keeps_its_default(release: Release, charts: Charts) -> None:
     install(release, charts.before, "network.engine.kind=goquorum")
     uninstall(release)
     install(release, charts.bft, "network.engine.kind=goquorum")

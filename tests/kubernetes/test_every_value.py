@@ -1,6 +1,6 @@
-"""Each of the chart's values with what people give: null, numbers, booleans, texts that look like others. No pods run.
+"""Each chart value with null, numbers, booleans and ambiguous strings.
 
-What is not taken is refused in words that name the value; what is taken comes out as it went in.
+No pods run. An invalid value is refused by name; a valid value is rendered unchanged.
 """
 
 from __future__ import annotations
@@ -24,12 +24,12 @@ from support.cluster import CHART, template
 from support.rendered_chart import by_name, refused, rendered, run, spec_in
 
 FIRST = Path(__file__).parent / "first-values.yaml"
-"""All values that the chart had at first."""
+"""All values of the first chart."""
 EARLIER = Path(__file__).parents[1] / "data/earlier"
 
 
 ON_CLIQUE = {"consensus": {"kind": "clique"}}
-"""Values of `network` for what is another with another consensus kind."""
+"""Values of `network` for settings that depend on the consensus kind."""
 
 
 def defaults() -> dict[str, Any]:
@@ -53,7 +53,7 @@ def put(values: dict[str, Any], path: str, value: Any) -> None:
 
 
 def at(path: str, value: Any) -> dict[str, Any]:
-    """That value alone."""
+    """Returns values that set only this path."""
     values: dict[str, Any] = {}
     put(values, path, value)
     return values
@@ -69,12 +69,12 @@ def nulls(value: Any, path: str = "") -> Iterator[str]:
 
 
 def check_null(path: str) -> str | None:
-    """What is wrong with the chart where that value is null."""
+    """Returns the chart's problems when that value is null."""
     done = run(at(path, None))
     if done.returncode == 0:
         documents = by_name(done.stdout)
         spec_in(documents)
-        # An empty map of Kubernetes may be left out, but no field of ours may become nothing.
+        # An empty Kubernetes map may be omitted, but none of our fields may become null.
         empty = [f"{name}{where}" for name, document in documents.items() for where in nulls(document)]
         return f"{path}: null in {empty}" if empty else None
     name = path.rpartition(".")[2]
@@ -89,9 +89,11 @@ def test_null_is_a_default_or_refused_by_name() -> None:
     assert not problems, "\n".join(problems)
 
 
-def test_values_kept_from_the_chart_of_before_are_enough(tmp_path: Path) -> None:
-    """`helm upgrade --reuse-values` gives the new templates the old chart's values and no others. The consensus kind of
-    then, of which those values are, is read back from the cluster."""
+def test_reused_values_of_the_previous_chart_are_enough(tmp_path: Path) -> None:
+    """`helm upgrade --reuse-values` gives the new templates only the old chart's values.
+
+    The old consensus kind is read back from the cluster.
+    """
     chart = tmp_path / "quorumkit"
     shutil.copytree(CHART, chart)
     shutil.copy(FIRST, chart / "values.yaml")
@@ -146,28 +148,28 @@ WRONG = [
 ]
 
 
-def test_what_a_value_cannot_be_is_refused_by_its_path() -> None:
-    """Many at once: helm tells all."""
+def test_invalid_value_is_refused_by_path() -> None:
+    """Many at once: Helm reports all of them."""
     left = list(WRONG)
     while left:
         values: dict[str, Any] = {}
         once = [case for number, case in enumerate(left) if case[0] not in {other for other, _ in left[:number]}]
         for path, value in once:
             put(values, path, value)
-        said = refused(values)
-        assert "don't meet the specifications of the schema" in said
+        message = refused(values)
+        assert "don't meet the specifications of the schema" in message
         for path, value in once:
-            assert f"at '/{path.replace('.', '/')}" in said, f"{path}={value!r}: {said}"
+            assert f"at '/{path.replace('.', '/')}" in message, f"{path}={value!r}: {message}"
         left = [case for case in left if case not in once]
 
 
 @pytest.mark.parametrize("name", ["true", "null", "yes", "on", "e1", "nan"])
-def test_a_name_that_looks_like_something_else_stays_a_name(name: str) -> None:
+def test_ambiguous_name_stays_a_string(name: str) -> None:
     assert spec_in(rendered({"network": {"name": name}})).name == name
     assert (("StatefulSet", name)) in rendered({"fullnameOverride": name})
 
 
-def test_numbers_that_set_makes_of_texts_are_taken_as_they_were_written() -> None:
+def test_numbers_from_set_are_used_as_written() -> None:
     account = checksum_address("00" * 19 + "aa")
     settings = (
         f"image.tag=2,network.genesis.nodeBalance=1000,network.genesis.alloc.{account}=5,"
@@ -192,21 +194,21 @@ def test_numbers_that_set_makes_of_texts_are_taken_as_they_were_written() -> Non
 @pytest.mark.parametrize(
     ("text", "wei"), [("1000 ether", 10**21), ("1e23", 10**23), ("0x539", 1337), ("0.5 Gwei", 5 * 10**8), ("7", 7)]
 )
-def test_amounts_are_taken_as_people_write_them(text: str, wei: int) -> None:
+def test_amounts_are_accepted_in_the_usual_spellings(text: str, wei: int) -> None:
     account = "0x" + "aa" * 20
     spec = spec_in(rendered({"network": {"genesis": {"nodeBalance": text, "alloc": {account: text}}}}))
     assert (spec.genesis.node_balance, spec.genesis.alloc) == (wei, {account: AccountSpec(balance=wei)})
 
 
-def test_an_unquoted_account_and_one_that_is_there_twice_are_told() -> None:
-    said = refused({"network": {"genesis": {"alloc": {"1390849295786071768276380950238675083608645509734": "1"}}}})
-    assert "not an account address" in said
-    assert "quote it" in said
+def test_unquoted_and_duplicate_accounts_are_reported() -> None:
+    message = refused({"network": {"genesis": {"alloc": {"1390849295786071768276380950238675083608645509734": "1"}}}})
+    assert "not an account address" in message
+    assert "quote it" in message
     twice = {"0x" + "aa" * 20: "1", "0x" + "AA" * 20: "2"}
     assert "are the same account" in refused({"network": {"genesis": {"alloc": twice}}})
 
 
-def test_storage_class_minus_is_none_at_all() -> None:
+def test_storage_class_minus_means_none() -> None:
     def claim(name: str) -> dict[str, Any]:
         documents = rendered({"persistence": {"storageClass": name}})
         return dict(documents["StatefulSet", "mynet"]["spec"]["volumeClaimTemplates"][0]["spec"])
@@ -220,11 +222,11 @@ def test_storage_class_minus_is_none_at_all() -> None:
     "value", ["podLabels", "commonLabels", "rpc.labels", "serviceMonitor.labels", "test.podLabels"]
 )
 @pytest.mark.parametrize("label", ["app.kubernetes.io/name", "app.kubernetes.io/component"])
-def test_a_label_that_pods_are_found_by_is_refused(value: str, label: str) -> None:
+def test_selector_label_cannot_be_overridden(value: str, label: str) -> None:
     values = at(value, {label: "mine"})
     put(values, "serviceMonitor.enabled", True)
-    said = refused(values)
-    assert f"{value}: {label} is reserved" in said
+    message = refused(values)
+    assert f"{value}: {label} is reserved" in message
 
 
 def test_every_document_has_the_common_labels_and_no_key_twice() -> None:
@@ -236,21 +238,21 @@ def test_every_document_has_the_common_labels_and_no_key_twice() -> None:
         "ingress": {"enabled": True, "host": "a.example"},
         "secretEnv": {"A": "b"},
     }
-    documents = rendered(values)  # a key that is there twice does not parse
+    documents = rendered(values)  # a duplicate key does not parse
     assert {document["metadata"]["labels"]["team"] for document in documents.values()} == {"ledger"}
     template_ = documents["StatefulSet", "mynet"]["spec"]["template"]
     assert template_["metadata"]["labels"]["team"] == "pods"
     assert len(documents) == 24
 
 
-def test_another_name_label_is_what_everything_is_found_by() -> None:
+def test_name_override_changes_all_selectors() -> None:
     documents = rendered({"nameOverride": "ledger"})
     text = json.dumps({str(key): value for key, value in documents.items()})
     assert '"app.kubernetes.io/name": "quorumkit"' not in text
     assert documents["Service", "mynet-rpc"]["spec"]["selector"]["app.kubernetes.io/name"] == "ledger"
 
 
-def test_containers_beside_the_node_may_do_no_more_than_it_unless_it_is_said() -> None:
+def test_sidecars_get_the_nodes_restrictions_by_default() -> None:
     values = {
         "initContainers": [{"name": "first", "image": "a", "args": ["{{ .Release.Name }}"]}],
         "extraContainers": [{"name": "beside", "image": "b", "securityContext": {"runAsUser": 5}}],
@@ -263,13 +265,13 @@ def test_containers_beside_the_node_may_do_no_more_than_it_unless_it_is_said() -
     assert pod["automountServiceAccountToken"] is False
 
 
-def test_the_charts_own_names_of_containers_and_volumes_are_not_anybodys() -> None:
+def test_chart_container_and_volume_names_are_reserved() -> None:
     for value in ("initContainers", "extraContainers"):
         assert f"{value}: the name node is reserved" in refused({value: [{"name": "node"}]})
     assert "extraVolumes: the name data is reserved" in refused({"extraVolumes": [{"name": "data", "emptyDir": {}}]})
 
 
-def test_variables_take_the_place_of_the_charts_own_and_secrets_are_kept_in_a_secret() -> None:
+def test_variables_override_the_charts_and_secrets_go_into_a_secret() -> None:
     values = {
         "extraEnv": [{"name": "QUORUMKIT_HEALTH", "value": "0.0.0.0:9545"}, {"name": "N", "value": 8}],
         "secretEnv": {"TOKEN": "hush"},
@@ -286,7 +288,7 @@ def test_variables_take_the_place_of_the_charts_own_and_secrets_are_kept_in_a_se
     assert "extraEnv: A is listed twice" in refused({"extraEnv": [{"name": "A", "value": "1"}] * 2})
 
 
-def test_a_claim_of_ones_own_is_one_nodes() -> None:
+def test_existing_claim_is_for_one_node() -> None:
     mine = {"persistence": {"existingClaim": "mine"}}
     assert "persistence.existingClaim" in refused(mine | {"replicaCount": 4})
     pods = rendered(mine | {"replicaCount": 1})["StatefulSet", "mynet"]["spec"]
@@ -294,7 +296,7 @@ def test_a_claim_of_ones_own_is_one_nodes() -> None:
     assert {"name": "data", "persistentVolumeClaim": {"claimName": "mine"}} in pods["template"]["spec"]["volumes"]
 
 
-def test_the_ingress_takes_hosts_and_one_host_and_json_rpc_answers_to_all() -> None:
+def test_ingress_hosts_are_accepted_by_json_rpc() -> None:
     ingress = {
         "enabled": True,
         "host": "a.example",
@@ -332,25 +334,25 @@ def test_the_ingress_takes_hosts_and_one_host_and_json_rpc_answers_to_all() -> N
         ({"maxUnavailable": 9}, 0),
     ],
 )
-def test_the_budget_is_a_number_of_validators_whatever_is_asked_for(asked: dict[str, Any], kept: int) -> None:
-    """Kubernetes would count the other two forms of all pods: with six observers no validator could ever go."""
+def test_disruption_budget_is_always_a_number_of_validators(asked: dict[str, Any], kept: int) -> None:
+    """Kubernetes would apply the other two forms to all pods: with six observers no validator could be evicted."""
     values = {"podDisruptionBudget": asked, "network": ON_CLIQUE, "validators": 4, "replicaCount": 10}
     spec = rendered(values)["PodDisruptionBudget", "mynet-validators"]["spec"]
     assert (spec["minAvailable"], spec.get("maxUnavailable")) == (kept, None)
 
 
-def test_the_budget_has_one_limit() -> None:
+def test_budget_has_one_limit() -> None:
     assert "podDisruptionBudget" in refused({"podDisruptionBudget": {"minAvailable": 1, "maxUnavailable": 1}})
 
 
-def test_a_monitor_in_another_namespace_looks_into_this_one() -> None:
+def test_monitor_in_another_namespace_selects_this_namespace() -> None:
     monitor = {"enabled": True, "namespace": "monitoring"}
     found = rendered({"serviceMonitor": monitor})["ServiceMonitor", "mynet"]
     assert found["metadata"]["namespace"] == "monitoring"
     assert found["spec"]["namespaceSelector"] == {"matchNames": ["default"]}
 
 
-def test_pods_are_placed_alike_for_the_test() -> None:
+def test_test_pod_is_scheduled_like_the_nodes() -> None:
     aliases = [{"ip": "10.0.0.1", "hostnames": ["a"]}]
     values = {
         "runtimeClassName": "gvisor",
@@ -367,7 +369,7 @@ def test_pods_are_placed_alike_for_the_test() -> None:
         assert {name: pod[name] for name in values} == values
 
 
-def test_the_test_may_reach_the_nodes_and_nobody_the_test() -> None:
+def test_test_pod_reaches_the_nodes_and_accepts_no_traffic() -> None:
     documents = rendered()
     policy = documents["NetworkPolicy", "mynet-verify"]["spec"]
     labels = documents["Pod", "mynet-verify"]["metadata"]["labels"]
@@ -380,7 +382,7 @@ def test_the_test_may_reach_the_nodes_and_nobody_the_test() -> None:
     assert ("NetworkPolicy", "mynet-verify") not in rendered({"networkPolicy": {"enabled": False}})
 
 
-def test_the_dashboard_reaches_the_nodes_and_only_who_is_named_the_dashboard() -> None:
+def test_dashboard_reaches_the_nodes_and_accepts_only_named_clients() -> None:
     assert ("Deployment", "mynet-dashboard") not in rendered()
     documents = rendered({"dashboardPod": {"enabled": True, "hostNames": ["look.example"]}, "replicaCount": 2})
     pod = documents["Deployment", "mynet-dashboard"]["spec"]["template"]
@@ -401,7 +403,7 @@ def test_the_dashboard_reaches_the_nodes_and_only_who_is_named_the_dashboard() -
     assert policy["egress"][0]["to"] == [{"podSelector": documents["NetworkPolicy", "mynet"]["spec"]["podSelector"]}]
 
 
-def test_what_json_rpc_serves_goes_into_the_spec() -> None:
+def test_rpc_settings_go_into_the_spec() -> None:
     rpc = {
         "http": {"modules": ["eth", "debug"], "origins": ["https://app.example"]},
         "ws": {"enabled": True, "port": 8546},
@@ -419,19 +421,19 @@ def test_what_json_rpc_serves_goes_into_the_spec() -> None:
 
 @pytest.mark.parametrize("module", ["admin", "debug", "personal", "miner", "clique"])
 @pytest.mark.parametrize("part", ["http", "ws"])
-def test_what_can_change_the_node_is_not_served_without_consent_by_name(part: str, module: str) -> None:
-    said = refused({"rpc": {part: {"modules": ["eth", module]}}, "network": ON_CLIQUE})
-    assert f"rpc.{part}.modules: with {module}" in said
+def test_dangerous_modules_need_explicit_consent(part: str, module: str) -> None:
+    message = refused({"rpc": {part: {"modules": ["eth", module]}}, "network": ON_CLIQUE})
+    assert f"rpc.{part}.modules: with {module}" in message
 
 
-def test_the_chart_knows_the_clients_modules_and_the_flags_that_are_not_a_persons_to_set() -> None:
+def test_chart_knows_the_client_modules_and_reserved_flags() -> None:
     schema = json.loads((CHART / "values.schema.json").read_bytes())
     modules = {module for profile in all_engine_profiles() for module in profile.api_modules}
     assert set(schema["definitions"]["modules"]["items"]["enum"]) == modules
     assert "geth has no module istanbul" in refused({"rpc": {"dangerousModules": ["istanbul"]}})
     for flag in ("--datadir=/x", "--http.api=admin", "--ws", "--cache=1", "--unlock"):
-        said = refused({"network": {**ON_CLIQUE, "engine": {"clientArguments": [flag]}}})
-        assert f"network.engine.clientArguments: {flag.partition('=')[0]} is set by" in said
+        message = refused({"network": {**ON_CLIQUE, "engine": {"clientArguments": [flag]}}})
+        assert f"network.engine.clientArguments: {flag.partition('=')[0]} is set by" in message
     for flag in ("attach", "-datadir", "--a b"):
         values = {"network": {**ON_CLIQUE, "engine": {"clientArguments": [flag]}}}
         assert flag == "--a b" or "/network/engine/clientArguments/0" in refused(values)
@@ -443,10 +445,10 @@ def test_the_chart_knows_the_clients_modules_and_the_flags_that_are_not_a_person
 def test_notes_name_the_consensus_kind(kind: str, cluster: None) -> None:
     settings = f"network.engine.kind=goquorum,network.consensus.kind={kind},replicaCount=4"
     words = ["helm", "install", "mynet", str(CHART), "--dry-run=client", "--set", settings]
-    said = subprocess.run(words, capture_output=True, text=True, check=True).stdout.partition("\nNOTES:\n")[2]
-    assert f"4 validators, {kind} " in said
-    assert "clique" not in said
-    assert ("blocks on demand" in said) == (kind == "raft")
+    result = subprocess.run(words, capture_output=True, text=True, check=True).stdout.partition("\nNOTES:\n")[2]
+    assert f"4 validators, {kind} " in result
+    assert "clique" not in result
+    assert ("blocks on demand" in result) == (kind == "raft")
 
 
 @pytest.fixture
@@ -462,7 +464,7 @@ def umbrella(tmp_path: Path) -> Path:
     return path
 
 
-def test_it_stands_in_a_chart_of_charts(umbrella: Path) -> None:
+def test_chart_works_as_a_subchart(umbrella: Path) -> None:
     values: dict[str, Any] = {
         "quorumkit": {"enabled": True, "replicaCount": 4, "network": {"name": None}},
         "global": {"more": {"a": None}},
@@ -475,7 +477,7 @@ def test_it_stands_in_a_chart_of_charts(umbrella: Path) -> None:
     assert rendered(off, umbrella) == {}
 
 
-def test_nulls_from_a_chart_above_are_defaults_or_refused_by_name(umbrella: Path) -> None:
+def test_nulls_from_a_parent_chart_are_defaults_or_refused_by_name(umbrella: Path) -> None:
     for path in ("podSecurityContext", "probes.startup", "image.tag", "rpc.ws", "serviceAccount", "ingress.hosts"):
         assert ("StatefulSet", "mynet") in rendered({"quorumkit": at(path, None)}, umbrella), path
     done = run({"quorumkit": at("networkPolicy.enabled", None)}, umbrella)

@@ -43,7 +43,7 @@ def release(goquorum_image: str, new_namespace: Callable[[], str]) -> Iterator[R
 
 
 @pytest.mark.parametrize("consensus", ["qbft", "raft"])
-def test_pods_that_come_back_elsewhere_are_found_again_by_client_raft_and_manager(
+def test_moved_pods_are_found_again_by_client_raft_and_manager(
     release: Release, goquorum_image: str, consensus: str
 ) -> None:
     tag = goquorum_image.rpartition(":")[2]
@@ -60,7 +60,7 @@ def test_pods_that_come_back_elsewhere_are_found_again_by_client_raft_and_manage
     assert {node["tm_key"] for node in nodes} == keys
     moved = {name for name, pod in release.pods().items() if pod["status"]["podIP"] != addresses[name]}
     assert moved == {"mynet-0", "mynet-1"}
-    # Its private contract is from the first for the second.
+    # The private contract is from the first node for the second.
     release.test()
     release.install("--set", f"image.tag={tag},replicaCount=5,{kinds}")
     assert release.whole(5)[4]["role"] == "observer"
@@ -68,14 +68,14 @@ def test_pods_that_come_back_elsewhere_are_found_again_by_client_raft_and_manage
 
 
 @pytest.mark.parametrize("consensus", ["clique", "qbft", "ibft", "raft"])
-def test_validators_that_end_at_once_come_back(release: Release, goquorum_image: str, consensus: str) -> None:
+def test_validators_that_stop_together_come_back(release: Release, goquorum_image: str, consensus: str) -> None:
     kinds = f"network.engine.kind=goquorum,network.consensus.kind={consensus}"
     release.install("--set", f"image.tag={goquorum_image.rpartition(':')[2]},replicaCount=4,{kinds}")
     release.whole(4)
     check_outages(release, blocks_on_demand=consensus == "raft")
 
 
-def test_the_command_line_verifies_a_private_contract(
+def test_command_line_verifies_a_private_contract(
     goquorum_image: str, new_namespace: Callable[[], str], tmp_path: Path
 ) -> None:
     path = tmp_path / "bank"

@@ -1,4 +1,4 @@
-"""A validator's pod that lost its claim, and pods that come after it was replaced."""
+"""A validator's pod that lost its claim, and pods that join after its replacement."""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ from support.cluster import Release, eventually
 pytestmark = pytest.mark.slow
 
 PARTLY = 3
-"""The exit code of `node replace` while it takes effect only when others have signed too."""
+"""The exit code of `node replace` while more signatures are needed."""
 
 
-def test_pods_that_come_after_a_replacement_join(release: Release) -> None:
+def test_new_pods_join_after_a_replacement(release: Release) -> None:
     release.install("--set", "replicaCount=3")
     before = release.whole(3)
     release.kubectl("delete", "pvc", "data-mynet-1", "--wait=false")
@@ -23,7 +23,7 @@ def test_pods_that_come_after_a_replacement_join(release: Release) -> None:
     replaced = release.whole(3)
     assert replaced[1]["enode"].partition("@")[0] != before[1]["enode"].partition("@")[0]
     assert [node["role"] for node in replaced] == ["validator", "observer", "validator"]
-    # Each is told the network's genesis by nodes of which one is another than that names.
+    # Each new pod gets the genesis from nodes of which one has been replaced since.
     for ordinal in (4, 5):
         release.install("--set", f"replicaCount={ordinal}")
         eventually(lambda index=ordinal - 1: is_complete(release, index), f"node{ordinal} runs")  # type: ignore[misc]
@@ -34,6 +34,6 @@ def test_pods_that_come_after_a_replacement_join(release: Release) -> None:
 
 
 def is_complete(release: Release, index: int) -> bool:
-    """Whether a node stays in sync, and has all its peers: of those who come later, the first three."""
+    """Returns whether a node stays in sync with all its peers. Late nodes peer with the first three."""
     node = release.node(index)
     return bool(node and node["state"] == "running" and node["peers"] == node["expected_peers"] == 3)

@@ -1,4 +1,4 @@
-"""The chart's network of four on a real cluster. The tests share one release, in the order they stand in."""
+"""A network of four pods on a real cluster. The tests share one release and run in file order."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ QUORUM = 3  # of 4
 
 
 def four(release: Release, *settings: str) -> None:
-    """Installs, or upgrades to, what the tests here have in common."""
+    """Installs or upgrades to the values that these tests share."""
     release.install("--set", ",".join(["replicaCount=4", *settings]))
 
 
@@ -30,7 +30,7 @@ def secret(release: Release) -> str:
 
 
 def evict(release: Release, index: int) -> str:
-    """Asks for a pod to go as `kubectl drain` does; what the cluster says."""
+    """Evicts a pod as `kubectl drain` does, and returns the cluster's response."""
     pod = f"{release.name}-{index}"
     eviction = {
         "apiVersion": "policy/v1",
@@ -42,18 +42,18 @@ def evict(release: Release, index: int) -> str:
     return done.stdout + done.stderr
 
 
-def test_helm_test_verifies_it_and_shows_its_log(release: Release) -> None:
+def test_helm_test_verifies_the_network_and_shows_its_log(release: Release) -> None:
     assert "verified" in release.test()
     assert all(name.rpartition("-")[2].isdecimal() for name in release.pods())
     [left] = [pod for pod in release.get("pods")["items"] if pod["metadata"]["name"] not in release.pods()]
     assert (left["metadata"]["name"], left["status"]["phase"]) == ("mynet-verify", "Succeeded")
 
 
-def test_a_pod_that_is_not_ready_tells_why(release: Release) -> None:
+def test_unready_pod_reports_why(release: Release) -> None:
     assert "node1: running, block " in release.kubectl("exec", "mynet-0", "--", "quorumkit", "node", "status")
 
 
-def test_it_runs_under_the_restricted_standard_with_a_volume_each(release: Release) -> None:
+def test_pods_run_restricted_with_one_volume_each(release: Release) -> None:
     nodes = release.whole(4)
     assert [node["role"] for node in nodes] == ["validator"] * 4
     assert len({node["enode"].partition("@")[0] for node in nodes}) == 4
@@ -65,7 +65,7 @@ def test_it_runs_under_the_restricted_standard_with_a_volume_each(release: Relea
         assert listing.startswith("-rw-------"), "nobody else may read the key, whatever fsGroup does"
 
 
-def test_json_rpc_answers_under_the_services_names_and_to_no_other_name(release: Release) -> None:
+def test_json_rpc_accepts_only_the_service_names(release: Release) -> None:
     release.whole(4)
     request = '{"jsonrpc":"2.0","id":1,"method":"eth_chainId","params":[]}'
     ask = "wget -q -O - --header 'Content-Type: application/json' --header 'Host: %s' --post-data '%s' %s"
@@ -80,7 +80,7 @@ def test_json_rpc_answers_under_the_services_names_and_to_no_other_name(release:
     assert "result" not in answer("attacker.example")
 
 
-def test_an_evicted_pod_comes_back_elsewhere_as_who_it_was_and_a_second_may_not_go_meanwhile(release: Release) -> None:
+def test_evicted_pod_keeps_its_identity_and_blocks_a_second_eviction(release: Release) -> None:
     before = release.whole(4)
     pods = release.pods()
     known = before[1]["block"]
@@ -115,7 +115,7 @@ def test_an_evicted_pod_comes_back_elsewhere_as_who_it_was_and_a_second_may_not_
         eventually(partial(learned, index), f"mynet-{index} knows the new address")
 
 
-def test_all_pods_deleted_at_once_go_on_with_their_chain(release: Release) -> None:
+def test_chain_continues_after_all_pods_are_deleted(release: Release) -> None:
     before = release.whole(4)
     known = min(node["block"] for node in before)
     known_hash = release.block_hash(0, known)
@@ -126,14 +126,14 @@ def test_all_pods_deleted_at_once_go_on_with_their_chain(release: Release) -> No
     assert [release.block_hash(index, known) for index in range(4)] == [known_hash] * 4
 
 
-def test_the_join_secret_and_the_validators_stay_through_upgrades(release: Release) -> None:
+def test_join_secret_and_validators_survive_upgrades(release: Release) -> None:
     present = secret(release)
     four(release, "podAnnotations.example/upgraded=yes")
     assert secret(release) == present
     assert "validators: 4" in release.get("configmap", "mynet-spec")["data"]["quorumkit.yaml"]
 
 
-def test_on_delete_changes_a_pod_when_it_is_deleted_and_no_sooner(release: Release) -> None:
+def test_on_delete_strategy_updates_a_pod_only_when_deleted(release: Release) -> None:
     before = release.pods()
     four(release, f"image.tag={NEXT_TAG}")
     # The controller has seen the new template once it names another revision for the update.
@@ -149,7 +149,7 @@ def test_on_delete_changes_a_pod_when_it_is_deleted_and_no_sooner(release: Relea
     assert images == {name: f"{IMAGE}:{NEXT_TAG if name == 'mynet-3' else TAG}" for name in before}
 
 
-def test_a_rolling_update_stops_at_its_partition_and_the_chain_goes_on(release: Release) -> None:
+def test_rolling_update_stops_at_its_partition_and_blocks_continue(release: Release) -> None:
     before = release.whole(4)
     uids = {name: pod["metadata"]["uid"] for name, pod in release.pods().items()}
     four(
@@ -175,7 +175,7 @@ def test_a_rolling_update_stops_at_its_partition_and_the_chain_goes_on(release: 
     release.grows_beyond(0, before[0]["block"])
 
 
-def test_scaled_up_it_has_an_observer_that_follows(release: Release) -> None:
+def test_scaling_up_adds_an_observer_that_follows(release: Release) -> None:
     validators = release.whole(4)
     release.install("--set", "replicaCount=5,podDisruptionBudget.maxUnavailable=1")
     nodes = release.whole(5)
@@ -192,9 +192,9 @@ def test_scaled_up_it_has_an_observer_that_follows(release: Release) -> None:
     release.test()
 
 
-def test_scaling_down_is_refused_where_blocks_would_end(release: Release) -> None:
-    said = release.install("--set", "replicaCount=2", code=1).stderr
-    assert "node3 is not removed: with 2 validators none may fail; now 1 may" in said
+def test_scaling_down_that_would_halt_blocks_is_refused(release: Release) -> None:
+    stderr = release.install("--set", "replicaCount=2", code=1).stderr
+    assert "node3 is not removed: with 2 validators none may fail; now 1 may" in stderr
     assert release.get("statefulset", "mynet")["spec"]["replicas"] == 5
     forced = command(
         "helm",
@@ -210,13 +210,13 @@ def test_scaling_down_is_refused_where_blocks_would_end(release: Release) -> Non
     assert "CAUTION: 2 of the 4 validators in the genesis" in forced.stdout
 
 
-def test_the_genesis_cannot_get_other_validators(release: Release) -> None:
-    said = release.install("--set", "replicaCount=5,validators=5", code=1).stderr
-    assert "created with 4, and the genesis cannot change to 5" in said
+def test_genesis_cannot_get_other_validators(release: Release) -> None:
+    stderr = release.install("--set", "replicaCount=5,validators=5", code=1).stderr
+    assert "created with 4, and the genesis cannot change to 5" in stderr
 
 
-def test_scaled_down_it_keeps_the_validators_and_the_claims(release: Release) -> None:
-    """And whoever was voted in is voted out again before its pod goes."""
+def test_scaling_down_keeps_validators_and_claims(release: Release) -> None:
+    """A validator that was voted in is voted out before its pod is deleted."""
     newcomer = release.node(4)
     assert newcomer
     for index in range(QUORUM):
@@ -231,7 +231,7 @@ def test_scaled_down_it_keeps_the_validators_and_the_claims(release: Release) ->
     assert len(release.get("persistentvolumeclaims")["items"]) == 5
 
 
-def test_uninstalled_it_leaves_only_the_claims_and_installed_again_it_goes_on(release: Release) -> None:
+def test_uninstall_keeps_only_the_claims_and_reinstall_continues(release: Release) -> None:
     before = release.whole(4)
     known = before[0]["block"]
     known_hash = release.block_hash(0, known)
@@ -240,7 +240,7 @@ def test_uninstalled_it_leaves_only_the_claims_and_installed_again_it_goes_on(re
     kinds = [kind for kind in left if not kind.startswith(("events", "endpoints"))]
     found = release.kubectl("get", ",".join(kinds), "--output=name", "--ignore-not-found").split()
     assert {name for name in found if not ignored(name)} == {f"persistentvolumeclaim/data-mynet-{n}" for n in range(5)}
-    # Without `validators`, and with more nodes than there were: the claims tell how many the genesis names.
+    # Without `validators`, and with more nodes than before: the claims record the number of genesis validators.
     release.install("--set", "replicaCount=5")
     after = release.whole(5)
     assert [node["account"] for node in after[:4]] == [node["account"] for node in before]
@@ -249,5 +249,5 @@ def test_uninstalled_it_leaves_only_the_claims_and_installed_again_it_goes_on(re
 
 
 def ignored(name: str) -> bool:
-    """What every namespace has by itself."""
+    """Objects that every namespace has."""
     return name in ("serviceaccount/default", "configmap/kube-root-ca.crt")

@@ -25,7 +25,7 @@ MAY_CHANGE = {
 
 
 def fixed_fields(chart: Path, settings: str) -> dict[str, Any]:
-    """The rest of them, as the chart renders them without asking a cluster."""
+    """Returns the immutable fields, as the chart renders them without a cluster."""
     only = ("--show-only", "templates/statefulset.yaml", "--set", f"replicaCount=4,validators=4,{settings}")
     made = YAML(typ="safe", pure=True).load(template(*only, chart=chart).stdout)
     return {name: value for name, value in made["spec"].items() if name not in MAY_CHANGE}
@@ -46,15 +46,13 @@ def fixed_fields(chart: Path, settings: str) -> dict[str, Any]:
         ("0.2.0", "network.consensus.kind=clique", "network.consensus.kind=clique,persistence.consensusLabel=true"),
     ],
 )
-def test_what_a_cluster_lets_nobody_change_is_rendered_as_it_was(
-    version: str, then: str, now: str, tmp_path: Path
-) -> None:
+def test_immutable_fields_are_unchanged(version: str, then: str, now: str, tmp_path: Path) -> None:
     """For `helm template | kubectl apply`, and Argo CD."""
     earlier = unpack(f"chart-{version}", tmp_path, into="quorumkit")
     assert fixed_fields(CHART, now) == fixed_fields(earlier, then)
 
 
-def test_the_consensus_kind_is_left_to_the_nodes_where_nothing_tells_it() -> None:
+def test_unknown_consensus_kind_is_left_to_the_nodes() -> None:
     """The pods of a network that an earlier chart made read the same ConfigMap."""
     [text] = YAML(typ="safe", pure=True).load(template("-s", "templates/configmap.yaml").stdout)["data"].values()
     spec = YAML(typ="safe", pure=True).load(text)
@@ -64,10 +62,10 @@ def test_the_consensus_kind_is_left_to_the_nodes_where_nothing_tells_it() -> Non
 
 
 @pytest.mark.parametrize("version", ["0.1.0", "0.2.0"])
-def test_pods_with_their_old_image_read_the_same_after_an_upgrade(
+def test_pods_with_the_old_image_read_the_same_config_after_an_upgrade(
     version: str, cluster: None, new_namespace: Callable[[], str], tmp_path: Path
 ) -> None:
-    """They would not know new fields, nor new values of old ones. Nothing runs: no image has that name."""
+    """They would refuse new fields and new values. No pod runs: the image does not exist."""
     release = Release(new_namespace())
     namespace = ["--namespace", release.namespace]
 
@@ -84,7 +82,7 @@ def test_pods_with_their_old_image_read_the_same_after_an_upgrade(
 
 
 @pytest.mark.slow
-def test_a_network_of_the_first_chart_goes_on_with_another_image_and_not_with_a_wrong_one(
+def test_first_chart_network_upgrades_to_a_new_image_and_refuses_a_wrong_one(
     release: Release, default_tag: str, tmp_path: Path
 ) -> None:
     chart = unpack("chart-0.1.0", tmp_path, into="quorumkit")
@@ -98,8 +96,8 @@ def test_a_network_of_the_first_chart_goes_on_with_another_image_and_not_with_a_
         words = ["helm", "upgrade", *namespace, "mynet", CHART, "--reuse-values", "--set", f"image.tag={tag}"]
         return command(*words, code=code).stderr
 
-    said = upgrade(default_tag, code=1)
-    assert f"the image {IMAGE}:{default_tag} cannot run this network, whose consensus kind is clique" in said
+    result = upgrade(default_tag, code=1)
+    assert f"the image {IMAGE}:{default_tag} cannot run this network, whose consensus kind is clique" in result
     [container] = release.get("statefulset", "mynet")["spec"]["template"]["spec"]["containers"]
     assert container["image"] == f"{IMAGE}:{TAG}"
     upgrade(NEXT_TAG)

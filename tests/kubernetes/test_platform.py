@@ -1,5 +1,4 @@
-"""The chart as platforms use it, on a real cluster: in a chart of charts, with much beside a node, on a claim that is
-there already."""
+"""The chart on a real cluster as platforms use it: as a subchart, with sidecars, and on an existing claim."""
 
 from __future__ import annotations
 
@@ -40,7 +39,7 @@ def install(release: Release, chart: Path, values: dict[str, Any]) -> None:
     assert "would violate PodSecurity" not in done.stderr
 
 
-def test_in_a_chart_of_charts_with_all_that_may_stand_beside_a_node(release: Release, tmp_path: Path) -> None:
+def test_subchart_runs_with_all_extras(release: Release, tmp_path: Path) -> None:
     umbrella = tmp_path / "umbrella"
     shutil.copytree(CHART, umbrella / "charts/quorumkit")
     dependency = {"name": "quorumkit", "version": "0.1.0", "condition": "quorumkit.enabled"}
@@ -92,7 +91,7 @@ def test_in_a_chart_of_charts_with_all_that_may_stand_beside_a_node(release: Rel
     release.whole(3)
     assert "verified" in release.test()
     pod = f"{release.name}-0"
-    assert "beside" in {each["name"] for each in release.pod(0)["spec"]["containers"]}
+    assert "beside" in {container["name"] for container in release.pod(0)["spec"]["containers"]}
     assert restarts(release.pod(0)) == 0
     inside = release.kubectl("exec", pod, "--", "sh", "-c", "echo $API_TOKEN $FROM_THE_MAP $GOMEMLIMIT; ls /shared")
     assert inside.split() == ["hush", "yes", "900000000", "first"]
@@ -106,12 +105,12 @@ def test_in_a_chart_of_charts_with_all_that_may_stand_beside_a_node(release: Rel
     )
     assert json.loads(answer)["result"] == []
     assert release.get("configmap", f"{release.name}-spec")["metadata"]["labels"]["team"] == "ledger"
-    said = release.kubectl("exec", pod, "--", "quorumkit", "node", "status")
-    assert said.startswith("node1: running, block ")
-    assert "2 of 2 peers" in said
+    result = release.kubectl("exec", pod, "--", "quorumkit", "node", "status")
+    assert result.startswith("node1: running, block ")
+    assert "2 of 2 peers" in result
 
 
-def test_on_a_claim_that_is_there_already_and_a_node_that_waits_says_for_whom(release: Release) -> None:
+def test_existing_claim_is_used_and_a_waiting_node_says_why(release: Release) -> None:
     claim = {
         "apiVersion": "v1",
         "kind": "PersistentVolumeClaim",
@@ -126,7 +125,7 @@ def test_on_a_claim_that_is_there_already_and_a_node_that_waits_says_for_whom(re
     release.delete_pods(0)
     [after] = release.whole(1)
     assert after["account"] == before["account"]
-    assert "network.id" not in release.install("--set", settings).stderr  # an upgrade finds nothing amiss
+    assert "network.id" not in release.install("--set", settings).stderr  # an upgrade succeeds
     release.uninstall()
     # One more node than the cluster has room for, if each must be on a host of its own.
     count = len(json.loads(command("kubectl", "get", "nodes", "--output=json").stdout)["items"]) + 1

@@ -68,14 +68,14 @@ def make(
 
 @pytest.fixture(scope="module")
 def network(make: Callable[[str], Network]) -> Network:
-    """One that is up: three validators and an observer."""
+    """A running network of three validators and an observer."""
     made = make("bank")
     made.write()
     made.run("up", "--timeout", f"{TIMEOUT:g}")
     return made
 
 
-def test_up_tells_every_node_and_writes_no_secret(network: Network) -> None:
+def test_up_lists_every_node_and_writes_no_secret(network: Network) -> None:
     nodes = network.ask("status")["nodes"]
     assert [(node["name"], node["role"], node["state"]) for node in nodes] == [
         ("node1", "validator", "running"),
@@ -92,7 +92,7 @@ def test_up_tells_every_node_and_writes_no_secret(network: Network) -> None:
     }
 
 
-def test_the_genesis_written_down_is_the_one_that_pods_run(network: Network) -> None:
+def test_recorded_genesis_matches_the_pods(network: Network) -> None:
     inside = network.run("exec", "node1", "--", "cat", "/node/genesis.json").stdout
     assert inside == (network.path / "genesis.json").read_text()
 
@@ -102,22 +102,24 @@ def test_verify_and_console_and_logs_and_exec(network: Network) -> None:
     assert verified["ok"] is True
     assert verified["reads"] == {f"node{number}": 42 for number in range(1, 5)}
     assert network.ask("console", "node4", "--exec", "storage.last().get()")["result"] == "42"
-    told = network.run("exec", "node3", "--", "sh", "-c", "echo $(hostname) $QUORUMKIT_NODE $QUORUMKIT_RPC_URL").stdout
-    assert told.split() == ["bank-2", "node3", "http://127.0.0.1:8545"]
+    output = network.run(
+        "exec", "node3", "--", "sh", "-c", "echo $(hostname) $QUORUMKIT_NODE $QUORUMKIT_RPC_URL"
+    ).stdout
+    assert output.split() == ["bank-2", "node3", "http://127.0.0.1:8545"]
     assert "agreed: 3 nodes" not in network.run("logs", "node1", "--lines", "0").stdout
     assert "node1 agreed" in network.run("logs", "node1", "--lines", "10000").stdout
     two = network.run("logs", "node1", "node3", "--lines", "1").stdout
     assert {line.partition("]")[0] for line in two.splitlines()} == {"[pod/bank-0/node", "[pod/bank-2/node"}
 
 
-def test_a_file_is_copied_out_of_a_pod(network: Network) -> None:
+def test_file_is_copied_out_of_a_pod(network: Network) -> None:
     record = json.loads(read_node_file(network.path, "node2", "node.json"))
     assert record["node"]["identity"]["account"] == network.ask("status")["nodes"][1]["account"]
     with pytest.raises(NodeError, match=r"node2: gone\.json: cannot be copied: .*gone\.json"):
         read_node_file(network.path, "node2", "gone.json")
 
 
-def test_up_on_a_network_that_runs_starts_a_stopped_node_and_changes_no_pod(network: Network) -> None:
+def test_up_starts_a_stopped_node_and_changes_no_pod(network: Network) -> None:
     before = {name: pod["metadata"]["uid"] for name, pod in network.release.pods().items()}
     network.run("node", "stop", "node4")
     assert network.ask("status")["nodes"][3]["state"] == "stopped"
@@ -127,7 +129,7 @@ def test_up_on_a_network_that_runs_starts_a_stopped_node_and_changes_no_pod(netw
 
 
 @pytest.mark.slow
-def test_a_restarted_node_has_another_pod_and_is_who_it_was(network: Network) -> None:
+def test_restarted_node_has_a_new_pod_and_the_same_identity(network: Network) -> None:
     before = network.release.pod(1)
     account = network.ask("status")["nodes"][1]["account"]
     network.run("node", "restart", "node2")
@@ -138,7 +140,7 @@ def test_a_restarted_node_has_another_pod_and_is_who_it_was(network: Network) ->
 
 
 @pytest.mark.slow
-def test_a_node_that_lost_its_claim_is_told_and_replaced(network: Network) -> None:
+def test_node_with_a_lost_claim_is_reported_and_replaced(network: Network) -> None:
     account = network.ask("status")["nodes"][3]["account"]
     network.release.kubectl("delete", "pvc", "data-bank-3", "--wait=false")
     network.release.delete_pods(3)
@@ -175,13 +177,13 @@ def test_down_keeps_the_claims_destroy_removes_them_and_a_backup_brings_all_back
 
 def up_fails(network: Network, *options: str) -> str:
     began = time.monotonic()
-    said = network.run("up", *options, code=1).stderr
+    stderr = network.run("up", *options, code=1).stderr
     assert time.monotonic() - began < TIMEOUT
-    [line] = [line for line in said.splitlines() if line.startswith("error: ")]
+    [line] = [line for line in stderr.splitlines() if line.startswith("error: ")]
     return line
 
 
-def test_a_missing_image_is_told_at_once_and_another_takes_its_place(make: Callable[[str], Network]) -> None:
+def test_missing_image_is_reported_at_once_and_can_be_replaced(make: Callable[[str], Network]) -> None:
     network = make("noimage")
     never = {"image": {"pullPolicy": "Never"}}
     network.write(validators=1, observers=0, image="quorumkit/node:no-such", values=never)
@@ -192,11 +194,11 @@ def test_a_missing_image_is_told_at_once_and_another_takes_its_place(make: Calla
 
 
 @pytest.mark.slow
-def test_pods_that_no_node_takes_are_told(make: Callable[[str], Network]) -> None:
+def test_unschedulable_pods_are_reported(make: Callable[[str], Network]) -> None:
     network = make("noroom")
     network.write(validators=1, observers=0, values={"nodeSelector": {"example/none": "here"}})
-    said = network.run("up", "--timeout", "10", code=1).stderr
-    progress, _, error = said.partition("error: ")
+    stderr = network.run("up", "--timeout", "10", code=1).stderr
+    progress, _, error = stderr.partition("error: ")
     assert "node1 is starting (unschedulable: 0/1 nodes are available" in error
     assert "unschedulable" in progress
 
@@ -211,33 +213,33 @@ def test_interrupted_up_leaves_no_pods(make: Callable[[str], Network]) -> None:
             if "unschedulable" in line:
                 process.send_signal(signal.SIGINT)
                 break
-        said = process.stderr.read()
-    assert (process.returncode, said.splitlines()[-1]) == (130, "interrupted")
+        stderr = process.stderr.read()
+    assert (process.returncode, stderr.splitlines()[-1]) == (130, "interrupted")
     assert network.release.kubectl("get", "statefulsets,pods,secrets", "--output=name") == ""
 
 
 @pytest.mark.slow
-def test_a_crash_is_told_in_the_programs_words(make: Callable[[str], Network]) -> None:
+def test_crash_is_reported_with_the_programs_message(make: Callable[[str], Network]) -> None:
     network = make("crash")
     network.write(validators=1, observers=0, values={"extraEnv": [{"name": "QUORUMKIT_HEALTH", "value": "nowhere"}]})
     assert "node1: crashed: --health: 'nowhere' is not HOST:PORT" in up_fails(network, "--timeout", f"{TIMEOUT:g}")
 
 
-def test_what_the_chart_refuses_is_told(make: Callable[[str], Network]) -> None:
+def test_chart_refusal_is_reported(make: Callable[[str], Network]) -> None:
     network = make("wrong")
     network.write(values={"spread": "wide"})
     assert "at '/spread'" in up_fails(network)
 
 
 @pytest.mark.slow
-def test_a_namespace_that_allows_no_pods_is_told(make: Callable[[str], Network]) -> None:
+def test_namespace_that_forbids_pods_is_reported(make: Callable[[str], Network]) -> None:
     network = make("forbidden")
     network.write(validators=1, observers=0, values={"securityContext": {"allowPrivilegeEscalation": True}})
     line = up_fails(network, "--timeout", "10")
     assert 'violates PodSecurity "restricted' in line
 
 
-def test_a_cluster_that_does_not_answer_is_told(tmp_path: Path, cluster: None) -> None:
+def test_unreachable_cluster_is_reported(tmp_path: Path, cluster: None) -> None:
     config = command("kubectl", "config", "view", "--minify", "--flatten").stdout
     broken = tmp_path / "config"
     lines = ["server: https://127.0.0.1:1" if "server:" in line else line.strip("\n") for line in config.splitlines()]

@@ -47,7 +47,7 @@ def test_five_nodes_start_verify_stop_and_continue(bft: Binary, new_network: Cal
         shutil.rmtree(network.node(number) / "data/geth/chaindata")
     shutil.rmtree(network.node(5) / "cometbft/data")
     network.up()
-    eventually(lambda: network.height() > known["block"], "a block after those that there were")
+    eventually(lambda: network.height() > known["block"], "a new block")
     assert {network.block_hash(number, known["block"]) for number in range(1, 6)} == {known["block_hash"]}
     assert network.verify()["reads"] == dict.fromkeys(NAMES, 42)
 
@@ -168,7 +168,7 @@ def test_prometheus_scrapes_the_nodes_and_no_alert_fires(observed: RunningNetwor
             rules = [rule for group in (ask("rules") or {"groups": []})["groups"] for rule in group["rules"]]
             return rules if rules and all(rule["health"] != "unknown" for rule in rules) else []
 
-        rules = eventually(evaluated, "all alerts looked at")
+        rules = eventually(evaluated, "all alerts are evaluated")
         assert {
             (rule["name"], rule["health"], rule.get("lastError")) for rule in rules if rule["health"] != "ok"
         } == set()

@@ -162,7 +162,7 @@ def test_sixth_node_joins_as_an_observer_and_a_lost_disk_is_replaced(party: Call
     lost.stop()
     new = here.add(IsolatedNode(here, 4, "node4-new-disk"))
     new.start()
-    eventually(lambda: "quorumkit node replace" in new.readyz()[1], "it says what is to be done")
+    eventually(lambda: "quorumkit node replace" in new.readyz()[1], "it names the remedy")
     refused = "refused [identity_changed]"
     eventually(lambda: any(refused in node.log for node in here.nodes[:3]), "the others refuse it")
     assert new.readyz()[0] == 503
@@ -178,7 +178,7 @@ def test_sixth_node_joins_as_an_observer_and_a_lost_disk_is_replaced(party: Call
     for node in here.nodes[:3]:
         eventually(
             lambda node=node: key in node.peers() and old not in node.peers(),  # type: ignore[misc]
-            "the peers were mended",
+            "the peers are updated",
             pause=0.2,
         )
     here.verify(*here.nodes[:3], new, late)
@@ -195,7 +195,7 @@ def test_sixth_node_joins_as_an_observer_and_a_lost_disk_is_replaced(party: Call
     later = here.add(IsolatedNode(here, 7))
     here.write_hosts(*here.nodes, late, later)
     later.start()
-    eventually(later.runs, "one that joins after a replacement runs", timeout=2 * TIMEOUT, pause=0.2)
+    eventually(later.runs, "a node that joins after a replacement runs", timeout=2 * TIMEOUT, pause=0.2)
     here.verify(*here.nodes[:3], new, later)
 
 
@@ -211,7 +211,7 @@ def test_hostile_client_does_not_prevent_agreement(party: Callable[[int], Isolat
         stderr=subprocess.DEVNULL,
     )
     try:
-        eventually(lambda: "refused [rubbish]" in one.log, "rubbish is named")
+        eventually(lambda: "refused [rubbish]" in one.log, "garbage is reported")
         three.start()
         for node in here.nodes:
             eventually(node.runs, f"{node.path.name} runs", timeout=2 * TIMEOUT, pause=0.2)
@@ -285,7 +285,7 @@ def test_running_client_learns_a_moved_peers_address(party: Callable[[int], Isol
     here.write_hosts(one, two)
     eventually(lambda: "node2 moved from 127.0.0.12 to 127.0.0.122" in one.log, "it is noticed")
     two.stop()
-    eventually(lambda: "updated peer addresses in the running client" in one.log, "the client was told")
+    eventually(lambda: "updated peer addresses in the running client" in one.log, "the client has the new address")
     two.start()
     eventually(lambda: two.record.identity.enode_key in one.peers(), "connected again", pause=0.2)
     assert one.client.pid == client

@@ -119,7 +119,7 @@ def test_wrong_keystore_password_is_reported(network: RunningNetwork) -> None:
         # Between two attempts the client is briefly up and has no error.
         status = eventually(
             lambda: (reported := network.status()["node2"])["error"] and reported,
-            "the last try's fault is in its status",
+            "the last attempt's error is in its status",
         )
         assert "could not decrypt key" in status["error"]
         assert status["state"] in ("failed", "starting")

@@ -125,7 +125,7 @@ def test_running_raft_network_admits_another_node(tmp_path: Path) -> None:
         os.kill(network.status()[f"node{leader}"]["pid"], signal.SIGKILL)
         others = [number for number in range(1, 5) if number != leader]
         eventually(lambda: any(network.ask(n, "raft_role") == "minter" for n in others), "a new minter")
-        eventually(network.complete, "the killed one is back")
+        eventually(network.complete, "the killed node is back")
         assert network.verify()["private"]["ok"] is True
         in_sync(network, 4)
 
@@ -183,7 +183,7 @@ def test_raft_continues_after_its_leader_is_killed(tmp_path: Path) -> None:
             return "minter" in roles
 
         eventually(another_minter, f"a new minter, seen by node{other}")
-        eventually(lambda: network.status()[f"node{leader}"]["peers"] == 2, "the killed one is back")
+        eventually(lambda: network.status()[f"node{leader}"]["peers"] == 2, "the killed node is back")
         assert network.verify()["ok"] is True
 
 

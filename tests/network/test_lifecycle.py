@@ -153,7 +153,7 @@ def test_restoring_an_old_disk_causes_no_fork(network: RunningNetwork) -> None:
     network.on_node("node stop node4")
     shutil.copytree(network.node(4), old)
     height = network.height()
-    eventually(lambda: network.height() > height + 4, "blocks that the copy has not")
+    eventually(lambda: network.height() > height + 4, "blocks that the copy lacks")
     shutil.rmtree(network.node(4))
     old.rename(network.node(4))
     network.on_node("node start node4")

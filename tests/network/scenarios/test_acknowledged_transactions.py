@@ -43,7 +43,7 @@ def test_pending_transactions_are_mined_after_everything_is_killed(tmp_path: Pat
             for account in range(len(ACCOUNTS))
         ]
         eventually(
-            lambda: int(network.ask(1, "txpool_status")["pending"], 16) >= len(sent), "node 1 has heard of them all"
+            lambda: int(network.ask(1, "txpool_status")["pending"], 16) >= len(sent), "node 1 has all transactions"
         )
         for process in processes_of(network.path):
             process.kill()

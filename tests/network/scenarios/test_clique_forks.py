@@ -101,7 +101,7 @@ def test_equal_branches_converge_and_lose_no_transaction(tmp_path: Path, geth: B
         assert len(numbers) == 2
 
         halves.join()
-        eventually(lambda: all(network.height(number) > height + 6 for number in NODES), "all go on")
+        eventually(lambda: all(network.height(number) > height + 6 for number in NODES), "blocks on all nodes")
         # The smaller hash wins, unless a half makes another block before it hears of the other half.
         for number in NODES:
             kept = [name for name, height_ in numbers.items() if network.block_hash(number, height_) == name]

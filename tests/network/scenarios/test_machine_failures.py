@@ -99,7 +99,7 @@ def answers(node: IsolatedNode) -> bool:
 def wait_for_blocks(*nodes: IsolatedNode) -> None:
     """Waits until these nodes have three more blocks."""
     until = max(map(height, nodes)) + 3
-    eventually(lambda: min(map(height, nodes)) >= until, "they go on")
+    eventually(lambda: min(map(height, nodes)) >= until, "blocks continue")
 
 
 def assert_halted(*nodes: IsolatedNode) -> None:
@@ -110,7 +110,7 @@ def assert_halted(*nodes: IsolatedNode) -> None:
         time.sleep(STILL)
         return [*map(height, nodes)] == before
 
-    eventually(none_comes, "they stand still")
+    eventually(none_comes, "blocks stop")
 
 
 def test_cut_links_and_a_full_disk_lose_no_block(bft: Binary, tmp_path: Path) -> None:
@@ -146,7 +146,7 @@ def test_cut_links_and_a_full_disk_lose_no_block(bft: Binary, tmp_path: Path) ->
 
         # One disk fills up and is freed again.
         filler = fill(four.path)
-        eventually(lambda: "no space left" in four.log, "it is told")
+        eventually(lambda: "no space left" in four.log, "the full disk is logged")
         wait_for_blocks(one, two, three)
         filler.unlink()
 
@@ -155,7 +155,7 @@ def test_cut_links_and_a_full_disk_lose_no_block(bft: Binary, tmp_path: Path) ->
                 return height(four) >= height(one) - 1
             return False
 
-        eventually(is_back, "the one with the full disk is back")
+        eventually(is_back, "the node with the full disk is back")
         last = min(map(height, nodes))
         hashes = {node.ask("eth_getBlockByNumber", hex(last), False)["hash"] for node in nodes}
         assert len(hashes) == 1

@@ -52,7 +52,7 @@ def test_isolated_or_removed_raft_member_is_unready_and_up_continues(tmp_path: P
             assert code == 503
             assert "reaches 1 of raft's 3 voting members" in text
             names = [f"node{number}" for number in (1, 2, 3) if number != minter]
-            eventually(lambda: all(state(network, name) == "stalled" for name in names), "frozen clients are told")
+            eventually(lambda: all(state(network, name) == "stalled" for name in names), "frozen clients are reported")
         finally:
             for client in frozen:
                 client.resume()

@@ -189,7 +189,7 @@ async def test_observers_added_to_the_spec_do_not_change_the_agreement(exchange_
         # Each node admits the nodes that its own operator wants.
         assert one.exchange and late.exchange
         one.exchange.set_peer_access("node4", allowed=False)
-        await until(lambda: "node4" not in {peer.name for peer in one.record.peers}, "it is no peer of one")
+        await until(lambda: "node4" not in {peer.name for peer in one.record.peers}, "it is not a peer of node 1")
         assert "node4" in {peer.name for peer in two.record.peers}
         late.exchange.set_peer_access("node4", allowed=False)
         await until(lambda: late.record.denied and not late.record.peers, "it knows")

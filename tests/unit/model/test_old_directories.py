@@ -126,7 +126,7 @@ def test_running_node_program_of_the_first_release_can_read_its_records_again(tm
     denying = spec.model_copy(update={"nodes": spec.nodes.model_copy(update={"denied": (4,)})})
     with pytest.raises(NodeError, match=r"node4: nodes.denied: the nodes run Quorumkit 0\.1\.0"):
         generate(network, denying, recorded_addresses, silent, first_format=True)
-    assert {path: path.read_bytes() for path in records} == records, "nothing is written before that is said"
+    assert {path: path.read_bytes() for path in records} == records, "nothing is written before the refusal"
     generate(network, spec, recorded_addresses, silent)
     assert {json.loads(path.read_bytes())["format"] for path in records} == {2}
 

@@ -408,7 +408,9 @@ def test_last_observer_with_own_keys_can_leave_and_return(
     assert formed == [5, 5]
     assert platform.chain.names == ["node1", "node2", "node3", "node4"]
     others = [f"node{n}" for n in range(1, 6)]
-    assert reports == [(name, "node6", False) for name in others], "it itself is not told, for it may come back"
+    assert reports == [(name, "node6", False) for name in others], (
+        "the removed node is not notified, because it may come back"
+    )
 
     reports.clear()
     assert add_places(directory, 1) == ["node6"]

@@ -190,7 +190,7 @@ def test_late_container_is_given_the_number_of_founders(directory: NetworkDirect
         grown = spec_of(NODES, observers, runtime="compose", identities="exchanged")
         open_platform(directory, grown).write_files(None)
         services = YAML(typ="safe").load(directory.compose)["services"]
-        assert {name: services[name] for name in before} == before, "those that run are not made anew"
+        assert {name: services[name] for name in before} == before, "running containers are not recreated"
         reported = {name: service["environment"].get("QUORUMKIT_AGREED_NODES") for name, service in services.items()}
         assert [*reported.values()] == [None] * NODES + [str(NODES)] * observers
 
@@ -360,7 +360,7 @@ async def test_mapped_containers_are_started_and_watched_by_their_state(
             engine.put("node2", Status="exited", Running=False, ExitCode=1)
     assert seen[0] == "starting starting starting" and seen[-1] == "starting failed starting"
     status = (await network.look())[1]
-    assert status.error == f"{mapped.node('node2')} is full", "in terms of where it lies outside"
+    assert status.error == f"{mapped.node('node2')} is full", "the message has the host path"
 
 
 async def test_interrupt_stops_only_the_containers_it_started(mapped: NetworkDirectory, engine: Engine) -> None:

@@ -178,7 +178,7 @@ async def test_received_transactions_go_to_geth_at_bounded_cost(tmp_path: Path) 
         assert relay.take(many)
         nonsense = MARK + b"\0\0\0\1a" * 5000
         assert not any(relay.take(nonsense) for _ in range(10))
-        assert not relay.take(pack), "it has cost enough in this height"
+        assert not relay.take(pack), "the limit for this height is reached"
 
 
 async def test_relay_waits_for_a_restarting_geth(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
