@@ -17,9 +17,9 @@ from quorumkit.model.tm_keys import generate_key_pair, load_key_pair, parse_publ
 from quorumkit.tm import api, peers, server
 from quorumkit.tm import digests as digests_module
 from quorumkit.tm import manager as manager_module
+from quorumkit.tm.content import PartyList, encode_party_list
 from quorumkit.tm.enclave import Enclave, for_recipient
 from quorumkit.tm.errors import RefusedError
-from quorumkit.tm.wire import PartyList, encode_party_list
 from support.transaction_managers import ManagerSite, Running, configure, network, places
 from support.waiting import until
 

@@ -23,7 +23,7 @@ from quorumkit.tm.enclave import for_recipient
 from quorumkit.tm.errors import RefusedError
 from quorumkit.tm.members import render_members
 from quorumkit.tm.signatures import Signer, is_signed_by
-from support.transaction_managers import Place, Running, configure, network, places
+from support.transaction_managers import ManagerSite, Running, configure, network, places
 from support.waiting import until
 
 TRANSACTION = bytes(range(32))
@@ -44,7 +44,7 @@ def transaction(*parties, version=1) -> bytes:
     return json.dumps({"version": version, "parties": sorted(party.key for party in parties)}).encode()
 
 
-def lose_store(place: Place) -> None:
+def lose_store(place: ManagerSite) -> None:
     for file in place.directory.glob("payloads.sqlite*"):
         file.unlink()
 
@@ -56,7 +56,7 @@ def copy_store(source: Path, target: Path) -> None:
 
 
 @contextlib.asynccontextmanager
-async def running(*members: Place):
+async def running(*members: ManagerSite):
     async with contextlib.AsyncExitStack() as stack:
         yield [await stack.enter_async_context(member.running()) for member in members]
 
@@ -288,7 +288,7 @@ async def test_first_complete_list_of_recipients_is_final(tmp_path, monkeypatch)
 async def test_names_follow_the_members_file_and_outlast_their_members(tmp_path):
     here, replaced, successor = places(tmp_path, 3)
 
-    def write(other: Place, *, denied: bool = False) -> None:
+    def write(other: ManagerSite, *, denied: bool = False) -> None:
         configure([here] if denied else [here, other])
         content = render_members([("node1", here.key, False), ("node2", other.key, denied)], ["node2"])
         (here.directory / "new.json").write_bytes(content)
