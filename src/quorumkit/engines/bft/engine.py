@@ -86,7 +86,7 @@ _PORTS = {
 }
 
 _FIRST_WITH_LAZY_KZG = (1, 17, 11)
-"""First geth with the flag `--crypto.kzg.lazy`."""
+"""First geth with the flag `--crypto.kzg.lazy`. It has `--gogc` too."""
 
 
 class BftEngine(GethEngine):
@@ -241,6 +241,8 @@ class BftEngine(GethEngine):
             # Skips the setup for blobs, which are not used: it takes one core three seconds at each start. Contracts
             # can still trigger it.
             flags.append("--crypto.kzg.lazy")
+            # Go's own default. geth's is 50, which saves about 10 MB and costs up to a tenth of its processor time.
+            flags += ["--gogc", "100"]
         if not uses_geth_log_index(record.engine.client_arguments):
             # geth writes the newest part of its log index again with each block: megabytes, on a chain with few logs.
             flags.append("--history.logs.disable")
