@@ -1,53 +1,67 @@
-"""Runs every benchmark, one after the other, and prints the rows that README.md has of them.
+"""Runs the benchmarks one after the other, and prints their tables.
 
-    make bench                                  # as often as a figure wants it: leave the machine alone meanwhile
-    .venv/bin/python benchmarks/all.py --quick  # one small round of each: do they still run?
+    make bench                                          # all; use an otherwise idle machine
+    make bench BENCH_ARGS="--write load rest"           # some, and update README.md
+    .venv/bin/python benchmarks/all.py --write load --options="--rounds 3"
+    .venv/bin/python benchmarks/all.py --quick          # one small round of each, to see that they work
 
-A benchmark that lacks something here says so in one line. Exits with 1 where one failed.
+A benchmark that cannot run on this machine says so in one line. The exit code is 1 if a benchmark failed.
 """
 
 from __future__ import annotations
 
 import argparse
+import shlex
 import subprocess
 import sys
 import time
 from pathlib import Path
 
-from measuring import SKIPPED
+from measuring import SKIPPED, machine
+from results import with_results
 
 HERE = Path(__file__).resolve().parent
-NOT_RUN = {"all.py", "measuring.py", "stale.py"}
+README = HERE / "README.md"
+NAMES = sorted({path.stem for path in HERE.glob("*.py")} - {"all", "measuring", "results"})
+
+
+def run(name: str, options: list[str]) -> tuple[int, str]:
+    """Runs a benchmark, and prints its output as it comes. Returns its exit code and output."""
+    lines = []
+    with subprocess.Popen(
+        [sys.executable, HERE / f"{name}.py", *options], stdout=subprocess.PIPE, text=True
+    ) as process:
+        assert process.stdout is not None
+        for line in process.stdout:
+            print(line, end="", flush=True)
+            lines.append(line)
+    return process.returncode, "".join(lines)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--quick", action="store_true", help="one round of the smallest size of each")
-    parser.add_argument("names", nargs="*", help="only these, such as `up`")
+    mode = parser.add_mutually_exclusive_group()
+    mode.add_argument("--quick", action="store_true", help="one round of the smallest size of each")
+    mode.add_argument("--write", action="store_true", help="replace the tables in README.md")
+    parser.add_argument("--options", type=shlex.split, default=[], help="options for each benchmark")
+    parser.add_argument("names", nargs="*", help=f"only these: {', '.join(NAMES)}")
     arguments = parser.parse_args()
-    known = sorted(path.stem for path in HERE.glob("*.py") if path.name not in NOT_RUN)
-    if unknown := set(arguments.names) - set(known):
-        parser.error(f"there is no benchmark {', '.join(sorted(unknown))}; there are {', '.join(known)}")
+    if unknown := set(arguments.names) - set(NAMES):
+        parser.error(f"there is no benchmark {', '.join(sorted(unknown))}; there are {', '.join(NAMES)}")
+    print(machine())
     failed = []
-    for name in arguments.names or known:
-        print(f"## {name}", flush=True)
+    for name in arguments.names or NAMES:
+        print(f"\n## {name}", flush=True)
         began = time.monotonic()
-        command = [sys.executable, str(HERE / f"{name}.py"), *(["--quick"] if arguments.quick else [])]
-        # What it prints is shown as it comes; a row can take minutes.
-        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
-            assert process.stdout is not None
-            lines = []
-            for line in process.stdout:
-                print(line, end="", flush=True)
-                lines.append(line)
-        took = f"{name}: {time.monotonic() - began:.0f} s"
-        if process.returncode != 0:
+        code, output = run(name, [*arguments.options, *(["--quick"] if arguments.quick else [])])
+        is_skipped = any(line.startswith(SKIPPED) for line in output.splitlines())
+        outcome = f", failed with exit code {code}" if code else ", not run" if is_skipped else ""
+        print(f"\n{name}: {time.monotonic() - began:.0f} s{outcome}", flush=True)
+        if code:
             failed.append(name)
-            print(f"\n{took}, failed with exit code {process.returncode}\n", flush=True)
-        elif any(line.startswith(SKIPPED) for line in lines):
-            print(f"{took}, not run\n", flush=True)
-        else:
-            print(f"\n{took}\n", flush=True)
+        elif arguments.write and not is_skipped:
+            page = README.read_text(encoding="utf-8")
+            README.write_text(with_results(page, machine(), {name: output}), encoding="utf-8")
     if failed:
         sys.exit(f"error: failed: {', '.join(failed)}")
 

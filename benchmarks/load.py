@@ -1,219 +1,210 @@
-"""How many transactions a network of four validators takes, and how soon they are final, on every engine; and what the
-sender of `quorumkit load` can do and costs by itself.
+"""Measures how many transactions a network takes, how soon they are final, and how it behaves under overload.
 
-    .venv/bin/python benchmarks/load.py [--count 10000] [--seconds 60] [--rounds 1] [--only bft]
+    .venv/bin/python benchmarks/load.py [--rounds 5] [--cases burst,private] [--engines bft,goquorum]
 
-For each engine one network of processes, one block a second, the same gas limit; the sender is on the same processors.
-A transaction counts once it is in a block that is final, and with clique, where nothing is final, in the newest block.
-GoQuorum takes part where QUORUMKIT_GOQUORUM names its binary. Private calls count from before a node has their
-payload, on networks with each engine's default gas limit: with a higher limit GoQuorum makes only empty blocks.
+Each round starts a new network of four validators for each engine in turn, with one block a second. The sender shares
+the processors. A transaction counts once it is in a final block; with Clique, in the newest block. GoQuorum takes part
+if QUORUMKIT_GOQUORUM names its binary.
 
-The sender alone has another process for a network, which says of everything that it was taken. The reference is a bare
-loop that signs as many transfers and posts them over one connection. Aims: 5000 signed and sent a second, and less than
-40 % of a core at 300 a second.
+Cases:
+    burst     --count transfers at once
+    storage   --count calls of a contract at once
+    steady    300 transfers a second for --seconds
+    overload  twice the rate of the burst before it, for --seconds (bft only)
+    private   --private-count private calls at once, from before a node has the payload
+    alone     the burst on one validator (bft only)
 """
 
 from __future__ import annotations
 
+import argparse
 import asyncio
+import contextlib
 import itertools
-import multiprocessing
-import re
 import sys
 import time
-from collections.abc import Mapping
-from dataclasses import replace
-from multiprocessing.connection import Connection
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
 
-from measuring import ENGINES, Table, engines_here, options, rounds_of, running_network, spread
-from measuring import Load as MachineLoad
+from measuring import ENGINES, Table, engines_here, options, processor_seconds, rounds_of, running_network, spread
 from quorumkit.errors import QuorumkitError
-from quorumkit.ethereum.accounts import AccountKey
-from quorumkit.ethereum.rpc import HttpRpc
-from quorumkit.loadtest.report import Report
-from quorumkit.loadtest.run import apply_load
-from quorumkit.loadtest.send import Load, Senders, Sending
+from quorumkit.ethereum.rpc import Rpc
+from quorumkit.loadtest.report import Latency
+from quorumkit.loadtest.run import LoadTestResult, apply_load
+from quorumkit.loadtest.send import Load
+from quorumkit.model.directory import NetworkDirectory
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import silent
+from quorumkit.util.tasks import background_tasks
 
-_NODES = 4
-_BATCH = 100
-_LENGTH = re.compile(rb"content-length: *(\d+)", re.IGNORECASE)
+CASES = ("burst", "storage", "steady", "overload", "private", "alone")
 
-
-PRIVATE = {"bft": "transaction_manager: {}", "goquorum": ""}
-"""By engine that has private transactions, what its spec needs for them."""
-
-
-def cases(count: int, seconds: float) -> dict[str, Load]:
-    """What is sent, by what the table calls it."""
-    burst = Load(rate=None, burst=count, timeout=60.0)
-    private = replace(burst, kind="private", burst=count // 2)
-    return {
-        f"burst of {count} transfers": burst,
-        f"burst of {count} `storage` calls": replace(burst, kind="storage"),
-        f"300 transfers a second for {seconds:g} s": replace(burst, rate=300.0, seconds=seconds),
-        f"burst of {private.burst} private calls": private,
-    }
+_STEADY_RATE = 300.0
+_PUBLIC_SPEC = "genesis: {gas_limit: 1000000000}"
+_PRIVATE_SPECS = {"bft": "transaction_manager: {}", "goquorum": ""}
+"""Spec for private calls, by engine. It keeps the default gas limit: with a higher limit, GoQuorum makes only empty
+blocks."""
 
 
-def measured(engine: str, loads: Mapping[str, Load], rounds: int, failures: list[str]) -> dict[str, list[Report]]:
-    """By load, the report of each round; without what that engine cannot do, and what came to nothing, of which
-    `failures` tells."""
-    found: dict[str, list[Report]] = {}
-    private = {name: load for name, load in loads.items() if load.kind == "private"}
-    public = {name: load for name, load in loads.items() if name not in private}
-    # `bft` has private transactions only where they are switched on, and its nodes do more then.
-    for some, more in ((public, "genesis: {gas_limit: 1000000000}"), (private, PRIVATE.get(engine, ""))):
-        if not some or (some is private and engine not in PRIVATE):
-            continue
-        with running_network(engine, more) as place:
-            network = OpenNetwork(place, place.read_spec())
-            for name, load in some.items():
-                try:
-                    found[name] = [asyncio.run(apply_load(network, load, silent)).report for _ in range(rounds)]
-                except QuorumkitError as error:
-                    failures.append(f"{engine}, {name}: {error.message}")
-    return found
+@dataclass(frozen=True)
+class Run:
+    """Result of one load on one network."""
+
+    rate: float
+    """Final transactions a second."""
+    latency: Latency
+    longest_pause: float
+    """Longest time between two blocks, in seconds."""
+    blocks: Sequence[int]
+    """Number of transactions in each block, from the load's first block to its last."""
+    lost: int
+    """Number of transactions that a node accepted, and that are in no block."""
+    processor_time: float
+    """Processor time of a node for each transaction, in microseconds."""
 
 
-def per_second(reports: list[Report]) -> float:
-    """In the best round."""
-    return max(report.per_second.finalized or report.per_second.included for report in reports)
+async def run_load(directory: NetworkDirectory, load: Load) -> Run:
+    """Sends a load, and follows the first node's blocks meanwhile."""
+    network = OpenNetwork(directory, directory.read_spec())
+    first = network.plan.nodes[0]
+    seen: dict[int, float] = {}
 
+    async def follow() -> None:
+        async with await network.connect(first) as rpc, contextlib.aclosing(rpc.heads()) as heads:
+            async for head in heads:
+                for number in range(max(seen, default=head - 1) + 1, head + 1):
+                    seen[number] = time.monotonic()
 
-def shown(reports: list[Report] | None) -> str:
-    if reports is None:
-        return "-"
-    best = max(reports, key=lambda report: per_second([report]))
-    latency = best.finality or best.inclusion
-    lost = [f"{count} {reason}" for report in reports for reason, count in report.lost.items()]
-    text = f"{per_second(reports):.0f}/s, {latency.p50:.2f} / {latency.p95:.2f} s" if latency else "none"
-    return f"{text}, not in a block: {'; '.join(lost)}" if lost else text
-
-
-def ratios(rows: list[list[Report] | None]) -> str:
-    """How many times as many the first engine takes as each other one that can do it."""
-    first, *others = rows
-    if first is None:
-        return "-"
-    return ", ".join(
-        "-" if each is None else f"{per_second(first) / max(per_second(each), 1e-9):.2f}" for each in others
+    used = processor_seconds(directory)
+    async with background_tasks(follow()):
+        result = await apply_load(network, load, silent)
+    used = processor_seconds(directory) - used
+    report = result.report
+    latency = report.finality or report.inclusion
+    if latency is None:
+        raise QuorumkitError("no transaction got into a block")
+    async with await network.connect(first) as rpc:
+        numbers = await _block_numbers(rpc, result)
+        blocks = [int(await rpc.call("eth_getBlockTransactionCountByNumber", hex(each)), 16) for each in numbers]
+    times = [seen[number] for number in range(numbers.start - 1, numbers.stop) if number in seen]
+    return Run(
+        rate=report.per_second.finalized or report.per_second.included,
+        latency=latency,
+        longest_pause=max((later - earlier for earlier, later in itertools.pairwise(times)), default=0.0),
+        blocks=blocks,
+        lost=int(report.counts.accepted - report.counts.included),
+        processor_time=1e6 * used / report.counts.included / len(network.plan.nodes),
     )
 
 
-class Sink(asyncio.Protocol):
-    """Says of every batch that it was taken."""
-
-    def __init__(self) -> None:
-        self._received = bytearray()
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        assert isinstance(transport, asyncio.Transport)
-        self._transport = transport
-
-    def data_received(self, data: bytes) -> None:
-        self._received += data
-        end = self._received.find(b"\r\n\r\n")
-        if end < 0:
-            return
-        length = _LENGTH.search(self._received)
-        assert length is not None
-        if len(self._received) < end + 4 + int(length[1]):
-            return
-        count = self._received.count(b'"id"', end)
-        self._received.clear()
-        body = b"[" + b",".join(b'{"id":%d,"result":"0x"}' % place for place in range(count)) + b"]"
-        self._transport.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(body) + body)
+async def _block_numbers(rpc: Rpc, result: LoadTestResult) -> range:
+    """Returns the blocks from the first to the last that has a transaction of the load."""
+    included = sorted((one.included, one.hash) for one in result.transactions if one.included is not None)
+    first, last = [await rpc.call("eth_getTransactionByHash", name) for _, name in (included[0], included[-1])]
+    return range(int(first["blockNumber"], 16), int(last["blockNumber"], 16) + 1)
 
 
-def sink(told: Connection) -> None:
-    async def serve() -> None:
-        server = await asyncio.get_running_loop().create_server(Sink, "127.0.0.1", 0)
-        told.send(server.sockets[0].getsockname()[1])
-        await server.serve_forever()
-
-    asyncio.run(serve())
-
-
-async def sent(port: int, load: Load) -> tuple[float, float]:
-    """Seconds from the first signature to the last answer, and the share of a core that it took meanwhile."""
-    keys = [AccountKey.fresh() for _ in range(load.accounts)]
-    nodes = {f"node{number}": HttpRpc(f"http://127.0.0.1:{port}") for number in range(_NODES)}
-    began, used = time.monotonic(), time.process_time()
-    sending = Sending(nodes, Senders(1337, 0, keys).work(load, b""))
-    await sending.sign_ahead()
-    await sending.run(10.0)
-    seconds, cpu = time.monotonic() - began, time.process_time() - used
-    for rpc in nodes.values():
-        await rpc.close()
-    assert all(one.accepted is not None for one in sending.sent.values())
-    return seconds, cpu / seconds
-
-
-async def sent_barely(port: int, load: Load) -> float:
-    """Seconds for the same by the reference."""
-    work = Senders(1337, 0, [AccountKey.fresh() for _ in range(load.accounts)]).work(load, b"")
-    began = time.monotonic()
-    reader, writer = await asyncio.open_connection("127.0.0.1", port)
-    while batch := list(itertools.islice(work, _BATCH)):
-        requests = [
-            f'{{"jsonrpc":"2.0","id":{place},"method":"eth_sendRawTransaction","params":["{one.raw}"]}}'
-            for place, one in enumerate(batch)
-        ]
-        body = f"[{','.join(requests)}]".encode()
-        writer.write(b"POST / HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n" % len(body) + body)
-        head = await reader.readuntil(b"\r\n\r\n")
-        length = _LENGTH.search(head)
-        assert length is not None
-        await reader.readexactly(int(length[1]))
-    writer.close()
-    return time.monotonic() - began
+def run_round(engine: str, arguments: argparse.Namespace) -> Iterator[tuple[str, Run]]:
+    """Yields the result of each chosen case that the engine supports."""
+    cases = {case for case in arguments.cases if engine == "bft" or case not in {"overload", "alone"}}
+    burst = Load(rate=None, burst=arguments.count, timeout=60.0)
+    steady = replace(burst, rate=_STEADY_RATE, seconds=arguments.seconds)
+    if cases - {"private", "alone"}:
+        with running_network(engine, _PUBLIC_SPEC) as directory:
+            if "steady" in cases:
+                yield "steady", asyncio.run(run_load(directory, steady))
+            if cases & {"burst", "overload"}:
+                best = asyncio.run(run_load(directory, burst))
+                yield "burst", best
+                if "overload" in cases:
+                    yield "overload", asyncio.run(run_load(directory, replace(steady, rate=2 * best.rate)))
+            if "storage" in cases:
+                yield "storage", asyncio.run(run_load(directory, replace(burst, kind="storage")))
+    if "private" in cases and engine in _PRIVATE_SPECS:
+        with running_network(engine, _PRIVATE_SPECS[engine]) as directory:
+            calls = replace(burst, kind="private", burst=arguments.private_count)
+            yield "private", asyncio.run(run_load(directory, calls))
+    if "alone" in cases:
+        with running_network(engine, _PUBLIC_SPEC, validators=1) as directory:
+            yield "alone", asyncio.run(run_load(directory, burst))
 
 
-def measure_sender(count: int, seconds: float, rounds: int) -> None:
-    here, there = multiprocessing.Pipe()
-    server = multiprocessing.get_context("spawn").Process(target=sink, args=(there,), daemon=True)
-    server.start()
-    port = here.recv()
-    machine, burst = MachineLoad(), Load(rate=None, burst=count)
-    ours, bare, shares = [], [], []
-    for _ in range(rounds):
-        bare.append(count / asyncio.run(sent_barely(port, burst)))
-        ours.append(count / asyncio.run(sent(port, burst))[0])
-        shares.append(100 * asyncio.run(sent(port, Load(rate=300.0, seconds=seconds)))[1])
-        machine.note()
-    server.terminate()
-    table = Table("rounds", "load", "bare sender, a second", "ours, a second", "of a core at 300 a second")
-    table.row(rounds, machine, spread(bare), spread(ours), spread(shares, " %"))
+def print_table(runs: dict[tuple[str, str], list[Run]], arguments: argparse.Namespace) -> None:
+    """Prints a row for each figure. `runs` has the results of all rounds, by engine and case."""
+    first, *others = engines = arguments.engines
+    compared = [f"`{first}` / `{other}`" for other in others]
+    table = Table(f"four validators, rounds: {arguments.rounds}", *(f"`{engine}`" for engine in engines), *compared)
+
+    def row(title: str, case: str, figure: Callable[[Run], float], unit: str = "", *, ratio: bool = False) -> None:
+        values = {engine: [figure(run) for run in runs[engine, case]] for engine in engines}
+        if any(values.values()):
+            cells = [spread(values[engine], unit) if values[engine] else "" for engine in engines]
+            table.row(title, *cells, *(_ratio(values[first], values[other]) if ratio else "" for other in others))
+
+    row(f"burst of {arguments.count:,} transfers: a second", "burst", lambda run: run.rate, ratio=True)
+    row("… longest time without a block", "burst", lambda run: run.longest_pause, " s")
+    row("… empty blocks", "burst", lambda run: run.blocks.count(0))
+    row("… processor time of a node for a transfer", "burst", lambda run: run.processor_time, " µs")
+    row(f"burst of {arguments.count:,} contract calls: a second", "storage", lambda run: run.rate, ratio=True)
+    row(f"burst of {arguments.private_count:,} private calls: a second", "private", lambda run: run.rate, ratio=True)
+    duration = f"for {arguments.seconds:g} s"
+    row(f"{_STEADY_RATE:g} transfers a second {duration}: 50 % final", "steady", lambda run: run.latency.p50, " s")
+    row("… 95 % final", "steady", lambda run: run.latency.p95, " s")
+    row("… processor time of a node for a transfer", "steady", lambda run: run.processor_time, " µs")
+    row(f"twice the burst's rate {duration}: a second", "overload", lambda run: run.rate)
+    if overloads := runs["bft", "overload"]:
+        shares = [100 * run.rate / burst.rate for run, burst in zip(overloads, runs["bft", "burst"], strict=False)]
+        cells = [spread(shares, " %") if engine == "bft" else "" for engine in engines]
+        table.row("… of the burst's rate", *cells, *[""] * len(others))
+    row("… longest time without a block", "overload", lambda run: run.longest_pause, " s")
+    row("… empty blocks", "overload", lambda run: run.blocks.count(0))
+    row("… accepted, and in no block", "overload", lambda run: run.lost)
+    row(f"one validator, burst of {arguments.count:,} transfers: a second", "alone", lambda run: run.rate)
 
 
-def measure_engines(engines: list[str], loads: Mapping[str, Load], rounds: int) -> None:
-    machine = MachineLoad()
-    failures: list[str] = []
-    found = {engine: measured(engine, loads, rounds, failures) for engine in engines}
-    columns = [f"`{engine}`: a second, p50 / p95" for engine in engines]
-    table = Table("load", "rounds", "machine's load", *columns, f"`{engines[0]}` / {' and '.join(engines[1:]) or '-'}")
-    for name in loads:
-        rows = [found[engine].get(name) for engine in engines]
-        table.row(name, rounds, machine, *map(shown, rows), ratios(rows))
-    if failures:
-        sys.exit("\n".join(["", *failures]))
+def _ratio(ours: Sequence[float], other: Sequence[float]) -> str:
+    """Returns the ratios round by round; nothing if an engine lacks a round."""
+    if not ours or len(ours) != len(other):
+        return ""
+    return spread([one / reference for one, reference in zip(ours, other, strict=True)])
+
+
+def _some_of(known: Sequence[str]) -> Callable[[str], list[str]]:
+    def parse(text: str) -> list[str]:
+        if unknown := set(text.split(",")) - set(known):
+            raise argparse.ArgumentTypeError(f"unknown: {', '.join(sorted(unknown))}; choose from {', '.join(known)}")
+        return text.split(",")
+
+    return parse
 
 
 def main() -> None:
-    parser = options(__doc__, rounds=1)
-    parser.add_argument("--count", type=int, help="transactions of a burst; 10000 where not given")
-    parser.add_argument("--seconds", type=float, help="of the load at a rate; 60 where not given")
-    parser.add_argument("--only", choices=[*ENGINES, "sender"], help="one engine, or the sender, alone")
+    parser = options(__doc__, rounds=5)
+    parser.add_argument("--count", type=int, default=10_000, help="transactions of a burst (default: 10000)")
+    parser.add_argument("--private-count", type=int, default=3000, help="private calls of a burst (default: 3000)")
+    parser.add_argument("--seconds", type=float, default=60.0, help="duration of a load at a rate (default: 60)")
+    parser.add_argument("--cases", type=_some_of(CASES), default=CASES, help="separated by commas (default: all)")
+    parser.add_argument(
+        "--engines", type=_some_of([*ENGINES]), default=engines_here(), help="separated by commas (default: all)"
+    )
     arguments = parser.parse_args()
-    rounds, quick = rounds_of(arguments), arguments.quick
-    count = arguments.count or (200 if quick else 10_000)
-    seconds = arguments.seconds or (2.0 if quick else 60.0)
-    if arguments.only in (None, "sender"):
-        measure_sender(count, min(seconds, 10.0), rounds)
-    if arguments.only != "sender":
-        measure_engines([arguments.only] if arguments.only else engines_here(), cases(count, seconds), rounds)
+    arguments.rounds = rounds_of(arguments)
+    if arguments.quick:
+        arguments.count, arguments.private_count, arguments.seconds = 200, 100, 2.0
+    runs: dict[tuple[str, str], list[Run]] = defaultdict(list)
+    failures = []
+    for number, engine in itertools.product(range(1, arguments.rounds + 1), arguments.engines):
+        try:
+            for case, run in run_round(engine, arguments):
+                runs[engine, case].append(run)
+                summary = f"{run.rate:.0f} a second, {run.lost} lost, blocks of {list(run.blocks)}"
+                print(f"round {number}, {engine}, {case}: {summary}", file=sys.stderr)
+        except QuorumkitError as error:
+            failures.append(f"round {number}, {engine}: {error.message}")
+    print_table(runs, arguments)
+    if failures:
+        sys.exit("\n".join(failures))
 
 
 if __name__ == "__main__":

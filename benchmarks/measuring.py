@@ -1,12 +1,10 @@
-"""What all benchmarks share: their options, what they print, and where what they need is looked for.
-
-A result is a row of a table in README.md, with the commit that was measured, the day, and the machine's load meanwhile:
-it can be pasted there as it is printed.
-"""
+"""Options, networks and output that all benchmarks share. A benchmark prints tables for README.md."""
 
 from __future__ import annotations
 
 import argparse
+import contextlib
+import json
 import os
 import shutil
 import subprocess
@@ -14,13 +12,15 @@ import sys
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from datetime import UTC, datetime
 from functools import cache
 from pathlib import Path
 from statistics import median
 from typing import NoReturn
 
+import psutil
+
 from quorumkit.model.directory import NetworkDirectory
+from quorumkit.node.control import INFO_NAME
 
 ROOT = Path(__file__).resolve().parent.parent
 sys.path.insert(0, str(ROOT / "tests"))  # for `support`, which the tests share with benchmarks
@@ -33,27 +33,27 @@ ENGINES = {
     "clique": "consensus: {kind: clique}",
     "goquorum": f"engine: {{kind: goquorum, binary: '{_GOQUORUM}'}}\nconsensus: {{kind: qbft}}",
 }
-"""What a spec says of each engine that is compared. The first is what the others are compared with."""
+"""Spec of each engine. The first engine is compared with the others."""
 
 SKIPPED = "skipped: "
-"""What the one line of a benchmark begins with that cannot run here."""
+"""Start of the line that a benchmark prints if it cannot run on this machine."""
 
 
 def options(doc: str | None, *, rounds: int) -> argparse.ArgumentParser:
     """The options that every benchmark has."""
     parser = argparse.ArgumentParser(description=doc, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--rounds", type=int, help=f"how often each thing is measured; {rounds} where not given")
+    parser.add_argument("--rounds", type=int, help=f"number of measurements of each figure (default: {rounds})")
     parser.add_argument(
         "--quick",
         action="store_true",
-        help="one round of the smallest size: whether the benchmark still runs, and no figure to go by",
+        help="one round of the smallest size, to see that the benchmark works",
     )
     parser.set_defaults(usual_rounds=rounds)
     return parser
 
 
 def rounds_of(arguments: argparse.Namespace) -> int:
-    """How often to measure."""
+    """Returns the number of rounds."""
     if arguments.rounds is not None:
         return int(arguments.rounds)
     return 1 if arguments.quick else int(arguments.usual_rounds)
@@ -66,7 +66,7 @@ def skip(why: str) -> NoReturn:
 
 
 def run(*command: str | Path, cwd: Path | None = None, input: str | None = None) -> str:
-    """Runs a command to its end; what it printed. Ends the benchmark where it fails."""
+    """Runs a command, and returns its output. Ends the benchmark if it fails."""
     words = [str(word) for word in command]
     done = subprocess.run(words, cwd=cwd, input=input, capture_output=True, text=True, check=False)
     if done.returncode != 0:
@@ -80,16 +80,19 @@ def quorumkit(*arguments: str | Path) -> None:
 
 
 def engines_here() -> list[str]:
-    """Those that can run here: GoQuorum where QUORUMKIT_GOQUORUM names its binary."""
+    """Returns the engines that can run: GoQuorum only if QUORUMKIT_GOQUORUM names its binary."""
     return [engine for engine in ENGINES if engine != "goquorum" or _GOQUORUM]
 
 
 @contextmanager
-def running_network(engine: str, more: str = "", *, validators: int = 4) -> Iterator[NetworkDirectory]:
+def running_network(
+    engine: str, more: str = "", *, validators: int = 4, observers: int = 0
+) -> Iterator[NetworkDirectory]:
     """A verified network, with `more` in its spec. It is stopped in the end, and removed if nothing failed."""
     directory = Path(tempfile.mkdtemp(prefix="quorumkit-bench-")) / f"bench-{engine}"
     directory.mkdir()
-    spec = f"name: bench-{engine}\nnodes: {{validators: {validators}}}\n{ENGINES[engine]}\n{more}\n"
+    nodes = f"{{validators: {validators}, observers: {observers}}}"
+    spec = f"name: bench-{engine}\nnodes: {nodes}\n{ENGINES[engine]}\n{more}\n"
     (directory / "quorumkit.yaml").write_text(spec, encoding="utf-8")
     try:
         quorumkit("up", directory, "--verify", "--json")
@@ -97,6 +100,22 @@ def running_network(engine: str, more: str = "", *, validators: int = 4) -> Iter
     finally:
         quorumkit("down", directory)
     shutil.rmtree(directory.parent)
+
+
+def processes_of(directory: NetworkDirectory) -> list[psutil.Process]:
+    """Returns the node program of a running network, and all processes of its nodes."""
+    program = psutil.Process(json.loads((directory.path / ".state" / INFO_NAME).read_bytes())["pid"])
+    return [program, *program.children(recursive=True)]
+
+
+def processor_seconds(directory: NetworkDirectory) -> float:
+    """Returns the processor time that the processes of a running network have used."""
+    total = 0.0
+    for process in processes_of(directory):
+        with contextlib.suppress(psutil.NoSuchProcess):
+            times = process.cpu_times()
+            total += times.user + times.system
+    return total
 
 
 class Load:
@@ -107,7 +126,7 @@ class Load:
         self.note()
 
     def note(self) -> None:
-        """Once a round."""
+        """Records the current load; call it once a round."""
         self._seen.append(os.getloadavg()[0])
 
     def __str__(self) -> str:
@@ -120,16 +139,12 @@ class Table:
     """A table of README.md, printed row by row."""
 
     def __init__(self, *columns: str) -> None:
-        print(f"\n{machine()}\n")
-        self._print([*columns, "commit", "date"])
-        self._print(["---"] * (len(columns) + 2))
+        print()
+        self.row(*columns)
+        self.row(*["---"] * len(columns))
 
     def row(self, *cells: object) -> None:
-        """One result; commit and date are added."""
-        self._print([*cells, commit(), f"{datetime.now(UTC):%Y-%m-%d}"])
-
-    @staticmethod
-    def _print(cells: Sequence[object]) -> None:
+        """Prints one row."""
         print("| " + " | ".join(map(str, cells)) + " |", flush=True)
 
 
@@ -140,23 +155,23 @@ def spread(values: Sequence[float], unit: str = "") -> str:
 
 
 def ratios(ours: Sequence[float], reference: Sequence[float]) -> str:
-    """How many times as long ours took, round by round: median and range."""
+    """Returns the median and range of the ratios of each round."""
     return spread([one / other for one, other in zip(ours, reference, strict=True)])
 
 
 def machine() -> str:
-    """What the figures depend on beside the code."""
+    """Describes the machine and the commit."""
     memory = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") / 2**30
     version = ".".join(map(str, sys.version_info[:3]))
-    return f"{os.cpu_count()} cores, {memory:.0f} GiB, Linux {os.uname().release}, Python {version}, commit {commit()}"
+    return f"Measured on {os.cpu_count()} cores with {memory:.0f} GiB, Linux, Python {version}, at commit {commit()}."
 
 
 @cache
 def commit() -> str:
-    """What is measured; with a `+` where files differ from the commit's."""
+    """Returns the measured commit, with a `+` if code has changed since."""
     try:
         name = _git("rev-parse", "--short", "HEAD")
-        return f"{name}+" if _git("status", "--porcelain", "--untracked-files=no") else name
+        return f"{name}+" if _git("status", "--porcelain", "--untracked-files=no", "--", ":!*.md") else name
     except (OSError, subprocess.CalledProcessError):
         return "unknown"
 
@@ -167,7 +182,9 @@ def _git(*arguments: str) -> str:
 
 
 def _short(value: float) -> str:
-    """Three digits are enough."""
+    """Rounds to about three digits. Counts stay whole numbers."""
+    if value == int(value):
+        return str(int(value))
     for digits, below in ((3, 0.1), (2, 10), (1, 100)):
         if value < below:
             return f"{value:.{digits}f}"
