@@ -11,7 +11,7 @@ import (
 )
 
 // applyChange changes the parties of contracts, at the end of the block with a proposal's last approval.
-func (x *Executor) applyChange(ctx context.Context, found *results, address common.Address, block uint64, isLatest bool) error {
+func (x *Executor) applyChange(ctx context.Context, found *results, address common.Address, block uint64) error {
 	state := found.state
 	opened, err := state.account(address)
 	if err != nil {
@@ -25,7 +25,7 @@ func (x *Executor) applyChange(ctx context.Context, found *results, address comm
 	if err != nil {
 		return err
 	}
-	incoming := &takeover{handover: handover{p, address, block}, manager: x.manager, identity: identity}
+	incoming := &takeover{handover: handover{proposal: p, address: address, block: block}, manager: x.manager, identity: identity}
 	if p.isExtension {
 		return incoming.applyExtension(ctx, found)
 	}
@@ -57,12 +57,16 @@ func (x *Executor) applyChange(ctx context.Context, found *results, address comm
 			state.setSlot(address, effectSlot, void)
 		}
 	}
-	// The state that was handed over is final, also for a present party: that party may have lost earlier payloads that
-	// the remaining parties never had. There is no handover yet if the approval has only just happened.
-	if !remains || len(p.joining()) == 0 || isApplied && isLatest {
+	if !remains || len(p.joining()) == 0 {
 		return nil
 	}
-	return incoming.run(ctx, found)
+	// The state that was handed over is final, also for a present party: that party may have lost earlier payloads that
+	// the remaining parties never had.
+	awaited, err := incoming.run(ctx, state)
+	if !isApplied {
+		found.missing = append(found.missing, awaited...)
+	}
+	return err
 }
 
 // applyExtension is applyChange for version 1.
@@ -73,7 +77,9 @@ func (t *takeover) applyExtension(ctx context.Context, found *results) error {
 	case err != nil:
 		return err
 	case contract == nil && overlaps(t.identity.Keys, t.Add):
-		return t.run(ctx, found)
+		awaited, err := t.run(ctx, found.state)
+		found.missing = append(found.missing, awaited...)
+		return err
 	case contract != nil && contract.Extension == t.address:
 		contract.Parties, contract.Extension = found.state.addGroup(t.after()), common.Address{}
 		found.state.setAccount(address, *contract)

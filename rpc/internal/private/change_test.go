@@ -305,6 +305,30 @@ func TestChangeWarnsOfLinkedContractsAndKeepsThePast(t *testing.T) {
 	}
 }
 
+func TestHandoverEndsWhenSilentWitnessLeaves(t *testing.T) {
+	n := newNetwork(t, "A", "B", "C")
+	a, b, c := n.running("A"), n.running("B"), n.running("C")
+	_, contract := n.private(a, 0, nil, box, "B")
+	n.commit(a, b, c)
+	address, _ := n.propose(a, adding("C", contract))
+	n.commit(a, b, c)
+	n.vote(b, 1, address, ExtensionVote(true))
+	n.vote(c, 2, address, ExtensionVote(true))
+	n.edit("B", func(m *fakeManager) { m.withheld = []string{"A", "C"} })
+	n.commit(a, b, c)
+	n.until("A has sent the state", func() bool {
+		found, err := c.manager.payloads(t.Context(), [][]byte{nameOf("A", (&handover{address: address}).label(0))})
+		return err == nil && found[0] != nil
+	})
+	n.commit(c)
+	n.commit(c) // C has read the arrivals
+	if state := n.changeAt(c, address).State; state != ChangeApproved {
+		t.Fatalf("the change is %s without the statement of B", state)
+	}
+	n.edit("B", hasLeft)
+	n.until("C has the contract", func() bool { return c.isPrivate(contract) })
+}
+
 func TestHandoverOfVersion1SurvivesItsProposer(t *testing.T) {
 	n := newNetwork(t, "A", "B", "C")
 	n.managers["C"].version = version1

@@ -43,7 +43,7 @@ func (x *Executor) runBlock(ctx context.Context, b *block, isLatest bool) error 
 		found.receipts = append(found.receipts, receipt)
 	}
 	for _, change := range found.approved {
-		if err := x.applyChange(ctx, found, change, b.number(), isLatest); err != nil {
+		if err := x.applyChange(ctx, found, change, b.number()); err != nil {
 			return err
 		}
 	}

@@ -25,8 +25,9 @@ type Executor struct {
 	geth     *rpc.Client
 	manager  *manager
 	store    *store
-	arrived  *uint64   // how far the arrivals of payloads have been read; for Run only, like the next field
-	saved    time.Time // when the head was written last
+	arrived  *uint64       // how far the arrivals of payloads have been read; for Run only, like the next field
+	arriving chan arrivals // the answer to the open request for arrivals, if any
+	saved    time.Time     // when the head was written last
 
 	lock    sync.RWMutex        // for what follows; only Run changes the head and the contracts
 	config  *params.ChainConfig // set before the first block runs
@@ -36,6 +37,7 @@ type Executor struct {
 	directory
 	handing     chan struct{} // wakes who gives contracts to new parties
 	agreement   *agreement
+	rerunFrom   uint64 // first block to run again, or 0
 	problem     error
 	moved       chan struct{} // closed when the head moves
 	subscribers map[chan Block]bool

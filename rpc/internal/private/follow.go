@@ -44,7 +44,9 @@ func (x *Executor) Run(ctx context.Context) error {
 			}
 		}
 		if isReady {
-			err = x.advance(ctx)
+			if err = x.advance(ctx); err == nil {
+				err = x.rewind(ctx)
+			}
 		}
 		x.report(err)
 		if stop := (lasting{}); errors.As(err, &stop) {
@@ -171,7 +173,7 @@ func (x *Executor) advance(ctx context.Context) error {
 		x.move(head{Number: min(at.Scanned, uint64(present)), Scanned: at.Scanned}, nil)
 		x.lock.Unlock()
 	}
-	return x.hearArrivals(ctx)
+	return nil
 }
 
 // fetched are some blocks in their order, or the reason why there are none.
@@ -223,39 +225,6 @@ func (x *Executor) ahead(ctx context.Context, at head, until uint64) <-chan fetc
 		}
 	}()
 	return bundles
-}
-
-// hearArrivals has the blocks run again whose payloads have come since.
-func (x *Executor) hearArrivals(ctx context.Context) error {
-	for {
-		cursor, payloads, err := x.manager.arrivals(ctx, x.arrived)
-		if err != nil || cursor == *x.arrived {
-			return err
-		}
-		batch := x.store.db.NewBatch()
-		defer batch.Close()
-		var first uint64
-		for _, payload := range payloads {
-			block, err := x.store.arrived(batch, payload)
-			if err != nil {
-				return err
-			}
-			if block != 0 && (first == 0 || block < first) {
-				first = block
-			}
-		}
-		// First back, then forget: a process that is killed between them does both again.
-		if first != 0 && first <= x.head.Number {
-			if err = x.goBack(first-1, false); err != nil {
-				return err
-			}
-		}
-		err = errors.Join(save(batch, key(arrivalKey), cursor, nil), batch.Commit(&pebble.WriteOptions{Sync: first != 0}))
-		if err != nil {
-			return err
-		}
-		x.arrived = &cursor
-	}
 }
 
 // leaveFork undoes the blocks since the last one with private transactions that is on geth's chain.

@@ -21,12 +21,17 @@ var (
 	handoverRetry = 10 * time.Second
 )
 
+const behindRetry = 250 * time.Millisecond
+
+var errBehind = errors.New("this node is catching up")
+
 // handover is the transfer of contracts to their new parties. Each witness states the digest of the state, and one of them
 // also sends the state. These payloads are not on the chain: their recipients find them by sender and label.
 type handover struct {
 	*proposal
-	address common.Address // of the proposal
-	block   uint64         // with the last approval; the state is that of its end
+	address  common.Address // of the proposal
+	block    uint64         // with the last approval; the state is that of its end
+	rerunFor common.Hash    // digest for which that block has been run again
 }
 
 // statement is what a witness says about the state.
@@ -119,9 +124,10 @@ func (h *handover) agreed(statements map[string]statement, identity *identity) (
 	return digest, ok
 }
 
-// handOver sends contracts to their new parties until ctx ends.
+// handOver takes part in the handovers of approved changes until ctx ends.
 func (x *Executor) handOver(ctx context.Context) {
 	wake(x.handing)
+	handovers := map[common.Address]*handover{}
 	var retry <-chan time.Time
 	for {
 		select {
@@ -135,7 +141,16 @@ func (x *Executor) handOver(ctx context.Context) {
 		proposals := maps.Clone(x.extensions)
 		x.lock.RUnlock()
 		for address, p := range proposals {
-			if len(p.joining()) > 0 && x.handOverOne(ctx, &handover{proposal: p, address: address}) != nil {
+			if len(p.joining()) == 0 {
+				continue
+			}
+			if handovers[address] == nil {
+				handovers[address] = &handover{address: address}
+			}
+			handovers[address].proposal = p
+			if err := x.handOverOne(ctx, handovers[address]); errors.Is(err, errBehind) {
+				retry = time.After(behindRetry)
+			} else if err != nil && retry == nil {
 				retry = time.After(handoverRetry) // a party is down, for instance
 			}
 		}
@@ -144,8 +159,14 @@ func (x *Executor) handOver(ctx context.Context) {
 
 // handOverOne does this node's part of a handover, unless it has been done.
 func (x *Executor) handOverOne(ctx context.Context, h *handover) error {
+	x.lock.RLock()
+	isBehind := x.isContractBehind(h.address)
+	x.lock.RUnlock()
+	if isBehind { // a statement can become final, so it must not come from a state that lacks payloads
+		return errBehind
+	}
 	identity, err := x.manager.identity(ctx)
-	if err != nil || !overlaps(identity.Keys, h.witnesses()) {
+	if err != nil {
 		return err
 	}
 	state, done := x.latestState()
@@ -156,16 +177,32 @@ func (x *Executor) handOverOne(ctx context.Context, h *handover) error {
 	}
 	h.block, state.block = block, block
 	digest, known, err := h.digest(state)
-	if err != nil || !known {
+	if err != nil {
 		return err
 	}
 	statements, _, err := h.statements(ctx, x.manager)
 	if err != nil {
 		return err
 	}
-	if agreed, ok := h.agreed(statements, identity); ok && agreed != digest && !h.isExtension {
-		return nil // the handover is final, and this node's state is not the one that counts
+	isWitness := overlaps(identity.Keys, h.witnesses())
+	if agreed, ok := h.agreed(statements, identity); ok && (!known || agreed != digest) && !(h.isExtension && isWitness) {
+		// The handover is final, and this node lacks its state. No payload need arrive for that: a silent witness may have left.
+		if h.rerunFor != agreed && overlaps(identity.Keys, h.after()) {
+			h.rerunFor = agreed
+			x.rerun(block)
+		}
+		return nil
 	}
+	if !known || !isWitness {
+		return nil
+	}
+	return x.sendHandover(ctx, h, state, digest, statements, identity)
+}
+
+// sendHandover sends this node's statement, and the state if this node provides it, unless the statements show that it has.
+func (x *Executor) sendHandover(
+	ctx context.Context, h *handover, state *privateState, digest common.Hash, statements map[string]statement, identity *identity,
+) (err error) {
 	// Since version 2 all parties keep the handover, so that each can give it to any other that loses it.
 	recipients := h.after()
 	if h.isExtension {
@@ -182,7 +219,7 @@ func (x *Executor) handOverOne(ctx context.Context, h *handover) error {
 		if !slices.Contains(h.witnesses(), own) || len(to) == 0 || hasStated && before.Digest == digest && (before.Parts > 0 || !provides) {
 			continue
 		}
-		stated := statement{Block: block, Digest: digest}
+		stated := statement{Block: h.block, Digest: digest}
 		send := func(number uint64, content any) error {
 			text, err := rlp.EncodeToBytes(content)
 			if err != nil {

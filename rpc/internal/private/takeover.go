@@ -17,34 +17,34 @@ type takeover struct {
 	awaited  [][]byte // names of the payloads that were asked for; their senders may still send or replace them
 }
 
-// run adds the contracts to the results if the witnesses agree on a digest and a state with that digest has arrived.
-// Otherwise the block runs again when one of the payloads arrives.
-func (t *takeover) run(ctx context.Context, found *results) error {
+// run adds the contracts to the state if the witnesses agree on a digest and a state with that digest has arrived. Otherwise
+// it returns the names of the payloads whose arrival could change that.
+func (t *takeover) run(ctx context.Context, state *privateState) (awaited [][]byte, err error) {
 	statements, names, err := t.statements(ctx, t.manager)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	t.awaited = names
 	digest, ok := t.agreed(statements, t.identity)
-	if ok && digest == (common.Hash{}) && !t.isExtension {
-		found.state.setSlot(t.address, effectSlot, void)
-		return nil
+	switch {
+	case !ok:
+		return t.awaited, nil
+	case digest == common.Hash{}:
+		state.setSlot(t.address, effectSlot, void)
+		return t.awaited, nil
+	case t.isImport() && digest != t.combine(t.Imports):
+		return t.awaited, nil
 	}
-	ok = ok && (!t.isImport() || digest == t.combine(t.Imports))
 	for _, witness := range t.witnesses() {
-		if !ok || statements[witness].Parts == 0 {
-			continue
-		}
 		received, err := t.receive(ctx, witness, statements[witness].Parts)
 		if err != nil {
-			return err
+			return nil, err
 		}
-		if received != nil && digest != (common.Hash{}) && t.digestOf(received) == digest {
-			return t.adopt(found.state, received)
+		if received != nil && t.digestOf(received) == digest {
+			return nil, t.adopt(state, received)
 		}
 	}
-	found.missing = append(found.missing, t.awaited...)
-	return nil
+	return t.awaited, nil
 }
 
 // receive reads the state that a witness has sent. It returns nil if a payload is missing or malformed.

@@ -50,6 +50,18 @@ func TestNothingRunsWithoutAnAnswerOfTheTransactionManager(t *testing.T) {
 	n.until("no problem is left", func() bool { return a.Status().Problem == "" })
 }
 
+func TestPausedManagerHoldsBackNoPublicBlock(t *testing.T) {
+	n := newNetwork(t, "A")
+	a := n.running("A")
+	n.commit(a)
+	n.Lock() // the transaction manager answers nothing
+	defer n.Unlock()
+	for range 3 {
+		n.public(0, nil, box)
+		n.commit(a)
+	}
+}
+
 // B misses a payload at first. Its state differs, so the contract stops at both; once B has the payload, all is well.
 func TestALatePayloadHealsTheContract(t *testing.T) {
 	n := newNetwork(t, "A", "B")

@@ -1,0 +1,105 @@
+package private
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// arrivalsWait is the time for which new blocks wait for the list of arrivals. A transaction manager that does not answer
+// must not hold back blocks without private transactions.
+const arrivalsWait = 200 * time.Millisecond
+
+// arrivals is the transaction manager's list of new payloads.
+type arrivals struct {
+	cursor   uint64
+	payloads [][]byte
+	err      error
+}
+
+// rerun makes Run go back and run a block with private transactions again.
+func (x *Executor) rerun(block uint64) {
+	x.lock.Lock()
+	defer x.lock.Unlock()
+	if x.rerunFrom == 0 || block < x.rerunFrom {
+		x.rerunFrom = block
+	}
+}
+
+// rewind undoes the blocks that have to run again, mostly because their payloads have arrived late.
+func (x *Executor) rewind(ctx context.Context) error {
+	x.lock.Lock()
+	first := x.rerunFrom
+	x.rerunFrom = 0
+	x.lock.Unlock()
+	if err := x.undoFrom(first); err != nil {
+		return err
+	}
+	for {
+		next, ok := x.nextArrivals(ctx)
+		if !ok || next.err != nil || next.cursor == *x.arrived {
+			return next.err
+		}
+		if err := x.applyArrivals(next); err != nil {
+			return err
+		}
+	}
+}
+
+// nextArrivals reports false if the transaction manager has not answered yet. The request then stays open for the next call.
+func (x *Executor) nextArrivals(ctx context.Context) (next arrivals, ok bool) {
+	if x.arriving == nil {
+		answer, after := make(chan arrivals, 1), *x.arrived
+		go func() {
+			cursor, payloads, err := x.manager.arrivals(ctx, &after)
+			answer <- arrivals{cursor, payloads, err}
+		}()
+		select {
+		case next = <-answer:
+			return next, true
+		case <-time.After(arrivalsWait):
+			x.arriving = answer
+		}
+	}
+	select {
+	case next = <-x.arriving:
+		x.arriving = nil
+		return next, true
+	default:
+		return next, false
+	}
+}
+
+func (x *Executor) applyArrivals(next arrivals) error {
+	batch := x.store.db.NewBatch()
+	defer batch.Close()
+	var first uint64
+	for _, payload := range next.payloads {
+		block, err := x.store.arrived(batch, payload)
+		if err != nil {
+			return err
+		}
+		if block != 0 && (first == 0 || block < first) {
+			first = block
+		}
+	}
+	// Undo before the cursor moves: a process that is killed between the two does both again.
+	if err := x.undoFrom(first); err != nil {
+		return err
+	}
+	err := errors.Join(save(batch, key(arrivalKey), next.cursor, nil), batch.Commit(&pebble.WriteOptions{Sync: first != 0}))
+	if err == nil {
+		x.arrived = &next.cursor
+	}
+	return err
+}
+
+// undoFrom undoes a block and all after it. It does nothing for 0.
+func (x *Executor) undoFrom(block uint64) error {
+	if block == 0 || block > x.head.Number {
+		return nil
+	}
+	return x.goBack(block-1, false)
+}
