@@ -76,9 +76,9 @@ type Block struct {
 	Removed bool // the block was undone, as the chain or a payload changed
 }
 
-// Status of an executor.
+// Status is the state of an executor.
 type Status struct {
-	Block     uint64    `json:"block"` // up to here the private transactions have run
+	Block     uint64    `json:"block"` // last block whose private transactions have run
 	Head      uint64    `json:"head"`  // geth's latest block
 	Contracts int       `json:"contracts"`
 	Stopped   []Stopped `json:"stopped"`

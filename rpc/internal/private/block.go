@@ -52,8 +52,8 @@ func (c candidate) isMarker() bool {
 	return to != nil && *to == MarkerAddress
 }
 
-// name is what the transaction manager knows the payload by. If the client signed the private transaction itself, the parties
-// depend on the transaction, too.
+// name returns the payload's name in the transaction manager. The name of a stored payload includes the transaction's hash,
+// as its parties depend on the transaction.
 func (c candidate) name() []byte {
 	if c.isMarker() {
 		return c.tx.Data()
@@ -92,11 +92,11 @@ func (x *Executor) fetch(ctx context.Context, numbers []uint64) ([]*block, error
 			}
 		}
 	}
-	return blocks, x.open(ctx, candidates)
+	return blocks, x.addPayloads(ctx, candidates)
 }
 
-// open adds the payloads to their blocks.
-func (x *Executor) open(ctx context.Context, candidates []candidate) error {
+// addPayloads adds the candidates' payloads to their blocks.
+func (x *Executor) addPayloads(ctx context.Context, candidates []candidate) error {
 	if len(candidates) == 0 {
 		return nil
 	}

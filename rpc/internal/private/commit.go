@@ -11,7 +11,7 @@ import (
 	"github.com/ethereum/go-ethereum/rlp"
 )
 
-// results are what a block's private transactions leave behind.
+// results collects the effects of a block's private transactions.
 type results struct {
 	state    *privateState
 	gas      map[common.Hash]uint64 // used by the transactions of the same parties
@@ -25,7 +25,7 @@ func newResults(state *privateState) *results {
 }
 
 // commit writes a block's results and the new head together, and returns the digests of all contracts that have changed.
-// Without `sync` they may be lost with the process: the same block then runs again.
+// Without sync a crash may lose them, and the block then runs again.
 func (s *store) commit(to head, time uint64, r *results, sync bool) (map[common.Address]common.Hash, error) {
 	batch := s.db.NewBatch()
 	defer batch.Close()
@@ -50,7 +50,7 @@ func (s *store) commit(to head, time uint64, r *results, sync bool) (map[common.
 		if err := save(batch, key(blockKey, number(to.Number)), stored, nil); err != nil {
 			return nil, err
 		}
-		batch.Set(key(worthKey, number(to.Number)), nil, nil)
+		batch.Set(key(relevantKey, number(to.Number)), nil, nil)
 	}
 	save(batch, key(headKey), to, nil)
 	return digests, batch.Commit(&pebble.WriteOptions{Sync: sync})
@@ -97,8 +97,8 @@ func (s *store) addDigests(batch *pebble.Batch, after *privateState) (map[common
 	return digests, nil
 }
 
-// undo returns to the state after an earlier block. The blocks that are worth running again stay known, unless the chain
-// itself has changed: then nothing about them is known.
+// undo returns to the state after an earlier block. The list of blocks with payloads is kept, unless the chain itself has
+// changed.
 func (s *store) undo(from head, block uint64, isNewChain bool) (head, error) {
 	batch := s.db.NewBatch()
 	defer batch.Close()
@@ -130,7 +130,7 @@ func (s *store) undo(from head, block uint64, isNewChain bool) (head, error) {
 	to := head{Number: block, Scanned: from.Scanned}
 	if isNewChain {
 		to.Scanned = block
-		err = errors.Join(err, batch.DeleteRange(key(worthKey, number(block+1)), past(key(worthKey)), nil))
+		err = errors.Join(err, batch.DeleteRange(key(relevantKey, number(block+1)), upperBound(key(relevantKey)), nil))
 	}
 	if err = errors.Join(err, save(batch, key(headKey), to, nil)); err != nil {
 		return from, err
@@ -138,19 +138,19 @@ func (s *store) undo(from head, block uint64, isNewChain bool) (head, error) {
 	return to, batch.Commit(pebble.Sync)
 }
 
-// missing is the key of a payload that the transaction manager did not know. Half of its hash is enough to find it again.
+// missing returns the key for a payload that the transaction manager did not have. Half of its hash identifies it.
 func missing(payload []byte, block uint64) []byte {
 	return key(missingKey, payload[:32], number(block))
 }
 
-// arrived notes the blocks that wait for a payload as worth running, and returns the first of them, or 0.
+// arrived marks the blocks that lacked a payload as relevant, and returns the first of them, or 0.
 func (s *store) arrived(batch *pebble.Batch, payload []byte) (first uint64, err error) {
 	err = each(s.db, key(missingKey, payload[:32]), nil, func(at, _ []byte) (bool, error) {
 		block := at[len(at)-8:]
 		if first == 0 {
 			first = binary.BigEndian.Uint64(block)
 		}
-		return true, errors.Join(batch.Delete(at, nil), batch.Set(key(worthKey, block), nil, nil))
+		return true, errors.Join(batch.Delete(at, nil), batch.Set(key(relevantKey, block), nil, nil))
 	})
 	return first, err
 }
@@ -161,13 +161,13 @@ func (s *store) next(after head) (uint64, error) {
 	if after.Number >= after.Scanned {
 		return next, nil
 	}
-	return next, each(s.db, key(worthKey), key(worthKey, number(after.Number+1)), func(at, _ []byte) (bool, error) {
+	return next, each(s.db, key(relevantKey), key(relevantKey, number(after.Number+1)), func(at, _ []byte) (bool, error) {
 		next = min(next, binary.BigEndian.Uint64(at[1:]))
 		return false, nil
 	})
 }
 
-// records visits the blocks with private transactions, the latest first, until `visit` returns false.
+// records visits the blocks with private transactions, the latest first, until visit returns false.
 func (s *store) records(from uint64, visit func(block uint64, found *record) (bool, error)) error {
 	found, err := s.db.NewIter(&pebble.IterOptions{LowerBound: key(blockKey), UpperBound: key(blockKey, number(from+1))})
 	if err != nil {

@@ -16,7 +16,7 @@ type sum [1024]uint16
 
 const sumBytes = 2 * len(sum{})
 
-// term hashes one value of a contract. `key` says which: the account or a slot.
+// term hashes one value of a contract. The key identifies the value: the account, a slot or a child.
 func term(key, value []byte) *sum {
 	hash := sha3.NewSHAKE128()
 	hash.Write([]byte{byte(len(key))}) // so that no key and value read like another pair
@@ -27,7 +27,7 @@ func term(key, value []byte) *sum {
 	return decodeSum(raw[:])
 }
 
-// replace takes the old value out of the sum, and the new one in. A value without bytes does not exist.
+// replace subtracts the old value from the sum and adds the new value. An empty value counts as absent.
 func (s *sum) replace(key, old, new []byte) {
 	if len(old) > 0 {
 		for i, part := range term(key, old) {
@@ -57,12 +57,12 @@ func (s *sum) encode() []byte {
 	return raw
 }
 
-// digest is what the parties of a contract compare.
+// digest returns the hash that the parties of a contract compare.
 func (s *sum) digest(contract common.Address) common.Hash {
 	return crypto.Keccak256Hash(contract[:], s.encode())
 }
 
-// contractOf splits the key of an account or slot: what follows the address tells which of the contract's values it is.
+// contractOf splits a key into the contract's address and the rest, which identifies a value of the contract.
 func contractOf(key []byte) (common.Address, []byte) {
 	return common.BytesToAddress(key[1 : 1+common.AddressLength]), key[1+common.AddressLength:]
 }

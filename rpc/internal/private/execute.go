@@ -13,21 +13,21 @@ import (
 	"github.com/ethereum/go-ethereum/params"
 )
 
-// gasTimes is how many times a block's gas limit the private transactions of the same parties can use in it. Nobody pays for that
-// gas, so without a limit one party could keep the others busy. Each party must refuse the same transactions: only those that all
-// of them have count together. A block that is full of markers has enough for 94,000 gas each.
-const gasTimes = 4
+// privateGasFactor times the block's gas limit is the gas that one group of parties can use in a block. Nobody pays for
+// that gas, so without a limit one party could keep the others busy. The limit is for each group, so that all its parties
+// refuse the same transactions. A block that is full of markers has enough for 94,000 gas each.
+const privateGasFactor = 4
 
-// runBlock runs the private transactions of a block, and keeps all their results or none. `isLatest` has them written to the
-// disk at once.
+// runBlock runs the private transactions of a block, and commits their results atomically. With isLatest it syncs them to
+// the disk.
 func (x *Executor) runBlock(ctx context.Context, b *block, isLatest bool) error {
 	to := head{Number: b.number(), Hash: b.hash, Scanned: max(b.number(), x.head.Scanned)}
 	if len(b.private) == 0 && len(b.missing) == 0 {
 		x.lock.Lock()
-		x.move(to, b.header)
+		x.setHead(to, b.header)
 		x.publish(Block{Number: to.Number, Hash: to.Hash}) // subscribers also wait for its public logs
 		x.lock.Unlock()
-		return x.saveSometimes()
+		return x.saveHead()
 	}
 	found := newResults(newState(x.store.db, b.number()-1))
 	found.missing = b.missing
@@ -64,7 +64,7 @@ func (x *Executor) runBlock(ctx context.Context, b *block, isLatest bool) error 
 	if len(found.approved) > 0 {
 		wake(x.handing)
 	}
-	x.move(to, b.header)
+	x.setHead(to, b.header)
 	ran := record{Hash: b.hash, Time: b.header.Time, Receipts: found.receipts}
 	x.publish(ran.block(b.number(), false))
 	return nil
@@ -107,7 +107,7 @@ func (m *machine) transaction(ctx context.Context, found *results, t privateTran
 			return receipt, nil
 		}
 	}
-	if found.gas[group] >= gasTimes*m.header.GasLimit {
+	if found.gas[group] >= privateGasFactor*m.header.GasLimit {
 		receipt.Reason = "private transactions of these parties have used up the block's private gas: send it again"
 		return receipt, nil
 	}
@@ -145,17 +145,17 @@ func (r *Receipt) fail(reason error) *Receipt {
 	return r
 }
 
-// reasonOf adds a contract's own words to an error.
+// reasonOf appends a contract's revert message to an error.
 func reasonOf(failure error, revert []byte) string {
-	if words, err := abi.UnpackRevert(revert); err == nil {
-		return failure.Error() + ": " + words
+	if message, err := abi.UnpackRevert(revert); err == nil {
+		return failure.Error() + ": " + message
 	}
 	return failure.Error()
 }
 
-// saveSometimes keeps the head while blocks have nothing else to keep.
-func (x *Executor) saveSometimes() error {
-	if time.Since(x.saved) < syncEvery {
+// saveHead saves the head from time to time while blocks have no results to commit.
+func (x *Executor) saveHead() error {
+	if time.Since(x.saved) < saveInterval {
 		return nil
 	}
 	x.saved = time.Now()

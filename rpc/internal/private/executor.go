@@ -13,29 +13,29 @@ import (
 	"github.com/ethereum/go-ethereum/rpc"
 )
 
-// firstLog is the number of a block's first private log. Public logs count from 0, so no two logs of a block have one number.
+// firstLog is the index of a block's first private log. Public logs count from 0, so the indexes do not overlap.
 const firstLog = 1 << 20
 
-// mostDecoded is the number of blocks whose receipts stay in memory.
-const mostDecoded = 8
+// maxDecodedBlocks is the number of blocks whose receipts stay in memory.
+const maxDecodedBlocks = 8
 
-// Executor runs private transactions and answers questions about their contracts. Its methods can be called at the same time.
+// Executor runs private transactions and answers questions about their contracts. It is safe for concurrent use.
 type Executor struct {
 	settings Settings
 	geth     *rpc.Client
 	manager  *manager
 	store    *store
-	arrived  *uint64       // how far the arrivals of payloads have been read; for Run only, like the next field
+	arrived  *uint64       // cursor of the arrivals; only Run uses this and the next two fields
 	arriving chan arrivals // the answer to the open request for arrivals, if any
-	saved    time.Time     // when the head was written last
+	saved    time.Time     // when the head was last saved
 
-	lock    sync.RWMutex        // for what follows; only Run changes the head and the contracts
+	lock    sync.RWMutex        // guards this group of fields; only Run changes the head and the directory
 	config  *params.ChainConfig // set before the first block runs
 	head    head
 	latest  *types.Header // of the head, if known
 	present uint64        // geth's latest block
 	directory
-	handing     chan struct{} // wakes who gives contracts to new parties
+	handing     chan struct{} // wakes handOver
 	agreement   *agreement
 	rerunFrom   uint64 // first block to run again, or 0
 	problem     error
@@ -48,7 +48,7 @@ type Executor struct {
 	stagingLock sync.Mutex
 	staged      *store // contracts to import; opened on first use
 
-	decoding sync.Mutex // between readers, for the next field
+	decoding sync.Mutex // guards decoded, which readers change
 	decoded  lru.BasicLRU[uint64, map[common.Hash]*Receipt]
 }
 
@@ -66,7 +66,7 @@ func Open(settings Settings) (*Executor, error) {
 	x := &Executor{
 		settings: settings, geth: geth, manager: newManager(settings.Manager), store: store, agreement: newAgreement(),
 		moved: make(chan struct{}), subscribers: map[chan Block]bool{}, handing: make(chan struct{}, 1),
-		decoded: lru.NewBasicLRU[uint64, map[common.Hash]*Receipt](mostDecoded),
+		decoded: lru.NewBasicLRU[uint64, map[common.Hash]*Receipt](maxDecodedBlocks),
 		callers: lru.NewCache[common.Address, bool](maxCachedCallers),
 		warned:  lru.NewCache[common.Address, []Warning](maxCachedWarnings),
 	}
@@ -79,7 +79,7 @@ func Open(settings Settings) (*Executor, error) {
 	return x, nil
 }
 
-// Close closes the store, once Run has returned.
+// Close closes the store. Run must have returned.
 func (x *Executor) Close() error {
 	x.geth.Close()
 	if x.staged != nil {
@@ -88,7 +88,7 @@ func (x *Executor) Close() error {
 	return x.store.close()
 }
 
-// Status tells how far the executor is, and what is wrong.
+// Status returns the executor's progress and problems.
 func (x *Executor) Status() Status {
 	x.lock.RLock()
 	defer x.lock.RUnlock()
@@ -107,8 +107,8 @@ func (x *Executor) Block() uint64 {
 	return x.head.Number
 }
 
-// report keeps the reason why no block runs.
-func (x *Executor) report(problem error) {
+// setProblem records why no block runs.
+func (x *Executor) setProblem(problem error) {
 	x.lock.Lock()
 	defer x.lock.Unlock()
 	x.problem = problem
@@ -131,7 +131,7 @@ func (x *Executor) Wait(ctx context.Context, block uint64) error {
 	}
 }
 
-// Blocks returns the blocks that run from now on, until `ctx` ends. A receiver that is 1,024 blocks late loses some.
+// Blocks returns the blocks that run from now on, until ctx ends. Blocks are dropped while the receiver is 1,024 behind.
 func (x *Executor) Blocks(ctx context.Context) <-chan Block {
 	blocks := make(chan Block, 1024)
 	x.lock.Lock()
@@ -146,7 +146,7 @@ func (x *Executor) Blocks(ctx context.Context) <-chan Block {
 	return blocks
 }
 
-// publish tells subscribers of a block. The caller holds the lock.
+// publish sends a block to the subscribers. The caller holds the lock.
 func (x *Executor) publish(b Block) {
 	for subscriber := range x.subscribers {
 		select {
@@ -156,8 +156,8 @@ func (x *Executor) publish(b Block) {
 	}
 }
 
-// move sets the head. The caller holds the lock.
-func (x *Executor) move(to head, latest *types.Header) {
+// setHead moves the head. The caller holds the lock.
+func (x *Executor) setHead(to head, latest *types.Header) {
 	x.head, x.latest = to, latest
 	x.decoded.Purge() // blocks may have been undone
 	close(x.moved)
@@ -165,8 +165,8 @@ func (x *Executor) move(to head, latest *types.Header) {
 	x.compare()
 }
 
-// goBack undoes the blocks after `block`.
-func (x *Executor) goBack(block uint64, isNewChain bool) error {
+// rollBack undoes the blocks after the given one.
+func (x *Executor) rollBack(block uint64, isNewChain bool) error {
 	x.lock.Lock()
 	defer x.lock.Unlock()
 	var undone []Block
@@ -186,7 +186,7 @@ func (x *Executor) goBack(block uint64, isNewChain bool) error {
 		return err
 	}
 	if x.directory, err = x.store.directory(); err != nil {
-		return lasting{err} // what remains in memory is of the future
+		return fatal{err} // the cache is ahead of the store
 	}
 	for _, each := range undone {
 		x.publish(each)
@@ -195,6 +195,6 @@ func (x *Executor) goBack(block uint64, isNewChain bool) error {
 		x.agreement.changed(contract)
 	}
 	x.reopen(block)
-	x.move(to, nil)
+	x.setHead(to, nil)
 	return nil
 }

@@ -36,7 +36,7 @@ func creationOf(code ...vm.OpCode) []byte {
 
 func word(n uint64) []byte { return common.LeftPadBytes(number(n), 32) }
 
-func TestPartiesHaveAContractAndOthersDoNot(t *testing.T) {
+func TestOnlyPartiesHaveContract(t *testing.T) {
 	n := newNetwork(t, "A", "B", "C")
 	a, b, c := n.running("A"), n.running("B"), n.running("C")
 	created, contract := n.private(a, 0, nil, box, "B")
@@ -72,7 +72,7 @@ func TestPartiesHaveAContractAndOthersDoNot(t *testing.T) {
 }
 
 // One contract sees the same block, publicly and privately.
-func TestPrivateCallsSeeTheBlockAsPublicOnesDo(t *testing.T) {
+func TestBlockContextEqualsPublic(t *testing.T) {
 	probes := []vm.OpCode{
 		vm.COINBASE, vm.TIMESTAMP, vm.NUMBER, vm.PREVRANDAO, vm.GASLIMIT, vm.CHAINID, vm.BASEFEE, vm.BLOBBASEFEE, vm.ORIGIN,
 		vm.CALLER, vm.CALLVALUE,
@@ -126,7 +126,7 @@ func opcodes(code []byte) []vm.OpCode {
 	return found
 }
 
-func TestRefusedTransactionsHaveTheirReason(t *testing.T) {
+func TestFailedTransactionsHaveReason(t *testing.T) {
 	n := newNetwork(t, "A", "B")
 	a, b := n.running("A"), n.running("B")
 	public := crypto.CreateAddress(n.account(1), 0)
@@ -162,13 +162,13 @@ func TestRefusedTransactionsHaveTheirReason(t *testing.T) {
 }
 
 // One party keeps the others busy with endless loops. Other parties' transactions in the same block run all the same.
-func TestABlockHasOnlySoMuchPrivateGas(t *testing.T) {
+func TestPrivateGasIsLimitedPerBlock(t *testing.T) {
 	n := newNetwork(t, "A", "B")
 	a, b := n.running("A"), n.running("B")
 	_, endless := n.private(a, 0, nil, creationOf(vm.JUMPDEST, vm.PUSH1, 0, vm.JUMP), "B")
 	_, other := n.private(b, 1, nil, box)
 	n.commit(a, b)
-	most := gasTimes * int(a.latest.GasLimit) / 5_000_000 // as much gas as each transaction has here
+	most := privateGasFactor * int(a.latest.GasLimit) / 5_000_000 // as much gas as each transaction has here
 	var loops []common.Hash
 	for range most + 3 {
 		tx, _ := n.private(a, 0, &endless, nil, "B")
@@ -211,7 +211,7 @@ func TestCopiedMarkersDoNothing(t *testing.T) {
 	}
 }
 
-func TestATransactionThatItsSenderHasSigned(t *testing.T) {
+func TestStoredPayloadRuns(t *testing.T) {
 	n := newNetwork(t, "A", "B", "C")
 	n.managers["A"].always = []string{"C"}
 	a, b, c := n.running("A"), n.running("B"), n.running("C")
@@ -245,7 +245,7 @@ func TestATransactionThatItsSenderHasSigned(t *testing.T) {
 }
 
 // A call creates the contract, in a block without another creation.
-func TestAContractOfAFactoryIsPrivateAtOnce(t *testing.T) {
+func TestFactoryChildHasSameParties(t *testing.T) {
 	n := newNetwork(t, "A", "B")
 	a, b := n.running("A"), n.running("B")
 	_, factory := n.private(a, 0, nil, creationOf(opcodes(program.New().Create2(box, 7).Bytes())...), "B")
@@ -265,7 +265,7 @@ func TestAContractOfAFactoryIsPrivateAtOnce(t *testing.T) {
 	}
 }
 
-func TestSubscribersHearOfBlocksWithoutPrivateTransactions(t *testing.T) {
+func TestSubscribersGetPublicBlocks(t *testing.T) {
 	n := newNetwork(t, "A")
 	a := n.running("A")
 	n.commit(a)

@@ -17,16 +17,16 @@ import (
 )
 
 const (
-	lookEvery = time.Second      // for payloads that have arrived late, and for blocks if geth tells of none
-	syncEvery = 10 * time.Second // of the chain's position, which a killed process reads again from there on
-	bundle    = 256 << 10        // bytes of blocks that are fetched together while catching up
-	mostAhead = 32               // blocks in a bundle
+	pollInterval    = time.Second      // for late payloads, and for blocks if geth announces none
+	saveInterval    = 10 * time.Second // between writes of the head; a killed process reads the later blocks again
+	bundleSize      = 256 << 10        // bytes of blocks that are fetched together while catching up
+	maxBundleBlocks = 32               // blocks in a bundle
 )
 
-// lasting is an error that trying again cannot mend.
-type lasting struct{ error }
+// fatal is an error that a retry cannot fix.
+type fatal struct{ error }
 
-// Run follows the chain until `ctx` ends. It returns an error only if trying again cannot help.
+// Run follows the chain until ctx ends. It returns only errors that a retry cannot fix.
 func (x *Executor) Run(ctx context.Context) error {
 	var others sync.WaitGroup
 	defer others.Wait() // they use the store, too
@@ -48,8 +48,8 @@ func (x *Executor) Run(ctx context.Context) error {
 				err = x.rewind(ctx)
 			}
 		}
-		x.report(err)
-		if stop := (lasting{}); errors.As(err, &stop) {
+		x.setProblem(err)
+		if stop := (fatal{}); errors.As(err, &stop) {
 			return stop.error
 		}
 		if err == nil && x.head.Number < x.present {
@@ -66,7 +66,7 @@ func (x *Executor) Run(ctx context.Context) error {
 		case <-heads:
 		case <-ended:
 			subscription = nil
-		case <-time.After(lookEvery):
+		case <-time.After(pollInterval):
 		case <-ctx.Done():
 		}
 	}
@@ -89,13 +89,13 @@ func (x *Executor) prepare(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("geth: %w", err)
 	}
-	// Another version may have other rules, and then other results.
+	// Another version of geth may have other rules, and so other results.
 	if err := checkVersion(client); err != nil {
-		return lasting{err}
+		return fatal{err}
 	}
 	config := info.Protocols.Eth.Config
 	if config == nil {
-		return lasting{errors.New("geth does not tell the chain's rules")}
+		return fatal{errors.New("geth does not tell the chain's rules")}
 	}
 	x.lock.Lock()
 	x.config = config
@@ -104,8 +104,8 @@ func (x *Executor) prepare(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err = x.store.own(genesis.Hash()); err != nil {
-		return lasting{err}
+	if err = x.store.bind(genesis.Hash()); err != nil {
+		return fatal{err}
 	}
 	// This also declares the payload version, which other nodes need before they send.
 	if _, err = x.manager.refresh(ctx, nil); err != nil {
@@ -122,7 +122,7 @@ func (x *Executor) prepare(ctx context.Context) error {
 	return err
 }
 
-// checkVersion compares geth's version with the one that this program has the EVM of.
+// checkVersion checks that geth has the version whose EVM this program contains.
 func checkVersion(client string) error {
 	own := fmt.Sprintf("%d.%d.%d", version.Major, version.Minor, version.Patch)
 	if !strings.Contains(client, "/v"+own+"-") {
@@ -145,7 +145,7 @@ func (x *Executor) advance(ctx context.Context) error {
 		return x.leaveFork(ctx, uint64(present))
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	bundles := x.ahead(ctx, at, uint64(present))
+	bundles := x.prefetch(ctx, at, uint64(present))
 	defer func() {
 		cancel()
 		for range bundles { // until nothing uses the store any more
@@ -167,23 +167,23 @@ func (x *Executor) advance(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	// The blocks that were left out have nothing for this node.
+	// The skipped blocks have nothing for this node.
 	if at := x.head; at.Number < min(at.Scanned, uint64(present)) {
 		x.lock.Lock()
-		x.move(head{Number: min(at.Scanned, uint64(present)), Scanned: at.Scanned}, nil)
+		x.setHead(head{Number: min(at.Scanned, uint64(present)), Scanned: at.Scanned}, nil)
 		x.lock.Unlock()
 	}
 	return nil
 }
 
-// fetched are some blocks in their order, or the reason why there are none.
+// fetched holds blocks in order, or an error.
 type fetched struct {
 	blocks []*block
 	err    error
 }
 
-// ahead fetches the blocks that are worth running while the ones before run.
-func (x *Executor) ahead(ctx context.Context, at head, until uint64) <-chan fetched {
+// prefetch fetches the next blocks to run while earlier blocks are running.
+func (x *Executor) prefetch(ctx context.Context, at head, until uint64) <-chan fetched {
 	bundles := make(chan fetched, 1)
 	give := func(next fetched) bool {
 		select {
@@ -221,13 +221,13 @@ func (x *Executor) ahead(ctx context.Context, at head, until uint64) <-chan fetc
 			for _, each := range blocks {
 				size += each.size
 			}
-			count = min(max(1, count*bundle/size), 2*count, mostAhead)
+			count = min(max(1, count*bundleSize/size), 2*count, maxBundleBlocks)
 		}
 	}()
 	return bundles
 }
 
-// leaveFork undoes the blocks since the last one with private transactions that is on geth's chain.
+// leaveFork rolls back to the last block with private transactions that is on geth's chain.
 func (x *Executor) leaveFork(ctx context.Context, present uint64) error {
 	isLatest, last := true, uint64(0)
 	err := x.store.records(min(x.head.Number, present), func(block uint64, found *record) (bool, error) {
@@ -245,5 +245,5 @@ func (x *Executor) leaveFork(ctx context.Context, present uint64) error {
 	if err != nil || isLatest && x.head.Number > present {
 		return err // geth is behind, as after a crash, on the same chain
 	}
-	return x.goBack(last, true)
+	return x.rollBack(last, true)
 }

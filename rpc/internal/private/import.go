@@ -88,7 +88,7 @@ func (s *privateState) stageAccount(address common.Address, given *ImportAccount
 func discard(batch *pebble.Batch, contract common.Address) {
 	for _, kind := range contractKinds {
 		prefix := key(kind, contract[:])
-		batch.DeleteRange(prefix, past(prefix), nil)
+		batch.DeleteRange(prefix, upperBound(prefix), nil)
 	}
 }
 

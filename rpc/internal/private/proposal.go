@@ -87,7 +87,7 @@ func decodeProposal(code []byte, parties []string) *proposal {
 	}
 }
 
-// isProposal tells proposals from contracts.
+// isProposal reports whether the account holds a proposal rather than a contract.
 func (a *account) isProposal() bool { return a.Nonce == 0 }
 
 // proposal returns the proposal in an account.

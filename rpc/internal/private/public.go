@@ -67,7 +67,7 @@ func (p *public) slot(a common.Address, slot common.Hash) (common.Hash, error) {
 	if err := p.geth.CallContext(p.ctx, &raw, "eth_getStorageAt", a, slot, p.at); err != nil {
 		return common.Hash{}, fmt.Errorf("public storage of %v: %w", a, err)
 	}
-	if len(raw) != common.HashLength { // geth answers so, and anything else is no value
+	if len(raw) != common.HashLength { // geth always returns a whole word
 		return common.Hash{}, fmt.Errorf("public storage of %v: geth answered %d bytes", a, len(raw))
 	}
 	if p.slots[a] == nil {

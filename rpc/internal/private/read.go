@@ -30,7 +30,7 @@ func (x *Executor) isPrivate(a common.Address) bool {
 	return isPrivate
 }
 
-// at returns the private state after a block. It stays as it is until `done` is called, also if blocks are undone meanwhile.
+// at returns the private state after a block. It is a snapshot, valid until done is called.
 func (x *Executor) at(block uint64) (then *privateState, done func() error, err error) {
 	x.lock.RLock()
 	defer x.lock.RUnlock()
@@ -215,7 +215,7 @@ func (r *Receipt) contracts() (found []common.Address) {
 	return found
 }
 
-// block completes the receipts and logs, which are stored without what the block tells.
+// block fills in the fields of receipts and logs that are stored once for the whole block, and returns the logs.
 func (r *record) block(number uint64, isRemoved bool) Block {
 	all := Block{Number: number, Hash: r.Hash, Removed: isRemoved}
 	index := uint(firstLog)
@@ -270,7 +270,7 @@ func (x *Executor) Logs(ctx context.Context, from, to uint64, addresses []common
 	return logs, err
 }
 
-// Matches tells whether eth_getLogs would return a log. An empty list of topics takes any.
+// Matches reports whether eth_getLogs would return a log. An empty list of topics matches any topic.
 func Matches(log *types.Log, addresses []common.Address, topics [][]common.Hash) bool {
 	if len(addresses) > 0 && !slices.Contains(addresses, log.Address) || len(topics) > len(log.Topics) {
 		return false

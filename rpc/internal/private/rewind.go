@@ -101,5 +101,5 @@ func (x *Executor) undoFrom(block uint64) error {
 	if block == 0 || block > x.head.Number {
 		return nil
 	}
-	return x.goBack(block-1, false)
+	return x.rollBack(block-1, false)
 }

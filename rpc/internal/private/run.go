@@ -122,7 +122,7 @@ func (m *machine) context() vm.BlockContext {
 	return context
 }
 
-// chain gives go-ethereum the chain's rules. Nothing else of the interface is asked for.
+// chain gives go-ethereum the chain's rules. It calls no other method of the interface.
 type chain struct {
 	core.ChainContext
 	config *params.ChainConfig

@@ -15,7 +15,7 @@ import (
 	"github.com/ethereum/go-ethereum/rlp"
 )
 
-// storeFormat is the version of what follows, and of the values in it. Parties compare hashes of accounts and slots as they
+// storeFormat is the version of the store's keys and values. Parties compare hashes of accounts and slots as they
 // are stored (digest.go), so nodes with another format for these would disagree.
 const storeFormat = 1
 
@@ -32,17 +32,17 @@ const (
 	aliasKey = 'h' // hash that a signer computed, block: hash of the transaction on the chain
 	leftKey  = 'x' // address, block: set if this node has left the contract; to the proposal if it was removed as absent
 
-	sumKey     = 'l' // address: sum that the contract's latest digest is the hash of
-	codeKey    = 'c' // hash: code
-	partiesKey = 'p' // hash: keys of parties
-	blockKey   = 'b' // block: record
-	markerKey  = 't' // hash of a marker: block
-	missingKey = 'm' // start of a payload's hash, block: nothing; the transaction manager did not have the payload
-	worthKey   = 'w' // block: nothing; the block has payloads for this node
+	sumKey      = 'l' // address: the sum behind the contract's latest digest
+	codeKey     = 'c' // hash: code
+	partiesKey  = 'p' // hash: keys of parties
+	blockKey    = 'b' // block: record
+	markerKey   = 't' // hash of a marker: block
+	missingKey  = 'm' // start of a payload's hash, block: nothing; the transaction manager did not have the payload
+	relevantKey = 'w' // block: nothing; the block has payloads for this node
 
 	formatKey  = 'F'
 	headKey    = 'H'
-	arrivalKey = 'A' // how far the arrivals of payloads have been read
+	arrivalKey = 'A' // cursor of the transaction manager's arrivals
 )
 
 // contractKinds are the kinds of keys that make up a contract's state, and so its digest.
@@ -59,7 +59,7 @@ type account struct {
 	Mandatory string         `rlp:"optional"` // parties that cannot be removed, separated by spaces
 }
 
-// record is what the store keeps of a block with private transactions.
+// record is the stored result of a block with private transactions.
 type record struct {
 	Hash     common.Hash
 	Time     uint64
@@ -67,14 +67,14 @@ type record struct {
 	Receipts []*Receipt
 }
 
-// head is how far the chain has run.
+// head is the last block that has run.
 type head struct {
 	Number  uint64
 	Hash    common.Hash // zero if unknown
-	Scanned uint64      // up to here it is known which blocks have payloads for this node
+	Scanned uint64      // up to this block, relevantKey lists all blocks with payloads for this node
 }
 
-// isBefore tells whether a block can follow on the head.
+// isBefore reports whether a block can follow the head.
 func (h head) isBefore(b *block) bool {
 	return b.number() != h.Number+1 || h.Hash == common.Hash{} || h.Hash == b.header.ParentHash
 }
@@ -82,7 +82,7 @@ func (h head) isBefore(b *block) bool {
 type store struct{ db *pebble.DB }
 
 func openStore(directory string) (*store, error) {
-	// Nobody else may read what is in it. Pebble gives its files to all who can reach them.
+	// Pebble creates files that all users can read, so the directory must be closed.
 	if err := errors.Join(os.MkdirAll(directory, 0o700), os.Chmod(directory, 0o700)); err != nil {
 		return nil, err
 	}
@@ -104,7 +104,7 @@ func openStore(directory string) (*store, error) {
 	return &store{db}, nil
 }
 
-// quiet is a logger for Pebble. Pebble's default one writes each flush to standard error.
+// quiet is a logger for Pebble, whose default logger writes each flush to standard error.
 type quiet struct{}
 
 func (quiet) Infof(string, ...any)  {}
@@ -113,8 +113,8 @@ func (quiet) Fatalf(format string, values ...any) {
 	panic(fmt.Errorf("private store: "+format, values...))
 }
 
-// own claims the store for a chain.
-func (s *store) own(genesis common.Hash) error {
+// bind ties a new store to a chain, and checks the chain and format of an existing store.
+func (s *store) bind(genesis common.Hash) error {
 	type format struct {
 		Version uint64
 		Genesis common.Hash
@@ -135,7 +135,7 @@ func (s *store) own(genesis common.Hash) error {
 
 func (s *store) close() error { return s.db.Close() }
 
-// cursor tells how far the arrivals of payloads have been read; nil in a new store.
+// cursor returns the cursor of the arrivals, or nil in a new store.
 func (s *store) cursor() (*uint64, error) {
 	var cursor uint64
 	if known, err := s.load(key(arrivalKey), &cursor); err != nil || !known {
@@ -156,7 +156,7 @@ func key(kind byte, parts ...[]byte) []byte {
 
 func number(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }
 
-// versioned returns the key of a value that a block wrote. Newer ones come first.
+// versioned returns the key of a value that a block wrote. Newer versions sort first.
 func versioned(key []byte, block uint64) []byte {
 	return binary.BigEndian.AppendUint64(slices.Clip(key), math.MaxUint64-block)
 }
@@ -167,8 +167,8 @@ func versionOf(key []byte) ([]byte, uint64) {
 	return key[:end], math.MaxUint64 - binary.BigEndian.Uint64(key[end:])
 }
 
-// past returns the end of all keys that start with `key`.
-func past(key []byte) []byte {
+// upperBound returns the first key after all keys with the given prefix.
+func upperBound(key []byte) []byte {
 	end := slices.Clone(key)
 	for i := len(end) - 1; i >= 0; i-- {
 		if end[i]++; end[i] != 0 {
@@ -184,9 +184,9 @@ func readAt(from pebble.Reader, key []byte, block uint64) ([]byte, error) {
 	return value, err
 }
 
-// versionAt returns also the block that wrote the value.
+// versionAt is like readAt, and also returns the block that wrote the value.
 func versionAt(from pebble.Reader, key []byte, block uint64) (value []byte, writer uint64, err error) {
-	found, err := from.NewIter(&pebble.IterOptions{LowerBound: versioned(key, block), UpperBound: past(key)})
+	found, err := from.NewIter(&pebble.IterOptions{LowerBound: versioned(key, block), UpperBound: upperBound(key)})
 	if err != nil {
 		return nil, 0, err
 	}
@@ -194,7 +194,7 @@ func versionAt(from pebble.Reader, key []byte, block uint64) (value []byte, writ
 		value = bytes.Clone(found.Value())
 		_, writer = versionOf(found.Key())
 	}
-	return value, writer, found.Close() // reports what went wrong before, too
+	return value, writer, found.Close() // Close also returns errors of the iteration
 }
 
 // read returns a value without versions, or nil.
@@ -227,12 +227,12 @@ func save(to pebble.Writer, key []byte, value any, options *pebble.WriteOptions)
 	return to.Set(key, encoded, options)
 }
 
-// each visits all keys that start with `prefix`, in order, until `visit` returns false. `from` is the first key, or nil.
+// each visits all keys that start with prefix, in order, until visit returns false. It starts at from, unless that is nil.
 func each(in pebble.Reader, prefix, from []byte, visit func(key, value []byte) (bool, error)) error {
 	if from == nil {
 		from = prefix
 	}
-	found, err := in.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: past(prefix)})
+	found, err := in.NewIter(&pebble.IterOptions{LowerBound: from, UpperBound: upperBound(prefix)})
 	if err != nil {
 		return err
 	}
@@ -252,7 +252,7 @@ func each(in pebble.Reader, prefix, from []byte, visit func(key, value []byte) (
 	return found.Close()
 }
 
-// eachAt visits all versioned values whose keys start with `prefix`, as they were after a block.
+// eachAt visits all versioned values whose keys start with prefix, as they were after a block.
 func eachAt(in pebble.Reader, prefix []byte, block uint64, visit func(key, value []byte) error) error {
 	var last []byte
 	return each(in, prefix, nil, func(versioned, value []byte) (bool, error) {

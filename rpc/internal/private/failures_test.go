@@ -23,7 +23,7 @@ func (n *network) set(x *Executor, account int, contract common.Address, slot, v
 	return tx
 }
 
-func TestNothingRunsWithoutAnAnswerOfTheTransactionManager(t *testing.T) {
+func TestManagerFailureHoldsBackPrivateBlocks(t *testing.T) {
 	n := newNetwork(t, "A")
 	a := n.running("A")
 	_, contract := n.private(a, 0, nil, box)
@@ -63,7 +63,7 @@ func TestPausedManagerHoldsBackNoPublicBlock(t *testing.T) {
 }
 
 // B misses a payload at first. Its state differs, so the contract stops at both; once B has the payload, all is well.
-func TestALatePayloadHealsTheContract(t *testing.T) {
+func TestLatePayloadHealsContract(t *testing.T) {
 	n := newNetwork(t, "A", "B")
 	a, b := n.running("A"), n.running("B")
 	_, contract := n.private(a, 0, nil, box, "B")
@@ -123,7 +123,7 @@ func (n *network) deliver(from, to string) {
 }
 
 // B is named as a party of a contract, and does not get it.
-func TestAWithheldContractIsNoticed(t *testing.T) {
+func TestWithheldContractIsNoticed(t *testing.T) {
 	n := newNetwork(t, "A", "B")
 	a, b := n.running("A"), n.running("B")
 	n.managers["A"].withheld = []string{"B"}
@@ -144,7 +144,7 @@ func TestAWithheldContractIsNoticed(t *testing.T) {
 }
 
 // B hears of more contracts than it has room for before it has run their block. C names contracts that never come to be.
-func TestAWithheldContractIsNoticedAfterManyUnknownOnes(t *testing.T) {
+func TestWithheldContractIsNoticedAmongManyUnknown(t *testing.T) {
 	n := newNetwork(t, "A", "B")
 	a := n.running("A")
 	for range 2 * maxUnknownContracts {
@@ -183,7 +183,7 @@ func TestAWithheldContractIsNoticedAfterManyUnknownOnes(t *testing.T) {
 }
 
 // A transaction that a fork of the chain has in another block runs again there.
-func TestAForkOfTheChainIsFollowed(t *testing.T) {
+func TestReorgRunsTransactionsAgain(t *testing.T) {
 	n := newNetwork(t, "A")
 	a := n.running("A")
 	_, contract := n.private(a, 0, nil, box)
@@ -210,11 +210,11 @@ func TestAForkOfTheChainIsFollowed(t *testing.T) {
 	}
 }
 
-func TestTheStatusKeepsTheReasonWhyNothingRunsAnyMore(t *testing.T) {
+func TestStatusKeepsFatalError(t *testing.T) {
 	n := newNetwork(t, "A")
 	a := n.node("A", t.TempDir())
 	defer a.Close()
-	if err := a.store.own(common.Hash{1}); err != nil {
+	if err := a.store.bind(common.Hash{1}); err != nil {
 		t.Fatal(err)
 	}
 	err := a.Run(t.Context())
@@ -223,7 +223,7 @@ func TestTheStatusKeepsTheReasonWhyNothingRunsAnyMore(t *testing.T) {
 	}
 }
 
-func TestReceiptsAreDecodedOnceForABlockAndAgainAfterItRanAgain(t *testing.T) {
+func TestReceiptCacheIsClearedByRerun(t *testing.T) {
 	n := newNetwork(t, "A", "B")
 	a, b := n.running("A"), n.running("B")
 	n.managers["A"].withheld = []string{"B"}
