@@ -18,7 +18,8 @@ func (id childID) key(factory common.Address) []byte { return key(childKey, fact
 
 // unrecordedChildren finds the contracts that a factory created under version 1, which did not record them. It counts each
 // contract that was created by a contract, with the factory's parties, in a block that changed the factory's account.
-func (s *privateState) unrecordedChildren(factory common.Address) (children []child, err error) {
+// It skips the contracts that stay with the factory, the factory included.
+func (s *privateState) unrecordedChildren(factory common.Address, stays func(common.Address) bool) (children []child, err error) {
 	if contract, err := s.account(factory); err != nil || contract == nil || contract.Nonce <= 1 {
 		return nil, err
 	}
@@ -32,13 +33,16 @@ func (s *privateState) unrecordedChildren(factory common.Address) (children []ch
 		}
 		before, after := newState(s.from, block-1), newState(s.from, block)
 		for _, address := range ran.accountsWithoutCreator() {
+			if stays(address) {
+				continue
+			}
 			old, oldErr := before.account(address)
 			made, madeErr := after.account(address)
 			recorded, recordErr := s.has(childIDOf(address).key(factory))
 			if err := errors.Join(oldErr, madeErr, recordErr); err != nil {
 				return false, err
 			}
-			if address != factory && old == nil && made.Parties == then.Parties && !recorded {
+			if old == nil && made.Parties == then.Parties && !recorded {
 				children = append(children, child{factory, childIDOf(address)})
 			}
 		}

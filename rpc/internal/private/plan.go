@@ -102,7 +102,7 @@ func (x *Executor) newProposal(identity *identity, request ChangeRequest) (*prop
 	state, done := x.latestState()
 	defer done()
 	for _, factory := range p.Contracts {
-		children, err := state.unrecordedChildren(factory)
+		children, err := state.unrecordedChildren(factory, p.names)
 		if err != nil {
 			return nil, err
 		}
