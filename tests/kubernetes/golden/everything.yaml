@@ -1696,8 +1696,8 @@ spec:
           for: 1m
           labels: {severity: critical}
           annotations:
-            summary: 'a private contract of {{ $labels.network }} is stopped: {{ $labels.of }}'
-            description: Its state on {{ $labels.node }} at block {{ $value }} differs from another party's. `quorumkit check` names the party.
+            summary: 'a private contract of {{ $labels.network }} is stopped on {{ $labels.node }}'
+            description: Its state at block {{ $value }} differs from another party's. `quorumkit check` names the contract and the party.
   
         - alert: QuorumkitPrivateTransactionsBehind
           expr: quorumkit_block_number - quorumkit_private_block > 20
@@ -1707,12 +1707,20 @@ spec:
             summary: 'private transactions of {{ $labels.node }} of {{ $labels.network }} are {{ $value }} blocks behind'
             description: Calls of private contracts read old values there. `quorumkit status` says why.
   
+        - alert: QuorumkitPrivateTransactionsIncomplete
+          expr: quorumkit_private_catching_up + quorumkit_private_not_compared > 0
+          for: 10m
+          labels: {severity: warning}
+          annotations:
+            summary: '{{ $labels.node }} of {{ $labels.network }} may lack private transactions'
+            description: It still fetches them from other members, or cannot compare with a member. `quorumkit status` says why.
+  
         - alert: QuorumkitClientRestarts
           expr: increase(quorumkit_client_restarts_total[15m]) > 3
           labels: {severity: warning}
           annotations:
-            summary: 'the client of {{ $labels.node }} of {{ $labels.network }} ends again and again'
-            description: '`quorumkit status` has its last words.'
+            summary: 'the client of {{ $labels.node }} of {{ $labels.network }} keeps exiting'
+            description: '`quorumkit status` shows its last error.'
   
         - alert: QuorumkitDiskFills
           expr: |

@@ -38,6 +38,8 @@ BFT_FIGURES = {
     "waits_for": None,
     "consensus_step": "propose",
     "private_block": 201,
+    "private_catching_up": 0,
+    "private_not_compared": 0,
     "stopped_private_contracts": {"0xc0": 150},
 }
 
@@ -236,6 +238,10 @@ CASES: dict[str, tuple[list[dict[str, str]], list[dict[str, str]]]] = {
     "QuorumkitPrivateTransactionsBehind": (
         [node("block_number", "0+60x70"), node("private_block", "0+60x40 2400x30")],
         [node("block_number", "5+60x70"), node("private_block", "0+60x70")],
+    ),
+    "QuorumkitPrivateTransactionsIncomplete": (
+        [node("private_catching_up", "0x70"), node("private_not_compared", "1x70")],
+        [node("private_catching_up", "1x55 0x15"), node("private_not_compared", "0x70")],
     ),
     "QuorumkitClientRestarts": (
         [node("client_restarts_total", "0+1x70")],
