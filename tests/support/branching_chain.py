@@ -53,7 +53,7 @@ class BranchingChain:
             "extraData": "0x",
             "stateRoot": hash_of(7),
             "baseFeePerGas": "0x0",
-            "transactions": self.transactions.get(number, []),
+            "transactions": [each | {"blockNumber": hex(number)} for each in self.transactions.get(number, [])],
         }
 
 

@@ -61,7 +61,8 @@ if TYPE_CHECKING:
     "health_urls",
     metavar="URL",
     multiple=True,
-    help="With --rpc, in the same order: each node program's --health URL, for the node's status.",
+    help="With --rpc, in the same order: each node program's --health URL, for the node's status. "
+    "Not needed for your own networks on this machine.",
 )
 @click.option(
     "--address",
@@ -98,6 +99,7 @@ def dashboard(
     quorumkit dashboard --open
     quorumkit dashboard --abi out/
     quorumkit dashboard --allow-actions
+    quorumkit dashboard --rpc http://127.0.0.1:8546
     quorumkit dashboard --rpc http://node1:8545 --health http://node1:9545
     """
     from quorumkit.dashboard.abis import read_interfaces

@@ -157,6 +157,7 @@ class Blocks:
         if named is not None:
             return named
         validators = sum(status.role == "validator" for status in self._nodes.statuses)
+        validators += self._nodes.unseen_validators
         return max(0, newest - consensus_of(self._nodes.about.consensus).replaceable_blocks(validators))
 
 

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from typing import Any
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar
 
 from quorumkit.dashboard.health import BEHIND
 from quorumkit.dashboard.nodes import Nodes
@@ -15,6 +16,8 @@ CONCURRENCY = 8
 """Maximum number of simultaneous requests for all viewers."""
 
 _TRIES = 3
+
+T = TypeVar("T")
 
 
 class Clients:
@@ -48,10 +51,14 @@ class Clients:
 
     async def ask_each(self, method: str, *params: Any) -> dict[str, Any]:
         """Sends a request to every node. Returns the results by name, without failed nodes."""
+        return await self.on_each(lambda rpc: rpc.call(method, *params))
 
-        async def ask(name: str) -> Any:
+    async def on_each(self, read: Callable[[Rpc], Awaitable[T]]) -> dict[str, T]:
+        """Runs `read` with a connection to every node. Returns the results by name, without failed nodes."""
+
+        async def ask(name: str) -> T:
             async with self._room, await self._nodes.connect(name) as rpc:
-                return await rpc.call(method, *params)
+                return await read(rpc)
 
         names = [status.name for status in self._nodes.statuses if status.started]
         answers = await asyncio.gather(*map(ask, names), return_exceptions=True)

@@ -52,9 +52,9 @@ class HealthSummary:
     reasons: tuple[Reason, ...] = ()
 
 
-def summarize_health(consensus: str, statuses: Sequence[NodeStatus]) -> HealthSummary:
-    """Summarizes the health of a network."""
-    if all(status.state == "stopped" for status in statuses):
+def summarize_health(consensus: str, statuses: Sequence[NodeStatus], unseen: int = 0) -> HealthSummary:
+    """Summarizes the health of a network. `unseen` is the number of its validators that are not among `statuses`."""
+    if not unseen and all(status.state == "stopped" for status in statuses):
         return HealthSummary("off", "The network is stopped", "Its chain and keys are kept.")
     highest = max((status.block or 0 for status in statuses), default=0)
     down = sum(not status.started for status in statuses)
@@ -65,6 +65,8 @@ def summarize_health(consensus: str, statuses: Sequence[NodeStatus]) -> HealthSu
             by_text.setdefault(one_line(text), []).append(status.name)
     reasons = tuple(Reason(text, tuple(names)) for text, names in by_text.items())
     validators = [status for status in statuses if status.role == "validator"]
+    if unseen:
+        return _summarize_part(statuses, reasons, len(validators), len(validators) + unseen)
     up = validators_up(statuses)
     needed = consensus_of(consensus).quorum(len(validators)) if validators else 0
     count = f"{len(up)} of {len(validators)} validators {'is' if len(up) == 1 else 'are'} up"
@@ -75,6 +77,18 @@ def summarize_health(consensus: str, statuses: Sequence[NodeStatus]) -> HealthSu
         return HealthSummary("fair", "The network is starting", f"{count}.", reasons)
     why = f"{count}, but blocks need {needed}." if len(up) < needed else "Enough validators are up, but do not agree."
     return HealthSummary("bad", "Blocks have stopped", why, reasons)
+
+
+def _summarize_part(
+    statuses: Sequence[NodeStatus], reasons: tuple[Reason, ...], in_view: int, validators: int
+) -> HealthSummary:
+    """Summarizes some of a network's nodes. Only their blocks show whether the other validators are up."""
+    count = f"{in_view} of {validators} validators {'is' if in_view == 1 else 'are'} in view."
+    if any(status.ready for status in statuses):
+        return _summarize_running(statuses, reasons, count)
+    if _has_stalled(statuses):
+        return HealthSummary("bad", "No new blocks arrive", count, reasons)
+    return HealthSummary("fair", "No node in view is in sync", f"The other nodes may still run. {count}", reasons)
 
 
 def _summarize_running(statuses: Sequence[NodeStatus], reasons: tuple[Reason, ...], spare: str) -> HealthSummary:

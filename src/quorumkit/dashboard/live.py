@@ -157,6 +157,7 @@ class LiveNetwork:
             current = snapshot(
                 nodes.about,
                 nodes.statuses,
+                unseen=nodes.unseen_validators,
                 trouble=nodes.trouble,
                 final=self.blocks.final,
                 names=names,
@@ -206,6 +207,7 @@ def snapshot(
     about: About,
     statuses: Sequence[NodeStatus],
     *,
+    unseen: int = 0,
     trouble: str | None = None,
     final: int | None = None,
     names: Mapping[str, str],
@@ -213,16 +215,17 @@ def snapshot(
     votes: Mapping[str, Any] | None = None,
     under_way: Mapping[str, str] | None = None,
 ) -> dict[str, Any]:
-    """Returns the network's state for the page. `trouble` is the error if the nodes' statuses are unknown, `final` the
-    newest final block, `names` the nodes' names by address; `incidents` see `IncidentLog.to_json`, `votes` see
-    `Votes.current`; `under_way` has the current actions, None for a read-only page."""
+    """Returns the network's state for the page. `unseen` is the number of validators that are not in view, `trouble`
+    the error if the nodes' statuses are unknown, `final` the newest final block, `names` the nodes' names by address;
+    `incidents` see `IncidentLog.to_json`, `votes` see `Votes.current`; `under_way` has the current actions, None for a
+    read-only page."""
     if trouble is not None:
         health = HealthSummary("off", "The status of the network is unknown", one_line(trouble))
     elif not statuses:
         health = HealthSummary("off", "Checking the nodes", "")
     else:
-        health = summarize_health(about.consensus, statuses)
-    validators = sum(status.role == "validator" for status in statuses)
+        health = summarize_health(about.consensus, statuses, unseen)
+    validators = unseen + sum(status.role == "validator" for status in statuses)
     return {
         "network": asdict(about),
         "wellbeing": {
@@ -233,6 +236,7 @@ def snapshot(
         },
         "validators": validators,
         "validators_up": len(validators_up(statuses)),
+        "validators_unseen": unseen,
         "needed": consensus_of(about.consensus).quorum(validators) if validators else 0,
         "final": final,
         "names": names,
@@ -263,6 +267,7 @@ def _node(status: NodeStatus, all_of_them: Sequence[NodeStatus]) -> dict[str, An
         "rpc_url": status.rpc_url,
         "account": status.account,
         "enode": status.enode,
+        "tm_key": status.tm_key,
         "faults": fault_words(status.faults) or None,
         "error": status.error and one_line(status.error),
         "trouble": status.trouble and one_line(status.trouble),

@@ -10,10 +10,11 @@ from typing import Any
 from quorumkit.dashboard.blocks import Block, Blocks, block_of
 from quorumkit.dashboard.clients import Clients
 from quorumkit.dashboard.nodes import Nodes
-from quorumkit.dashboard.private import MARKER, as_parties_see, is_private, parties_of, payloads_of
+from quorumkit.dashboard.private import Transaction, private_contract, reveal
 from quorumkit.errors import RpcError, UsageError
 from quorumkit.ethereum.abi import Decoded, Interfaces
 from quorumkit.ethereum.rpc import expecting
+from quorumkit.model.node_status import names_by_key
 from quorumkit.util.reporting import one_line
 
 PAGE = 100
@@ -25,6 +26,8 @@ NEWEST = 12
 _MAX_DATA_LENGTH = 8_192  # characters of data that are shown
 _MAX_BLOCKS, _MAX_TRANSACTIONS = 25, 2_000
 """Limits of the search for an address's transactions in the newest blocks."""
+_MAX_WITH_PRIVATE = 500
+"""Replaces `_MAX_TRANSACTIONS` on a network with private transactions, as every node is asked for each of them."""
 
 _HASH = re.compile(r"0x[0-9a-fA-F]{64}")
 _ADDRESS = re.compile(r"(0x)?[0-9a-fA-F]{40}")
@@ -56,6 +59,8 @@ class Lookup:
         text = text.strip()
         if text.lower() in {status.name for status in self._nodes.statuses}:
             return {"kind": "node", "id": text.lower()}
+        if party := names_by_key(self._nodes.statuses).get(text):
+            return {"kind": "node", "id": party}
         if _HASH.fullmatch(text):
             transaction, block = await asyncio.gather(
                 self._clients.call("eth_getTransactionByHash", text),
@@ -86,12 +91,13 @@ class Lookup:
         with expecting(method):
             page = value["transactions"][first : first + PAGE]
             receipts = await self._receipts(value["hash"]) if page else {}
+            transactions = await self._reveal([Transaction(each, receipts.get(each["hash"])) for each in page])
             return block_of(value, self._nodes.about.consensus).to_json() | {
                 "extra": one_line(value["extraData"], max_length=_MAX_DATA_LENGTH),
                 "state_root": value["stateRoot"],
                 "base_fee": _number(value.get("baseFeePerGas")),
                 "first": first,
-                "rows": [self._row(each, receipts.get(each["hash"])) for each in page],
+                "rows": [self._row(each) for each in transactions],
             }
 
     async def transaction(self, name: str) -> dict[str, Any]:
@@ -104,11 +110,10 @@ class Lookup:
         if value is None:
             raise NothingFoundError("there is no such transaction; one that was replaced or dropped is gone")
         with expecting("eth_getTransactionByHash"):
-            payloads = await payloads_of(self._clients, value) if self._has_private and is_private(value) else None
-            if payloads and value["to"] == MARKER:
-                value, receipt = await as_parties_see(self._clients, value, receipt)
-            data = str(value["input"] if not payloads else next(iter(payloads.values())))
-            answer = self._row(value, receipt) | {
+            (transaction,) = await self._reveal([Transaction(value, receipt)])
+            value, receipt = transaction.fields, transaction.receipt
+            data = str(value["input"])
+            answer = self._row(transaction) | {
                 "block": _number(value.get("blockNumber")),
                 "nonce": _number(value["nonce"]),
                 "gas_limit": _number(value["gas"]),
@@ -116,7 +121,6 @@ class Lookup:
                 "type": _number(value.get("type")),
                 "data": _cut(data),
                 "data_size": (len(data) - 2) // 2,
-                "parties": None if payloads is None else [*payloads],
                 "call": _json(self._interfaces.call(data) if value.get("to") else None),
             }
         if receipt is not None:
@@ -124,8 +128,7 @@ class Lookup:
                 logs = receipt["logs"]
                 answer |= {"logs": [self._log(each) for each in logs[:PAGE]], "log_count": len(logs)}
                 if answer["ok"] is False:
-                    ran_out = answer["gas"] == answer["gas_limit"]
-                    answer["failure"] = "it ran out of gas" if ran_out else await self._why_it_failed(value)
+                    answer["failure"] = await self._failure(transaction, receipt)
         return answer
 
     async def newest(self) -> dict[str, Any]:
@@ -139,19 +142,20 @@ class Lookup:
                 places = [(block, at) for block in filled[:NEWEST] for at in reversed(range(block.transactions))][
                     :NEWEST
                 ]
-                found = await asyncio.gather(*(self._row_at(block, at) for block, at in places))
+                found = await asyncio.gather(*(self._transaction_at(block, at) for block, at in places))
+                with expecting("eth_getTransactionByBlockHashAndIndex"):
+                    rows = [self._row_with_block(each) for each in await self._reveal([*filter(None, found)])]
                 older = [row for row in self._newest[1] if blocks and row["block"] < blocks[0].number]
-                self._newest = newest, [*filter(None, found), *older][:NEWEST]
+                self._newest = newest, [*rows, *older][:NEWEST]
             return {"rows": self._newest[1]}
 
-    async def _row_at(self, block: Block, place: int) -> dict[str, Any]:
-        """Returns the transaction at an index of a block; empty if the block has been replaced."""
-        value = await self._clients.call("eth_getTransactionByBlockHashAndIndex", block.hash, hex(place))
+    async def _transaction_at(self, block: Block, index: int) -> Transaction | None:
+        """Returns the transaction at an index of a block; None if the block has been replaced."""
+        value = await self._clients.call("eth_getTransactionByBlockHashAndIndex", block.hash, hex(index))
         if value is None:
-            return {}
+            return None
         with expecting("eth_getTransactionByBlockHashAndIndex"):
-            receipt = await self._clients.call("eth_getTransactionReceipt", value["hash"])
-            return self._row(value, receipt) | {"block": block.number}
+            return Transaction(value, await self._clients.call("eth_getTransactionReceipt", value["hash"]))
 
     async def address(self, name: str) -> dict[str, Any]:
         """Returns an address's balance, nonce and code size, and its transactions in the newest blocks."""
@@ -166,20 +170,18 @@ class Lookup:
         found = await asyncio.gather(
             *(self._clients.call("eth_getBlockByNumber", hex(number), True) for number in filled)
         )
+        parties, names = None, names_by_key(self._nodes.statuses)
+        if self._has_private and (private := await private_contract(self._clients, name, names)):
+            parties, code = private
         with expecting("eth_getBlockByNumber"):
-            own = [
-                self._row(each, None) | {"block": _number(value["number"])}
-                for value in found
-                if value is not None
-                for each in reversed(value["transactions"])
-                if name.lower() in (each["from"], each.get("to"))
-            ]
+            recent = [Transaction(each) for block in filter(None, found) for each in reversed(block["transactions"])]
+            own = [self._row_with_block(each) for each in await self._reveal(recent) if _involves(each, name.lower())]
             return {
                 "address": name.lower(),
                 "balance": str(_number(balance)),
                 "nonce": _number(nonce),
                 "code_size": (len(code) - 2) // 2,
-                "parties": await parties_of(self._clients, name) if self._has_private else None,
+                "parties": parties,
                 "searched_from": searched_from,
                 "rows": own[:PAGE],
             }
@@ -189,11 +191,14 @@ class Lookup:
         """Whether the network has transaction managers, and thus private transactions."""
         return any(status.tm_key for status in self._nodes.statuses)
 
+    async def _reveal(self, transactions: list[Transaction]) -> list[Transaction]:
+        return await reveal(self._clients, transactions) if self._has_private else transactions
+
     def _filled(self) -> tuple[list[int], int | None]:
         """Returns the newest blocks with transactions, and the lowest block number that was searched."""
         _, blocks = self._blocks.since(0)
         filled: list[int] = []
-        room = _MAX_TRANSACTIONS
+        room = _MAX_WITH_PRIVATE if self._has_private else _MAX_TRANSACTIONS
         for block in reversed(blocks):
             if block.transactions:
                 room -= block.transactions
@@ -212,7 +217,19 @@ class Lookup:
             return {}
         return {each["transactionHash"]: each for each in receipts or []}
 
-    async def _why_it_failed(self, value: Mapping[str, Any]) -> str:
+    async def _failure(self, transaction: Transaction, receipt: Mapping[str, Any]) -> str:
+        """Returns the reason for which a transaction failed."""
+        custom_error = self._custom_error(str(receipt.get("revertReason") or ""))
+        if reason := receipt.get("reason"):
+            return one_line(reason) + custom_error
+        if _number(receipt["gasUsed"]) == _number(transaction.fields["gas"]):
+            return "it ran out of gas"
+        if transaction.parties is None:
+            return await self._replay(transaction.fields)
+        error = self._interfaces.error(str(receipt.get("revertReason") or "0x"))
+        return f"execution reverted: {one_line(error)}" if error else "its receipt gives no reason" + custom_error
+
+    async def _replay(self, value: Mapping[str, Any]) -> str:
         """Calls the contract again, on the state before the transaction's block, and returns the reason. If other
         transactions came first in the block, that is not the state that it ran on."""
         call = {name: value[name] for name in ("from", "to", "gas", "value") if value.get(name)}
@@ -235,7 +252,11 @@ class Lookup:
             return f": error {one_line(data[:10])}, which no ABI given here names"
         return "" if error.name in ("Error", "Panic") else f": {one_line(error)}"
 
-    def _row(self, value: Mapping[str, Any], receipt: Mapping[str, Any] | None) -> dict[str, Any]:
+    def _row_with_block(self, transaction: Transaction) -> dict[str, Any]:
+        return self._row(transaction) | {"block": _number(transaction.fields["blockNumber"])}
+
+    def _row(self, transaction: Transaction) -> dict[str, Any]:
+        value, receipt = transaction.fields, transaction.receipt
         call = self._interfaces.call(value["input"]) if value.get("to") else None
         status = (receipt or {}).get("status")
         return {
@@ -247,6 +268,7 @@ class Lookup:
             "method": call.name if call else value["input"][:10] if len(value["input"]) >= 10 else None,
             "ok": None if status is None else int(status, 16) == 1,
             "gas": _number((receipt or {}).get("gasUsed")),
+            "parties": None if transaction.parties is None else list(transaction.parties),
         }
 
     def _log(self, value: Mapping[str, Any]) -> dict[str, Any]:
@@ -257,6 +279,11 @@ class Lookup:
             "data": _cut(value["data"]),
             "event": _json(self._interfaces.event(topics, value["data"])),
         }
+
+
+def _involves(transaction: Transaction, address: str) -> bool:
+    created = (transaction.receipt or {}).get("contractAddress")
+    return address in (transaction.fields["from"], transaction.fields.get("to"), created)
 
 
 def _number(value: Any) -> int | None:

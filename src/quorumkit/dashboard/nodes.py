@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
+from pathlib import Path
 from typing import Any
 
 from quorumkit.dashboard.health import IncidentLog
@@ -25,7 +27,8 @@ from quorumkit.model.spec import NetworkSpec
 from quorumkit.operations.network import find_node, statuses_of, watch_statuses
 from quorumkit.operations.validators import ValidatorOverview, load_validators, overview_from
 from quorumkit.platforms.nodes import OpenNetwork
-from quorumkit.platforms.remote import HealthClient, read_status
+from quorumkit.platforms.remote import HealthClient, port_of
+from quorumkit.platforms.reservations import read_reservations
 from quorumkit.util.addresses import shown_urls
 
 # Current state of the nodes, independent of how the dashboard reaches them.
@@ -57,6 +60,9 @@ class Nodes(ABC):
         self.incidents = IncidentLog()
         self.trouble: str | None = None
         """Error if the nodes' statuses are unknown."""
+        self.is_partial = False
+        """Whether the network may have nodes that are not in view."""
+        self._chain_validators = 0
 
     @property
     @abstractmethod
@@ -82,7 +88,18 @@ class Nodes(ABC):
             QuorumkitError: no node answers.
         """
 
+    @property
+    def unseen_validators(self) -> int:
+        """Number of the chain's validators that are not in view."""
+        return max(0, self._chain_validators - sum(status.role == "validator" for status in self.statuses))
+
     def _take(self, statuses: Sequence[NodeStatus]) -> None:
+        # Nodes read the validators from the chain. The node with the highest block has the current number.
+        counted = [status for status in statuses if status.started and status.figures.get("validators")]
+        if counted:
+            self._chain_validators = max(counted, key=lambda status: status.block or 0).figures["validators"]
+        elif not self.is_partial:
+            self._chain_validators = 0
         self.statuses, self.trouble = statuses, None
         self.incidents.look(statuses, time.time())
         self.changes.tell()
@@ -102,14 +119,15 @@ class NodesByUrl(Nodes):
     """Nodes that are reached by URLs."""
 
     def __init__(self, urls: Mapping[str, str]) -> None:
-        """`urls` maps each node's health URL to its JSON-RPC URL."""
+        """`urls` maps each node's JSON-RPC URL to the health URL of its node program."""
         super().__init__()
-        self._urls = {health.rstrip("/"): rpc for health, rpc in urls.items()}
+        self.is_partial = True
+        self._urls = {rpc: health.rstrip("/") for rpc, health in urls.items()}
         self._display_names = shown_urls(self._urls)
         self._known: dict[str, NodeStatus] = {}
-        """Last known status of each node, by health URL."""
-        self._answers: dict[str, bool] = {}
-        """Whether each node answered the last request."""
+        """Last known status of each node, by JSON-RPC URL."""
+        self._errors: dict[str, str | None] = {}
+        """Error of the last request about each node; None if it succeeded."""
 
     @property
     def about(self) -> About:
@@ -117,7 +135,7 @@ class NodesByUrl(Nodes):
         return About(first.network, first.chain_id, first.client, first.consensus, first.period)
 
     async def connect(self, name: str) -> Rpc:
-        url = next((self._urls[at] for at, status in self._known.items() if status.name == name), None)
+        url = next((at for at, status in self._known.items() if status.name == name), None)
         if url is None:
             raise RpcError(f"{name}: has not answered yet")
         return HttpRpc(url, where=name)
@@ -128,7 +146,7 @@ class NodesByUrl(Nodes):
             raise NotRunningError("no node runs")
         async with HealthClient(timeout=_TIMEOUT) as programs:
             answers = await asyncio.gather(
-                *(programs.ask_if_there(f"{at}/validators", ValidatorSet.from_json) for at in started)
+                *(programs.ask_if_there(f"{self._urls[at]}/validators", ValidatorSet.from_json) for at in started)
             )
         sets = {
             status.name: answer for status, answer in zip(started.values(), answers, strict=True) if answer is not None
@@ -146,23 +164,26 @@ class NodesByUrl(Nodes):
     async def _follow_one(self, programs: HealthClient, at: str) -> None:
         """Keeps asking one node. Each node has its own task, so that one that does not answer delays no other."""
         while True:
-            status = await programs.ask_if_there(f"{at}/status", read_status)
-            self._answers[at] = status is not None
-            if status is not None:
-                self._known[at] = status
-            if len(self._answers) == len(self._urls):
+            try:
+                self._known[at] = await programs.status_of(at, self._urls[at])
+                self._errors[at] = None
+            except RpcError as error:
+                shown = shown_urls([self._urls[at]])[self._urls[at]]
+                self._errors[at] = f"{shown}: {error.message.replace(self._urls[at], shown)}"
+            if len(self._errors) == len(self._urls):
                 self._look()
             await asyncio.sleep(POLL_INTERVAL)
 
     def _look(self) -> None:
         if self._known:
             statuses = merge_statuses(
-                [(self._display_names[at], self._known.get(at), self._answers[at]) for at in self._urls]
+                [(self._display_names[at], self._known.get(at), self._errors[at] is None) for at in self._urls]
             )
             if statuses != self.statuses or self.trouble:
                 self._take(statuses)
         elif self.trouble is None:
-            self._fail(RpcError(f"no node program answers at {', '.join(self._display_names.values())}"))
+            reason = self._errors[next(iter(self._urls))]
+            self._fail(RpcError(f"no node program reports a status; --health names its URL ({reason})"))
 
 
 def merge_statuses(nodes: Sequence[tuple[str, NodeStatus | None, bool]]) -> list[NodeStatus]:
@@ -195,13 +216,15 @@ STOPPED_RETRY_DELAY = 0.2
 class LocalNodes(Nodes):
     """Nodes of a network directory, reached through the platform."""
 
-    def __init__(self, directory: NetworkDirectory) -> None:
-        """Opens the network.
+    def __init__(self, directory: NetworkDirectory, only: Collection[str] | None = None) -> None:
+        """Opens the network. With `only`, just the nodes with these names are in view.
 
         Raises:
             QuorumkitError: the directory has no network, or its spec is invalid.
         """
         super().__init__()
+        self.is_partial = only is not None
+        self._only = only
         self.directory = directory
         self.network = OpenNetwork(directory, directory.read_spec())
 
@@ -249,12 +272,30 @@ class LocalNodes(Nodes):
                 self._fail(error)
             await asyncio.sleep(pause)
 
+    def _take(self, statuses: Sequence[NodeStatus]) -> None:
+        super()._take([status for status in statuses if self._only is None or status.name in self._only])
+
     def _stamp(self) -> object:
         """Returns a value that changes when the spec is written, or when nodes are added or removed."""
         try:
             return self.directory.spec.stat().st_mtime_ns, self.directory.nodes.stat().st_mtime_ns
         except OSError:
             return None
+
+
+_ON_THIS_MACHINE = re.compile(r"http://(127\.0\.0\.1|localhost):")
+
+
+def local_nodes_at(urls: Sequence[str], directory: NetworkDirectory) -> LocalNodes | None:
+    """Returns the nodes with these JSON-RPC URLs, if they belong to the network in `directory`, or to another network
+    of this user on this machine."""
+    if all(_ON_THIS_MACHINE.match(url) for url in urls):
+        for candidate in (directory, *(NetworkDirectory(Path(path)) for path in read_reservations())):
+            with contextlib.suppress(QuorumkitError, OSError):
+                names = {port_of(node.endpoints.rpc_url): node.name for node in candidate.load().nodes}
+                if all(port_of(url) in names for url in urls):
+                    return LocalNodes(candidate, only={names[port_of(url)] for url in urls})
+    return None
 
 
 # Follows pending votes about validators.

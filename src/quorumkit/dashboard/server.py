@@ -27,10 +27,10 @@ from aiohttp import web
 
 from quorumkit.dashboard.live import ACTIONS, Actions, LiveNetwork
 from quorumkit.dashboard.lookup import NothingFoundError
-from quorumkit.dashboard.nodes import LocalNodes, NodesByUrl
+from quorumkit.dashboard.nodes import LocalNodes, NodesByUrl, local_nodes_at
 from quorumkit.errors import PortError, QuorumkitError, UsageError
 from quorumkit.ethereum.abi import Interfaces
-from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.directory import NetworkDirectory, default_directory
 from quorumkit.operations.verify import check_urls
 from quorumkit.util.addresses import LOOPBACK, Endpoint
 from quorumkit.util.http_server import LimitedServer, ServerLimits
@@ -253,15 +253,21 @@ def watching_here(directory: NetworkDirectory, interfaces: Interfaces, token: st
 
 
 def watching_at(urls: Sequence[str], health_urls: Sequence[str], interfaces: Interfaces) -> LiveNetwork:
-    """Opens nodes by their JSON-RPC and health URLs, which are in the same order.
+    """Opens nodes by their JSON-RPC URLs. `health_urls` are in the same order; local networks need none.
 
     Raises:
         UsageError: a URL is invalid, or the numbers of URLs differ.
     """
     check_urls(urls, health_urls)
-    if len(health_urls) != len(urls):
-        raise UsageError("--health: none is given", hint="give one for each of --rpc, in the same order")
-    return LiveNetwork(NodesByUrl(dict(zip(health_urls, urls, strict=True))), interfaces)
+    if health_urls:
+        return LiveNetwork(NodesByUrl(dict(zip(urls, health_urls, strict=True))), interfaces)
+    if nodes := local_nodes_at(urls, NetworkDirectory(default_directory())):
+        return LiveNetwork(nodes, interfaces)
+    raise UsageError(
+        "--health: none is given, and these are not the nodes of one of your networks on this machine",
+        hint="give each node program's URL, in the order of --rpc: port 9545 in containers and pods, else that of "
+        "`node run --health` or of `ports.health` in the spec",
+    )
 
 
 async def serve_dashboard(

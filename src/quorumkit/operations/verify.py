@@ -20,7 +20,7 @@ from quorumkit.model.spec import NetworkSpec
 from quorumkit.operations.network import Connect, connected, connects
 from quorumkit.operations.senders import DEPLOY_GAS, Sender, choose_sender, first_free, own_account, when_ready
 from quorumkit.platforms.nodes import OpenNetwork
-from quorumkit.platforms.remote import HealthClient, read_status
+from quorumkit.platforms.remote import HealthClient
 from quorumkit.util.addresses import shown_urls
 from quorumkit.util.reporting import Progress
 from quorumkit.util.tasks import background_tasks
@@ -242,7 +242,8 @@ async def verify_urls(
         raise UsageError("--always-for: not one of the URLs of --rpc", hint="repeat the node's URL exactly")
     progress("waiting for the nodes to answer")
     names = shown_urls(urls)
-    keys = await ask_tm_keys(dict(zip(names.values(), health_urls, strict=False)), timeout=timeout)
+    by_url = await ask_tm_keys(dict(zip(urls, health_urls, strict=False)), timeout=timeout)
+    keys = {names[url]: key for url, key in by_url.items()}
     nodes = {names[url]: partial(connect_patiently, url, timeout=timeout) for url in urls}
     return await verify(nodes, progress, timeout=timeout, tm_keys=keys, always=[names[url] for url in always_for])
 
@@ -253,7 +254,12 @@ def check_urls(urls: Sequence[str], health_urls: Sequence[str]) -> None:
     Raises:
         UsageError: these are no URLs, or not one of each for every node; no `health_urls` at all are none too few.
     """
-    for option, given, port in (("--rpc", urls, 8545), ("--health", health_urls, 9545)):
+    # One program may run all nodes of a machine.
+    is_one_program = len(set(health_urls)) == 1 and len({url.rpartition(":")[0] for url in urls}) == 1
+    for option, given, port in (
+        ("--rpc", urls, 8545),
+        ("--health", health_urls[:1] if is_one_program else health_urls, 9545),
+    ):
         wrong = [url for url in given if not re.match(r"https?://[^/]", url)]
         if wrong or len(set(given)) != len(given):
             raise UsageError(
@@ -366,7 +372,8 @@ async def _send_private(sender: Rpc, transaction: Mapping[str, object]) -> str:
 async def ask_tm_keys(health_urls: Mapping[str, str], *, timeout: float) -> dict[str, str]:
     """The nodes' TM public keys as their node programs report them; none for nodes without a transaction manager.
 
-    `health_urls` are where the programs serve their health, by name. Programs that are only starting are waited for.
+    `health_urls` are where the programs serve their health. They and the result are by the nodes' JSON-RPC URLs.
+    Programs that are only starting are waited for.
 
     Raises:
         RpcError: one did not answer in that time.
@@ -374,10 +381,10 @@ async def ask_tm_keys(health_urls: Mapping[str, str], *, timeout: float) -> dict
     loop = asyncio.get_running_loop()
     deadline = loop.time() + timeout
 
-    async def ask(url: str) -> str | None:
+    async def ask(rpc_url: str, url: str) -> str | None:
         while True:
             try:
-                status = await programs.ask(f"{url.rstrip('/')}/status", read_status)
+                status = await programs.status_of(rpc_url, url)
                 if status.started:
                     return status.tm_key
                 reason = f"it is {status.state}"
@@ -389,7 +396,7 @@ async def ask_tm_keys(health_urls: Mapping[str, str], *, timeout: float) -> dict
             await asyncio.sleep(_RETRY_DELAY)
 
     async with HealthClient(timeout=5) as programs:
-        keys = await asyncio.gather(*(ask(url) for url in health_urls.values()))
+        keys = await asyncio.gather(*(ask(rpc_url, url) for rpc_url, url in health_urls.items()))
     return {name: key for name, key in zip(health_urls, keys, strict=True) if key}
 
 

@@ -12,6 +12,7 @@ from collections.abc import AsyncGenerator, Callable, Mapping
 from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self, TypeVar
+from urllib.parse import urlsplit
 
 from quorumkit.errors import NotRunningError, RpcError
 from quorumkit.ethereum.rpc import HttpRpc, Rpc, bounded_body, parse_answer
@@ -121,11 +122,11 @@ class HealthClient:
         if self._session is not None:
             await self._session.close()
 
-    async def ask(self, url: str, read: Callable[[Any], T]) -> T:
-        """Returns the response at that URL, from the program of a single node, after `read` has parsed the JSON value.
+    async def ask(self, url: str, read: Callable[[Any], T]) -> list[T]:
+        """Returns the response at that URL, with an item for each of the program's nodes, which `read` has parsed.
 
         Raises:
-            RpcError: the program does not answer, answers something else, or runs several nodes.
+            RpcError: the program does not answer, or answers something else.
         """
         import aiohttp
 
@@ -133,17 +134,39 @@ class HealthClient:
         try:
             async with self._session.get(url) as response:
                 answers = parse_answer(await bounded_body(response, _MAX_SIZE))
-            (answer,) = map(read, answers)
+            return [read(answer) for answer in answers]
         except (aiohttp.ClientError, OSError, ValueError, TypeError, AttributeError, LookupError) as error:
             raise RpcError(str(error) or type(error).__name__) from None
-        return answer
 
     async def ask_if_there(self, url: str, read: Callable[[Any], T]) -> T | None:
-        """Returns the same as `ask`, or None if there is no valid response."""
+        """Returns the first item of `ask`, or None if there is no valid response."""
         try:
-            return await self.ask(url, read)
+            return next(iter(await self.ask(url, read)), None)
         except RpcError:
             return None
+
+    async def status_of(self, rpc_url: str, health_url: str) -> NodeStatus:
+        """Returns the status of the node with that JSON-RPC URL. If the program runs several nodes, the URL's port
+        selects the node.
+
+        Raises:
+            RpcError: see `ask`; or none of the program's nodes has that port.
+        """
+        statuses = await self.ask(f"{health_url.rstrip('/')}/status", read_status)
+        if len(statuses) == 1:
+            return statuses[0]
+        for status in statuses:
+            if port_of(status.rpc_url) == port_of(rpc_url):
+                return status
+        raise RpcError(f"none of its {len(statuses)} nodes has the JSON-RPC port {port_of(rpc_url)}")
+
+
+def port_of(url: str) -> int | None:
+    """Returns the port in a URL; None if it has no valid port."""
+    try:
+        return urlsplit(url).port
+    except ValueError:
+        return None
 
 
 def read_status(value: Any) -> NodeStatus:

@@ -48,20 +48,29 @@ class Reservations:
     """Directories of the other networks, and the process that began to start each."""
 
 
+_FILE = "holdings.json"
+
+
+def read_reservations() -> dict[str, Reservation]:
+    """Returns the reservations of the existing networks, by directory."""
+    held: dict[str, Reservation] = {}
+    with contextlib.suppress(OSError, ValueError, TypeError, KeyError, IndexError, AttributeError):
+        for name, holding in json.loads((cache_directory() / _FILE).read_bytes()).items():
+            if (Path(name) / SPEC_NAME).exists():
+                held[name] = Reservation.from_json(holding)
+    return held
+
+
 @contextlib.contextmanager
 def open_reservations(directory: Path) -> Iterator[Reservations]:
     """Opens the reservations under their lock, and saves `mine` at the end of the block. Drops networks that no longer
     exist."""
     from filelock import FileLock
 
-    path = cache_directory() / "holdings.json"
+    path = cache_directory() / _FILE
     path.parent.mkdir(parents=True, exist_ok=True)
     with FileLock(path.with_suffix(".lock")):
-        held: dict[str, Reservation] = {}
-        with contextlib.suppress(OSError, ValueError, TypeError, KeyError, IndexError, AttributeError):
-            for name, holding in json.loads(path.read_bytes()).items():
-                if (Path(name) / SPEC_NAME).exists():
-                    held[name] = Reservation.from_json(holding)
+        held = read_reservations()
         own = str(directory.absolute())
         mine = held.pop(own, Reservation())
         starting = {Path(name): holding.starting for name, holding in held.items()}

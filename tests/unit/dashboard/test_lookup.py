@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 from pathlib import Path
 from typing import Any
 
@@ -208,6 +209,9 @@ async def test_private_transaction_is_shown_with_its_parties(fixture: Fixture) -
     fixture.chain.answers |= {"eth_getBalance": "0x0", "eth_getTransactionCount": "0x1"}
     of_a_party = BranchingChain()
     of_a_party.answers = {"eth_getQuorumPayload": storage_contract().set_data(42), "eth_getCode": "0x6001"}
+    of_a_party.receipts[hash_of(1, "d")] = receipt(
+        1, status="0x0", revertReason=f"0x08c379a0{32:064x}{2:064x}{'6e6f':0<64}"
+    )
     of_another = BranchingChain()
     of_another.answers = {"eth_getQuorumPayload": "0x", "eth_getCode": "0x"}
 
@@ -220,6 +224,7 @@ async def test_private_transaction_is_shown_with_its_parties(fixture: Fixture) -
             fixture.platform.clients[name] = (of_a_party if name in ("node2", "node3") else of_another).client
         found = await watching.lookup.transaction(hash_of(1, "d"))
         assert (found["parties"], found["call"]["signature"]) == (["node2", "node3"], "set(uint256)")
+        assert re.fullmatch(r"execution reverted: Error\(.*no.*\)", found["failure"])
         assert (await watching.lookup.address(CONTRACT))["parties"] == ["node2", "node3"]
 
 

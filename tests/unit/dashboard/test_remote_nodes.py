@@ -16,15 +16,17 @@ from quorumkit.dashboard.live import LiveNetwork
 from quorumkit.dashboard.nodes import NodesByUrl, merge_statuses
 from quorumkit.engines.base import Validator, ValidatorSet, Vote
 from quorumkit.engines.node_files import record_of
-from quorumkit.errors import RpcError, SpecError
+from quorumkit.errors import RpcError, SpecError, UsageError
 from quorumkit.ethereum.abi import Interfaces
 from quorumkit.model.node_record import ClientBuild
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import dashboard_access
 from quorumkit.model.values import load_yaml
 from quorumkit.node.http_api import HealthServer
+from quorumkit.operations.verify import check_urls
 from quorumkit.platforms.compose.render import render_compose, render_exchanged_compose
 from quorumkit.platforms.remote import read_status
+from quorumkit.util.tasks import background_tasks
 from support.ports import free_ports
 from support.samples import planned, spec_of
 from support.waiting import until
@@ -55,7 +57,7 @@ async def test_network_is_discovered_from_the_node_programs(monkeypatch: pytest.
 
     async with asyncio.timeout(30):
         ports = free_ports(4)
-        nodes = NodesByUrl({f"http://127.0.0.1:{port}": f"http://127.0.0.1:1{port % 1000}" for port in ports})
+        nodes = NodesByUrl({f"http://127.0.0.1:{port}/rpc": f"http://127.0.0.1:{port}" for port in ports})
         watching = LiveNetwork(nodes, Interfaces())
 
         def shown() -> dict[str, Any]:
@@ -63,7 +65,7 @@ async def test_network_is_discovered_from_the_node_programs(monkeypatch: pytest.
 
         following = asyncio.create_task(nodes.follow())
         await until(lambda: nodes.trouble is not None)
-        assert f"127.0.0.1:{ports[3]}" in shown()["wellbeing"]["detail"]
+        assert f"127.0.0.1:{ports[0]}" in shown()["wellbeing"]["detail"]
         async with contextlib.AsyncExitStack() as stack:
             servers = [program(status_of(number)) for number in (1, 2, 3)]
             for server, port in zip(servers, ports, strict=False):
@@ -178,3 +180,32 @@ def test_silent_node_counts_as_validator_while_one_is_missing() -> None:
 def test_invalid_options_are_refused(options: list[str], expected: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert run(["dashboard", *options]) == 2
     assert expected in capsys.readouterr().err
+
+
+async def test_port_selects_one_of_a_programs_nodes(monkeypatch):
+    monkeypatch.setattr(nodes_at_urls, "POLL_INTERVAL", 0.01)
+    statuses = [status_of(number) for number in (1, 2, 3, 4)]
+    server = HealthServer(SPEC.name, lambda: statuses)
+    health = f"http://127.0.0.1:{await server.listen('127.0.0.1', 0)}"
+    nodes, wrong = NodesByUrl({statuses[2].rpc_url: health}), NodesByUrl({health: health})
+    watching = LiveNetwork(nodes, Interfaces())
+    async with contextlib.AsyncExitStack() as stack:
+        stack.push_async_callback(server.close)
+        await stack.enter_async_context(background_tasks(nodes.follow(), wrong.follow()))
+        await until(lambda: nodes.statuses and wrong.trouble)
+        assert "none of its 4 nodes has the JSON-RPC port" in wrong.trouble
+        shown = json.loads(watching.state())
+        assert [node["name"] for node in shown["nodes"]] == ["node3"]
+        assert (shown["validators"], shown["validators_unseen"], shown["needed"]) == (4, 3, 3)
+        assert shown["wellbeing"]["detail"] == "New blocks are being created. 1 of 4 validators is in view."
+
+        statuses[2].state, statuses[2].figures = "stopped", {}
+        await until(lambda: not nodes.statuses[0].ready)
+        shown = json.loads(watching.state())
+        assert (shown["wellbeing"]["title"], shown["validators"]) == ("No node in view is in sync", 4)
+
+
+def test_only_nodes_of_one_host_may_share_a_health_url():
+    check_urls(["http://a:1", "http://a:2"], ["http://a:9", "http://a:9"])
+    with pytest.raises(UsageError, match="--health: a URL was given twice"):
+        check_urls(["http://a:1", "http://b:1"], ["http://a:9", "http://a:9"])

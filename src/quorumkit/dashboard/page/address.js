@@ -3,7 +3,7 @@
 import { el } from "./dom.js";
 import { ask, state } from "./live.js";
 import { facts, heading, load, parties, transactions } from "./details.js";
-import { bytes, ether, number, short } from "./words.js";
+import { bytes, ether, number, short } from "./format.js";
 
 export function showAddress(place, id) {
   return load(place, ask("address", id), (address) => {

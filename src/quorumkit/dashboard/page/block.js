@@ -3,7 +3,7 @@
 import { el } from "./dom.js";
 import { ask } from "./live.js";
 import { addressLink, blockLink, facts, heading, load, transactions } from "./details.js";
-import { bytes, count, date, number, share } from "./words.js";
+import { bytes, count, date, number, share } from "./format.js";
 
 const PAGE = 100; // transactions per response
 

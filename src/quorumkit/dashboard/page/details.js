@@ -2,7 +2,7 @@
 
 import { el, table } from "./dom.js";
 import { begun, state } from "./live.js";
-import { ether, number, short } from "./words.js";
+import { ether, number, short } from "./format.js";
 
 const link = (kind, id, text) => el("a", { href: `#/${kind}/${encodeURIComponent(id)}`, title: id }, text);
 
@@ -13,8 +13,17 @@ export const transactionLink = (hash) => link("transaction", hash, short(hash));
 // Links to nodes, separated by commas.
 export const nodeLinks = (names) => names.flatMap((name, at) => (at ? [", ", link("node", name, name)] : [link("node", name, name)]));
 
-// The nodes that have a private transaction or contract; null if it is public.
-export const parties = (names) => names && (names.length ? nodeLinks(names) : "none of these nodes");
+// The parties of a private transaction or contract: nodes, or the keys of nodes that are not in view. Null if it is public.
+export function parties(names) {
+  if (!names) return null;
+  const party = (name) => (state.nodes.some((node) => node.name === name) ? link("node", name, name) : el("code", {}, name));
+  return names.length ? names.flatMap((name, at) => [at ? ", " : "", party(name)]) : "nodes that are stopped or not in view";
+}
+
+// Whether a transaction is private, and none of its parties is in view.
+export const isHidden = (transaction) => transaction.parties !== null && transaction.parties.length === 0;
+
+export const badge = (level, text) => el("span", { class: "state", "data-level": level }, text);
 
 // Link to an address. Shows the node's name if the address belongs to a node.
 export function addressLink(address, isWhole = false) {
@@ -45,25 +54,27 @@ export function load(place, asking, show) {
   return () => (isLeft = true);
 }
 
-const COLUMNS = [["Transaction"], ["From"], ["To"], ["Call"], ["Value", "number"]];
+function recipient(row) {
+  if (row.to) return addressLink(row.to);
+  if (isHidden(row)) return el("em", {}, "unknown");
+  return [el("em", {}, "new contract "), row.created && addressLink(row.created)];
+}
 
-// Table of transactions. The last column is the block or the gas used.
+// Table of transactions, with their blocks or else the gas used.
 export function transactions(rows, label, hasBlocks = false) {
-  const line = (row) => {
-    const failed = row.ok === false && el("span", { class: "state", "data-level": "bad" }, "failed");
-    const to = row.to ? addressLink(row.to) : [el("em", {}, "new contract "), row.created && addressLink(row.created)];
-    return el(
-      "tr",
-      {},
-      el("th", { scope: "row" }, transactionLink(row.hash), failed && " ", failed),
-      el("td", {}, addressLink(row.from)),
-      el("td", {}, to),
-      el("td", {}, row.to && row.method ? el("code", {}, row.method) : ""),
-      el("td", { class: "number" }, row.value === "0" ? "0" : ether(row.value)),
-      el("td", { class: "number" }, hasBlocks ? blockLink(row.block) : number(row.gas)),
-    );
-  };
-  return table(label, [...COLUMNS, [hasBlocks ? "Block" : "Gas", "number"]], el("tbody", {}, rows.map(line)));
+  const line = (row) => el(
+    "tr",
+    {},
+    el("th", { scope: "row" },
+      transactionLink(row.hash), row.parties && [" ", badge("off", "private")], row.ok === false && [" ", badge("bad", "failed")]),
+    el("td", { class: "number" }, hasBlocks ? blockLink(row.block) : number(row.gas)),
+    el("td", {}, addressLink(row.from)),
+    el("td", {}, recipient(row)),
+    el("td", {}, row.to && row.method ? el("code", {}, row.method) : ""),
+    el("td", { class: "number" }, row.value === "0" ? "0" : ether(row.value)),
+  );
+  const columns = [["Transaction"], [hasBlocks ? "Block" : "Gas", "number"], ["From"], ["To"], ["Call"], ["Value", "number"]];
+  return table(label, columns, el("tbody", { class: "transactions" }, rows.map(line)));
 }
 
 // A decoded call, event or error, with its arguments.

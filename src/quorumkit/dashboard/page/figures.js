@@ -2,7 +2,7 @@
 
 import { el, set, write } from "./dom.js";
 import { age, blocks, intervals, state } from "./live.js";
-import { count, duration, number, share } from "./words.js";
+import { count, duration, number, share } from "./format.js";
 
 const RECENT = 60; // blocks
 
@@ -41,8 +41,9 @@ export function figures() {
     show(4, open === null ? "none" : open ? count(open, "block") : "at once",
       open === null ? "blocks can still be replaced" : `final: ${number(state.final)}`);
     const up = state.validators_up;
-    show(5, `${up} of ${state.validators}`, `${state.needed} needed`,
-      up < state.needed ? "bad" : up < state.validators ? "fair" : "");
+    const inView = state.validators - state.validators_unseen;
+    if (state.validators_unseen) show(5, number(state.validators), `${state.needed} needed, ${inView} in view`, up < inView ? "fair" : "");
+    else show(5, `${up} of ${state.validators}`, `${state.needed} needed`, up < state.needed ? "bad" : up < inView ? "fair" : "");
   }
 
   function showAge() {

@@ -92,7 +92,8 @@ export function rates() {
 }
 
 export async function ask(kind, name, query = "") {
-  const answer = await fetch(`/api/${kind}/${encodeURIComponent(name)}${query}`);
+  const url = `/api/${kind}/${encodeURIComponent(name)}${query}`;
+  const answer = await fetch(url).catch(() => fetch(url)); // see reload.js for why a request can be aborted
   const value = await answer.json();
   if (value.error) throw new Error(value.error);
   return value;

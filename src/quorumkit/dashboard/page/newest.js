@@ -2,7 +2,7 @@
 
 import { el, Rows, section, table, write } from "./dom.js";
 import { blocks, intervals, state } from "./live.js";
-import { duration, number, share, short, time } from "./words.js";
+import { duration, number, share, short, time } from "./format.js";
 
 const SHOWN = 12;
 const COLUMNS = [["Block"], ["Time"], ["Interval", "number"], ["Proposer"], ["Transactions", "number"], ["Gas", "number"]];

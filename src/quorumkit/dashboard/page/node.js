@@ -5,7 +5,7 @@ import { live, state } from "./live.js";
 import { actions } from "./actions.js";
 import { addressLink } from "./details.js";
 import { level, memory } from "./nodes.js";
-import { bytes, count, number } from "./words.js";
+import { bytes, count, number } from "./format.js";
 
 const list = (texts) => (texts.length ? el("ul", {}, texts.map((text) => el("li", {}, text))) : null);
 
@@ -25,6 +25,7 @@ function known(node) {
     ["Restarts", node.restarts ? `${number(node.restarts)} after crashes` : null],
     ["JSON-RPC", el("code", {}, node.rpc_url)],
     ["Account", node.account ? addressLink(node.account, true) : null],
+    ["Key for privateFor", node.tm_key ? el("code", {}, node.tm_key) : null],
     ["Enode", el("code", {}, node.enode)],
   ].filter(([, value]) => value !== null && value !== undefined);
 }

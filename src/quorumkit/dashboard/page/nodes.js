@@ -2,7 +2,7 @@
 
 import { el, Rows, section, set, table, write } from "./dom.js";
 import { state } from "./live.js";
-import { bytes, number, version } from "./words.js";
+import { bytes, number, version } from "./format.js";
 
 const COLUMNS = [["Node"], ["State"], ["Block", "number"], ["Peers", "number"], ["Memory", "number"], ["Client"], ["JSON-RPC"]];
 const LEVELS = { running: "good", stopped: "off", failed: "bad", stalled: "bad", removed: "bad", unknown: "bad" };

@@ -2,20 +2,21 @@
 
 import { el } from "./dom.js";
 import { live } from "./live.js";
-import { wellbeing } from "./wellbeing.js";
+import { health } from "./health.js";
 import { figures } from "./figures.js";
-import { pace } from "./pace.js";
+import { charts } from "./charts.js";
 import { nodes } from "./nodes.js";
-import { lately } from "./lately.js";
+import { incidents } from "./incidents.js";
 import { newest } from "./newest.js";
 import { newestTransactions } from "./transactions.js";
+import { partyKeys } from "./parties.js";
 import { peers } from "./peers.js";
 import { validators } from "./validators.js";
 
 // Each part is [element, update, leave]; `leave` is optional.
 export function overview(place) {
-  const above = [wellbeing(), figures()];
-  const [wide, narrow] = [[nodes(), newest(), newestTransactions()], [pace(), lately(), validators(), peers()]];
+  const above = [health(), figures()];
+  const [wide, narrow] = [[nodes(), newest(), newestTransactions()], [charts(), incidents(), validators(), partyKeys(), peers()]];
   const parts = [...above, ...wide, ...narrow];
   const column = (kind, those) => el("div", { class: kind }, those.map(([element]) => element));
   place.append(...above.map(([element]) => element), column("wide", wide), column("narrow", narrow));

@@ -2,7 +2,7 @@
 
 import { el, section, write } from "./dom.js";
 import { state } from "./live.js";
-import { count } from "./words.js";
+import { count } from "./format.js";
 
 const MAX_NODES = 16; // in the matrix; larger networks only get the summary
 

@@ -2,15 +2,20 @@
 
 import { el } from "./dom.js";
 import { ask, live } from "./live.js";
-import { addressLink, blockLink, decoded, facts, heading, load, parties, raw } from "./details.js";
-import { count, ether, number, share, short } from "./words.js";
+import { addressLink, badge, blockLink, decoded, facts, heading, isHidden, load, parties, raw } from "./details.js";
+import { count, ether, number, share, short } from "./format.js";
 
 function outcome(transaction) {
-  if (transaction.block === null) return el("span", { class: "state", "data-level": "fair" }, "pending");
+  if (transaction.block === null) return badge("fair", "pending");
+  if (isHidden(transaction)) return [badge("off", "private"), " Only its parties know the call and its result."];
   if (transaction.ok === null) return null;
-  const [level, text] = transaction.ok ? ["good", "succeeded"] : ["bad", "failed"];
-  const why = transaction.failure ? ` ${transaction.failure}` : "";
-  return [el("span", { class: "state", "data-level": level }, text), why];
+  return transaction.ok ? badge("good", "succeeded") : [badge("bad", "failed"), ` ${transaction.failure}`];
+}
+
+function gasUsed({ gas, gas_limit: limit, ...transaction }) {
+  if (isHidden(transaction)) return null;
+  if (gas === null) return `up to ${number(limit)}`;
+  return gas > limit ? number(gas) : `${number(gas)} of ${number(limit)} (${share(gas, limit)})`;
 }
 
 function log(each, at) {
@@ -23,9 +28,8 @@ function log(each, at) {
 export function showTransaction(place, id) {
   let leave = load(place, ask("transaction", id), (transaction) => {
     isWaiting = transaction.block === null;
-    const { to, created, gas } = transaction;
+    const { to, created } = transaction;
     const logs = transaction.logs || [];
-    const limit = transaction.gas_limit;
     return [
       heading("Transaction", short(transaction.hash)),
       facts([
@@ -36,7 +40,7 @@ export function showTransaction(place, id) {
         ["Created", created ? [addressLink(created, true), " (contract)"] : null],
         ["Private to", parties(transaction.parties)],
         ["Value", ether(transaction.value)],
-        ["Gas", gas === null ? `up to ${number(limit)}` : `${number(gas)} of ${number(limit)} (${share(gas, limit)})`],
+        ["Gas", gasUsed(transaction)],
         ["Gas price", `${number(BigInt(transaction.gas_price))} wei`],
         ["Nonce", number(transaction.nonce)],
         ["Hash", el("code", {}, transaction.hash)],

@@ -2,7 +2,7 @@
 
 import { el, Rows, section, write } from "./dom.js";
 import { state } from "./live.js";
-import { count } from "./words.js";
+import { count } from "./format.js";
 
 const isNode = (name) => state.nodes.some((node) => node.name === name);
 

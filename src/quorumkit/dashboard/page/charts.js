@@ -2,7 +2,7 @@
 
 import { el, section, set } from "./dom.js";
 import { blocks, intervals, rates } from "./live.js";
-import { duration, number } from "./words.js";
+import { duration, number } from "./format.js";
 
 const SHOWN = 120; // blocks
 const HEIGHT = 132; // px
@@ -80,8 +80,8 @@ class Chart {
   }
 }
 
-export function pace() {
-  const charts = [
+export function charts() {
+  const plots = [
     new Chart("Seconds between blocks", { least: 2, canBeLate: true, write: (value) => `${value} s`, format: duration }),
     new Chart("Transactions per second", {
       least: 4,
@@ -90,7 +90,7 @@ export function pace() {
     }),
     new Chart("Seconds until a block is final", { least: 2, write: (value) => `${value} s`, format: duration }),
   ];
-  const redraw = () => charts.forEach((chart) => chart.draw());
+  const redraw = () => plots.forEach((chart) => chart.draw());
   const resized = new ResizeObserver(redraw);
   document.documentElement.addEventListener("themechange", redraw);
 
@@ -100,18 +100,18 @@ export function pace() {
     const [numbers, paces] = [recent.slice(1).map((block) => block.number), intervals().slice(1 - recent.length)];
     const over = `over the last ${numbers.length} blocks`;
     const between = (values, write) => `Between ${write(Math.min(...values))} and ${write(Math.max(...values))} ${over}`;
-    charts[0].show(numbers, paces, between(paces, duration));
+    plots[0].show(numbers, paces, between(paces, duration));
     const load = rates().slice(1 - recent.length);
-    charts[1].show(numbers, load, between(load, (value) => value.toFixed(1)));
+    plots[1].show(numbers, load, between(load, (value) => value.toFixed(1)));
     // Unknown for blocks from before the dashboard started.
     const lags = recent.slice(1).map((block) => block.final_after);
     const known = lags.filter((lag) => lag !== null);
-    charts[2].element.hidden = !known.length;
-    if (known.length) charts[2].show(numbers, lags, between(known, duration));
+    plots[2].element.hidden = !known.length;
+    if (known.length) plots[2].show(numbers, lags, between(known, duration));
   }
 
-  const card = section("Performance", charts.map((chart) => chart.element));
-  card.classList.add("pace");
+  const card = section("Performance", plots.map((chart) => chart.element));
+  card.classList.add("charts");
   resized.observe(card);
   return [
     card,
@@ -119,7 +119,7 @@ export function pace() {
     () => {
       resized.disconnect();
       document.documentElement.removeEventListener("themechange", redraw);
-      charts.forEach((chart) => chart.leave());
+      plots.forEach((chart) => chart.leave());
     },
   ];
 }

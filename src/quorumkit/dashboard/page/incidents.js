@@ -3,7 +3,7 @@
 import { el, Rows, section, write } from "./dom.js";
 import { nodeLinks } from "./details.js";
 import { state } from "./live.js";
-import { duration, time } from "./words.js";
+import { duration, time } from "./format.js";
 
 function row() {
   const [who, what, when] = [el("span", {}), el("span", {}), el("small", {})];
@@ -15,7 +15,7 @@ function row() {
   return [el("li", {}, who, " ", what, " ", when), update];
 }
 
-export function lately() {
+export function incidents() {
   const list = el("ul", { class: "votes" });
   const card = section("Recent incidents", list);
   const rows = new Rows(list, row);

@@ -6,14 +6,14 @@ import { state } from "./live.js";
 const MAX_NAMES = 6; // nodes to list for one reason
 const SIGNS = { good: "✓", fair: "!", bad: "✕", off: "–" };
 
-export function wellbeing() {
+export function health() {
   const sign = el("span", { class: "sign", "aria-hidden": "true" });
-  const title = el("h1", { id: "wellbeing" }, "Checking the network");
+  const title = el("h1", { id: "health" }, "Checking the network");
   const detail = el("p", {});
   const reasons = el("ul", { class: "reasons" });
   const card = el(
     "section",
-    { class: "card wellbeing", "aria-labelledby": "wellbeing", "data-level": "off" },
+    { class: "card health", "aria-labelledby": "health", "data-level": "off" },
     sign,
     el("div", { "aria-live": "polite" }, title, detail),
     reasons,
