@@ -121,7 +121,7 @@ class Client:
     took_in: list[str] = field(default_factory=list)
     may_put_out: set[str] = field(default_factory=set)
 
-    async def until_raft_blocks_start(self) -> None:
+    async def wait_until_admission_needed(self) -> None:
         while self.admission is not None:  # noqa: ASYNC110
             await asyncio.sleep(0.02)
 

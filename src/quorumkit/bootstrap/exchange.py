@@ -213,7 +213,7 @@ class Exchange:
             admissions=answer["admissions"],
             locked=membership is not None,
             membership=membership.digest if membership else "",
-            taken_in=await updater.add_to_raft(sender) if request.take_in and updater else None,
+            taken_in=await updater.admit_peer(sender) if request.take_in and updater else None,
         )
 
     def refused(self, refusal: Refusal, *, source: str) -> None:

@@ -43,12 +43,12 @@ from quorumkit.util.tasks import wait_for_event
 class ClientRunner(Protocol):
     """Runs the node's client."""
 
-    async def until_raft_blocks_start(self) -> None:
-        """Waits until the client needs to be added to the raft cluster by a member's client before it can start."""
+    async def wait_until_admission_needed(self) -> None:
+        """Waits until the client needs to be added to the member list by a member's client before it can start."""
         ...
 
     async def admit(self, enode: str, replaced: Collection[str]) -> str:
-        """Adds the node with that enode URL to the raft cluster. Returns the text that the node's client needs to
+        """Adds the node with that enode URL to the member list. Returns the text that the node's client needs to
         start. If the node takes the endpoint of another node, that node must be one of the `replaced` (enode keys).
 
         Raises:
@@ -57,7 +57,7 @@ class ClientRunner(Protocol):
         ...
 
     def admitted(self, admission: str) -> None:
-        """Called when a member's client has added this node to the raft cluster."""
+        """Called when a member's client has added this node to the member list."""
         ...
 
 
@@ -86,7 +86,7 @@ class MembershipUpdater:
         async with asyncio.TaskGroup() as group:
             group.create_task(self._file_updater.run(membership))
             group.create_task(self._sync())
-            group.create_task(self._join_raft())
+            group.create_task(self._keep_admitted())
 
     async def until_member(self) -> None:
         """Waits until a joining node is admitted. The node gets the current members from another node, which gets this
@@ -112,8 +112,8 @@ class MembershipUpdater:
             )
             await asyncio.sleep(back_off.next())
 
-    async def add_to_raft(self, ordinal: int) -> str | None:
-        """Adds another node to the raft cluster through this node's client. Returns the text that the other node's
+    async def admit_peer(self, ordinal: int) -> str | None:
+        """Adds another node to the member list through this node's client. Returns the text that the other node's
         client needs to start; None if the node cannot be added."""
         if self._runner is None or ordinal in self._file_updater.denied:
             return None
@@ -122,17 +122,17 @@ class MembershipUpdater:
             enode = str(self._file_updater.network(self.membership).node(ordinal).enode)
             return await self._runner.admit(enode, self.membership.admissions.retired)
         except QuorumkitError as error:
-            self._local.log_throttled("raft", name, f"cannot add {name} to the raft cluster: {error.message}")
+            self._local.log_throttled("admission", name, f"cannot add {name} to the member list: {error.message}")
             return None
 
-    async def _join_raft(self) -> None:
-        """Asks the other nodes in turn to add this node to the raft cluster, whenever its client needs that to
+    async def _keep_admitted(self) -> None:
+        """Asks the other nodes in turn to add this node to the member list, whenever its client needs that to
         start."""
         while self._runner is not None:
-            await self._runner.until_raft_blocks_start()
-            await self._request_raft_membership(self._runner)
+            await self._runner.wait_until_admission_needed()
+            await self._request_admission(self._runner)
 
-    async def _request_raft_membership(self, runner: ClientRunner) -> None:
+    async def _request_admission(self, runner: ClientRunner) -> None:
         local = self._local
         back_off = new_backoff()
         while True:
@@ -144,7 +144,7 @@ class MembershipUpdater:
                         continue
                     if answer.taken_in is not None:
                         runner.admitted(answer.taken_in)
-                        local.log("INFO", f"{node_name(ordinal)} has added {local.name} to the raft cluster")
+                        local.log("INFO", f"{node_name(ordinal)} has added {local.name} to the member list")
                         return
             await asyncio.sleep(back_off.next())
 

@@ -305,7 +305,7 @@ class PullRequest(_Part):
     membership: str = Field(default="", max_length=64)
     """Digest of the members that the sender knows; empty before the lock."""
     take_in: bool = False
-    """Whether the sender's client can only start after a member's client has added it to the raft cluster."""
+    """Whether the sender's client can only start after a member's client has added it to the member list."""
 
 
 class PullAnswer(_Part):
@@ -320,7 +320,7 @@ class PullAnswer(_Part):
     locked: bool = False
     membership: str = Field(default="", max_length=64)
     taken_in: str | None = Field(default=None, max_length=100)
-    """Text that the requesting node's client needs to start, if this node's client has added it to the raft cluster."""
+    """Text that the requesting node's client needs to start, if this node's client has added it to the member list."""
 
 
 class ErrorAnswer(BaseModel):

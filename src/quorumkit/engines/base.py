@@ -1,4 +1,4 @@
-"""Interfaces of an engine: `Engine`, `Driver`, `ClientMonitor` and `Installer`."""
+"""Interfaces of an engine: `Engine`, `Driver`, `ClientMonitor`, `Installer` and the optional `MemberList`."""
 
 from __future__ import annotations
 
@@ -107,23 +107,8 @@ class Engine(EngineProfile, Protocol):
         on their own."""
         ...
 
-    def needs_raft_membership(self, record: NodeRecord) -> bool:
-        """Returns whether running members must add the node to the raft cluster (`admit`) before its client can start
-        for the first time."""
-        ...
-
-    def forget_admission(self, directory: Path) -> None:
-        """Deletes the client's raft state after the members removed the node, and keeps its chain. The client must be
-        stopped.
-
-        Raises:
-            OSError: the state cannot be deleted.
-        """
-        ...
-
-    def processes(self, binary: Binary, record: NodeRecord, *, admission: str | None = None) -> Sequence[PartSpec]:
-        """Returns the processes and tasks of a running node, the client first, without its transaction manager.
-        `admission` is the result of `Driver.admit`, for nodes that need it."""
+    def processes(self, binary: Binary, record: NodeRecord) -> Sequence[PartSpec]:
+        """Returns the processes and tasks of a running node, the client first, without its transaction manager."""
         ...
 
     def backup_rules(self, consensus: str) -> BackupRules:
@@ -168,6 +153,40 @@ class ClientMonitor(Protocol):
         ...
 
 
+class MemberList(Protocol):
+    """A list of all nodes that the clients keep themselves, as with raft. A running member must admit a new node to the
+    list before the node's client can start. Optional: other consensus kinds get their peers from the node's files."""
+
+    def needs_admission(self, record: NodeRecord) -> bool:
+        """Returns whether a node must be admitted before its first start: the list begins with the other nodes."""
+        ...
+
+    async def admit(self, rpc: Rpc, enode: str, replaced: Collection[str] | None = None) -> str:
+        """Makes a running member add the node with that enode URL, unless the node is a member already. Returns the
+        admission, which the node needs at every start. Can be repeated safely.
+
+        If the node takes the endpoint of another member, that member must be one of `replaced` (enode keys). None
+        allows any member.
+
+        Raises:
+            NodeError: this member cannot add the node, or not now; or another member has its endpoint.
+            RpcError: the member's client does not answer.
+        """
+        ...
+
+    def client_arguments(self, admission: str) -> tuple[str, ...]:
+        """Returns the additional arguments for the client of an admitted node."""
+        ...
+
+    def forget(self, directory: Path) -> None:
+        """Deletes a stopped client's copy of the list after the members removed the node. Keeps the chain.
+
+        Raises:
+            OSError: the files cannot be deleted.
+        """
+        ...
+
+
 class Driver(Protocol):
     """Communicates with the processes of a running node."""
 
@@ -183,18 +202,8 @@ class Driver(Protocol):
         """Returns a monitor for one run of the node's processes."""
         ...
 
-    async def admit(self, rpc: Rpc, enode: str, replaced: Collection[str] | None = None) -> str:
-        """Makes a running member add the node with that enode URL to the raft cluster, unless the node is a member
-        already. Returns the value that the node's client needs at every start (`Engine.processes`). Can be repeated
-        safely.
-
-        If the node takes the endpoint of another member, that member must be one of `replaced` (enode keys). None
-        allows any member.
-
-        Raises:
-            NodeError: this member cannot add the node, or not now; or another member has its endpoint.
-            RpcError: the member's client does not answer.
-        """
+    def member_list(self, record: NodeRecord) -> MemberList | None:
+        """Returns the list of members that the node's consensus keeps; None if it keeps none."""
         ...
 
     async def validators(self, rpc: Rpc, directory: Path, record: NodeRecord, *, blocks: int = 0) -> ValidatorSet:
@@ -330,7 +339,7 @@ class ConsensusStatus:
     validators: int
     """Number of validators."""
     members: int | None = None
-    """Number of members, if consensus keeps its own list of them (raft)."""
+    """Number of members, if consensus has a `MemberList`."""
     trouble: str | None = None
     """Reason why the node cannot stay in sync although its client runs, if consensus knows it."""
     fetches: bool = False

@@ -394,9 +394,7 @@ def shift_clock(pid: int, seconds: int) -> None:
             outside the code that reads the clock. Its clock is unchanged then.
     """
     if platform.machine() != "x86_64":
-        raise NodeError(
-            f"a client's clock cannot be set wrong here: that is written for x86_64, not {platform.machine()}"
-        )
+        raise NodeError(f"cannot shift the clock: this needs x86_64, not {platform.machine()}")
     with contextlib.suppress(FileNotFoundError, ProcessLookupError):  # the process has exited
         try:
             code = _CODE + struct.pack("<i", seconds) + _END if seconds else _own_code()
@@ -408,7 +406,7 @@ def shift_clock(pid: int, seconds: int) -> None:
             if isinstance(error, FileNotFoundError | ProcessLookupError):
                 raise
             raise NodeError(
-                "a client's clock cannot be set wrong here: this system does not let the node program write to its "
+                "cannot shift the clock: this system does not let the node program write to its "
                 f"client's memory ({error.strerror})"
             ) from None
 
@@ -425,7 +423,7 @@ def library_of(pid: int) -> range:
     with Path(f"/proc/{pid}/maps").open(encoding="utf-8") as maps:
         line = next((line for line in maps if line.rstrip().endswith("[vdso]")), None)
     if line is None:
-        raise NodeError("a client's clock cannot be set wrong here: it asks the kernel alone for the time")
+        raise NodeError("cannot shift the clock: the process has no vDSO")
     first, last = (int(address, 16) for address in line.split()[0].split("-"))
     return range(first, last)
 
@@ -458,7 +456,7 @@ def function_in(image: bytes) -> int:
         if image[start : start + len(_FUNCTION) + 1] == _FUNCTION + b"\0":
             return int(value)
         symbol += 24
-    raise NodeError("a client's clock cannot be set wrong here: this kernel provides the time in another way")
+    raise NodeError("cannot shift the clock: this kernel's vDSO is not supported")
 
 
 @contextlib.contextmanager
@@ -475,7 +473,7 @@ def _standing_still(pid: int, library: range) -> Iterator[None]:
     if _stands_still(pid):
         if _is_within(pid, library):
             raise NodeError(
-                "a client's clock cannot be changed now: the client is paused while it reads the time",
+                "cannot shift the clock now: the client is paused while it reads the time",
                 hint="let it continue first: quorumkit fault heal",
             )
         yield
@@ -486,7 +484,7 @@ def _standing_still(pid: int, library: range) -> Iterator[None]:
         while not (stopped := _stands_still(pid)) or _is_within(pid, library):
             if time.monotonic() > until:
                 raise NodeError(
-                    f"a client's clock cannot be changed now: for {_STOP_TIMEOUT:g} s the client was reading the time "
+                    f"cannot shift the clock now: for {_STOP_TIMEOUT:g} s the client was reading the time "
                     "whenever it was stopped",
                     hint="try again",
                 )

@@ -146,6 +146,11 @@ class NodeRecord(StrictModel):
         client = {"version": build.version, "binary": build.binary, "image": build.image}
         return self.model_copy(update={"engine": self.engine.model_copy(update=client)})
 
+    def with_client_arguments(self, arguments: tuple[str, ...]) -> NodeRecord:
+        """Returns a copy of the record with additional arguments for the client."""
+        update = {"client_arguments": (*self.engine.client_arguments, *arguments)}
+        return self.model_copy(update={"engine": self.engine.model_copy(update=update)})
+
     @property
     def name(self) -> str:
         return self.node.name

@@ -1,4 +1,4 @@
-"""Raft membership: the members' answer when they added the node. It is valid until they remove the node."""
+"""Stores a node's admission to a `MemberList`, which is valid until the members remove the node."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from quorumkit.util.files import write_atomic
 ADMISSION = Path("admission")
 
 
-class RaftMembership:
+class StoredAdmission:
     """The stored answer of the members that added a node."""
 
     def __init__(self, directory: Path) -> None:

@@ -39,7 +39,7 @@ def state_methods(node_of: Callable[[str], Node]) -> dict[str, Callable[..., Awa
     return {"node_state_begin": begin, "node_state_read": read}
 
 
-# Methods about validators and raft members: list validators, vote as a node, and note that a node was removed.
+# Methods about validators and members: list validators, vote as a node, and note that a node was removed.
 
 
 async def validators_by(node: Node, blocks: int = 0) -> dict[str, Any]:

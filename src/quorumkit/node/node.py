@@ -14,11 +14,11 @@ from pathlib import Path
 from typing import Protocol
 
 from quorumkit import __version__
-from quorumkit.engines.base import driver_of, engine_of
-from quorumkit.errors import QuorumkitError
+from quorumkit.engines.base import MemberList, driver_of
+from quorumkit.errors import NodeError, QuorumkitError
 from quorumkit.model.node_record import NodeRecord, read_record
 from quorumkit.model.node_status import NodeStatus, State
-from quorumkit.node.admission import RaftMembership
+from quorumkit.node.admission import StoredAdmission
 from quorumkit.node.group import Group, GroupExit, TaskServices, explained
 from quorumkit.node.log import ErrorReporter, LogSink, format_log_line, restart_on_error
 from quorumkit.node.prepare import Preparation, Prepared, chain_reset_problem
@@ -67,7 +67,7 @@ class Node:
         self._desired = DesiredState()
         self._retry_now = asyncio.Event()
         self._restarts = RestartPolicy()
-        self._admission = RaftMembership(directory)
+        self._admission = StoredAdmission(directory)
         self._admitting = asyncio.Lock()
         self._created = time.time()
         self.gate: StartCondition | None = None
@@ -93,27 +93,34 @@ class Node:
         if self._watch is not None:
             self._watch.update_record(self.record)
 
-    def needs_raft_membership(self) -> bool:
-        """Whether the client can start only after the raft members have added the node."""
-        if self._admission.read() is not None:
-            return False
-        return self._admission.is_void or engine_of(self.record).needs_raft_membership(self.record)
+    @property
+    def _member_list(self) -> MemberList | None:
+        return driver_of(self.record.engine.kind, self.record.consensus.kind).member_list(self.record)
 
-    async def until_raft_blocks_start(self) -> None:
-        """Waits until the node needs to be added by the raft members."""
+    def needs_admission(self) -> bool:
+        """Whether the client can start only after the members have admitted the node (`MemberList`)."""
+        members = self._member_list
+        if members is None or self._admission.read() is not None:
+            return False
+        return self._admission.is_void or members.needs_admission(self.record)
+
+    async def wait_until_admission_needed(self) -> None:
+        """Waits until the node needs to be admitted by the members."""
         await self._admission.missing.wait()
 
     async def admit(self, enode: str, replaced: Collection[str] | None = None) -> str:
-        """Makes this node's client add another node to the raft cluster. Returns the setting with which the new node's
-        client must start. `replaced`: see `Driver.admit`.
+        """Makes this node's client admit another node. See `MemberList.admit`.
 
         Raises:
-            NodeError: this node cannot add it, or not now; or another node has its place.
+            NodeError: this node cannot admit it, or not now; or another node has its place.
             RpcError: the client cannot be reached.
         """
+        members = self._member_list
+        if members is None:
+            raise NodeError(f"{self.record.consensus.kind} keeps no list of members")
         driver = driver_of(self.record.engine.kind, self.record.consensus.kind)
         async with self._admitting, await driver.connect(self.directory, self.record) as rpc:
-            return await driver.admit(rpc, enode, replaced)
+            return await members.admit(rpc, enode, replaced)
 
     def admitted(self, admission: str) -> None:
         """Notes that the members have added this node. From now on its client can start."""
@@ -227,20 +234,20 @@ class Node:
         return exit_
 
     async def _may_start(self) -> bool:
-        """Waits for the start condition and for the raft membership, if the node needs them. Returns False if the node
+        """Waits for the start condition and for the admission, if the node needs them. Returns False if the node
         should stop."""
         if self.gate is not None and not self.gate.locked.is_set():
             if not await self._desired.wait_for(self.gate.locked):
                 return False
             self._set_state("starting")
         self.load()
-        if self.needs_raft_membership():
+        if (members := self._member_list) and self.needs_admission():
             if self._admission.is_void:
-                await run_in_thread(engine_of(self.record).forget_admission, self.directory)
+                await run_in_thread(members.forget, self.directory)
             self._admission.received.clear()
             self._admission.missing.set()
             who = "the node requests it" if self.gate else "`quorumkit up` requests it"
-            self._set_state("admitting", error=f"waiting for a member to add it to the raft cluster: {who}")
+            self._set_state("admitting", error=f"waiting for a member to admit it: {who}")
             if not await self._desired.wait_for(self._admission.received):
                 return False
             self._set_state("starting")
@@ -248,11 +255,12 @@ class Node:
 
     async def _prepare(self) -> Prepared | None:
         """Prepares the start; raises the errors of `Preparation.run`."""
-        self._preparation = Preparation(self.directory, self.record, self._log, self.reporter)
+        record = self.record
+        if (members := self._member_list) and (admission := self._admission.read()):
+            record = record.with_client_arguments(members.client_arguments(admission))
+        self._preparation = Preparation(self.directory, record, self._log, self.reporter)
         try:
-            return await self._preparation.run(
-                admission=self._admission.read(), override=self._override, tm_override=self._tm_override
-            )
+            return await self._preparation.run(override=self._override, tm_override=self._tm_override)
         finally:
             self._preparation = None
 

@@ -64,10 +64,9 @@ class Preparation:
         if self._command is not None:
             self._command.stop(_COMMAND_TIMEOUT)
 
-    async def run(self, *, admission: str | None, override: Path | None, tm_override: Path | None) -> Prepared | None:
-        """Checks keys and genesis, and creates the chain if there is none. `admission` is the raft members' answer, if
-        the node needs one. `override` and `tm_override` are a client and a transaction manager to run instead of the
-        default ones. Returns None if `stop` was called.
+    async def run(self, *, override: Path | None, tm_override: Path | None) -> Prepared | None:
+        """Checks keys and genesis, and creates the chain if there is none. `override` and `tm_override` are a client
+        and a transaction manager to run instead of the default ones. Returns None if `stop` was called.
 
         Raises:
             CorruptFileError: a key or the genesis is damaged.
@@ -85,7 +84,7 @@ class Preparation:
             await self._create_chain(binary, genesis)
         if self._is_stopped:
             return None
-        processes = self._engine.processes(binary, self._record, admission=admission)
+        processes = self._engine.processes(binary, self._record)
         companions = companion_parts(self._record, self._directory, override=tm_override)
         # These parts must be ready before the client starts.
         names = tuple(spec.name for spec in companions)

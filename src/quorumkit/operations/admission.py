@@ -1,5 +1,5 @@
-"""Adds nodes to the raft cluster and removes them. With raft, members keep a list of nodes, and must add a new node to
-it before the node's client can start.
+"""Adds nodes to the clients' own list of members (`MemberList`), and removes them. Only raft has such a list; with
+other consensus kinds these functions do nothing.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _ADMISSION_POLL = 0.3  # seconds; no status shows when a member can add a node
 
 
 async def admit_newcomers(network: NodeAccess) -> None:
-    """Adds waiting nodes to the raft cluster, one after the other, as soon as a member can.
+    """Adds waiting nodes to the member list, one after the other, as soon as a member can.
 
     Returns when no node waits, which may never happen, so the caller must cancel it. After an interruption, the next
     call continues.
@@ -46,8 +46,8 @@ async def admit_newcomers(network: NodeAccess) -> None:
         await asyncio.sleep(_ADMISSION_POLL)
 
 
-async def remove_from_raft(network: NodeAccess, name: str) -> None:
-    """Removes a node from the raft cluster; does nothing with other consensus kinds. Safe to repeat.
+async def remove_from_member_list(network: NodeAccess, name: str) -> None:
+    """Removes a node from the member list; does nothing with other consensus kinds. Safe to repeat.
 
     Raises:
         QuorumkitError: no member can remove it.
@@ -57,7 +57,7 @@ async def remove_from_raft(network: NodeAccess, name: str) -> None:
     gone = next(node for node in network.plan.nodes if node.name == name)
     address = consensus_of(network.plan.spec.consensus.kind).validator_address(gone.identity)
     failure: QuorumkitError = NodeError(
-        f"{name}: no voting member is running that could remove it from the raft cluster"
+        f"{name}: no voting member is running that could remove it from the member list"
     )
     for status in await network.status():
         if status.name != name and status.started and status.role == "validator":
@@ -70,8 +70,8 @@ async def remove_from_raft(network: NodeAccess, name: str) -> None:
     raise failure
 
 
-async def rejoin_raft(network: NodeAccess, name: str) -> None:
-    """Makes a node that was removed from the raft cluster join again at its next start, as an observer with its chain.
+async def rejoin_member_list(network: NodeAccess, name: str) -> None:
+    """Makes a node that was removed from the member list join again at its next start, as an observer with its chain.
 
     Raises:
         QuorumkitError: the node program does not respond.
@@ -81,7 +81,7 @@ async def rejoin_raft(network: NodeAccess, name: str) -> None:
 
 
 async def keep_as_observer(network: NodeAccess, name: str, progress: Progress) -> None:
-    """Makes a node rejoin the raft cluster as an observer. Restarts it if it is running, and waits until it is in sync.
+    """Makes a node rejoin the member list as an observer. Restarts it if it is running, and waits until it is in sync.
 
     Raises:
         QuorumkitError: the node program does not respond, or the node is not in sync in time.
@@ -89,7 +89,7 @@ async def keep_as_observer(network: NodeAccess, name: str, progress: Progress) -
     if not _keeps_list(network.plan):
         return
     runs = any(status.name == name and status.state != "stopped" for status in await network.status())
-    await rejoin_raft(network, name)
+    await rejoin_member_list(network, name)
     if not runs:
         return
     await network.call(name, "node_restart", [name])
@@ -97,7 +97,7 @@ async def keep_as_observer(network: NodeAccess, name: str, progress: Progress) -
 
 
 async def wait_until_synced(network: NodeAccess, name: str, progress: Progress) -> None:
-    """Waits until a node that has just started is in sync. Adds it to the raft cluster if needed.
+    """Waits until a node that has just started is in sync. Adds it to the member list if needed.
 
     Raises:
         NotRunningError, WaitTimeoutError: see `wait_until_status`.
@@ -112,7 +112,7 @@ def _keeps_list(network: Network) -> bool:
 
 
 async def _ask(network: NodeAccess, members: Sequence[Node], newcomer: Node) -> str | None:
-    """Asks the members to add a node to the raft cluster. Returns the first answer, or None if no member can."""
+    """Asks the members to add a node to the member list. Returns the first answer, or None if no member can."""
     for member in members:
         with contextlib.suppress(QuorumkitError):
             return str(await network.call(member.name, "node_admit", member.name, str(newcomer.enode)))

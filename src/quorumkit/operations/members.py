@@ -24,7 +24,7 @@ from quorumkit.model.node_record import RECORD_NAME, read_record, unknown_to_fir
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_sections import NodesSpec
-from quorumkit.operations.admission import rejoin_raft, remove_from_raft, wait_until_synced
+from quorumkit.operations.admission import rejoin_member_list, remove_from_member_list, wait_until_synced
 from quorumkit.operations.bootstrap import check_spec, record_nodes, reported_identity, start_exchange
 from quorumkit.operations.create import check_files, lost_validators, write_network
 from quorumkit.operations.network import find_node, full_name, no_such_node, running_network
@@ -127,7 +127,7 @@ async def remove_node(
             await change_validators(network, [candidate], progress, admits=False, force=force, stay=False)
         if not dry_run:
             _check_removable(directory, directory.read_spec(), name)
-            await remove_from_raft(network, name)
+            await remove_from_member_list(network, name)
             await _part(network, name, progress)
             with locked(directory):
                 write_nodes(directory, without(directory.read_spec().nodes, int(name.removeprefix("node"))))
@@ -169,7 +169,7 @@ async def _part(network: OpenNetwork, name: str, progress: Progress) -> None:
     would keep waiting for the node, which may return later."""
     if network.spec.identities == "exchanged":
         with contextlib.suppress(QuorumkitError):  # its status says how it can return
-            await rejoin_raft(network, name)
+            await rejoin_member_list(network, name)
         await tell_each(network, [each for each in node_names(network.spec) if each != name], name, allowed=False)
     else:
         progress(f"stopping {name}")
@@ -424,7 +424,7 @@ async def set_peer_access(
     if dry_run:
         return AccessChange(name, allowed, changed=not is_so)
     if not is_so:
-        await remove_from_raft(network, name)
+        await remove_from_member_list(network, name)
     spec = _write_denied(directory, ordinal, allowed=allowed)
     untold: tuple[str, ...] = ()
     if spec.identities == "exchanged":
@@ -440,7 +440,7 @@ async def set_peer_access(
     if not is_so:
         progress(f"restarting {name}")
         if allowed:
-            await rejoin_raft(network, name)
+            await rejoin_member_list(network, name)
         await network.platform.restart([name])
         if allowed:
             await wait_until_synced(network, name, progress)

@@ -19,13 +19,13 @@ from quorumkit.operations.waiting import SYNC_TIMEOUT, wait_for_statuses
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import Progress
 
-EARLIER = "a newer Quorumkit"
+OUTDATED_PROGRAM = "a newer Quorumkit"
 """Restart reason of nodes whose node program is of another build than this code."""
 
 _OF_ALL = {"consensus", "genesis"}
 """Parts of the spec that all nodes must change together, as they affect the validity of blocks."""
 
-_OF_THE_PROGRAM = {"ports", "gateway", EARLIER}
+_OF_THE_PROGRAM = {"ports", "gateway", OUTDATED_PROGRAM}
 """Reasons that concern the node program, which runs all nodes of this machine."""
 
 
@@ -35,7 +35,7 @@ class NeededRestart:
 
     nodes: Sequence[str]
     reasons: Sequence[str]
-    """Fields of the spec that were edited, by dotted path; or `EARLIER`."""
+    """Fields of the spec that were edited, by dotted path; or `OUTDATED_PROGRAM`."""
     at_once: bool
     """Whether all nodes must stop before they start again."""
 
@@ -55,7 +55,7 @@ def needed_restart(
         return None
     edits = edits_of(directory, spec)
     # A container's image comes from the spec, so its restart does not update Quorumkit.
-    earlier = [EARLIER] if spec.runtime == "process" else []
+    earlier = [OUTDATED_PROGRAM] if spec.runtime == "process" else []
     reasons = {
         status.name: _edits_since(status.configured, edits) + (earlier if _is_of_other_build(status) else [])
         for status in statuses

@@ -123,7 +123,7 @@ async def wait_until_status(network: NodeAccess, name: str, is_so: Callable[[Nod
 
 
 def _is_complete(status: NodeStatus) -> bool:
-    """Whether `up` need not wait for the node. A node that was removed from the raft cluster never gets peers."""
+    """Whether `up` need not wait for the node. A node that was removed from the member list never gets peers."""
     return status.complete or status.state == "removed"
 
 

@@ -42,6 +42,20 @@ class FakeMonitor:
             await asyncio.sleep(ASK_EVERY)
 
 
+class FakeMembers:
+    def needs_admission(self, record: NodeRecord) -> bool:
+        return record.role == "observer"
+
+    async def admit(self, rpc: Rpc, enode: str, replaced: Collection[str] | None = None) -> str:
+        return str(await rpc.call("fake_admit"))
+
+    def client_arguments(self, admission: str) -> tuple[str, ...]:
+        return (f"--join={admission}",)
+
+    def forget(self, directory: Path) -> None:
+        pass
+
+
 class FakeDriver:
     async def connect(self, directory: Path, record: NodeRecord) -> Rpc:
         return await IpcRpc.connect(directory / "client.ipc", where=record.name)
@@ -49,8 +63,8 @@ class FakeDriver:
     def monitor(self, directory: Path, record: NodeRecord, report: ClientEvents) -> ClientMonitor:
         return FakeMonitor(record, report)
 
-    async def admit(self, rpc: Rpc, enode: str, replaced: Collection[str] | None = None) -> str:
-        return str(await rpc.call("fake_admit"))
+    def member_list(self, record: NodeRecord) -> FakeMembers:
+        return FakeMembers()
 
     async def validators(self, rpc: Rpc, directory: Path, record: NodeRecord, *, blocks: int = 0) -> ValidatorSet:
         """Returns the client's own validator set, which one vote changes."""

@@ -147,15 +147,9 @@ class FakeEngine:
     def setup_commands(self, binary: Path, record: NodeRecord, genesis: str) -> list[list[str]]:
         return [["cp", genesis, str(self.chain)]]
 
-    def needs_raft_membership(self, record: NodeRecord) -> bool:
-        return record.role == "observer"
-
-    def forget_admission(self, directory: Path) -> None:
-        pass
-
-    def processes(self, binary: Binary, record: NodeRecord, *, admission: str | None = None) -> Sequence[PartSpec]:
+    def processes(self, binary: Binary, record: NodeRecord) -> Sequence[PartSpec]:
         python = str(binary.path)
-        environment = {"ADMISSION": admission} if admission else {}
+        environment = {"ARGUMENTS": " ".join(record.engine.client_arguments)}
         sign = LivenessProbe(self.ipc, "fake_status")
         return [
             process("client", "store", python=python, environment=environment, liveness=sign),

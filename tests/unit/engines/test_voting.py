@@ -46,8 +46,8 @@ def _keystores(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture(autouse=True)
 def quickly(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorumkit.engines.goquorum.driver.RAFT_POLL_INTERVAL", 0.001)
-    monkeypatch.setattr("quorumkit.engines.goquorum.driver.RAFT_CHANGE_TIMEOUT", 1.0)
+    monkeypatch.setattr("quorumkit.engines.goquorum.raft.RAFT_POLL_INTERVAL", 0.001)
+    monkeypatch.setattr("quorumkit.engines.goquorum.raft.RAFT_CHANGE_TIMEOUT", 1.0)
 
 
 class Client:

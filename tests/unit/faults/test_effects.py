@@ -452,7 +452,7 @@ def test_clock_is_left_alone_while_its_code_is_in_use(monkeypatch: pytest.Monkey
                 eventually_stopped(process.pid)
             with monkeypatch.context() as patched:
                 patched.setattr(linux, "_is_within", lambda *_: True)
-                with pytest.raises(NodeError, match="cannot be changed now"):
+                with pytest.raises(NodeError, match="cannot shift the clock now"):
                     linux.shift_clock(process.pid, 30)
             assert content_of(process.pid, code) == before
             assert (psutil.Process(process.pid).status() == psutil.STATUS_STOPPED) == paused

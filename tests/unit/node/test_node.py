@@ -11,6 +11,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+import psutil
 import pytest
 
 from quorumkit.engines.node_files import record_of
@@ -185,14 +186,12 @@ async def test_node_waits_for_its_admission_and_passes_it_to_the_client(tmp_path
     async with supervised_node(network.node("node2")) as supervised:
         supervised.node.start()
         await until(lambda: supervised.node.status.state == "admitting")
-        assert supervised.node.needs_raft_membership()
-        assert (
-            supervised.node.status.error
-            == "waiting for a member to add it to the raft cluster: `quorumkit up` requests it"
-        )
+        assert supervised.node.needs_admission()
+        assert supervised.node.status.error == "waiting for a member to admit it: `quorumkit up` requests it"
         supervised.node.admitted(await admitted_by(network.node("node1"), str(supervised.node.record.node.enode)))
         await supervised.is_running()
-        assert not supervised.node.needs_raft_membership()
+        assert not supervised.node.needs_admission()
+        assert psutil.Process(supervised.node.status.pid).environ()["ARGUMENTS"].startswith("--join=")
 
 
 async def admitted_by(directory: Path, enode: str) -> str:

@@ -25,6 +25,7 @@ from quorumkit.node.node import Node, explain_disk_problem
 from quorumkit.node.prepare import Genesis, Prepared
 from quorumkit.node.process import RepeatedLineFilter
 from support import fake_engine
+from support.fake_engine.driver import FakeMembers
 from support.running_node import run_node
 from support.samples import planned, spec_of
 from support.waiting import until
@@ -180,7 +181,7 @@ async def test_node_that_needs_admission_waits_for_it_once(tmp_path: Path, monke
 
 async def test_removed_node_waits_to_be_admitted_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     forgotten: list[Path] = []
-    monkeypatch.setattr(engine_profile(fake_engine.KIND), "forget_admission", forgotten.append, raising=False)
+    monkeypatch.setattr(FakeMembers, "forget", forgotten.append)
 
     async with sleeping_node(tmp_path) as node:
         node.start()
@@ -193,7 +194,7 @@ async def test_removed_node_waits_to_be_admitted_again(tmp_path: Path, monkeypat
         await until(lambda: node.status.state == "admitting")
         assert forgotten == [tmp_path]
         async with asyncio.timeout(5):
-            await node.until_raft_blocks_start()
+            await node.wait_until_admission_needed()
         node.admitted("5")
         await until(lambda: node.pid)
         assert node.admission == "5"

@@ -256,7 +256,7 @@ async def calls(node: Path) -> int:
     (node / "client").write_text(CLIENT)
     (node / "client").chmod(0o755)
     preparation = Prepared(node, record(), log := StandardOutput(), ErrorReporter(log, lambda _: None))
-    await preparation.run(admission=None, override=node / "client", tm_override=None)
+    await preparation.run(override=node / "client", tm_override=None)
     return len((node / "calls").read_text().splitlines())
 
 

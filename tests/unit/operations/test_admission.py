@@ -13,7 +13,7 @@ from quorumkit.errors import NodeError, NotRunningError, RpcError, WaitTimeoutEr
 from quorumkit.model.network import Network
 from quorumkit.model.node_status import NodeStatus, State
 from quorumkit.operations import admission, waiting
-from quorumkit.operations.admission import admit_newcomers, keep_as_observer, remove_from_raft
+from quorumkit.operations.admission import admit_newcomers, keep_as_observer, remove_from_member_list
 from quorumkit.platforms.nodes import poll
 from quorumkit.util.reporting import silent
 from support.goquorum_samples import network_of
@@ -98,14 +98,14 @@ async def test_other_consensus_kinds_need_no_admission(tmp_path: Path) -> None:
 async def test_any_voter_can_remove_a_member() -> None:
     network = network_of("raft", 3, 2)
     runtime = Runtime(network)
-    await remove_from_raft(runtime, "node2")
+    await remove_from_member_list(runtime, "node2")
     assert runtime.commands == [("node1", "node_propose"), ("node3", "node_propose")]
     runtime.states |= {"node2": "stopped", "node3": "stopped"}
     with pytest.raises(RpcError, match="it has no leader"):
-        await remove_from_raft(runtime, "node3")
+        await remove_from_member_list(runtime, "node3")
     runtime.states["node1"] = "stopped"
     with pytest.raises(NodeError, match="no voting member is running"):
-        await remove_from_raft(runtime, "node3")
+        await remove_from_member_list(runtime, "node3")
 
 
 async def test_demoted_member_rejoins_now_or_at_its_next_start(
@@ -128,6 +128,6 @@ async def test_demoted_member_rejoins_now_or_at_its_next_start(
 async def test_other_consensus_kinds_have_no_member_list() -> None:
     network = network_of("qbft", 3, 2)
     runtime = Runtime(network)
-    await remove_from_raft(runtime, "node2")
+    await remove_from_member_list(runtime, "node2")
     await keep_as_observer(runtime, "node2", silent)
     assert runtime.commands == []

@@ -17,7 +17,7 @@ from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import changed_spec
 from quorumkit.operations import restart
-from quorumkit.operations.restart import EARLIER, needed_restart, restart_in_turn
+from quorumkit.operations.restart import OUTDATED_PROGRAM, needed_restart, restart_in_turn
 from quorumkit.util.reporting import silent
 from support.fake_platform import FakeNetwork
 from support.samples import planned, spec_of
@@ -78,7 +78,7 @@ def test_node_program_settings_restart_all_nodes_together(tmp_path: Path) -> Non
     directory, spec = edited(tmp_path, ports__rpc=9000)
     needed = needed_restart(directory, spec, [status("node1", before), status("node2", None)])
     assert needed and needed.at_once
-    assert (needed.nodes, needed.reasons) == (["node1", "node2"], ["ports.rpc", EARLIER])
+    assert (needed.nodes, needed.reasons) == (["node1", "node2"], ["ports.rpc", OUTDATED_PROGRAM])
 
 
 def test_outdated_node_program_is_replaced_with_all_its_processes(
@@ -90,7 +90,7 @@ def test_outdated_node_program_is_replaced_with_all_its_processes(
     ]
     assert needed_restart(directory, spec, statuses[:1]) is None
     needed = needed_restart(directory, spec, statuses[1:])
-    assert needed and needed.at_once and needed.reasons == [EARLIER]
+    assert needed and needed.at_once and needed.reasons == [OUTDATED_PROGRAM]
     monkeypatch.setattr(restart, "_last_source_change", lambda: time.time() + 1)  # edited, and not committed yet
     assert needed_restart(directory, spec, statuses[:1]) == replace(needed, nodes=["node1"])
     compose = changed_spec(spec, {"runtime": "compose"})

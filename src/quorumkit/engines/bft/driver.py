@@ -6,12 +6,12 @@ import asyncio
 import contextlib
 import time
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
-from quorumkit.engines.base import ClientEvents, ClientMonitor, Driver, Validator, ValidatorSet, Vote
+from quorumkit.engines.base import ClientEvents, ClientMonitor, Driver, MemberList, Validator, ValidatorSet, Vote
 from quorumkit.engines.bft.bridge.engine_api import BEACON_ROOT, Geth, Payload, beacon_root
 from quorumkit.engines.bft.cometbft import CometRpc, PeerDialer, Progress
 from quorumkit.engines.bft.cometbft_files import GETH_IPC, RPC_SOCKET, VALIDATOR, peer_names_of, validator_address
@@ -57,8 +57,8 @@ class BftDriver:
     def monitor(self, directory: Path, record: NodeRecord, report: ClientEvents) -> ClientMonitor:
         return BftMonitor(directory, record, report)
 
-    async def admit(self, rpc: Rpc, enode: str, replaced: Collection[str] | None = None) -> str:
-        raise NotImplementedError("the members' files list the allowed peers")
+    def member_list(self, record: NodeRecord) -> MemberList | None:
+        return None
 
     async def validators(self, rpc: Rpc, directory: Path, record: NodeRecord, *, blocks: int = 0) -> ValidatorSet:
         return await validators_of(rpc, directory, blocks=blocks)

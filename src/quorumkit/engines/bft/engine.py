@@ -205,7 +205,7 @@ class BftEngine(GethEngine):
     def setup_commands(self, binary: Path, record: NodeRecord, genesis: str) -> list[list[str]]:
         return [[str(binary), "init", *_state_flags(record)[:2], _PREIMAGES, "--datadir", "data", genesis]]
 
-    def processes(self, binary: Binary, record: NodeRecord, *, admission: str | None = None) -> list[PartSpec]:
+    def processes(self, binary: Binary, record: NodeRecord) -> list[PartSpec]:
 
         signer = None if record.public else SIGNER_SOCKET
         server = json_rpc_server(binary, record, self, open_once=CAUGHT_UP, signer=signer)

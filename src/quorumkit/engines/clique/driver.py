@@ -4,11 +4,20 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, cast
 
-from quorumkit.engines.base import ClientEvents, ClientMonitor, ConsensusStatus, Driver, Validator, ValidatorSet, Vote
+from quorumkit.engines.base import (
+    ClientEvents,
+    ClientMonitor,
+    ConsensusStatus,
+    Driver,
+    MemberList,
+    Validator,
+    ValidatorSet,
+    Vote,
+)
 from quorumkit.engines.clique.forks import ForkSearch, SealingClient
 from quorumkit.engines.clique.sealing import Sealing
 from quorumkit.engines.geth_common.heads import follow_heads, report_future_block
@@ -93,8 +102,8 @@ class CliqueDriver(GethPeers):
         while await rpc.call("eth_mining"):  # noqa: ASYNC110
             await asyncio.sleep(_SHORT_DELAY)
 
-    async def admit(self, rpc: Rpc, enode: str, replaced: Collection[str] | None = None) -> str:
-        raise NotImplementedError("geth has no raft membership")
+    def member_list(self, record: NodeRecord) -> MemberList | None:
+        return None
 
     async def validators(self, rpc: Rpc, directory: Path, record: NodeRecord, *, blocks: int = 0) -> ValidatorSet:
         return await signers_of(rpc, record, blocks=blocks)

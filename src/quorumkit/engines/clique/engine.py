@@ -89,7 +89,7 @@ class CliqueEngine(GethEngine):
             return f"{self.chain} is damaged: its file CURRENT is missing"
         return None
 
-    def processes(self, binary: Binary, record: NodeRecord, *, admission: str | None = None) -> Sequence[PartSpec]:
+    def processes(self, binary: Binary, record: NodeRecord) -> Sequence[PartSpec]:
         command = [
             *(str(binary.path), *self._flags(record)),
             # The Engine API cannot be disabled, so it gets any free port on loopback, protected by its JWT secret.

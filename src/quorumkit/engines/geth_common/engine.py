@@ -189,12 +189,6 @@ class GethEngine:
     def setup_commands(self, binary: Path, record: NodeRecord, genesis: str) -> list[list[str]]:
         return [[str(binary), "init", "--datadir", "data", genesis]]
 
-    def needs_raft_membership(self, record: NodeRecord) -> bool:
-        return False
-
-    def forget_admission(self, directory: Path) -> None:
-        """Does nothing: geth has no raft membership."""
-
     def _client(
         self, command: Sequence[str], *, ready: str = "IPC endpoint opened", liveness_method: str = "eth_blockNumber"
     ) -> ProcessSpec:

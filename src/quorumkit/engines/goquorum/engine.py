@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
-import shutil
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -31,10 +29,7 @@ _BLOCK_REFRESH_INTERVAL = "24h"
 more transactions, and restarts the timer of its round each time (qbft/core/request.go, handleRequest). Under load, a
 round with an offline proposer would then never end."""
 
-_RAFT_LOG = Path("data/raft-wal")
-_RAFT_FILES = (_RAFT_LOG, Path("data/raft-snap"), Path("data/quorum-raft-state"))
-"""All files of raft (raft/handler.go, NewProtocolManager). The chain is separate: a member that is added again fetches
-missing blocks from the others."""
+RAFT_LOG = Path("data/raft-wal")
 _LACKS_ACKNOWLEDGED = "tocommit("
 """Start of raft's panic message if its log is shorter than it has reported to the leader (etcd, raft/log.go,
 commitTo)."""
@@ -138,7 +133,7 @@ class GoQuorumEngine(CliqueEngine):
     def chain_reset_problem(self, directory: Path, record: NodeRecord, *, had_chain: bool) -> str | None:
         """Returns a problem for raft, if the member had data: raft relies on what a member has acknowledged, and does
         not send it again."""
-        if record.consensus.kind != "raft" or not (had_chain or (directory / _RAFT_LOG).exists()):
+        if record.consensus.kind != "raft" or not (had_chain or (directory / RAFT_LOG).exists()):
             return None
         return "a raft member that has lost acknowledged entries cannot start with a new chain"
 
@@ -165,14 +160,6 @@ class GoQuorumEngine(CliqueEngine):
         reason = "raft relies on what a member has acknowledged, and an older copy lacks that"
         return BackupRules(excluded=EXCLUDED, all_stopped=True, single_restore_problem=reason)
 
-    def needs_raft_membership(self, record: NodeRecord) -> bool:
-        return record.consensus.kind == "raft" and record.role == "observer"
-
-    def forget_admission(self, directory: Path) -> None:
-        for path in _RAFT_FILES:
-            with contextlib.suppress(FileNotFoundError):
-                shutil.rmtree(directory / path)
-
     def exit_reason(self, line: str) -> str | None:
         """Adds a hint if raft's log is incomplete. Raft acknowledges entries even if they could not be written
         (raft/handler.go, eventLoop). A member that lacks such entries then exits at every start, until it is added as a
@@ -185,7 +172,7 @@ class GoQuorumEngine(CliqueEngine):
             f"node again; if it was a validator, `quorumkit validators add` then restores its vote): {reason}"
         )
 
-    def processes(self, binary: Binary, record: NodeRecord, *, admission: str | None = None) -> list[ProcessSpec]:
+    def processes(self, binary: Binary, record: NodeRecord) -> list[ProcessSpec]:
         """Returns the client. Its readiness check waits for raft: a raft node hangs permanently if it is asked for its
         members while it reads them from disk, because it takes a read lock twice, with a waiting writer in between
         (raft/handler.go, NodeInfo; raft/snapshot.go, updateClusterMembership).
@@ -201,7 +188,6 @@ class GoQuorumEngine(CliqueEngine):
         if record.consensus.kind == "raft":
             command += ["--raft", "--raftport", str(record.endpoints.ports["raft"]), "--raftdnsenable"]
             command += ["--raftblocktime", str(record.consensus.raft_block_time)]
-            command += ["--raftjoinexisting", admission] if admission else []
         elif record.consensus.kind == "clique":
             command += ["--miner.etherbase", record.identity.account]
         elif record.consensus.kind == "qbft":

@@ -13,6 +13,7 @@ import pytest
 from quorumkit.engines.base import Binary, driver_of
 from quorumkit.engines.clique.driver import CliqueDriver
 from quorumkit.engines.goquorum.driver import GoQuorumDriver
+from quorumkit.engines.goquorum.raft import RaftMembers
 from quorumkit.engines.node_files import record_of
 from quorumkit.engines.process_spec import LogReadinessProbe, client_of
 from quorumkit.errors import NodeError
@@ -29,7 +30,9 @@ KINDS = ["qbft", "ibft", "raft", "clique"]
 
 def command_of(network: Network, ordinal: int, admission: str | None = None) -> list[str]:
     record = record_of(network, network.node(ordinal))
-    return list(client_of(GOQUORUM.processes(Binary(Path("/cache/geth"), "", ""), record, admission=admission)).argv)
+    if admission:
+        record = record.with_client_arguments(RaftMembers().client_arguments(admission))
+    return list(client_of(GOQUORUM.processes(Binary(Path("/cache/geth"), "", ""), record)).argv)
 
 
 def files_of(network: Network, ordinal: int) -> dict[str, Any]:
@@ -157,7 +160,7 @@ def test_rejoining_raft_member_drops_its_id_and_keeps_its_chain(tmp_path: Path) 
     for name in ("raft-wal", "raft-snap", "quorum-raft-state", "geth/chaindata"):
         (tmp_path / "data" / name).mkdir(parents=True)
     for _ in range(2):
-        GOQUORUM.forget_admission(tmp_path)
+        RaftMembers().forget(tmp_path)
         assert [path.name for path in (tmp_path / "data").iterdir()] == ["geth"]
 
 
@@ -181,7 +184,9 @@ def test_new_raft_node_accepts_members_and_dials_nobody() -> None:
 def test_only_raft_observers_need_admission_and_a_raft_id() -> None:
     for kind in KINDS:
         network = network_of(kind, 3, 1)
-        needing = [node.ordinal for node in network.nodes if GOQUORUM.needs_raft_membership(record_of(network, node))]
+        records = [record_of(network, node) for node in network.nodes]
+        members = DRIVER.member_list(records[0])
+        needing = [record.ordinal for record in records if members and members.needs_admission(record)]
         assert needing == ([4] if kind == "raft" else [])
     network = network_of("raft", 3, 1)
     command = command_of(network, 4, "7")
@@ -226,17 +231,17 @@ def rpc(member: Member) -> Rpc:
 
 @pytest.fixture(autouse=True)
 def quickly(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("quorumkit.engines.goquorum.driver.RAFT_POLL_INTERVAL", 0.001)
-    monkeypatch.setattr("quorumkit.engines.goquorum.driver.RAFT_CHANGE_TIMEOUT", 0.5)
+    monkeypatch.setattr("quorumkit.engines.goquorum.raft.RAFT_POLL_INTERVAL", 0.001)
+    monkeypatch.setattr("quorumkit.engines.goquorum.raft.RAFT_CHANGE_TIMEOUT", 0.5)
 
 
 async def test_leader_admits_a_node_and_returns_its_id_once_applied() -> None:
     network = network_of("raft", 3, 1)
     leader = Member("minter", [node.identity.enode_key for node in network.nodes[:3]])
-    assert await DRIVER.admit(rpc(leader), str(network.node(4).enode)) == "4"
+    assert await RaftMembers().admit(rpc(leader), str(network.node(4).enode)) == "4"
     assert leader.proposed
     proposed = len(leader.proposed)
-    assert await DRIVER.admit(rpc(leader), str(network.node(4).enode)) == "4"  # twice does no harm
+    assert await RaftMembers().admit(rpc(leader), str(network.node(4).enode)) == "4"  # twice does no harm
     assert len(leader.proposed) == proposed
 
 
@@ -244,7 +249,7 @@ async def test_lost_member_is_removed_before_its_replacement_joins() -> None:
     network = network_of("raft", 3, 1)
     leader = Member("minter", [node.identity.enode_key for node in network.nodes[:3]])
     new = f"enode://{network.node(4).identity.enode_key}@node3:30303?discport=0&raftport=50400"
-    assert await DRIVER.admit(rpc(leader), new) == "4"
+    assert await RaftMembers().admit(rpc(leader), new) == "4"
     assert leader.removed == {3}
 
 
@@ -255,10 +260,10 @@ async def test_claiming_another_members_address_evicts_nobody() -> None:
     leader = Member("minter", keys)
     thief = f"enode://{network.node(4).identity.enode_key}@node3:30303?discport=0&raftport=50400"
     with pytest.raises(NodeError, match="was not replaced"):
-        await DRIVER.admit(rpc(leader), thief, replaced={keys[1]})
+        await RaftMembers().admit(rpc(leader), thief, replaced={keys[1]})
     assert not leader.removed
     assert not leader.proposed
-    assert await DRIVER.admit(rpc(leader), thief, replaced={keys[2]}) == "4"
+    assert await RaftMembers().admit(rpc(leader), thief, replaced={keys[2]}) == "4"
     assert leader.removed == {3}
 
 
@@ -267,7 +272,7 @@ async def test_only_the_leader_admits_nodes(role: str) -> None:
     network = network_of("raft", 3, 1)
     member = Member(role, [node.identity.enode_key for node in network.nodes[:3]])
     with pytest.raises(NodeError, match="not the raft leader"):
-        await DRIVER.admit(rpc(member), str(network.node(4).enode))
+        await RaftMembers().admit(rpc(member), str(network.node(4).enode))
     assert not member.proposed
 
 
@@ -275,4 +280,4 @@ async def test_unapplied_proposal_is_reported() -> None:
     network = network_of("raft", 3, 1)
     leader = Member("minter", [], applies_after=-1)
     with pytest.raises(NodeError, match="did not add the node"):
-        await DRIVER.admit(rpc(leader), str(network.node(4).enode))
+        await RaftMembers().admit(rpc(leader), str(network.node(4).enode))

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from quorumkit.engines.base import ConsensusStatus
-from quorumkit.engines.goquorum.driver import parse_raft_status, raft_status
+from quorumkit.engines.goquorum.raft import parse_raft_status, raft_status
 from quorumkit.errors import RpcError
 
 
