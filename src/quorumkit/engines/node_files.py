@@ -58,7 +58,7 @@ def record_of(network: Network, node: Node) -> NodeRecord:
             state=spec.engine.state,
             cache=spec.engine.cache,
             verbosity=spec.engine.verbosity,
-            client_arguments=tuple(spec.engine.client_arguments),
+            client_arguments=spec.engine.flags(without=EngineRecord.model_fields),
         ),
         consensus=ConsensusRecord(
             kind=spec.consensus.kind,

@@ -50,7 +50,14 @@ class EngineRecord(StrictModel):
     cache: int
     verbosity: int | None = None
     client_arguments: tuple[str, ...] = ()
-    """Additional client flags from the spec."""
+    """Additional client flags from the spec, including those of its fields that have no field here. Do not add fields
+    for flags: running node programs of earlier releases refuse unknown fields."""
+
+    @property
+    def flags(self) -> list[str]:
+        """The client's flags that come from the spec's section `engine`."""
+        verbosity = ("--verbosity", str(self.verbosity)) if self.verbosity else ()
+        return ["--cache", str(self.cache), *verbosity, *self.client_arguments]
 
     @model_serializer(mode="wrap")
     def _omit_empty(self, rest: SerializerFunctionWrapHandler) -> dict[str, Any]:

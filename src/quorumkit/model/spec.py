@@ -358,7 +358,7 @@ def engine_problem(spec: NetworkSpec) -> str | None:
         has = ", ".join(dict.fromkeys(each for other in engine_profiles(kind) for each in other.consensus))
         others = _and([other.kind for other in all_engine_profiles() if consensus in other.consensus])
         return f"consensus.kind: {kind} does not support {consensus} (it supports {has}); use engine.kind {others}"
-    if problem := _version_problem(spec, profile) or arguments_problem(engine.client_arguments, profile):
+    if problem := _version_problem(spec, profile) or arguments_problem(engine, profile):
         return problem
     if problem := _private_problem(spec, profile):
         return problem

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import ipaddress
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping
+from dataclasses import dataclass
 from typing import Annotated, Any, Literal
 
 from pydantic import (
@@ -164,14 +165,16 @@ class RpcSpec(StrictModel):
         return re.sub(r"^http:", "https:", url) if self.tls else url
 
 
-def arguments_problem(arguments: Sequence[str], profile: EngineProfile) -> str | None:
+def arguments_problem(engine: EngineSpec, profile: EngineProfile) -> str | None:
     """The first client flag that Quorumkit sets itself, or that would undo its settings, as an error message; None if
     all flags are allowed."""
-    for index, argument in enumerate(arguments):
+    field_of_flag = {flag: f"engine.{field}" for field, flag in engine.flag_names().items()}
+    for index, argument in enumerate(engine.client_arguments):
         flag = argument.removeprefix("--").partition("=")[0]
-        if re.fullmatch(profile.reserved_flags, flag):
+        if flag in field_of_flag or re.fullmatch(profile.reserved_flags, flag):
             family = flag.partition(".")[0]
-            instead = profile.spec_field_of_flag.get(flag) or profile.spec_field_of_flag.get(family)
+            fields = {**field_of_flag, **profile.spec_field_of_flag}
+            instead = fields.get(flag) or fields.get(family)
             see = f": see {instead}" if instead else ""
             return f"engine.client_arguments.{index}: --{flag} is set by Quorumkit{see}"
     return None
@@ -258,6 +261,14 @@ IMAGE = r"^[a-z0-9][A-Za-z0-9._/:@-]*[A-Za-z0-9]$"
 """Pattern of a valid image name."""
 
 
+@dataclass(frozen=True)
+class ClientFlag:
+    """Marks a field of `EngineSpec` that becomes this flag of the client, unless it is None or False. The flag is then
+    refused in `engine.client_arguments`."""
+
+    name: str
+
+
 class EngineSpec(Part):
     """The client that the nodes run."""
 
@@ -276,14 +287,30 @@ class EngineSpec(Part):
     With other consensus kinds than bft, `pruned` keeps state in memory for up to an hour: a killed client falls back to
     its last flush and syncs the rest from its peers, and a network whose clients are all killed at once loses those
     blocks."""
-    cache: int = Field(default=128, ge=32, le=65536)
+    cache: Annotated[int, ClientFlag("cache")] = Field(default=128, ge=32, le=65536)
     """MiB that the client may use to cache its database (geth's `--cache`)."""
-    verbosity: int | None = Field(default=None, ge=3, le=5)
+    verbosity: Annotated[int | None, ClientFlag("verbosity")] = Field(default=None, ge=3, le=5)
     """The client's log level: 3 info, 4 debug, 5 trace. Default: the client's own, 3. Lower levels are not possible, as
     the node program reads the log to see when the client is up."""
     client_arguments: tuple[ClientArgument, ...] = Field(default=(), strict=False)
     """Additional client flags, each as `--name` or `--name=value`, such as `--txpool.globalslots=20000`. Flags that
     Quorumkit sets itself are refused."""
+
+    @classmethod
+    def flag_names(cls) -> dict[str, str]:
+        """Returns the flag of each field that has a `ClientFlag`, by field."""
+        fields = cls.model_fields.items()
+        return {name: each.name for name, field in fields for each in field.metadata if isinstance(each, ClientFlag)}
+
+    def flags(self, *, without: Container[str] = ()) -> tuple[str, ...]:
+        """Returns the client's flags for the fields that are not in `without`, followed by `client_arguments`."""
+        values = {flag: getattr(self, field) for field, flag in self.flag_names().items() if field not in without}
+        flags = [
+            f"--{flag}" if value is True else f"--{flag}={value}"
+            for flag, value in values.items()
+            if value is not None and value is not False
+        ]
+        return (*flags, *self.client_arguments)
 
     @model_validator(mode="before")
     @classmethod

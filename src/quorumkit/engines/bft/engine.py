@@ -209,7 +209,7 @@ class BftEngine(GethEngine):
 
         signer = None if record.public else SIGNER_SOCKET
         server = json_rpc_server(binary, record, self, open_once=CAUGHT_UP, signer=signer)
-        server = replace(server, argv=(*server.argv, *_server_flags(record.engine.client_arguments)))
+        server = replace(server, argv=(*server.argv, *_server_flags(record.engine.flags)))
         return node_processes(binary, record, [*self._flags(record), *record.engine.client_arguments], server)
 
     def _flags(self, record: NodeRecord) -> list[str]:
@@ -217,7 +217,7 @@ class BftEngine(GethEngine):
             *("--config", "geth.toml", "--datadir", "data", "--ipcpath", str(self.client_ipc)),
             *("--networkid", str(record.chain_id), "--nat", "none"),
             *_state_flags(record),
-            *("--cache", str(record.engine.cache), _PREIMAGES),
+            _PREIMAGES,
             *(("--keystore", str(NO_KEYS)) if record.public else ("--signer", str(SIGNER_SOCKET))),
             # The node uses the Engine API over the unix socket. This port cannot be disabled, and needs a secret.
             *("--authrpc.addr", "127.0.0.1", "--authrpc.port", "0"),
@@ -252,8 +252,6 @@ class BftEngine(GethEngine):
             flags.append("--rpc.allow-unprotected-txs")
         if record.gas_limit is not None:
             flags += ["--miner.gaslimit", str(record.gas_limit)]
-        if record.engine.verbosity:
-            flags += ["--verbosity", str(record.engine.verbosity)]
         return flags
 
 

@@ -97,7 +97,7 @@ class CliqueEngine(GethEngine):
             *gas_flags(free=record.free_gas, gas_limit=record.gas_limit),
             *("--miner.etherbase", record.identity.account),
             *POOL_FLAGS,
-            *(*NO_PORTS, "--rpc.enabledeprecatedpersonal", *record.engine.client_arguments),
+            *(*NO_PORTS, "--rpc.enabledeprecatedpersonal", *record.engine.flags),
         ]
         return [self._client(command), json_rpc_server(binary, record, self)]
 
@@ -107,11 +107,9 @@ class CliqueEngine(GethEngine):
             *("--config", "geth.toml", "--datadir", "data", "--ipcpath", str(self.client_ipc)),
             *("--networkid", str(record.chain_id), "--nat", "none", "--syncmode", "full"),
             *("--gcmode", "archive" if record.engine.state == "archive" else "full"),
-            *("--cache", str(record.engine.cache)),
             # The account must be unlocked to seal and to send transactions; `open_account` does so over the unix
             # socket. Over HTTP it can then only pay for transactions.
             "--allow-insecure-unlock",
-            *(("--verbosity", str(record.engine.verbosity)) if record.engine.verbosity else ()),
         ]
 
 

@@ -52,8 +52,6 @@ Otherwise an attacker could fill it at no cost with large transactions that can 
 geth would reject all other transactions that pay nothing."""
 
 SPEC_FIELD_OF_FLAG = {
-    "verbosity": "engine.verbosity",
-    "cache": "engine.cache",
     "gcmode": "engine.state",
     "syncmode": "engine.state",
     "networkid": "chain_id",

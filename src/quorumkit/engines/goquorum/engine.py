@@ -198,7 +198,7 @@ class GoQuorumEngine(CliqueEngine):
             command += ["--miner.gastarget", limit, "--miner.gaslimit", limit]
         if record.tm is not None:
             command += ["--ptm.socket", "tm/tm.ipc"]
-        command += record.engine.client_arguments
+        command += record.engine.flags
         if record.consensus.kind == "raft":
             return [self._client(command, ready="raft node started", liveness_method="raft_leader")]
         return [self._client(command)]
