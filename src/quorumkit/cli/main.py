@@ -21,7 +21,6 @@ import click
 from quorumkit import __version__
 from quorumkit.cli.output import print_error
 from quorumkit.errors import QuorumkitError, UsageError
-from quorumkit.util.certificates import read_certificates_late
 from quorumkit.util.text import trim_variables
 
 _COMMANDS = {
@@ -193,7 +192,6 @@ def main() -> None:
     """Runs the command line. Exit codes: 0 done, 1 failed, 2 misuse, 130 interrupted."""
     sys.unraisablehook = _interrupt_again
     atexit.register(gc.freeze)  # skips Python's last garbage collection, which goes through all imported modules
-    read_certificates_late()
     sys.exit(run(sys.argv[1:]))
 
 

@@ -6,7 +6,6 @@ have any size.
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache
@@ -21,16 +20,9 @@ def keccak256(data: bytes) -> bytes:
 
 @cache
 def _keccak() -> ModuleType:
-    """Imports the hash from pycryptodome. Its C code is reached through cffi if that can be imported, which takes 60 ms
-    of each command's start, and through ctypes otherwise, which is as fast afterwards."""
-    is_hidden = "cffi" not in sys.modules
-    if is_hidden:
-        sys.modules["cffi"] = cast(ModuleType, None)  # makes `import cffi` fail
-    try:
-        from Crypto.Hash import keccak
-    finally:
-        if is_hidden:
-            del sys.modules["cffi"]
+    """Imports the hash on first use: its library takes 0.1 s to load, and many commands compute no hash."""
+    from Crypto.Hash import keccak
+
     return keccak
 
 

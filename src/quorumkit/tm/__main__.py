@@ -6,16 +6,13 @@ import sys
 from pathlib import Path
 
 from quorumkit.errors import QuorumkitError, UsageError
+from quorumkit.tm.config import read_config
 from quorumkit.tm.errors import kind_and_place
-from quorumkit.util.certificates import read_certificates_late
+from quorumkit.tm.server import run
 
 
 def main(arguments: list[str]) -> int:
     """Runs the transaction manager; returns the exit code."""
-    # These import aiohttp: see `read_certificates_late`.
-    from quorumkit.tm.config import read_config
-    from quorumkit.tm.server import run
-
     try:
         paths = [argument for argument in arguments if argument != "--recover"]
         if len(paths) != 1:
@@ -33,5 +30,4 @@ def main(arguments: list[str]) -> int:
 
 
 if __name__ == "__main__":
-    read_certificates_late()
     sys.exit(main(sys.argv[1:]))

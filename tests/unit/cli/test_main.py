@@ -424,14 +424,11 @@ def test_commands_load_only_what_they_need() -> None:
     assert not {"aiohttp", "pydantic", "psutil", "coincurve", "rich"} & set(loaded)
 
 
-def test_parser_of_cffi_is_not_imported_for_a_hash() -> None:
-    """It would take a sixth of the time of `quorumkit status`."""
-    import subprocess
-
-    script = "import sys; from quorumkit.ethereum.hashing import keccak256; keccak256(b''); print(*sys.modules)"
-    modules = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True).stdout.split()
-    assert "Crypto.Hash.keccak" in modules
-    assert not {"cffi", "pycparser"} & set(modules)
+def test_slow_libraries_are_imported_on_first_use() -> None:
+    modules = "quorumkit.cli.network, quorumkit.operations.network, quorumkit.operations.up, quorumkit.node.program"
+    script = f"import sys, {modules}; print(*sys.modules)"
+    loaded = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True).stdout.split()
+    assert not {"aiohttp", "Crypto", "pycparser"} & set(loaded)
 
 
 @pytest.mark.parametrize("place", ["inside", "itself", "above"])

@@ -208,7 +208,7 @@ def test_invalid_origin_is_refused(origin: str) -> None:
     "wrong",
     [
         {"http": {"modules": [1]}},
-        {"http": {"modules": "eth"}},
+        {"http": {"modules": "eth, net"}},
         {"http": {"modules": []}},
         {"ws": {"enabled": "yes"}},
         {"ws": {"port": 1}},
