@@ -29,7 +29,15 @@ _EXACT = 2**53
 
 _AMOUNT = re.compile(r"(?P<number>[0-9][0-9_.]*)\s*(?P<unit>[A-Za-z]+)")
 _DURATION = re.compile(r"(?P<number>[0-9]*\.?[0-9]+)\s*(?P<unit>[a-z]+)")
-_SECONDS_PER = {"ms": Fraction(1, 1000), "s": 1, "sec": 1, "m": 60, "min": 60, "h": 3600, "d": 86_400}
+_SECONDS_PER: dict[str, int | Fraction] = {
+    "ms": Fraction(1, 1000),
+    "s": 1,
+    "sec": 1,
+    "m": 60,
+    "min": 60,
+    "h": 3600,
+    "d": 86_400,
+}
 _HEX = re.compile(r"0x[0-9a-fA-F]+")
 _EXPONENT = re.compile(r"[0-9]+(\.[0-9]+)?[eE]\+?[0-9]{1,3}")
 _DECIMAL = re.compile(r"[1-9][0-9]*(_[0-9]+)*|0")
