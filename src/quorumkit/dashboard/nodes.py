@@ -283,7 +283,7 @@ class LocalNodes(Nodes):
             return None
 
 
-_ON_THIS_MACHINE = re.compile(r"http://(127\.0\.0\.1|localhost):")
+_ON_THIS_MACHINE = re.compile(r"https?://(127\.0\.0\.1|localhost):")
 
 
 def local_nodes_at(urls: Sequence[str], directory: NetworkDirectory) -> LocalNodes | None:
