@@ -68,6 +68,7 @@ protocol: setup-dev ## Regenerate the code for CometBFT's application interface
 contracts: ## Recompile the contracts (needs Node.js)
 	@cd src/quorumkit/ethereum/solidity && npx --yes --package solc@0.8.28 -- node compile.mjs
 	@cd src/quorumkit/engines/bft/validators && npx --yes --package solc@0.8.37 -- node compile.mjs
+	@cd src/quorumkit/engines/bft/rules && npx --yes --package solc@0.8.37 -- node compile.mjs
 
 clients: setup ## Build the package quorumkit-clients in ./dist (MACHINE=aarch64 for ARM64)
 	@$(bin)/python scripts/clients_wheel.py $(if $(MACHINE),--machine $(MACHINE))

@@ -17,10 +17,13 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/ethereum/go-ethereum/common"
+
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/logindex"
 	"quorumkit.invalid/rpc/internal/methods"
 	"quorumkit.invalid/rpc/internal/overload"
+	"quorumkit.invalid/rpc/internal/permissions"
 	"quorumkit.invalid/rpc/internal/private"
 	"quorumkit.invalid/rpc/internal/privateapi"
 	"quorumkit.invalid/rpc/internal/server"
@@ -37,12 +40,13 @@ type options struct {
 
 	freeGas, graphQL, allowUnprotected bool
 
-	batch        methods.BatchLimits
-	maxBodyMiB   int64
-	rangeLimit   uint64
-	pool         overload.Limits
-	privateState private.Settings
-	access       accessOptions
+	batch         methods.BatchLimits
+	maxBodyMiB    int64
+	rangeLimit    uint64
+	pool          overload.Limits
+	privateState  private.Settings
+	rulesContract common.Address
+	access        accessOptions
 }
 
 func parseFlags(args []string) (o options) {
@@ -62,6 +66,7 @@ func parseFlags(args []string) (o options) {
 	f.StringVar(&o.logIndex, "log-index", "", "the directory of an index that replaces geth's log index; all blocks must be final")
 	f.IntVar(&o.pool.Pending, "max-pending", 0, "geth's limit for transactions that can run; 0 forwards all transactions")
 	f.IntVar(&o.pool.Queued, "max-queued", 0, "geth's limit for transactions that wait for an earlier nonce")
+	f.TextVar(&o.rulesContract, "rules-contract", common.Address{}, "the contract with the roles of accounts, if the chain can have it")
 	f.BoolVar(&o.allowUnprotected, "rpc.allow-unprotected-txs", false, "publish transactions without a chain ID")
 	f.StringVar(&o.privateState.Manager, "tm", "", "the socket of the node's transaction manager; enables private transactions")
 	f.StringVar(&o.privateState.Store, "private-state", "data/private", "the directory of the private contracts' state")
@@ -143,6 +148,9 @@ func run(ctx context.Context, o options) error {
 	}
 	if o.pool.Pending > 0 {
 		overload.NewGuard(client, o.pool, o.freeGas).Register(table)
+	}
+	if o.rulesContract != (common.Address{}) {
+		permissions.Start(ctx, client, o.rulesContract).Register(table)
 	}
 	socket, err := server.ListenUnix(o.socket)
 	if err != nil {

@@ -38,7 +38,7 @@ var methodsByRight = map[auth.Right]string{
 		eth_getContractPrivacyMetadata eth_getPSI eth_getPrivacyPrecompileAddress eth_getPrivateTransactionByHash
 		eth_getPrivateTransactionReceipt eth_getQuorumPayload quorumExtension_activeExtensionContracts
 		quorumExtension_generateExtensionApprovalUuid quorumExtension_getExtensionStatus
-		quorumkit_partyChanges quorumkit_privateContracts quorumkit_privateGroup quorumkit_privateParties`,
+		quorumkit_accountRoles quorumkit_partyChanges quorumkit_privateMembers quorumkit_privateContracts quorumkit_privateGroup quorumkit_privateParties`,
 	auth.Send: `
 		eth_distributePrivateTransaction eth_fillTransaction eth_sendRawPrivateTransaction eth_sendRawTransaction
 		eth_sendRawTransactionSync`,
@@ -91,7 +91,8 @@ func authorizeRequest(key *auth.Key, req *jsonrpc.Request) error {
 	if err := Authorize(key, right); err != nil {
 		return err
 	}
-	if !key.Has(auth.Private) && (req.PrivateField != "" || isPrivateMethod(req.Method) || moduleOf(req.Method) == "quorumkit") {
+	if !key.Has(auth.Private) && (req.PrivateField != "" || isPrivateMethod(req.Method) ||
+		strings.Contains(strings.ToLower(req.Method), "party")) {
 		return lacksRight(key, auth.Private)
 	}
 	return nil

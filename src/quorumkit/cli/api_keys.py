@@ -8,20 +8,13 @@ from typing import TYPE_CHECKING
 
 import click
 
-from quorumkit.cli.options import WholeRange, directory_option, json_option
+from quorumkit.cli.options import WholeRange, directory_option, json_option, through_option
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table, warn
 from quorumkit.model.api_keys import RIGHTS, parse_name, parse_rights
 from quorumkit.model.directory import NetworkDirectory
 
 if TYPE_CHECKING:
     from quorumkit.operations.api_keys import KeyNodes
-
-_through_option = click.option(
-    "--through",
-    type=click.Path(path_type=Path, file_okay=False),
-    envvar="QUORUMKIT_NODE_DIR",
-    help="Use only the running node in this directory. In a node's container it is set.",
-)
 
 
 def _find_nodes(directory: NetworkDirectory, names: tuple[str, ...], through: Path | None) -> KeyNodes:
@@ -54,7 +47,7 @@ def api_key() -> None:
 )
 @click.option("--rights", default="read", show_default=True, help=f"Any of {', '.join(RIGHTS)}, separated by commas.")
 @click.option("--rate", type=WholeRange(1, 1_000_000), metavar="N", help="Limit the key to N requests a second.")
-@_through_option
+@through_option
 @directory_option
 @json_option
 def add(
@@ -90,7 +83,7 @@ def add(
 
 @api_key.command("list")
 @click.option("--node", "nodes", metavar="NODE", multiple=True, help="Only this node; can be repeated.")
-@_through_option
+@through_option
 @directory_option
 @json_option
 def list_(nodes: tuple[str, ...], through: Path | None, directory: NetworkDirectory, as_json: bool) -> None:
@@ -124,7 +117,7 @@ def list_(nodes: tuple[str, ...], through: Path | None, directory: NetworkDirect
 @api_key.command()
 @click.argument("name")
 @click.option("--node", "nodes", metavar="NODE", multiple=True, help="Only from this node; can be repeated.")
-@_through_option
+@through_option
 @directory_option
 @json_option
 def remove(name: str, nodes: tuple[str, ...], through: Path | None, directory: NetworkDirectory, as_json: bool) -> None:

@@ -57,6 +57,10 @@ _COMMANDS = {
         "members:members",
         "Show which nodes may connect, and deny or allow them without a restart.",
     ),
+    "permissions": (
+        "permissions:permissions",
+        "Show and change which accounts may send transactions and deploy contracts. Consensus enforces this.",
+    ),
     "api-key": ("api_keys:api_key", "Add, list and remove the API keys of JSON-RPC."),
     "fault": (
         "faults:fault",

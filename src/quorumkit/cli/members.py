@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from quorumkit.cli.options import Seconds, directory_option, dry_run_option, json_option
+from quorumkit.cli.options import ListByDefault, Seconds, directory_option, dry_run_option, json_option
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table, warn
 from quorumkit.ethereum.hashing import checksum_address
 from quorumkit.model.directory import NetworkDirectory
@@ -121,16 +121,7 @@ def _change(directory: NetworkDirectory, name: str, *, allowed: bool, dry_run: b
 # `quorumkit validators`.
 
 
-class _ListByDefault(click.Group):
-    """Runs `list` if no subcommand is named."""
-
-    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        if not args or (args[0].startswith("-") and args[0] not in ctx.help_option_names):
-            args = ["list", *args]
-        return super().parse_args(ctx, args)
-
-
-@click.group(cls=_ListByDefault)
+@click.group(cls=ListByDefault)
 def validators() -> None:
     """Show the validators, and vote nodes in and out.
 

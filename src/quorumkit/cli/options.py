@@ -103,6 +103,15 @@ WHOLE_NUMBER = _WholeNumber()
 WEI = _Wei()
 
 
+class ListByDefault(click.Group):
+    """Runs `list` if no subcommand is named."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        if not args or (args[0].startswith("-") and args[0] not in ctx.help_option_names):
+            args = ["list", *args]
+        return super().parse_args(ctx, args)
+
+
 def directory_argument(command: Callable[..., Any]) -> Callable[..., Any]:
     """Adds the network directory, as the argument DIR or the option --dir."""
 
@@ -137,6 +146,12 @@ directory_option = click.option(
     show_default="., or mynet",
     help="The network directory.",
     callback=lambda _context, _parameter, value: _with_private_secrets(value),
+)
+through_option = click.option(
+    "--through",
+    type=click.Path(path_type=Path, file_okay=False),
+    envvar="QUORUMKIT_NODE_DIR",
+    help="Use only the running node in this directory. In a node's container it is set.",
 )
 dry_run_option = click.option("--dry-run", is_flag=True, help="Only show what would be done, or why it is refused.")
 json_option = click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")

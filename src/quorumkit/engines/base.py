@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from quorumkit.ethereum.rpc import Rpc
     from quorumkit.model.network import Network, Node
     from quorumkit.model.node_record import NodeRecord
+    from quorumkit.model.rules import RulesState
     from quorumkit.model.spec import NetworkSpec
     from quorumkit.util.reporting import Finding, Progress
 
@@ -252,6 +253,26 @@ class VoteResumer(Protocol):
 
         Raises:
             NodeError: a validator does not answer, or a node is ahead.
+        """
+        ...
+
+
+@runtime_checkable
+class RulesKeeper(Protocol):
+    """A driver whose network has rules that change by vote: account permissions, and parameters."""
+
+    async def rules(self, rpc: Rpc, record: NodeRecord) -> RulesState:
+        """Returns the rules at the client's latest block."""
+        ...
+
+    async def change_rules(
+        self, rpc: Rpc, directory: Path, record: NodeRecord, action: str, arguments: Sequence[Any]
+    ) -> int:
+        """Sends a transaction with the node's account, and returns the number of its block. The actions are `deploy`,
+        `vote` (name, value), `voteToEnable` (admins, accounts), and `grant` and `revoke` (accounts, names of roles).
+
+        Raises:
+            NodeError: the node may not do this, or the transaction failed.
         """
         ...
 

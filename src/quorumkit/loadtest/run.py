@@ -17,6 +17,7 @@ from quorumkit.loadtest.send import CALL_GAS, Blocks, Load, SenderDelay, Senders
 from quorumkit.model.directory import not_running
 from quorumkit.model.network import Network
 from quorumkit.operations.network import connect_as_user, connected, connects, find_node
+from quorumkit.operations.permissions import temporary_roles
 from quorumkit.operations.senders import find_payer, wait_for_balance
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import Progress
@@ -68,7 +69,9 @@ async def apply_load(
         for node in dict.fromkeys(chosen):
             to[node.name] = await connections.enter_async_context(await connect_as_user(network, node))
         nodes = Nodes(to, [partial(network.connect, node) for node in dict.fromkeys([*chosen, *network.plan.nodes])])
-        work = await _prepared(network, nodes, load, progress, stop)
+        keys = [AccountKey.fresh() for _ in range(min(load.accounts, load.total))]
+        await connections.enter_async_context(temporary_roles(network, [key.account for key in keys], progress))
+        work = await _prepared(network, nodes, load, keys, progress, stop)
         async with await network.connect(chosen[0]) as rpc:
             nodes.finality = await final_block(rpc) is not None
         done = await run(
@@ -109,7 +112,7 @@ WHAT = {
 
 
 async def _prepared(
-    network: OpenNetwork, nodes: Nodes, load: Load, progress: Progress, stop: asyncio.Event
+    network: OpenNetwork, nodes: Nodes, load: Load, keys: list[AccountKey], progress: Progress, stop: asyncio.Event
 ) -> Iterator[SentTransaction]:
     """Prepares accounts and contract, and returns the transactions of the load.
 
@@ -120,7 +123,6 @@ async def _prepared(
     price = int(await first.call("eth_gasPrice"), 16) * _PRICE_MARGIN
     if network.spec.gas_is_free:
         price = 0
-    keys = [AccountKey.fresh() for _ in range(min(load.accounts, load.total))]
     parties = _parties(network.plan)
     senders = Senders(network.spec.chain_id, price, keys, parties=[parties[name] for name in nodes.to])
     if price:

@@ -104,6 +104,8 @@ async def choose_sender(connections: Mapping[str, Rpc], first: str) -> Sender:
     rpc = connections[first]
     price = int(await rpc.call("eth_gasPrice"), 16)
     chain_id = int(await rpc.call("eth_chainId"), 16)
+    if await _enforces_roles(rpc):  # a new account could not send
+        return AccountSender(rpc, await own_account(rpc), node=first)
     if price == 0:
         return KeySender(rpc, AccountKey.fresh(), chain_id=chain_id, gas_price=0)
     price *= PRICE_MARGIN
@@ -122,6 +124,15 @@ async def choose_sender(connections: Mapping[str, Rpc], first: str) -> Sender:
         f"{first}: no node's account has enough ether to pay for gas",
         hint="send ether to a node's account, or create networks with genesis.free_gas",
     )
+
+
+async def _enforces_roles(rpc: Rpc) -> bool:
+    try:
+        return await rpc.call("quorumkit_accountRoles", "0x" + "00" * 20) is not None
+    except RpcError as error:
+        if error.code is None:
+            raise
+        return False  # another client, or an earlier release
 
 
 async def find_payer(connections: Mapping[str, Rpc], wei: int, *, idle: bool = False) -> AccountSender | None:

@@ -6,17 +6,22 @@ import asyncio
 import contextlib
 import time
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
 from quorumkit.engines.base import ClientEvents, ClientMonitor, Driver, MemberList, Validator, ValidatorSet, Vote
+from quorumkit.engines.bft import rules_contract
 from quorumkit.engines.bft.bridge.engine_api import BEACON_ROOT, Geth, Payload, beacon_root
+from quorumkit.engines.bft.bridge.permissions import read_roles
 from quorumkit.engines.bft.cometbft import CometRpc, PeerDialer, Progress
 from quorumkit.engines.bft.cometbft_files import GETH_IPC, RPC_SOCKET, VALIDATOR, peer_names_of, validator_address
 from quorumkit.engines.bft.halts import resume_voting, voting_pause
 from quorumkit.engines.bft.light_client import FLAG_COMMIT
+from quorumkit.engines.bft.own_transactions import send_as_node
+from quorumkit.engines.bft.rules_client import change_rules, read_rules
+from quorumkit.engines.bft.rules_contract import DEPLOY, SEND
 from quorumkit.engines.bft.validator_contract import (
     ADDRESS,
     NO_KEY,
@@ -37,10 +42,9 @@ from quorumkit.engines.geth_common.peers import Connections, GethPeers, PeerUpda
 from quorumkit.engines.geth_common.state import GethState
 from quorumkit.errors import NodeError, RpcError
 from quorumkit.ethereum.accounts import TRANSFER_GAS, AccountKey, Transaction, sign
-from quorumkit.ethereum.client_errors import NONCE_TAKEN, ONE_AT_A_TIME, is_one_of
 from quorumkit.ethereum.rpc import IpcRpc, Rpc, expecting, quantity
-from quorumkit.model.node_keys import load_account_key
 from quorumkit.model.node_status import CATCHING_UP, COMPARISON_PROBLEM, NOT_COMPARED, OTHER_PARTIES, STOPPED_CONTRACTS
+from quorumkit.model.rules import RulesState
 
 if TYPE_CHECKING:
     from quorumkit.engines.base import StateReader
@@ -75,6 +79,14 @@ class BftDriver:
     ) -> None:
         await propose(rpc, directory, record, candidate, keys, admits=admits)
 
+    async def rules(self, rpc: Rpc, record: NodeRecord) -> RulesState:
+        return await read_rules(rpc, record)
+
+    async def change_rules(
+        self, rpc: Rpc, directory: Path, record: NodeRecord, action: str, arguments: Sequence[Any]
+    ) -> int:
+        return await change_rules(rpc, directory, record, action, arguments)
+
     async def resume_voting(self, directory: Path, record: NodeRecord, *, force: bool, dry_run: bool) -> int | None:
         return await resume_voting(directory, record, force=force, dry_run=dry_run)
 
@@ -101,6 +113,7 @@ class BftMonitor:
     """Monitors the processes of one node. See `ClientMonitor`."""
 
     def __init__(self, directory: Path, record: NodeRecord, report: ClientEvents) -> None:
+        self._directory = directory
         self._record = record
         self._report = report
         self._peers = _Peers(report)
@@ -141,7 +154,7 @@ class BftMonitor:
             )
         ]
         if self._record.free_gas:
-            tasks.append(asyncio.create_task(keep_gas_price_zero(ipc, self._record.chain_id)))
+            tasks.append(asyncio.create_task(keep_gas_price_zero(ipc, self._directory, self._record)))
         if self._record.tm is not None:
             tasks.append(asyncio.create_task(publish_private_state(self._json_rpc, self._report)))
         account_task = asyncio.create_task(self._wait_for_account(ipc))
@@ -255,9 +268,9 @@ _PRICE_POLL = 15.0
 _MINED_TIMEOUT = 1.5  # seconds
 
 
-async def keep_gas_price_zero(rpc: IpcRpc, chain_id: int) -> None:
+async def keep_gas_price_zero(rpc: IpcRpc, directory: Path, record: NodeRecord) -> None:
     """Keeps geth from suggesting a price until the connection is closed. If geth suggests one, sends a free transaction
-    from a new, unknown account: once it is in a block, geth adjusts its suggestion.
+    from a new account, or with account permissions from the node's: once it is in a block, geth adjusts its suggestion.
 
     If all users pay for gas anyway, such a transaction is sent from time to time.
     """
@@ -266,17 +279,27 @@ async def keep_gas_price_zero(rpc: IpcRpc, chain_id: int) -> None:
         with expecting("geth: eth_maxPriorityFeePerGas"):
             suggested = int(tip, 16)
         if suggested:
-            await _send_free_transaction(rpc, chain_id)
+            await _send_free_transaction(rpc, directory, record)
         await asyncio.sleep(_MINED_TIMEOUT if suggested else _PRICE_POLL)
 
 
-async def _send_free_transaction(rpc: IpcRpc, chain_id: int) -> None:
-    key = AccountKey.fresh()
-    transfer = Transaction(chain_id=chain_id, nonce=0, gas=TRANSFER_GAS, to=key.address, value=0, data=b"", gas_price=0)
+async def _send_free_transaction(rpc: IpcRpc, directory: Path, record: NodeRecord) -> None:
     # This fails if the pool is full, the miner's price is not set yet, or blocks have a base fee since a block was too
     # full.
     with contextlib.suppress(RpcError):
-        await rpc.call("eth_sendRawTransaction", sign(transfer, key).raw)
+        own = record.identity.account.lower()
+        roles = await read_roles(rpc, rules_contract.address(record.chain_id), [own], "latest")
+        if roles is None:
+            key = AccountKey.fresh()
+            transfer = Transaction(record.chain_id, 0, TRANSFER_GAS, key.address, 0, b"", gas_price=0)
+            await rpc.call("eth_sendRawTransaction", sign(transfer, key).raw)
+        elif roles[own] & (SEND | DEPLOY) and not record.public and not await _has_pending(rpc, own):
+            call = {"from": own, "to": own, "gas": hex(TRANSFER_GAS), "data": "0x"}
+            await send_as_node(rpc, directory, record, call, free=True)
+
+
+async def _has_pending(rpc: IpcRpc, account: str) -> bool:
+    return any((await rpc.call("txpool_contentFrom", account)).values())
 
 
 # Reads the state after a block, from a geth with `state.scheme=path` that may lack preimages.
@@ -343,8 +366,6 @@ _GAS, _GAS_PER_VALIDATOR = 750_000, 50_000
 """Gas for a vote: the contract's `GAS`, and `GAS_EACH` per validator, with a reserve for the call itself and a few more
 validators."""
 
-_SEND_TIMEOUT = 5.0
-_SHORT_DELAY = 0.1  # seconds
 
 _CONCURRENCY = 16
 """Maximum number of concurrent requests to CometBFT; each has its own connection."""
@@ -420,30 +441,7 @@ async def propose(
                 f"{record.name}: {_REFUSALS.get(reason, f'the contract rejected the vote: {reason}')}"
             ) from None
         raise
-    await _send(rpc, call, AccountKey(await asyncio.to_thread(load_account_key, directory, own)), record.chain_id)
-
-
-async def _send(rpc: Rpc, call: Mapping[str, str], key: AccountKey, chain_id: int) -> None:
-    """Signs and sends a vote. Does not use geth's signer, which refuses to sign votes because it cannot know who
-    requested them from geth."""
-    deadline = asyncio.get_running_loop().time() + _SEND_TIMEOUT
-    while True:
-        try:
-            filled = await rpc.call("eth_fillTransaction", call)
-            with expecting("geth: eth_fillTransaction"):
-                nonce, tip, fee_cap = (
-                    int(filled["tx"][name], 16) for name in ("nonce", "maxPriorityFeePerGas", "maxFeePerGas")
-                )
-            to, data = (bytes.fromhex(call[name].removeprefix("0x")) for name in ("to", "data"))
-            vote = Transaction(chain_id, nonce, int(call["gas"], 16), to, 0, data, tip=tip, fee_cap=fee_cap)
-            await rpc.call("eth_sendRawTransaction", sign(vote, key).raw)
-        except RpcError as error:
-            is_busy = is_one_of(error, NONCE_TAKEN + ONE_AT_A_TIME)
-            if not is_busy or asyncio.get_running_loop().time() >= deadline:
-                raise
-        else:
-            return
-        await asyncio.sleep(_SHORT_DELAY)
+    await send_as_node(rpc, directory, record, call)
 
 
 async def _read(rpc: Rpc, data: str, block: str = "latest") -> str:

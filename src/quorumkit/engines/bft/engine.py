@@ -206,10 +206,12 @@ class BftEngine(GethEngine):
         return [[str(binary), "init", *_state_flags(record)[:2], _PREIMAGES, "--datadir", "data", genesis]]
 
     def processes(self, binary: Binary, record: NodeRecord) -> list[PartSpec]:
+        from quorumkit.engines.bft import rules_contract  # only nodes need it
 
         signer = None if record.public else SIGNER_SOCKET
         server = json_rpc_server(binary, record, self, open_once=CAUGHT_UP, signer=signer)
-        server = replace(server, argv=(*server.argv, *_server_flags(record.engine.flags)))
+        rules = f"--rules-contract={rules_contract.address(record.chain_id)}"
+        server = replace(server, argv=(*server.argv, *_server_flags(record.engine.flags), rules))
         return node_processes(binary, record, [*self._flags(record), *record.engine.client_arguments], server)
 
     def _flags(self, record: NodeRecord) -> list[str]:

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from quorumkit import __version__
+from quorumkit.engines.bft import rules_contract
 from quorumkit.engines.bft.cometbft_files import SIGNER_SOCKET
 from quorumkit.engines.bft.validator_contract import ADDRESS
 from quorumkit.errors import NodeError
@@ -65,6 +66,9 @@ NO_VOTES = (
     "users of the node's JSON-RPC cannot call the validator contract with the node's account; vote with "
     "`quorumkit validators add` or `remove`, or with `quorumkit node vote` where the node runs"
 )
+NO_RULES = (
+    "users of the node's JSON-RPC cannot call the rules contract with the node's account; use `quorumkit permissions`"
+)
 
 
 class RefusedError(Exception):
@@ -108,6 +112,8 @@ def requested(arguments: Any, *, account: bytes, chain_id: int) -> Transaction:
     to = _address(fields, "to") if "to" in fields else b""
     if to == _VALIDATORS:
         raise RefusedError(NO_VOTES)
+    if f"0x{to.hex()}" == rules_contract.address(chain_id):
+        raise RefusedError(NO_RULES)
     access_list = _access_list(fields["accessList"]) if "accessList" in fields else None
     return Transaction(
         chain_id=chain_id,

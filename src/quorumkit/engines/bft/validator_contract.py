@@ -219,6 +219,11 @@ def validator_updates(logs: Sequence[Mapping[str, Any]]) -> list[tuple[bytes, in
     return list(found.items())
 
 
+def bloom_bits(address: str) -> int:
+    """Returns the bits that any log of a contract sets in a block's `logsBloom`, as a number."""
+    return sum({1 << bit for bit in _bits(bytes.fromhex(address[2:]))})
+
+
 def _bits(item: bytes) -> list[int]:
     digest = keccak256(item)
     return [int.from_bytes(digest[index : index + 2], "big") & 2047 for index in (0, 2, 4)]

@@ -35,6 +35,8 @@ from quorumkit.engines.bft.bridge.engine_api import (
     max_gas_for_free,
     prev_randao,
 )
+from quorumkit.engines.bft.bridge.permissions import Permissions
+from quorumkit.engines.bft.bridge.pool_sweeper import raw_of, sort_pool
 from quorumkit.engines.bft.bridge.recovery import BlockStore, activate_head, check_geth, first_head, is_ahead, restore
 from quorumkit.engines.bft.cometbft_files import CommittedFile
 from quorumkit.engines.bft.validator_contract import may_have_updates, updates_filter, validator_updates
@@ -62,10 +64,12 @@ class Execution:
         free_gas: bool = True,
         newer: Newer = no_newer,
         period: float = 1.0,
+        permissions: Permissions | None = None,
     ) -> None:
         """Creates the interface. `remembered` is a file in CometBFT's data directory (see `cometbft_files.py`).
         `period` is the time between blocks in seconds."""
         self._size = BlockSize(period)
+        self._permissions = permissions
         self.last_block_was_full = False
         """Whether the last committed block had no room for further transactions."""
         self._own_block: asyncio.Task[None] | None = None
@@ -161,6 +165,7 @@ class Execution:
                     wait=wait,
                     free_gas=self._free_gas,
                     size=self._size,
+                    permissions=self._permissions,
                 )
                 if payload is not None:
                     return payload
@@ -202,9 +207,14 @@ class Execution:
             return "geth has another block with this number: CometBFT lost its database, and needs it from other nodes"
         try:
             verdict = await self._executed(payload)
+            if not verdict.valid:
+                return f"{verdict.status}: {verdict.reason or 'no reason given'}"
+            if (permissions := self._permissions) is None:
+                return None
+            transactions = payload.fields["transactions"]
+            return await self._query(lambda geth: permissions.first_problem(geth, payload.parent_hash, transactions))
         except RpcError as error:
             return error.message
-        return None if verdict.valid else f"{verdict.status}: {verdict.reason or 'no reason given'}"
 
     async def take(self, payload: Payload) -> None:
         """Makes geth execute a decided block.
@@ -250,6 +260,8 @@ class Execution:
             try:
                 if await self._query(lambda geth: _moves_to(geth, head)):
                     self._head = head
+                    if self._permissions:
+                        self._permissions.committed(payload)
                     self.last_block_was_full = self._size.is_full(payload.gas_used)
                     self._head_sent_at = time.monotonic()
                     return
@@ -303,6 +315,8 @@ class Execution:
         head = await self._query(lambda geth: fetch_state(geth, block_hash, self._newer, timeout=_SNAPSHOT_TIMEOUT))
         self._remembered.commit(head.height, head.hash, base=head.height + 1)
         self._head = head
+        if self._permissions:
+            self._permissions.changes += 1
         return head
 
     def _has_executed(self, payload: Payload) -> bool:
@@ -440,6 +454,7 @@ async def build(
     wait: float,
     size: BlockSize,
     free_gas: bool = False,
+    permissions: Permissions | None = None,
 ) -> Payload | None:
     """Builds a payload after `parent`, which must be geth's head; None if geth has another head.
 
@@ -465,6 +480,8 @@ async def build(
         # geth's time for building (`--miner.recommit`) can pass before it adds the first transaction: its pool is
         # locked while it removes the transactions of a large block.
         envelope = await geth.build_now(parent.hash, attributes) or envelope
+    if envelope is not None and permissions:
+        envelope = await _without_forbidden(envelope, geth, parent, attributes, permissions)
     if envelope is not None:
         envelope = await _within_limits(envelope, geth, parent, attributes, size, free_gas=free_gas)
     if envelope is None:
@@ -474,6 +491,25 @@ async def build(
     if payload.parent_hash != parent.hash:
         return None
     return payload
+
+
+async def _without_forbidden(
+    envelope: dict[str, Any], geth: Geth, parent: Head, attributes: dict[str, Any], permissions: Permissions
+) -> dict[str, Any] | None:
+    """Returns the block if all its transactions are allowed, and otherwise a block of the pool's allowed transactions,
+    which forbidden ones may have displaced."""
+    if await permissions.first_problem(geth, parent.hash, envelope["executionPayload"]["transactions"]) is None:
+        return envelope
+    pending = [fields for of_sender in (await sort_pool(geth, permissions.rules)).pending for fields in of_sender]
+    transactions = [raw_of(fields) for fields in pending]
+    while True:
+        try:
+            if await permissions.first_problem(geth, parent.hash, transactions) is None:
+                return await geth.build_now(parent.hash, attributes, transactions)
+        except RpcError as error:  # one transaction that cannot run, or does not fit, fails the whole call
+            if isinstance(error, GethGoneError) or not transactions:
+                raise
+        transactions = transactions[: len(transactions) // 2]
 
 
 async def _within_limits(

@@ -26,6 +26,8 @@ from quorumkit.engines.bft.bridge.application import (
 from quorumkit.engines.bft.bridge.engine_api import NewStartError
 from quorumkit.engines.bft.bridge.execution import Execution
 from quorumkit.engines.bft.bridge.mempool import Mempool, Relay, WakeUp, first_transaction
+from quorumkit.engines.bft.bridge.permissions import Permissions
+from quorumkit.engines.bft.bridge.pool_sweeper import PoolSweeper
 from quorumkit.engines.bft.bridge.proposal import decode_proposal
 from quorumkit.engines.bft.bridge.recovery import CometBlockStore
 from quorumkit.engines.bft.cometbft_files import (
@@ -69,6 +71,8 @@ class BridgeSettings:
     """CometBFT ids of the nodes that may connect."""
     free_gas: bool = True
     """Whether geth accepts transactions that pay nothing."""
+    chain_id: int = 1337
+    """Determines the address of the rules contract."""
     newer: Newer = no_newer
     """Returns new blocks, for a node that fetches the state of a block from its peers."""
 
@@ -94,6 +98,8 @@ async def run_bridge(
         raise QuorumkitError(
             f"consensus.period: {settings.period} s; must be at least 1, as block timestamps are whole seconds"
         )
+    permissions = Permissions(settings.chain_id)
+    sweeper = PoolSweeper(directory / GETH_IPC, permissions, log)
     execution = Execution(
         directory / GETH_IPC,
         store=CometBlockStore(directory / RPC_SOCKET, decode_proposal),
@@ -102,6 +108,7 @@ async def run_bridge(
         free_gas=settings.free_gas,
         newer=settings.newer,
         period=settings.period,
+        permissions=permissions,
     )
     mempool = Mempool(directory / RPC_SOCKET)
     relay = Relay(directory / GETH_IPC, mempool.put, now=lambda: instant().steady)
@@ -119,8 +126,8 @@ async def run_bridge(
 
     rules = Rules(settings.period, settings.empty_blocks, settings.free_gas)
     server: Server | None = None
-    listeners.append(relay.on_pool_event)
-    async with background_tasks(relay.run()):
+    listeners += (relay.on_pool_event, sweeper.on_pool_event)
+    async with background_tasks(relay.run(), sweeper.run()):
         try:
             last = read_committed(directory / COMMITTED_FILE)
             head = await execution.start()
@@ -154,6 +161,7 @@ async def run_bridge(
             await run_until_first_exit(server.wait(), *other_tasks)
         finally:
             listeners.remove(relay.on_pool_event)
+            listeners.remove(sweeper.on_pool_event)
             if server is not None:
                 await server.close()
             await execution.close()
@@ -203,6 +211,7 @@ async def serve(context: TaskContext, listeners: list[Callable[[bytes], None]]) 
         pruned=record.engine.state != "archive",
         members=lambda: peer_names_of(context.record()).keys(),
         free_gas=record.free_gas,
+        chain_id=record.chain_id,
         newer=newer_blocks(context.directory, record),
     )
     await run_bridge(settings, listeners, log=context.log, ready=context.ready, publish=context.publish)

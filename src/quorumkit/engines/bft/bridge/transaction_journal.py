@@ -24,7 +24,8 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import orjson
 
-from quorumkit.engines.bft.bridge.engine_api import GETH_RETRY, geth_rpc
+from quorumkit.engines.bft.bridge.engine_api import GETH_RETRY, Geth, geth_rpc
+from quorumkit.engines.bft.bridge.permissions import Permissions
 from quorumkit.engines.bft.bridge.pool_transaction import PoolTransaction, expired
 from quorumkit.engines.bft.client_arguments import DEFAULT_LIFETIME, pool_lifetime
 from quorumkit.engines.bft.cometbft_files import GETH_IPC
@@ -68,7 +69,8 @@ async def serve(context: TaskContext, listeners: Collection[Callable[[bytes], No
     all nodes stop at the same time, no other node has the last acknowledged transactions."""
     context.ready()
     lifetime = pool_lifetime(context.record().engine.client_arguments)
-    await TransactionKeeper(context.directory, context.log, listeners, lifetime=lifetime).run()
+    permissions = Permissions(context.record().chain_id)
+    await TransactionKeeper(context.directory, context.log, listeners, lifetime=lifetime, permissions=permissions).run()
 
 
 class _PoolSubscription(asyncio.Protocol):
@@ -100,10 +102,12 @@ class TransactionKeeper:
         listeners: Collection[Callable[[bytes], None]] = (),
         *,
         lifetime: float = DEFAULT_LIFETIME,
+        permissions: Permissions | None = None,
     ) -> None:
         """Creates the task. `directory` is the node's directory. The `listeners` receive geth's notifications too.
         `lifetime` is the time in seconds after which geth drops transactions that wait for an earlier nonce."""
         self._lifetime = lifetime
+        self._permissions = permissions
         self._ipc = directory / GETH_IPC
         self._directory = directory / JOURNAL
         self._log = log
@@ -216,7 +220,7 @@ class TransactionKeeper:
         pooled = await _next_nonces(geth, senders, "pending")
         waiting = await run_in_thread(journal.waiting, await _next_nonces(geth, senders, "latest"))
         kept = [one for one in waiting if one.nonce < pooled[one.sender]]
-        others = [one for one in waiting if one.nonce >= pooled[one.sender]]
+        others = await self._allowed(geth, [one for one in waiting if one.nonce >= pooled[one.sender]])
         lost = await _missing_in(geth, others)
         given_up = lost & expired(others, before=time.time() - self._lifetime)
         refused = await _offer(geth, [one for one in others if one.hash in lost and one.hash not in given_up])
@@ -233,6 +237,14 @@ class TransactionKeeper:
         if taken:
             self._log("INFO", f"sent transactions to geth again that it had lost: {taken}")
         return len(kept)
+
+    async def _allowed(self, geth: IpcRpc, transactions: list[PoolTransaction]) -> list[PoolTransaction]:
+        """Returns the transactions that account permissions allow. The others must not return to geth."""
+        if self._permissions is None or not transactions:
+            return transactions
+        head = await Geth(geth).head()
+        problems = await self._permissions.problems(geth, head.hash, [one.raw or "" for one in transactions])
+        return [one for one, problem in zip(transactions, problems, strict=True) if problem is None]
 
 
 async def _is_fetching(geth: IpcRpc) -> bool:

@@ -1,0 +1,155 @@
+"""Reads the rules contract through a node's geth, and calls it with the node's account."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Sequence
+from pathlib import Path
+from typing import Any
+
+from quorumkit.engines.bft import rules_contract, validator_contract
+from quorumkit.engines.bft.own_transactions import send_as_node
+from quorumkit.engines.bft.rules_contract import DEPLOYMENT_GAS, DEPLOYMENT_PRICE, ROLES, call, read_rows
+from quorumkit.errors import NodeError, RpcError, WaitTimeoutError
+from quorumkit.ethereum.accounts import TRANSFER_GAS
+from quorumkit.ethereum.rpc import Rpc, expecting, found_at_head
+from quorumkit.model.node_record import NodeRecord
+from quorumkit.model.rules import RulesState, RuleVote
+
+FEATURES = ("permissions",)
+"""The rules that this release enforces."""
+
+_PAGE_SIZE = 1000  # accounts in one call
+_BLOCK_TIMEOUT = 50.0  # seconds for a transaction to get into a block
+_VOTE_GAS, _GAS_PER_VALIDATOR, _GAS_PER_ACCOUNT = 1_500_000, 50_000, 250_000
+"""Gas for a call. It is not estimated, because other votes decide whether a vote also makes the change."""
+_MAX_GAS = 2**24  # EIP-7825
+_REFUSALS = {
+    "NotAValidator": "this node is no validator, so it has no vote",
+    "NotAnAdmin": "this node's account is no admin",
+    "LastAdmin": "the network would have no admin",
+    "TooManyVotes": "this validator has 16 open votes; they expire after 7 days",
+}
+
+
+async def read_rules(rpc: Rpc, record: NodeRecord) -> RulesState:
+    """Returns the rules at geth's latest block."""
+    address, block = rules_contract.address(record.chain_id), await rpc.call("eth_blockNumber")
+
+    async def read(data: str, to: str = address) -> str:
+        return str(await rpc.call("eth_call", {"to": to, "data": data}, block))
+
+    with expecting("the rules contract"):
+        seats = await read(validator_contract.validators_call(), validator_contract.ADDRESS)
+        parameters = await read(call("parameters"))
+        roles: dict[str, list[str]] = {}
+        while page := read_rows(await read(call("roleHolders", len(roles), _PAGE_SIZE)), 1):
+            roles |= {f"0x{word[11:31].hex()}": [name for name in ROLES if word[31] & ROLES[name]] for (word,) in page}
+        return RulesState(
+            address=address,
+            deployed=parameters != "0x",
+            block=int(block, 16),
+            account=record.identity.account.lower(),
+            features=list(FEATURES),
+            validators=[seat.account.lower() for seat in validator_contract.read_validators(seats)],
+            parameters={
+                rules_contract.decode_name(name): int.from_bytes(value) for name, value in read_rows(parameters, 2)
+            },
+            roles=roles,
+            votes=[
+                RuleVote(f"0x{voter[12:].hex()}", rules_contract.decode_name(name), int.from_bytes(value))
+                for voter, name, value, _ in read_rows(await read(call("votes")), 4)
+            ],
+        )
+
+
+async def change_rules(rpc: Rpc, directory: Path, record: NodeRecord, action: str, arguments: Sequence[Any]) -> int:
+    """See `RulesKeeper.change_rules`."""
+    if record.public:
+        raise NodeError(f"{record.name}: the node's JSON-RPC is public, so its account is locked")
+    if action == "deploy":
+        return await _deploy(rpc, directory, record)
+    if action == "vote":
+        data, accounts = call("vote", rules_contract.encode_name(arguments[0]), arguments[1]), 1
+    elif action == "voteToEnable":
+        data, accounts = call(action, *arguments), sum(map(len, arguments))
+    else:
+        data, accounts = call(action, arguments[0], sum(ROLES[name] for name in arguments[1])), len(arguments[0])
+    header = await rpc.call("eth_getHeaderByNumber", "latest")
+    validators = await rpc.call(
+        "eth_call", {"to": validator_contract.ADDRESS, "data": validator_contract.threshold_call()}, "latest"
+    )
+    gas = _VOTE_GAS + 2 * _GAS_PER_VALIDATOR * int(validators, 16) + _GAS_PER_ACCOUNT * accounts
+    request = {
+        "from": record.identity.account,
+        "to": rules_contract.address(record.chain_id),
+        "data": data,
+        "gas": hex(min(gas, _MAX_GAS, int(header["gasLimit"], 16))),
+    }
+    try:
+        await rpc.call("eth_call", request, "latest")
+    except RpcError as error:
+        if name := error.data and rules_contract.error_name(error.data):
+            raise NodeError(f"{record.name}: {_REFUSALS.get(name, f'the rules contract refused: {name}')}") from None
+        raise
+    return await _succeeded(rpc, record, await send_as_node(rpc, directory, record, request))
+
+
+async def _deploy(rpc: Rpc, directory: Path, record: NodeRecord) -> int:
+    """Pays the contract's deployer from the node's account, and sends its transaction."""
+    deployment, own = rules_contract.deployment(record.chain_id), record.identity.account
+    header = await rpc.call("eth_getHeaderByNumber", "latest")
+    if await rpc.call("eth_getCode", deployment.address, header["number"]) != "0x":
+        return int(header["number"], 16)
+    price = int(header["baseFeePerGas"], 16) + (record.gas_price or 0)
+    if int(header["gasLimit"], 16) < DEPLOYMENT_GAS or price > DEPLOYMENT_PRICE:
+        raise NodeError(
+            f"the rules contract needs a block gas limit of {DEPLOYMENT_GAS:,} or more, and a gas price of at most "
+            f"{DEPLOYMENT_PRICE // 10**9} gwei"
+        )
+    missing = DEPLOYMENT_GAS * DEPLOYMENT_PRICE - int(await rpc.call("eth_getBalance", deployment.sender, "latest"), 16)
+    if missing > 0:
+        if int(await rpc.call("eth_getBalance", own, "latest"), 16) < missing:
+            raise NodeError(
+                f"{record.name}: the deployment of the rules contract costs 0.75 ether, which the node's account lacks",
+                hint=f"send that amount to {deployment.sender}, and repeat the command",
+            )
+        payment = {"from": own, "to": deployment.sender, "value": hex(missing), "gas": hex(20 * TRANSFER_GAS)}
+        await _succeeded(rpc, record, await send_as_node(rpc, directory, record, payment | {"data": "0x"}))
+
+    async def deployed(number: int) -> int | None:
+        if await rpc.call("eth_getCode", deployment.address, hex(number)) != "0x":
+            return number
+        with contextlib.suppress(RpcError):  # known already, or the pool has not seen the payment yet
+            await rpc.call("eth_sendRawTransaction", deployment.raw)
+        return None
+
+    async with _time_limit(record):
+        return await found_at_head(rpc, deployed)
+
+
+async def _succeeded(rpc: Rpc, record: NodeRecord, transaction: str) -> int:
+    """Waits for a transaction, and returns the number of its block."""
+
+    async def receipt(_: int) -> Any:
+        with contextlib.suppress(RpcError):  # geth is still indexing
+            return await rpc.call("eth_getTransactionReceipt", transaction)
+
+    async with _time_limit(record):
+        found = await found_at_head(rpc, receipt)
+    if found["status"] != "0x1":
+        raise NodeError(f"{record.name}: the transaction {transaction} failed", hint="repeat the command")
+    return int(found["blockNumber"], 16)
+
+
+@contextlib.asynccontextmanager
+async def _time_limit(record: NodeRecord) -> AsyncIterator[None]:
+    try:
+        async with asyncio.timeout(_BLOCK_TIMEOUT):
+            yield
+    except TimeoutError:
+        raise WaitTimeoutError(
+            f"{record.name}: the transaction is in no block after {_BLOCK_TIMEOUT:g} s",
+            hint="see `quorumkit status`, and repeat the command",
+        ) from None

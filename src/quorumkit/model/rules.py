@@ -1,0 +1,55 @@
+"""The rules of a running network that can change by vote, as a node reports them."""
+
+from __future__ import annotations
+
+from dataclasses import asdict, dataclass
+from typing import Any
+
+PERMISSIONS = "permissions"
+"""The parameter that is 1 while consensus enforces the roles of accounts."""
+
+
+@dataclass(frozen=True)
+class RuleVote:
+    """A validator's open vote."""
+
+    voter: str
+    name: str
+    """The name of a parameter, or `admin:ADDRESS`."""
+    value: int
+
+
+@dataclass(frozen=True)
+class RulesState:
+    """The content of the rules contract at one block. Addresses are in lower case."""
+
+    address: str
+    deployed: bool
+    block: int
+    account: str
+    """The account of the node that answers."""
+    features: list[str]
+    """The rules that this node's release and client support."""
+    validators: list[str]
+    parameters: dict[str, int]
+    roles: dict[str, list[str]]
+    """Names of roles, by account."""
+    votes: list[RuleVote]
+
+    @property
+    def needed(self) -> int:
+        """Number of votes that a change needs."""
+        return len(self.validators) // 2 + 1
+
+    @property
+    def has_permissions(self) -> bool:
+        """Whether consensus enforces the roles."""
+        return bool(self.parameters.get(PERMISSIONS))
+
+    def to_json(self) -> dict[str, Any]:
+        return asdict(self)
+
+    @classmethod
+    def from_json(cls, value: Any) -> RulesState:
+        fields = {name: value[name] for name in cls.__dataclass_fields__}
+        return cls(**fields | {"votes": [RuleVote(**vote) for vote in value["votes"]]})
