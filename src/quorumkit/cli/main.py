@@ -62,6 +62,7 @@ _COMMANDS = {
         "Show and change which accounts may send transactions and deploy contracts. Consensus enforces this.",
     ),
     "api-key": ("api_keys:api_key", "Add, list and remove the API keys of JSON-RPC."),
+    "private": ("private:private", "Show private contracts, and add, remove or replace their parties."),
     "fault": (
         "faults:fault",
         "Inject faults into nodes: kill, pause or disconnect them, add packet loss or latency, and heal them.",

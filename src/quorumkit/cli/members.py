@@ -78,6 +78,7 @@ def deny(name: str, directory: NetworkDirectory, dry_run: bool, as_json: bool) -
     """Deny a node: the other nodes disconnect it and refuse its connections.
 
     The others are not restarted, and the node stays denied after a restart. A validator must be voted out first.
+    The node's private contracts take no transactions while it is denied.
 
     \b
     quorumkit members deny node5
@@ -101,9 +102,14 @@ def allow(name: str, directory: NetworkDirectory, dry_run: bool, as_json: bool) 
 
 def _change(directory: NetworkDirectory, name: str, *, allowed: bool, dry_run: bool, as_json: bool) -> None:
     from quorumkit.operations.members import set_peer_access
+    from quorumkit.operations.private_members import ignore
 
     with ProgressLine(quiet=as_json) as progress:
-        answer = asyncio.run(set_peer_access(directory, name, progress, allowed=allowed, dry_run=dry_run))
+        answer = asyncio.run(
+            set_peer_access(
+                directory, name, progress, allowed=allowed, dry_run=dry_run, notify=ignore if as_json else warn
+            )
+        )
     if as_json:
         print_json(answer.to_json())
         return

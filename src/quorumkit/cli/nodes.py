@@ -14,6 +14,7 @@ import click
 from quorumkit.cli.display import show_started, statuses_json
 from quorumkit.cli.options import WholeRange, directory_option, dry_run_option, json_option
 from quorumkit.cli.output import ProgressLine, is_terminal, print_done, print_json, print_line, warn
+from quorumkit.cli.private import INCOMPLETE, show_changes
 from quorumkit.cli.programs import run_
 from quorumkit.errors import QuorumkitError, UsageError
 from quorumkit.model.directory import NetworkDirectory
@@ -21,6 +22,7 @@ from quorumkit.model.network import node_name
 
 if TYPE_CHECKING:
     from quorumkit.operations.nodes import Change
+    from quorumkit.operations.private_members import PartyUpdates
     from quorumkit.platforms.nodes import OpenNetwork
 
 
@@ -39,7 +41,8 @@ def replace(name: str, directory: NetworkDirectory, through: Path | None, dry_ru
     """Replace the identity of a node that lost its disk.
 
     Creates new keys, starts the node, and waits until it is in sync. If the old identity is a validator, the new one is
-    voted in and the old one out. Remaining files of the old node are kept under removed/.
+    voted in and the old one out. The new key takes the old key's place in private contracts. Remaining files of the
+    old node are kept under removed/.
 
     In a network whose nodes exchange their identities, the node creates its new identity itself, and this command
     approves it. The node must be running, with its new keys, under its old name. More than half of the current
@@ -47,7 +50,8 @@ def replace(name: str, directory: NetworkDirectory, through: Path | None, dry_ru
     last signature needed completes the replacement. From then on the old keys are refused, and the votes follow as
     above.
 
-    The exit code is 3 while signatures are missing. Inside a node's container the command signs as that node.
+    The exit code is 3 while signatures are missing, or a private contract still has the old key. Inside a node's
+    container the command only signs, as that node.
 
     \b
     quorumkit node replace node3
@@ -55,6 +59,7 @@ def replace(name: str, directory: NetworkDirectory, through: Path | None, dry_ru
     """
     from quorumkit.operations.members import approve_identity, check_approval, nodes_to_ask, outcome, sign_alone
     from quorumkit.operations.network import full_name
+    from quorumkit.operations.private_members import affected_contracts, ignore
     from quorumkit.platforms.nodes import OpenNetwork
 
     if through is not None and dry_run:
@@ -69,10 +74,12 @@ def replace(name: str, directory: NetworkDirectory, through: Path | None, dry_ru
         name = full_name(spec, name)  # from the spec, as the node's record may be lost too
         network = OpenNetwork(directory, spec)
         asyncio.run(check_approval(network, name))
+        affected = asyncio.run(affected_contracts(network, name))
+        affected.announce("replace", directory.as_option, ignore if as_json else warn)
         if dry_run:
             signers = nodes_to_ask(spec, name)
             if as_json:
-                print_json({"node": name, "asked": signers})
+                print_json({"node": name, "asked": signers, "contracts": affected.addresses})
             else:
                 print_line(f"{name}: would ask {', '.join(signers)} to sign for its new identity")
             return
@@ -85,25 +92,39 @@ def replace(name: str, directory: NetworkDirectory, through: Path | None, dry_ru
             click.echo(f"{other}: {reason}", err=True)
         print_done(outcome(collected))
     if not collected.complete:
-        raise click.exceptions.Exit(3)
+        raise click.exceptions.Exit(INCOMPLETE)
+    _report_parties(collected.parties, as_json=as_json)
+
+
+def _report_parties(updates: PartyUpdates, *, as_json: bool) -> None:
+    """Shows the changes of private contracts, and ends the command if a contract still has the node's old key."""
+    if not as_json:
+        show_changes(updates.changes)
+        for failure in updates.failures:
+            warn(f"private contracts may still have the old key: {failure}")
+        if updates.failures:
+            print_line("see `quorumkit private list`; the same command continues")
+    if not updates.complete:
+        raise click.exceptions.Exit(INCOMPLETE)
 
 
 def _replace_lost(directory: NetworkDirectory, name: str, *, dry_run: bool, as_json: bool) -> None:
     from quorumkit.operations.members import replace_lost
+    from quorumkit.operations.private_members import ignore
 
     with ProgressLine(quiet=as_json) as progress:
-        left = asyncio.run(replace_lost(directory, name, progress, dry_run=dry_run))
+        left = asyncio.run(replace_lost(directory, name, progress, dry_run=dry_run, notify=ignore if as_json else warn))
     if as_json:
         print_json(left.to_json())
-        return
-    if dry_run:
+    elif dry_run:
         voted = ", and replace its old identity as a validator" if left.voted_out else ""
         kept = f"; its remaining files would be kept in {left.kept}" if left.kept else ""
-        print_line(f"{left.node}: would get new keys{voted}{kept}")
-        return
-    votes = "; it replaced its old identity as a validator" if left.voted_out else ""
-    kept = f"; the remaining files of the old node are in {left.kept}" if left.kept else ""
-    print_done(f"{left.node}: has new keys, and is in sync{votes}{kept}")
+        print_line(f"{left.node}: would {'keep its' if left.account else 'get'} new keys{voted}{kept}")
+    else:
+        votes = "; it replaced its old identity as a validator" if left.voted_out else ""
+        kept = f"; the remaining files of the old node are in {left.kept}" if left.kept else ""
+        print_done(f"{left.node}: has new keys, and is in sync{votes}{kept}")
+    _report_parties(left.parties, as_json=as_json)
 
 
 # `quorumkit node vote-out`: the Helm chart runs it before it removes pods.
@@ -158,17 +179,19 @@ def add(directory: NetworkDirectory, count: int, dry_run: bool, as_json: bool) -
     quorumkit node add
     quorumkit node add --count 2
     """
-    from quorumkit.operations.members import add_places, allow_again
+    from quorumkit.operations.members import add_places, allow_again, check_new_names
     from quorumkit.operations.up import start_network
     from quorumkit.platforms.nodes import OpenNetwork
 
-    names = add_places(directory, count, dry_run=dry_run)
+    names = add_places(directory, count, dry_run=True)
+    asyncio.run(check_new_names(directory, names))
     if dry_run:
         if as_json:
             print_json({"added": names})
         else:
             print_line(f"{', '.join(names)}: would be added as observer{'s' if len(names) > 1 else ''}")
         return
+    names = add_places(directory, count)
     asyncio.run(allow_again(directory, names))
     network = OpenNetwork(directory, directory.read_spec())
     with ProgressLine(quiet=as_json) as progress:
@@ -183,7 +206,9 @@ def add(directory: NetworkDirectory, count: int, dry_run: bool, as_json: bool) -
 @click.command()
 @click.argument("name", metavar="NODE")
 @directory_option
-@click.option("--force", is_flag=True, help="Continue even if blocks may stop, or fewer nodes may fail afterwards.")
+@click.option(
+    "--force", is_flag=True, help="Continue even if blocks or private contracts may stop, or fewer nodes may fail."
+)
 @dry_run_option
 @json_option
 def remove(name: str, directory: NetworkDirectory, force: bool, dry_run: bool, as_json: bool) -> None:
@@ -192,13 +217,18 @@ def remove(name: str, directory: NetworkDirectory, force: bool, dry_run: bool, a
     A validator is voted out first. The node is stopped, the others remove it from their peers, and its directory with
     keys and chain is kept under removed/. The other nodes keep their names, ports and keys.
 
+    The other parties of its private contracts remove it, and continue without it. The exit code is 3 if they could not.
+
     \b
     quorumkit node remove node5
     """
     from quorumkit.operations.members import remove_node
+    from quorumkit.operations.private_members import ignore
 
     with ProgressLine(quiet=as_json) as progress:
-        left = asyncio.run(remove_node(directory, name, progress, force=force, dry_run=dry_run))
+        left = asyncio.run(
+            remove_node(directory, name, progress, force=force, dry_run=dry_run, notify=ignore if as_json else warn)
+        )
     kept = f"kept in {left.kept}" if left.kept else "its volume is kept"
     if as_json:
         print_json(left.to_json())
@@ -206,6 +236,7 @@ def remove(name: str, directory: NetworkDirectory, force: bool, dry_run: bool, a
         print_line(f"{left.node}: would be {'voted out, ' if left.voted_out else ''}stopped, and {kept}")
     else:
         print_done(f"{left.node}: removed{', and no longer a validator' if left.voted_out else ''}; {kept}")
+    _report_parties(left.parties, as_json=as_json)
 
 
 # `quorumkit node status`: asks the node program directly, on the node's machine.

@@ -120,6 +120,8 @@ class PrivateTransactions:
     """Whether the client still runs private transactions whose payloads arrive after their blocks."""
     always_for: bool = False
     """Whether the client can add parties to every private contract."""
+    party_changes: bool = False
+    """Whether the client lists its private contracts, and lets their parties add, remove and replace parties."""
     client_version: str | None = None
     """The only version of the client that runs private transactions; None if all do."""
 

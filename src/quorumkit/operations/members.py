@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 import shutil
 from collections.abc import Awaitable, Callable, Collection, Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -29,6 +29,8 @@ from quorumkit.operations.bootstrap import check_spec, record_nodes, reported_id
 from quorumkit.operations.create import check_files, lost_validators, write_network
 from quorumkit.operations.network import find_node, full_name, no_such_node, running_network
 from quorumkit.operations.node_requests import ask_program, validators_seen_by
+from quorumkit.operations.private_contracts import can_change_parties
+from quorumkit.operations.private_members import Notify, PartyUpdates, affected_contracts, ignore, update_parties
 from quorumkit.operations.validators import (
     START_VALIDATORS,
     WITNESSED,
@@ -59,9 +61,13 @@ class RemovedNode:
     """Path that the node's directory was moved to; None if the directory no longer existed."""
     account: str | None = None
     """Account of the node's new identity, if it was replaced."""
+    contracts: tuple[str, ...] = ()
+    """Private contracts of which the node was a party."""
+    parties: PartyUpdates = field(default_factory=PartyUpdates)
+    """Changes of these contracts' parties."""
 
     def to_json(self) -> dict[str, Any]:
-        return asdict(self)
+        return vars(self) | {"parties": self.parties.to_json()}
 
 
 def add_places(directory: NetworkDirectory, count: int, *, dry_run: bool = False) -> list[str]:
@@ -83,6 +89,26 @@ def add_places(directory: NetworkDirectory, count: int, *, dry_run: bool = False
         return [*unmade, *node_names(spec)[len(node_names(spec)) - further :]][:count]
 
 
+async def check_new_names(directory: NetworkDirectory, names: Sequence[str]) -> None:
+    """Checks that no private contract has a party with the name of a node that is about to be added. `node replace`
+    would later take the new node for that party's successor.
+
+    Raises:
+        NodeError: a contract has such a party.
+    """
+    spec = directory.read_spec()
+    if spec.identities != "generated" or not directory.is_network(spec) or not can_change_parties(spec):
+        return
+    network = OpenNetwork(directory, spec)
+    for name in names if await network.is_running() else ():
+        if addresses := (await affected_contracts(network, name)).addresses:
+            way = f"node replace {name}" if name in node_names(spec) else f"private remove-party {name} --all"
+            raise NodeError(
+                f"the new node would be {name}, but an earlier {name} is still a party of {addresses[0]}",
+                hint=f"quorumkit {way}{directory.as_option}",
+            )
+
+
 def _check_change(directory: NetworkDirectory, spec: NetworkSpec, *, replaced: str | None = None) -> None:
     """Checks that `apply_nodes` can apply a changed spec, before a command changes anything.
 
@@ -97,50 +123,82 @@ def _check_change(directory: NetworkDirectory, spec: NetworkSpec, *, replaced: s
 
 
 async def remove_node(
-    directory: NetworkDirectory, name: str, progress: Progress, *, force: bool = False, dry_run: bool = False
+    directory: NetworkDirectory,
+    name: str,
+    progress: Progress,
+    *,
+    force: bool = False,
+    dry_run: bool = False,
+    notify: Notify = ignore,
 ) -> RemovedNode:
     """Removes a node permanently: votes a validator out, stops the node, keeps its directory, and removes it from its
-    peers' lists. `force` as with votes; `dry_run` only returns the expected result. If the nodes created their own
-    keys, only the last observer can be removed, and its storage stays, so that the node can return with its identity.
+    peers' lists and from private contracts. `force` as with votes; `dry_run` only returns the expected result. If the
+    nodes created their own keys, only the last observer can be removed, and its storage stays, so that the node can
+    return with its identity.
 
     Raises:
         UsageError: there is no such node, or it cannot be removed.
         NotRunningError: the network does not run.
-        NodeError, WaitTimeoutError: see `change_validators`.
+        NodeError: the other parties of a private contract could not continue; and see `change_validators`.
+        WaitTimeoutError: see `change_validators`.
     """
     spec = directory.read_spec()
     name = node_name(int(name)) if name.isdecimal() else name
-    voted_out, is_last = False, True
     if name in node_names(spec):
         _check_removable(directory, spec, name)
         network = await running_network(directory, spec)
-        remaining = write_nodes(directory, without(spec.nodes, int(name.removeprefix("node"))), dry_run=True)
-        # If several validators are lost, they are removed one by one, and the last command updates the other nodes.
-        is_last = directory.node(name).exists() or not lost_validators(directory, remaining)
-        if is_last:
-            _check_change(directory, remaining)
-        candidate = seated_candidate(network.plan, await load_validators(network), name)
-        voted_out = candidate is not None
-        if dry_run and candidate:
-            await preview_change(network, [candidate], admits=False, force=force)
-        elif candidate:
-            await change_validators(network, [candidate], progress, admits=False, force=force, stay=False)
-        if not dry_run:
-            _check_removable(directory, directory.read_spec(), name)
-            await remove_from_member_list(network, name)
-            await _part(network, name, progress)
-            with locked(directory):
-                write_nodes(directory, without(directory.read_spec().nodes, int(name.removeprefix("node"))))
-    elif not directory.node(name).exists():  # otherwise an earlier call was killed
-        if (directory.removed / name).exists() and not dry_run:
-            return RemovedNode(name, voted_out=False, kept=str(directory.removed / name))
+        result, stopped = await _take_out(network, name, progress, force=force, dry_run=dry_run, notify=notify)
+    elif directory.node(name).exists() or (directory.removed / name).exists():  # an earlier call may have been killed
+        network = OpenNetwork(directory, spec)
+        result, stopped = RemovedNode(name, voted_out=False, kept=None), set()
+    else:
         raise no_such_node(spec, name)
-    kept = None
-    if spec.identities == "generated":
+    if spec.identities == "generated" and directory.node(name).exists():
         kept = _removed_path(directory, name) if dry_run else _move_to_removed(directory, name)
-    if is_last and not dry_run:
-        await apply_nodes(directory, progress)
-    return RemovedNode(name, voted_out, str(kept) if kept else None)
+        result = replace(result, kept=str(kept))
+    elif name not in node_names(spec) and (directory.removed / name).exists():
+        result = replace(result, kept=str(directory.removed / name))
+    # If several validators are lost, they are removed one by one, and the last command updates the other nodes.
+    if dry_run or not await network.is_running() or lost_validators(directory, directory.read_spec()):
+        return result
+    network = await apply_nodes(directory, progress)
+    if can_change_parties(spec):
+        await _wait_for_started(network, stopped)
+    return replace(result, parties=await update_parties(network, name, progress))
+
+
+async def _take_out(
+    network: OpenNetwork, name: str, progress: Progress, *, force: bool, dry_run: bool, notify: Notify
+) -> tuple[RemovedNode, set[str]]:
+    """Checks a removal, votes the node out, stops it, and takes it out of the spec. Also returns the other nodes that
+    are stopped."""
+    directory, ordinal = network.directory, int(name.removeprefix("node"))
+    remaining = write_nodes(directory, without(network.spec.nodes, ordinal), dry_run=True)
+    if directory.node(name).exists() or not lost_validators(directory, remaining):
+        _check_change(directory, remaining)
+    overview = await load_validators(network)
+    candidate = seated_candidate(network.plan, overview, name)
+    if candidate:
+        await preview_change(network, [candidate], admits=False, force=force)
+    affected = await affected_contracts(network, name)
+    failed = [each for each, state in overview.states.items() if state == "failed"]
+    if not force and (reason := affected.removal_obstacle(failed)):
+        raise NodeError(
+            f"{name} is not removed: {reason}",
+            hint=f"see `quorumkit private list{directory.as_option}`; with --force the contract takes no transactions "
+            "until its parties are changed",
+        )
+    affected.announce("remove", directory.as_option, notify)
+    if not dry_run:
+        if candidate:
+            await change_validators(network, [candidate], progress, admits=False, force=force, stay=False)
+        _check_removable(directory, directory.read_spec(), name)
+        await remove_from_member_list(network, name)
+        await _part(network, name, progress)
+        with locked(directory):
+            write_nodes(directory, without(directory.read_spec().nodes, ordinal))
+    result = RemovedNode(name, voted_out=candidate is not None, kept=None, contracts=affected.addresses)
+    return result, _stopped(directory, overview)
 
 
 def _check_removable(directory: NetworkDirectory, spec: NetworkSpec, name: str) -> None:
@@ -202,10 +260,11 @@ async def tell_each(
 
 
 async def replace_lost(
-    directory: NetworkDirectory, name: str, progress: Progress, *, dry_run: bool = False
+    directory: NetworkDirectory, name: str, progress: Progress, *, dry_run: bool = False, notify: Notify = ignore
 ) -> RemovedNode:
     """Gives new keys to a node that lost its own, under its old name. If its old identity is a validator, votes the new
-    one in and then the old one out. Keeps what remains of the directory. `dry_run` only returns the expected result.
+    one in and then the old one out. The new key takes the old key's place in private contracts. Keeps what remains of
+    the directory. `dry_run` only returns the expected result.
 
     Raises:
         UsageError: there is no such node, or it cannot be replaced.
@@ -224,32 +283,35 @@ async def replace_lost(
     known = [node.identity for node in network.plan.nodes if node.name == name]
     former = {address_of(one).lower() for one in (*_former(directory, spec, name), *known)}
     old = (former | ({address_of(present).lower()} if present else set())) & seated
-    has_new_keys = present is not None and bool(old - {address_of(present).lower()})  # from a killed command
-    if present and has_new_keys:
+    affected = await affected_contracts(network, name)
+    is_running = overview.states[name] == "running"
+    # A killed command may have created the new keys already.
+    if present and (old - {address_of(present).lower()} or (is_running and affected.has_former_key)):
         old.discard(address_of(present).lower())
-    elif overview.states[name] == "running":
+        result = RemovedNode(name, bool(old), None, present.account, affected.addresses)
+    elif is_running:
         raise NodeError(
             f"{name} is running, so it still has its keys",
             hint=f"to replace them anyway, stop the node first: quorumkit node stop {name}{directory.as_option}",
         )
+    else:
+        kept = str(_removed_path(directory, name)) if directory.node(name).exists() else None
+        result = RemovedNode(name, bool(old), kept, None, affected.addresses)
     _check_not_denied(directory, spec, name)
     _check_replaceable(_after_start(directory, overview), name, old)
     _check_change(directory, spec, replaced=name)
-    kept = None
-    if not (present and has_new_keys):
-        if dry_run:
-            is_there = directory.node(name).exists()
-            return RemovedNode(name, bool(old), str(_removed_path(directory, name)) if is_there else None)
+    affected.announce("replace", directory.as_option, notify)
+    if dry_run:
+        return result
+    if result.account is None:
         with contextlib.suppress(QuorumkitError):  # it may have stopped already, as its directory is lost
             await network.platform.stop([name], progress)
-        kept = _move_to_removed(directory, name)
-    elif dry_run:
-        return RemovedNode(name, bool(old), None, present.account)
+        _move_to_removed(directory, name)
     network = await apply_nodes(directory, progress, replaced=name)
     await _wait_for_started(network, _stopped(directory, overview) - {name})
     await replace_validator(network, name, old, progress)
-    account = next(node.identity.account for node in network.plan.nodes if node.name == name)
-    return RemovedNode(name, bool(old), str(kept) if kept else None, account)
+    account = find_node(network.plan, name).identity.account
+    return replace(result, account=account, parties=await update_parties(network, name, progress))
 
 
 def _stopped(directory: NetworkDirectory, overview: ValidatorOverview) -> set[str]:
@@ -386,13 +448,21 @@ class AccessChange:
     """Whether the node was not already allowed or denied."""
     untold: tuple[str, ...] = ()
     """Nodes that were not reached, and treat the node as before."""
+    contracts: tuple[str, ...] = ()
+    """Private contracts that take no transactions while the node is denied."""
 
     def to_json(self) -> dict[str, Any]:
         return asdict(self)
 
 
 async def set_peer_access(
-    directory: NetworkDirectory, name: str, progress: Progress, *, allowed: bool, dry_run: bool = False
+    directory: NetworkDirectory,
+    name: str,
+    progress: Progress,
+    *,
+    allowed: bool,
+    dry_run: bool = False,
+    notify: Notify = ignore,
 ) -> AccessChange:
     """Allows or denies a node's connections to the other nodes. The others keep running, and remember the change after
     a restart; the node itself is restarted, which ends its connections. `dry_run` only returns the expected result.
@@ -421,8 +491,9 @@ async def set_peer_access(
     is_so = is_written and (status.ready if allowed else _is_out(status))
     if not is_so:
         _check_access_change(directory, overview, name, allowed=allowed, is_validator=is_validator)
+    contracts = () if allowed else await _announce_denial(network, name, notify)
     if dry_run:
-        return AccessChange(name, allowed, changed=not is_so)
+        return AccessChange(name, allowed, changed=not is_so, contracts=contracts)
     if not is_so:
         await remove_from_member_list(network, name)
     spec = _write_denied(directory, ordinal, allowed=allowed)
@@ -446,7 +517,16 @@ async def set_peer_access(
             await wait_until_synced(network, name, progress)
         else:
             await wait_until_status(network, name, _is_out, "still connected")
-    return AccessChange(name, allowed, changed=not is_so, untold=untold)
+    return AccessChange(name, allowed, changed=not is_so, untold=untold, contracts=contracts)
+
+
+async def _announce_denial(network: OpenNetwork, name: str, notify: Notify) -> tuple[str, ...]:
+    """Tells the effects of a denial on private contracts, and returns the node's contracts."""
+    affected = await affected_contracts(network, name)
+    affected.announce("deny", network.directory.as_option, notify)
+    if name in always_parties(network.spec):
+        notify(f"no private contract can be created while {name} is denied, as transaction_manager.always_for names it")
+    return affected.addresses
 
 
 def _check_access_change(
@@ -515,6 +595,8 @@ class Collected:
     """Whether the new identity is a validator, and no old one is."""
     seated: tuple[str, ...] = ()
     """Addresses of the node's old identities that are still validators."""
+    parties: PartyUpdates = field(default_factory=PartyUpdates)
+    """Changes of private contracts' parties."""
 
     @property
     def complete(self) -> bool:
@@ -526,7 +608,8 @@ class Collected:
         return tuple(address for address in self.answer.get("former", ()) if address in chain.addresses)
 
     def to_json(self) -> dict[str, Any]:
-        return {**self.answer, "failures": self.failures, "validates": self.validates, "former": self.seated}
+        votes = {"failures": self.failures, "validates": self.validates, "former": self.seated}
+        return {**self.answer, **votes, "parties": self.parties.to_json()}
 
 
 async def check_approval(network: OpenNetwork, name: str) -> None:
@@ -559,7 +642,7 @@ async def check_approval(network: OpenNetwork, name: str) -> None:
 
 async def approve_identity(network: OpenNetwork, name: str, progress: Progress) -> Collected:
     """Asks the other running nodes to sign for a node's new identity, and votes it in if the old one is a validator.
-    After an interruption, the next call continues.
+    The new key takes the old key's place in private contracts. After an interruption, the next call continues.
 
     Raises:
         NotRunningError: no other node runs.
@@ -576,8 +659,17 @@ async def approve_identity(network: OpenNetwork, name: str, progress: Progress) 
     if not collected.complete:
         return collected
     is_recorded = await _until_recorded(network, name, collected.answer.get("enode_key"))
-    if not collected.answer.get("former"):  # a node program of an earlier version
-        return collected
+    if collected.answer.get("former"):  # node programs of an earlier version do not report it
+        collected = await _move_seat(network, name, collected, progress, is_recorded=is_recorded)
+    if can_change_parties(network.spec):
+        await wait_until_synced(network, name, progress)
+    return replace(collected, parties=await update_parties(network, name, progress))
+
+
+async def _move_seat(
+    network: OpenNetwork, name: str, collected: Collected, progress: Progress, *, is_recorded: bool
+) -> Collected:
+    """Votes an approved identity in and the old one out, if the old one is a validator."""
     validator_overview = await load_validators(network)
     old = collected.seated_in(validator_overview.chain)
     if not old or not is_recorded:

@@ -110,6 +110,7 @@ class BftEngine(GethEngine):
         states=("history", "archive"),
         takes_late_payloads=True,
         always_for=True,
+        party_changes=True,
         client_version=default_version,
     )
     further_keys: ExtraKeys | None = KEYS

@@ -1,0 +1,332 @@
+"""Commands: private list, add-party, remove-party, replace-party, approve, decline."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Awaitable, Callable, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, TypeVar
+
+import click
+
+from quorumkit.cli.options import directory_option, dry_run_option, json_option
+from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table, warn
+from quorumkit.errors import UsageError
+from quorumkit.model.directory import NetworkDirectory
+
+if TYPE_CHECKING:
+    from quorumkit.operations.private import Intent, PartyChange
+    from quorumkit.operations.private_contracts import Contract, Overview, PrivateNodes
+
+INCOMPLETE = 3
+"""Exit code while other operators must still approve a change."""
+
+_ADDRESS = re.compile(r"0[xX][0-9a-zA-Z]*|[0-9a-fA-F]{40}")  # a TM public key ends with "="
+
+T = TypeVar("T")
+
+through_option = click.option(
+    "--through",
+    type=click.Path(path_type=Path, file_okay=False),
+    envvar="QUORUMKIT_NODE_DIR",
+    help="Act only as the node in this directory. In a node's container it is set.",
+)
+parties_option = click.option(
+    "--parties", metavar="NODE,NODE...", help="Change all contracts that have exactly these parties."
+)
+all_option = click.option("--all", "is_all", is_flag=True, help="Change all contracts of the party.")
+
+
+@click.group()
+def private() -> None:
+    """Show private contracts, and add, remove or replace their parties.
+
+    \b
+    quorumkit private list
+    quorumkit private add-party node3 0x5aae…
+    """
+
+
+def _with_nodes(
+    directory: NetworkDirectory,
+    through: Path | None,
+    work: Callable[[PrivateNodes], Awaitable[T]],
+    only: str | None = None,
+) -> T:
+    """Runs `work` with connections to the node in `through`, or else to the nodes of the network."""
+    from quorumkit.operations.network import load_network
+    from quorumkit.operations.private_contracts import node_at, nodes_of
+
+    connecting = node_at(through) if through else nodes_of(load_network(directory), only)
+
+    async def run() -> T:
+        async with connecting as nodes:
+            return await work(nodes)
+
+    return asyncio.run(run())
+
+
+@private.command("list")
+@click.argument("name", metavar="[NODE]", required=False)
+@directory_option
+@through_option
+@json_option
+def list_(name: str | None, directory: NetworkDirectory, through: Path | None, as_json: bool) -> None:
+    """Show the private contracts of one node or of all nodes, with their parties, states and pending changes.
+
+    A contract is `active`; `blocked` while a party is not a member; `behind` while a node catches up; `stopped` if the
+    parties' states differ; or `left` on a node that was removed from it.
+
+    \b
+    quorumkit private list
+    quorumkit private list node2 --json
+    """
+    from quorumkit.operations.private_contracts import load_overview
+
+    if name and through:
+        raise UsageError(f"{name}: with --through, or in a node's container, only that node is asked", hint="omit NODE")
+    overview = _with_nodes(directory, through, load_overview, name)
+    if as_json:
+        print_json(overview.to_json())
+    else:
+        _show(overview)
+
+
+def _show(overview: Overview) -> None:
+    from quorumkit.operations.private_contracts import listed
+
+    rows = [[each.address, listed(each.parties), _state(each)] for each in overview.contracts.values()]
+    if rows:
+        print_table(["CONTRACT", "PARTIES", "STATE"], rows)
+    else:
+        print_line("no private contracts")
+    for proposal in overview.pending:
+        awaited = f"the approval of {listed(proposal.missing)}" if proposal.missing else "the state to arrive"
+        print_line(f"change {proposal.address} waits for {awaited}")
+        print_line(f"  parties: {listed(proposal.after)} (now {listed(proposal.before)})")
+        print_line(f"  contracts: {', '.join(proposal.contracts)}")
+    for error in overview.unreachable.values():
+        warn(f"contracts may be missing: {error}")
+
+
+def _state(contract: Contract) -> str:
+    """Describes a contract's state; with the nodes' names if their states differ."""
+    names: dict[str, list[str]] = {}
+    for name, state in contract.nodes.items():
+        names.setdefault(state, []).append(name)
+    if len(names) == 1:
+        return contract.state
+    return "; ".join(f"{state} on {', '.join(each)}" for state, each in names.items())
+
+
+@private.command("add-party")
+@click.argument("words", metavar="NODE... [CONTRACT...]", nargs=-1, required=True)
+@parties_option
+@directory_option
+@through_option
+@dry_run_option
+@json_option
+def add_party(
+    words: tuple[str, ...],
+    parties: str | None,
+    directory: NetworkDirectory,
+    through: Path | None,
+    dry_run: bool,
+    as_json: bool,
+) -> None:
+    """Add parties to private contracts. They get the code and the present state, but no earlier transactions.
+
+    All present and new parties must approve. The command approves for the nodes in the directory; the exit code is 3
+    while approvals of other operators are missing. Contracts with the same parties change in the same block.
+
+    \b
+    quorumkit private add-party node3 0x5aae… 0xfb69…
+    quorumkit private add-party node3 --parties node1,node2
+    """
+    from quorumkit.operations.private import adding
+
+    _change(adding, words, parties, None, directory, through, dry_run=dry_run, as_json=as_json)
+
+
+@private.command("remove-party")
+@click.argument("words", metavar="NODE... [CONTRACT...]", nargs=-1, required=True)
+@parties_option
+@all_option
+@directory_option
+@through_option
+@dry_run_option
+@json_option
+def remove_party(
+    words: tuple[str, ...],
+    parties: str | None,
+    is_all: bool,
+    directory: NetworkDirectory,
+    through: Path | None,
+    dry_run: bool,
+    as_json: bool,
+) -> None:
+    """Remove parties from private contracts. They keep the state as it was, and get no further transactions.
+
+    All parties that are members of the network must approve, including those that leave. The command approves for the
+    nodes in the directory; the exit code is 3 while approvals of other operators are missing.
+
+    \b
+    quorumkit private remove-party node3 0x5aae…
+    quorumkit private remove-party node3 --all
+    """
+    from quorumkit.operations.private import removing
+
+    _change(removing, words, parties, is_all, directory, through, dry_run=dry_run, as_json=as_json)
+
+
+@private.command("replace-party")
+@click.argument("words", metavar="NODE... [CONTRACT...]", nargs=-1, required=True)
+@click.option("--by", "successor", metavar="NODE", help="The successor.  [default: the same node, with its new key]")
+@parties_option
+@all_option
+@directory_option
+@through_option
+@dry_run_option
+@json_option
+def replace_party(
+    words: tuple[str, ...],
+    successor: str | None,
+    parties: str | None,
+    is_all: bool,
+    directory: NetworkDirectory,
+    through: Path | None,
+    dry_run: bool,
+    as_json: bool,
+) -> None:
+    """Give a party's place in private contracts to its successor. `quorumkit node replace` does this by itself.
+
+    The successor and all parties that are members of the network must approve. The command approves for the nodes in
+    the directory; the exit code is 3 while approvals of other operators are missing.
+
+    \b
+    quorumkit private replace-party node3 --all
+    quorumkit private replace-party node3 0x5aae… --by node4
+    """
+    from quorumkit.operations.private import replacing
+
+    def intent(names: Sequence[str]) -> Intent:
+        return replacing(names, successor)
+
+    _change(intent, words, parties, is_all, directory, through, dry_run=dry_run, as_json=as_json)
+
+
+def _change(
+    intent: Callable[[Sequence[str]], Intent],
+    words: Sequence[str],
+    parties: str | None,
+    is_all: bool | None,
+    directory: NetworkDirectory,
+    through: Path | None,
+    *,
+    dry_run: bool,
+    as_json: bool,
+) -> None:
+    """Runs a change of parties. `is_all` is None if the command has no such option."""
+    from quorumkit.operations.private import Selection, change_parties
+
+    words = _split(words)
+    addresses = [word for word in words if _ADDRESS.fullmatch(word)]
+    names = [word for word in words if word not in addresses]
+    selection = Selection(addresses, _split([parties or ""]))
+    if not names:
+        raise UsageError("which party?", hint="name a node or a TM public key, such as node3")
+    if sum(map(bool, (addresses, selection.parties, is_all))) != 1:
+        ways = "their addresses, or --parties" if is_all is None else "their addresses, --parties, or --all"
+        raise UsageError("which contracts?", hint=f"give one of: {ways}")
+    with ProgressLine(quiet=as_json) as progress:
+        changes = _with_nodes(
+            directory, through, lambda nodes: change_parties(nodes, intent(names), selection, progress, dry_run=dry_run)
+        )
+    if not changes and not as_json:
+        print_done("no contract needs this change")
+    _report(changes, dry_run=dry_run, as_json=as_json)
+
+
+def _split(words: Sequence[str]) -> list[str]:
+    return " ".join(words).replace(",", " ").split()
+
+
+def _report(changes: Sequence[PartyChange], *, dry_run: bool, as_json: bool) -> None:
+    complete = not any(change.missing for change in changes)
+    if as_json:
+        print_json({"complete": complete, "changes": [change.to_json() for change in changes]})
+    else:
+        show_changes(changes, dry_run=dry_run)
+    if not complete and not dry_run:
+        raise click.exceptions.Exit(INCOMPLETE)
+
+
+def show_changes(changes: Sequence[PartyChange], *, dry_run: bool = False) -> None:
+    """Prints a line for each change, and its warnings."""
+    from quorumkit.operations.private_contracts import listed
+
+    for change in changes:
+        contracts, after = ", ".join(change.contracts), listed(change.after)
+        if dry_run:
+            approval = (
+                f", if {listed(change.missing)} approve{'s' * (len(change.missing) == 1)}" if change.missing else ""
+            )
+            print_line(f"{contracts}: the parties would be {after} (now {listed(change.before)}){approval}")
+        elif change.missing:
+            print_line(f"{contracts}: the parties will be {after}; missing approvals: {listed(change.missing)}")
+            print_line(f"  each of their operators runs: quorumkit private approve {change.address}")
+        else:
+            print_done(f"{contracts}: the parties are now {after}")
+        for warning in change.warnings:
+            warn(warning)
+
+
+@private.command()
+@click.argument("change")
+@directory_option
+@through_option
+@dry_run_option
+@json_option
+def approve(change: str, directory: NetworkDirectory, through: Path | None, dry_run: bool, as_json: bool) -> None:
+    """Approve a change of parties that another operator proposed. `quorumkit private list` shows its address.
+
+    The exit code is 3 while further approvals are missing.
+
+    \b
+    quorumkit private approve 0x6c7e…
+    kubectl exec mynet-2 -- quorumkit private approve 0x6c7e…
+    """
+    from quorumkit.operations.private import vote
+
+    with ProgressLine(quiet=as_json) as progress:
+        result = _with_nodes(
+            directory, through, lambda nodes: vote(nodes, change, progress, approves=True, dry_run=dry_run)
+        )
+    _report([result], dry_run=dry_run, as_json=as_json)
+
+
+@private.command()
+@click.argument("change")
+@directory_option
+@through_option
+@dry_run_option
+@json_option
+def decline(change: str, directory: NetworkDirectory, through: Path | None, dry_run: bool, as_json: bool) -> None:
+    """Decline a change of parties, or withdraw your own proposal. The contracts keep their parties.
+
+    \b
+    quorumkit private decline 0x6c7e…
+    """
+    from quorumkit.operations.private import vote
+
+    with ProgressLine(quiet=as_json) as progress:
+        result = _with_nodes(
+            directory, through, lambda nodes: vote(nodes, change, progress, approves=False, dry_run=dry_run)
+        )
+    if as_json:
+        print_json({"declined": result.address, "contracts": result.contracts})
+    elif dry_run:
+        print_line(f"{result.address}: would be declined")
+    else:
+        print_done(f"{result.address}: declined; the contracts keep their parties")

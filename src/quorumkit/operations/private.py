@@ -1,0 +1,477 @@
+"""Adds, removes and replaces parties of private contracts.
+
+One party proposes a change for contracts with the same parties, and the other voters approve it. If a command is
+killed, running it again finds the open change and casts the missing approvals.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import asdict, dataclass, field, replace
+from typing import Any, TypeVar
+
+from quorumkit.errors import NodeError, RpcError, UsageError, WaitTimeoutError
+from quorumkit.ethereum.accounts import TRANSFER_GAS
+from quorumkit.ethereum.rpc import Rpc, expecting, quantity
+from quorumkit.model.tm_keys import TmKeyError, format_public_key, parse_public_key
+from quorumkit.model.values import account_address
+from quorumkit.operations.private_contracts import (
+    Contract,
+    Overview,
+    Party,
+    PrivateNodes,
+    keys_after,
+    listed,
+    load_overview,
+    nodes_of,
+    with_checksum,
+)
+from quorumkit.operations.senders import (
+    DEPLOY_GAS,
+    PRICE_MARGIN,
+    balance_of,
+    find_payer,
+    own_account,
+    wait_for_balance,
+    when_ready,
+)
+from quorumkit.platforms.nodes import OpenNetwork
+from quorumkit.util.reporting import Progress
+
+TIMEOUT = 180.0
+"""Seconds that the changes of one command may take."""
+_POLL_INTERVAL = 0.1  # seconds; a new party gets the state between two blocks, without a notification
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class Selection:
+    """Contracts that a command changes. Without addresses and parties, all contracts that the change applies to."""
+
+    addresses: Sequence[str] = ()
+    parties: Sequence[str] = ()
+    """Selects all contracts that have exactly these parties, by name or key."""
+
+
+@dataclass(frozen=True)
+class Request:
+    """Keys to add, to remove, and to replace by their successors."""
+
+    add: tuple[str, ...] = ()
+    remove: tuple[str, ...] = ()
+    replace: Mapping[str, str] = field(default_factory=dict)
+
+    def applied_to(self, keys: Collection[str]) -> Request:
+        """Returns the part of the request that changes these parties. A key whose successor is a party is removed."""
+        remove = [key for key in self.remove if key in keys]
+        successors: dict[str, str] = {}
+        for old, new in self.replace.items():
+            if old in keys and new in (*keys, *successors.values()):
+                remove.append(old)
+            elif old in keys:
+                successors[old] = new
+        return Request(tuple(key for key in self.add if key not in keys), tuple(remove), successors)
+
+
+@dataclass(frozen=True)
+class PartyChange:
+    """Result of changing the parties of contracts that had the same parties."""
+
+    contracts: tuple[str, ...]
+    before: tuple[Party, ...]
+    after: tuple[Party, ...]
+    missing: tuple[Party, ...]
+    """Parties of other operators that must still approve; the change is in effect if there are none."""
+    address: str | None = None
+    """Address of the change, for approvals; None if it was not proposed."""
+    warnings: tuple[str, ...] = ()
+    """Contracts that can no longer use another contract after the change."""
+
+    def to_json(self) -> dict[str, Any]:
+        return asdict(self)
+
+
+async def add_party(
+    network: OpenNetwork, party: str, contracts: Sequence[str], progress: Progress, *, dry_run: bool = False
+) -> list[PartyChange]:
+    """Adds a node, by name or key, to these contracts. Raises the errors of `change_parties`."""
+    async with nodes_of(network) as nodes:
+        return await change_parties(nodes, adding([party]), _by_address(contracts), progress, dry_run=dry_run)
+
+
+async def remove_party(
+    network: OpenNetwork, party: str, contracts: Sequence[str], progress: Progress, *, dry_run: bool = False
+) -> list[PartyChange]:
+    """Removes a node, by name or key, from these contracts. Raises the errors of `change_parties`."""
+    async with nodes_of(network) as nodes:
+        return await change_parties(nodes, removing([party]), _by_address(contracts), progress, dry_run=dry_run)
+
+
+def _by_address(contracts: Sequence[str]) -> Selection:
+    if not contracts:
+        raise UsageError("no contract is named", hint="give at least one address")
+    return Selection(contracts)
+
+
+Intent = Callable[[Overview], Request]
+"""Resolves the names of a command to keys. Raises UsageError."""
+
+
+def adding(parties: Sequence[str]) -> Intent:
+    """Adds members, by name or key."""
+    return lambda overview: Request(add=tuple({_member(overview, text).key: None for text in parties}))
+
+
+def removing(parties: Sequence[str]) -> Intent:
+    """Removes present or former members, by name or key."""
+
+    def request(overview: Overview) -> Request:
+        return Request(remove=tuple({each.key: None for text in parties for each in _leaving(overview, text)}))
+
+    return request
+
+
+def replacing(parties: Sequence[str], successor: str | None = None) -> Intent:
+    """Gives the places of parties to `successor`. By default, each node gets the places of its former keys."""
+
+    def request(overview: Overview) -> Request:
+        successors: dict[str, str] = {}
+        for text in parties:
+            new = _member(overview, successor or text)
+            old = _leaving(overview, text) if successor else _find(overview, new.name or text)
+            successors |= {each.key: new.key for each in old if each != new}
+        return Request(replace=successors)
+
+    return request
+
+
+def _find(overview: Overview, text: str) -> list[Party]:
+    """Returns the party with this key, or the present and former keys of the node with this name or number."""
+    with contextlib.suppress(TmKeyError):
+        return [*overview.parties_of([format_public_key(parse_public_key(text))])]
+    name = f"node{text}" if text.isdecimal() else text.strip().lower()
+    if found := [each for each in overview.parties.values() if each.name == name]:
+        return found
+    members = overview.parties_of(key for key, each in overview.parties.items() if each.membership == "member")
+    raise UsageError(f"{text!r} is neither a node nor a TM public key", hint=f"the members are {listed(members)}")
+
+
+def _member(overview: Overview, text: str) -> Party:
+    found = _find(overview, text)
+    for party in found:
+        if party.membership == "member":
+            return party
+    denied = [each.name for each in found if each.membership == "denied"]
+    raise UsageError(
+        f"{text} is {'denied' if denied else 'not a member'}, so it cannot become a party",
+        hint=f"quorumkit members allow {denied[0]}" if denied else "`quorumkit members list` shows the members",
+    )
+
+
+def _leaving(overview: Overview, text: str) -> list[Party]:
+    """Returns the keys that a name stands for. Refuses a name that stands for a present and a former party."""
+    found = _find(overview, text)
+    in_use = {party for contract in overview.contracts.values() for party in contract.parties}
+    present = [each for each in found if each.membership != "former"]
+    former = [each for each in found if each.membership == "former" and each in in_use]
+    if present and former:
+        raise UsageError(
+            f"{text} has the key {present[0].key}, and contracts still have its former key {former[0].key}",
+            hint="name the party by its key",
+        )
+    return found
+
+
+def _address(text: str) -> str:
+    try:
+        return with_checksum(account_address(text.strip()))
+    except ValueError as error:
+        raise UsageError(str(error)) from None
+
+
+def _select(overview: Overview, selection: Selection, option: str) -> list[Contract]:
+    addresses = [*dict.fromkeys(map(_address, selection.addresses))]
+    if unknown := [address for address in addresses if address not in overview.contracts]:
+        silent = f"; {', '.join(overview.unreachable)} did not answer" if overview.unreachable else ""
+        raise UsageError(
+            f"{unknown[0]} is not a private contract of the nodes here{silent}",
+            hint=f"see the contracts, and changes to approve: quorumkit private list{option}",
+        )
+    if addresses:
+        return [overview.contracts[address] for address in addresses]
+    wanted = {party.name or party.key for text in selection.parties for party in _find(overview, text)}
+    return [
+        contract
+        for contract in overview.contracts.values()
+        if contract.state != "left" and (not wanted or wanted == {each.name or each.key for each in contract.parties})
+    ]
+
+
+async def change_parties(
+    nodes: PrivateNodes, intent: Intent, selection: Selection, progress: Progress, *, dry_run: bool = False
+) -> list[PartyChange]:
+    """Changes the parties of contracts, with the approvals of `nodes`. Returns when each change is in effect on these
+    nodes, or waits only for other operators. Skips contracts that need no change. Checks all changes before it proposes
+    the first; `dry_run` does nothing else.
+
+    Raises:
+        UsageError: a party or contract is unknown, or a party must stay.
+        NodeError: a voter does not run, or the parties refuse the change.
+        WaitTimeoutError: a change did not take effect in time.
+    """
+    overview = await load_overview(nodes)
+    request, contracts = intent(overview), _select(overview, selection, nodes.option)
+    steps = await plan_changes(nodes, overview, request, contracts)
+    if dry_run:
+        return [step.change for step in steps]
+    async with _time_limit(nodes):
+        changes = await carry_out(nodes, steps, progress)
+        # A killed command may have left a change whose new party still waits for the state.
+        addresses = {contract.address for contract in contracts}
+        for proposal in overview.pending:
+            if proposal.state == "approved" and addresses & {*proposal.contracts}:
+                await _Approvals(nodes, proposal.address).wait_for_effect(proposal.after)
+    return changes
+
+
+@dataclass(frozen=True)
+class Step:
+    """Checked change of contracts that have the same parties."""
+
+    change: PartyChange
+    proposer: str
+    arguments: Mapping[str, Any]
+    """Argument of `quorumkit_proposePartyChange`."""
+    voters: tuple[Party, ...]
+
+
+async def plan_changes(
+    nodes: PrivateNodes, overview: Overview, request: Request, contracts: Iterable[Contract]
+) -> list[Step]:
+    """Groups contracts by their parties, and checks the change of each group. Raises like `change_parties`."""
+    groups: dict[tuple[Party, ...], list[Contract]] = {}
+    for contract in contracts:
+        if request.applied_to([each.key for each in contract.parties]) != Request():
+            groups.setdefault(contract.parties, []).append(contract)
+    return [await _plan_change(nodes, overview, request, group) for group in groups.values()]
+
+
+async def _plan_change(nodes: PrivateNodes, overview: Overview, request: Request, group: Sequence[Contract]) -> Step:
+    before, addresses = group[0].parties, tuple(contract.address for contract in group)
+    keys = [party.key for party in before]
+    request = request.applied_to(keys)
+    after = overview.parties_of(keys_after(keys, request.add, request.remove, request.replace))
+    for party in {*before} - {*after}:
+        if party.name in nodes.always_for and party.membership != "former":
+            raise UsageError(
+                f"{party.name} must stay a party, as transaction_manager.always_for names it",
+                hint="take it out of that field in quorumkit.yaml first",
+            )
+    if departed := [party for party in after if party.membership != "member"]:
+        raise NodeError(
+            f"{addresses[0]} has another party that is not a member: {listed(departed)}",
+            hint="name all such parties in one command, or allow a denied node again",
+        )
+    for party in (*before, *after):
+        if party.membership == "member" and party.name and party.name in overview.unreachable:
+            raise NodeError(
+                f"{party.name} must approve the change of {addresses[0]}, but: {overview.unreachable[party.name]}",
+                hint=f"quorumkit node start {party.name}{nodes.option}",
+            )
+    holders = [name for name in nodes.connections if all(each.nodes.get(name, "left") != "left" for each in group)]
+    if not holders:
+        raise NodeError(f"{addresses[0]}: only its parties can change it: {listed(before)}")
+    proposer = min(holders, key=lambda name: group[0].nodes[name] == "behind")
+    arguments = {"contracts": addresses, **{name: value for name, value in asdict(request).items() if value}}
+    answer = await _call(nodes, proposer, "quorumkit_proposePartyChange", {**arguments, "dryRun": True})
+    with expecting(proposer):
+        voters = overview.parties_of(answer["voters"])
+        warnings = tuple(each["message"] for each in answer["warnings"] or ())
+    missing = tuple(party for party in voters if party.key not in nodes.keys.values())
+    return Step(PartyChange(addresses, before, after, missing, warnings=warnings), proposer, arguments, voters)
+
+
+async def carry_out(nodes: PrivateNodes, steps: Sequence[Step], progress: Progress) -> list[PartyChange]:
+    """Proposes and approves changes concurrently. A failed change does not stop the others. Raises like
+    `change_parties`."""
+    if not steps:
+        return []
+    changes: list[PartyChange] = []
+
+    async def run(step: Step) -> None:
+        changes.append(await _propose_and_approve(nodes, step))
+        progress("changing the parties of private contracts", len(changes), len(steps))
+
+    progress("changing the parties of private contracts", 0, len(steps))
+    async with _time_limit(nodes):
+        await _fund(nodes, [party for step in steps for party in step.voters])
+        await _all(map(run, steps))
+    return sorted(changes, key=lambda change: change.contracts[0].lower())
+
+
+async def _propose_and_approve(nodes: PrivateNodes, step: Step) -> PartyChange:
+    try:
+        answer = await _call(nodes, step.proposer, "quorumkit_proposePartyChange", step.arguments)
+        with expecting(step.proposer):
+            address, transaction = with_checksum(answer["address"]), answer["transaction"]
+        await _wait_for_success(nodes, step.proposer, transaction)
+        missing = await _Approvals(nodes, address).approve(step.voters)
+    except NodeError:
+        # Another command, or the transaction of a killed one, may have just made the same change.
+        contracts = (await load_overview(nodes)).contracts
+        if any(each not in contracts or contracts[each].parties != step.change.after for each in step.change.contracts):
+            raise
+        return replace(step.change, missing=())
+    return replace(step.change, address=address, missing=missing)
+
+
+async def vote(
+    nodes: PrivateNodes, address: str, progress: Progress, *, approves: bool, dry_run: bool = False
+) -> PartyChange:
+    """Approves an open change for all voters among `nodes`, or declines it.
+
+    Raises:
+        UsageError: the nodes know no such change.
+        NodeError: the change has ended with the other outcome.
+        WaitTimeoutError: the change did not take effect in time.
+    """
+    address = _address(address)
+    overview = await load_overview(nodes)
+    proposal = overview.proposals.get(address)
+    if proposal is None:
+        raise UsageError(
+            f"{address} is not a change that the nodes here vote on", hint=f"quorumkit private list{nodes.option}"
+        )
+    if proposal.state != "open" and approves != (proposal.state in ("approved", "done")):
+        raise _ended(address, proposal.state)
+    voters = [party for party in {*proposal.before, *proposal.after} if party.membership == "member"]
+    missing = tuple(party for party in proposal.missing if approves and party.key not in nodes.keys.values())
+    change = PartyChange(proposal.contracts, proposal.before, proposal.after, missing, address)
+    if dry_run or proposal.state not in ("open", "approved"):
+        return change
+    progress("voting")
+    async with _time_limit(nodes):
+        await _fund(nodes, voters)
+        if approves:
+            return replace(change, missing=await _Approvals(nodes, address).approve(voters))
+        await _Approvals(nodes, address).decline(voters)
+    return change
+
+
+class _Approvals:
+    """Casts the votes of the connected nodes on one change."""
+
+    def __init__(self, nodes: PrivateNodes, address: str) -> None:
+        self._nodes = nodes
+        self._address = address
+
+    async def approve(self, voters: Sequence[Party]) -> tuple[Party, ...]:
+        """Returns the voters whose approvals are still missing; if there are none, the change is in effect."""
+        names = _connected(self._nodes, voters)
+        await _all(self._vote(name, approves=True) for name in names)
+        own = {self._nodes.keys[name] for name in names}
+        change = await self._wait(names[0], lambda change: change["state"] != "open" or not own & {*change["missing"]})
+        if change["state"] == "open":
+            return tuple(party for party in voters if party.key in change["missing"])
+        await self.wait_for_effect(voters)
+        return ()
+
+    async def decline(self, voters: Sequence[Party]) -> None:
+        await self._vote(_connected(self._nodes, voters)[0], approves=False)
+
+    async def wait_for_effect(self, voters: Sequence[Party]) -> None:
+        """Waits until an approved change is done on all connected voters."""
+        for name in _connected(self._nodes, voters):
+            change = await self._wait(name, lambda change: change["state"] not in ("open", "approved"))
+            if change["state"] != "done":
+                raise _ended(self._address, change["state"])
+
+    async def _vote(self, name: str, *, approves: bool) -> None:
+        if (await self._wait(name, lambda _: True))["state"] == "open":
+            transaction = await _call(self._nodes, name, "quorumkit_votePartyChange", self._address, approves)
+            await _wait_for_success(self._nodes, name, transaction)
+
+    async def _wait(self, name: str, condition: Callable[[dict[str, Any]], bool]) -> dict[str, Any]:
+        """Returns the change once the node knows it, and it meets the condition."""
+
+        async def look() -> dict[str, Any] | None:
+            changes = await _call(self._nodes, name, "quorumkit_partyChanges")
+            with expecting(name):
+                return next(
+                    (c for c in changes if c["address"].lower() == self._address.lower() and condition(c)), None
+                )
+
+        return await poll(look)
+
+
+def _ended(address: str, state: str) -> NodeError:
+    reasons = {"declined": "a party declined it", "void": "the contracts' parties have changed in another way"}
+    return NodeError(f"the change {address} has ended: {reasons.get(state, 'all parties approved it')}")
+
+
+def _connected(nodes: PrivateNodes, parties: Iterable[Party]) -> list[str]:
+    keys = {party.key for party in parties}
+    return [name for name in nodes.connections if nodes.keys.get(name) in keys]
+
+
+async def _call(nodes: PrivateNodes, name: str, method: str, *params: Any) -> Any:
+    """Calls a node, and reports its refusal without the method's name."""
+    try:
+        return await nodes.connections[name].call(method, *params)
+    except RpcError as error:
+        raise NodeError(error.message.replace(f"{method}: ", "", 1)) from None
+
+
+async def _wait_for_success(nodes: PrivateNodes, name: str, transaction: str | None) -> None:
+    """Waits until a node has run a transaction that it sent, if there is one."""
+    if transaction is not None:
+        receipt = await poll(lambda: when_ready(nodes.connections[name].call("eth_getTransactionReceipt", transaction)))
+        if receipt.get("status") != "0x1":
+            raise NodeError(f"{name}: the transaction {transaction} failed: {receipt.get('reason')}")
+
+
+async def _fund(nodes: PrivateNodes, voters: Sequence[Party]) -> None:
+    """Sends ether for their votes to voters that lack it, such as observers, if gas has a price. A voter is listed once
+    for each of its votes."""
+    for name in _connected(nodes, voters):
+        rpc: Rpc = nodes.connections[name]
+        price = quantity(await rpc.call("eth_gasPrice"), "eth_gasPrice", name)
+        if not price:
+            return
+        needed = PRICE_MARGIN * price * DEPLOY_GAS * sum(party.key == nodes.keys[name] for party in voters)
+        account = await own_account(rpc)
+        if await balance_of(rpc, account) < needed:
+            payer = await find_payer(nodes.connections, 2 * needed)
+            if payer is None:
+                raise NodeError(f"{name} has no ether to pay for its vote", hint=f"send ether to its account {account}")
+            await payer.send(to=account, data="0x", gas=TRANSFER_GAS, value=needed)
+            await wait_for_balance(rpc, account, needed)
+
+
+async def poll(look: Callable[[], Awaitable[T | None]]) -> T:
+    """Returns the first result of `look` that is true. The caller must set a time limit."""
+    while not (found := await look()):  # noqa: ASYNC110
+        await asyncio.sleep(_POLL_INTERVAL)
+    return found
+
+
+async def _all(work: Iterable[Awaitable[None]]) -> None:
+    """Runs all work to its end, and then raises the first error."""
+    for result in await asyncio.gather(*work, return_exceptions=True):
+        if isinstance(result, BaseException):
+            raise result
+
+
+@contextlib.asynccontextmanager
+async def _time_limit(nodes: PrivateNodes) -> AsyncIterator[None]:
+    try:
+        async with asyncio.timeout(TIMEOUT):
+            yield
+    except TimeoutError:
+        raise WaitTimeoutError(
+            f"the change of parties has not taken effect after {TIMEOUT:g} s",
+            hint=f"see `quorumkit status` and `quorumkit private list{nodes.option}`; the same command continues",
+        ) from None
