@@ -19,6 +19,7 @@ from weakref import WeakKeyDictionary
 from quorumkit.errors import NodeError
 from quorumkit.faults.fault import KINDS, Fault, Kind
 from quorumkit.faults.linux import Delay, Link, cut, let_through, links_of, reached, shift_clock
+from quorumkit.faults.private_stores import hide_private_stores, restore_private_stores
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.util.files import to_json, write_atomic
 from quorumkit.util.tasks import run_in_thread
@@ -166,6 +167,26 @@ class _Damaged(Effect):
 
     def details(self) -> dict[str, Any]:
         return {"file": str(self._file)}
+
+
+class _LostPrivateData(Effect):
+    """Restarts the node without its private payloads and state, and at the end with them."""
+
+    async def begin(self) -> None:
+        await self._subject.stop()
+        try:
+            await run_in_thread(hide_private_stores, self._subject.directory)
+        finally:
+            self._subject.start()
+
+    async def end(self) -> None:
+        runs = self._subject.is_to_run()
+        await self._subject.stop()
+        try:
+            await run_in_thread(restore_private_stores, self._subject.directory)
+        finally:
+            if runs:
+                self._subject.start()
 
 
 class _Continuous(Effect):
@@ -320,6 +341,7 @@ EFFECTS: dict[Kind, type[Effect]] = {
     "clock": _WrongClock,
     "disk-full": _FullDisk,
     "corrupt": _Damaged,
+    "lost-private-data": _LostPrivateData,
 }
 
 
@@ -459,7 +481,13 @@ class FaultInjection:
         self._faults: WeakKeyDictionary[Node, Faults] = WeakKeyDictionary()
 
     def attach(self, node: Node) -> None:
-        """Also restores a database that an earlier node program damaged, if that ended before it healed the fault."""
+        """Also restores the files that an earlier node program damaged or hid, if that ended before it healed the
+        fault."""
+        try:
+            if restore_private_stores(node.directory):
+                node.log("INFO", "put back the private payloads and state that an injected fault had hidden")
+        except (NodeError, OSError) as error:
+            node.log("ERROR", f"private payloads that an injected fault had hidden cannot be put back: {error}")
         with contextlib.suppress(OSError, ValueError):
             if repair_database(node.directory):
                 node.log(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, fields
 from typing import Any, Literal, get_args
 
-Kind = Literal["kill", "pause", "partition", "loss", "delay", "clock", "disk-full", "corrupt"]
+Kind = Literal["kill", "pause", "partition", "loss", "delay", "clock", "disk-full", "corrupt", "lost-private-data"]
 KINDS: tuple[Kind, ...] = get_args(Kind)
 
 _MAX_AHEAD = 2**31 - 1  # seconds

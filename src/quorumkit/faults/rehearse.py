@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import itertools
 import json
 import random
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from html import escape
 from pathlib import Path
@@ -20,12 +21,13 @@ from quorumkit.ethereum.accounts import TRANSFER_GAS, AccountKey, Transaction, s
 from quorumkit.ethereum.contracts import storage_contract
 from quorumkit.ethereum.rpc import Rpc, expecting
 from quorumkit.faults.fault import Fault, Kind
-from quorumkit.faults.inject import hold_fault, put_fault
+from quorumkit.faults.inject import heal, hold_fault, put_fault
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.network import Network, Node
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.operations.check import INVARIANTS, Checker, Invariant, Violation
 from quorumkit.operations.network import connect_as_user
+from quorumkit.operations.private_contracts import can_change_parties, list_contracts
 from quorumkit.operations.senders import DEPLOY_GAS, own_account
 from quorumkit.operations.waiting import startup_timeout, wait_for_statuses, wait_until_complete
 from quorumkit.platforms.nodes import OpenNetwork
@@ -38,6 +40,7 @@ RATE = 4.0
 _MIN_DURATION, _MAX_DURATION = 1.0, 10.0
 """Shortest and longest duration of a fault, in seconds."""
 
+_POLL_INTERVAL = 0.5  # seconds
 _MAX_AHEAD = 30  # seconds
 _LATEST = 800
 """Maximum latency to add, in milliseconds."""
@@ -123,6 +126,9 @@ def plan_faults(
         kind = chance.choice([each for each in kinds if each != "partition" or len(nodes) > 1])
         maximum = len(nodes) - (kind == "partition")
         count = maximum if chance.random() < 0.2 else chance.randint(1, max(1, maximum // 2))
+        if kind == "lost-private-data":  # one party must keep each payload, and the fault lasts until it has recovered
+            planned.append(PlannedFault(Fault(kind), (chance.choice(list(nodes)),)))
+            continue
         chosen = tuple(sorted(chance.sample(list(nodes), count), key=list(nodes).index))
         alone = kind in _ALWAYS and len(processes) > 1 and chance.random() < 0.4
         seconds: float | None = round(chance.uniform(_MIN_DURATION, _MAX_DURATION), 1)
@@ -180,6 +186,12 @@ async def rehearse(
             kinds += more
         except (RpcError, NodeError) as error:
             result.left_out.append(error.message)
+    if can_change_parties(network.spec):
+        try:
+            await list_contracts(network)
+            kinds.append("lost-private-data")
+        except NodeError as error:
+            result.left_out.append(f"lost-private-data: {error.message}")
     names = [node.name for node in network.plan.nodes]
     plan = plan_faults(seed, rounds, names, [*statuses[0].processes], kinds)
     background_load = BackgroundLoad(network, rate)
@@ -211,7 +223,12 @@ async def _round(
 ) -> Round:
     result = Round(number, planned.fault.kind, planned.words)
     timeout = startup_timeout(len(network.plan.nodes))
-    if planned.fault.seconds is None:
+    if planned.fault.kind == "lost-private-data":
+        result.breaches += await _lose_private_data(network, planned, progress, timeout)
+        if result.breaches:
+            return result
+        began = time.monotonic()
+    elif planned.fault.seconds is None:
         killed = await _processes(network, planned)
         await put_fault(network, planned.fault, planned.nodes)
         began = time.monotonic()
@@ -234,6 +251,35 @@ async def _round(
     checked = await checker.check(progress, timeout=timeout)
     result.block, result.transactions, result.breaches = checked.block, checked.transactions, checked.breaches
     return result
+
+
+async def _lose_private_data(
+    network: OpenNetwork, planned: PlannedFault, progress: Progress, timeout: float
+) -> list[Violation]:
+    """Hides a node's private stores until it has all shared contracts back from the other parties. The parties compare
+    the contracts' states themselves."""
+    (name,) = planned.nodes
+    missing: set[str] = set()
+
+    async def active() -> set[str]:
+        contracts = (await list_contracts(network, name)).contracts.values()
+        return {each.address for each in contracts if each.state == "active" and len(each.parties) > 1}
+
+    try:
+        shared = missing = await active()
+        await put_fault(network, replace(planned.fault, seconds=2 * timeout), planned.nodes)
+        deadline = time.monotonic() + timeout
+        while missing and time.monotonic() < deadline:
+            progress(f"{name} fetches its private contracts", len(shared) - len(missing), len(shared))
+            await asyncio.sleep(_POLL_INTERVAL)
+            with contextlib.suppress(NodeError):  # it is starting
+                missing = shared - await active()
+    finally:
+        await heal(network, planned.nodes)
+    if not missing:
+        return []
+    text = f"{name} did not get {len(missing)} private contracts back in {timeout:g} s, such as {min(missing)}"
+    return [Violation("private", text, planned.nodes)]
 
 
 async def _processes(network: OpenNetwork, planned: PlannedFault) -> dict[str, dict[str, int]]:
