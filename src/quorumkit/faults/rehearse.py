@@ -27,6 +27,7 @@ from quorumkit.model.network import Network, Node
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.operations.check import INVARIANTS, Checker, Invariant, Violation
 from quorumkit.operations.network import connect_as_user
+from quorumkit.operations.permissions import enforces_roles
 from quorumkit.operations.private_contracts import can_change_parties, list_contracts
 from quorumkit.operations.senders import DEPLOY_GAS, own_account
 from quorumkit.operations.waiting import startup_timeout, wait_for_statuses, wait_until_complete
@@ -194,7 +195,7 @@ async def rehearse(
             result.left_out.append(f"lost-private-data: {error.message}")
     names = [node.name for node in network.plan.nodes]
     plan = plan_faults(seed, rounds, names, [*statuses[0].processes], kinds)
-    background_load = BackgroundLoad(network, rate)
+    background_load = BackgroundLoad(network, rate, has_roles=await enforces_roles(network))
     load = asyncio.create_task(background_load.run())
     try:
         with history.open("w", encoding="utf-8") as file:
@@ -414,14 +415,15 @@ class BackgroundLoad:
 
     If gas is free, each transaction has its own account, so that it does not depend on a lost one. It is sent by the
     public URL, like users' transactions, as geth accepts transactions on its own socket until it ends. If gas is not
-    free, the nodes' accounts send.
+    free, or accounts need roles, the nodes' accounts send.
     """
 
-    def __init__(self, network: OpenNetwork, rate: float) -> None:
-        """`rate` is in transactions per second."""
+    def __init__(self, network: OpenNetwork, rate: float, *, has_roles: bool = False) -> None:
+        """`rate` is in transactions per second. `has_roles`: the network has account permissions."""
         self._network = network
+        self._uses_new_keys = network.spec.gas_is_free and not has_roles
         as_user = partial(connect_as_user, network)
-        self._connect: Callable[[Node], Awaitable[Rpc]] = as_user if network.spec.gas_is_free else network.connect
+        self._connect: Callable[[Node], Awaitable[Rpc]] = as_user if self._uses_new_keys else network.connect
         self._pause = 1 / rate
         self._connections: dict[str, Rpc] = {}
         self._acknowledged: list[str] = []
@@ -471,7 +473,7 @@ class BackgroundLoad:
             each.identity.tm_key for each in self._network.plan.members if each is not node and each.identity.tm_key
         ]
         self._is_private_next = not self._is_private_next
-        if not (self._is_private_next and self._network.spec.gas_is_free and support and support.takes_late_payloads):
+        if not (self._is_private_next and self._uses_new_keys and support and support.takes_late_payloads):
             return None
         return self._create_private_contract(rpc, parties[0]) if parties else None
 
@@ -491,7 +493,7 @@ class BackgroundLoad:
         return str(await rpc.call("eth_sendRawTransaction", sign(one, key).raw, timeout=_ANSWER_TIMEOUT))
 
     async def _sent(self, rpc: Rpc) -> str:
-        if self._network.spec.gas_is_free:
+        if self._uses_new_keys:
             key = AccountKey.fresh()
             one = Transaction(self._network.spec.chain_id, 0, TRANSFER_GAS, key.address, 0, b"", gas_price=0)
             return str(await rpc.call("eth_sendRawTransaction", sign(one, key).raw, timeout=_ANSWER_TIMEOUT))
