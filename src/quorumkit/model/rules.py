@@ -8,6 +8,11 @@ from typing import Any
 PERMISSIONS = "permissions"
 """The parameter that is 1 while consensus enforces the roles of accounts."""
 
+GAS_LIMIT = "gasLimit"
+"""The parameter with the gas limit that blocks move towards."""
+GAS_LIMITS = range(30_000_000, 2**63)
+"""Its valid values. Nodes ignore others, as with less gas a block may have no room for the next vote."""
+
 
 @dataclass(frozen=True)
 class RuleVote:
@@ -35,6 +40,16 @@ class RulesState:
     roles: dict[str, list[str]]
     """Names of roles, by account."""
     votes: list[RuleVote]
+    fork: str
+    """The fork whose rules contracts follow."""
+    gas_limit: int
+    """The gas limit of this block."""
+
+    @property
+    def voted_gas_limit(self) -> int | None:
+        """The gas limit that blocks move towards; None if no valid limit was voted for."""
+        limit = self.parameters.get(GAS_LIMIT, 0)
+        return limit if limit in GAS_LIMITS else None
 
     @property
     def needed(self) -> int:

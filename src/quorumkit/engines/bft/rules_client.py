@@ -15,10 +15,13 @@ from quorumkit.errors import NodeError, RpcError, WaitTimeoutError
 from quorumkit.ethereum.accounts import TRANSFER_GAS
 from quorumkit.ethereum.rpc import Rpc, expecting, found_at_head
 from quorumkit.model.node_record import NodeRecord
-from quorumkit.model.rules import RulesState, RuleVote
+from quorumkit.model.rules import GAS_LIMIT, RulesState, RuleVote
 
-FEATURES = ("permissions",)
+FEATURES = ("permissions", GAS_LIMIT)
 """The rules that this release enforces."""
+
+_FORK = "osaka"
+"""Active from the first block. The later forks of `genesis.fork_times` change only the limits of blobs."""
 
 _PAGE_SIZE = 1000  # accounts in one call
 _BLOCK_TIMEOUT = 50.0  # seconds for a transaction to get into a block
@@ -57,6 +60,8 @@ async def read_rules(rpc: Rpc, record: NodeRecord) -> RulesState:
                 rules_contract.decode_name(name): int.from_bytes(value) for name, value in read_rows(parameters, 2)
             },
             roles=roles,
+            fork=_FORK,
+            gas_limit=int((await rpc.call("eth_getHeaderByNumber", block))["gasLimit"], 16),
             votes=[
                 RuleVote(f"0x{voter[12:].hex()}", rules_contract.decode_name(name), int.from_bytes(value))
                 for voter, name, value, _ in read_rows(await read(call("votes")), 4)

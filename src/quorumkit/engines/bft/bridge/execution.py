@@ -35,6 +35,7 @@ from quorumkit.engines.bft.bridge.engine_api import (
     max_gas_for_free,
     prev_randao,
 )
+from quorumkit.engines.bft.bridge.gas_limit import follow_voted_gas_limit
 from quorumkit.engines.bft.bridge.permissions import Permissions
 from quorumkit.engines.bft.bridge.pool_sweeper import raw_of, sort_pool
 from quorumkit.engines.bft.bridge.recovery import BlockStore, activate_head, check_geth, first_head, is_ahead, restore
@@ -156,6 +157,8 @@ class Execution:
 
         async def ask(geth: Geth) -> Payload | None:
             for _ in range(2):
+                if self._permissions:
+                    await follow_voted_gas_limit(geth, self._permissions.rules)
                 payload = await build(
                     geth,
                     self.head,
