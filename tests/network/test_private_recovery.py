@@ -2,17 +2,23 @@
 
 from __future__ import annotations
 
+import asyncio
+import base64
 import contextlib
 import json
+import os
 import re
 import shutil
 import urllib.request
 from collections.abc import Iterator
 
+import aiohttp
 import pytest
 
 from quorumkit.errors import RpcError
+from quorumkit.ethereum.accounts import AccountKey, Transaction, sign_private
 from quorumkit.ethereum.contracts import storage_contract
+from quorumkit.util.unix_sockets import short_socket_path
 from support.networks import RunningNetwork, brought_up, eventually, quorumkit
 from support.ports import free_ports
 
@@ -101,6 +107,27 @@ def test_contract_survives_the_loss_of_every_store_in_turn(network):
             lose_payloads(network, number)
             lose_state(network, number)
         wait_for_value(network, contract, 42, number)
+    write(network, contract, 43, 2, 3)
+    wait_for_value(network, contract, 43, 1, 2, 3)
+
+
+async def store_raw(network: RunningNetwork, payload: bytes) -> bytes:
+    with short_socket_path(network.node(1) / "tm/tm.ipc") as path:
+        session = aiohttp.ClientSession(connector=aiohttp.UnixConnector(path))
+        body = {"payload": base64.b64encode(payload).decode()}
+        async with session, session.post("http://tm/storeraw", json=body) as answer:
+            return base64.b64decode((await answer.json())["key"])
+
+
+def test_signed_transaction_keeps_its_first_recipients(network):
+    payload_hash = asyncio.run(store_raw(network, bytes.fromhex(STORAGE.deploy_data(42)[2:])))
+    creation = Transaction(chain_id=1337, nonce=0, gas=300_000, to=b"", value=0, data=payload_hash, gas_price=0)
+    signed = sign_private(creation, AccountKey(os.urandom(32))).raw
+    keys = [key_of(network, 2), key_of(network, 3)]
+    sent = network.ask(1, "eth_sendRawPrivateTransaction", signed, {"privateFor": keys})
+    with pytest.raises(RpcError, match=r"sent before, and its parties are node1 .* node3"):
+        network.ask(1, "eth_sendRawPrivateTransaction", signed, {"privateFor": keys[:1]})
+    contract = eventually(lambda: network.ask(1, "eth_getTransactionReceipt", sent), "the receipt")["contractAddress"]
     write(network, contract, 43, 2, 3)
     wait_for_value(network, contract, 43, 1, 2, 3)
 

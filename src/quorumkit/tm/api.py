@@ -209,7 +209,7 @@ def _request_line(request: web.BaseRequest) -> str:
 def _refuse_web_pages(request: web.BaseRequest) -> str | None:
     """Rejects requests from web pages: a page in a local browser can send POST requests to the loopback interface, even
     though it cannot read the responses."""
-    return "web pages may not use this" if "Origin" in request.headers else None
+    return "requests from web pages are refused" if "Origin" in request.headers else None
 
 
 def _add_common(api: Api) -> None:

@@ -214,8 +214,8 @@ def _database(fields: Fields) -> Path:
     if text == "memory" and not (fields.workdir / text / DATABASE).exists():  # release 0.1.0 created that directory
         raise fields.wrong(
             "storage",
-            "'memory' is not offered: what is acknowledged to others must be on the disk",
-            hint="dir:memory for a directory of that name, which this meant until now",
+            "'memory' is not supported: acknowledged payloads must be on disk",
+            hint="write dir:memory for a directory of that name",
         )
     kind, colon, rest = text.partition(":")
     if not colon:
@@ -242,20 +242,20 @@ def _tls(fields: Fields, url: str, other_nodes: tuple[str, ...]) -> TlsConfig | 
         if fields.text(name, "ca") != "ca":
             raise fields.wrong(
                 name,
-                f"{fields.text(name, '')!r} is not offered",
+                f"{fields.text(name, '')!r} is not supported",
                 hint="ca: certificates signed by an authority, which tlsca can name",
             )
     for name in ("tlsserverchain", "tlsclientchain"):
         if fields.texts(name):
-            raise fields.wrong(name, "is not read", hint="append the chain to the certificate's own file")
+            raise fields.wrong(name, "is not supported", hint="append the chain to the certificate's own file")
     files = {}
     for name in ("tlsservercert", "tlsserverkey", "tlsclientcert", "tlsclientkey"):
         files[name] = fields.workdir / str(fields.required(name))
         if not files[name].is_file():
-            raise fields.wrong(name, f"{files[name]} is not there")
+            raise fields.wrong(name, f"{files[name]} does not exist")
     ca = fields.path("tlsca")
     if ca is not None and not ca.is_file():
-        raise fields.wrong("tlsca", f"{ca} is not there")
+        raise fields.wrong("tlsca", f"{ca} does not exist")
     return TlsConfig(files["tlsservercert"], files["tlsserverkey"], files["tlsclientcert"], files["tlsclientkey"], ca)
 
 

@@ -241,7 +241,7 @@ class PeerClient:
             await self.ask_missing()
         if self._parties.peer_of(key) is None:
             if not self._parties.complete():
-                raise OverloadedError(f"not every member of the network is known yet; {format_public_key(key)} is not")
+                raise OverloadedError(f"{format_public_key(key)} is unknown, and some members have not answered yet")
             raise RefusedError(f"{format_public_key(key)} is not a key of this network")
 
     async def _peer_of(self, key: bytes) -> Peer:

@@ -149,8 +149,9 @@ class Recovery:
         is_first = not self._members.own_version
         await self._members.set_own_version(version)
         if is_first:  # see `_ask_to_resend`
-            for url in [url for url, each in self._comparisons.items() if not each.has_offers and each.needs_resend]:
-                self._stop(url)
+            for url, each in list(self._comparisons.items()):
+                if each.state == "done" and not each.has_offers and each.needs_resend:
+                    self._stop(url)
             self.update_peers()
 
     async def ask_versions(self, keys: Iterable[bytes]) -> None:

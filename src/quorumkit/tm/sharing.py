@@ -204,7 +204,9 @@ class Sharing:
         if opened is None:
             return []
         # A list of parties can be fetched only with its payload, so it is offered again when that arrives.
-        offered = [opened, *self.party_lists(stored)] if opened.content.is_bare else [opened]
+        offered = self.party_lists(stored) if opened.content.is_bare else []
+        if not offered or offered[0].origin == stored.sender:  # a relayed bare payload is not accepted alone
+            offered.append(opened)
         return [
             (member, each.sealed.hash)
             for each in offered

@@ -129,7 +129,7 @@ def test_node_with_two_keys_is_listed_twice():
         ("privateport = 0", "privateport", "from 1 to 65535"),
         ('storage = "bdb:old"', "storage", "SQLite only"),
         ('storage = "sqlite:"', "storage", "SQLite only"),
-        ('storage = "memory"', "storage", "'memory' is not offered"),
+        ('storage = "memory"', "storage", "'memory' is not supported"),
         ('alwayssendto = [""]', "alwayssendto", "item 1 is empty"),
         ('classicresend = ["xyz"]', "classicresend", "not a TM public key"),
         ('ipwhitelist = ["10.0.0.300"]', "ipwhitelist", "10.0.0.300"),
@@ -148,7 +148,7 @@ def test_every_mistake_names_its_field(extra, field, message):
 
 def test_store_that_release_0_1_0_made_for_memory_is_used(tmp_path):
     text = f'{MINIMAL}storage = "memory"\nworkdir = "{tmp_path}"\n'
-    with pytest.raises(TmConfigError, match="'memory' is not offered"):
+    with pytest.raises(TmConfigError, match="'memory' is not supported"):
         parse_config(text, SOURCE)
     store = tmp_path / "memory/payloads.sqlite"
     store.parent.mkdir()
