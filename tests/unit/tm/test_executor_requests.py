@@ -325,7 +325,7 @@ async def test_stored_payload_is_found_with_the_parties_of_its_transaction(tmp_p
         assert await with_parties(first, key) == await with_parties(second, key) == expected
         assert await with_parties(third, key) is None
         assert await with_parties(second, key, bytes(32)) is None
-        assert (await second.call("GET", "/arrivals?after=0"))[1]["keys"] == [key] * 3
+        assert (await second.call("GET", "/arrivals?after=0"))[1]["keys"] == [key] * 2
         assert (await send_signed(first, key, second, third))[0] == 400
         assert (await send_signed(second, key, first))[0] == 400
 
