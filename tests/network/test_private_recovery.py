@@ -125,7 +125,7 @@ def test_signed_transaction_keeps_its_first_recipients(network):
     signed = sign_private(creation, AccountKey(os.urandom(32))).raw
     keys = [key_of(network, 2), key_of(network, 3)]
     sent = network.ask(1, "eth_sendRawPrivateTransaction", signed, {"privateFor": keys})
-    with pytest.raises(RpcError, match=r"sent before, and its parties are node1 .* node3"):
+    with pytest.raises(RpcError, match="nothing was sent"):
         network.ask(1, "eth_sendRawPrivateTransaction", signed, {"privateFor": keys[:1]})
     contract = eventually(lambda: network.ask(1, "eth_getTransactionReceipt", sent), "the receipt")["contractAddress"]
     write(network, contract, 43, 2, 3)
