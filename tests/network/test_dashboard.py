@@ -179,7 +179,16 @@ def test_page_is_accessible(browser: Browser, dashboard: Dashboard, scheme: Any)
 @pytest.mark.parametrize("file", ["live.js", "parts.css"])
 def test_page_reloads_after_a_failed_request(browser: Browser, dashboard: Dashboard, file: str) -> None:
     page = new_page(browser)
-    page.route(f"**/{file}", lambda route: route.abort("connectionreset"), times=1)
+    requests = []
+
+    def fail_first(route: Any) -> None:
+        requests.append(route.request)
+        if len(requests) == 1:
+            route.abort("connectionreset")
+        else:
+            route.continue_()
+
+    page.route(f"**/{file}", fail_first)  # with `times=1`, interception would end while other requests are paused
     visit(page, dashboard.url)
     expect(page.locator("#connection")).to_have_text("live")
     expect(page.locator(".figures")).to_have_css("display", "grid")
