@@ -74,6 +74,7 @@ func parseFlags(args []string) (o options) {
 	o.access.define(f)
 	f.Parse(args)
 	o.privateState.Geth, o.privateState.Always = o.geth, splitList(o.alwaysFor)
+	o.privateState.RulesContract = o.rulesContract
 	return o
 }
 

@@ -19,6 +19,9 @@ type Settings struct {
 	Manager string   // socket of the node's transaction manager
 	Store   string   // directory of the private state
 	Always  []string // keys of parties that every new contract has
+
+	// RulesContract is the public contract with the roles of accounts, or zero. It must be the same on all nodes.
+	RulesContract common.Address
 }
 
 // Transaction is a private transaction, as sealed in its payload.

@@ -63,21 +63,29 @@ func (x *Executor) TraceCall(ctx context.Context, t *Transaction, block uint64, 
 
 // simulate runs a transaction on a state, in the context of the state's block.
 func (x *Executor) simulate(ctx context.Context, state *privateState, t *Transaction, tracer *tracing.Hooks) (*guard, *core.ExecutionResult, error) {
-	config, err := x.chainConfig()
+	machine, err := x.machineAt(ctx, state.block)
 	if err != nil {
 		return nil, nil, err
+	}
+	machine.tracer = tracer
+	return machine.run(ctx, state, t, common.Hash{}, 0)
+}
+
+// machineAt returns a machine with the context and the public state of a block.
+func (x *Executor) machineAt(ctx context.Context, block uint64) (*machine, error) {
+	config, err := x.chainConfig()
+	if err != nil {
+		return nil, err
 	}
 	x.lock.RLock()
 	header := x.latest
 	x.lock.RUnlock()
-	if header == nil || header.Number.Uint64() != state.block {
-		if header, err = headerAt(ctx, x.geth, state.block); err != nil {
-			return nil, nil, err
+	if header == nil || header.Number.Uint64() != block {
+		if header, err = headerAt(ctx, x.geth, block); err != nil {
+			return nil, err
 		}
 	}
-	machine := newMachine(ctx, x.geth, config, header)
-	machine.tracer = tracer
-	return machine.run(ctx, state, t, common.Hash{}, 0)
+	return x.newMachine(ctx, config, header), nil
 }
 
 // Trace runs a private transaction again with a tracer, after the private transactions before it in its block. The tracer
@@ -101,7 +109,7 @@ func (x *Executor) Trace(ctx context.Context, marker common.Hash, tracer *tracin
 	if err != nil {
 		return err
 	}
-	found, machine := newResults(newState(state.from, number-1)), newMachine(ctx, x.geth, config, blocks[0].header)
+	found, machine := newResults(newState(state.from, number-1)), x.newMachine(ctx, config, blocks[0].header)
 	for _, t := range blocks[0].private {
 		if t.marker == marker {
 			machine.tracer = tracer

@@ -34,7 +34,7 @@ func (x *Executor) runBlock(ctx context.Context, b *block, isLatest bool) error 
 	for alias, hash := range b.aliases {
 		found.state.setAlias(alias, hash)
 	}
-	machine := newMachine(ctx, x.geth, x.config, b.header)
+	machine := x.newMachine(ctx, x.config, b.header)
 	for _, t := range b.private {
 		receipt, err := machine.transaction(ctx, found, t)
 		if err != nil {
@@ -88,6 +88,9 @@ func (m *machine) transaction(ctx context.Context, found *results, t privateTran
 	}
 	if handled, err := found.runChange(&t, receipt); handled || err != nil {
 		return receipt, err
+	}
+	if refusal, err := m.checkRole(&t.Transaction); refusal != nil || err != nil {
+		return receipt.fail(refusal), err
 	}
 	group := partiesHash(t.Parties)
 	if t.To != nil {

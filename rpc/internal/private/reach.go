@@ -12,10 +12,9 @@ const maxCachedCallers = 10_000
 
 // checkReach refuses a transaction that needs a contract with other parties. The sender's node can name that contract,
 // while the receipt may say only what all parties know.
-func (x *Executor) checkReach(ctx context.Context, d *draft) error {
-	t, err := x.asExecuted(d.Transaction)
-	if err != nil || t.Message || !x.hasOtherGroups(t.Parties) {
-		return err
+func (x *Executor) checkReach(ctx context.Context, t Transaction) error {
+	if t.Message || !x.hasOtherGroups(t.Parties) {
+		return nil
 	}
 	if mayReach, err := x.mayReachOthers(t.To); err != nil || !mayReach {
 		return err

@@ -30,10 +30,15 @@ type machine struct {
 	header *types.Header
 	public *public
 	tracer *tracing.Hooks // may be nil
+
+	rulesContract common.Address
 }
 
-func newMachine(ctx context.Context, geth *rpc.Client, config *params.ChainConfig, header *types.Header) *machine {
-	return &machine{geth: geth, config: config, header: header, public: newPublic(ctx, geth, header.Hash())}
+func (x *Executor) newMachine(ctx context.Context, config *params.ChainConfig, header *types.Header) *machine {
+	return &machine{
+		geth: x.geth, config: config, header: header, public: newPublic(ctx, x.geth, header.Hash()),
+		rulesContract: x.settings.RulesContract,
+	}
 }
 
 // run runs a transaction on go-ethereum's EVM. It returns an error only if there is no result. The guard has the reason for a

@@ -100,7 +100,14 @@ func (x *Executor) complete(ctx context.Context, d *draft, from string, to []str
 	if err := x.setVersion(ctx, d); err != nil {
 		return err
 	}
-	return x.checkReach(ctx, d)
+	executed, err := x.asExecuted(d.Transaction)
+	if err != nil {
+		return err
+	}
+	if err := x.checkRoleNow(ctx, &executed); err != nil {
+		return err
+	}
+	return x.checkReach(ctx, executed)
 }
 
 // departed returns the keys that belong to no member of the network.

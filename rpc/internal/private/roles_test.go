@@ -1,0 +1,55 @@
+package private
+
+import (
+	"testing"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/crypto"
+)
+
+func TestRolesApplyToCreationsAndSigners(t *testing.T) {
+	n := newNetwork(t, "A", "B")
+	rules := crypto.CreateAddress(n.account(1), 0)
+	a := n.node("A", t.TempDir())
+	a.settings.RulesContract = rules
+	n.start(a)
+	set := func(slot common.Hash, value uint64) { n.public(1, &rules, append(slot[:], word(value)...)) }
+	grant := func(account int, roles uint64) {
+		set(mappingSlot(common.BytesToHash(n.account(account).Bytes()), rolesSlot), roles)
+	}
+	n.public(1, nil, box)
+	n.commit(a)
+	_, contract := n.private(a, 0, nil, box)
+	n.commit(a)
+	set(permissionsSlot, 1)
+	grant(0, roleSend)
+	n.commit(a)
+
+	own := []string{"A"}
+	nonce := FirstNonce(n.config.ChainID, own)
+	signed, _ := n.signFor(own, nonce, &contract, write(1, 1))
+	for reason, tx := range map[string]Transaction{
+		"may not deploy code":       {From: n.account(0), Data: box, Parties: own},
+		"may not send transactions": {From: n.account(0), Signed: signed, Parties: own},
+	} {
+		sent, _ := n.force(a, 0, tx)
+		n.commit(a)
+		n.wantReceipt(sent, reason, a)
+		_, err := a.Seal(t.Context(), &tx, "", nil)
+		n.wantError(err, reason)
+	}
+	proposal, _ := n.propose(a, adding("B", contract))
+	grant(3, roleSend)
+	signed, _ = n.signFor(own, nonce+1, &contract, write(1, 2))
+	n.force(a, 0, Transaction{Signed: signed, Parties: own})
+	n.commit(a)
+	n.wantValue(contract, 1, 2, a)
+	if n.changeAt(a, proposal).State != ChangeOpen {
+		t.Error("a proposal counts as a creation")
+	}
+	grant(0, roleDeploy)
+	n.commit(a)
+	creation, _ := n.private(a, 0, nil, box)
+	n.commit(a)
+	n.wantReceipt(creation, "", a)
+}
