@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 
 from quorumkit.errors import NodeError, RpcError, UsageError, WaitTimeoutError
 from quorumkit.ethereum.accounts import TRANSFER_GAS
+from quorumkit.ethereum.client_errors import NONCE_TAKEN, NOT_READY, ONE_AT_A_TIME, is_one_of
 from quorumkit.ethereum.rpc import Rpc, expecting, quantity
 from quorumkit.model.tm_keys import TmKeyError, format_public_key, parse_public_key
 from quorumkit.model.values import account_address
@@ -42,6 +43,7 @@ from quorumkit.util.reporting import Progress
 
 TIMEOUT = 180.0
 """Seconds that the changes of one command may take."""
+_RETRY_DELAY = 0.5  # seconds
 _POLL_INTERVAL = 0.1  # seconds; a new party gets the state between two blocks, without a notification
 
 T = TypeVar("T")
@@ -418,11 +420,15 @@ def _connected(nodes: PrivateNodes, parties: Iterable[Party]) -> list[str]:
 
 
 async def _call(nodes: PrivateNodes, name: str, method: str, *params: Any) -> Any:
-    """Calls a node, and reports its refusal without the method's name."""
-    try:
-        return await nodes.connections[name].call(method, *params)
-    except RpcError as error:
-        raise NodeError(error.message.replace(f"{method}: ", "", 1)) from None
+    """Calls a node, and reports its refusal without the method's name. Waits while the node's account is busy: geth
+    takes only one transaction from an account that has sent none yet."""
+    while True:
+        try:
+            return await nodes.connections[name].call(method, *params)
+        except RpcError as error:
+            if not is_one_of(error, NOT_READY + NONCE_TAKEN + ONE_AT_A_TIME):
+                raise NodeError(error.message.replace(f"{method}: ", "", 1)) from None
+        await asyncio.sleep(_RETRY_DELAY)
 
 
 async def _wait_for_success(nodes: PrivateNodes, name: str, transaction: str | None) -> None:
