@@ -46,7 +46,8 @@ def missing_role(transaction: Addresses, roles: Mapping[str, int], rules: str) -
 
 async def read_roles(geth: Caller, rules: str, accounts: Collection[str], block: Any) -> dict[str, int] | None:
     """Returns the roles of accounts in the state after a block; None if roles are not enforced."""
-    wanted, roles = [*accounts] or [rules], {}
+    wanted = [*accounts] or [rules]
+    roles: dict[str, int] = {}
     for start in range(0, len(wanted), _ACCOUNTS_PER_CALL):
         some = wanted[start : start + _ACCOUNTS_PER_CALL]
         result = await geth.call("eth_call", {"to": rules, "data": rules_contract.call("effectiveRoles", some)}, block)
