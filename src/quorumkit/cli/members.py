@@ -101,7 +101,7 @@ def allow(name: str, directory: NetworkDirectory, dry_run: bool, as_json: bool) 
 
 
 def _change(directory: NetworkDirectory, name: str, *, allowed: bool, dry_run: bool, as_json: bool) -> None:
-    from quorumkit.operations.members import set_peer_access
+    from quorumkit.operations.peer_access import set_peer_access
     from quorumkit.operations.private_members import ignore
 
     with ProgressLine(quiet=as_json) as progress:

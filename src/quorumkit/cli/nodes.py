@@ -57,7 +57,13 @@ def replace(name: str, directory: NetworkDirectory, through: Path | None, dry_ru
     quorumkit node replace node3
     docker compose exec node1 quorumkit node replace node3
     """
-    from quorumkit.operations.members import approve_identity, check_approval, nodes_to_ask, outcome, sign_alone
+    from quorumkit.operations.identity_approval import (
+        approve_identity,
+        check_approval,
+        nodes_to_ask,
+        outcome,
+        sign_alone,
+    )
     from quorumkit.operations.network import full_name
     from quorumkit.operations.private_members import affected_contracts, ignore
     from quorumkit.platforms.nodes import OpenNetwork
@@ -179,11 +185,12 @@ def add(directory: NetworkDirectory, count: int, dry_run: bool, as_json: bool) -
     quorumkit node add
     quorumkit node add --count 2
     """
-    from quorumkit.operations.members import add_places, allow_again, check_new_names
+    from quorumkit.operations.members import add_observers, check_new_names
+    from quorumkit.operations.peer_access import allow_again
     from quorumkit.operations.up import start_network
     from quorumkit.platforms.nodes import OpenNetwork
 
-    names = add_places(directory, count, dry_run=True)
+    names = add_observers(directory, count, dry_run=True)
     asyncio.run(check_new_names(directory, names))
     if dry_run:
         if as_json:
@@ -191,7 +198,7 @@ def add(directory: NetworkDirectory, count: int, dry_run: bool, as_json: bool) -
         else:
             print_line(f"{', '.join(names)}: would be added as observer{'s' if len(names) > 1 else ''}")
         return
-    names = add_places(directory, count)
+    names = add_observers(directory, count)
     asyncio.run(allow_again(directory, names))
     network = OpenNetwork(directory, directory.read_spec())
     with ProgressLine(quiet=as_json) as progress:

@@ -1,4 +1,4 @@
-"""Adds, removes, replaces, denies and allows nodes of a running network.
+"""Adds, removes and replaces nodes of a running network.
 
 If a command is killed at any step, running it again continues from there.
 """
@@ -8,43 +8,38 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import shutil
-from collections.abc import Awaitable, Callable, Collection, Sequence
-from dataclasses import asdict, dataclass, field, replace
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from quorumkit.engines.base import ValidatorSet
-from quorumkit.errors import CorruptFileError, NodeError, NotRunningError, QuorumkitError, UsageError
-from quorumkit.ethereum.hashing import checksum_address
+from quorumkit.errors import CorruptFileError, NodeError, QuorumkitError, UsageError
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.directory import NetworkDirectory, locked, read_genesis_validators, write_nodes
 from quorumkit.model.network import Network, node_name, node_names
 from quorumkit.model.node_keys import PublicIdentity
-from quorumkit.model.node_record import RECORD_NAME, read_record, unknown_to_first_release
+from quorumkit.model.node_record import RECORD_NAME, read_record
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_sections import NodesSpec
 from quorumkit.operations.admission import rejoin_member_list, remove_from_member_list, wait_until_synced
-from quorumkit.operations.bootstrap import check_spec, record_nodes, reported_identity, start_exchange
+from quorumkit.operations.bootstrap import check_spec, start_exchange
 from quorumkit.operations.create import check_files, lost_validators, write_network
 from quorumkit.operations.network import find_node, full_name, no_such_node, running_network
-from quorumkit.operations.node_requests import ask_program, validators_seen_by
 from quorumkit.operations.private_contracts import can_change_parties
 from quorumkit.operations.private_members import Notify, PartyUpdates, affected_contracts, ignore, update_parties
 from quorumkit.operations.validators import (
-    START_VALIDATORS,
     WITNESSED,
     Candidate,
     ValidatorOverview,
     candidate_of,
     change_validators,
-    halt_reason,
     load_validators,
     preview_change,
     replacement_obstacle,
 )
 from quorumkit.operations.verify import always_parties
-from quorumkit.operations.waiting import SYNC_TIMEOUT, wait_for_statuses, wait_until_status
+from quorumkit.operations.waiting import SYNC_TIMEOUT, wait_for_statuses
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.files import private_directory
 from quorumkit.util.reporting import Progress
@@ -70,7 +65,7 @@ class RemovedNode:
         return vars(self) | {"parties": self.parties.to_json()}
 
 
-def add_places(directory: NetworkDirectory, count: int, *, dry_run: bool = False) -> list[str]:
+def add_observers(directory: NetworkDirectory, count: int, *, dry_run: bool = False) -> list[str]:
     """Adds observers to the spec and returns their names. The next start creates and starts them.
 
     Nodes that the spec names but that were never created, because a start was interrupted, count as new nodes.
@@ -83,7 +78,7 @@ def add_places(directory: NetworkDirectory, count: int, *, dry_run: bool = False
         further = max(0, count - len(unmade))
         nodes = spec.nodes
         wanted = nodes.model_copy(update={"observers": nodes.observers + further})
-        _check_change(directory, write_nodes(directory, wanted, dry_run=True) if further else spec)
+        check_change(directory, write_nodes(directory, wanted, dry_run=True) if further else spec)
         if further:
             spec = write_nodes(directory, wanted, dry_run=dry_run)
         return [*unmade, *node_names(spec)[len(node_names(spec)) - further :]][:count]
@@ -109,7 +104,7 @@ async def check_new_names(directory: NetworkDirectory, names: Sequence[str]) -> 
             )
 
 
-def _check_change(directory: NetworkDirectory, spec: NetworkSpec, *, replaced: str | None = None) -> None:
+def check_change(directory: NetworkDirectory, spec: NetworkSpec, *, replaced: str | None = None) -> None:
     """Checks that `apply_nodes` can apply a changed spec, before a command changes anything.
 
     Raises:
@@ -175,7 +170,7 @@ async def _take_out(
     directory, ordinal = network.directory, int(name.removeprefix("node"))
     remaining = write_nodes(directory, without(network.spec.nodes, ordinal), dry_run=True)
     if directory.node(name).exists() or not lost_validators(directory, remaining):
-        _check_change(directory, remaining)
+        check_change(directory, remaining)
     overview = await load_validators(network)
     candidate = seated_candidate(network.plan, overview, name)
     if candidate:
@@ -194,7 +189,7 @@ async def _take_out(
             await change_validators(network, [candidate], progress, admits=False, force=force, stay=False)
         _check_removable(directory, directory.read_spec(), name)
         await remove_from_member_list(network, name)
-        await _part(network, name, progress)
+        await _detach(network, name, progress)
         with locked(directory):
             write_nodes(directory, without(directory.read_spec().nodes, ordinal))
     result = RemovedNode(name, voted_out=candidate is not None, kept=None, contracts=affected.addresses)
@@ -222,7 +217,7 @@ def _check_removable(directory: NetworkDirectory, spec: NetworkSpec, name: str) 
         )
 
 
-async def _part(network: OpenNetwork, name: str, progress: Progress) -> None:
+async def _detach(network: OpenNetwork, name: str, progress: Progress) -> None:
     """Stops a node that is about to be removed. If the nodes created their own keys, tells the others about it: they
     would keep waiting for the node, which may return later."""
     if network.spec.identities == "exchanged":
@@ -297,9 +292,9 @@ async def replace_lost(
     else:
         kept = str(_removed_path(directory, name)) if directory.node(name).exists() else None
         result = RemovedNode(name, bool(old), kept, None, affected.addresses)
-    _check_not_denied(directory, spec, name)
-    _check_replaceable(_after_start(directory, overview), name, old)
-    _check_change(directory, spec, replaced=name)
+    check_not_denied(directory, spec, name)
+    check_replaceable(after_start(directory, overview), name, old)
+    check_change(directory, spec, replaced=name)
     affected.announce("replace", directory.as_option, notify)
     if dry_run:
         return result
@@ -319,7 +314,7 @@ def _stopped(directory: NetworkDirectory, overview: ValidatorOverview) -> set[st
     return {name for name, state in overview.states.items() if state == "stopped" and directory.node(name).exists()}
 
 
-def _after_start(directory: NetworkDirectory, overview: ValidatorOverview) -> ValidatorOverview:
+def after_start(directory: NetworkDirectory, overview: ValidatorOverview) -> ValidatorOverview:
     """Returns the overview as it is expected after `apply_nodes`."""
     started = _stopped(directory, overview)
     stalled = {name for name, state in overview.states.items() if started and state in ("waiting", "stalled")}
@@ -336,7 +331,8 @@ async def _wait_for_started(network: OpenNetwork, names: Collection[str]) -> Non
         await wait_for_statuses(network, have_settled, timeout=SYNC_TIMEOUT)
 
 
-def _check_not_denied(directory: NetworkDirectory, spec: NetworkSpec, name: str) -> None:
+def check_not_denied(directory: NetworkDirectory, spec: NetworkSpec, name: str) -> None:
+    """Refuses to replace a denied node, with a UsageError."""
     if int(name.removeprefix("node")) in spec.nodes.denied:
         raise UsageError(
             f"{name} is denied, so it could not get in sync with new keys",
@@ -344,9 +340,11 @@ def _check_not_denied(directory: NetworkDirectory, spec: NetworkSpec, name: str)
         )
 
 
-def _check_replaceable(overview: ValidatorOverview, name: str, old: Collection[str]) -> None:
-    """Raises:
-    NodeError: without the identities `old`, the validators make no blocks, or cannot vote the node in.
+def check_replaceable(overview: ValidatorOverview, name: str, old: Collection[str]) -> None:
+    """Checks that the other validators can vote a node's new identity in.
+
+    Raises:
+        NodeError: without the identities `old`, they make no blocks, or have too few votes.
     """
     if reason := replacement_obstacle(overview, name, old):
         raise NodeError(
@@ -362,7 +360,7 @@ async def replace_validator(network: OpenNetwork, name: str, old: Collection[str
     if not old:
         return
     newcomer = candidate_of(network.plan, name, admits=True)
-    _check_replaceable(await load_validators(network, blocks=WITNESSED), name, old)
+    check_replaceable(await load_validators(network, blocks=WITNESSED), name, old)
     await change_validators(network, [newcomer], progress, admits=True, force=True)
     lost = [Candidate(f"{name}'s old identity", address) for address in old]
     # Remove the lost validators even if that lowers fault tolerance, as from four to three: nobody has their keys.
@@ -430,338 +428,3 @@ def _removed_path(directory: NetworkDirectory, name: str) -> Path:
     while target.exists():
         target = directory.removed / f"{name}.{next(numbers)}"
     return target
-
-
-# Denies and allows nodes: `quorumkit members deny` and `allow`.
-#
-# If one command created all keys, it writes the denied nodes to each node's files. Nodes that created their own keys
-# are told one by one, and each follows its own operator.
-
-
-@dataclass(frozen=True)
-class AccessChange:
-    """Result of allowing or denying a node."""
-
-    name: str
-    allowed: bool
-    changed: bool
-    """Whether the node was not already allowed or denied."""
-    untold: tuple[str, ...] = ()
-    """Nodes that were not reached, and treat the node as before."""
-    contracts: tuple[str, ...] = ()
-    """Private contracts that take no transactions while the node is denied."""
-
-    def to_json(self) -> dict[str, Any]:
-        return asdict(self)
-
-
-async def set_peer_access(
-    directory: NetworkDirectory,
-    name: str,
-    progress: Progress,
-    *,
-    allowed: bool,
-    dry_run: bool = False,
-    notify: Notify = ignore,
-) -> AccessChange:
-    """Allows or denies a node's connections to the other nodes. The others keep running, and remember the change after
-    a restart; the node itself is restarted, which ends its connections. `dry_run` only returns the expected result.
-
-    Raises:
-        UsageError: there is no such node, it is a validator, or it cannot be denied.
-        NotRunningError: the network does not run.
-        NodeError: no other node was reached, or the node could not get in sync.
-        WaitTimeoutError: the node is still connected, or not in sync again, after the time limit.
-    """
-    spec = directory.read_spec()
-    network = await running_network(directory, spec)
-    name = find_node(network.plan, name).name
-    if not allowed and await asyncio.to_thread(network.platform.needs_first_format):
-        raise unknown_to_first_release(f"{name}: members deny")
-    overview = await load_validators(network)
-    is_validator = seated_candidate(network.plan, overview, name) is not None
-    if not allowed and is_validator:
-        raise UsageError(
-            f"{name} is a validator, and the others would miss its votes",
-            hint=f"vote it out first: quorumkit validators remove {name}{directory.as_option}",
-        )
-    ordinal = int(name.removeprefix("node"))
-    is_written = (ordinal not in spec.nodes.denied) == allowed
-    status = next(one for one in await network.status() if one.name == name)
-    is_so = is_written and (status.ready if allowed else _is_out(status))
-    if not is_so:
-        _check_access_change(directory, overview, name, allowed=allowed, is_validator=is_validator)
-    contracts = () if allowed else await _announce_denial(network, name, notify)
-    if dry_run:
-        return AccessChange(name, allowed, changed=not is_so, contracts=contracts)
-    if not is_so:
-        await remove_from_member_list(network, name)
-    spec = _write_denied(directory, ordinal, allowed=allowed)
-    untold: tuple[str, ...] = ()
-    if spec.identities == "exchanged":
-        progress("updating the other nodes")
-        others = [node.name for node in network.plan.nodes if node.name != name]
-        failed = await tell_each(network, others, name, allowed=allowed)
-        if len(failed) == len(others):
-            raise NodeError(f"{name}: no other node was reached: {failed[others[0]].message}")
-        await tell_each(network, [name], name, allowed=allowed)
-        untold = tuple(failed)
-    elif not is_so:
-        network = await apply_nodes(directory, progress)
-    if not is_so:
-        progress(f"restarting {name}")
-        if allowed:
-            await rejoin_member_list(network, name)
-        await network.platform.restart([name])
-        if allowed:
-            await wait_until_synced(network, name, progress)
-        else:
-            await wait_until_status(network, name, _is_out, "still connected")
-    return AccessChange(name, allowed, changed=not is_so, untold=untold, contracts=contracts)
-
-
-async def _announce_denial(network: OpenNetwork, name: str, notify: Notify) -> tuple[str, ...]:
-    """Tells the effects of a denial on private contracts, and returns the node's contracts."""
-    affected = await affected_contracts(network, name)
-    affected.announce("deny", network.directory.as_option, notify)
-    if name in always_parties(network.spec):
-        notify(f"no private contract can be created while {name} is denied, as transaction_manager.always_for names it")
-    return affected.addresses
-
-
-def _check_access_change(
-    directory: NetworkDirectory, overview: ValidatorOverview, name: str, *, allowed: bool, is_validator: bool
-) -> None:
-    """Checks that a node can be allowed or denied now."""
-    spec = _write_denied(directory, int(name.removeprefix("node")), allowed=allowed, dry_run=True)
-    _check_change(directory, spec)
-    # An allowed node waits for a block, and raft changes its members with a block.
-    needs_blocks = allowed or consensus_of(spec.consensus.kind).has_fixed_addresses
-    expected = _after_start(directory, overview) if allowed and spec.identities == "generated" else overview
-    if needs_blocks and not is_validator and (reason := halt_reason(expected)):
-        raise NodeError(f"{name} is not {'allowed' if allowed else 'denied'}: {reason}", hint=START_VALIDATORS)
-    other_states = {state for each, state in overview.states.items() if each != name}
-    if spec.identities == "exchanged" and other_states == {"stopped"}:
-        raise NodeError(f"{name}: no other node runs", hint=f"start them: quorumkit up{directory.as_argument}")
-
-
-def _is_out(status: NodeStatus) -> bool:
-    return status.state == "removed" and not status.peers
-
-
-def _write_denied(directory: NetworkDirectory, ordinal: int, *, allowed: bool, dry_run: bool = False) -> NetworkSpec:
-    """Writes the denied node to the spec, or removes it. Returns the spec."""
-    with locked(directory):
-        spec = directory.read_spec()
-        denied = set(spec.nodes.denied) - {ordinal} if allowed else {*spec.nodes.denied, ordinal}
-        if denied == set(spec.nodes.denied):
-            return spec
-        return write_nodes(directory, spec.nodes.model_copy(update={"denied": tuple(sorted(denied))}), dry_run=dry_run)
-
-
-async def allow_again(directory: NetworkDirectory, names: Sequence[str]) -> None:
-    """Tells running nodes to allow nodes that are about to be added, as a removed node may be returning. If one command
-    created all keys, the nodes' files say this instead."""
-    spec = directory.read_spec()
-    if spec.identities == "exchanged" and directory.is_network(spec):
-        others = [node for node in node_names(spec) if node not in names]
-        for name in names:
-            await tell_each(OpenNetwork(directory, spec), others, name, allowed=True)
-
-
-# Approves a node that lost its disk, in a network whose nodes create their own keys: `quorumkit node replace`.
-#
-# Asks each reachable node for its signature until enough have signed. A node program signs requests that arrive on its
-# own control socket, which the platform reaches: on this machine, in a container or in a pod. If the nodes belong to
-# several operators, each runs the command for their own nodes.
-
-
-_RECORD_TIMEOUT = 60.0  # seconds
-_POLL_INTERVAL = 0.5  # seconds
-
-Ask = Callable[[str], Awaitable[dict[str, Any]]]
-"""Asks a node to sign and returns its answer (`bootstrap.exchange.Replacement`). Raises QuorumkitError."""
-
-
-@dataclass(frozen=True)
-class Collected:
-    """Signatures collected so far for a node's replacement."""
-
-    answer: dict[str, Any]
-    """Answer of the node that knows the most signatures."""
-    failures: dict[str, str]
-    """Reasons why nodes did not sign, by node."""
-    validates: bool = False
-    """Whether the new identity is a validator, and no old one is."""
-    seated: tuple[str, ...] = ()
-    """Addresses of the node's old identities that are still validators."""
-    parties: PartyUpdates = field(default_factory=PartyUpdates)
-    """Changes of private contracts' parties."""
-
-    @property
-    def complete(self) -> bool:
-        """Whether enough have signed, so that the node is admitted."""
-        return bool(self.answer["replaced"])
-
-    def seated_in(self, chain: ValidatorSet) -> tuple[str, ...]:
-        """Returns the addresses of old identities that are still validators."""
-        return tuple(address for address in self.answer.get("former", ()) if address in chain.addresses)
-
-    def to_json(self) -> dict[str, Any]:
-        votes = {"failures": self.failures, "validates": self.validates, "former": self.seated}
-        return {**self.answer, **votes, "parties": self.parties.to_json()}
-
-
-async def check_approval(network: OpenNetwork, name: str) -> None:
-    """Checks that the validators can approve a node's new identity, and can vote it in.
-
-    Raises:
-        NotRunningError: no other node runs.
-        UsageError: the node is denied.
-        NodeError: too few validators are left, or are running.
-    """
-    directory, spec = network.directory, network.spec
-    _check_not_denied(directory, spec, name)
-    statuses = {status.name: status for status in await network.look()}
-    if all(status.state == "stopped" for each, status in statuses.items() if each != name):
-        raise NotRunningError("no other node runs", hint=f"start the network: quorumkit up{directory.as_argument}")
-    try:
-        overview = await load_validators(network, blocks=WITNESSED)
-        recorded = candidate_of(network.plan, name, admits=False).address
-    except QuorumkitError:  # the nodes can sign without their clients, and without records in this directory
-        return
-    address_of, reported = consensus_of(spec.consensus.kind).validator_address, statuses[name]
-    has_its_seat = reported.account and address_of(reported_identity(reported)).lower() == recorded
-    if has_its_seat or recorded not in overview.chain.addresses:
-        return
-    if 2 * len({*overview.running} - {recorded}) <= len(overview.chain.addresses):
-        # The signatures stay incomplete until more validators run, so only their total number matters now.
-        overview = replace(overview, states=dict.fromkeys(overview.states, "running"))
-    _check_replaceable(overview, name, [recorded])
-
-
-async def approve_identity(network: OpenNetwork, name: str, progress: Progress) -> Collected:
-    """Asks the other running nodes to sign for a node's new identity, and votes it in if the old one is a validator.
-    The new key takes the old key's place in private contracts. After an interruption, the next call continues.
-
-    Raises:
-        NotRunningError: no other node runs.
-        QuorumkitError: the others refuse (the first node's error); or see `change_validators`.
-        WaitTimeoutError: the new node is not in sync in time.
-    """
-
-    async def ask(other: str) -> dict[str, Any]:
-        answer: dict[str, Any] = await network.call(other, "node_replace", name)
-        return answer
-
-    start = f"quorumkit up{network.directory.as_argument}"
-    collected = await collect(ask, nodes_to_ask(network.spec, name), start=start)
-    if not collected.complete:
-        return collected
-    is_recorded = await _until_recorded(network, name, collected.answer.get("enode_key"))
-    if collected.answer.get("former"):  # node programs of an earlier version do not report it
-        collected = await _move_seat(network, name, collected, progress, is_recorded=is_recorded)
-    if can_change_parties(network.spec):
-        await wait_until_synced(network, name, progress)
-    return replace(collected, parties=await update_parties(network, name, progress))
-
-
-async def _move_seat(
-    network: OpenNetwork, name: str, collected: Collected, progress: Progress, *, is_recorded: bool
-) -> Collected:
-    """Votes an approved identity in and the old one out, if the old one is a validator."""
-    validator_overview = await load_validators(network)
-    old = collected.seated_in(validator_overview.chain)
-    if not old or not is_recorded:
-        seats = {validator_overview.name_of(address) for address in validator_overview.chain.addresses}
-        return replace(collected, seated=old, validates=is_recorded and name in seats)
-    await replace_validator(network, name, old, progress)
-    return replace(collected, validates=True)
-
-
-async def sign_alone(node: Path, name: str) -> Collected:
-    """Asks the node in this directory to sign for the new identity of the node `name`.
-
-    Raises:
-        NotRunningError: the node program does not run.
-        QuorumkitError: the node refuses.
-    """
-    collected = Collected(await ask_program(node, "node_replace", [name]), {})
-    if collected.complete:
-        with contextlib.suppress(QuorumkitError):  # its client does not run, but it has signed
-            return replace(collected, seated=collected.seated_in(await validators_seen_by(node)))
-    return collected
-
-
-def nodes_to_ask(spec: NetworkSpec, name: str) -> list[str]:
-    """Returns the names of all other nodes, by the spec: nodes that were started by hand have no record here."""
-    return [other for other in map(node_name, range(1, spec.nodes.total + 1)) if other != name]
-
-
-async def collect(ask: Ask, names: Sequence[str], *, start: str = "quorumkit up") -> Collected:
-    """Asks the nodes in turn. `start` is the command that starts the network, for the hint.
-
-    Raises:
-        NotRunningError: none of the nodes runs.
-        QuorumkitError: all running nodes refuse; this is the first node's error.
-    """
-    best: dict[str, Any] | None = None
-    failures: dict[str, str] = {}
-    refused: QuorumkitError | None = None
-    for name in names:
-        try:
-            answer = await ask(name)
-        except QuorumkitError as error:
-            failures[name] = error.message
-            if not isinstance(error, NotRunningError):
-                refused = refused or error
-            continue
-        if best is None or answer["replaced"] or len(answer["signed"]) >= len(best["signed"]):
-            best = answer
-        if best["replaced"]:
-            break
-    if best is None:
-        raise refused or NotRunningError("no other node runs", hint=f"start the network: {start}")
-    return Collected(best, failures)
-
-
-def outcome(collected: Collected) -> str:
-    """Describes the result in one line."""
-    answer = collected.answer
-    name, needed = answer["name"], answer["needed"]
-    if collected.complete:
-        now = "has replaced its old identity as a validator" if collected.validates else "is an observer"
-        left = ", ".join(checksum_address(address[2:]) for address in collected.seated)
-        todo = (
-            f". Its old identity is still a validator: once {name} is in sync, vote it in, and then {left} out"
-            if left
-            else ""
-        )
-        return f"{name}: replaced; its account is now {answer['account']}, and it {now}{todo}"
-    own = "" if answer["counts"] else "; the node that was asked is not a validator, so its signature does not count"
-    signed = ", ".join(answer["signed"]) or "none"
-    # The replaced node counts as a validator, but its old key is lost.
-    others = ", ".join(each for each in answer["missing"] if each != name)
-    left = (
-        f"of {others} have signed: run this command on their nodes too, or once in the network directory"
-        if others
-        else "have signed, but no validator is left to sign"
-    )
-    return (
-        f"{name}: {len(answer['signed'])} of {needed} signatures ({signed}){own}; it takes effect when "
-        f"{needed - len(answer['signed'])} more {left}"
-    )
-
-
-async def _until_recorded(network: OpenNetwork, name: str, key: object) -> bool:
-    """Waits until the node reports its new identity, and records it. Returns False after a minute: then the next `up`
-    records it."""
-    with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(_RECORD_TIMEOUT):
-            while True:
-                if await record_nodes(network) and any(
-                    node.name == name and node.identity.enode_key == key for node in network.plan.nodes
-                ):
-                    return True
-                await asyncio.sleep(_POLL_INTERVAL)
-    return False

@@ -314,7 +314,7 @@ def exchanged(platform: FakeNetwork, monkeypatch: pytest.MonkeyPatch) -> FakeNet
     """A network whose nodes made their own keys; all run."""
     spec = platform.spec.model_copy(update={"identities": "exchanged"})
     monkeypatch.setattr(NetworkDirectory, "read_spec", lambda directory: spec)
-    monkeypatch.setattr("quorumkit.operations.members._RECORD_TIMEOUT", 0.01)
+    monkeypatch.setattr("quorumkit.operations.identity_approval._RECORD_TIMEOUT", 0.01)
     platform.put(dict.fromkeys(platform.states, "running"))
     return platform
 

@@ -19,11 +19,11 @@ from quorumkit.model.network import Network, Node
 from quorumkit.model.node_record import ClientBuild
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec_file import spec_to_yaml
-from quorumkit.operations import members, up
+from quorumkit.operations import identity_approval, up
 from quorumkit.operations import network as looking
 from quorumkit.operations.connect import console_command
 from quorumkit.operations.down import destroy_network, load_for_stop
-from quorumkit.operations.members import approve_identity, outcome
+from quorumkit.operations.identity_approval import approve_identity, outcome
 from quorumkit.operations.network import find_node, load_network, statuses_of, watch_statuses
 from quorumkit.operations.nodes import Change, change_nodes
 from quorumkit.operations.up import StartResult, outdated_nodes, start_network
@@ -421,7 +421,7 @@ async def test_status_of_nodes_that_never_ran_says_so(network: Network, director
 async def test_other_nodes_sign_for_one_that_lost_its_disk(
     network: Network, directory: NetworkDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(members, "_POLL_INTERVAL", 0.01)
+    monkeypatch.setattr(identity_approval, "_POLL_INTERVAL", 0.01)
     platform = FakeNetwork(network, running=True)
     platform.states["node1"] = "stopped"
 
@@ -439,8 +439,8 @@ async def test_other_nodes_sign_for_one_that_lost_its_disk(
     async def record(network: Any) -> bool:
         return known
 
-    monkeypatch.setattr(members, "record_nodes", record)
-    monkeypatch.setattr(members, "_RECORD_TIMEOUT", 0.01)
+    monkeypatch.setattr(identity_approval, "record_nodes", record)
+    monkeypatch.setattr(identity_approval, "_RECORD_TIMEOUT", 0.01)
     collected = await approve_identity(platform, "node3", silent)
     assert collected.failures == {"node1": "node1: not running"}
     assert [call for call in platform.calls if call[1] == "node_replace"] == [

@@ -21,7 +21,8 @@ from quorumkit.model.spec_file import parse_spec, set_fields, spec_to_yaml
 from quorumkit.model.spec_sections import NodesSpec
 from quorumkit.operations import members, waiting
 from quorumkit.operations.create import generate
-from quorumkit.operations.members import add_places, remove_node, replace_lost, set_peer_access, without
+from quorumkit.operations.members import add_observers, remove_node, replace_lost, without
+from quorumkit.operations.peer_access import allow_again, set_peer_access
 from quorumkit.util.reporting import Progress, silent
 from support.fake_platform import FakeNetwork
 from support.samples import endpoints_number, fixed_addresses, identity_number, planned, spec_of
@@ -113,8 +114,8 @@ async def test_last_observers_ordinal_can_be_reused(bank: tuple[NetworkDirectory
     assert directory.read_spec().nodes == NodesSpec(validators=4, observers=2, removed=(5,))
     await remove_node(directory, "node6", silent)
     assert directory.read_spec().nodes == NodesSpec(validators=4, observers=0)
-    assert add_places(directory, 1) == ["node5"]
-    assert add_places(directory, 2) == ["node5", "node6"]  # the first was never created
+    assert add_observers(directory, 1) == ["node5"]
+    assert add_observers(directory, 2) == ["node5", "node6"]  # the first was never created
     generate(directory, directory.read_spec(), fixed_addresses, silent)
     await remove_node(directory, "node5", silent)
     assert sorted(path.name for path in directory.removed.iterdir()) == ["node5", "node5.2", "node6"]
@@ -414,8 +415,8 @@ def test_last_observer_with_own_keys_can_leave_and_return(
     )
 
     reports.clear()
-    assert add_places(directory, 1) == ["node6"]
-    asyncio.run(members.allow_again(directory, ["node6"]))
+    assert add_observers(directory, 1) == ["node6"]
+    asyncio.run(allow_again(directory, ["node6"]))
     assert reports == [(name, "node6", True) for name in others]
 
 
