@@ -36,9 +36,9 @@ const (
 
 // options are the command's flags.
 type options struct {
-	config, geth, signer, socket, modules, openOnce, alwaysFor, logIndex string
+	config, geth, signer, socket, modules, openOnce, alwaysFor, logIndex, callbackHosts string
 
-	freeGas, graphQL, allowUnprotected bool
+	freeGas, graphQL, allowUnprotected, autoApprove bool
 
 	batch         methods.BatchLimits
 	maxBodyMiB    int64
@@ -71,6 +71,8 @@ func parseFlags(args []string) (o options) {
 	f.StringVar(&o.privateState.Manager, "tm", "", "the socket of the node's transaction manager; enables private transactions")
 	f.StringVar(&o.privateState.Store, "private-state", "data/private", "the directory of the private contracts' state")
 	f.StringVar(&o.alwaysFor, "always-for", "", "keys of the parties of every private contract, separated by commas")
+	f.StringVar(&o.callbackHosts, "callback-hosts", "", "hosts that eth_sendTransactionAsync may call, separated by commas")
+	f.BoolVar(&o.autoApprove, "auto-approve", false, "approve the parties that other parties add to this node's contracts")
 	o.access.define(f)
 	f.Parse(args)
 	o.privateState.Geth, o.privateState.Always = o.geth, splitList(o.alwaysFor)
@@ -100,7 +102,9 @@ func run(ctx context.Context, o options) error {
 		client.Signer = geth.NewClient(o.signer)
 	}
 	table := methods.NewTable(client, o.freeGas)
-	config := server.Config{Settings: settings, Table: server.AtRoot(table), Batch: o.batch, MaxBodySize: o.maxBodyMiB << 20}
+	var api *privateapi.API // set before the port opens, if the network has private transactions
+	tableAt := func(path string) *methods.Table { return privateapi.TableAt(path, table, api) }
+	config := server.Config{Settings: settings, Table: tableAt, Batch: o.batch, MaxBodySize: o.maxBodyMiB << 20}
 	if err := setUpAccess(ctx, o.access, &config, table); err != nil {
 		return err
 	}
@@ -132,17 +136,20 @@ func run(ctx context.Context, o options) error {
 	}
 	modules := splitList(o.modules)
 	if o.privateState.Manager != "" {
-		api, stop, err := privateapi.Start(ctx, client, o.privateState)
-		if err != nil {
+		var stop func()
+		if api, stop, err = privateapi.Start(ctx, client, o.privateState); err != nil {
 			return err
 		}
 		defer stop()
-		api.FreeGas, api.AllowUnprotected = o.freeGas, o.allowUnprotected
+		api.FreeGas, api.AllowUnprotected, api.CallbackHosts = o.freeGas, o.allowUnprotected, splitList(o.callbackHosts)
 		if !o.allowUnprotected { // geth accepts such transactions on this network, as signed private transactions need that
 			table.Add("eth_sendRawTransaction", methods.Method{Route: methods.RefuseUnprotected})
 			table.Add("eth_sendRawTransactionSync", methods.Method{Route: methods.RefuseUnprotected})
 		}
 		api.Register(table)
+		if o.autoApprove {
+			defer api.StartAutoApproval(ctx)()
+		}
 	}
 	if o.privateState.Manager != "" || config.Auth != nil {
 		modules = append(modules, "quorumkit")

@@ -11,7 +11,7 @@ import secrets
 import subprocess
 import tempfile
 import threading
-from collections.abc import Callable, Coroutine, Iterator, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import contextmanager, nullcontext
 from dataclasses import dataclass, field
@@ -20,18 +20,18 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, Literal, Self, TypeVar
 
-from quorumkit.errors import UsageError, WaitTimeoutError
-from quorumkit.ethereum.hashing import checksum_address
+from quorumkit.errors import QuorumkitError, UsageError, WaitTimeoutError
 from quorumkit.ethereum.mnemonics import WELL_KNOWN, checked_mnemonic
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_status import NodeStatus, State
 from quorumkit.node.owner import write_owner
-from quorumkit.operations.connect import connection_to
+from quorumkit.operations.connect import connection_to, private_path
 from quorumkit.operations.developer_accounts import AccountOptions, add_developer_accounts, developer_accounts
 from quorumkit.operations.down import destroy_network
 from quorumkit.operations.network import load_network
 from quorumkit.operations.nodes import change_nodes, validators_up
+from quorumkit.operations.private import PartyChange, add_party, remove_party
 from quorumkit.operations.requested_spec import requested_spec
 from quorumkit.operations.up import start_network as start_nodes
 from quorumkit.operations.waiting import SYNC_TIMEOUT, wait_for_statuses
@@ -84,7 +84,7 @@ class Node:
     def account(self) -> str:
         """Address of the account that the node signs with (`eth_sendTransaction`), with the capital letters of its
         checksum."""
-        return checksum_address(self._network._status_of(self.name).account)
+        return self._network._status_of(self.name).account
 
     @property
     def tm_key(self) -> str | None:
@@ -96,6 +96,16 @@ class Node:
         """State of the node now, as `quorumkit status` shows it: `running`, `stopped` and others."""
         self._network._look()
         return self._network._status_of(self.name).state
+
+    def private_url(self, parties: Iterable[Node | str] | Node | str) -> str:
+        """Returns the URL of JSON-RPC where every transaction is private to this node and `parties`, which are nodes or
+        their names. The URL has a chain id of its own.
+
+        Raises:
+            UsageError: the network has no private URLs.
+        """
+        names = [_name_of(party) for party in ([parties] if isinstance(parties, Node | str) else parties)]
+        return self.rpc_url.rstrip("/") + private_path(self._network._spec, names or [self.name])
 
     def logs(self, lines: int = 100) -> str:
         """Returns the last lines of the node's log.
@@ -178,6 +188,20 @@ class Network:
         self._take(started.statuses)
         self._stopped.clear()
 
+    def add_party(self, node: Node | str, *contracts: str) -> None:
+        """Adds a node to the parties of the private contracts at these addresses, with the approval of all parties.
+        Returns when the node has the contracts.
+
+        Raises:
+            QuorumkitError: the change is not possible, for example because a party does not run.
+        """
+        _require_approval(_run(add_party(self._open, _name_of(node), contracts, silent)))
+
+    def remove_party(self, node: Node | str, *contracts: str) -> None:
+        """Removes a node from the parties of the private contracts at these addresses. The node keeps their present
+        state. Raises like `add_party`."""
+        _require_approval(_run(remove_party(self._open, _name_of(node), contracts, silent)))
+
     def _restart_stopped(self) -> None:
         """Starts the nodes that this object stopped, if there are any."""
         if self._stopped:
@@ -206,7 +230,7 @@ class Network:
                 self._open, partial(self._follows, name), timeout=SYNC_TIMEOUT
             ):
                 raise WaitTimeoutError(
-                    f"{name}: not in step with the others after {SYNC_TIMEOUT:g} s",
+                    f"{name}: not in sync with the others after {SYNC_TIMEOUT:g} s",
                     hint=f"see `quorumkit logs {name}{self._directory.as_option}`",
                 )
 
@@ -272,7 +296,7 @@ def start_network(
 
     Raises:
         UsageError: an argument is wrong, or the network at `path` is another one.
-        EngineError: the client cannot be had.
+        EngineError: the client could not be found or built.
         NodeError: a node cannot run.
         WaitTimeoutError: the network was not complete in time.
     """
@@ -344,6 +368,19 @@ def _temporary(path: Path) -> Iterator[None]:
         raise
     finally:
         guard.communicate(b"\n")
+
+
+def _require_approval(changes: Sequence[PartyChange]) -> None:
+    for change in changes:
+        if change.missing:
+            raise QuorumkitError(
+                f"the change of parties lacks the approval of {', '.join(map(str, change.missing))}",
+                hint=f"their operators run: quorumkit private approve {change.address}",
+            )
+
+
+def _name_of(node: Node | str) -> str:
+    return node if isinstance(node, str) else node.name
 
 
 def _checked(mnemonic: str | None) -> str | None:

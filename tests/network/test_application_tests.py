@@ -68,12 +68,15 @@ def test_pytest_examples(work: Path) -> None:
     artifact = work / "out/Counter.sol/Counter.json"
     artifact.parent.mkdir(parents=True)
     artifact.write_text(json.dumps(ARTIFACT))
-    tests = [example for example in EXAMPLES if "def test_" in example]
+    [private] = [example for example in EXAMPLES if "private_url" in example]
+    (work / "test_private.py").write_text(private)
+    others = [example for example in EXAMPLES if example != private]
+    tests = [example for example in others if "def test_" in example]
     (work / "test_counter.py").write_text("\n\n".join(tests))
-    [marker] = [example for example in EXAMPLES if "pytest.mark" in example]
+    [marker] = [example for example in others if "pytest.mark" in example]
     test = "def test(quorum_network):\n    assert [len(quorum_network.nodes), quorum_network.chain_id] == [2, 31337]\n"
     (work / "test_marked.py").write_text(f"import pytest\n{marker}\n{test}")
-    assert "3 passed" in run(work, "-m", "pytest", "-q", "-p", "no:cacheprovider")
+    assert "4 passed" in run(work, "-m", "pytest", "-q", "-p", "no:cacheprovider")
 
 
 def test_script_examples(work: Path) -> None:

@@ -1,5 +1,5 @@
 """The code in docs/how-to/private-transactions.md and the console's `storage`, on the default engine, and on GoQuorum
-24.4.1 if QUORUMKIT_GOQUORUM names its binary. Downloads web3.py, web3js-quorum and ethers."""
+24.4.1 if QUORUMKIT_GOQUORUM names its binary. Downloads web3.py and web3js-quorum."""
 
 from __future__ import annotations
 
@@ -100,7 +100,7 @@ def javascript(tmp_path_factory: pytest.TempPathFactory, network: RunningNetwork
     if shutil.which("npm") is None:
         pytest.skip("there is no npm")
     directory = tmp_path_factory.mktemp("javascript")
-    packages = ("web3@1.10.4", "web3js-quorum@22.4.0", "ethers@6")
+    packages = ("web3@1.10.4", "web3js-quorum@22.4.0")
     fetched(["npm", "install", "--ignore-scripts", "--no-audit", "--no-fund", "--prefer-offline", *packages], directory)
     return lambda title, language: run_code(["node", "-"], directory, code_below(title, language), network)
 
@@ -222,12 +222,6 @@ def test_constructor_reads_a_private_contract_of_the_sender_alone(network: Runni
 
 def test_from_javascript(javascript: Run) -> None:
     assert javascript("From JavaScript", "js")[-3:] == ["42", "42", "null"]  # it also prints progress
-
-
-def test_from_javascript_with_ethers(network: RunningNetwork, javascript: Run) -> None:
-    if is_goquorum(network):
-        pytest.skip("GoQuorum's private transactions have a signature of their own")
-    assert javascript("With ethers on `bft`", "js") == ["42", "42", "null"]
 
 
 def test_unrecognised_private_request_is_never_published(network: RunningNetwork) -> None:

@@ -16,7 +16,6 @@ import pytest
 import quorumkit
 from quorumkit.api import open_network, start_network
 from quorumkit.errors import NodeError, UsageError
-from quorumkit.ethereum.hashing import checksum_address
 from support.fake_platform import FakeNetwork
 from support.samples import planned, spec_of
 
@@ -51,7 +50,7 @@ def test_temporary_network_is_gone_after_the_block(platform: FakeNetwork) -> Non
 
 def test_node_has_its_account_and_no_tm_key_without_private_transactions(platform):
     with start_network() as network:
-        assert network.nodes[1].account == checksum_address(platform.plan.node(2).identity.account)
+        assert network.nodes[1].account == platform.plan.node(2).identity.account
         assert network.nodes[1].tm_key is None
 
 

@@ -13,7 +13,26 @@ func IsPrivateField(name string) bool {
 	return strings.HasPrefix(name, "priva") || name == "mandatoryfor" || name == "restriction"
 }
 
-// findPrivateField returns the name of the first private field in a valid JSON text, at any depth and with any value.
+// hasDefaultValue reports whether text starts with a value that GoQuorum's clients write into public transactions too, as
+// web3j-quorum does with privacyFlag. No value of privateFor counts, because a null there may be a list that was lost.
+func hasDefaultValue(name, text string) bool {
+	end := strings.IndexAny(text[:min(len(text), 64)], ",}")
+	if end < 0 {
+		return false
+	}
+	switch value := strings.TrimSpace(text[:end]); name {
+	case "privacyFlag":
+		return value == "0" || value == "null"
+	case "privateFrom":
+		return value == `""` || value == "null"
+	case "mandatoryFor":
+		return value == "[]" || value == "null"
+	}
+	return false
+}
+
+// findPrivateField returns the name of the first private field in a valid JSON text, at any depth. It skips fields that
+// have their default value.
 //
 // In valid JSON, a string before a colon is a field name. So one pass finds all names, including duplicates.
 func findPrivateField(text string) string {
@@ -30,7 +49,7 @@ func findPrivateField(text string) string {
 		}
 		quoted := text[start : end+1]
 		if text = strings.TrimLeft(text[end+1:], " \t\r\n"); strings.HasPrefix(text, ":") {
-			if name := gjson.Parse(quoted).Str; IsPrivateField(name) {
+			if name := gjson.Parse(quoted).Str; IsPrivateField(name) && !hasDefaultValue(name, text[1:]) {
 				return name
 			}
 		}

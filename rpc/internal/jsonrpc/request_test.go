@@ -21,7 +21,7 @@ func (r *randomJSON) space() string { return r.oneOf("", "", " ", "\r\n\t") }
 func (r *randomJSON) text(isName bool) string {
 	text := r.oneOf("id", "method", "Method", "params", "jsonrpc", "2.0", "", `\`, `\\`, `"`, `"privateFor":`, "}", "],", "é", "notPrivate")
 	if r.IntN(12) == 0 {
-		text = r.oneOf("privateFor", "PRIVACYFLAG", "mandatoryFor", "restriction")
+		text = r.oneOf("privateFor", "PRIVACYFLAG", "MandatoryFor", "restriction")
 		r.isPrivate = r.isPrivate || isName
 	}
 	quoted := `"`

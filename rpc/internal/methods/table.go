@@ -46,6 +46,9 @@ type Method struct {
 
 // A Table maps method names to methods. It must not be changed while it serves requests.
 type Table struct {
+	// Check refuses requests before any route sees them. It may be nil.
+	Check func(*jsonrpc.Request) error
+
 	geth       *geth.Client
 	methods    map[string]entry
 	hasPrivate bool
@@ -60,7 +63,7 @@ type entry struct {
 
 // Clone returns a copy of the table, to which other methods can be added.
 func (t *Table) Clone() *Table {
-	return &Table{geth: t.geth, methods: maps.Clone(t.methods), hasPrivate: t.hasPrivate}
+	return &Table{Check: t.Check, geth: t.geth, methods: maps.Clone(t.methods), hasPrivate: t.hasPrivate}
 }
 
 // WithoutPrivate returns a copy of the table without the private methods. It answers as a node that is no party of any contract.
@@ -125,6 +128,11 @@ func (t *Table) resolve(ctx context.Context, req *jsonrpc.Request, modules []str
 	}
 	if err := authorizeRequest(auth.FromContext(ctx), req); err != nil {
 		return nil, err
+	}
+	if t.Check != nil {
+		if err := t.Check(req); err != nil {
+			return nil, err
+		}
 	}
 	e := t.methods[req.Method]
 	if !e.Private {

@@ -4,10 +4,15 @@ package privateapi
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
+	"github.com/ethereum/go-ethereum/common/lru"
+	"github.com/ethereum/go-ethereum/core/tracing"
 	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/params"
 
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
@@ -23,7 +28,19 @@ type executor interface {
 	Wait(ctx context.Context, block uint64) error
 	Seal(ctx context.Context, t *private.Transaction, from string, to []string) ([]byte, error)
 	PartiesOfNew(ctx context.Context, from string, to []string) ([]string, error)
-	SealSigned(ctx context.Context, signed *types.Transaction, to []string) error
+	SealStored(ctx context.Context, tx *types.Transaction, options *private.Transaction, from string, to []string) error
+	Stored(ctx context.Context, hash []byte) ([]byte, error)
+	ChainConfig() *params.ChainConfig
+	Describe(keys ...string) string
+	Names(keys ...string) []string
+	WithNames(message string) string
+	GroupNonce(parties []string, account common.Address, block uint64) (uint64, error)
+	Marker(alias common.Hash) (common.Hash, bool)
+	Mandatory(a common.Address) []string
+	Nonce(a common.Address, block uint64) (uint64, error)
+	StorageRoot(a common.Address, block uint64) (common.Hash, error)
+	Trace(ctx context.Context, marker common.Hash, tracer *tracing.Hooks) error
+	TraceCall(ctx context.Context, t *private.Transaction, block uint64, tracer *tracing.Hooks) (*private.Result, error)
 	Payload(ctx context.Context, hash []byte) (*private.Transaction, error)
 	Contract(a common.Address) (parties []string, isPrivate bool)
 	Code(a common.Address, block uint64) ([]byte, error)
@@ -43,12 +60,36 @@ type API struct {
 	// AllowUnprotected is set if clients may publish transactions without a chain ID. geth itself accepts them in any case,
 	// because the signed private transactions of GoQuorum's clients have no chain ID.
 	AllowUnprotected bool
+	// CallbackHosts are the hosts that eth_sendTransactionAsync may call, each with or without a port.
+	CallbackHosts []string
 
 	executor
-	geth    *geth.Client
-	turns   turns
-	filters logFilters
-	public  publicContracts
+	geth        *geth.Client
+	publicTable *methods.Table // the methods as they were before Register
+	nonces      nonceQueues
+	filters     logFilters
+	public      *lru.Cache[common.Address, struct{}] // addresses with public code
+	creations   creations
+	aliases     *lru.Cache[common.Hash, common.Hash] // see chainHash
+	signers     signers
+	reverts     revertReasons
+	async       chan struct{} // has an element for each asynchronous transaction under way
+}
+
+// cacheSize is how many contracts, transactions and signers are remembered.
+const cacheSize = 10_000
+
+func newAPI(x executor, client *geth.Client) *API {
+	return &API{
+		executor:  x,
+		geth:      client,
+		public:    lru.NewCache[common.Address, struct{}](cacheSize),
+		creations: creations{lru.NewCache[common.Address, creation](cacheSize)},
+		aliases:   lru.NewCache[common.Hash, common.Hash](cacheSize),
+		signers:   signers{known: lru.NewBasicLRU[signerKey, *signer](cacheSize)},
+		reverts:   revertReasons{blocks: lru.NewBasicLRU[common.Hash, func() map[common.Hash]hexutil.Bytes](maxTracedBlocks)},
+		async:     make(chan struct{}, maxAsync),
+	}
 }
 
 // Start starts to run private transactions; geth must be up. stop returns once the private state is closed.
@@ -66,7 +107,7 @@ func Start(ctx context.Context, client *geth.Client, settings private.Settings) 
 			fmt.Printf("ERROR private transactions stopped: %v\n", err)
 		}
 	}()
-	return &API{executor: executor, geth: client}, func() {
+	return newAPI(executor, client), func() {
 		cancel()
 		<-done
 		executor.Close()
@@ -75,6 +116,8 @@ func Start(ctx context.Context, client *geth.Client, settings private.Settings) 
 
 // Register adds the private methods to a table.
 func (api *API) Register(table *methods.Table) {
+	api.publicTable = table.Clone()
+	table.Add("eth_storageRoot", methods.Method{Route: api.publicStorageRoot})
 	for name, method := range map[string]methods.Method{
 		"eth_sendTransaction":           {Route: api.sendTransaction},
 		"eth_signTransaction":           {Route: api.signTransaction},
@@ -83,16 +126,31 @@ func (api *API) Register(table *methods.Table) {
 		"eth_sendRawTransactionSync":    {Route: api.sendRaw},
 		"eth_sendRawPrivateTransaction": {Route: api.sendRawPrivate},
 
-		"eth_call":         {Route: api.call, Concurrent: true},
-		"eth_estimateGas":  {Route: api.estimateGas, Concurrent: true},
-		"eth_getCode":      {Route: api.code, Concurrent: true},
-		"eth_getStorageAt": {Route: api.storageAt, Concurrent: true},
+		"eth_distributePrivateTransaction": {Route: api.distribute},
+		"eth_sendTransactionAsync":         {Route: api.sendAsync(table)},
 
-		"eth_getTransactionReceipt":        {Route: api.transactionReceipt, Concurrent: true},
-		"eth_getPrivateTransactionReceipt": {Route: api.privateReceipt, Concurrent: true},
+		// These have no more power than the methods of the module eth.
+		"eth_coinbase":             {Route: api.coinbase},
+		"personal_listAccounts":    {Route: withoutPassword(table, "eth_accounts"), Module: "eth"},
+		"personal_unlockAccount":   {Route: api.unlockAccount, Module: "eth"},
+		"personal_sendTransaction": {Route: withoutPassword(table, "eth_sendTransaction"), Module: "eth"},
+		"personal_signTransaction": {Route: withoutPassword(table, "eth_signTransaction"), Module: "eth"},
+
+		"eth_call":                {Route: api.read(api.callResult), Concurrent: true},
+		"eth_estimateGas":         {Route: api.read(api.gasEstimate), Concurrent: true},
+		"eth_getCode":             {Route: api.readState(api.code), Concurrent: true},
+		"eth_getStorageAt":        {Route: api.storageAt, Concurrent: true},
+		"eth_storageRoot":         {Route: api.readState(api.storageRoot)},
+		"eth_getTransactionCount": {Route: api.transactionCount},
+		"debug_traceCall":         {Route: api.read(api.callTrace)},
+		"debug_traceTransaction":  {Route: api.traceTransaction},
+
+		"eth_getTransactionReceipt":        {Route: api.getReceipt(api.mergedReceipt), Concurrent: true},
+		"eth_getPrivateTransactionReceipt": {Route: api.getReceipt(api.privateReceipt), Concurrent: true},
 		"eth_getBlockReceipts":             {Route: api.blockReceipts},
 		"eth_getPrivateTransactionByHash":  {Route: api.privateTransaction},
-		"eth_getQuorumPayload":             {Route: api.payload},
+		"eth_getQuorumPayload":             {Route: api.quorumPayload},
+		"eth_getTransactionByHash":         {Amend: api.findByAlias},
 
 		"eth_getLogs":          {Route: api.getLogs},
 		"eth_newFilter":        {Route: api.newFilter},
@@ -105,6 +163,7 @@ func (api *API) Register(table *methods.Table) {
 		"eth_getPrivacyPrecompileAddress": {Route: methods.Constant(private.MarkerAddress)},
 		"eth_getPSI":                      {Route: methods.Constant("private")}, // GoQuorum's name of a node's only private state
 		"quorumkit_privateStatus":         {Route: api.status},
+		"quorumkit_privateGroup":          {Route: api.privateGroup},
 
 		// A client that can send private transactions can also extend private contracts.
 		"quorumExtension_extendContract":                {Route: api.extendContract, Module: "eth"},
@@ -118,6 +177,14 @@ func (api *API) Register(table *methods.Table) {
 		table.Add(name, method)
 	}
 	api.registerPartyChanges(table)
+}
+
+// chainConfig returns the rules of the chain.
+func (api *API) chainConfig() (*params.ChainConfig, error) {
+	if config := api.ChainConfig(); config != nil {
+		return config, nil
+	}
+	return nil, errors.New("private transactions are starting: try again in a moment")
 }
 
 func (api *API) status(*jsonrpc.Request) (methods.Handler, error) {

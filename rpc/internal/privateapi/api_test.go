@@ -15,6 +15,7 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/core/vm"
+	"github.com/ethereum/go-ethereum/params"
 	"github.com/gorilla/websocket"
 	"github.com/tidwall/gjson"
 
@@ -100,9 +101,39 @@ func (x *fakeExecutor) PartiesOfNew(_ context.Context, _ string, to []string) ([
 	return append([]string{keys[0]}, to...), nil
 }
 
-func (x *fakeExecutor) SealSigned(_ context.Context, signed *types.Transaction, to []string) error {
-	x.signed = signed
+func (x *fakeExecutor) SealStored(_ context.Context, tx *types.Transaction, _ *private.Transaction, _ string, _ []string) error {
+	x.signed = tx
 	return nil
+}
+
+func (x *fakeExecutor) ChainConfig() *params.ChainConfig { return params.MergedTestChainConfig }
+func (x *fakeExecutor) Describe(keys ...string) string {
+	return strings.Join(x.Names(keys...), " and ")
+}
+func (x *fakeExecutor) WithNames(message string) string        { return message }
+func (x *fakeExecutor) Mandatory(common.Address) []string      { return nil }
+func (x *fakeExecutor) Marker(common.Hash) (common.Hash, bool) { return common.Hash{}, false }
+
+func (x *fakeExecutor) KeyOf(_ context.Context, nameOrKey string) (string, error) {
+	if i := slices.Index(x.Names(keys...), nameOrKey); i >= 0 {
+		return keys[i], nil
+	}
+	return nameOrKey, nil
+}
+
+func (x *fakeExecutor) Names(of ...string) (names []string) {
+	for _, key := range of {
+		names = append(names, fmt.Sprint("node", slices.Index(keys, key)+1))
+	}
+	return names
+}
+
+func (x *fakeExecutor) GroupNonce(parties []string, _ common.Address, _ uint64) (uint64, error) {
+	return private.FirstNonce(x.ChainConfig().ChainID, parties), nil
+}
+
+func (x *fakeExecutor) Stored(context.Context, []byte) ([]byte, error) {
+	return common.FromHex(secret), nil
 }
 
 func payloadHash(nonce uint64) []byte {
@@ -119,7 +150,8 @@ func (x *fakeExecutor) Payload(_ context.Context, hash []byte) (*private.Transac
 }
 
 func (x *fakeExecutor) Contract(a common.Address) ([]string, bool) {
-	return keys, a == contract && x.Block() >= x.born
+	isExtension := slices.ContainsFunc(x.extensions, func(e private.Extension) bool { return e.Address == a })
+	return keys, isExtension || a == contract && x.Block() >= x.born
 }
 
 func (x *fakeExecutor) Code(_ common.Address, block uint64) ([]byte, error) {
@@ -165,13 +197,15 @@ func servingPrivate(t *testing.T) (*rpctest.FakeGeth, *fakeExecutor, *httptest.S
 		switch method {
 		case "eth_blockNumber":
 			return `"result":"0x9"`
+		case "eth_accounts":
+			return fmt.Sprintf(`"result":["%v"]`, alice)
 		case "eth_getCode":
 			if strings.Contains(params, strings.ToLower(public.Hex())) {
 				return `"result":"0x61"`
 			}
 			return `"result":"0x"`
 		case "eth_getTransactionCount":
-			if strings.Contains(params, lower(contract)) {
+			if !strings.Contains(params, lower(alice)) {
 				return `"result":"0x0"`
 			}
 			return `"result":"0x5"`
@@ -189,15 +223,19 @@ func servingPrivate(t *testing.T) (*rpctest.FakeGeth, *fakeExecutor, *httptest.S
 func serve(t *testing.T, fake *rpctest.FakeGeth, x executor) *httptest.Server {
 	client := geth.NewClient(fake.Path)
 	table := methods.NewTable(client, true)
-	(&API{executor: x, geth: client, FreeGas: true}).Register(table)
-	return rpctest.Serve(t, rpctest.Config(table))
+	api := newAPI(x, client)
+	api.FreeGas = true
+	api.Register(table)
+	config := rpctest.Config(table)
+	config.Table = func(path string) *methods.Table { return TableAt(path, table, api) }
+	return rpctest.Serve(t, config)
 }
 
 func transaction(more string) string {
 	return fmt.Sprintf(`[{"from":"%v","data":"0x60%s"%s}]`, alice, secret, more)
 }
 
-var privately = fmt.Sprintf(`,"gas":"0x5000","gasPrice":"0x0","privateFor":["%s","%s"]`, keys[1], keys[2])
+var privately = fmt.Sprintf(`,"gas":"0x50000","gasPrice":"0x0","privateFor":["%s","%s"]`, keys[1], keys[2])
 
 func TestPrivateRequestsOverWebSocket(t *testing.T) {
 	_, x, port := servingPrivate(t)

@@ -13,8 +13,8 @@ import (
 // executionTimeout is how long a request waits for the private transactions of a block.
 var executionTimeout = 2 * time.Second
 
-// executedBlock returns the number of a block whose private transactions have run. Without a block it is the last one that geth has:
-// a client that has seen a block can read what happened in it.
+// executedBlock waits until the private transactions of a block have run, and returns its number. The default is geth's latest
+// block, so that a client that has seen a block can read what happened in it.
 func (api *API) executedBlock(ctx context.Context, block *rpc.BlockNumberOrHash) (uint64, error) {
 	number, err := api.number(ctx, block)
 	if err != nil {
@@ -47,6 +47,8 @@ func (api *API) number(ctx context.Context, block *rpc.BlockNumberOrHash) (uint6
 	if hash, isHash := block.Hash(); isHash {
 		if err := api.geth.Call(ctx, &header, "eth_getHeaderByHash", hash); err != nil {
 			return 0, err
+		} else if header == nil {
+			return 0, jsonrpc.Errorf(jsonrpc.CodeServer, "header for hash not found") // geth's text
 		}
 	} else {
 		switch number, _ := block.Number(); {
@@ -63,7 +65,7 @@ func (api *API) number(ctx context.Context, block *rpc.BlockNumberOrHash) (uint6
 		}
 	}
 	if header == nil {
-		return 0, jsonrpc.Errorf(jsonrpc.CodeServer, "header not found") // in geth's words
+		return 0, jsonrpc.Errorf(jsonrpc.CodeServer, "header not found") // geth's text
 	}
 	return uint64(header.Number), nil
 }

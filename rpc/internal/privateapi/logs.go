@@ -60,7 +60,7 @@ func (api *API) getLogs(req *jsonrpc.Request) (methods.Handler, error) {
 // areKnownPublic reports whether a query names only contracts that are known to be public.
 func (api *API) areKnownPublic(addresses []common.Address) bool {
 	return len(addresses) > 0 && !slices.ContainsFunc(addresses, func(a common.Address) bool {
-		return api.isPrivate(a) || !api.public.has(a)
+		return api.isPrivate(a) || !api.public.Contains(a)
 	})
 }
 

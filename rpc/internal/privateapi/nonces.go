@@ -1,74 +1,127 @@
 package privateapi
 
 import (
+	"context"
+	"strings"
 	"sync"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
 )
 
-// turns gives the private transactions of an account their nonces. The nonce is part of the payload, which takes a while to
-// reach the parties; so several payloads are on their way at once, and only the markers wait for each other.
-type turns struct {
-	sync.Mutex
-	lines map[common.Address]*line
+// maxAttempts is how many nonces are tried for one transaction.
+const maxAttempts = 3
+
+// sendInTurn calls send with the account's next nonce.
+//
+// The nonce is part of a payload, which takes a while to reach the parties. So prepare, if it is not nil, is called at once
+// with the expected nonce, and only the calls of send wait for each other.
+func (api *API) sendInTurn(
+	ctx context.Context, account common.Address, prepare func(nonce uint64) error, send func(nonce uint64) (common.Hash, error),
+) (common.Hash, error) {
+	pendingNonce := func() (uint64, error) { return api.nonceAt(ctx, account, "pending") }
+	turn, err := api.nonces.begin(account, pendingNonce)
+	if err != nil {
+		return common.Hash{}, err
+	}
+	defer api.nonces.end(account, turn)
+	if prepare != nil {
+		if err := prepare(turn.nonce); err != nil {
+			return common.Hash{}, err
+		}
+	}
+	turn.wait()
+	for attempt := 1; ; attempt++ {
+		hash, err := send(turn.nonce)
+		if err == nil {
+			turn.nonce++
+		}
+		if err == nil || attempt == maxAttempts || !isNonceTaken(err) {
+			return hash, err
+		}
+		// A transaction outside the queue took the nonce. geth's pool may not have noticed yet.
+		next, err := pendingNonce()
+		if err != nil {
+			return common.Hash{}, err
+		}
+		turn.nonce = max(next, turn.nonce+1)
+	}
 }
 
-// line holds the turns of an account that have not ended.
-type line struct {
-	last  *turn
-	count uint64
-	nonce uint64 // of the first turn
+// isNonceTaken recognizes geth's errors for a used nonce (core/txpool/errors.go and core/error.go).
+func isNonceTaken(err error) bool {
+	text := err.Error()
+	return strings.Contains(text, "nonce too low") || strings.Contains(text, "replacement transaction underpriced") ||
+		strings.Contains(text, "already known")
 }
 
-// turn is the place of a transaction among those that its account is sending.
+// nonceAt returns an account's public nonce at a block such as "latest" or "pending".
+func (api *API) nonceAt(ctx context.Context, account common.Address, block string) (uint64, error) {
+	var nonce hexutil.Uint64
+	err := api.geth.Call(ctx, &nonce, "eth_getTransactionCount", account, block)
+	return uint64(nonce), err
+}
+
+// nonceQueues orders the transactions that each account is sending.
+type nonceQueues struct {
+	mu     sync.Mutex
+	queues map[common.Address]*nonceQueue
+}
+
+// A nonceQueue holds the turns of an account that have not ended.
+type nonceQueue struct {
+	last       *turn
+	length     uint64
+	firstNonce uint64
+}
+
+// A turn is the place of a transaction in its account's queue.
 type turn struct {
-	before *turn
-	nonce  uint64 // as expected when the turn began: right if all transactions before it are sent
-	next   uint64 // the account's next nonce, as far as known; final when the turn has ended
-	ended  chan struct{}
+	previous *turn
+	// nonce is the expected nonce at first, the transaction's nonce after wait, and the account's next nonce at the end.
+	nonce uint64
+	done  chan struct{}
 }
 
-// begin takes the next turn of an account. `ask` gives the account's nonce where no other transaction is on its way.
-func (t *turns) begin(account common.Address, ask func() (uint64, error)) (*turn, error) {
-	t.Lock()
-	defer t.Unlock()
-	waiting := t.lines[account]
-	if waiting == nil {
-		nonce, err := ask()
+// begin takes the account's next turn. It calls pendingNonce if the queue is empty.
+func (q *nonceQueues) begin(account common.Address, pendingNonce func() (uint64, error)) (*turn, error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	queue := q.queues[account]
+	if queue == nil {
+		nonce, err := pendingNonce()
 		if err != nil {
 			return nil, err
 		}
-		if t.lines == nil {
-			t.lines = map[common.Address]*line{}
+		if q.queues == nil {
+			q.queues = map[common.Address]*nonceQueue{}
 		}
-		waiting = &line{nonce: nonce}
-		t.lines[account] = waiting
+		queue = &nonceQueue{firstNonce: nonce}
+		q.queues[account] = queue
 	}
-	nonce := waiting.nonce + waiting.count
-	waiting.last = &turn{before: waiting.last, nonce: nonce, next: nonce, ended: make(chan struct{})}
-	waiting.count++
-	return waiting.last, nil
+	queue.last = &turn{previous: queue.last, nonce: queue.firstNonce + queue.length, done: make(chan struct{})}
+	queue.length++
+	return queue.last, nil
 }
 
-// wait returns the account's nonce once the transactions before this one are sent or have failed.
-func (t *turn) wait() uint64 {
-	if t.before != nil {
-		<-t.before.ended
-		t.next = t.before.next
-		t.before = nil // or all turns of a busy account would stay in memory
+// wait returns once the earlier transactions are sent or have failed.
+func (t *turn) wait() {
+	if t.previous != nil {
+		<-t.previous.done
+		t.nonce = t.previous.nonce
+		t.previous = nil // otherwise all turns of a busy account would stay in memory
 	}
-	return t.next
 }
 
-// end gives the turn to the next transaction.
-func (t *turns) end(account common.Address, taken *turn) {
-	taken.wait()
-	t.Lock()
-	defer t.Unlock()
-	close(taken.ended)
-	waiting := t.lines[account]
-	waiting.nonce = taken.next
-	if waiting.count--; waiting.count == 0 {
-		delete(t.lines, account)
+// end lets the next transaction proceed.
+func (q *nonceQueues) end(account common.Address, t *turn) {
+	t.wait()
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	close(t.done)
+	queue := q.queues[account]
+	queue.firstNonce = t.nonce
+	if queue.length--; queue.length == 0 {
+		delete(q.queues, account)
 	}
 }

@@ -17,10 +17,10 @@ import (
 
 // fakeParties is the part of fakeExecutor that lists and changes parties.
 type fakeParties struct {
-	partyExecutor // for the methods that no test calls
-	changes       []private.PartyChange
-	planned       private.ChangeRequest
-	open          *common.Address
+	executor // for the methods that no test calls
+	changes  []private.PartyChange
+	planned  private.ChangeRequest
+	open     *common.Address
 }
 
 func (x *fakeParties) KeyOf(_ context.Context, party string) (string, error) {

@@ -38,8 +38,6 @@ func TestPrivateContractsAreRead(t *testing.T) {
 		{"eth_call", "[" + toContract + `,"latest",{"0x01":{}}]`},
 		{"eth_call", fmt.Sprintf(`[{"to":"%v","value":"0x1"}]`, contract)},
 		{"eth_estimateGas", fmt.Sprintf(`[{"to":"%v","value":"0x1"}]`, contract)},
-		{"eth_getStorageAt", fmt.Sprintf(`["%v","0xzz"]`, contract)},
-		{"eth_getStorageAt", fmt.Sprintf(`["%v","0x%s"]`, contract, strings.Repeat("0", 65))},
 	} {
 		if response := rpctest.Call(t, port, tc.method, tc.params); !strings.Contains(response, `"code":-32602`) {
 			t.Errorf("%s %s: %s", tc.method, tc.params, response)
@@ -94,6 +92,7 @@ func TestGasOfPrivateCallsSuffices(t *testing.T) {
 		t.Error(response)
 	}
 	// Clients also ask for the gas of a contract that they are going to create.
+	x.result.GasUsed, x.needs = 64_000, 0
 	response := rpctest.Call(t, port, "eth_estimateGas", transaction(`,"privateFor":["`+keys[1]+`"]`))
 	if last := x.calls[len(x.calls)-1]; response != `"result":"0x101d0"` || last.Nonce != 5 || !slices.Equal(last.Parties, keys[:2]) {
 		t.Error(response, last)

@@ -55,7 +55,7 @@ func TestMarkerHasPrivateReceipt(t *testing.T) {
 
 	rpctest.Call(t, port, "eth_sendTransaction", transaction(privately))
 	response := rpctest.Call(t, port, "eth_getPrivateTransactionByHash", ofMarker)
-	if !strings.Contains(response, `"to":null`) || !strings.Contains(response, `"gas":"0x5000"`) {
+	if !strings.Contains(response, `"to":null`) || !strings.Contains(response, `"gas":"0x50000"`) {
 		t.Error(response)
 	}
 	for _, prefix := range []string{"0x", ""} {

@@ -1,13 +1,17 @@
 package privateapi
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
-	"strings"
+	"math"
+	"math/big"
+	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
+	"github.com/ethereum/go-ethereum/core"
+	"github.com/ethereum/go-ethereum/params"
+	"github.com/holiman/uint256"
 
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
@@ -16,222 +20,192 @@ import (
 )
 
 const (
-	markerGas   = 40_000     // a marker takes 23,560: the data's 64 bytes at most at the highest price
-	maxGas      = 16_777_216 // of a private call, as of any transaction (EIP-7825)
-	maxAttempts = 3
+	markerGas = 40_000          // a marker needs at most 23,560
+	maxGas    = params.MaxTxGas // of a private call, as of any transaction (EIP-7825)
 )
 
-// sending is a private transaction as a client describes it.
-type txArgs struct {
-	private.Transaction
-	*parties
-	nonce *hexutil.Uint64
-	gas   *hexutil.Uint64
-	given map[string]json.RawMessage
-}
-
-// decodeTxArgs reads a private transaction or call. Its parties are nil if it has no private fields.
-func decodeTxArgs(req *jsonrpc.Request) (*txArgs, error) {
-	s := &txArgs{}
-	var fields struct {
-		From  *common.Address `json:"from"` // pointers, as clients write null for a missing field
-		To    *common.Address `json:"to"`
-		Nonce *hexutil.Uint64 `json:"nonce"`
-		Gas   *hexutil.Uint64 `json:"gas"`
-		Value *hexutil.Big    `json:"value"`
-		Data  *hexutil.Bytes  `json:"data"`
-		Input *hexutil.Bytes  `json:"input"`
-	}
-	if err := req.DecodeParams(&s.given); err != nil {
-		return nil, err
-	}
-	var err error
-	if s.parties, err = partiesOf(req, s.given); err != nil {
-		return nil, err
-	}
-	if err := req.DecodeParams(&fields); err != nil {
-		return nil, err
-	}
-	s.From, s.To, s.nonce, s.gas = *cmp.Or(fields.From, new(common.Address)), fields.To, fields.Nonce, fields.Gas
-	s.Data = *cmp.Or(fields.Input, fields.Data, new(hexutil.Bytes))
-	switch {
-	case s.parties != nil && fields.Data != nil && string(*fields.Data) != string(s.Data):
-		err = jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "input and data differ; nothing was sent")
-	case fields.Value != nil && fields.Value.ToInt().Sign() != 0:
-		err = jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "a private transaction cannot send ether: leave value out; nothing was sent")
-	case s.To == nil && len(s.Data) == 0:
-		err = jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "contract creation without any data provided")
-	}
-	return s, err
-}
-
-// privateTxArgs reads a private transaction. It returns nil for a public one, which geth answers unless there is an error.
-func (api *API) privateTxArgs(req *jsonrpc.Request) (*txArgs, error) {
+// sendTransaction answers eth_sendTransaction.
+func (api *API) sendTransaction(req *jsonrpc.Request) (methods.Handler, error) {
 	if req.PrivateField == "" {
-		var public struct{ To *common.Address }
-		req.DecodeParams(&public) // geth says what is wrong with it
-		return nil, api.refuseToPublish(public.To)
+		return api.sendPublic(req)
 	}
-	s, err := decodeTxArgs(req)
+	args, err := decodePrivateTx(req)
 	if err != nil {
 		return nil, err
 	}
-	return s, nil
+	return func(ctx context.Context) (any, error) { return api.sendPrivate(ctx, args) }, nil
 }
 
-// sendTransaction has a private transaction signed by geth, which has the sender's key.
-func (api *API) sendTransaction(req *jsonrpc.Request) (methods.Handler, error) {
-	s, err := api.privateTxArgs(req)
-	if s == nil {
-		return nil, err
+// sendPublic checks a public transaction, and gives it a nonce from the same queue as private transactions.
+func (api *API) sendPublic(req *jsonrpc.Request) (methods.Handler, error) {
+	var tx struct {
+		From, To *common.Address
+		Nonce    *hexutil.Uint64
 	}
+	req.DecodeParams(&tx) // geth says what is wrong with it
 	return func(ctx context.Context) (any, error) {
-		// Payloads may have reached the parties when the client leaves: the transaction is sent all the same.
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), geth.RequestTimeout)
-		defer cancel()
-		if err := api.setGas(ctx, s); err != nil {
+		if err := api.checkPublicTarget(ctx, tx.To); err != nil {
 			return nil, err
 		}
-		if s.nonce != nil {
-			return api.send(ctx, s, uint64(*s.nonce), nil)
+		if tx.From == nil || tx.Nonce != nil {
+			return nil, methods.ErrPass
 		}
-		return api.sendNext(ctx, s)
+		ctx, cancel := detach(ctx)
+		defer cancel()
+		return api.sendInTurn(ctx, *tx.From, nil, func(nonce uint64) (hash common.Hash, err error) {
+			withNonce := *req
+			editFirstParam(&withNonce, func(fields map[string]json.RawMessage) {
+				fields["nonce"], _ = json.Marshal(hexutil.Uint64(nonce))
+			})
+			err = callTable(ctx, api.publicTable, &hash, req.Method, withNonce.Params, "")
+			return hash, err
+		})
 	}, nil
 }
 
-// sendNext sends a transaction with the account's next nonce.
-func (api *API) sendNext(ctx context.Context, s *txArgs) (any, error) {
-	ask := func() (uint64, error) { return api.nonceOf(ctx, s.From) }
-	turn, err := api.turns.begin(s.From, ask)
+// detach returns a context that does not end when the client leaves. Payloads may have reached the parties by then, and other
+// transactions count on the nonce.
+func detach(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.WithoutCancel(ctx), geth.RequestTimeout)
+}
+
+// sendPrivate sends a private transaction from an account that geth signs for.
+func (api *API) sendPrivate(ctx context.Context, args *txArgs) (common.Hash, error) {
+	if err := api.prepare(ctx, args); err != nil {
+		return common.Hash{}, err
+	}
+	return api.sendPrepared(ctx, args)
+}
+
+// prepare resolves the parties and the target of a transaction, and sets its gas.
+//
+// Nobody pays for private gas. So a transaction without a limit gets the maximum if the call succeeds now, and is refused
+// otherwise, as by geth.
+func (api *API) prepare(ctx context.Context, args *txArgs) error {
+	if err := api.resolveNames(ctx, args.parties); err != nil {
+		return err
+	}
+	args.Mandatory = args.mandatory
+	if err := api.resolveTarget(ctx, args); err != nil {
+		return err
+	}
+	if args.gas == nil {
+		args.Gas = maxGas
+		_, err := api.try(ctx, args, nil)
+		return err
+	}
+	args.Gas = min(uint64(*args.gas), maxGas)
+	if needed := api.intrinsicGas(args.To, args.Data); args.Gas < needed {
+		return refuse("%v: gas %d, minimum needed %d", core.ErrIntrinsicGas, args.Gas, needed)
+	}
+	return nil
+}
+
+// intrinsicGas returns the gas that a transaction needs before any code runs. It is 0 while the executor starts.
+func (api *API) intrinsicGas(to *common.Address, data []byte) uint64 {
+	config, err := api.chainConfig()
 	if err != nil {
-		return nil, err
+		return 0
 	}
-	defer api.turns.end(s.From, turn)
-	payload, err := api.seal(ctx, s, turn.nonce)
-	if err != nil {
-		return nil, err
+	rules := config.Rules(big.NewInt(math.MaxInt64), true, uint64(time.Now().Unix()))
+	// Both functions fail only for more data than a request can have.
+	gas, _ := core.IntrinsicGas(data, nil, nil, common.Address{}, to, new(uint256.Int), rules)
+	if rules.IsPrague {
+		floor, _ := core.FloorDataGas(rules, common.Address{}, to, new(uint256.Int), data, nil)
+		gas = max(gas, floor)
 	}
-	if turn.wait() != turn.nonce {
-		payload = nil // a transaction before this one failed
-	}
-	for try := 1; ; try++ {
-		hash, err := api.send(ctx, s, turn.next, payload)
-		if err == nil {
-			turn.next++
-			return hash, nil
-		}
-		if try == maxAttempts || !isTaken(err) {
-			return nil, err
-		}
-		// A public transaction of the account took the nonce. geth's pool may not have noticed yet.
-		payload = nil
-		next, err := ask()
-		if err != nil {
-			return nil, err
-		}
-		turn.next = max(next, turn.next+1)
-	}
+	return gas
 }
 
-func isTaken(err error) bool {
-	text := err.Error() // of geth's core/txpool/errors.go and core/error.go
-	return strings.Contains(text, "nonce too low") || strings.Contains(text, "replacement transaction underpriced")
-}
-
-func (api *API) nonceOf(ctx context.Context, account common.Address) (uint64, error) {
-	var nonce hexutil.Uint64
-	err := api.geth.Call(ctx, &nonce, "eth_getTransactionCount", account, "pending")
-	return uint64(nonce), err
-}
-
-// setGas sets the gas of the private call. Nobody pays for it; so without a limit of the client's it gets all that is allowed,
-// if the call succeeds now: like geth, which then estimates the gas, this program refuses a transaction that would fail.
-func (api *API) setGas(ctx context.Context, s *txArgs) error {
-	if s.To != nil {
-		if isPrivate, err := api.isPrivateNow(ctx, *s.To); !isPrivate {
-			return err // or else the executor says what is wrong with it
+// sendPrepared seals a transaction and sends its marker.
+func (api *API) sendPrepared(ctx context.Context, args *txArgs) (common.Hash, error) {
+	ctx, cancel := detach(ctx)
+	defer cancel()
+	var sealed *private.Transaction
+	var payloadHash []byte
+	seal := func(nonce uint64) (err error) {
+		if sealed == nil || sealed.Nonce != nonce {
+			sealed, payloadHash, err = api.seal(ctx, args, nonce)
 		}
+		return err
 	}
-	s.Gas = maxGas
-	if s.gas != nil {
-		s.Gas = min(uint64(*s.gas), maxGas)
-		return nil
+	send := func(nonce uint64) (hash common.Hash, err error) {
+		if err := seal(nonce); err != nil {
+			return hash, err
+		}
+		forget := api.creations.add(sealed)
+		if err = api.geth.Call(ctx, &hash, "eth_sendTransaction", api.marker(args, nonce, payloadHash)); err != nil {
+			forget()
+		}
+		return hash, err
 	}
-	_, err := api.try(ctx, s, nil)
-	return err
+	if args.nonce != nil {
+		return send(uint64(*args.nonce))
+	}
+	return api.sendInTurn(ctx, args.From, seal, send)
 }
 
-// seal gives the payload to the parties' transaction managers and returns its hash.
-func (api *API) seal(ctx context.Context, s *txArgs, nonce uint64) ([]byte, error) {
-	sealed := s.Transaction
+// seal gives a transaction to the transaction managers of its parties. It returns the transaction as they have it, and the
+// hash of its payload.
+func (api *API) seal(ctx context.Context, args *txArgs, nonce uint64) (*private.Transaction, []byte, error) {
+	sealed := args.Transaction
 	sealed.Nonce = nonce
-	payload, err := api.Seal(ctx, &sealed, s.from, s.to)
+	payloadHash, err := api.Seal(ctx, &sealed, args.from, args.to)
 	if err != nil {
-		return nil, jsonrpc.Errorf(jsonrpc.CodeServer, "%v; nothing was sent", err)
+		return nil, nil, notSent(err)
 	}
-	return payload, nil
+	return &sealed, payloadHash, nil
 }
 
-// send sends the marker of a payload, which is sealed first if it is nil.
-func (api *API) send(ctx context.Context, s *txArgs, nonce uint64, payload []byte) (any, error) {
-	if payload == nil {
-		var err error
-		if payload, err = api.seal(ctx, s, nonce); err != nil {
-			return nil, err
-		}
-	}
-	var hash common.Hash
-	err := api.geth.Call(ctx, &hash, "eth_sendTransaction", api.marker(s, nonce, payload))
-	return hash, err
-}
-
-// marker is the public transaction for a payload, as geth is to complete it.
-func (api *API) marker(s *txArgs, nonce uint64, payload []byte) map[string]any {
+// marker returns the public transaction for a payload, for geth to complete.
+func (api *API) marker(args *txArgs, nonce uint64, payloadHash []byte) map[string]any {
 	marker := map[string]any{
-		"from": s.From, "to": private.MarkerAddress, "data": hexutil.Bytes(payload), "nonce": hexutil.Uint64(nonce),
+		"from": args.From, "to": private.MarkerAddress, "data": hexutil.Bytes(payloadHash), "nonce": hexutil.Uint64(nonce),
 		"gas": hexutil.Uint64(markerGas),
 	}
 	for _, name := range []string{"gasPrice", "maxFeePerGas", "maxPriorityFeePerGas", "chainId"} {
-		if value := s.given[name]; value != nil && !(api.FreeGas && geth.IsZero(value)) {
+		if value := args.fields[name]; value != nil && !(api.FreeGas && geth.IsZero(value)) {
 			marker[name] = value
 		}
 	}
 	return marker
 }
 
-// fillTransaction returns the marker of a private transaction, for clients that sign with a key of their own. It is sent by
-// eth_sendRawTransaction, as any other transaction.
+// fillTransaction answers eth_fillTransaction. For a private transaction it returns the marker, which the client signs and
+// sends like any other transaction.
 func (api *API) fillTransaction(req *jsonrpc.Request) (methods.Handler, error) {
-	s, err := api.privateTxArgs(req)
-	if s == nil {
+	if req.PrivateField == "" {
+		var tx struct{ To *common.Address }
+		req.DecodeParams(&tx) // geth says what is wrong with it
+		return api.routePublic(tx.To)
+	}
+	args, err := decodePrivateTx(req)
+	if err != nil {
 		return nil, err
 	}
 	return func(ctx context.Context) (any, error) {
-		if err := api.setGas(ctx, s); err != nil {
+		if err := api.prepare(ctx, args); err != nil {
 			return nil, err
 		}
-		var nonce uint64
-		if s.nonce != nil {
-			nonce = uint64(*s.nonce)
-		} else if nonce, err = api.nonceOf(ctx, s.From); err != nil {
-			return nil, err
-		}
-		payload, err := api.seal(ctx, s, nonce)
+		nonce, err := api.nonceFor(ctx, args)
 		if err != nil {
 			return nil, err
 		}
+		sealed, payloadHash, err := api.seal(ctx, args, nonce)
+		if err != nil {
+			return nil, err
+		}
+		api.creations.add(sealed)
 		var filled json.RawMessage
-		err = api.geth.Call(ctx, &filled, "eth_fillTransaction", api.marker(s, nonce, payload))
+		err = api.geth.Call(ctx, &filled, "eth_fillTransaction", api.marker(args, nonce, payloadHash))
 		return filled, err
 	}, nil
 }
 
-// refuseToPublish refuses a public transaction to a private contract. It would do nothing, as the contract is in no public
-// state, and all members could read its data.
-func (api *API) refuseToPublish(to *common.Address) error {
-	if to != nil && api.isPrivate(*to) {
-		return jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "%v is a private contract, and this transaction is public: name the recipients in "+
-			"privateFor; nothing was sent", to)
+// nonceFor returns the nonce that the client gave, or the sender's next nonce.
+func (api *API) nonceFor(ctx context.Context, args *txArgs) (uint64, error) {
+	if args.nonce != nil {
+		return uint64(*args.nonce), nil
 	}
-	return nil
+	return api.nonceAt(ctx, args.From, "pending")
 }

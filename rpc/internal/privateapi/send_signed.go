@@ -3,8 +3,11 @@ package privateapi
 import (
 	"context"
 	"encoding/json"
+	"errors"
+	"maps"
 	"math/big"
 
+	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
 
@@ -13,122 +16,263 @@ import (
 	"quorumkit.invalid/rpc/internal/private"
 )
 
-// privateV is what GoQuorum's clients add to v, which is 27 or 28, in the signature of a private transaction.
-const privateV = 10
+// privateMark is what GoQuorum's clients add to v, which is 27 or 28, in the signature of a private transaction.
+const privateMark = 10
 
-// sendRaw looks at signed transactions before geth publishes them.
+// sendRaw checks a signed public transaction or marker before geth publishes it.
 func (api *API) sendRaw(req *jsonrpc.Request) (methods.Handler, error) {
 	if req.PrivateField != "" {
-		return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "%s is for eth_sendRawPrivateTransaction; nothing was sent", req.PrivateField)
+		return nil, refuse("%s is for eth_sendRawPrivateTransaction", req.PrivateField)
 	}
-	var raw hexutil.Bytes
-	var transaction types.Transaction
-	if req.DecodeParams(&raw) != nil || transaction.UnmarshalBinary(raw) != nil {
+	tx, err := decodeRawTx(req)
+	if err != nil {
 		return nil, nil // geth says what is wrong with it
 	}
-	if !api.AllowUnprotected && !transaction.Protected() {
-		return nil, jsonrpc.Errorf(jsonrpc.CodeServer, "only replay-protected (EIP-155) transactions allowed over RPC") // in geth's words
+	if !api.AllowUnprotected && !tx.Protected() {
+		return nil, errors.New("only replay-protected (EIP-155) transactions allowed over RPC") // geth's text
 	}
-	if to := transaction.To(); req.Method == "eth_sendRawTransaction" || to == nil || *to != private.MarkerAddress {
-		return nil, api.refuseToPublish(to)
+	if req.Method == "eth_sendRawTransaction" || !isMarker(tx.To()) {
+		return api.routePublic(tx.To())
 	}
 	return func(ctx context.Context) (any, error) {
 		var receipt json.RawMessage
 		if err := api.geth.Forward(ctx, &receipt, req); err != nil { // with the client's time limit
 			return nil, err
 		}
-		return api.receiptOf(ctx, receipt, unchanged)
+		return api.mergedReceipt(ctx, receipt)
 	}, nil
 }
 
-// sendRawPrivate answers eth_sendRawPrivateTransaction. web3js-quorum and quorum.js give the payload to the transaction manager
-// (storeraw), sign a transaction with its hash as the data, and mark the signature. Without the mark it is a valid public
-// transaction, and serves as the marker itself.
-func (api *API) sendRawPrivate(req *jsonrpc.Request) (methods.Handler, error) {
+func decodeRawTx(req *jsonrpc.Request) (*types.Transaction, error) {
 	var raw hexutil.Bytes
-	var given map[string]json.RawMessage
-	if err := req.DecodeParams(&raw, &given); err != nil {
-		return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "%v; nothing was sent", err)
+	tx := new(types.Transaction)
+	err := req.DecodeParams(&raw)
+	if err == nil {
+		err = tx.UnmarshalBinary(raw)
 	}
-	parties, err := partiesOf(req, given)
+	if err != nil {
+		return nil, refuse("%v", err)
+	}
+	return tx, nil
+}
+
+func isMarker(to *common.Address) bool { return to != nil && *to == private.MarkerAddress }
+
+// sendRawPrivate answers eth_sendRawPrivateTransaction.
+//
+// GoQuorum's clients store the payload in the transaction manager (storeraw), sign a transaction with the payload's hash as its
+// data, and mark the signature. Without the mark that is a valid public transaction, which serves as its own marker.
+func (api *API) sendRawPrivate(req *jsonrpc.Request) (methods.Handler, error) {
+	tx, args, err := decodeSignedPrivate(req)
 	if err != nil {
 		return nil, err
 	}
-	if parties == nil {
-		return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "eth_sendRawPrivateTransaction needs privateFor in its second argument; nothing was sent")
-	}
-	signed := new(types.Transaction)
-	if err := signed.UnmarshalBinary(raw); err != nil {
-		return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "%v; nothing was sent", err)
-	}
-	signed = withoutMark(signed)
-	if len(signed.Data()) != payloadHashLength {
-		return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "the data of a signed private transaction is the hash of its payload (64 bytes), as "+
-			"storeraw of the transaction manager returns it; nothing was sent")
-	}
-	if signed.Value().Sign() != 0 {
-		return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "a private transaction cannot send ether: leave value out; nothing was sent")
-	}
 	return func(ctx context.Context) (any, error) {
-		// The payload of a transaction that eth_fillTransaction made is with its parties already.
-		if to := signed.To(); to == nil || *to != private.MarkerAddress {
-			if sealed, _ := api.Payload(ctx, signed.Data()); sealed != nil {
-				return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "this payload is of eth_fillTransaction: sign the transaction with the recipient "+
-					"(to) that it returned, %v; nothing was sent", private.MarkerAddress)
+		forget := func() {}
+		if isMarker(tx.To()) {
+			if err := api.checkFilled(ctx, args); err != nil {
+				return nil, err
 			}
-			if to != nil {
-				if isPrivate, err := api.isPrivateNow(ctx, *to); !isPrivate && err != nil {
-					return nil, err
-				}
+		} else {
+			if err := api.prepareStored(ctx, args); err != nil {
+				return nil, err
 			}
-			if err := api.SealSigned(ctx, signed, parties.to); err != nil {
-				return nil, jsonrpc.Errorf(jsonrpc.CodeServer, "%v; nothing was sent", err)
+			if err := api.SealStored(ctx, tx, &args.Transaction, args.from, args.to); err != nil {
+				return nil, notSent(err)
 			}
+			args.Parties, _ = api.PartiesOfNew(ctx, args.from, args.to)
+			forget = api.creations.add(&args.Transaction)
 		}
-		public, err := signed.MarshalBinary()
+		raw, _ := tx.MarshalBinary()
+		hash, err := api.geth.SendRawTransaction(ctx, hexutil.Bytes(raw))
 		if err != nil {
+			forget()
 			return nil, err
 		}
-		return api.geth.SendRawTransaction(ctx, hexutil.Bytes(public))
+		if !tx.Protected() {
+			api.aliases.Add(addToV(tx, privateMark).Hash(), tx.Hash())
+		}
+		return hash, nil
 	}, nil
 }
 
-// signTransaction signs a private transaction whose data is the hash of its payload, for eth_sendRawPrivateTransaction. Clients
-// of GoQuorum take the hash from eth_fillTransaction, but not the recipient.
+// distribute answers eth_distributePrivateTransaction. It returns the hash of a payload, which the client sends in a marker
+// with the sender and the nonce of the private transaction.
+func (api *API) distribute(req *jsonrpc.Request) (methods.Handler, error) {
+	_, args, err := decodeSignedPrivate(req)
+	if err != nil {
+		return nil, err
+	}
+	return func(ctx context.Context) (any, error) {
+		if err := api.prepareStored(ctx, args); err != nil {
+			return nil, err
+		}
+		sealed, payloadHash, err := api.seal(ctx, args, args.Nonce)
+		if err != nil {
+			return nil, err
+		}
+		api.creations.add(sealed)
+		return hexutil.Bytes(payloadHash), nil
+	}, nil
+}
+
+// decodeSignedPrivate reads a signed transaction and its private fields. It returns the transaction without GoQuorum's mark,
+// and arguments whose data is still the hash of the payload.
+func decodeSignedPrivate(req *jsonrpc.Request) (*types.Transaction, *txArgs, error) {
+	tx, err := decodeRawTx(req)
+	if err != nil {
+		return nil, nil, err
+	}
+	if v, _, _ := tx.RawSignatureValues(); tx.Type() == types.LegacyTxType && v.IsUint64() &&
+		(v.Uint64() == 27+privateMark || v.Uint64() == 28+privateMark) {
+		tx = addToV(tx, -privateMark)
+	}
+	args, err := argsOf(tx)
+	if err != nil {
+		return nil, nil, err
+	}
+	var fields map[string]json.RawMessage
+	if err := req.DecodeParams(new(json.RawMessage), &fields); err != nil {
+		return nil, nil, refuse("%v", err)
+	}
+	if args.parties, err = decodeParties(fields); err != nil {
+		return nil, nil, err
+	}
+	if len(tx.Data()) != payloadHashLength {
+		return nil, nil, refuse("the data of a signed private transaction is the hash of its payload (64 bytes), as " +
+			"storeraw of the transaction manager returns it")
+	}
+	return tx, args, nil
+}
+
+// argsOf returns the sender and the fields of a signed transaction.
+func argsOf(tx *types.Transaction) (*txArgs, error) {
+	if tx.Value().Sign() != 0 {
+		return nil, errEther
+	}
+	var signer types.Signer = types.HomesteadSigner{}
+	if tx.ChainId().Sign() > 0 {
+		signer = types.NewLondonSigner(tx.ChainId())
+	}
+	sender, err := types.Sender(signer, tx)
+	if err != nil {
+		return nil, refuse("invalid sender: %v", err)
+	}
+	gas := hexutil.Uint64(tx.Gas())
+	return &txArgs{Transaction: private.Transaction{From: sender, Nonce: tx.Nonce(), To: tx.To(), Data: tx.Data()}, gas: &gas}, nil
+}
+
+// addToV returns a copy of a legacy transaction with another v.
+func addToV(tx *types.Transaction, delta int64) *types.Transaction {
+	v, r, s := tx.RawSignatureValues()
+	return types.NewTx(&types.LegacyTx{
+		Nonce: tx.Nonce(), GasPrice: tx.GasPrice(), Gas: tx.Gas(), To: tx.To(), Value: tx.Value(), Data: tx.Data(),
+		V: new(big.Int).Add(v, big.NewInt(delta)), R: r, S: s,
+	})
+}
+
+// prepareStored replaces the hash in a transaction's data with the stored payload, and prepares the transaction.
+func (api *API) prepareStored(ctx context.Context, args *txArgs) error {
+	filled, err := api.Payload(ctx, args.Data)
+	if err != nil {
+		return notSent(err)
+	}
+	if filled != nil && !filled.Raw {
+		return refuse("this payload is from eth_fillTransaction: sign the transaction with the recipient (to) that it "+
+			"returned, %v", private.MarkerAddress)
+	}
+	if args.Data, err = api.Stored(ctx, args.Data); err != nil {
+		return notSent(err)
+	}
+	return api.prepare(ctx, args)
+}
+
+// checkFilled refuses a marker whose payload has other parties than the client names now.
+func (api *API) checkFilled(ctx context.Context, args *txArgs) error {
+	if err := api.resolveNames(ctx, args.parties); err != nil {
+		return err
+	}
+	filled, err := api.Payload(ctx, args.Data)
+	if err != nil {
+		return notSent(err)
+	}
+	if filled == nil || filled.Raw {
+		return refuse("the data of a transaction to %v is the hash that eth_fillTransaction returned on this node",
+			private.MarkerAddress)
+	}
+	if same, err := api.namesAll(ctx, args.parties, filled.Parties); err != nil {
+		return notSent(err)
+	} else if !same {
+		return refuse("the transaction was filled for %s, and these parties have its data: set privateFor to %s, or fill "+
+			"it again for the new recipients", api.Describe(filled.Parties...), api.privateFor(ctx, filled.Parties))
+	}
+	if len(without(args.mandatory, filled.Mandatory)) > 0 {
+		return refuse("the transaction was filled without these mandatory recipients: fill it again")
+	}
+	return nil
+}
+
+// signTransaction answers eth_signTransaction. The data of a private transaction is the hash of its payload, from storeraw or
+// from eth_fillTransaction.
 func (api *API) signTransaction(req *jsonrpc.Request) (methods.Handler, error) {
 	if req.PrivateField == "" {
 		return nil, nil
 	}
-	s, err := decodeTxArgs(req)
+	args, err := decodePrivateTx(req)
 	if err != nil {
 		return nil, err
 	}
-	if len(s.Data) != payloadHashLength {
-		return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "eth_signTransaction: the data of a private transaction is the hash of its payload, as "+
-			"eth_fillTransaction returns it; nothing was signed")
+	if len(args.Data) != payloadHashLength {
+		return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "%s: the data of a private transaction is the hash of its "+
+			"payload, as eth_fillTransaction returns it; nothing was signed", req.Method)
 	}
 	return func(ctx context.Context) (any, error) {
-		unsigned := map[string]json.RawMessage{}
-		for name, value := range s.given {
-			if !jsonrpc.IsPrivateField(name) {
-				unsigned[name] = value
+		maps.DeleteFunc(args.fields, func(name string, _ json.RawMessage) bool { return jsonrpc.IsPrivateField(name) })
+		filled, err := api.Payload(ctx, args.Data)
+		if err != nil {
+			return nil, err
+		}
+		if filled != nil && !filled.Raw {
+			payloadHash, err := api.refill(ctx, args, filled)
+			if err != nil {
+				return nil, err
 			}
+			delete(args.fields, "input")
+			args.fields["data"], _ = json.Marshal(hexutil.Bytes(payloadHash))
+			args.fields["to"], _ = json.Marshal(private.MarkerAddress)
 		}
-		if sealed, _ := api.Payload(ctx, s.Data); sealed != nil {
-			unsigned["to"], _ = json.Marshal(private.MarkerAddress)
-		}
-		return api.geth.SignTransaction(ctx, unsigned)
+		return api.geth.SignTransaction(ctx, args.fields)
 	}, nil
 }
 
-// withoutMark returns a transaction with an ordinary signature.
-func withoutMark(signed *types.Transaction) *types.Transaction {
-	v, r, s := signed.RawSignatureValues()
-	if signed.Type() != types.LegacyTxType || !v.IsUint64() || v.Uint64() != 27+privateV && v.Uint64() != 28+privateV {
-		return signed
+// refill returns the hash of the payload to sign for a filled transaction. GoQuorum's payloads hold only the data, so its
+// clients may change the other fields before they sign. The data is sealed again in that case.
+func (api *API) refill(ctx context.Context, args *txArgs, filled *private.Transaction) ([]byte, error) {
+	if err := api.resolveNames(ctx, args.parties); err != nil {
+		return nil, err
 	}
-	return types.NewTx(&types.LegacyTx{
-		Nonce: signed.Nonce(), GasPrice: signed.GasPrice(), Gas: signed.Gas(), To: signed.To(), Value: signed.Value(),
-		Data: signed.Data(), V: new(big.Int).Sub(v, big.NewInt(privateV)), R: r, S: s,
-	})
+	if isMarker(args.To) || args.To == nil && !filled.Message {
+		args.To = filled.To
+	}
+	nonce, err := api.nonceFor(ctx, args)
+	if err != nil {
+		return nil, err
+	}
+	sameParties, err := api.namesAll(ctx, args.parties, filled.Parties)
+	if err != nil {
+		return nil, err
+	}
+	sameTarget := args.To == filled.To || args.To != nil && filled.To != nil && *args.To == *filled.To
+	if sameParties && sameTarget && args.From == filled.From && nonce == filled.Nonce {
+		return args.Data, nil
+	}
+	args.Data, args.gas = filled.Data, (*hexutil.Uint64)(&filled.Gas)
+	if err := api.prepare(ctx, args); err != nil {
+		return nil, err
+	}
+	sealed, payloadHash, err := api.seal(ctx, args, nonce)
+	if err == nil {
+		api.creations.add(sealed)
+	}
+	return payloadHash, err
 }

@@ -3,6 +3,7 @@ package privateapi
 import (
 	"fmt"
 	"math/big"
+	"slices"
 	"strings"
 	"testing"
 
@@ -34,7 +35,7 @@ func signedWith(t *testing.T, mark int64, to *common.Address, data []byte) (stri
 // As web3js-quorum sends what it signed.
 func TestSignedPrivateTransactions(t *testing.T) {
 	fake, x, port := servingPrivate(t)
-	raw, signed := signedWith(t, privateV, nil, payloadHash(7))
+	raw, signed := signedWith(t, privateMark, nil, payloadHash(7))
 	parties := fmt.Sprintf(`{"privateFor":["%s"]}`, keys[1])
 	if response := rpctest.Call(t, port, "eth_sendRawPrivateTransaction", fmt.Sprintf(`["%s",%s]`, raw, parties)); !strings.Contains(response, "result") {
 		t.Fatal(response)
@@ -47,12 +48,12 @@ func TestSignedPrivateTransactions(t *testing.T) {
 		t.Error(got)
 	}
 
-	withData, _ := signedWith(t, privateV, nil, common.FromHex(secret))
+	withData, _ := signedWith(t, privateMark, nil, common.FromHex(secret))
 	toContract, _ := signedWith(t, 0, &contract, nil)
 	unprotected, _ := signedWith(t, 0, &public, nil)
 	for _, tc := range []struct{ method, params, reason string }{
 		{"eth_sendRawPrivateTransaction", fmt.Sprintf(`["%s",%s]`, withData, parties), "storeraw"},
-		{"eth_sendRawPrivateTransaction", fmt.Sprintf(`["%s"]`, raw), "needs privateFor"},
+		{"eth_sendRawPrivateTransaction", fmt.Sprintf(`["%s"]`, raw), "set privateFor"},
 		{"eth_sendRawPrivateTransaction", "[" + parties + "]", "nothing was sent"},
 		{"eth_sendRawTransaction", fmt.Sprintf(`["%s",%s]`, raw, parties), "nothing was sent"},
 		{"eth_sendRawTransaction", fmt.Sprintf(`["%s"]`, toContract), "replay-protected"},
@@ -70,7 +71,7 @@ func TestSignedPrivateTransactions(t *testing.T) {
 // The steps of GoQuorum's clients that have the node sign: fill, sign, send.
 func TestFilledTransactionsAreSignedAndSent(t *testing.T) {
 	fake, x, port := servingPrivate(t)
-	rpctest.Call(t, port, "eth_fillTransaction", transaction(privately))
+	rpctest.Call(t, port, "eth_fillTransaction", transaction(`,"privateFor":["node2"]`))
 	unsigned := fmt.Sprintf(`[{"from":"%v","input":"%v","privateFor":["%s"]}]`, alice, hexutil.Bytes(payloadHash(5)), keys[1])
 	rpctest.Call(t, port, "eth_signTransaction", unsigned)
 	if got := fake.ParamsOf("eth_signTransaction"); len(got) != 1 || strings.Contains(got[0], "privateFor") ||
@@ -83,5 +84,14 @@ func TestFilledTransactionsAreSignedAndSent(t *testing.T) {
 		if !strings.Contains(response, expected) || x.signed != nil {
 			t.Error(response)
 		}
+	}
+}
+
+func TestSigningSealsAgainForOtherRecipients(t *testing.T) {
+	_, x, port := servingPrivate(t)
+	rpctest.Call(t, port, "eth_fillTransaction", transaction(privately))
+	rpctest.Call(t, port, "eth_signTransaction", fmt.Sprintf(`[{"from":"%v","input":"%v","privateFor":["node2"]}]`, alice, hexutil.Bytes(payloadHash(5))))
+	if len(x.sealed) != 2 || !slices.Equal(x.sealed[1].Parties, keys[1:2]) || !slices.Equal(x.sealed[1].Data, x.sealed[0].Data) {
+		t.Error(x.sealed)
 	}
 }

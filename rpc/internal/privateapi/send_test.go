@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common/hexutil"
+	"github.com/ethereum/go-ethereum/crypto"
 
 	"quorumkit.invalid/rpc/internal/rpctest"
 )
@@ -21,7 +22,7 @@ func TestPrivateTransactionsAreSealedAndMarked(t *testing.T) {
 		t.Fatal(response)
 	}
 	sealed := x.sealed[0]
-	if hex.EncodeToString(sealed.Data) != "60"+secret || sealed.Nonce != 5 || sealed.Gas != 0x5000 || sealed.From != alice ||
+	if hex.EncodeToString(sealed.Data) != "60"+secret || sealed.Nonce != 5 || sealed.Gas != 0x50000 || sealed.From != alice ||
 		!slices.Equal(sealed.Parties, keys[1:]) {
 		t.Error(sealed)
 	}
@@ -62,9 +63,11 @@ func TestPrivateDataIsNeverPublished(t *testing.T) {
 		`"method":"eth_send\u0054ransaction","params":[{DATA,"privat\u0065From":"k"}]`,
 		`"method":"eth_signTransaction","params":[{DATA,KEY}]`,
 		`"method":"eth_signTransaction","params":[{DATA,"privateFrom":"k"}]`,
-		`"method":"personal_sendTransaction","params":[{DATA,KEY}]`,
+		`"method":"personal_sendTransaction","params":[{DATA},{KEY}]`,
+		`"method":"eth_sendTransaction","params":[{DATA,"privacyFlag":0,"privateFor":null}]`,
+		`"method":"eth_sendTransaction","params":[{DATA,"privacyFlag":0,"privacyFlag":1}]`,
 		`"method":"eth_sendRawTransaction","params":["0x5ec2e7",{KEY}]`,
-		`"method":"eth_sendTransactionAsync","params":[{DATA,KEY}]`,
+		`"method":"eth_sendTransactionAsync","params":[{DATA,KEY,"callbackUrl":"http://app.example"}]`,
 		`"method":"eea_sendRawTransaction","params":["0x5ec2e7"]`,
 		`"method":"eth_sendTransaction","params":[{DATA,"to":"` + contract.Hex() + `"}]`,
 		`"method":"eth_sendTransaction","params":[{DATA,"input":null,"TO":"` + contract.Hex() + `"}]`,
@@ -118,6 +121,40 @@ func TestConcurrentTransactionsGetDistinctNonces(t *testing.T) {
 	// The fake geth tells the same nonce whenever it is asked, as nobody waits for the first.
 	if failed != 2 || len(nonces) != 18 || nonces[0] != "0x5" {
 		t.Error(failed, nonces)
+	}
+}
+
+func TestDefaultPrivateFieldsArePublic(t *testing.T) {
+	fake, _, port := servingPrivate(t)
+	for _, fields := range []string{`,"privacyFlag":0`, `,"privacyFlag" : 0 ,"privateFrom":null,"mandatoryFor":[]`} {
+		if response := rpctest.Call(t, port, "eth_sendTransaction", transaction(fields)); !strings.Contains(response, "result") {
+			t.Errorf("%s: %s", fields, response)
+		}
+	}
+	if sent := fake.ParamsOf("eth_sendTransaction"); len(sent) != 2 || !strings.Contains(sent[1], secret) {
+		t.Error(sent)
+	}
+}
+
+func TestPendingCreationGetsNoPublicTransaction(t *testing.T) {
+	for _, method := range []string{"eth_sendTransaction", "eth_fillTransaction"} {
+		_, _, port := servingPrivate(t)
+		rpctest.Call(t, port, method, transaction(privately))
+		call := transaction(fmt.Sprintf(`,"to":"%v"`, crypto.CreateAddress(alice, 5)))
+		if response := rpctest.Call(t, port, method, call); !strings.Contains(response, `set privateFor to [\"node2\", \"node3\"]`) {
+			t.Errorf("%s: %s", method, response)
+		}
+	}
+}
+
+func TestCallbackHosts(t *testing.T) {
+	for callback, isAllowed := range map[string]bool{
+		"": true, "http://App.example:81/x": true, "https://hooks.example": true, "http://hooks.example": false,
+		"http://app.example@other.example": false, "http://app.example.other.example": false, "ftp://app.example": false,
+	} {
+		if err := checkCallback(callback, []string{"app.example", "hooks.example:443"}); (err == nil) != isAllowed {
+			t.Errorf("%s: %v", callback, err)
+		}
 	}
 }
 

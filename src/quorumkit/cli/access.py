@@ -144,8 +144,16 @@ def dashboard(
     "--node", "name", metavar="NODE", help="The node to connect to.  [default: the gateway, or the first running node]"
 )
 @click.option("--to", "tool", type=click.Choice(list(TOOLS)), help="Print the configuration for this tool.")
+@click.option(
+    "--private-for",
+    metavar="NODES",
+    help="Print a URL where every transaction is private to the node (default: node1) and these nodes, separated by "
+    "commas.",
+)
 @json_option
-def connect(directory: NetworkDirectory, name: str | None, tool: str | None, as_json: bool) -> None:
+def connect(
+    directory: NetworkDirectory, name: str | None, tool: str | None, private_for: str | None, as_json: bool
+) -> None:
     """Show how to connect your tools: URLs, chain id, an account with ether.
 
     With --to, print only the snippet to paste into that tool, including the account's private key.
@@ -153,13 +161,15 @@ def connect(directory: NetworkDirectory, name: str | None, tool: str | None, as_
     \b
     quorumkit connect
     quorumkit connect --to viem > connect.mjs
+    quorumkit connect --private-for node2,node4 --to hardhat
     eval "$(quorumkit connect --to env)"
     """
     from quorumkit.operations.connect import NO_KEY, how_to_connect, snippet
     from quorumkit.operations.network import load_network
 
     network = load_network(directory)
-    way = asyncio.run(how_to_connect(network, name=name))
+    parties = None if private_for is None else private_for.replace(",", " ").split()
+    way = asyncio.run(how_to_connect(network, name=name, private_for=parties))
     if as_json:
         print_json(_as_json(way, tool), as_it_is=True)
     elif tool is None:
@@ -181,6 +191,7 @@ def _show(way: Connecting) -> None:
     to = way.connection
     print_line(f"{to.name}, through {'its gateway' if way.by_gateway else way.node.name}")
     lines = {"RPC URL": to.url, "WebSocket": to.ws_url, "chain id": str(to.chain_id), "account": to.account}
+    lines |= {"private to": ", ".join(to.parties), "TM key": None if way.by_gateway else way.node.tm_key}
     for name, value in lines.items():
         if value:
             print_line(f"  {name:<10} {value}")
@@ -195,6 +206,10 @@ def _as_json(way: Connecting, tool: str | None) -> dict[str, Any]:
     shown = {field: to[field] for field in ("chain_id", "url", "ws_url", "account", "evm_version")}
     node = None if way.by_gateway else way.node.name
     shown = {"network": way.connection.name, "node": node, "state": way.node.state, **shown}
+    if way.node.tm_key and not way.by_gateway:
+        shown["tm_key"] = way.node.tm_key
+    if way.connection.parties:
+        shown["parties"] = list(way.connection.parties)
     if way.tunnel:
         shown["tunnel"] = list(way.tunnel.command)
     return shown | ({"snippet": snippet(tool, way.connection)} if tool else {})

@@ -120,7 +120,13 @@ def _transaction_manager(network: Network, node: Node) -> TmRecord | None:
         return None
     nodes = {each.name: each for each in (*network.nodes, *network.members)}  # a denied node is not left out
     always = [each.identity.tm_key for each in nodes.values() if each.name in manager.always_for]
-    return TmRecord(kind=manager.kind, apart=network.spec.manager_apart, always_for=tuple(filter(None, always)))
+    return TmRecord(
+        kind=manager.kind,
+        apart=network.spec.manager_apart,
+        always_for=tuple(filter(None, always)),
+        auto_approve=node.name in manager.auto_approve,
+        callback_hosts=manager.callback_hosts,
+    )
 
 
 # Checks the state scheme: `engine.state` determines how a client stores its chain, and some clients cannot change it

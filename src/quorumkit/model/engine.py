@@ -122,6 +122,9 @@ class PrivateTransactions:
     """Whether the client can add parties to every private contract."""
     party_changes: bool = False
     """Whether the client lists its private contracts, and lets their parties add, remove and replace parties."""
+    rpc_server: bool = False
+    """Whether Quorumkit's JSON-RPC server runs the private transactions. It has private URLs, and the settings
+    `auto_approve` and `callback_hosts`."""
     client_version: str | None = None
     """The only version of the client that runs private transactions; None if all do."""
 

@@ -87,12 +87,17 @@ class TmRecord(StrictModel):
     """Whether it runs in its own container. The node program then waits for it instead of starting it."""
     always_for: tuple[str, ...] = ()
     """TM public keys of nodes that are parties of every new private contract."""
+    auto_approve: bool = False
+    """Whether the node approves the parties that other parties add to its contracts."""
+    callback_hosts: tuple[str, ...] = ()
+    """Hosts that the node may call for `eth_sendTransactionAsync`."""
 
     @model_serializer(mode="wrap")
     def _omit_empty(self, rest: SerializerFunctionWrapHandler) -> dict[str, Any]:
-        """Omits `always_for` if it is empty, for the same reason as `PeerRecord`."""
+        """Omits the optional fields that are not set, for the same reason as `PeerRecord`."""
         fields: dict[str, Any] = rest(self)
-        return fields if self.always_for else {name: fields[name] for name in fields if name != "always_for"}
+        optional = ("always_for", "auto_approve", "callback_hosts")
+        return {name: value for name, value in fields.items() if value or name not in optional}
 
 
 class PeerRecord(StrictModel):

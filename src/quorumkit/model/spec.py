@@ -223,7 +223,9 @@ class NetworkSpec(Part):
         if manager is None:
             return self
         if manager.kind == "builtin":
-            if meaningless := sorted(manager.model_fields_set - {"kind", "always_for"}):
+            if meaningless := sorted(
+                manager.model_fields_set - {"kind", "always_for", "auto_approve", "callback_hosts"}
+            ):
                 raise ValueError(f"transaction_manager.{meaningless[0]}: only with kind tessera, not with builtin")
         elif self.runtime == "kubernetes":
             raise ValueError(f"transaction_manager.kind: the chart supports only builtin, not {manager.kind}")
@@ -391,8 +393,13 @@ def _manager_problem(spec: NetworkSpec, manager: TransactionManagerSpec, support
         return f"transaction_manager.kind: {kind} supports only {' and '.join(support.managers)}, not {manager.kind}"
     if manager.always_for and not support.always_for:
         return f"transaction_manager.always_for: not with {kind}; set alwayssendto in each node's tm.conf"
-    if unknown := [name for name in manager.always_for if int(name[4:]) not in spec.nodes.ordinals]:
-        return f"transaction_manager.always_for: there is no {unknown[0]}"
+    if (manager.auto_approve or manager.callback_hosts) and not support.rpc_server:
+        return f"transaction_manager.{'auto_approve' if manager.auto_approve else 'callback_hosts'}: not with {kind}"
+    # A removed node may stay in auto_approve, where it has no effect.
+    known = {"always_for": spec.nodes.ordinals, "auto_approve": (*spec.nodes.ordinals, *spec.nodes.removed)}
+    for field, ordinals in known.items():
+        if unknown := [name for name in getattr(manager, field) if int(name[4:]) not in ordinals]:
+            return f"transaction_manager.{field}: there is no {unknown[0]}"
     if state in spec.engine_profile.states and state not in support.states:
         return (
             f"engine.state: private transactions read the public state of older blocks, which `{state}` does not keep; "

@@ -181,8 +181,7 @@ def spec_to_yaml(spec: NetworkSpec) -> bytes:
     if spec.transaction_manager is not None:
         manager = spec.transaction_manager
         included = {"kind"} if manager.kind == "builtin" else {"kind", "version", "binary", "image"}
-        if manager.always_for:
-            included.add("always_for")
+        included |= {field for field in ("always_for", "auto_approve", "callback_hosts") if getattr(manager, field)}
         values["transaction_manager"] = manager.model_dump(mode="json", include=included, exclude_none=True)
     values |= {
         field: value

@@ -334,6 +334,14 @@ class TransactionManagerSpec(Part):
     always_for: tuple[Annotated[str, Field(pattern=r"^node[1-9]\d{0,3}$")], ...] = Field(default=(), strict=False)
     """Nodes that are parties of every new private contract, such as a regulator's: `[node4]`. Only with bft. With
     goquorum, set `alwayssendto` in each node's tm.conf."""
+    auto_approve: tuple[Annotated[str, Field(pattern=r"^node[1-9]\d{0,3}$")], ...] = Field(default=(), strict=False)
+    """Nodes that approve without asking if another party adds a party to one of their private contracts. Only with
+    bft."""
+    callback_hosts: tuple[Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]*(:\d{1,5})?$")], ...] = Field(
+        default=(), strict=False
+    )
+    """Hosts that nodes may call for the `callbackUrl` of `eth_sendTransactionAsync`, each as `HOST` or `HOST:PORT`.
+    Only with bft."""
 
 
 class PortsSpec(Part):

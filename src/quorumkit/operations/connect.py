@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from string import Template
 from urllib.parse import quote
 
-from quorumkit.errors import NotRunningError
+from quorumkit.errors import NotRunningError, RpcError, UsageError
 from quorumkit.ethereum.contracts import predeploys
+from quorumkit.ethereum.rpc import expecting
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.network import Node
 from quorumkit.model.node_status import NodeStatus
@@ -23,6 +24,9 @@ from quorumkit.platforms.nodes import OpenNetwork
 NO_KEY = "0xYOUR_PRIVATE_KEY"
 """Placeholder for a private key that is unknown here."""
 NO_ACCOUNT = "0xYOUR_ADDRESS"
+
+_NO_SUCH_METHOD, _INVALID_PARAMS = -32601, -32602
+"""Error codes of JSON-RPC 2.0."""
 
 
 @dataclass(frozen=True)
@@ -50,6 +54,8 @@ class Connection:
     """Whether blocks have longer `extraData` than on Ethereum (`Consensus.long_extra_data`)."""
     blocks_on_demand: bool = False
     """Whether the network makes a block only when there are transactions."""
+    parties: Sequence[str] = ()
+    """Names of the nodes that get all that is sent to a private URL; empty for the node's own URL."""
 
 
 def connection_to(
@@ -88,6 +94,7 @@ def _values(to: Connection) -> Mapping[str, str]:
         "chain_id": str(to.chain_id),
         "hex_chain_id": hex(to.chain_id),
         "url": to.url,
+        "value": "0" if to.parties else "1",  # private transactions cannot send ether
         "account": to.account or NO_ACCOUNT,
         "private_key": to.private_keys[0] if to.private_keys else NO_KEY,
         "hardhat_keys": "\n".join(f"    '{key}'," for key in to.private_keys or [NO_KEY]),
@@ -126,7 +133,7 @@ export ETH_RPC_URL=$url
 export ETH_FROM=$account
 $export_evm
 cast block-number
-cast send --private-key $private_key$legacy_cast --value 1 $account
+cast send --private-key $private_key$legacy_cast --value $value $account
 # in a project: forge create src/Counter.sol:Counter --broadcast --private-key $private_key$legacy_cast
 """,
     "hardhat": """\
@@ -157,7 +164,7 @@ const account = privateKeyToAccount('$private_key')
 const wallet = createWalletClient({ account, chain, transport: http() })
 const client = createPublicClient({ chain, transport: http(), pollingInterval: 500 })
 
-const hash = await wallet.sendTransaction({ to: account.address, value: 1n$legacy_js })
+const hash = await wallet.sendTransaction({ to: account.address, value: ${value}n$legacy_js })
 const receipt = await client.waitForTransactionReceipt({ hash })
 console.log(`in block $${receipt.blockNumber}`)
 """,
@@ -169,7 +176,7 @@ const provider = new JsonRpcProvider('$url', $chain_id, options)
 $ethers_blocks
 const wallet = new Wallet('$private_key', provider)
 
-const sent = await wallet.sendTransaction({ to: wallet.address, value: 1n$legacy_js })
+const sent = await wallet.sendTransaction({ to: wallet.address, value: ${value}n$legacy_js })
 const receipt = await sent.wait()
 console.log(`in block $${receipt.blockNumber}`)
 provider.destroy()
@@ -180,7 +187,8 @@ import { Web3 } from 'web3'
 const web3 = new Web3('$url')
 const [account] = web3.eth.accounts.wallet.add('$private_key')
 
-const receipt = await web3.eth.sendTransaction({ from: account.address, to: account.address, value: 1$legacy_web3js })
+const transfer = { from: account.address, to: account.address, value: $value$legacy_web3js }
+const receipt = await web3.eth.sendTransaction(transfer)
 console.log(`in block $${receipt.blockNumber}`)
 """,
     "web3py": """\
@@ -192,7 +200,7 @@ $poa_use
 account = w3.eth.account.from_key("$private_key")
 w3.middleware_onion.inject(SignAndSendRawMiddlewareBuilder.build(account), layer=0)
 
-sent = w3.eth.send_transaction({"from": account.address, "to": account.address, "value": 1$legacy_python})
+sent = w3.eth.send_transaction({"from": account.address, "to": account.address, "value": $value$legacy_python})
 receipt = w3.eth.wait_for_transaction_receipt(sent, poll_latency=0.2)
 print("in block", receipt["blockNumber"])
 """,
@@ -222,32 +230,92 @@ class Connecting:
     """Whether the URL is the gateway's, which forwards to any ready node."""
 
 
-async def how_to_connect(network: OpenNetwork, *, name: str | None = None) -> Connecting:
+async def how_to_connect(
+    network: OpenNetwork, *, name: str | None = None, private_for: Sequence[str] | None = None
+) -> Connecting:
     """Chooses the node to connect to: the named node, otherwise the gateway if there is one, otherwise the first ready
     node.
 
+    With `private_for`, the connection is the node's private URL for these parties. The node is a party too, so the
+    default is the first node, whatever its state.
+
     Raises:
-        UsageError: there is no node with this name.
+        UsageError: there is no node with this name, or the network has no private URLs.
+        NotRunningError: the node of a private URL does not run.
         CorruptFileError: the mnemonic of the developer accounts is invalid.
     """
     wanted = None if name is None else find_node(network.plan, name)
+    if private_for is not None:
+        wanted = wanted or network.plan.nodes[0]
     statuses = await network.status()
     status = _first_fit(statuses) if wanted is None else next(each for each in statuses if each.name == wanted.name)
     tunnel = network.tunnel(network.plan.node(status.ordinal))
     gateway = gateway_url(network.spec) if wanted is None else None
     accounts = developer_accounts(network.directory)
-    return Connecting(
-        status,
-        connection_to(
-            network.spec,
-            gateway or (tunnel.url if tunnel else status.rpc_url),
-            ordinal=status.ordinal,
-            account=accounts[0].address if accounts else None,
-            private_keys=[each.private_key for each in accounts],
-        ),
-        tunnel,
-        by_gateway=gateway is not None,
+    connection = connection_to(
+        network.spec,
+        gateway or (tunnel.url if tunnel else status.rpc_url),
+        ordinal=status.ordinal,
+        account=accounts[0].address if accounts else None,
+        private_keys=[each.private_key for each in accounts],
     )
+    if private_for is not None:
+        connection = await _private_connection(network, status, connection, private_for)
+    return Connecting(status, connection, tunnel, by_gateway=gateway is not None)
+
+
+def private_path(spec: NetworkSpec, parties: Sequence[str]) -> str:
+    """Returns the path of the private URL for these node names or TM public keys.
+
+    Raises:
+        UsageError: the network has no private URLs, or there are no parties.
+    """
+    support = spec.engine_profile.private_transactions
+    if spec.transaction_manager is None or support is None:
+        raise UsageError(
+            f"{spec.name} has no private transactions",
+            hint="create it with --private, or add `transaction_manager: {}` to quorumkit.yaml and run "
+            "`quorumkit up --restart`",
+        )
+    if not support.rpc_server:
+        raise UsageError(f"{spec.engine.kind} has no private URLs", hint="set privateFor in each transaction")
+    if not parties:
+        raise UsageError("a private URL needs at least one party", hint="name nodes, such as node2,node4")
+    return "/private/" + ",".join(quote(party, safe="") for party in parties)
+
+
+async def _private_connection(
+    network: OpenNetwork, node: NodeStatus, public: Connection, parties: Sequence[str]
+) -> Connection:
+    """Returns the connection to a node's private URL. The node knows the URL's chain id, which depends on the keys of
+    all parties."""
+    parties = [f"node{party}" if party.isdecimal() else party for party in parties]
+    path = private_path(network.spec, parties)
+    if not node.started:
+        raise NotRunningError(
+            f"{node.name} is {node.state}, and only a running node knows the chain id of a private URL",
+            hint=f"start the network: quorumkit up{network.directory.as_argument}",
+        )
+    async with await network.connect(network.plan.node(node.ordinal)) as rpc:
+        try:
+            group = await rpc.call("quorumkit_privateGroup", parties)
+        except RpcError as error:
+            if error.code == _INVALID_PARAMS:
+                raise UsageError(error.message.replace("quorumkit_privateGroup", "--private-for")) from None
+            if error.code == _NO_SUCH_METHOD:
+                raise UsageError(
+                    f"{node.name} runs a release without private URLs",
+                    hint=f"restart it: quorumkit up --restart{network.directory.as_argument}",
+                ) from None
+            raise
+    with expecting(f"{node.name}: quorumkit_privateGroup"):
+        return replace(
+            public,
+            url=public.url.rstrip("/") + path,
+            ws_url=public.ws_url and public.ws_url.rstrip("/") + path,
+            chain_id=int(group["chainId"], 16),
+            parties=[str(name) for name in group["names"]],
+        )
 
 
 def _first_fit(statuses: Sequence[NodeStatus]) -> NodeStatus:

@@ -111,6 +111,7 @@ class BftEngine(GethEngine):
         takes_late_payloads=True,
         always_for=True,
         party_changes=True,
+        rpc_server=True,
         client_version=default_version,
     )
     further_keys: ExtraKeys | None = KEYS

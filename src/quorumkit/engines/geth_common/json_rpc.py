@@ -129,4 +129,8 @@ def _access_flags(access: AccessRecord) -> list[str]:
 def _private_flags(manager: TmRecord) -> list[str]:
     """Returns the flags that make the JSON-RPC server run private transactions."""
     flags = ["--tm", str(TM_SOCKET), "--private-state", str(PRIVATE_STATE)]
+    if manager.auto_approve:
+        flags.append("--auto-approve")
+    if manager.callback_hosts:
+        flags += ["--callback-hosts", ",".join(manager.callback_hosts)]
     return [*flags, "--always-for", ",".join(manager.always_for)] if manager.always_for else flags

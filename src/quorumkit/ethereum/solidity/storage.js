@@ -3,10 +3,10 @@
 //   storage.at(address)     one by its address
 //   storage.deploy(value)   a new one, from the node's own account, once it is in a block
 //   storage.set(c, value)   changes one, and waits for the block
-// `parties` are TM public keys. With them, both send a private transaction:
+// `parties` are TM public keys or, with bft, names of nodes. With them, both send a private transaction:
 //   storage.deploy(value, parties)     a contract that this node and the parties have, and nobody else
 //   storage.set(c, value, parties)     changes it; what `deploy` returned remembers its parties
-// Also defines `quorumExtension`, to extend private contracts to new parties, as in GoQuorum's console.
+// Also defines what GoQuorum's console has for private transactions: `quorumExtension`, `eth.getQuorumPayload` and others.
 var storage = (function () {
   var artifact = /*ARTIFACT*/;
   // The console's web3 is older than `stateMutability` and would send a transaction instead of a call.
@@ -54,8 +54,8 @@ var storage = (function () {
       throw new Error('the parties are a list of TM public keys: ["KEY", …]');
     }
     parties.forEach(function (key) {
-      if (typeof key !== "string" || !/^[A-Za-z0-9+\/]{43}=$/.test(key)) {
-        throw new Error("not a TM public key (32 bytes in base64): " + JSON.stringify(key));
+      if (typeof key !== "string" || !/^([A-Za-z0-9+\/]{43}=|node\d+)$/i.test(key)) {
+        throw new Error("not a TM public key (32 bytes in base64) or a node's name: " + JSON.stringify(key));
       }
     });
     return parties;
@@ -119,6 +119,29 @@ var storage = (function () {
     },
   };
 })();
+
+if (typeof rpc !== "undefined" && rpc.modules.quorumkit) {
+  web3._extend({
+    property: "eth",
+    methods: (function (format) {
+      return [
+        { name: "distributePrivateTransaction", params: 2 },
+        { name: "getContractPrivacyMetadata", params: 1 },
+        { name: "getPrivacyPrecompileAddress", params: 0 },
+        { name: "getPrivateTransaction", call: "eth_getPrivateTransactionByHash", params: 1,
+          outputFormatter: format.outputTransactionFormatter },
+        { name: "getPrivateTransactionReceipt", params: 1, outputFormatter: format.outputTransactionReceiptFormatter },
+        { name: "getPSI", params: 0 },
+        { name: "getQuorumPayload", params: 1 },
+        { name: "sendRawPrivateTransaction", params: 2 },
+        { name: "sendTransactionAsync", params: 1, inputFormatter: [format.inputTransactionFormatter] },
+      ].map(function (method) {
+        method.call = method.call || "eth_" + method.name;
+        return new web3._extend.Method(method);
+      });
+    })(web3._extend.formatters),
+  });
+}
 
 if (typeof rpc !== "undefined" && rpc.modules.quorumExtension) {
   if (!web3.quorumExtension) { // GoQuorum's console has it already

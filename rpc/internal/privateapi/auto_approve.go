@@ -1,0 +1,64 @@
+package privateapi
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/ethereum/go-ethereum/common"
+
+	"quorumkit.invalid/rpc/internal/private"
+)
+
+const (
+	approvalInterval = 500 * time.Millisecond
+	approvalRetry    = 15 * time.Second // after a vote that failed or has not counted
+)
+
+// StartAutoApproval approves each proposal of another party that only adds parties to this node's contracts. The new parties
+// still decide for themselves.
+func (api *API) StartAutoApproval(ctx context.Context) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		voted := map[common.Address]time.Time{}
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case <-time.After(approvalInterval):
+				api.approveAdditions(ctx, voted)
+			}
+		}
+	})
+	return func() {
+		cancel()
+		wg.Wait()
+	}
+}
+
+// approveAdditions votes on the open proposals. voted has the time of this node's last vote on each proposal.
+func (api *API) approveAdditions(ctx context.Context, voted map[common.Address]time.Time) {
+	// A node that runs old blocks again sees proposals that have ended since.
+	if _, err := api.executedBlock(ctx, nil); err != nil {
+		return
+	}
+	changes, _ := api.PartyChanges() // the executor's status has the error
+	for _, change := range changes {
+		isAddition := len(change.Remove)+len(change.Replace) == 0 && !change.Import
+		if change.State != private.ChangeOpen || change.HasApproved || !isAddition || !api.isPrivate(change.Contracts[0]) {
+			delete(voted, change.Address)
+			continue
+		}
+		if time.Since(voted[change.Address]) < approvalRetry {
+			continue
+		}
+		voted[change.Address] = time.Now()
+		if _, err := api.sendChange(ctx, nil, &change.Address, private.ExtensionVote(true)); err != nil {
+			fmt.Printf("WARN the party change %v could not be approved: %v\n", change.Address, err)
+		} else {
+			fmt.Printf("INFO approved the party change %v, which adds %s\n", change.Address, api.Describe(change.Add...))
+		}
+	}
+}

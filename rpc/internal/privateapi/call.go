@@ -1,0 +1,220 @@
+package privateapi
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+
+	"github.com/ethereum/go-ethereum/accounts/abi"
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
+	"github.com/ethereum/go-ethereum/core/vm"
+	"github.com/ethereum/go-ethereum/rpc"
+
+	"quorumkit.invalid/rpc/internal/jsonrpc"
+	"quorumkit.invalid/rpc/internal/methods"
+	"quorumkit.invalid/rpc/internal/private"
+)
+
+const codeReverted = 3 // geth's (internal/ethapi/errors.go)
+
+// multicall3 is the address of the Multicall3 contract on all chains.
+var multicall3 = common.HexToAddress("0xcA11bde05977b3631167028862bE2a173976CA11")
+
+// A callFunc answers a request that holds a private call and a block.
+type callFunc func(ctx context.Context, req *jsonrpc.Request, args *txArgs, block *rpc.BlockNumberOrHash) (any, error)
+
+// read returns the route of a method that runs a call, at the node's own URL.
+func (api *API) read(answer callFunc) methods.Route {
+	return func(req *jsonrpc.Request) (methods.Handler, error) { return api.routeCall(req, nil, answer) }
+}
+
+// routeCall has answer run a call that concerns private contracts, and leaves other calls to geth. A call publishes nothing,
+// so private fields do not make it fail. urlRecipients are those of a private URL, or nil.
+func (api *API) routeCall(req *jsonrpc.Request, urlRecipients []string, answer callFunc) (methods.Handler, error) {
+	first := req.FirstParam()
+	hasRecipients := urlRecipients != nil || req.PrivateField != "" && first.Get("privateFor").IsArray()
+	runPrivately := func(ctx context.Context) (any, error) {
+		args, block, err := decodeCall(req)
+		if err == nil && api.needsGethCheck(req, args) {
+			err = api.geth.Forward(ctx, new(json.RawMessage), req) // geth sees an empty address, so it fails only for the request
+		}
+		if err != nil {
+			return nil, err
+		}
+		if urlRecipients != nil {
+			args.parties, args.GroupChain = &parties{to: urlRecipients}, true
+		} else if hasRecipients && (args.To == nil || req.Method == "eth_estimateGas") {
+			if args.parties, err = decodeParties(args.fields); err != nil {
+				return nil, err
+			}
+		}
+		return answer(ctx, req, args, block)
+	}
+	if hasRecipients && req.Method == "eth_estimateGas" {
+		return runPrivately, nil
+	}
+	if to := common.HexToAddress(first.Get("to").Str); to != multicall3 && api.public.Contains(to) && !api.isPrivate(to) {
+		return nil, nil // most calls end here, before they are decoded
+	}
+	var call struct {
+		To          *common.Address `json:"to"`
+		Data, Input *hexutil.Bytes
+		Gas         *hexutil.Uint64
+	}
+	err := req.DecodeParams(&call, new(*rpc.BlockNumberOrHash))
+	data := *cmp.Or(call.Input, call.Data, new(hexutil.Bytes))
+	switch {
+	case err != nil:
+		return nil, nil // geth says what is wrong with it
+	case call.To == nil && hasRecipients:
+		return runPrivately, nil
+	case call.To == nil, len(data) == 0 && !api.isPrivate(*call.To):
+		return nil, nil
+	case *call.To == multicall3 && req.Method != "eth_estimateGas":
+		return api.routeMulticall(data, runPrivately), nil
+	}
+	return api.routeContract(*call.To, runPrivately), nil
+}
+
+// needsGethCheck reports whether a call has parts that geth may refuse, and that the executor does not look at.
+func (api *API) needsGethCheck(req *jsonrpc.Request, args *txArgs) bool {
+	has := func(name string) bool { return args.fields[name] != nil && string(args.fields[name]) != "null" }
+	return args.To != nil && api.isPrivate(*args.To) && (req.NumParams() > 4 || has("chainId") ||
+		has("gasPrice") && (has("maxFeePerGas") || has("maxPriorityFeePerGas")) || args.Gas < api.intrinsicGas(args.To, args.Data))
+}
+
+// routeMulticall returns a handler that runs a call to Multicall3 privately if one of its targets is a private contract.
+func (api *API) routeMulticall(data []byte, runPrivately methods.Handler) methods.Handler {
+	return func(ctx context.Context) (any, error) {
+		if api.Status().Problem == "" {
+			api.executedBlock(ctx, nil) // a target may be new; public calls go on if the executor is late
+		}
+		if !api.hasPrivateArgument(data) {
+			return nil, methods.ErrPass
+		}
+		return runPrivately(ctx)
+	}
+}
+
+// hasPrivateArgument reports whether a word of ABI-encoded call data is the address of a private contract.
+func (api *API) hasPrivateArgument(data []byte) bool {
+	const selectorLength, padding = 4, common.HashLength - common.AddressLength
+	for end := selectorLength + common.HashLength; end <= len(data); end += common.HashLength {
+		word := data[end-common.HashLength : end]
+		if bytes.Count(word[:padding], []byte{0}) == padding && api.isPrivate(common.BytesToAddress(word)) {
+			return true
+		}
+	}
+	return false
+}
+
+// decodeCall reads a call and its block.
+func decodeCall(req *jsonrpc.Request) (*txArgs, *rpc.BlockNumberOrHash, error) {
+	args, err := decodeTxArgs(req)
+	if err != nil {
+		return nil, nil, err
+	}
+	var block *rpc.BlockNumberOrHash
+	var overrides struct{ StateOverrides, BlockOverrides map[string]json.RawMessage }
+	if req.Method == "debug_traceCall" {
+		err = req.DecodeParams(new(json.RawMessage), &block, &overrides)
+	} else {
+		err = req.DecodeParams(new(json.RawMessage), &block, &overrides.StateOverrides, &overrides.BlockOverrides)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	if len(overrides.StateOverrides)+len(overrides.BlockOverrides) > 0 {
+		return nil, nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "private contracts cannot be called with other state or another block")
+	}
+	args.Gas = maxGas
+	if args.gas != nil && *args.gas != 0 {
+		args.Gas = min(uint64(*args.gas), maxGas)
+	}
+	return args, block, nil
+}
+
+// callResult answers eth_call.
+func (api *API) callResult(ctx context.Context, _ *jsonrpc.Request, args *txArgs, block *rpc.BlockNumberOrHash) (any, error) {
+	result, err := api.try(ctx, args, block)
+	if err != nil {
+		return nil, err
+	}
+	return hexutil.Bytes(result.Return), nil
+}
+
+// gasEstimate answers eth_estimateGas with an amount that suffices for the call. That can be more than the call used, because a
+// contract keeps a 64th of its gas from the contracts that it calls.
+func (api *API) gasEstimate(ctx context.Context, _ *jsonrpc.Request, args *txArgs, block *rpc.BlockNumberOrHash) (any, error) {
+	if err := api.resolveTarget(ctx, args); err != nil {
+		return nil, err
+	}
+	result, err := api.try(ctx, args, block)
+	if err != nil {
+		return nil, err
+	}
+	// A transaction with v 37 or 38 is its own marker, so its gas must also pay for a payload's hash.
+	minimum := api.intrinsicGas(args.To, bytes.Repeat([]byte{1}, payloadHashLength))
+	limit := args.Gas
+	for args.Gas = max(result.GasUsed+result.GasUsed/32, minimum, 1); args.Gas < limit; args.Gas *= 2 {
+		if _, err := api.try(ctx, args, block); err == nil {
+			return hexutil.Uint64(args.Gas), nil
+		} else if ctx.Err() != nil {
+			return nil, err
+		}
+	}
+	return hexutil.Uint64(limit), nil
+}
+
+// try runs a transaction on the state after a block. If the call fails, the error has geth's text and code.
+func (api *API) try(ctx context.Context, args *txArgs, block *rpc.BlockNumberOrHash) (*private.Result, error) {
+	if args.Message {
+		return &private.Result{GasUsed: api.intrinsicGas(args.To, args.Data)}, nil
+	}
+	call, number, err := api.callAt(ctx, args, block)
+	if err != nil {
+		return nil, err
+	}
+	result, err := api.Call(ctx, call, number)
+	if err != nil {
+		return nil, err
+	}
+	if errors.Is(result.Err, vm.ErrExecutionReverted) {
+		return nil, reverted(result.Revert)
+	}
+	return result, result.Err
+}
+
+// callAt returns the call for the executor, and the number of its block.
+func (api *API) callAt(ctx context.Context, args *txArgs, block *rpc.BlockNumberOrHash) (*private.Transaction, uint64, error) {
+	number, err := api.executedBlock(ctx, block)
+	if err != nil {
+		return nil, 0, err
+	}
+	call := args.Transaction
+	// A private contract runs with its own parties. Other code sees the contracts of the transaction's parties.
+	if args.parties != nil && (args.To == nil || !api.isPrivate(*args.To)) {
+		if err := api.resolveNames(ctx, args.parties); err != nil {
+			return nil, 0, err
+		}
+		if call.Parties, err = api.PartiesOfNew(ctx, args.from, args.to); err != nil {
+			return nil, 0, err
+		}
+	}
+	if args.To == nil {
+		call.Nonce, err = api.nonceFor(ctx, args) // it gives the new contract its address, which must be free
+	}
+	return &call, number, err
+}
+
+func reverted(data []byte) *jsonrpc.Error {
+	text := "execution reverted"
+	if reason, err := abi.UnpackRevert(data); err == nil {
+		text = fmt.Sprintf("%s: %s", text, reason)
+	}
+	return &jsonrpc.Error{Code: codeReverted, Message: text, Data: hexutil.Bytes(data)}
+}

@@ -1,0 +1,147 @@
+package privateapi
+
+import (
+	"context"
+	"time"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
+	"github.com/ethereum/go-ethereum/common/lru"
+	"github.com/ethereum/go-ethereum/crypto"
+
+	"quorumkit.invalid/rpc/internal/methods"
+	"quorumkit.invalid/rpc/internal/private"
+)
+
+const (
+	creationTimeout = 20 * time.Second // that a transaction waits for the block with its contract
+	pollInterval    = 50 * time.Millisecond
+)
+
+// creations remembers the private contracts that this node's clients have asked for, which the executor does not know before
+// their block.
+type creations struct {
+	*lru.Cache[common.Address, creation]
+}
+
+type creation struct {
+	markerSender common.Address
+	parties      []string
+}
+
+// add remembers the contract that a sealed transaction creates, if any. forget undoes that.
+func (c creations) add(t *private.Transaction) (forget func()) {
+	if t.To != nil {
+		return func() {}
+	}
+	sender, nonce := t.From, t.Nonce
+	if tx, signer := signedIn(t); tx != nil {
+		sender, nonce = signer, tx.Nonce()
+	}
+	address := crypto.CreateAddress(sender, nonce)
+	if c.Contains(address) {
+		return func() {} // the earlier transaction with this nonce may be on its way
+	}
+	c.Add(address, creation{t.From, t.Parties})
+	return func() { c.Remove(address) }
+}
+
+// resolveTarget checks the recipient of a private transaction. It makes a transaction to an account a message, and waits for
+// a contract whose creation is not in a block yet.
+func (api *API) resolveTarget(ctx context.Context, args *txArgs) error {
+	if args.To == nil {
+		return nil
+	}
+	to := *args.To
+	if isPrivate, err := api.isPrivateNow(ctx, to); isPrivate || err != nil {
+		return err
+	}
+	if isPublic, err := api.isPublicContract(ctx, to); err != nil {
+		return err
+	} else if isPublic {
+		return refuse("%v is a public contract, which a private transaction cannot change", to)
+	}
+	pending, isPending := api.creations.Get(to)
+	if !isPending && (to == args.From || api.isAccount(ctx, to)) {
+		args.Message = true
+		return nil
+	}
+	senders := []common.Address{pending.markerSender}
+	if !isPending {
+		// A pending call to a factory may create the contract. The node's account sends the markers of a private URL.
+		own, _ := api.accounts(ctx)
+		senders = append(own, args.From)
+	}
+	for _, sender := range senders {
+		if err := api.waitUntilMined(ctx, sender); err != nil {
+			return err
+		}
+	}
+	if isPrivate, err := api.isPrivateNow(ctx, to); isPrivate || err != nil {
+		return err
+	}
+	if isPending {
+		return refuse("the creation of the private contract %v has failed, or is in no block yet", to)
+	}
+	return refuse("%v is no private contract of this node's, and no account that has sent a transaction or holds ether", to)
+}
+
+// waitUntilMined waits until the transactions that an account has sent so far are in blocks, or for creationTimeout.
+func (api *API) waitUntilMined(ctx context.Context, account common.Address) error {
+	pending, err := api.nonceAt(ctx, account, "pending")
+	if err != nil {
+		return err
+	}
+	for deadline := time.Now().Add(creationTimeout); time.Now().Before(deadline); time.Sleep(pollInterval) {
+		if mined, err := api.nonceAt(ctx, account, "latest"); err != nil || mined >= pending {
+			return err
+		}
+	}
+	return nil
+}
+
+// isAccount reports whether an address has sent a public transaction or holds ether. A private contract of other parties has
+// done neither, so a call to it is not mistaken for a message.
+func (api *API) isAccount(ctx context.Context, address common.Address) bool {
+	for _, method := range []string{"eth_getTransactionCount", "eth_getBalance"} {
+		var value hexutil.Big
+		if api.geth.Call(ctx, &value, method, address, "latest") == nil && value.ToInt().Sign() > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// routePublic is the route for a public transaction to an address. Most need no handler.
+func (api *API) routePublic(to *common.Address) (methods.Handler, error) {
+	if to == nil || !api.isPrivate(*to) && !api.creations.Contains(*to) {
+		return nil, nil
+	}
+	return func(ctx context.Context) (any, error) {
+		if err := api.checkPublicTarget(ctx, to); err != nil {
+			return nil, err
+		}
+		return nil, methods.ErrPass
+	}, nil
+}
+
+// checkPublicTarget refuses a public transaction to a private contract. The transaction would do nothing, and all members could
+// read its data.
+func (api *API) checkPublicTarget(ctx context.Context, to *common.Address) error {
+	if to == nil {
+		return nil
+	}
+	keys, isPrivate := api.Contract(*to)
+	if !isPrivate {
+		pending, isPending := api.creations.Get(*to)
+		if !isPending {
+			return nil
+		}
+		// A public creation may have taken the nonce of a transaction that was filled and never sent.
+		if isPublic, err := api.isPublicContract(ctx, *to); isPublic || err != nil {
+			return err
+		}
+		keys = pending.parties
+	}
+	return refuse("%v is private to %s: set privateFor to %s", to, api.Describe(keys...), api.privateFor(ctx, keys))
+}

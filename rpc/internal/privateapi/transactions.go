@@ -1,0 +1,172 @@
+package privateapi
+
+import (
+	"context"
+	"encoding/hex"
+	"encoding/json"
+	"maps"
+	"strings"
+	"time"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
+	"github.com/tidwall/gjson"
+
+	"quorumkit.invalid/rpc/internal/jsonrpc"
+	"quorumkit.invalid/rpc/internal/methods"
+	"quorumkit.invalid/rpc/internal/private"
+)
+
+// payloadHashLength is the length of the hash by which transaction managers know a payload.
+const payloadHashLength = 64
+
+// chainHash returns the chain's hash of a transaction that its signer knows by another hash, the alias. That is a transaction
+// for a private URL, or one with v 37 or 38.
+func (api *API) chainHash(alias common.Hash) (common.Hash, bool) {
+	if hash, isKnown := api.Marker(alias); isKnown {
+		return hash, true
+	}
+	return api.aliases.Get(alias) // it has not run yet
+}
+
+// lookUp calls a method of geth's with the chain's hash for a hash or an alias. The result is nil if geth has none.
+func (api *API) lookUp(ctx context.Context, method string, hash common.Hash) (result json.RawMessage, isAlias bool, err error) {
+	err = api.geth.Call(ctx, &result, method, hash)
+	if err == nil && string(result) == "null" {
+		if hash, isAlias = api.chainHash(hash); isAlias {
+			err = api.geth.Call(ctx, &result, method, hash)
+		}
+	}
+	if err != nil || string(result) == "null" {
+		return nil, false, err
+	}
+	return result, isAlias, nil
+}
+
+// payloadOf returns the private transaction of a marker, as geth describes it. It returns nil if the transaction is no marker,
+// or if this node is no party.
+func (api *API) payloadOf(ctx context.Context, tx json.RawMessage) (*private.Transaction, error) {
+	var marker struct {
+		To    *common.Address
+		Input hexutil.Bytes
+	}
+	if json.Unmarshal(tx, &marker) != nil || !isMarker(marker.To) || len(marker.Input) != payloadHashLength {
+		return nil, nil
+	}
+	payload, err := api.Payload(ctx, marker.Input)
+	if payload != nil && payload.Raw {
+		return nil, err
+	}
+	return payload, err
+}
+
+// findByAlias amends eth_getTransactionByHash. For an alias it returns the transaction as its signer wrote it.
+func (api *API) findByAlias(ctx context.Context, req *jsonrpc.Request, response []byte, _ time.Time) []byte {
+	var alias common.Hash
+	if gjson.GetBytes(response, "result").Raw != "null" || req.DecodeParams(&alias) != nil {
+		return response
+	}
+	hash, isAlias := api.chainHash(alias)
+	if !isAlias {
+		return response
+	}
+	var public json.RawMessage
+	if err := api.geth.Call(ctx, &public, req.Method, hash); err != nil || string(public) == "null" {
+		return req.Response(nil, err)
+	}
+	payload, err := api.payloadOf(ctx, public)
+	if err != nil {
+		return req.Response(nil, err)
+	}
+	fields := fieldsOf(public)
+	if payload != nil && payload.Signed != nil {
+		return req.Response(signedFields(payload, fields), nil)
+	}
+	v, _ := hexutil.DecodeUint64(gjson.GetBytes(public, "v").Str)
+	fields["hash"], fields["v"] = alias, hexutil.Uint64(v+privateMark)
+	return req.Response(fields, nil)
+}
+
+// signedFields describes the user's transaction in a payload, at the place of its marker in the chain.
+func signedFields(payload *private.Transaction, marker map[string]any) map[string]any {
+	tx, sender := signedIn(payload)
+	if tx == nil {
+		return nil
+	}
+	fields := fieldsOf(tx)
+	maps.DeleteFunc(fields, func(name string, value any) bool { return value == nil && name != "to" })
+	fields["from"], fields["gasPrice"] = sender, (*hexutil.Big)(tx.GasPrice())
+	for _, name := range []string{"blockHash", "blockNumber", "blockTimestamp", "transactionIndex"} {
+		fields[name] = marker[name]
+	}
+	return fields
+}
+
+// showPrivateCall amends eth_getTransactionByHash at a private URL, where tools expect the call that they sent.
+func (api *API) showPrivateCall(ctx context.Context, req *jsonrpc.Request, response []byte, _ time.Time) []byte {
+	public := json.RawMessage(gjson.GetBytes(response, "result").Raw)
+	payload, err := api.payloadOf(ctx, public)
+	if err != nil {
+		return req.Response(nil, err)
+	} else if payload == nil {
+		return response
+	}
+	fields := withTarget(public, payload)
+	fields["input"] = hexutil.Bytes(payload.Data)
+	return req.Response(fields, nil)
+}
+
+// withTarget returns a marker with the sender, the recipient and the gas of its private transaction.
+func withTarget(marker json.RawMessage, payload *private.Transaction) map[string]any {
+	fields := fieldsOf(marker)
+	fields["to"], fields["gas"] = payload.To, hexutil.Uint64(payload.Gas)
+	if tx, sender := signedIn(payload); tx != nil {
+		fields["from"] = sender
+	}
+	return fields
+}
+
+// privateTransaction answers eth_getPrivateTransactionByHash. As in GoQuorum, the input stays the payload's hash, for
+// eth_getQuorumPayload.
+func (api *API) privateTransaction(req *jsonrpc.Request) (methods.Handler, error) {
+	var hash common.Hash
+	if err := req.DecodeParams(&hash); err != nil {
+		return nil, err
+	}
+	return func(ctx context.Context) (any, error) {
+		public, _, err := api.lookUp(ctx, "eth_getTransactionByHash", hash)
+		if public == nil || err != nil {
+			return nil, err
+		}
+		if payload, err := api.payloadOf(ctx, public); err != nil {
+			return nil, err
+		} else if payload != nil {
+			return withTarget(public, payload), nil
+		}
+		// A transaction with v 37 or 38 is its own marker.
+		receipt, err := api.Receipt(common.HexToHash(gjson.GetBytes(public, "hash").Str))
+		if receipt == nil || err != nil || isMarker(receipt.To) {
+			return nil, err
+		}
+		return public, nil
+	}, nil
+}
+
+// quorumPayload answers eth_getQuorumPayload with the data of a private transaction, which is empty if this node is no party.
+func (api *API) quorumPayload(req *jsonrpc.Request) (methods.Handler, error) {
+	var text string
+	if err := req.DecodeParams(&text); err != nil {
+		return nil, err
+	}
+	hash, err := hex.DecodeString(strings.TrimPrefix(text, "0x"))
+	if err != nil || len(hash) != payloadHashLength {
+		return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "the hash of a payload has 64 bytes: it is the input of the transaction")
+	}
+	return func(ctx context.Context) (any, error) {
+		payload, err := api.Payload(ctx, hash)
+		if payload == nil {
+			return hexutil.Bytes{}, err
+		}
+		return hexutil.Bytes(payload.Data), err
+	}, nil
+}

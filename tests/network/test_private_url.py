@@ -1,0 +1,266 @@
+"""The URL `/private/NODES`: all that is sent there is private, whichever tool sends it and whoever signs it."""
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+from functools import cache, partial
+from pathlib import Path
+
+import aiohttp
+import pytest
+
+from quorumkit import open_network
+from quorumkit.errors import RpcError
+from quorumkit.ethereum.accounts import AccountKey, Transaction, contract_address, sign
+from support.networks import TIMEOUT, brought_up, eventually
+from support.private_client import GAS, STORAGE, Client, clients_of, keys_of
+
+pytestmark = pytest.mark.network
+
+DATA = Path(__file__).parents[1] / "data"
+COUNTER = json.loads((DATA / "Counter.json").read_text())
+PROXY = "0x3d602d80600a3d3981f3363d3d373d3d3d363d73ADDRESS5af43d82803e903d91602b57fd5bf3"
+"""Creation code of an EIP-1167 proxy."""
+MARKER = f"0x{0x7A:040x}"
+
+NPM = ("npm", "install", "--no-audit", "--no-fund", "--prefer-offline")
+INSTALL = {
+    "ethers": (*NPM, "ethers@6"),
+    "viem": (*NPM, "viem@2"),
+    "hardhat": (*NPM, "hardhat@2", "@nomicfoundation/hardhat-ethers@3", "ethers@6"),
+    "foundry": (*NPM, "@foundry-rs/cast"),
+    "forge": (*NPM, "@foundry-rs/forge", "solc@0.8.30"),
+    "web3py": (str(Path(sys.executable).with_name("uv")), "pip", "install", "--quiet", "--target", ".", "web3>=7"),
+}
+
+
+@pytest.fixture(scope="module")
+def network(bft, tmp_path_factory):
+    with brought_up(tmp_path_factory.mktemp("url") / "mynet", "-n", "1", "--observers", "2", "--private") as network:
+        yield network
+
+
+@pytest.fixture(scope="module")
+def nodes(network):
+    return clients_of(network)
+
+
+@pytest.fixture(scope="module")
+def private(network):
+    """The private URL of node1 and node2, at node1."""
+    return Client(network.run("connect", "--private-for", "node2", "--json").json["url"])
+
+
+@pytest.fixture(scope="module")
+def install(tmp_path_factory):
+    """Installs a tool once, and returns its directory."""
+
+    @cache
+    def install(tool):
+        command, path = INSTALL[tool], tmp_path_factory.mktemp(tool)
+        if not shutil.which(command[0]):
+            pytest.skip(f"there is no {command[0]}")
+        (path / "package.json").write_text("{}")
+        done = subprocess.run(command, cwd=path, capture_output=True, text=True, timeout=5 * TIMEOUT, check=False)
+        if done.returncode:
+            pytest.skip(f"{tool} cannot be installed: {done.stderr.strip()[-300:]}")
+        return path
+
+    return install
+
+
+def run_in(path, *command, **variables):
+    environment = os.environ | {"PYTHONPATH": str(path), "PATH": f"{path}/node_modules/.bin:{os.environ['PATH']}"}
+    done = subprocess.run(
+        command, cwd=path, env=environment | variables, capture_output=True, text=True, timeout=TIMEOUT, check=False
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    return done.stdout
+
+
+def assert_only_markers_since(first_block, node):
+    blocks = [node("eth_getBlockByNumber", hex(n), True) for n in range(first_block + 1, height_of(node) + 1)]
+    transactions = [transaction for block in blocks for transaction in block["transactions"]]
+    assert {(each["to"], len(each["input"]), each["from"]) for each in transactions} == {(MARKER, 130, node.account)}
+
+
+def assert_only_parties_have(contract, nodes):
+    height = height_of(nodes[0])
+    eventually(lambda: min(map(height_of, nodes)) >= height, "the block on all nodes")
+    total = [int(node("eth_getStorageAt", contract, "0x0", "latest"), 16) for node in nodes]
+    assert total == [7, 7, 0]
+    assert [len(node("eth_getLogs", {"fromBlock": "0x0", "address": contract})) for node in nodes] == [1, 1, 0]
+    assert nodes[2]("eth_getCode", contract, "latest") == "0x"
+
+
+def height_of(node):
+    return int(node("eth_blockNumber"), 16)
+
+
+@pytest.mark.parametrize("signer", ["node", "key"])
+@pytest.mark.parametrize(
+    "tool",
+    ["ethers", *(pytest.param(tool, marks=pytest.mark.slow) for tool in ("web3py", "viem", "hardhat", "foundry"))],
+)
+def test_tool_deploys_and_calls_a_private_proxy(network, nodes, install, tool, signer):
+    path = install(tool)
+    settings = network.run("connect", "--private-for", "node2", "--to", "env" if tool == "foundry" else tool).out
+    source, name, command = {
+        "ethers": ("ethers.mjs", "main.mjs", ["node"]),
+        "viem": ("viem.mjs", "main.mjs", ["node"]),
+        "web3py": ("web3py.txt", "main.py", [sys.executable]),
+        "hardhat": ("hardhat.cjs", "hardhat.config.cjs", ["hardhat", "--network", "mynet", "deploy", "--config"]),
+        "foundry": ("foundry.sh", "main.sh", ["bash", "-eo", "pipefail"]),
+    }[tool]
+    program = (DATA / "private_url" / source).read_text()
+    if tool == "hardhat":
+        program = program.replace("{ NETWORK }", f"{{\n{settings}}}")
+    else:
+        program = settings.replace("provider.destroy()", "") + program  # with the sample transaction of the settings
+    (path / name).write_text(program)
+    first_block = height_of(nodes[0])
+
+    contracts = {"ABI": json.dumps(COUNTER["abi"]), "IMPLEMENTATION": COUNTER["bytecode"]["object"], "PROXY": PROXY}
+    proxy, in_event, in_call = run_in(path, *command, name, SIGNER=signer, **contracts).splitlines()[-1].split()
+
+    assert (in_event, in_call) == ("7", "7")
+    assert_only_parties_have(proxy, nodes)
+    assert_only_markers_since(first_block, nodes[0])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("signer", ["node", "key"])
+def test_forge_script_deploys_and_calls_a_private_contract(nodes, private, install, signer):
+    path = install("forge")
+    for name in ("Deploy.sol", "solc"):
+        shutil.copy(DATA / "private_url" / name, path)
+    (path / "Counter.sol").write_text(COUNTER["source"])
+    (path / "foundry.toml").write_text(f'[profile.default]\nsolc = "{path}/solc"\nevm_version = "cancun"\nlibs = []\n')
+    key = ["--private-key", AccountKey.fresh().secret.hex()]
+    signing = ["--unlocked", "--sender", private.account] if signer == "node" else key
+    first_block = height_of(nodes[0])
+
+    output = run_in(path, "forge", "script", "Deploy.sol", "--broadcast", "--json", "--rpc-url", private.url, *signing)
+
+    assert_only_parties_have(json.loads(output.splitlines()[0])["returns"]["counter"]["value"], nodes)
+    assert_only_markers_since(first_block, nodes[0])
+
+
+def signed_for(client, key, *, to="0x", data, nonce=None, value=0):
+    chain_id, nonce = int(client("eth_chainId"), 16), client.nonce(key.account) if nonce is None else nonce
+    return sign(Transaction(chain_id, nonce, GAS, bytes.fromhex(to[2:]), value, bytes.fromhex(data[2:])), key)
+
+
+def test_signed_transaction_has_the_hash_of_its_signer_at_all_parties(nodes, private):
+    key = AccountKey.fresh()
+    nonce = private.nonce(key.account)
+    signed = signed_for(private, key, data=STORAGE.deploy_data(5))
+    assert private("eth_sendRawTransaction", signed.raw) == signed.hash
+    assert private.nonce(key.account) == nonce + 1
+    assert private("eth_getTransactionByHash", signed.hash)["from"] == key.account
+
+    other_party = Client(f"{nodes[1].url}/private/node1")
+    for party in (private, other_party, nodes[1]):
+        receipt = party.receipt(signed.hash)
+        assert (receipt["transactionHash"], receipt["from"], receipt["status"]) == (signed.hash, key.account, "0x1")
+        assert receipt["contractAddress"] == contract_address(key.account, nonce)
+        transaction = party("eth_getTransactionByHash", signed.hash)
+        assert (transaction["hash"], transaction["input"]) == (signed.hash, STORAGE.deploy_data(5))
+        assert transaction["blockHash"] == receipt["blockHash"]
+    assert other_party.nonce(key.account) == nonce + 1
+    assert nodes[2]("eth_getTransactionReceipt", signed.hash) is None
+    assert nodes[0].nonce(key.account) == 0
+
+
+def test_signed_transaction_runs_once_and_in_one_group(nodes, private):
+    signed = signed_for(private, AccountKey.fresh(), data=STORAGE.deploy_data(5))
+    private.receipt(private("eth_sendRawTransaction", signed.raw))
+    nodes[1].receipt(signed.hash)
+    for url, refusal in (
+        (private.url, "nonce too low"),
+        (f"{nodes[1].url}/private/node1", "nonce too low"),
+        (f"{nodes[0].url}/private/node3", "chain id"),
+        (nodes[0].url, "chain id"),
+    ):
+        with pytest.raises(RpcError, match=f"(?i){refusal}"):
+            Client(url)("eth_sendRawTransaction", signed.raw)
+
+
+def test_url_refuses_what_it_cannot_keep_private(nodes, private):
+    public = nodes[0].deploy(1)["contractAddress"]
+    key, creation = AccountKey.fresh(), {"from": private.account, "data": STORAGE.deploy_data(5), "gas": hex(GAS)}
+    nonce = nodes[0].nonce()
+    for method, argument, refusal in (
+        ("eth_sendRawTransaction", signed_for(nodes[0], key, data="0x00").raw, "chain id"),
+        ("eth_sendRawTransactionSync", signed_for(nodes[0], key, data="0x00").raw, "chain id"),
+        ("eth_sendRawTransaction", signed_for(private, key, data="0x00", nonce=0).raw, "nonce too low"),
+        ("eth_sendRawTransaction", signed_for(private, key, data="0x00", value=1).raw, "ether"),
+        ("eth_sendRawTransaction", "0x1234", "nothing was sent"),
+        ("eth_sendTransaction", creation | {"privateFor": ["node3"]}, "other parties than the URL"),
+        ("eth_sendTransaction", creation | {"to": public}, "public contract"),
+        ("eth_signTransaction", creation, "not available at a private URL"),
+        ("eth_fillTransaction", creation, "not available at a private URL"),
+        ("eth_resend", creation, "not available at a private URL"),
+    ):
+        with pytest.raises(RpcError, match=refusal):
+            private(method, argument)
+    with pytest.raises(RpcError, match=r"node9 is not a member.*node1, node2 and node3"):
+        Client(f"{nodes[0].url}/private/node2,node9")("eth_sendTransaction", creation)
+    assert (nodes[0].nonce(), nodes[0].nonce(key.account)) == (nonce, 0)
+
+
+def test_parties_are_the_same_in_any_order_and_spelling(network, nodes):
+    key = keys_of(network)[2].replace("/", "%2F")
+    paths = ("node2,node3", "Node3,node2/", "node1,node2,node3", f"node2,{key}")
+    assert len({Client(f"{nodes[0].url}/private/{path}")("eth_chainId") for path in paths}) == 1
+
+
+async def test_websocket_sends_privately_and_delivers_the_event(private):
+    key = AccountKey.fresh()
+    async with aiohttp.ClientSession() as session, session.ws_connect(private.url) as socket:
+
+        async def call(method, *params):
+            await socket.send_json({"jsonrpc": "2.0", "id": 1, "method": method, "params": params})
+            return (await socket.receive_json(timeout=TIMEOUT))["result"]
+
+        chain_id = int(await call("eth_chainId"), 16)
+        nonce = int(await call("eth_getTransactionCount", key.account, "pending"), 16)
+        contract = contract_address(key.account, nonce)
+        await call("eth_subscribe", "logs", {"address": contract})
+        for offset, (to, data) in enumerate((("0x", STORAGE.deploy_data(1)), (contract, STORAGE.set_data(2)))):
+            unsigned = Transaction(chain_id, nonce + offset, GAS, bytes.fromhex(to[2:]), 0, bytes.fromhex(data[2:]))
+            sent = await call("eth_sendRawTransaction", sign(unsigned, key).raw)
+        event = (await socket.receive_json(timeout=TIMEOUT))["params"]["result"]
+    assert (event["transactionHash"], int(event["data"], 16)) == (sent, 2)
+
+
+def test_traces_show_the_private_call_at_a_party(network, nodes, private):
+    contract = private.deploy(1)["contractAddress"]
+    call = {"from": private.account, "to": contract, "data": STORAGE.set_data(2)}
+    sent = private.receipt(private("eth_sendTransaction", call))["transactionHash"]
+    for node in nodes:
+        node.receipt(sent)
+    calls = {"tracer": "callTracer"}
+    party = partial(network.ask, 2)  # only the socket serves the module debug
+    for trace in (party("debug_traceTransaction", sent, calls), party("debug_traceCall", call, "latest", calls)):
+        assert (trace["to"], trace["input"]) == (contract, call["data"])
+    assert "SSTORE" in {step["op"] for step in party("debug_traceTransaction", sent)["structLogs"]}
+    assert network.ask(3, "debug_traceTransaction", sent, calls)["to"] == MARKER
+
+
+def test_python_api_gives_the_private_url_and_changes_parties(network, nodes):
+    with open_network(network.path) as opened:
+        first, second, third = opened.nodes
+        assert (first.account.lower(), second.tm_key) == (nodes[0].account, keys_of(network)[1])
+        receipt = Client(first.private_url([second])).deploy(7)
+        assert "INFO" in first.logs()
+        contract = receipt["contractAddress"]
+        assert [node.stored(contract, receipt) for node in nodes] == [7, 7, None]
+
+        opened.add_party(third, contract)
+        opened.remove_party("node2", contract)
+        client = Client(first.private_url(third))
+        receipt = client.receipt(client.send(to=contract, data=STORAGE.set_data(8)))
+    assert [node.stored(contract, receipt) for node in nodes] == [8, 7, 8]
