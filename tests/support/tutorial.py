@@ -1,4 +1,4 @@
-"""Runs the commands of docs/tutorial.md, and compares their output with the page."""
+"""Runs the commands of the tutorial or another page, and compares their output with the page."""
 
 from __future__ import annotations
 
@@ -16,6 +16,9 @@ from support.waiting import poll
 
 PAGE = ROOT / "docs/tutorial.md"
 _TIMEOUT = 600
+_READS = re.compile(r"\.get\(\)|node status|^curl |permissions --through")
+"""Commands that are repeated until their output is right: a reader types more slowly than a block reaches a node."""
+_MORE_VOTES_NEEDED = 3
 
 
 @dataclass
@@ -30,9 +33,9 @@ class Step:
         return all(re.search(rf"(?m)^ *{pattern} *$", output) for pattern in patterns)
 
 
-def steps(first: str, end: str) -> Iterator[Step]:
+def steps(path: Path, first: str, end: str) -> Iterator[Step]:
     """Yields the steps from the heading `first` up to the heading `end`."""
-    page = PAGE.read_text(encoding="utf-8")
+    page = path.read_text(encoding="utf-8")
     text = page[page.index(f"\n## {first}\n") : page.index(f"\n## {end}\n")]
     for block in re.findall(r"```console\n(.*?)```", text, re.DOTALL):
         for entry in re.split(r"(?m)^\$ ", block)[1:]:
@@ -40,7 +43,7 @@ def steps(first: str, end: str) -> Iterator[Step]:
             yield Step(command, lines)
 
 
-def follow(first: str, end: str, folder: Path, replacements: Mapping[str, str]) -> None:
+def follow(first: str, end: str, folder: Path, replacements: Mapping[str, str], page: Path = PAGE) -> None:
     """Runs these steps in `folder`, as if in one shell. `replacements` change the commands' text."""
     state = folder / "shell"
     state.write_text(f"export PWD={shlex.quote(str(folder))}\n")
@@ -50,7 +53,7 @@ def follow(first: str, end: str, folder: Path, replacements: Mapping[str, str]) 
         command = step.command
         for old, new in replacements.items():
             command = command.replace(old, new)
-        script = f'set -ae; source "$0"; cd "$PWD"; {command}; export -p > "$0"'
+        script = f'set -ae; source "$0"; cd "$PWD"; {command}; {{ export -p; declare -f; }} > "$0"'
         done = subprocess.run(
             ["bash", "-c", script, state],
             env=environment,
@@ -62,10 +65,10 @@ def follow(first: str, end: str, folder: Path, replacements: Mapping[str, str]) 
         )
         output = f"$ {command}\n{done.stdout}{done.stderr}"
         print(output)
-        return done.returncode == 0 and step.matches(done.stdout), output
+        return done.returncode in (0, _MORE_VOTES_NEEDED) and step.matches(done.stdout), output
 
-    for step in steps(first, end):
-        if ".get()" in step.command:  # a reader types more slowly than a block reaches the other nodes
+    for step in steps(page, first, end):
+        if _READS.search(step.command):
             poll(lambda step=step: run(step)[0], step.command, timeout=120, pause=1)
         else:
             has_passed, output = run(step)
