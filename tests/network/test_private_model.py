@@ -52,7 +52,9 @@ WEIGHTS = {
     "remove_party": 50,
     "kill_during_write": 15,
     "kill_command": 5,
-    "lose_stores": 20,
+    "lose_stores": 12,
+    "lose_payloads": 4,
+    "lose_state": 4,
     "put_back_old_copy": 8,
     "restore_backup": 4,
     "replace_node": 4,
@@ -68,7 +70,9 @@ def schedule(chance: random.Random, steps: int) -> list[str]:
     rest = [*rare, *usual]
     rest += chance.choices([*usual], [*usual.values()], k=max(0, steps - len(first) - len(rest)))
     chance.shuffle(rest)
-    return first + rest
+    # A failure shows little before there are contracts with a history.
+    early = [index for index, kind in enumerate(rest) if kind in usual][:25]
+    return first + [rest[index] for index in early] + [kind for index, kind in enumerate(rest) if index not in early]
 
 
 class Nodes:
@@ -343,17 +347,23 @@ class Run:
         )
         return f"{victim}, " + self._call(target, self.model.write(target, number), "write", number, victim=victim)
 
-    def lose_stores(self) -> str:
-        node, lost = self._chance.choice(self.nodes.names), self._chance.choice(["both", "both", "payloads", "state"])
+    def lose_stores(self, *, payloads: bool = True, state: bool = True) -> str:
+        node = self._chance.choice(self.nodes.names)
         self.nodes.stop(node)
-        if lost != "payloads":
+        if state:
             shutil.rmtree(self.nodes.directory(node) / "data/private")
-        if lost != "state":
+        if payloads:
             for file in self.nodes.directory(node).glob("tm/payloads.sqlite*"):
                 file.unlink()
             self.model.lose_data(node)
         self.nodes.start(node)
-        return f"{node}, {lost}"
+        return node
+
+    def lose_payloads(self) -> str:
+        return self.lose_stores(state=False)
+
+    def lose_state(self) -> str:
+        return self.lose_stores(payloads=False)
 
     def _observer(self) -> str:
         """Picks a node whose directory may be replaced; the only validator must keep its chain."""
