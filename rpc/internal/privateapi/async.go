@@ -41,6 +41,11 @@ func (api *API) sendAsync(table *methods.Table) methods.Route {
 		if err := checkCallback(tx.CallbackURL, api.CallbackHosts); err != nil {
 			return nil, err
 		}
+		if req.PrivateField != "" { // a client without a callback would never learn of a mistake in these fields
+			if _, err := decodePrivateTx(req); err != nil {
+				return nil, err
+			}
+		}
 		send := func(ctx context.Context) {
 			defer func() { <-api.async }()
 			ctx, cancel := detach(ctx)

@@ -68,6 +68,7 @@ func TestPrivateDataIsNeverPublished(t *testing.T) {
 		`"method":"eth_sendTransaction","params":[{DATA,"privacyFlag":0,"privacyFlag":1}]`,
 		`"method":"eth_sendRawTransaction","params":["0x5ec2e7",{KEY}]`,
 		`"method":"eth_sendTransactionAsync","params":[{DATA,KEY,"callbackUrl":"http://app.example"}]`,
+		`"method":"eth_sendTransactionAsync","params":[{DATA,"privateFor":["k"]}]`,
 		`"method":"eea_sendRawTransaction","params":["0x5ec2e7"]`,
 		`"method":"eth_sendTransaction","params":[{DATA,"to":"` + contract.Hex() + `"}]`,
 		`"method":"eth_sendTransaction","params":[{DATA,"input":null,"TO":"` + contract.Hex() + `"}]`,
