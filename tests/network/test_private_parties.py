@@ -19,7 +19,7 @@ from quorumkit.operations import members
 from quorumkit.operations.network import load_network
 from quorumkit.util.reporting import silent
 from support import cells
-from support.networks import RunningNetwork, brought_up, eventually, quorumkit
+from support.networks import TIMEOUT, RunningNetwork, begin, brought_up, eventually, quorumkit
 
 pytestmark = pytest.mark.network
 
@@ -206,3 +206,20 @@ def test_a_rehearsal_hides_private_data_and_loses_nothing(network: RunningNetwor
     assert not [*network.node(3).glob("*/*.hidden")]
     write(network, shared, 6, 2, 3)
     wait_for_value(network, 3, shared, cells.after_write(5, 6))
+
+
+@pytest.mark.slow
+def test_nodes_that_created_their_own_keys_are_replaced_and_removed(bft, tmp_path) -> None:
+    with brought_up(tmp_path / "bank", "-n", "1", "--observers", "2", "--private", "--exchange") as network:
+        contract = create(network, 2, 3)
+        write(network, contract, 5, 2, 3)
+        network.down()
+        shutil.rmtree(network.node(2))
+        with begin("up", network.path) as starting:
+            eventually(lambda: quorumkit("node", "replace", "node2", "-d", network.path).code == 0, "replace", pause=1)
+            starting.communicate(timeout=TIMEOUT)
+        wait_for_value(network, 2, contract, 5)
+        assert network.on_node("node remove node3 --json").json["parties"]["complete"]
+        assert listed(network, contract) == (["node1", "node2"], "active")
+        write(network, contract, 6, 2)
+        wait_for_value(network, 2, contract, cells.after_write(5, 6))
