@@ -17,6 +17,8 @@ from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_record import read_record
 from quorumkit.operations import members
 from quorumkit.operations.network import load_network
+from quorumkit.operations.private import add_party, remove_party
+from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import silent
 from support import cells
 from support.networks import TIMEOUT, RunningNetwork, begin, brought_up, eventually, quorumkit
@@ -108,6 +110,18 @@ def test_contracts_that_belong_together_get_and_lose_a_party_in_one_step(network
     wait_for_value(network, 3, proxy, 7)
     assert listed(network, proxy, "node3") == (["node1", "node2"], "left")
     assert "active on node1, node2; left on node3" in network.on_node("private list").out
+
+
+def test_parties_are_changed_over_http_as_in_pods(network: RunningNetwork, monkeypatch) -> None:
+    async def connect(opened: OpenNetwork, node: Any) -> Any:
+        return opened.over_http(node)
+
+    contract = create(network)
+    monkeypatch.setattr(OpenNetwork, "connect", connect)
+    opened = load_network(NetworkDirectory(network.path))
+    for change, parties in ((add_party, ["node1", "node2", "node3"]), (remove_party, ["node1", "node2"])):
+        asyncio.run(change(opened, "node3", [contract], silent))
+        assert listed(network, contract) == (parties, "active")
 
 
 @pytest.mark.slow

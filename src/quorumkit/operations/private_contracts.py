@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from functools import partial
 from pathlib import Path
@@ -12,10 +12,11 @@ from typing import Any, Literal
 
 from quorumkit.errors import NodeError, RpcError, UsageError
 from quorumkit.ethereum.hashing import checksum_address
-from quorumkit.ethereum.rpc import IpcRpc, Rpc, expecting
+from quorumkit.ethereum.rpc import IpcRpc, Rpc, expecting, quantity
 from quorumkit.model.directory import not_running
 from quorumkit.model.engine import EngineProfile
 from quorumkit.model.node_record import read_record
+from quorumkit.model.node_status import CATCHING_UP
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.node.control import METHOD_NOT_FOUND
 from quorumkit.operations.network import connected, find_node
@@ -81,6 +82,8 @@ class PrivateNodes:
     """Names of the parties of every new contract."""
     option: str = ""
     """Option that selects these nodes, for commands in hints."""
+    behind: Collection[str] = ()
+    """Nodes whose statuses said at the start that they are fetching payloads."""
 
 
 @dataclass(frozen=True)
@@ -145,8 +148,9 @@ async def nodes_of(network: OpenNetwork, only: str | None = None) -> AsyncIterat
     if not await network.is_running():
         raise not_running(network.directory, spec.name)
     keys = {node.name: node.identity.tm_key for node in chosen if node.identity.tm_key}
+    behind = [status.name for status in await network.status() if status.figures.get(CATCHING_UP)]
     async with connected({node.name: partial(network.connect, node) for node in chosen}) as (connections, failures):
-        yield PrivateNodes(connections, keys, failures, always_parties(spec), network.directory.as_option)
+        yield PrivateNodes(connections, keys, failures, always_parties(spec), network.directory.as_option, behind)
 
 
 @contextlib.asynccontextmanager
@@ -183,7 +187,7 @@ async def load_overview(nodes: PrivateNodes) -> Overview:
 
     async def ask(name: str, rpc: Rpc) -> None:
         try:
-            answers[name] = await _ask(name, rpc)
+            answers[name] = await _ask(name, rpc, is_behind=name in nodes.behind)
         except RpcError as error:
             outdated = f"{name} runs an earlier Quorumkit, which cannot list private contracts"
             unreachable[name] = outdated if error.code == METHOD_NOT_FOUND else error.message
@@ -219,13 +223,15 @@ class _Answers:
     is_behind: bool
 
 
-async def _ask(name: str, rpc: Rpc) -> _Answers:
+async def _ask(name: str, rpc: Rpc, *, is_behind: bool) -> _Answers:
     members = await members_seen_by(rpc)
     proposals = await rpc.call("quorumkit_partyChanges")
     contracts = await rpc.call("quorumkit_privateContracts")
-    status = await rpc.call("quorumkit_privateStatus")
-    with expecting(name):
-        return _Answers(members, contracts, proposals, status["block"], bool(status.get("behind")))
+    block = quantity(await rpc.call("eth_blockNumber"), "eth_blockNumber", name)
+    if isinstance(rpc, IpcRpc):  # only the socket has this method, whose answer is more recent than the node's status
+        with expecting(name):
+            is_behind = bool((await rpc.call("quorumkit_privateStatus")).get("behind"))
+    return _Answers(members, contracts, proposals, block, is_behind)
 
 
 def _combine(answers: Mapping[str, _Answers], unreachable: Mapping[str, str]) -> Overview:
