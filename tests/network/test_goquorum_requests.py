@@ -231,7 +231,7 @@ def test_mandatory_recipients_must_be_parties(only_bft, nodes, keys):
             nodes[0].deploy(1, mandatoryFor=mandatory, **fields)
 
 
-def test_extension_needs_only_the_vote_of_the_new_party(nodes, keys):
+def test_extension_needs_only_the_vote_of_the_new_party(only_bft, nodes, keys):
     contract = nodes[0].deploy(11, privateFor=[keys[1]])["contractAddress"]
     asking = {"from": nodes[0].account, "privateFor": [keys[2]]}
     sent = nodes[0]("quorumExtension_extendContract", contract, keys[2], nodes[2].account, asking)
