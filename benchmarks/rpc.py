@@ -3,7 +3,7 @@
     .venv/bin/python benchmarks/rpc.py [--seconds 2] [--rounds 7] [--connections 1 16 64]
 
 One `bft` node with private transactions runs; geth opens its own port on loopback for the comparison. `wrk` sends to
-both ports in turn, from the same processors. Aim: 0.95 times the requests of geth alone.
+both ports in turn, from the same processors.
 """
 
 from __future__ import annotations

@@ -78,6 +78,20 @@ def test_key_without_private_right_sees_what_a_non_party_sees(network):
     assert not [path for path in files if secret in path.read_bytes()]
 
 
+def test_private_url_needs_the_private_right(network):
+    def private_url(*options):
+        return network.run("connect", "--private-for", "node2", "--json", *options)
+
+    party, outsider = add_key(network, "app", "read,private")["key"], add_key(network, "public", "read")["key"]
+    connection = private_url("--api-key", party).json
+    assert post(connection["url"], "eth_chainId")["result"] == hex(connection["chain_id"])
+    refusal = post(private_url("--api-key", outsider).json["url"], "eth_chainId")
+    assert 'lacks the right "private"' in refusal["error"]["message"]
+    without_key = private_url()
+    assert "pass --api-key" in without_key.err
+    assert post(without_key.json["url"], "eth_chainId")["status"] == 401
+
+
 async def test_removed_key_loses_its_websocket(network):
     url = add_key(network, "leaving", "read")["url"]
     async with aiohttp.ClientSession() as session, session.ws_connect(url) as ws:

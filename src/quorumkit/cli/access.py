@@ -150,9 +150,20 @@ def dashboard(
     help="Print a URL where every transaction is private to the node (default: node1) and these nodes, separated by "
     "commas.",
 )
+@click.option(
+    "--api-key",
+    metavar="KEY",
+    envvar="QUORUMKIT_API_KEY",
+    help="The key for the URLs, if the network requires API keys.",
+)
 @json_option
 def connect(
-    directory: NetworkDirectory, name: str | None, tool: str | None, private_for: str | None, as_json: bool
+    directory: NetworkDirectory,
+    name: str | None,
+    tool: str | None,
+    private_for: str | None,
+    api_key: str | None,
+    as_json: bool,
 ) -> None:
     """Show how to connect your tools: URLs, chain id, an account with ether.
 
@@ -164,12 +175,12 @@ def connect(
     quorumkit connect --private-for node2,node4 --to hardhat
     eval "$(quorumkit connect --to env)"
     """
-    from quorumkit.operations.connect import NO_KEY, how_to_connect, snippet
+    from quorumkit.operations.connect import NO_API_KEY, NO_KEY, how_to_connect, snippet
     from quorumkit.operations.network import load_network
 
     network = load_network(directory)
     parties = None if private_for is None else private_for.replace(",", " ").split()
-    way = asyncio.run(how_to_connect(network, name=name, private_for=parties))
+    way = asyncio.run(how_to_connect(network, name=name, private_for=parties, api_key=api_key and api_key.strip()))
     if as_json:
         print_json(_as_json(way, tool), as_it_is=True)
     elif tool is None:
@@ -180,6 +191,8 @@ def connect(
         warn(f"{way.node.name} is {way.node.state}; start the network: quorumkit up{directory.as_argument}")
     elif way.tunnel:
         warn(f"the URL works while this command runs: {shlex.join(way.tunnel.command)}")
+    if way.connection.url.endswith(NO_API_KEY):
+        warn(f"{way.connection.name} requires API keys: pass --api-key KEY; `quorumkit api-key add NAME` makes one")
     if tool and not way.connection.private_keys and NO_KEY in snippet(tool, way.connection):
         warn(
             f"{way.connection.name} has no developer accounts: replace {NO_KEY} by the key of an account of yours; "

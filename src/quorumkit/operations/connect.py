@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from string import Template
@@ -24,6 +25,7 @@ from quorumkit.platforms.nodes import OpenNetwork
 NO_KEY = "0xYOUR_PRIVATE_KEY"
 """Placeholder for a private key that is unknown here."""
 NO_ACCOUNT = "0xYOUR_ADDRESS"
+NO_API_KEY = "YOUR_API_KEY"
 
 _NO_SUCH_METHOD, _INVALID_PARAMS = -32601, -32602
 """Error codes of JSON-RPC 2.0."""
@@ -94,11 +96,12 @@ def _values(to: Connection) -> Mapping[str, str]:
         "chain_id": str(to.chain_id),
         "hex_chain_id": hex(to.chain_id),
         "url": to.url,
+        "shell_url": shlex.quote(to.url),
         "value": "0" if to.parties else "1",  # private transactions cannot send ether
         "account": to.account or NO_ACCOUNT,
         "private_key": to.private_keys[0] if to.private_keys else NO_KEY,
         "hardhat_keys": "\n".join(f"    '{key}'," for key in to.private_keys or [NO_KEY]),
-        "export_ws": f"export ETH_WS_URL={to.ws_url}" if to.ws_url else "",
+        "export_ws": f"export ETH_WS_URL={shlex.quote(to.ws_url)}" if to.ws_url else "",
         "viem_ws": f", webSocket: ['{to.ws_url}']" if to.ws_url else "",
         "viem_contracts": f"  contracts: {{ multicall3: {{ address: '{to.multicall3}' }} }}," if to.multicall3 else "",
         "ethers_blocks": "provider.on('block', () => {})" if to.blocks_on_demand else "",
@@ -118,18 +121,18 @@ def _values(to: Connection) -> Mapping[str, str]:
 
 TOOLS: Mapping[str, str] = {
     "env": """\
-export ETH_RPC_URL=$url
+export ETH_RPC_URL=$shell_url
 $export_ws
 export CHAIN_ID=$chain_id
 export ETH_FROM=$account
 export PRIVATE_KEY=$private_key
 """,
     "curl": """\
-curl -s $url -H 'Content-Type: application/json' \\
+curl -s $shell_url -H 'Content-Type: application/json' \\
   -d '{"jsonrpc":"2.0","id":1,"method":"eth_blockNumber","params":[]}'
 """,
     "foundry": """\
-export ETH_RPC_URL=$url
+export ETH_RPC_URL=$shell_url
 export ETH_FROM=$account
 $export_evm
 cast block-number
@@ -231,13 +234,18 @@ class Connecting:
 
 
 async def how_to_connect(
-    network: OpenNetwork, *, name: str | None = None, private_for: Sequence[str] | None = None
+    network: OpenNetwork,
+    *,
+    name: str | None = None,
+    private_for: Sequence[str] | None = None,
+    api_key: str | None = None,
 ) -> Connecting:
     """Chooses the node to connect to: the named node, otherwise the gateway if there is one, otherwise the first ready
     node.
 
     With `private_for`, the connection is the node's private URL for these parties. The node is a party too, so the
-    default is the first node, whatever its state.
+    default is the first node, whatever its state. If the network requires API keys, the URLs contain `api_key`, or a
+    placeholder.
 
     Raises:
         UsageError: there is no node with this name, or the network has no private URLs.
@@ -261,6 +269,11 @@ async def how_to_connect(
     )
     if private_for is not None:
         connection = await _private_connection(network, status, connection, private_for)
+    if network.spec.rpc.api_keys:
+        query = "?key=" + quote(api_key or NO_API_KEY, safe="")
+        connection = replace(
+            connection, url=connection.url + query, ws_url=connection.ws_url and connection.ws_url + query
+        )
     return Connecting(status, connection, tunnel, by_gateway=gateway is not None)
 
 
