@@ -45,6 +45,7 @@ from quorumkit.model.node_keys import (
     NODEKEY,
     PASSWORD,
     TM_KEY,
+    TM_PUBLIC_KEY,
     ExtraKeys,
     PublicIdentity,
     add_tm_key,
@@ -332,11 +333,13 @@ def own_identity(
     (directory / PASSWORD).unlink(missing_ok=True)
     for leftover in (directory / KEYSTORE).glob("*"):
         leftover.unlink()
-    secrets = generate_secrets(transaction_manager=transaction_manager, further=further)
+    # A member that comes from another network puts its transaction manager's key files here before the first start.
+    has_tm_key = transaction_manager and (directory / TM_PUBLIC_KEY).exists()
+    secrets = generate_secrets(transaction_manager=transaction_manager and not has_tm_key, further=further)
     for path in secrets.further:
         (directory / path).unlink(missing_ok=True)
     write_secrets(directory, secrets)
-    return secrets.identity
+    return load_identity(directory, further) if has_tm_key else secrets.identity
 
 
 def derive_genesis(spec: NetworkSpec, identities: Sequence[PublicIdentity]) -> Genesis:

@@ -80,6 +80,10 @@ _COMMANDS = {
     ),
     "export": ("state:export", "Write the state of a network to a file: balances, code and storage of all accounts."),
     "diff": ("state:diff", "Compare two exported states, account by account."),
+    "migrate": (
+        "migrate:migrate",
+        "Move a GoQuorum or Clique network to a new bft network, with its private contracts.",
+    ),
     "image": ("network:image", "Build the node image for containers."),
     "chart": ("deploy:chart", "Print the path of the Helm chart that comes with this Quorumkit."),
     "systemd": ("deploy:systemd", "Print a systemd unit that starts a network of processes at boot."),

@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import tempfile
+from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING
 
 import click
 
+from quorumkit.cli.migrate import parse_address
 from quorumkit.cli.options import WholeRange, directory_argument, json_option
-from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line
+from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, warn
 from quorumkit.errors import CorruptFileError, UsageError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.values import format_ether
@@ -140,9 +142,32 @@ def export() -> None:
     show_default=True,
     help="The format. `alloc`: accounts for the first block of another network, `genesis.alloc` in its spec.",
 )
+@click.option(
+    "--url", metavar="URL", help="Read from this GoQuorum node instead: an HTTP URL, or the path of geth.ipc."
+)
+@click.option(
+    "--private", is_flag=True, help="With --url: export the node's private contracts, for `quorumkit migrate`."
+)
+@click.option(
+    "--tm",
+    type=click.Path(path_type=Path, exists=True, dir_okay=False),
+    metavar="SOCKET",
+    help="With --private: the socket of the node's transaction manager, which knows the parties.",
+)
+@click.option("--contract", "contracts", multiple=True, metavar="ADDRESS", help="With --private: only this contract.")
 @json_option
 def state(
-    directory: NetworkDirectory, to: Path | None, height: int | None, node: str | None, form: str, *, as_json: bool
+    directory: NetworkDirectory,
+    *,
+    to: Path | None,
+    height: int | None,
+    node: str | None,
+    form: Form,
+    url: str | None,
+    private: bool,
+    tm: Path | None,
+    contracts: Sequence[str],
+    as_json: bool,
 ) -> None:
     """Write balances, nonces, code and storage of all accounts to one file.
 
@@ -152,14 +177,24 @@ def state(
     \b
     quorumkit export state
     quorumkit export state mynet --height 1200 --to before.state
+    quorumkit export state --url data/geth.ipc --private --tm tm.ipc --height 1200
     """
     from quorumkit.operations.network import find_node, load_network
     from quorumkit.operations.state import export_state
 
+    if (tm or contracts) and not private:
+        raise UsageError("--tm and --contract: only with --private")
+    if private and (url is None or form != "state"):
+        raise UsageError("--private needs --url, and cannot be written --as alloc")
+    if url is not None:
+        if node:
+            raise UsageError("--node: not with --url, which names the node")
+        asyncio.run(_export_url(url, to, height, form, private=private, tm=tm, contracts=contracts, as_json=as_json))
+        return
     network = load_network(directory)
     name = find_node(network.plan, node).name if node else None
     with ProgressLine(quiet=as_json) as progress:
-        exported = asyncio.run(export_state(network, to, progress, height=height, node=name, form=cast("Form", form)))
+        exported = asyncio.run(export_state(network, to, progress, height=height, node=name, form=form))
     if as_json:
         print_json({"network": network.spec.name, **exported.to_json()})
     else:
@@ -167,3 +202,39 @@ def state(
             f"{network.spec.name}: {exported.accounts} accounts and {exported.slots} storage slots after block "
             f"{exported.block}, verified by its state root, in {exported.file}"
         )
+
+
+async def _export_url(
+    url: str,
+    to: Path | None,
+    height: int | None,
+    form: Form,
+    *,
+    private: bool,
+    tm: Path | None,
+    contracts: Sequence[str],
+    as_json: bool,
+) -> None:
+    """Exports from a GoQuorum node that has no network directory, and prints the result."""
+    from quorumkit.migration.export import export_private, export_public
+    from quorumkit.migration.old_node import connect, parse_endpoint
+    from quorumkit.util.addresses import shown_urls
+
+    endpoint, only = parse_endpoint(url), {parse_address(text) for text in contracts}
+    name = shown_urls([endpoint])[endpoint] if isinstance(endpoint, str) else str(endpoint)
+    with ProgressLine(quiet=as_json) as progress:
+        async with connect(endpoint, name) as node:
+            if private:
+                exported = await export_private(node, to, height, progress, manager=tm, only=only)
+            else:
+                exported = await export_public(node, to, height, progress, form=form)
+            later = await node.transactions_after(exported.block)
+    if as_json:
+        print_json({**exported.to_json(), "later_transactions": later})
+        return
+    if later:
+        warn(f"{later} transaction(s) after block {exported.block} are not in the file")
+    print_done(
+        f"{exported.accounts} {'private ' if private else ''}accounts and {exported.slots} storage slots after block "
+        f"{exported.block}, verified by their root, in {exported.file}"
+    )

@@ -189,7 +189,7 @@ def genesis_block_hash(genesis: Mapping[str, Any]) -> str | None:
         _bytes(genesis.get("parentHash", ""), 32),
         keccak256(rlp_encode([])),
         _bytes(genesis.get("coinbase", ""), 20),
-        _state_root(genesis.get("alloc") or {}),
+        state_root(genesis.get("alloc") or {}),
         _root({}),
         _root({}),
         _BLOOM,
@@ -207,7 +207,8 @@ def genesis_block_hash(genesis: Mapping[str, Any]) -> str | None:
     return keccak256_hex(rlp_encode(header))
 
 
-def _state_root(alloc: Mapping[str, Mapping[str, Any]]) -> bytes:
+def state_root(alloc: Mapping[str, Mapping[str, Any]]) -> bytes:
+    """The root of a state with the accounts of a genesis."""
     accounts = {}
     for address, account in alloc.items():
         storage = {

@@ -173,7 +173,8 @@ def plan(
     others = {account.lower(): entry for account, entry in spec.genesis.accounts_beside_nodes.items()}
     balances |= {account: entry.balance for account, entry in others.items()}
     contracts = {account: entry.as_genesis() for account, entry in others.items() if entry.is_contract}
-    if both := own & contracts.keys():  # a contract cannot send transactions (EIP-3607)
+    # An account with code cannot send transactions (EIP-3607).
+    if both := own & {account for account, entry in others.items() if entry.code != "0x"}:
         raise SpecError(f"genesis.alloc.{min(both)}: this is a node's own account, which cannot be a contract")
     genesis = spec.engine_profile.genesis(
         GenesisContent(

@@ -464,7 +464,7 @@ def _alloc_problem(spec: NetworkSpec, profile: EngineProfile) -> str | None:
         if entry.is_contract and what is None:
             contract = profile.built_in_contracts().get(account.lower())
             what = contract.about if contract else None
-            if account.lower() in (address.lower() for address in developers):
+            if entry.code != "0x" and account.lower() in (address.lower() for address in developers):
                 what = "one of genesis.accounts"
         if what is not None:
             return f"genesis.alloc.{account}: the address is already used by {what}"

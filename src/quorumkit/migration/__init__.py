@@ -1,0 +1,1 @@
+"""Moves a GoQuorum or Clique network to `bft`, with its private contracts."""

@@ -1,0 +1,166 @@
+"""Exports the public or private state of a GoQuorum node that is known only by its URL.
+
+Both files have the format of `operations/state.py`. In a private export, the first line also has `"private": true`, its
+state root is that of the node's private state, and a contract's line has `parties` if they are known.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import tempfile
+from collections.abc import AsyncIterator, Collection, Iterator, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import orjson
+
+from quorumkit.errors import CorruptFileError, NodeError, RpcError, UsageError
+from quorumkit.ethereum.hashing import EMPTY_ROOT, RlpItem, TrieRoot, keccak256, keccak256_hex, rlp_encode
+from quorumkit.ethereum.rpc import expecting
+from quorumkit.migration.old_node import Dump, OldNode
+from quorumkit.operations.state import Exported, Form, StateHeader, read_rows, write_alloc
+from quorumkit.util.files import new_file
+from quorumkit.util.reporting import Progress
+
+_METHOD_NOT_FOUND = -32601
+_YIELD_AFTER = 256  # rows
+
+
+async def export_public(
+    node: OldNode, to: Path | None, height: int | None, progress: Progress, *, form: Form = "state"
+) -> Exported:
+    """Writes the public state after a block to a new file, and checks it against the block's state root.
+
+    Raises:
+        UsageError: the file exists.
+        NodeError, RpcError: the node does not have the whole state.
+    """
+    header = await _header(node, height)
+    path = to or Path(f"chain{header.chain_id}-{header.block}.{'state' if form == 'state' else 'alloc.json'}")
+    accounts = node.public_accounts(header.block)
+    if form == "state":
+        return await _write(node, path, header, accounts, progress)
+    with new_file(path) as file, tempfile.TemporaryDirectory(dir=path.parent, prefix=".export.") as folder:
+        exported = await _write(node, Path(folder) / "state", header, accounts, progress)
+        write_alloc(read_rows(Path(exported.file)), (), file)
+    return replace(exported, file=str(path.absolute()))
+
+
+async def export_private(
+    node: OldNode,
+    to: Path | None,
+    height: int | None,
+    progress: Progress,
+    *,
+    manager: Path | None,
+    only: Collection[str] = (),
+) -> Exported:
+    """Writes the node's private state after a block to a new file with mode 0600, and checks it against the node's
+    private state root. `manager` is the socket of the node's transaction manager. `only` selects contracts, which are
+    then checked against their storage roots. Raises like `export_public`."""
+    header = await _header(node, height)
+    parties = await node.recipients(manager, header.block, progress) if manager else {}
+    if only:
+        dumps = [each async for each in node.private_accounts(header.block) if each[0] in only and each[1].get("code")]
+        if missing := {*only} - {address for address, _ in dumps}:
+            raise UsageError(f"{min(missing)} is not a private contract of {node.name} at block {header.block}")
+        root, accounts = _state_root(dumps), _each(dumps)
+    else:
+        root = await node.rpc.call("debug_privateStateRoot", hex(header.block))
+        accounts = node.private_accounts(header.block)
+    path = to or Path(f"chain{header.chain_id}-{header.block}.private.state")
+    return await _write(node, path, replace(header, state_root=root), accounts, progress, parties)
+
+
+async def _header(node: OldNode, height: int | None) -> StateHeader:
+    """Returns the block, after checking that the node is a GoQuorum with the debug API."""
+    header = await node.header(height)
+    try:
+        await node.rpc.call("debug_privateStateRoot", hex(header.block))
+    except RpcError as error:
+        if error.code != _METHOD_NOT_FOUND:
+            raise
+        raise NodeError(
+            f"{node.name} does not serve GoQuorum's debug API",
+            hint="give the path of the node's geth.ipc, or add `debug` to its --http.api",
+        ) from None
+    return header
+
+
+async def _write(
+    node: OldNode,
+    path: Path,
+    header: StateHeader,
+    accounts: AsyncIterator[tuple[str, Dump]],
+    progress: Progress,
+    parties: Mapping[str, Sequence[str]] | None = None,
+) -> Exported:
+    """Writes and checks a state. `parties` is None for public state."""
+    stage = f"reading the {'public' if parties is None else 'private'} state of {node.name}"
+    progress(stage)
+    with new_file(path) as file:
+        file.write(orjson.dumps(json.loads(header.line()) | ({} if parties is None else {"private": True})) + b"\n")
+        with expecting(node.name):
+            async for address, dump in accounts:
+                account = _account_row(address, dump)
+                if parties and address in parties:
+                    account["parties"] = parties[address]
+                file.writelines(orjson.dumps(row) + b"\n" for row in (account, *_slot_rows(dump)))
+                progress(stage, int(account["account"][2:4], 16) * 100 // 256, 100)
+        file.flush()
+        counts = await _prove(node, Path(file.name), progress)
+    return Exported(node.name, header.block, header.block_hash, header.state_root, *counts, str(path.absolute()))
+
+
+async def _prove(node: OldNode, path: Path, progress: Progress) -> tuple[int, int]:
+    """Checks the file's state root, and returns its numbers of accounts and slots."""
+    accounts = slots = 0
+    try:
+        for row in read_rows(path):
+            accounts, slots = accounts + (not row.slot), slots + bool(row.slot)
+            if (accounts + slots) % _YIELD_AFTER == 0:
+                progress(f"checking the state of {node.name}", int(row.account[2:4], 16) * 100 // 256, 100)
+                await asyncio.sleep(0)
+    except CorruptFileError as error:
+        raise NodeError(
+            f"{node.name} lacks preimages (addresses or storage keys): {error.message.removeprefix(f'{path}: ')}",
+            hint="let the node run all blocks again (full sync from an empty chain), which stores them",
+        ) from None
+    return accounts, slots
+
+
+def _account_row(address: str, dump: Dump) -> dict[str, Any]:
+    row = {
+        "account": keccak256_hex(bytes.fromhex(address[2:])),
+        "address": address,
+        "nonce": hex(dump["nonce"]),
+        "balance": hex(int(dump["balance"])),
+    }
+    if dump.get("code"):
+        row["code"] = "0x" + dump["code"]
+    if dump["root"] != EMPTY_ROOT.hex():
+        row["storage_root"] = "0x" + dump["root"]
+    return row
+
+
+def _slot_rows(dump: Dump) -> Iterator[dict[str, str]]:
+    slots = ((keccak256_hex(bytes.fromhex(key[2:])), key, value) for key, value in (dump.get("storage") or {}).items())
+    for digest, key, value in sorted(slots):
+        yield {"slot": digest, "key": key, "value": hex(int(value, 16))}
+
+
+def _state_root(dumps: Sequence[tuple[str, Dump]]) -> str:
+    """Returns the root of a state with only these accounts."""
+    trie = TrieRoot()
+    for address, dump in dumps:
+        hashes = bytes.fromhex(dump["root"]), bytes.fromhex(dump["codeHash"])
+        fields: list[RlpItem] = [dump["nonce"], int(dump["balance"]), *hashes]
+        trie.add(keccak256(bytes.fromhex(address[2:])), rlp_encode(fields))
+    return "0x" + trie.root().hex()
+
+
+async def _each(dumps: Sequence[tuple[str, Dump]]) -> AsyncIterator[tuple[str, Dump]]:
+    for dump in dumps:
+        yield dump

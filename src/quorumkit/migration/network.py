@@ -1,0 +1,256 @@
+"""Migrates a whole network directory: `quorumkit migrate OLD NEW`.
+
+Each run exports the old state again and does the steps that are missing, so a killed run can be repeated. The new
+directory records the block and the choices, which later runs use too.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import tempfile
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import asdict, dataclass, field, replace
+from pathlib import Path
+
+from quorumkit.engines.transaction_managers import TM_SOCKET
+from quorumkit.errors import CorruptFileError, NodeError, UsageError
+from quorumkit.migration import old_node
+from quorumkit.migration.contracts import Contract, contracts_in
+from quorumkit.migration.export import export_private
+from quorumkit.migration.findings import find_changes
+from quorumkit.migration.importer import Importer, batches
+from quorumkit.migration.new_network import check_genesis, check_keys, copy_keys, new_spec, read_alloc
+from quorumkit.migration.plan import plan_contracts
+from quorumkit.migration.report import Report
+from quorumkit.model.directory import NetworkDirectory, locked
+from quorumkit.model.network import Node
+from quorumkit.operations.create import write_spec
+from quorumkit.operations.network import find_node
+from quorumkit.operations.state import StateHeader, export_state, read_header
+from quorumkit.operations.up import start_network
+from quorumkit.platforms.nodes import OpenNetwork
+from quorumkit.util.files import mark_in_use, private_directory, read_json, remove_tree, to_json, write_atomic
+from quorumkit.util.reporting import Progress
+
+_RECORD = "migration.json"
+_EXPORTS = "migration"
+
+
+@dataclass(frozen=True)
+class Options:
+    """The operator's choices. Addresses are in lower case."""
+
+    height: int | None = None
+    node: str | None = None
+    """The node to read the public state from."""
+    use: Mapping[str, str] = field(default_factory=dict)
+    """The node whose version of a contract moves, by address."""
+    leave: Collection[str] = ()
+    drop_later: bool = False
+    """Whether transactions after the block may be lost."""
+    dry_run: bool = False
+
+
+@dataclass(frozen=True)
+class _Record:
+    """The block and the choices with which a new network was created."""
+
+    header: StateHeader
+    use: Mapping[str, str]
+    leave: Collection[str]
+
+
+def migrate_network(old: OpenNetwork, new: NetworkDirectory, options: Options, progress: Progress) -> Report:
+    """Creates and starts the new network with the state of the running old one, which it only reads. Creates nothing
+    if the report has problems or differences.
+
+    Raises:
+        UsageError: the old network cannot be migrated, or the new directory is in use.
+        NotRunningError, NodeError, RpcError: an old node does not answer, or lacks state.
+    """
+    _check_old(old, new)
+    use = {address: find_node(old.plan, name).name for address, name in options.use.items()}
+    source = find_node(old.plan, options.node).name if options.node else None
+    earlier = _earlier_run(new, options.height)
+    use, leave = _with_earlier_choices(earlier, use, options.leave, new) if earlier else (use, options.leave)
+    with _export_directory(new, dry_run=options.dry_run) as folder:
+        public = folder / "public.state"
+        height = earlier.header.block if earlier else options.height
+        exported = asyncio.run(export_state(old, public, progress, height=height, node=source))
+        header, witness = read_header(public), find_node(old.plan, exported.node)
+        if earlier and earlier.header != header:
+            raise UsageError(f"{new.path} was migrated from another network", hint="name a new directory")
+        exports = asyncio.run(_export_private(old, header, folder, progress))
+        keys = {node.name: node.identity.tm_key for node in old.plan.nodes if node.identity.tm_key}
+        plan = plan_contracts(exports, keys, use, leave)
+
+        progress("checking the contracts")
+        alloc = read_alloc(public)
+        spec = new.read_spec() if earlier else new_spec(old.spec, new, alloc)
+        report = Report(header.block, header.block_hash, options.dry_run, header.state_root)
+        report.accounts, report.slots, report.contracts = exported.accounts, exported.slots, plan.results
+        report.findings = find_changes(contracts_in(public).values(), plan.moving) + plan.findings
+        asyncio.run(_check_later_transactions(old, witness, report, options))
+        if options.dry_run or not report.ok:
+            return report
+
+        progress("creating the new network")
+        write_atomic(new.state / _RECORD, to_json(asdict(_Record(header, use, sorted(leave)))))
+        write_spec(new, spec)
+        with locked(new):
+            copy_keys(old, new, spec)
+        network = OpenNetwork(new, spec)
+        start_network(network, progress)
+        progress("comparing the state root")
+        check_genesis(new, alloc, header)
+        if plan.moving:
+            asyncio.run(_import(network, plan.moving.values(), progress))
+    report.contracts = [replace(each, status="moved") if each.status == "ready" else each for each in plan.results]
+    asyncio.run(_check_later_transactions(old, witness, report, options))
+    return report
+
+
+def _check_old(old: OpenNetwork, new: NetworkDirectory) -> None:
+    spec, path = old.spec, old.directory.path
+    if spec.consensus.kind == "bft":
+        raise UsageError(f"{path} is a bft network already", hint="only GoQuorum and Clique networks need a migration")
+    if new.path.resolve().is_relative_to(path.resolve()):
+        raise UsageError(f"{new.path} is in the old network's directory", hint="name a directory next to it")
+    if spec.identities != "generated":
+        raise UsageError(
+            f"{path} does not have its nodes' keys, as each node created its own",
+            hint="see `Each member moves its own node` in docs/how-to/leave-goquorum.md",
+        )
+    if spec.nodes.denied:
+        raise UsageError(
+            f"node{spec.nodes.denied[0]} is denied, and would be a member of the new network",
+            hint="remove it with `quorumkit node remove`, or allow it with `quorumkit members allow`",
+        )
+    check_keys(old)
+
+
+def _earlier_run(new: NetworkDirectory, height: int | None) -> _Record | None:
+    """Returns the record of the run that created the new network; None if there is no network yet."""
+    record = new.state / _RECORD
+    if not new.exists():
+        if new.path.exists() and (not new.path.is_dir() or {*new.path.iterdir()} - {new.state}):
+            raise UsageError(f"{new.path} exists and is not an empty directory", hint="name a new directory")
+        return None
+    if not record.exists():
+        raise UsageError(f"{new.path} is a network already", hint="name a new directory")
+    try:
+        fields = read_json(record, what="record of a migration")
+        header, use, leave = StateHeader(**fields["header"]), dict(fields["use"]), list(fields["leave"])
+    except (TypeError, KeyError, ValueError):
+        raise CorruptFileError(f"{record}: not a record of a migration") from None
+    if height not in (None, header.block):
+        raise UsageError(
+            f"{new.path} has the state after block {header.block}, not {height}",
+            hint=f"name a new directory, or remove it first: quorumkit destroy{new.as_argument}",
+        )
+    return _Record(header, use, leave)
+
+
+def _with_earlier_choices(
+    earlier: _Record, use: Mapping[str, str], leave: Collection[str], new: NetworkDirectory
+) -> tuple[dict[str, str], Collection[str]]:
+    """Returns the choices for a repeated run. Only a contract that was left behind can get another choice."""
+    changed = {address for address, name in use.items() if earlier.use.get(address) != name} | {*leave}
+    if moved := changed - {*earlier.leave}:
+        raise UsageError(
+            f"{min(moved)}: an earlier run moved it with another choice",
+            hint=f"name a new directory, or remove it first: quorumkit destroy{new.as_argument}",
+        )
+    return {**earlier.use, **use}, {*earlier.leave} - {*use} | {*leave}
+
+
+@contextlib.contextmanager
+def _export_directory(new: NetworkDirectory, *, dry_run: bool) -> Iterator[Path]:
+    """Yields a private directory for the exports, and removes it afterwards. It also keeps a second run out."""
+    if dry_run:
+        with tempfile.TemporaryDirectory(prefix="quorumkit-") as temporary:
+            yield Path(temporary)
+        return
+    new.path.mkdir(parents=True, exist_ok=True)
+    folder = private_directory(private_directory(new.state) / _EXPORTS)
+    try:
+        lock = mark_in_use(folder)
+    except BlockingIOError:
+        raise NodeError(f"another migration to {new.path} is running", hint="wait for it, or stop it") from None
+    try:
+        for leftover in folder.iterdir():
+            leftover.unlink()
+        yield folder
+    finally:
+        remove_tree(folder)
+        os.close(lock)
+        with contextlib.suppress(OSError):  # they are empty only if no network was created
+            new.state.rmdir()
+            new.path.rmdir()
+
+
+def _connect(old: OpenNetwork, node: Node) -> contextlib.AbstractAsyncContextManager[old_node.OldNode]:
+    return old_node.connect(old.platform.route(node.name).client_socket or node.endpoints.rpc_url, node.name)
+
+
+async def _export_private(
+    old: OpenNetwork, header: StateHeader, folder: Path, progress: Progress
+) -> dict[str, dict[str, Contract]]:
+    """Returns each node's private contracts. All nodes must run, as any of them may be a party."""
+    if old.spec.transaction_manager is None:
+        return {}
+    if stopped := [status.name for status in await old.status() if not status.started]:
+        raise NodeError(
+            f"{stopped[0]} does not run, so its private contracts are unknown",
+            hint=f"quorumkit node start {stopped[0]}{old.directory.as_option}",
+        )
+    exports = {}
+    for node in old.plan.nodes:
+        path = folder / f"{node.name}.state"
+        async with _connect(old, node) as connection:
+            manager = old.directory.node(node.name) / TM_SOCKET
+            exported = await export_private(connection, path, header.block, progress, manager=manager)
+        if exported.block_hash != header.block_hash:
+            raise NodeError(f"{node.name} has another block {header.block} than the others", hint="quorumkit check")
+        exports[node.name] = contracts_in(path)
+    return exports
+
+
+async def _check_later_transactions(old: OpenNetwork, node: Node, report: Report, options: Options) -> None:
+    async with _connect(old, node) as connection:
+        report.later_transactions = await connection.transactions_after(report.block)
+    if report.later_transactions and not options.drop_later:
+        report.problems.append(
+            f"the old network has {report.later_transactions} transaction(s) after block {report.block}: stop its "
+            "applications and migrate to a new directory, or accept the loss with --drop-later"
+        )
+
+
+async def _import(network: OpenNetwork, contracts: Collection[Contract], progress: Progress) -> None:
+    """Imports the contracts that their parties do not have yet, one change after the other."""
+    async with contextlib.AsyncExitStack() as stack:
+        nodes: dict[str, Importer] = {}
+        for node in network.plan.members:
+            rpc = await stack.enter_async_context(await network.connect(node))
+            nodes[str(node.identity.tm_key)] = Importer(node.name, str(node.identity.tm_key), rpc)
+        present: set[str] = set()
+        for importer in nodes.values():
+            for change in await importer.imports():
+                if change["state"] == "approved":  # a killed run left it
+                    await importer.wait_until_done(change["address"])
+            present.update(await importer.present())
+        missing = [contract for contract in contracts if contract.address not in present]
+        done = len(contracts) - len(missing)
+        for batch in batches(missing):
+            progress("importing private contracts", done, len(contracts))
+            if not nodes.keys() >= {*batch[0].parties}:
+                raise NodeError(f"a party of {batch[0].address} is no longer a member of {network.spec.name}")
+            parties = [nodes[key] for key in batch[0].parties]
+            await asyncio.gather(*(party.stage(batch) for party in parties))
+            address = await parties[0].propose(batch)
+            await asyncio.gather(*(party.approve(address) for party in parties[1:]))
+            await asyncio.gather(*(party.wait_until_done(address) for party in parties))
+            done += len(batch)
+        await asyncio.gather(*(importer.discard() for importer in nodes.values()))

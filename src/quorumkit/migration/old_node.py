@@ -1,0 +1,187 @@
+"""Reads blocks and accounts from a GoQuorum node, and parties from its transaction manager."""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import contextlib
+import json
+import re
+from collections.abc import AsyncIterator, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote
+
+from quorumkit.errors import NodeError, RpcError, UsageError
+from quorumkit.ethereum.hashing import EMPTY_ROOT, keccak256
+from quorumkit.ethereum.rpc import HttpRpc, IpcRpc, Rpc, expecting, parse_answer, quantity, result_of
+from quorumkit.model.tm_keys import TmKeyError, format_public_key, parse_public_key
+from quorumkit.operations.state import StateHeader
+from quorumkit.util.reporting import Progress
+from quorumkit.util.unix_sockets import short_socket_path, unix_http_get
+
+Dump = Mapping[str, Any]
+"""An account in the format of GoQuorum's debug API (core/state/dump.go, DumpAccount)."""
+
+_TIMEOUT = 600.0  # seconds; the node collects its whole private state before it answers
+_CONCURRENT_BLOCKS = 50
+_PAGE_SIZE = 256  # accounts
+_CHUNK_SIZE = 2**18  # bytes
+_PRIVATE_V = ("0x25", "0x26")
+_ACCOUNT = re.compile(rb'"(0x[0-9a-fA-F]{40})":\{')
+_OVERLAP = 64  # bytes; more than a match of _ACCOUNT
+
+
+@dataclass(frozen=True)
+class OldNode:
+    """A connection to a node of the old network. It only reads."""
+
+    name: str
+    endpoint: str | Path
+    """The node's HTTP URL or unix socket."""
+    rpc: Rpc
+
+    async def header(self, height: int | None) -> StateHeader:
+        """Returns the block with this number, or the latest block.
+
+        Raises:
+            NodeError: the node has no such block.
+        """
+        block = await self.rpc.call("eth_getBlockByNumber", "latest" if height is None else hex(height), False)
+        if block is None:
+            raise NodeError(f"{self.name} has no block {height} yet")
+        chain_id = quantity(await self.rpc.call("eth_chainId"), "eth_chainId", self.name)
+        with expecting(f"{self.name}: eth_getBlockByNumber"):
+            return StateHeader(chain_id, int(block["number"], 16), block["hash"], block["stateRoot"])
+
+    async def transactions_after(self, height: int) -> int:
+        """Counts the transactions in later blocks."""
+        head = (await self.header(None)).block
+        return sum([len(block["transactions"]) async for block in self._blocks(height + 1, head, full=False)])
+
+    async def public_accounts(self, height: int) -> AsyncIterator[tuple[str, Dump]]:
+        """Yields the public accounts with their addresses, sorted by the hash of the address."""
+        start: str | None = base64.b64encode(bytes(32)).decode()
+        while start:
+            page = await self._account_range(height, start, _PAGE_SIZE, storage=False)
+            for address in sorted(page["accounts"], key=_hash):
+                dump = page["accounts"][address]
+                if dump["root"] != EMPTY_ROOT.hex():
+                    position = base64.b64encode(_hash(address)).decode()
+                    dump = (await self._account_range(height, position, 1, storage=True))["accounts"][address]
+                yield address.lower(), dump
+            start = page.get("next")
+
+    async def private_accounts(self, height: int) -> AsyncIterator[tuple[str, Dump]]:
+        """Yields the private accounts with their addresses, sorted by the hash of the address."""
+        for address in sorted(await self._private_addresses(height), key=_hash):
+            yield address, await self.rpc.call("debug_dumpAddress", address, hex(height), timeout=_TIMEOUT)
+
+    async def recipients(self, manager: Path, height: int, progress: Progress) -> dict[str, list[str]]:
+        """Returns the sender's and recipients' keys for each private contract that this node deployed. The managers of
+        other nodes may not know them."""
+        found = {}
+        async for block in self._blocks(1, height, full=True):
+            progress(f"reading the blocks of {self.name}", int(block["number"], 16), height)
+            for transaction in block["transactions"]:
+                if transaction["to"] is None and transaction["v"] in _PRIVATE_V:
+                    keys = await _participants(manager, bytes.fromhex(transaction["input"][2:]))
+                    if keys:
+                        receipt = await self.rpc.call("eth_getTransactionReceipt", transaction["hash"])
+                        found[receipt["contractAddress"].lower()] = keys
+        return found
+
+    async def _blocks(self, first: int, last: int, *, full: bool) -> AsyncIterator[Mapping[str, Any]]:
+        for start in range(first, last + 1, _CONCURRENT_BLOCKS):
+            numbers = range(start, min(start + _CONCURRENT_BLOCKS, last + 1))
+            for block in await asyncio.gather(*(self.rpc.call("eth_getBlockByNumber", hex(n), full) for n in numbers)):
+                yield block
+
+    async def _account_range(self, height: int, start: str, count: int, *, storage: bool) -> Any:
+        flags = (False, not storage, False)  # without code, without storage, with accounts whose address is unknown
+        return await self.rpc.call("debug_accountRange", hex(height), start, count, *flags, timeout=_TIMEOUT)
+
+    async def _private_addresses(self, height: int) -> set[str]:
+        """Lists the private accounts. Only `debug_dumpBlock` can, and its answer has all their storage. So the answer
+        is searched as it arrives, and not kept."""
+        method = "debug_dumpBlock"
+        request = {"jsonrpc": "2.0", "id": 1, "method": method, "params": [hex(height), "private"]}
+        addresses: set[str] = set()
+        start = window = b""
+        try:
+            async with asyncio.timeout(_TIMEOUT):
+                async for chunk in _stream(self.endpoint, json.dumps(request).encode()):
+                    start += chunk[: _CHUNK_SIZE - len(start)]
+                    window = window[-_OVERLAP:] + chunk
+                    addresses.update(match.decode().lower() for match in _ACCOUNT.findall(window))
+            if not addresses:
+                result_of(parse_answer(start), method, self.name)
+        except (OSError, ValueError) as error:
+            raise RpcError(f"{self.name}: {method}: no complete answer ({error or 'timeout'})") from None
+        return addresses
+
+
+@contextlib.asynccontextmanager
+async def connect(endpoint: str | Path, name: str) -> AsyncIterator[OldNode]:
+    """Connects to a node by its HTTP URL or unix socket."""
+    rpc: Rpc
+    if isinstance(endpoint, Path):
+        rpc = await IpcRpc.connect(endpoint, where=name)
+    else:
+        rpc = HttpRpc(endpoint, where=name)
+    async with rpc:
+        yield OldNode(name, endpoint, rpc)
+
+
+def parse_endpoint(text: str) -> str | Path:
+    """Parses an HTTP URL or the path of a unix socket."""
+    text = text.strip()
+    if text.lower().startswith(("http://", "https://")):
+        return text
+    if not Path(text).is_socket():
+        raise UsageError(f"{text}: neither an HTTP URL nor a socket", hint="give http://HOST:PORT, or geth.ipc")
+    return Path(text)
+
+
+async def _stream(endpoint: str | Path, request: bytes) -> AsyncIterator[bytes]:
+    """Sends a JSON-RPC request, and yields the answer in chunks. Raises OSError."""
+    import aiohttp
+
+    if isinstance(endpoint, Path):
+        with short_socket_path(endpoint) as name:
+            reader, writer = await asyncio.open_unix_connection(name)
+        with contextlib.closing(writer):
+            writer.write(request + b"\n")
+            while chunk := await reader.read(_CHUNK_SIZE):
+                yield chunk
+                if chunk.endswith(b"\n"):
+                    return
+        raise ConnectionError("connection lost")
+    try:
+        async with (
+            aiohttp.ClientSession(timeout=aiohttp.ClientTimeout()) as session,
+            session.post(endpoint, data=request, headers={"Content-Type": "application/json"}) as response,
+        ):
+            async for chunk in response.content.iter_chunked(_CHUNK_SIZE):
+                yield chunk
+    except aiohttp.ClientError as error:
+        raise ConnectionError(type(error).__name__) from None
+
+
+async def _participants(manager: Path, payload_hash: bytes) -> list[str]:
+    """Returns the keys of a payload's sender and recipients; empty if this manager did not send the payload."""
+    path = "/transaction/" + quote(base64.b64encode(payload_hash), safe="")
+    status, body = await unix_http_get(manager, f"{path}/isSender")
+    if status == 404 or (status, body.strip()) == (200, b"false"):
+        return []
+    if status == 200:
+        status, body = await unix_http_get(manager, f"{path}/participants")
+    with contextlib.suppress(TmKeyError, UnicodeDecodeError):
+        if status == 200:
+            return sorted({format_public_key(parse_public_key(key)) for key in body.decode().split(",")})
+    raise RpcError(f"{manager}: the transaction manager did not name the parties of a payload (HTTP status {status})")
+
+
+def _hash(address: str) -> bytes:
+    return keccak256(bytes.fromhex(address[2:]))
