@@ -19,6 +19,7 @@ from typing import Any
 from pydantic import TypeAdapter, ValidationError
 
 from quorumkit.errors import CorruptFileError, NewerFormatError, NodeError, NotANetworkError, NotRunningError, SpecError
+from quorumkit.model.large_alloc import cut_accounts, insert_accounts, load_spec_text
 from quorumkit.model.network import Network, Node, node_name, node_names, plan, ports_in
 from quorumkit.model.node_keys import PublicIdentity
 from quorumkit.model.node_record import RECORD_NAME, NodeRecord, PeerRecord, made_with, read_record
@@ -33,7 +34,6 @@ from quorumkit.model.spec_file import (
     spec_to_yaml,
 )
 from quorumkit.model.spec_sections import NodesSpec
-from quorumkit.model.values import load_yaml
 from quorumkit.util.addresses import HttpUrl
 from quorumkit.util.files import (
     PARTIAL,
@@ -494,10 +494,12 @@ def write_fields(directory: NetworkDirectory, fields: Mapping[str, Any], *, dry_
     yaml.indent(mapping=2, sequence=4, offset=2)
     text = io.StringIO()
     try:
-        value = yaml.load(read_text(directory.spec, max_size=MAX_DATA_SIZE))
+        rest, alloc = cut_accounts(read_text(directory.spec, max_size=MAX_DATA_SIZE))
+        value = yaml.load(rest)
         set_fields(value, fields)
         yaml.dump(value, text)
-        written = parse_spec(load_yaml(text.getvalue()), made_with=directory.made_with)
+        content = insert_accounts(text.getvalue(), alloc or {})
+        written = parse_spec(load_spec_text(content), made_with=directory.made_with)
     except (YAMLError, SpecError, AttributeError, TypeError):
         written = None
     if written != expected:
@@ -507,7 +509,7 @@ def write_fields(directory: NetworkDirectory, fields: Mapping[str, Any], *, dry_
             hint=f"edit the file yourself and set {changes}",
         )
     if not dry_run:
-        write_atomic(directory.spec, text.getvalue().encode())
+        write_atomic(directory.spec, content.encode())
     return written
 
 

@@ -12,10 +12,11 @@ from pydantic import ValidationError
 
 from quorumkit.errors import NewerFormatError, SpecError
 from quorumkit.model.consensus import ConsensusSpec
+from quorumkit.model.large_alloc import PLACEHOLDER, cut_accounts, insert_accounts, is_large, load_spec_text
 from quorumkit.model.spec import SPEC_FORMAT, NetworkSpec
 from quorumkit.model.spec_input import expand, explain
 from quorumkit.model.spec_sections import AccountSpec, EngineSpec, GenesisSpec
-from quorumkit.model.values import load_yaml, parse_integer
+from quorumkit.model.values import parse_integer
 from quorumkit.util.text import MAX_DATA_SIZE, UnreadableTextError, read_text
 
 SPEC_NAME = "quorumkit.yaml"
@@ -104,7 +105,7 @@ def empty_manager_problem(path: Path) -> str | None:
     text = read_text(path, max_size=MAX_DATA_SIZE)
     if "transaction_manager" not in text:
         return None
-    for key, value in YAML(typ="safe", pure=True).compose(text).value:
+    for key, value in YAML(typ="safe", pure=True).compose(cut_accounts(text)[0]).value:
         if key.value == "transaction_manager" and value.value == "":
             return (
                 f"{path}: transaction_manager has no value, which leaves private transactions off: write "
@@ -139,7 +140,7 @@ def _load(path: Path) -> Any:
 
     text = ""
     try:
-        return load_yaml(text := read_text(path, max_size=MAX_DATA_SIZE))
+        return load_spec_text(text := read_text(path, max_size=MAX_DATA_SIZE))
     except YAMLError as error:
         mark = getattr(error, "problem_mark", None)
         where = f" line {mark.line + 1}, column {mark.column + 1}:" if mark else ""
@@ -193,6 +194,8 @@ def spec_to_yaml(spec: NetworkSpec) -> bytes:
     for field in ("accounts", "alloc", "base_fee", "gas_price", "fork_times", "predeploys"):
         if not values["genesis"][field]:
             del values["genesis"][field]
+    if is_large(alloc := values["genesis"].get("alloc", {})):
+        values["genesis"]["alloc"] = PLACEHOLDER
     yaml = YAML()
     yaml.indent(mapping=2, sequence=4, offset=2)
     text = io.StringIO()
@@ -201,7 +204,7 @@ def spec_to_yaml(spec: NetworkSpec) -> bytes:
     text.write(f"# yaml-language-server: $schema=.state/{SCHEMA_NAME}\n")
     text.write("# A Quorumkit network. Every field: docs/reference/spec.md\n")
     yaml.dump(values, text)
-    return text.getvalue().encode()
+    return insert_accounts(text.getvalue(), alloc).encode()
 
 
 def _empty(engine: EngineSpec) -> set[str]:
