@@ -56,6 +56,9 @@ class FakeNode:
     def eth_accounts(self) -> list[str]:
         return list(self.accounts)
 
+    def quorumkit_accountRoles(self, account: str) -> None:
+        """The network has no account permissions."""
+
     def eth_gasPrice(self) -> str:
         return hex(1000)
 

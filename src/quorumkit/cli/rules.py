@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 @click.group(cls=ListByDefault)
 def rules() -> None:
-    """Show the fork and the gas limit of a running network, and change the gas limit by vote.
+    """Show the fork and the gas limit, and change the gas limit by vote.
 
     \b
     quorumkit rules

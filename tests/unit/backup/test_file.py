@@ -82,7 +82,8 @@ def test_file_round_trips_and_is_private(backup: Path, key: Path) -> None:
     assert [path.name for path in backup.parent.iterdir() if path.name.startswith(".")] == []
 
 
-def test_file_opens_with_a_passphrase_and_with_age(tmp_path: Path) -> None:
+def test_file_opens_with_a_passphrase_and_with_age(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorumkit.backup.file._LEAST_WORK", 1)  # other tests keep the machine busy
     path = tmp_path / "bank.backup"
     write(path, key_from_passphrase("correct horse"))
     assert read(path, DecryptionKeys(lambda: ["correct horse"])) == FILES

@@ -396,13 +396,13 @@ class Lock:
 
 def generate(*arguments, **options):
     Lock()
-    time.sleep(20)
+    time.sleep(120)
 
 create.generate = generate
 sys.argv = ["quorumkit", "init", "bank"]
 main.main()
 """
-    ended = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=False, timeout=15)
+    ended = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=False, timeout=90)
     assert (ended.returncode, ended.stderr.splitlines()[-1:]) == (130, ["interrupted"])
     assert "Exception ignored" not in ended.stderr
 

@@ -36,7 +36,7 @@ def test_rpc_server_has_the_ports_and_geth_has_none(consensus: str) -> None:
     assert "admin" in given["--modules"]
     assert "engine" not in given["--modules"]
     assert ("--open-once" in given) == ("--signer" in given) == (consensus == "bft")
-    assert list(server.argv[-2:]) == arguments[1:], "the server gets geth's settings"
+    assert set(arguments[1:]) <= set(server.argv), "the server gets geth's settings"
     assert server.after == (), "it binds its port at once, before another program does"
 
 

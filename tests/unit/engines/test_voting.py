@@ -16,7 +16,7 @@ from eth_utils.crypto import keccak
 from hexbytes import HexBytes
 
 from quorumkit.engines.base import Validator, ValidatorSet, Vote, driver_of
-from quorumkit.engines.bft import driver as voting
+from quorumkit.engines.bft import own_transactions
 from quorumkit.engines.bft.cometbft_files import RPC_SOCKET, VALIDATOR, validator_address
 from quorumkit.engines.bft.validator_contract import ADDRESS, genesis_account
 from quorumkit.engines.bft.validator_contract import Validator as Seat
@@ -41,7 +41,7 @@ def secret_of(address: str) -> bytes:
 
 @pytest.fixture(autouse=True)
 def _keystores(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(voting, "load_account_key", lambda directory, address: secret_of(address))
+    monkeypatch.setattr(own_transactions, "load_account_key", lambda directory, address: secret_of(address))
 
 
 @pytest.fixture(autouse=True)

@@ -50,7 +50,7 @@ def test_deployment_proxy_matches_its_address() -> None:
 
 
 def test_registry_matches_its_address(request: pytest.FixtureRequest) -> None:
-    creation = (request.path.parent.parent / "data/erc1820_creation.txt").read_text().strip()
+    creation = (request.path.parents[2] / "data/erc1820_creation.txt").read_text().strip()
     registry = predeploys()["erc1820_registry"]
     assert created_by(creation, gas=800_000, signature="1820" * 16) == registry.address
     evm = Evm({SOMEBODY: {"code": creation}})

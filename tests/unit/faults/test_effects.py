@@ -478,7 +478,7 @@ def test_unsupported_clock_shift_is_reported(monkeypatch: pytest.MonkeyPatch) ->
     with pytest.raises(NodeError, match="this kernel"):
         linux.function_in(bytes(64))
     monkeypatch.setattr(platform, "machine", lambda: "riscv64")
-    with pytest.raises(NodeError, match="written for x86_64, not riscv64"):
+    with pytest.raises(NodeError, match="this needs x86_64, not riscv64"):
         linux.shift_clock(1, 5)
 
 

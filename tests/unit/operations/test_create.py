@@ -297,7 +297,7 @@ CHANGES = [
     ("chain_id: 1337", "chain_id: 7", "chain_id: 7 .* config.chainId"),
     ("gas_limit: 30000000", "gas_limit: 31000000", "genesis.gas_limit: 31000000 .* gasLimit"),
     ("node_balance: 1000", "node_balance: 2000", "genesis.node_balance: 2000.* alloc"),
-    ("validators: 3", "validators: 2", "nodes.validators: 2 .* extraData"),
+    ("validators: 3", "validators: 2", "nodes.validators: 2 .* which has 3"),
 ]
 
 

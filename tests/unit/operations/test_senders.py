@@ -40,6 +40,9 @@ class Node:
             raise RpcError(f"node: {method}: the method {method} does not exist/is not available")
         return getattr(self, method)(*params)
 
+    def quorumkit_accountRoles(self, account: str) -> None:
+        """The network has no account permissions."""
+
     def eth_gasPrice(self) -> str:
         return hex(self.price)
 

@@ -290,9 +290,9 @@ async def test_lost_identity_is_voted_out_although_four_become_three() -> None:
 
 
 @pytest.mark.parametrize("force", [False, True])
-def test_bft_refuses_to_remove_one_of_four_validators_before_any_vote(force: bool) -> None:
+async def test_bft_refuses_to_remove_one_of_four_validators_before_any_vote(force: bool) -> None:
     network, platform, _ = network_of(5, consensus={"kind": "bft"})
     with pytest.raises(NodeError, match=r"node4 is not removed: .* so bft keeps at least 4") as refused:
-        changed(network, platform, "node5", "node4", admits=False, force=force)
+        await changed(network, platform, "node5", "node4", admits=False, force=force)
     assert "--force" not in str(refused.value.hint)
     assert voters(platform) == []

@@ -256,4 +256,4 @@ def test_lines_of_the_log_are_printable_and_quote_no_exception() -> None:
     handler.emit(record)
     first, second = stream.getvalue().splitlines()
     assert first == "ERROR one two?[2J ?"
-    assert re.fullmatch(r"ValueError at test_tm_hostile_peers\.py:\d+", second)
+    assert re.fullmatch(r"ValueError at test_hostile_peers\.py:\d+", second)

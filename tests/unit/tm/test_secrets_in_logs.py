@@ -10,7 +10,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer, TestClient
 
-from quorumkit.tm import __main__, config
+from quorumkit.tm import __main__
 from quorumkit.tm.api import Api
 from quorumkit.tm.peers import describe
 from quorumkit.tm.server import log_unhandled
@@ -52,7 +52,7 @@ async def test_unhandled_error_logs_no_payload(caplog: pytest.LogCaptureFixture)
 def test_fatal_error_prints_no_payload(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr(config, "read_config", fail)
+    monkeypatch.setattr(__main__, "read_config", fail)
     assert __main__.main([str(tmp_path)]) == 1
     stderr = capsys.readouterr().err
     assert stderr.startswith("Error: ValueError at __main__.py:")
