@@ -87,6 +87,7 @@ def test_private_url_needs_the_private_right(network):
     assert post(connection["url"], "eth_chainId")["result"] == hex(connection["chain_id"])
     refusal = post(private_url("--api-key", outsider).json["url"], "eth_chainId")
     assert 'lacks the right "private"' in refusal["error"]["message"]
+    assert connection["url"] in network.run("connect", "--private-for", "node2", "--api-key", party).out
     without_key = private_url()
     assert "pass --api-key" in without_key.err
     assert post(without_key.json["url"], "eth_chainId")["status"] == 401

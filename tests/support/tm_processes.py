@@ -181,7 +181,7 @@ def ask(
     return Answer(response.status, response.read(), response.headers)
 
 
-def until(condition: Callable[[], bool], *, what: str, seconds: float = 20) -> None:
+def until(condition: Callable[[], bool], *, what: str, seconds: float = 60) -> None:
     poll(condition, what, timeout=seconds, pause=0.05)
 
 

@@ -207,7 +207,7 @@ def _show(way: Connecting) -> None:
     lines |= {"private to": ", ".join(to.parties), "TM key": None if way.by_gateway else way.node.tm_key}
     for name, value in lines.items():
         if value:
-            print_line(f"  {name:<10} {value}")
+            click.echo(f"  {name:<10} {value}")  # `print_line` would hide the API key
     print_line(f"configuration for a tool: quorumkit connect --to {'|'.join(TOOLS)}")
 
 

@@ -85,7 +85,8 @@ async def add_key(nodes: KeyNodes, name: str, rights: tuple[str, ...], rate: int
     if not nodes.requires_keys:
         raise UsageError(
             "this network does not require API keys",
-            hint="set `rpc: {api_keys: true}` in quorumkit.yaml, and run `quorumkit up --restart`",
+            hint="name another network with --dir, or set `rpc: {api_keys: true}` in quorumkit.yaml and run "
+            "`quorumkit up --restart`",
         )
     if "private" in rights and not nodes.has_private_transactions:
         raise UsageError("this network has no private transactions", hint="leave the right `private` out")
