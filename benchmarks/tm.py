@@ -174,7 +174,7 @@ def bare_cryptography(pairs: list[KeyPair], size: int) -> float:
             part = for_recipient(sealed, pair.public)
             assert part is not None
             hashlib.sha3_512(part.cipher_text).digest()
-            reader.open_pushed(part)
+            reader.open_with_origin(part)
             reader.open(part)
         count += 1
     return count / elapsed

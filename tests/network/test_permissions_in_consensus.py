@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
+
 import pytest
 
 from quorumkit.engines.bft import rules_contract, validator_contract
 from quorumkit.engines.bft.bridge.application import Application
 from quorumkit.engines.bft.bridge.pool_sweeper import PoolSweeper
+from quorumkit.errors import RpcError
 from quorumkit.ethereum.accounts import AccountKey, Transaction, sign
 from support.bft_geth import CHAIN_ID
 from support.bft_network import BftNetwork
@@ -47,8 +50,9 @@ async def test_validators_refuse_a_block_with_a_forbidden_transaction(bft, tmp_p
     async with network:
         await honest.reached(2, timeout=120)
         for node in network.nodes:
-            await node.call("eth_sendRawTransaction", forbidden.raw)
-            await node.call("eth_sendRawTransaction", allowed.raw)
+            with contextlib.suppress(RpcError):  # the node already has it from a peer
+                await node.call("eth_sendRawTransaction", forbidden.raw)
+        await honest.call("eth_sendRawTransaction", allowed.raw)
 
         async def was_refused():
             return any("lacks the role send" in message for message in honest.messages)
