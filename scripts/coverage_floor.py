@@ -1,6 +1,6 @@
-"""Prints the unit tests' coverage, with branches, and fails if it is below the minimum.
+"""Prints the tests' coverage, with branches, and fails if it is below the minimum.
 
-    .venv/bin/python scripts/coverage_floor.py     # after: pytest tests/unit --cov
+    .venv/bin/python scripts/coverage_floor.py     # after the tests that .ci/run measures
 
 The minimum is `fail_under` in pyproject.toml, and may never be lowered: that fails too. If the coverage is a point or
 more above it, the script suggests to raise it.
@@ -63,7 +63,7 @@ def main() -> None:
     print(_coverage("report", "--fail-under=0"), end="")
     total = float(_coverage("report", "--fail-under=0", "--format=total", "--precision=2"))
     enough, word = judged(total, floor, _earlier())
-    print(f"coverage of the unit tests: {word}")
+    print(f"coverage: {word}")
     sys.exit(0 if enough else 1)
 
 

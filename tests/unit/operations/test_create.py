@@ -311,7 +311,7 @@ def test_change_that_conflicts_with_the_chain_names_its_field(
     with pytest.raises(GenesisMismatchError, match=f"^{field}") as caught:
         make(generated)
     assert contents(generated) == before
-    assert "undo the change" in (caught.value.hint or "")
+    assert ("set it to 3 again" if "validators" in old else "undo the change") in (caught.value.hint or "")
 
 
 @pytest.mark.parametrize(("old", "new", "field"), CHANGES)

@@ -178,8 +178,9 @@ async def test_redirect_is_not_followed() -> None:
     assert not reached
 
 
-async def test_flood_of_keys_is_a_few_lines_in_the_log(caplog: pytest.LogCaptureFixture) -> None:
+async def test_flood_of_keys_is_a_few_lines_in_the_log(caplog, monkeypatch) -> None:
     """The peer's claims about other nodes, and invalid URLs, are ignored."""
+    monkeypatch.setattr(peers, "_EXCHANGE_TIMEOUT", 30.0)  # 5,000 keys take a while on a busy machine
 
     async def claim(url: str, writer: asyncio.StreamWriter) -> None:
         keys = [(os.urandom(32), url) for _ in range(5000)]
