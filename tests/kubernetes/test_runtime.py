@@ -19,6 +19,8 @@ from support.cluster import TIMEOUT, Release, command, eventually
 from support.commands import COMMAND
 from support.node_files import read_node_file
 
+pytestmark = pytest.mark.slow
+
 
 class Network:
     """A network directory whose pods run in a namespace of their own."""
@@ -128,7 +130,6 @@ def test_up_starts_a_stopped_node_and_changes_no_pod(network: Network) -> None:
     assert {name: pod["metadata"]["uid"] for name, pod in network.release.pods().items()} == before
 
 
-@pytest.mark.slow
 def test_restarted_node_has_a_new_pod_and_the_same_identity(network: Network) -> None:
     before = network.release.pod(1)
     account = network.ask("status")["nodes"][1]["account"]
@@ -139,7 +140,6 @@ def test_restarted_node_has_a_new_pod_and_the_same_identity(network: Network) ->
     assert node and node["account"] == account
 
 
-@pytest.mark.slow
 def test_node_with_a_lost_claim_is_reported_and_replaced(network: Network) -> None:
     account = network.ask("status")["nodes"][3]["account"]
     network.release.kubectl("delete", "pvc", "data-bank-3", "--wait=false")
@@ -150,7 +150,6 @@ def test_node_with_a_lost_claim_is_reported_and_replaced(network: Network) -> No
     assert network.ask("status")["nodes"][3]["account"] != account
 
 
-@pytest.mark.slow
 def test_down_keeps_the_claims_destroy_removes_them_and_a_backup_brings_all_back(network: Network) -> None:
     before = network.ask("status")["nodes"]
     assert network.ask("down")["stopped"] is True
@@ -193,7 +192,6 @@ def test_missing_image_is_reported_at_once_and_can_be_replaced(make: Callable[[s
     assert node["state"] == "running"
 
 
-@pytest.mark.slow
 def test_unschedulable_pods_are_reported(make: Callable[[str], Network]) -> None:
     network = make("noroom")
     network.write(validators=1, observers=0, values={"nodeSelector": {"example/none": "here"}})
@@ -203,7 +201,6 @@ def test_unschedulable_pods_are_reported(make: Callable[[str], Network]) -> None
     assert "unschedulable" in progress
 
 
-@pytest.mark.slow
 def test_interrupted_up_leaves_no_pods(make: Callable[[str], Network]) -> None:
     network = make("ctrlc")
     network.write(validators=1, observers=0, values={"nodeSelector": {"example/none": "here"}})
@@ -218,7 +215,6 @@ def test_interrupted_up_leaves_no_pods(make: Callable[[str], Network]) -> None:
     assert network.release.kubectl("get", "statefulsets,pods,secrets", "--output=name") == ""
 
 
-@pytest.mark.slow
 def test_crash_is_reported_with_the_programs_message(make: Callable[[str], Network]) -> None:
     network = make("crash")
     network.write(validators=1, observers=0, values={"extraEnv": [{"name": "QUORUMKIT_HEALTH", "value": "nowhere"}]})
@@ -231,7 +227,6 @@ def test_chart_refusal_is_reported(make: Callable[[str], Network]) -> None:
     assert "at '/spread'" in up_fails(network)
 
 
-@pytest.mark.slow
 def test_namespace_that_forbids_pods_is_reported(make: Callable[[str], Network]) -> None:
     network = make("forbidden")
     network.write(validators=1, observers=0, values={"securityContext": {"allowPrivilegeEscalation": True}})

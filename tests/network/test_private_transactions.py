@@ -277,6 +277,7 @@ def test_whole_private_load_is_mined(network: RunningNetwork) -> None:
 
 
 @needs_goquorum
+@pytest.mark.slow
 def test_console_does_not_wait_for_a_further_block(tmp_path: Path) -> None:
     """Raft makes a block only for a transaction, so no later block may come."""
     arguments = ("-n", "2", "--engine", "goquorum", "--consensus", "raft", "--engine-binary", str(GOQUORUM))
