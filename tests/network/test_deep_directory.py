@@ -11,6 +11,7 @@ from support.networks import brought_up
 
 pytestmark = [
     pytest.mark.slow,
+    pytest.mark.slow,
     pytest.mark.network,
     needs_goquorum,
 ]
