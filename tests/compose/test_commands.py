@@ -103,7 +103,6 @@ def test_commands_ignore_other_networks_in_the_environment(bank: Project) -> Non
 
 
 @pytest.mark.slow
-@pytest.mark.slow
 def test_node_is_stopped_started_and_restarted(bank: Project) -> None:
     answer = bank.on_node("node stop", "node3", "--json").json
     assert answer == {"network": bank.name, "nodes": ["node3"], "done": "stopped"}
@@ -121,7 +120,6 @@ def test_node_is_stopped_started_and_restarted(bank: Project) -> None:
     bank.verify()
 
 
-@pytest.mark.slow
 @pytest.mark.slow
 def test_killed_container_comes_back_and_follows(bank: Project) -> None:
     before = bank.container(2)

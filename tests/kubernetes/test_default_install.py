@@ -12,7 +12,7 @@ import pytest
 import release as packages
 from support.cluster import Release, command
 
-pytestmark = [pytest.mark.slow, pytest.mark.slow]
+pytestmark = [pytest.mark.slow]
 
 
 @pytest.fixture

@@ -12,10 +12,11 @@ import pytest
 
 from support.cluster import CHART, IMAGE, TAG, Release, command, eventually, is_ready, restarts
 
+pytestmark = pytest.mark.slow
+
 OVER_WEBSOCKET = """
 import asyncio, aiohttp, sys
 
-pytestmark = pytest.mark.slow
 async def main():
     async with aiohttp.ClientSession() as session, session.ws_connect(sys.argv[1]) as socket:
         await socket.send_str('{"jsonrpc": "2.0", "id": 1, "method": "eth_chainId", "params": []}')

@@ -19,7 +19,7 @@ from support.cluster import TIMEOUT, Release, command, eventually
 from support.commands import COMMAND
 from support.node_files import read_node_file
 
-pytestmark = [pytest.mark.slow, pytest.mark.slow]
+pytestmark = [pytest.mark.slow]
 
 
 class Network:

@@ -11,7 +11,7 @@ import pytest
 from support import tutorial
 from support.cluster import LOADER, command
 
-pytestmark = [pytest.mark.slow, pytest.mark.slow]
+pytestmark = [pytest.mark.slow]
 
 
 def test_tutorial_with_helm(load_image: Callable[[str], None], tmp_path: Path) -> None:

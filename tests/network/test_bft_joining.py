@@ -22,7 +22,7 @@ from support.bft_network import BftNetwork, BftNode
 from support.ports import free_ports
 from support.waiting import until
 
-pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.slow]
+pytestmark = [pytest.mark.network, pytest.mark.slow]
 
 MAX_BLOCKS_BEHIND = 64
 

@@ -11,7 +11,6 @@ from support.networks import brought_up
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.slow,
     pytest.mark.network,
     needs_goquorum,
 ]

@@ -20,7 +20,6 @@ from support.waiting import poll
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.slow,
     pytest.mark.network,
     pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd-analyze is not on PATH"),
 ]

@@ -18,7 +18,7 @@ from quorumkit.ethereum.rpc import IpcRpc
 from support.clique import CLIQUE
 from support.networks import RunningNetwork, brought_up, eventually
 
-pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.slow]
+pytestmark = [pytest.mark.network, pytest.mark.slow]
 
 RATE = 80
 """Transactions a second."""

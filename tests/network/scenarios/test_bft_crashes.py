@@ -22,7 +22,7 @@ from support.bft_geth import CHAIN_ID
 from support.bft_network import BftNetwork, BftNode
 from support.waiting import until
 
-pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.slow]
+pytestmark = [pytest.mark.network, pytest.mark.slow]
 
 CALLS = ("info", "prepare_proposal", "process_proposal", "finalize_block", "commit")
 PARTS = ("geth", "bridge", "cometbft", "all")

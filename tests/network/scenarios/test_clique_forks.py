@@ -14,7 +14,7 @@ from support.clique import CLIQUE
 from support.goquorum import GOQUORUM, needs_goquorum
 from support.networks import RunningNetwork, brought_up, eventually
 
-pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.slow]
+pytestmark = [pytest.mark.network, pytest.mark.slow]
 
 
 NODES = (1, 2, 3, 4)

@@ -19,7 +19,7 @@ from quorumkit.errors import RpcError
 from support.isolated_nodes import IsolatedNetwork, IsolatedNode
 from support.networks import eventually
 
-pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.slow]
+pytestmark = [pytest.mark.network, pytest.mark.slow]
 
 STILL = 4.0
 """Seconds without a block that prove a halt: four periods."""

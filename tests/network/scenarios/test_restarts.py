@@ -18,7 +18,7 @@ from support.goquorum import GOQUORUM, needs_goquorum
 from support.networks import RunningNetwork, brought_up, eventually
 from support.validator_outages import UP_TO_F_AND_MORE, settled, wait_for_blocks
 
-pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.slow]
+pytestmark = [pytest.mark.network, pytest.mark.slow]
 
 
 NODES = (1, 2, 3, 4)
