@@ -16,7 +16,7 @@ import pytest
 from quorumkit.engines.base import Binary
 from support.networks import eventually
 
-pytestmark = [pytest.mark.network, pytest.mark.slow]
+pytestmark = pytest.mark.network
 
 ROOT = Path(__file__).parents[2]
 PAGE = (ROOT / "docs/how-to/test-your-application.md").read_text(encoding="utf-8")

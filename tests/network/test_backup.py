@@ -17,7 +17,7 @@ from quorumkit.engines.bft.cometbft_files import LAST_HEIGHT, RPC_SOCKET, SIGNED
 from quorumkit.model.node_record import read_record
 from support.networks import RunningNetwork, brought_up, destroy, eventually, quorumkit
 
-pytestmark = [pytest.mark.network, pytest.mark.slow]
+pytestmark = pytest.mark.network
 
 ENVIRONMENT = {"QUORUMKIT_PASSPHRASE": "correct horse"}
 

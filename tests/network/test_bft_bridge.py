@@ -24,7 +24,7 @@ from support.bft_geth import CHAIN_ID, FUNDED
 from support.bft_network import BftNetwork, BftNode
 from support.waiting import until
 
-pytestmark = [pytest.mark.network, pytest.mark.slow]
+pytestmark = pytest.mark.network
 
 STEADY_BLOCKS = 10
 

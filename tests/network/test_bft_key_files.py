@@ -13,7 +13,7 @@ from quorumkit.engines.base import Binary
 from quorumkit.engines.bft.cometbft_files import KEYS, node_id
 from quorumkit.model.node_keys import generate_secrets, write_secrets
 
-pytestmark = [pytest.mark.network, pytest.mark.slow]
+pytestmark = pytest.mark.network
 
 
 def test_cometbft_accepts_the_generated_keys(bft: Binary, tmp_path: Path) -> None:

@@ -12,7 +12,7 @@ from support.long_chain import long_chain, topic
 from support.networks import eventually
 from support.waiting import until
 
-pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.usefixtures("bft")]
+pytestmark = [pytest.mark.network, pytest.mark.usefixtures("bft")]
 
 
 async def test_indexed_queries_return_what_geth_finds_by_reading_every_block(bft, tmp_path):

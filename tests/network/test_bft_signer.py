@@ -20,7 +20,7 @@ from quorumkit.ethereum.rpc import IpcRpc
 from quorumkit.model.node_keys import generate_secrets, write_secrets
 from support.signing import SigningNode
 
-pytestmark = [pytest.mark.network, pytest.mark.slow]
+pytestmark = pytest.mark.network
 
 CHAIN = 1337
 OTHER = "0x" + "22" * 20

@@ -9,7 +9,7 @@ from quorumkit.ethereum.contracts import storage_contract
 from support.browser import Dashboard, checked_page, chromium, visit
 from support.networks import brought_up, eventually
 
-pytestmark = [pytest.mark.network, pytest.mark.slow]
+pytestmark = pytest.mark.network
 
 
 @pytest.fixture(scope="module")

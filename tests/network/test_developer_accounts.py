@@ -10,7 +10,7 @@ from eth_account import Account
 from quorumkit.ethereum.contracts import predeploys
 from support.networks import RunningNetwork, eventually
 
-pytestmark = [pytest.mark.network, pytest.mark.slow]
+pytestmark = pytest.mark.network
 
 SOMEBODY = "0x70997970C51812dc3A010C7d01b50e0d17dc79C8"
 ETHER = 10**18

@@ -15,7 +15,7 @@ from quorumkit.errors import RpcError
 from support.clique import on_clique
 from support.networks import RunningNetwork, destroy, eventually
 
-pytestmark = [pytest.mark.network, pytest.mark.slow]
+pytestmark = pytest.mark.network
 
 GAS_LIMIT = 31_000_000
 FULL_BLOCKS = 9

@@ -10,7 +10,7 @@ import pytest
 from support.clique import CLIQUE
 from support.networks import RunningNetwork, processes_of, quorumkit
 
-pytestmark = [pytest.mark.network, pytest.mark.slow]
+pytestmark = pytest.mark.network
 
 MISTYPED = "  alloc:\n    '0x529084000985': 1 ether\n"
 """An account that lacks digits."""

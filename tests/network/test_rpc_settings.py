@@ -15,7 +15,7 @@ from support.clique import on_clique
 from support.goquorum import GOQUORUM, needs_goquorum
 from support.networks import RunningNetwork, brought_up
 
-pytestmark = [pytest.mark.network, pytest.mark.slow]
+pytestmark = pytest.mark.network
 
 PAGE, STRANGE_PAGE = "https://app.example", "https://strange.example"
 SPEC = {

@@ -19,7 +19,6 @@ from support.ports import free_ports
 from support.waiting import poll
 
 pytestmark = [
-    pytest.mark.slow,
     pytest.mark.network,
     pytest.mark.skipif(shutil.which("systemd-analyze") is None, reason="systemd-analyze is not on PATH"),
 ]

@@ -18,7 +18,7 @@ import tomli_w
 from support.ports import free_ports
 from support.tm_processes import start_and_fail, until
 
-pytestmark = [pytest.mark.network, pytest.mark.slow]
+pytestmark = pytest.mark.network
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])

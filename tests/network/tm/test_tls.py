@@ -12,7 +12,6 @@ from support.certificates import authority, certify
 from support.tm_processes import Manager, start_and_fail, until
 
 pytestmark = [
-    pytest.mark.slow,
     pytest.mark.network,
     pytest.mark.skipif(shutil.which("openssl") is None, reason="no openssl to make certificates with"),
 ]
