@@ -24,9 +24,9 @@ pytestmark = [pytest.mark.network, pytest.mark.slow]
 NODES = (1, 2, 3, 4)
 
 ROUNDS = int(os.environ.get("QUORUMKIT_RESTART_ROUNDS", "10"))
-"""How often two of four validators are killed together: each of the six pairs once, and some again. 50 rounds find a
-halt that occurs in one round of ten. More than 60 are slow, because a client that dies over 30 times in 10 minutes
-backs off."""
+"""Number of rounds that kill two of four validators together: each of the six pairs once, and some again. 50 rounds
+find a halt that occurs in one round of ten. More than 60 are slow, because a client that dies over 30 times in 10
+minutes backs off."""
 
 
 def kill_and_wait(network: RunningNetwork, victims: tuple[int, ...]) -> None:
