@@ -72,7 +72,10 @@ class _Comparison:
     needs_resend: bool = True
     """Whether a peer without offers has to resend all payloads."""
     has_offers: bool = True
-    wake: asyncio.Event = field(default_factory=asyncio.Event)
+    repeat: asyncio.Event = field(default_factory=asyncio.Event)
+    """Starts the next comparison early after a successful one."""
+    retry: asyncio.Event = field(default_factory=asyncio.Event)
+    """Starts the next comparison early after a failed one."""
     task: asyncio.Task[None] | None = None
 
 
@@ -125,15 +128,15 @@ class Recovery:
 
     def retry(self, peer: Peer) -> None:
         """Repeats a failed comparison at once, as the peer is up again."""
-        comparison = self._comparisons.get(peer.url)
-        if comparison is not None and comparison.problem:
-            comparison.wake.set()
+        if comparison := self._comparisons.get(peer.url):
+            comparison.retry.set()
 
     def compare_again(self, keys: Iterable[bytes]) -> None:
         """Schedules a comparison with the members that hold these keys."""
         for comparison in filter(None, map(self._comparison_with, keys)):
             comparison.needs_resend = True
-            comparison.wake.set()
+            comparison.repeat.set()
+            comparison.retry.set()
 
     def progress(self, key: bytes) -> dict[str, str]:
         """Returns the state of the first comparison with a member, and why it failed; nothing for other keys."""
@@ -204,7 +207,8 @@ class Recovery:
     async def _keep_comparing(self, comparison: _Comparison) -> None:
         backoff = Backoff(_FIRST_RETRY, _MAX_RETRY, spread=True)
         while True:
-            comparison.wake.clear()
+            comparison.repeat.clear()
+            comparison.retry.clear()
             try:
                 await self._compare(comparison)
             except Exception as error:  # the node works meanwhile
@@ -213,12 +217,12 @@ class Recovery:
                     comparison.state = "failed"
                 log.info("cannot compare payloads with %s: %s", comparison.peer.url, comparison.problem)
                 await asyncio.sleep(_FIRST_RETRY / 5)  # a peer can wake this loop at will
-                await wait_for_event(comparison.wake, backoff.next())
+                await wait_for_event(comparison.retry, backoff.next())
             else:
                 comparison.state, comparison.problem = "done", ""
                 backoff.start_over()
                 await asyncio.sleep(_MIN_INTERVAL if comparison.has_offers else _MIN_RESEND_INTERVAL)
-                await wait_for_event(comparison.wake, _INTERVAL)
+                await wait_for_event(comparison.repeat, _INTERVAL)
 
     async def _compare(self, comparison: _Comparison) -> None:
         peer = comparison.peer
