@@ -11,8 +11,8 @@ CometBFT's mempool, which distributes them to all nodes, and each node passes th
 of a CometBFT block, because the mempool drops them at the next height. Several nodes may have the same transactions;
 the first to send them saves the others the work.
 
-After a node has found delayed transactions, it does not wait for the next block to miss some: for a while it forwards
-new transactions as they arrive.
+After a block has missed a large share of a node's transactions, the node does not wait for the next block to miss some:
+for a while it forwards new transactions as they arrive.
 """
 
 from __future__ import annotations
@@ -39,7 +39,10 @@ GOSSIP: Final = 0.4
 """Time before a block's release in which a transaction may still be on its way, in seconds. Nearly all transactions are
 sent to the proposer directly; a transaction that is only announced takes 0.6 s."""
 _SPREAD = 0.15  # seconds within which the nodes start, at random times
-_WARY_FOR = 30.0  # seconds after a missed transaction in which all new transactions are forwarded
+_FORWARD_ALL_FOR = 30.0  # seconds
+_FORWARD_ALL_SHARE = 0.05
+"""Number of missed transactions, as a share of the block's, from which all new transactions are forwarded. geth's
+gossip always delays a few in a thousand, and forwarding all costs about 5 % of a node's processor time."""
 _FIRST_RESEND_DELAY, _MAX_RESEND_DELAY = 5.0, 300.0
 """Seconds until a transaction that is still in no block is sent again: doubled each time, up to the maximum."""
 _MAX_LATE = 2000
@@ -167,8 +170,9 @@ class Relay:
             if self._due:
                 await self._remove_included(geth)
                 await asyncio.sleep(random.uniform(0, _SPREAD))  # noqa: S311 - no secret
-                if await self._forward_due(geth, self._released):
-                    self._forward_until = self._now() + _WARY_FOR
+                missed = await self._forward_due(geth, self._released)
+                if missed > _FORWARD_ALL_SHARE * len(self._included[-1]):
+                    self._forward_until = self._now() + _FORWARD_ALL_FOR
 
     async def _remove_included(self, geth: IpcRpc) -> None:
         with expecting("geth: eth_blockNumber"):
@@ -182,11 +186,11 @@ class Relay:
                     self._due.pop(name, None)
         self._last_checked_block = newest
 
-    async def _forward_due(self, geth: IpcRpc, until: float) -> bool:
-        """Sends the transactions to the others that were due at that time. Returns whether there were any."""
+    async def _forward_due(self, geth: IpcRpc, until: float) -> int:
+        """Sends the transactions to the others that were due at that time. Returns their number."""
         late = [name for name, (due, _) in self._due.items() if due <= until]
         if not late or len(late) > _MAX_LATE:
-            return False
+            return 0
         late = late[: self._to_give]
         self._to_give -= len(late)
         found = await geth.call_each("eth_getRawTransactionByHash", [(name,) for name in late])
@@ -200,7 +204,7 @@ class Relay:
         for pack in pack_transactions(raws):
             self._own.add(pack)
             await self._put(pack)
-        return bool(raws)
+        return len(raws)
 
 
 def _is_transaction(raw: Any) -> bool:

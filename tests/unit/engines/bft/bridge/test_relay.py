@@ -22,7 +22,7 @@ ALL = 10_000
 
 
 @given(st.lists(st.binary(min_size=1, max_size=200_000), max_size=8))
-def test_parcels_hold_all_transactions_in_order(transactions: list[bytes]) -> None:
+def test_packs_hold_all_transactions_in_order(transactions: list[bytes]) -> None:
     made = list(pack_transactions(transactions))
     assert all(len(pack) <= MAX_PACK_SIZE for pack in made)
     assert [raw for pack in made for raw in unpack_transactions(pack, maximum=ALL) or ()] == transactions
@@ -48,7 +48,7 @@ def test_oversized_transaction_is_left_out() -> None:
         (MARK + b"\0\0\0\1a").ljust(MAX_PACK_SIZE + 5, b"\0"),
     ],
 )
-def test_invalid_parcel_is_empty(data: bytes) -> None:
+def test_invalid_pack_is_empty(data: bytes) -> None:
     assert unpack_transactions(data, maximum=ALL) is None
 
 
@@ -69,7 +69,7 @@ class FakeMempool:
 @pytest.fixture(autouse=True)
 def _at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(mempool, "_SPREAD", 0.01)
-    monkeypatch.setattr(mempool, "_WARY_FOR", 0.0)
+    monkeypatch.setattr(mempool, "_FORWARD_ALL_FOR", 0.0)
 
 
 @contextlib.asynccontextmanager
@@ -108,7 +108,7 @@ async def test_successors_of_a_left_out_transaction_are_relayed_at_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(mempool, "GOSSIP", 0.05)
-    monkeypatch.setattr(mempool, "_WARY_FOR", 5.0)
+    monkeypatch.setattr(mempool, "_FORWARD_ALL_FOR", 5.0)
     late, fresh = signed(0), signed(0, BOB)
 
     async with relaying(tmp_path) as (pool, relay, others):
@@ -122,6 +122,22 @@ async def test_successors_of_a_left_out_transaction_are_relayed_at_once(
         relay.on_pool_event(notification(fresh[0]))
         await until(lambda: len(others.packs) > 1)
         assert others.given == [late[1], fresh[1]]
+
+
+async def test_rare_miss_of_a_large_block_is_relayed_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(mempool, "GOSSIP", 0.0)
+    monkeypatch.setattr(mempool, "_FORWARD_ALL_FOR", 5.0)
+    late, fresh = signed(0), signed(0, BOB)
+
+    async with relaying(tmp_path) as (pool, relay, others):
+        pool.take(late, fresh)
+        relay.on_pool_event(notification(late[0]))
+        pool.blocks.append([f"0x{number:064x}" for number in range(100)])
+        relay.decided(1, released=time.monotonic())
+        await until(lambda: others.packs)
+        relay.on_pool_event(notification(fresh[0]))
+        await asyncio.sleep(0.05)
+        assert others.given == [late[1]]
 
 
 async def test_nothing_is_relayed_while_blocks_are_full(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
