@@ -446,6 +446,11 @@ MAX_BYTES = 2 * 2**20
 """Maximum size of a block's transactions: 20,000 transfers. geth allows up to 8 MiB, but validators need several
 seconds to distribute and check such blocks, and any sender of transactions could fill every block."""
 
+_MAX_REBUILDS = 3
+"""Number of further builds while a block is empty although transactions wait. geth's time for building
+(`--miner.recommit`) can pass before it adds the first transaction: its pool is locked while it removes the transactions
+of a large block."""
+
 
 async def build(
     geth: Geth,
@@ -479,9 +484,9 @@ async def build(
     if (await geth.head()).hash != parent.hash:
         return None
     envelope = await geth.build_now(parent.hash, attributes) or await _build_in(wait, geth, parent, attributes)
-    if envelope is not None and not envelope["executionPayload"]["transactions"] and await geth.pending():
-        # geth's time for building (`--miner.recommit`) can pass before it adds the first transaction: its pool is
-        # locked while it removes the transactions of a large block.
+    for _ in range(_MAX_REBUILDS):
+        if envelope is None or envelope["executionPayload"]["transactions"] or not await geth.pending():
+            break
         envelope = await geth.build_now(parent.hash, attributes) or envelope
     if envelope is not None and permissions:
         envelope = await _without_forbidden(envelope, geth, parent, attributes, permissions)

@@ -64,9 +64,12 @@ async def test_proposer_executes_its_block_once_and_limits_the_next_by_that_time
 
 async def test_empty_block_is_built_again_if_transactions_wait(tmp_path):
     async with started(tmp_path) as (geth, execution):
+        builds = []
 
         def interrupted(parent, attributes, *_):
-            geth.instead.clear()
+            builds.append(parent)
+            if len(builds) == 3:
+                geth.instead.clear()
             return geth.testing_buildBlockV1(parent, attributes, [], None)
 
         geth.pool, geth.instead["testing_buildBlockV1"] = 5, interrupted
