@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
+from support import cells
 from support.cluster import Release, command, eventually
 
 VALUES = {
@@ -97,3 +98,27 @@ def test_pods_with_new_addresses_rejoin(release: Release) -> None:
     for index in range(4):
         release.grows_beyond(index, highest + 1)
         assert release.block_hash(index, known) == known_hash
+
+
+def test_added_party_gets_a_contract_back_after_it_lost_its_stores(release: Release) -> None:
+    release.whole(4)
+    creation = {"data": cells.CREATION, "gas": cells.GAS, "privateFor": []}
+    script = f"var fields = {json.dumps(creation)}; fields.from = eth.accounts[0]; eth.sendTransaction(fields)"
+    receipt = f"(eth.getTransactionReceipt({release.console(0, script)}) || {{}}).contractAddress || ''"
+    contract = eventually(lambda: json.loads(release.console(0, receipt)), "the receipt")
+
+    def has_code(index: int) -> bool:
+        ask = ["quorumkit", "console", "--exec", f"eth.getCode('{contract}').length > 2"]
+        return release.kubectl("exec", f"mynet-{index}", "--", *ask, code=None).strip() == "true"
+
+    assert not has_code(1)
+    # Each pod approves for its own node. node4 is a party of every contract.
+    add_party = ["quorumkit", "private", "add-party", "node2", contract]
+    for index, code in ((0, 3), (3, 3), (1, 0)):
+        release.kubectl("exec", f"mynet-{index}", "--", *add_party, code=code)
+    eventually(lambda: has_code(1), "the contract on the new party")
+
+    release.kubectl("exec", "mynet-1", "--", "sh", "-c", "rm -r /node/data/private /node/tm/payloads.sqlite*")
+    release.delete_pods(1)
+    eventually(lambda: has_code(1), "the contract after the restart")
+    assert not has_code(2)
