@@ -157,7 +157,7 @@ def test_documented_docker_commands_work(engine: None, tmp_path: Path) -> None:
 
 
 def test_command_that_init_suggests_builds_the_image(new_project: Callable[[str], Project], tmp_path: Path) -> None:
-    project = new_project("said")
+    project = new_project("reason")
     output = project.init(1).out
     command = f"quorumkit image build --dir {project.path}"
     assert f"or with Compose alone: {command}, then docker compose up -d in {project.path}" in output

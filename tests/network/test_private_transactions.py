@@ -249,11 +249,11 @@ def test_invalid_party_list_never_makes_a_public_contract(network: RunningNetwor
         *(f"storage.deploy(7, {parties})" for parties in ("['x']", "'x'", "[]", "null", "undefined", "['AAAA']")),
         *("storage.deploy(7, ['x'], 1)", "storage.deploy(['x'])", "storage.set(c, 9, null)", "storage.set(c, 9, '')"),
     ]
-    code = "var c = storage.deploy(7), before = eth.getTransactionCount(eth.accounts[0]), said = [];"
+    code = "var c = storage.deploy(7), before = eth.getTransactionCount(eth.accounts[0]), results = [];"
     code += "".join(
-        f"try {{ {call}; said.push('done') }} catch (error) {{ said.push(error.message) }};" for call in calls
+        f"try {{ {call}; results.push('done') }} catch (error) {{ results.push(error.message) }};" for call in calls
     )
-    answer = console(network, 1, f"{code} JSON.stringify([eth.getTransactionCount(eth.accounts[0]) - before, said])")
+    answer = console(network, 1, f"{code} JSON.stringify([eth.getTransactionCount(eth.accounts[0]) - before, results])")
     sent, messages = json.loads(json.loads(answer))
     assert sent == 0
     assert len(messages) == len(calls)

@@ -33,7 +33,7 @@ class ChainPlatform(FakeNetwork):
             status.block_hash = hash_of(status.block, self.chain.branches[status.block])
         return status
 
-    def tell(self) -> None:
+    def notify(self) -> None:
         """Notifies watchers of the chain's current head."""
         self.put({})
 

@@ -31,8 +31,8 @@ def signed(nonce: int, account: Any = ALICE, **fields: Any) -> tuple[dict[str, A
     return reported, "0x" + one.raw_transaction.hex()
 
 
-def notification(told: Mapping[str, Any]) -> bytes:
-    params = {"subscription": "0x1", "result": told}
+def notification(fields: Mapping[str, Any]) -> bytes:
+    params = {"subscription": "0x1", "result": fields}
     message = {"jsonrpc": "2.0", "method": "eth_subscription", "params": params}
     return json.dumps(message, separators=(",", ":")).encode() + b"\n"
 
@@ -96,7 +96,7 @@ class Pool:
         if method == "txpool_contentFrom":
             return {name: accounts.get(params[0], {}) for name, accounts in self._content(dict).items()}
         if method == "txpool_inspect":
-            return self._content(lambda told: f"{told['to']}: 7 wei + {int(told['gas'], 16)} gas \u00d7 0 wei")
+            return self._content(lambda fields: f"{fields['to']}: 7 wei + {int(fields['gas'], 16)} gas \u00d7 0 wei")
         if method == "eth_syncing":
             return self.fetches and {"currentBlock": "0x1", "highestBlock": "0x2"}
         if method == "eth_blockNumber":

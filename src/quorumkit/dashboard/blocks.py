@@ -123,7 +123,7 @@ class Blocks:
         await self._mend(first)
         self._rows = {each: row for each, row in self._rows.items() if number - MAX_BLOCKS < each <= number}
         self._settle(await self._last_final(number))
-        self._changes.tell()
+        self._changes.notify()
 
     async def _mend(self, number: int) -> None:
         """Replaces blocks below a number that belong to an abandoned branch."""

@@ -111,7 +111,7 @@ class Actions:
             return {"done": f"{name}: {'stopped' if action == 'stop' else 'restarted'}"}
         finally:
             self.under_way.pop(name, None)
-            self._nodes.changes.tell()
+            self._nodes.changes.notify()
 
     async def _vote(self, name: str, *, admits: bool, confirmed: bool) -> dict[str, str]:
         network = self._nodes.network
@@ -129,7 +129,7 @@ class Actions:
 
     def _tell(self, name: str, text: str) -> None:
         self.under_way[name] = text
-        self._nodes.changes.tell()
+        self._nodes.changes.notify()
 
 
 # Follows the nodes and the chain once for all viewers.
@@ -171,7 +171,7 @@ class LiveNetwork:
     def _note_trouble(self, text: str | None) -> None:
         """Shows an unexpected error to all viewers, before the next try."""
         self._nodes.trouble = text
-        self.changes.tell()
+        self.changes.notify()
 
     @contextlib.asynccontextmanager
     async def following(self) -> AsyncIterator[None]:

@@ -102,11 +102,11 @@ class Nodes(ABC):
             self._chain_validators = 0
         self.statuses, self.trouble = statuses, None
         self.incidents.look(statuses, time.time())
-        self.changes.tell()
+        self.changes.notify()
 
     def _fail(self, error: Exception) -> None:
         self.trouble = str(error)
-        self.changes.tell()
+        self.changes.notify()
 
 
 POLL_INTERVAL = 1.0
@@ -327,7 +327,7 @@ class Votes:
             current = await self._look()
             if current != self.current:
                 self.current = current
-                self._changes.tell()
+                self._changes.notify()
             took = time.monotonic() - began if current else 0.0
             await asyncio.sleep(max(VOTES_INTERVAL, _SHARE * took))
 
@@ -362,7 +362,7 @@ class ChangeCounter:
         self.count = 0
         self._came = asyncio.Event()
 
-    def tell(self) -> None:
+    def notify(self) -> None:
         """Counts a change, and wakes waiting tasks."""
         self.count += 1
         self._came.set()

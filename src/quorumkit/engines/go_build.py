@@ -267,11 +267,11 @@ def _build_all(programs: Sequence[GoProgram], toolchain: GoToolchain, progress: 
     what = f"building {names}{target} with {toolchain.version} (once, {_duration(sum(counts))})"
     for number, program in enumerate(programs):
 
-        def tell(compiled: int, before: int = sum(counts[:number]), maximum: int = counts[number]) -> None:
+        def report(compiled: int, before: int = sum(counts[:number]), maximum: int = counts[number]) -> None:
             progress(what, before + min(compiled, maximum), sum(counts))
 
-        tell(0)
-        _build_one(program, toolchain, tell)
+        report(0)
+        _build_one(program, toolchain, report)
 
 
 def _duration(packages: int) -> str:
@@ -279,9 +279,9 @@ def _duration(packages: int) -> str:
     return f"about {minutes} minutes" if minutes > 1 else "about a minute"
 
 
-def _build_one(program: GoProgram, toolchain: GoToolchain, tell: Callable[[int], None]) -> None:
+def _build_one(program: GoProgram, toolchain: GoToolchain, report: Callable[[int], None]) -> None:
     with tempfile.TemporaryDirectory(prefix=f"quorumkit-{program.name}-", ignore_cleanup_errors=True) as folder:
-        output, c = _compile(program, toolchain, Path(folder), tell)
+        output, c = _compile(program, toolchain, Path(folder), report)
         record = {
             **{"version": program.version, "sha256": sha256_of(output)},
             **{"go": toolchain.version, "package": program.package, "c": c},
@@ -310,21 +310,21 @@ def _compile(
     program: GoProgram,
     toolchain: GoToolchain,
     folder: Path,
-    tell: Callable[[int], None],
+    report: Callable[[int], None],
 ) -> tuple[Path, bool]:
     """Compiles a program. Returns the binary, and whether it has the parts in C."""
     if program.faster_with_c and links_c(folder, program.machine):
         # If the C parts do not compile, build without them.
         with suppress(EngineError):
-            return _compile_with(program, toolchain, folder, tell, c=True), True
-    return _compile_with(program, toolchain, folder, tell, c=False), False
+            return _compile_with(program, toolchain, folder, report, c=True), True
+    return _compile_with(program, toolchain, folder, report, c=False), False
 
 
 def _compile_with(
     program: GoProgram,
     toolchain: GoToolchain,
     folder: Path,
-    tell: Callable[[int], None],
+    report: Callable[[int], None],
     *,
     c: bool,
 ) -> Path:
@@ -352,7 +352,7 @@ def _compile_with(
                 tail = [*tail[-20:], line.strip()]
                 if not line.startswith("go: "):
                     compiled += 1
-                    tell(compiled)
+                    report(compiled)
         except BaseException:
             process.send_signal(signal.SIGINT)  # then Go waits for the compilers that it has started
             raise

@@ -102,8 +102,8 @@ def _problems(value: Value) -> list[tuple[str, str]]:
         for problem in error.errors():
             path = ".".join(str(part) for part in problem["loc"] if part != "[key]")
             if not path:  # a rule about several fields, whose message begins with the one to change
-                said = problem["msg"].removeprefix("Value error, ").partition(":")[0]
-                path = said if _FIELD.fullmatch(said) else ""
+                prefix = problem["msg"].removeprefix("Value error, ").partition(":")[0]
+                path = prefix if _FIELD.fullmatch(prefix) else ""
             found.append((path, problem["type"]))
         return found
     return []

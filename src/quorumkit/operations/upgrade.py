@@ -172,9 +172,11 @@ def _plan(directory: NetworkDirectory, asked: RequestedClient) -> _Plan:
     return plan.changed(_fields(network.spec, asked))
 
 
-def _is_another(said: ClientBuild, builds: Mapping[str, ClientBuild]) -> bool:
+def _is_another(running: ClientBuild, builds: Mapping[str, ClientBuild]) -> bool:
     """Whether some nodes run a different client than the spec names."""
-    return any(build.version != said.version or said.binary not in (None, build.binary) for build in builds.values())
+    return any(
+        build.version != running.version or running.binary not in (None, build.binary) for build in builds.values()
+    )
 
 
 def _fields(spec: NetworkSpec, asked: RequestedClient) -> Fields:

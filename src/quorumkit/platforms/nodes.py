@@ -572,13 +572,13 @@ async def call_program(platform: Platform, name: str, method: str, *params: Any)
     async with running(await start(command.arguments, stdin=PIPE, directory=command.directory)) as process:
         try:
             async with asyncio.timeout(CALL_TIMEOUT):
-                output, said = await process.communicate(json.dumps(params).encode())
+                output, stderr = await process.communicate(json.dumps(params).encode())
         except TimeoutError:
             raise RpcError(f"{name}: {method}: no answer in {CALL_TIMEOUT:g} s") from None
-    return _result(output, said, method, where=name)
+    return _result(output, stderr, method, where=name)
 
 
-def _result(output: bytes, said: bytes, method: str, *, where: str) -> Any:
+def _result(output: bytes, stderr: bytes, method: str, *, where: str) -> Any:
     text = output.decode("utf-8", "replace")
     try:
         answer = json.loads(text)
@@ -587,7 +587,7 @@ def _result(output: bytes, said: bytes, method: str, *, where: str) -> Any:
     if isinstance(answer, dict) and "result" in answer:
         return answer["result"]
     error = answer.get("error") if isinstance(answer, dict) else None
-    lines = said.decode("utf-8", "replace").strip().splitlines() or [text.strip() or "no reason given"]
+    lines = stderr.decode("utf-8", "replace").strip().splitlines() or [text.strip() or "no reason given"]
     reason = str(error.get("message")) if isinstance(error, dict) else lines[-1]
     if "no such command" in reason.lower():  # releases before 0.2.0
         raise RpcError(

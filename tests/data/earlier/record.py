@@ -64,17 +64,17 @@ class Recorder:
         command = [str(self._programs / "python"), "-P", "-c", script]
         return subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True, timeout=60).stdout
 
-    def note(self, name: str, told: dict[str, Any], **more: Any) -> None:
+    def note(self, name: str, started: dict[str, Any], **more: Any) -> None:
         """Notes what `up --verify --json` printed of a network that runs, and further facts."""
         fields = ("role", "account", "validator_address", "tm_key", "enode", "rpc_url")
-        verified = told["verify"]
+        verified = started["verify"]
         self._facts[name] = {
-            "genesis_hash": _ask(told["nodes"][-1]["rpc_url"], "eth_getBlockByNumber", "0x0", False)["hash"],
+            "genesis_hash": _ask(started["nodes"][-1]["rpc_url"], "eth_getBlockByNumber", "0x0", False)["hash"],
             "contract": verified["contract"],
             "block": verified["block"],
             "block_hash": verified["block_hash"],
             "nodes": {
-                node["name"]: {field: node[field] for field in fields if field in node} for node in told["nodes"]
+                node["name"]: {field: node[field] for field in fields if field in node} for node in started["nodes"]
             },
             **more,
         }
@@ -251,8 +251,8 @@ def private(release: Recorder) -> None:
     original = configuration.read_text(encoding="utf-8")
     configuration.write_text(f"{original}privateport = {_MANAGER.rpartition(':')[2]}\n", encoding="utf-8")
     try:
-        told = json.loads(release.run("up", "private", "--verify", "--timeout", "600", "--json"))
-        made = _PrivateContracts(told["nodes"])
+        started = json.loads(release.run("up", "private", "--verify", "--timeout", "600", "--json"))
+        made = _PrivateContracts(started["nodes"])
         pair = ["node1", "node2"]
         implementation = made.create("pair", pair)
         made.call("node2", "pair", "write", 1)
@@ -280,7 +280,7 @@ def private(release: Recorder) -> None:
         waiting = made.ask("node2", "eth_sendTransaction", made.transaction("node2", "journal", cells.call("write", 9)))
         made.contracts["journal"]["value"] = 9
         facts = {"contracts": made.contracts, "receipts": made.receipts, "request": request, "waiting": waiting}
-        release.note("private", told, private=facts)
+        release.note("private", started, private=facts)
     finally:
         release.run("down", "private")
     configuration.write_text(original, encoding="utf-8")

@@ -149,7 +149,7 @@ async def test_pending_votes_are_shown(fixture: Fixture) -> None:
         assert shown(watching) is None  # no node reports votes
         chain = Chain(fixture.platform, 3)
         chain.votes[chain.of["node2"], chain.of["node4"]] = True
-        fixture.platform.tell()
+        fixture.platform.notify()
         await until(lambda: shown(watching) is not None)
         pending = [{"candidate": "node4", "admits": True, "voters": ["node2"]}]
         assert shown(watching) == {"validators": 3, "quorum": 2, "tolerated": 1, "needed": 2, "pending": pending}

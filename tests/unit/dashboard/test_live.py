@@ -34,7 +34,7 @@ async def test_each_block_is_fetched_once_from_one_node(fixture: Fixture) -> Non
         assert numbers(watching) == [0, 1, 2, 3, 4, 5]
         edition, _ = watching.blocks.since(0)
         fixture.chain.grow(2)
-        fixture.platform.tell()
+        fixture.platform.notify()
         await until(lambda: watching.blocks.newest.number == 7)  # type: ignore[union-attr]
         assert numbers(watching, edition) == [6, 7]
         asked = [number for method, number, *_ in fixture.chain.asked if method == "eth_getBlockByNumber"]
@@ -45,7 +45,7 @@ async def test_reorganised_blocks_are_replaced(fixture: Fixture) -> None:
     async with fixture.watching() as watching:
         edition, _ = watching.blocks.since(0)
         fixture.chain.branches[3:] = ["b"] * 4
-        fixture.platform.tell()
+        fixture.platform.notify()
         await until(lambda: watching.blocks.newest.number == 6)  # type: ignore[union-attr]
         _, found = watching.blocks.since(edition)
         assert [block.hash for block in found] == [hash_of(number, "b") for number in (3, 4, 5, 6)]
@@ -54,7 +54,7 @@ async def test_reorganised_blocks_are_replaced(fixture: Fixture) -> None:
 async def test_shorter_chain_replaces_a_longer_chain(fixture: Fixture) -> None:
     async with fixture.watching() as watching:
         fixture.chain.branches[2:] = ["b"]
-        fixture.platform.tell()
+        fixture.platform.notify()
         await until(lambda: numbers(watching) == [0, 1, 2])
 
 
@@ -64,7 +64,7 @@ async def test_only_the_newest_blocks_are_kept(fixture: Fixture, monkeypatch: py
     async with fixture.watching() as watching:
         assert numbers(watching) == [2, 3, 4, 5]
         fixture.chain.grow(100)
-        fixture.platform.tell()
+        fixture.platform.notify()
         await until(lambda: numbers(watching) == [102, 103, 104, 105])
 
 
@@ -82,7 +82,7 @@ async def test_another_node_is_queried_when_one_is_gone(fixture: Fixture) -> Non
     async with fixture.watching() as watching:
         fixture.platform.put({"node4": "stopped"})  # the observer, which is asked first
         fixture.chain.grow()
-        fixture.platform.tell()
+        fixture.platform.notify()
         await until(lambda: 6 in numbers(watching))
 
 
@@ -92,7 +92,7 @@ async def test_silent_client_is_retried(fixture: Fixture, monkeypatch: pytest.Mo
     async with fixture.watching() as watching:
         fixture.chain.is_gone = True
         fixture.chain.grow()
-        fixture.platform.tell()
+        fixture.platform.notify()
         with pytest.raises(RpcError, match="connection lost"):
             await watching.lookup.block("1")
         fixture.chain.is_gone = False
@@ -105,7 +105,7 @@ async def test_unexpected_node_error_is_reported_and_survived(
     async with fixture.watching() as watching:
         fixture.platform.states["node9"] = "running"
         fixture.platform.behind = {"node1": "nonsense"}  # type: ignore[dict-item]
-        fixture.platform.tell()
+        fixture.platform.notify()
         await until(lambda: level(watching) == "off")
         assert "following the nodes: TypeError" in json.loads(watching.state())["wellbeing"]["detail"]
         fixture.platform.behind = {}
@@ -117,7 +117,7 @@ async def test_deleted_directory_is_reported(fixture: Fixture) -> None:
     async with fixture.watching() as watching:
         text = fixture.directory.spec.read_text()
         fixture.directory.spec.unlink()
-        fixture.platform.tell()
+        fixture.platform.notify()
         await until(lambda: "not a network" in json.loads(watching.state())["wellbeing"]["detail"])
         fixture.directory.spec.write_text(text)
         await until(lambda: level(watching) == "good")
@@ -135,11 +135,11 @@ async def test_finality_comes_from_the_chain_or_the_consensus_rules(fixture: Fix
         await until(lambda: watching.blocks.final == 3)  # of three validators with Clique, two have built on it
         fixture.chain.final = 5
         fixture.chain.grow(2)
-        fixture.platform.tell()
+        fixture.platform.notify()
         await until(lambda: watching.blocks.final == 5)
         fixture.chain.final = 7
         fixture.chain.grow()
-        fixture.platform.tell()
+        fixture.platform.notify()
         await until(lambda: watching.blocks.final == 7)
         lags = {block.number: block.final_after for block in watching.blocks.since(0)[1]}
         assert lags[5] is None  # it was there before

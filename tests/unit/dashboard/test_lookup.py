@@ -184,7 +184,7 @@ async def test_newest_transactions_outlive_their_cached_blocks(
         for height, expected in ((25, [3]), (45, [44, 3])):
             fixture.chain.transactions[44] = [transaction(44)]
             fixture.chain.grow(20)
-            fixture.platform.tell()
+            fixture.platform.notify()
             await until(lambda height=height: watching.blocks.newest.number == height)
             assert await listed() == expected
 

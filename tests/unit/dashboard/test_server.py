@@ -117,7 +117,7 @@ async def test_viewer_gets_the_state_and_its_changes(fixture: Fixture, monkeypat
         first = await wait_for(answer, lambda name, _: name == "blocks")
         assert [block["number"] for block in first["rows"]] == [0, 1, 2, 3, 4, 5]
         fixture.chain.grow()
-        fixture.platform.tell()
+        fixture.platform.notify()
         second = await wait_for(answer, lambda name, _: name == "blocks")
         assert [block["number"] for block in second["rows"]] == [6]
         await wait_for(answer, lambda name, _: name == "still")
@@ -135,7 +135,7 @@ async def test_stalled_viewer_is_disconnected(fixture: Fixture, monkeypatch: pyt
 
         async def changes() -> None:
             while True:
-                served.watching.changes.tell()
+                served.watching.changes.notify()
                 await asyncio.sleep(0.001)
 
         telling = asyncio.create_task(changes())

@@ -66,11 +66,11 @@ async def running(
     unwanted: asyncio.Event | None = None,
     *,
     apart: bool = False,
-    told: Callable[[str | None], None] = lambda _: None,
+    on_error: Callable[[str | None], None] = lambda _: None,
 ) -> AsyncIterator[Process]:
     """Runs a group that has only the manager, and enters the block once it is ready."""
     program = None if apart else TESSERA.find(override=node.parent / "tessera")
-    group = Group([TESSERA.process(program, apart=apart)], node, log, ErrorReporter(log, told), main="client")
+    group = Group([TESSERA.process(program, apart=apart)], node, log, ErrorReporter(log, on_error), main="client")
     life = asyncio.create_task(group.run())
     waits = [life, asyncio.create_task(group["tm"].ready.wait())]
     if unwanted is not None:
@@ -167,7 +167,7 @@ async def test_supervision_error_is_reported_and_survived(node: Path) -> None:
     (node / "tm/tm.ipc").mkdir()
 
     log = Log()
-    manager = running(node, log, told=messages.append)
+    manager = running(node, log, on_error=messages.append)
 
     async def make_room() -> None:
         await until(lambda: messages)
