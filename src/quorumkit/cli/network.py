@@ -339,7 +339,7 @@ def up(
     spec = network.spec
     with ProgressLine(quiet=as_json) as progress:
         # With --restart, nodes are verified once they have the current settings.
-        started = start_network(network, progress, verify=verify and not restart, timeout=timeout)
+        started = start_network(network, progress, verify=verify and not restart, timeout=timeout, notify=warn)
         if verify and restart and not started.restart:
             started = start_network(network, progress, verify=True, timeout=timeout)
     needed = started.restart

@@ -89,8 +89,13 @@ def write_spec(directory: NetworkDirectory, spec: NetworkSpec) -> None:
         _check_spec(directory, spec)
 
 
-def write_network(network: OpenNetwork, progress: Progress, *, replaced: str | None = None) -> None:
-    """Writes the missing files of a network whose keys are created by one command. Raises the errors of `generate`."""
+def write_network(
+    network: OpenNetwork, progress: Progress, *, replaced: str | None = None, renews_observers: bool = False
+) -> None:
+    """Writes the missing files of a network whose keys are created by one command. Refuses to give new keys to a lost
+    observer, unless it is the node `replaced`, or `renews_observers` is set. Raises the errors of `generate`."""
+    if not renews_observers:
+        _check_lost(network.directory, network.spec, replaced)
     platform = network.platform
     network.plan = generate(
         network.directory,
@@ -172,7 +177,8 @@ def generate(
 
 
 def check_files(directory: NetworkDirectory, spec: NetworkSpec, *, replaced: str | None = None) -> None:
-    """Checks that `generate` would accept the spec and the existing keys. Writes nothing.
+    """Checks that `generate` would accept the spec and the existing keys, and would give new keys to no lost node
+    except `replaced`. Writes nothing.
 
     Raises:
         CorruptFileError, GenesisMismatchError: see `generate`.
@@ -217,30 +223,38 @@ def _identities(
     remove_leftovers(directory.nodes)
     ordinals = spec.nodes.ordinals
     missing = [ordinal for ordinal in ordinals if not directory.node(node_name(ordinal)).exists()]
-    _check_lost(directory, spec, replaced)
+    _check_lost(directory, spec, replaced, only_validators=True)
     made = _make_nodes(directory, missing, spec, progress)
     return [made.get(ordinal) or _identity_on_disk(directory.node(node_name(ordinal)), spec) for ordinal in ordinals]
 
 
-def lost_validators(directory: NetworkDirectory, spec: NetworkSpec, *, replaced: str | None = None) -> list[str]:
-    """Returns the validators of the genesis whose directories are gone, except the node `replaced`. A validator that
-    was just added to the spec is not lost: it is nobody's peer yet, and changes the genesis."""
+def lost_nodes(directory: NetworkDirectory, spec: NetworkSpec, *, replaced: str | None = None) -> list[str]:
+    """Returns the nodes whose directories are gone, except the node `replaced`. A node that was just added to the spec
+    is not lost: it is nobody's peer yet."""
     missing = [name for name in node_names(spec) if name != replaced and not directory.node(name).exists()]
     if not missing or not directory.genesis.exists():
         return []
     known = _peers_of(directory, [name for name in node_names(spec) if name not in (*missing, replaced)])
-    return [name for name in missing if name in known and int(name.removeprefix("node")) <= spec.nodes.validators]
+    return [name for name in missing if name in known]
 
 
-def _check_lost(directory: NetworkDirectory, spec: NetworkSpec, replaced: str | None) -> None:
-    """Refuses to create new keys for a lost validator that the genesis names, unless it is the node `replaced`."""
-    if lost := lost_validators(directory, spec, replaced=replaced):
+def _check_lost(
+    directory: NetworkDirectory, spec: NetworkSpec, replaced: str | None, *, only_validators: bool = False
+) -> None:
+    """Refuses to create new keys for a lost node, unless it is the node `replaced`."""
+    lost = lost_nodes(directory, spec, replaced=replaced)
+    if lost := [name for name in lost if _is_in_genesis(spec, name) or not only_validators]:
         way = "remove the node: quorumkit node remove" if replaced else "replace the node: quorumkit node replace"
+        is_validator = _is_in_genesis(spec, lost[0])
+        reason = "the genesis names the validator's account" if is_validator else "its peers accept only its old keys"
         raise CorruptFileError(
-            f"{directory.nodes}: {', '.join(lost)} {'is' if len(lost) == 1 else 'are'} gone, "
-            "and the genesis names the validator's account",
+            f"{directory.nodes}: {', '.join(lost)} {'is' if len(lost) == 1 else 'are'} gone, and {reason}",
             hint=f"restore the directory from a backup, or {way} {lost[0]}{directory.as_option}",
         )
+
+
+def _is_in_genesis(spec: NetworkSpec, name: str) -> bool:
+    return int(name.removeprefix("node")) <= spec.nodes.validators
 
 
 def _peers_of(directory: NetworkDirectory, names: Iterable[str]) -> set[str]:

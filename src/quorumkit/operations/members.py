@@ -24,7 +24,7 @@ from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_sections import NodesSpec
 from quorumkit.operations.admission import rejoin_member_list, remove_from_member_list, wait_until_synced
 from quorumkit.operations.bootstrap import check_spec, start_exchange
-from quorumkit.operations.create import check_files, lost_validators, write_network
+from quorumkit.operations.create import check_files, lost_nodes, write_network
 from quorumkit.operations.network import find_node, full_name, no_such_node, running_network
 from quorumkit.operations.private_contracts import can_change_parties
 from quorumkit.operations.private_members import Notify, PartyUpdates, affected_contracts, ignore, update_parties
@@ -153,8 +153,8 @@ async def remove_node(
         result = replace(result, kept=str(kept))
     elif name not in node_names(spec) and (directory.removed / name).exists():
         result = replace(result, kept=str(directory.removed / name))
-    # If several validators are lost, they are removed one by one, and the last command updates the other nodes.
-    if dry_run or not await network.is_running() or lost_validators(directory, directory.read_spec()):
+    # If several nodes are lost, they are removed one by one, and the last command updates the other nodes.
+    if dry_run or not await network.is_running() or lost_nodes(directory, directory.read_spec()):
         return result
     network = await apply_nodes(directory, progress)
     if can_change_parties(spec):
@@ -169,7 +169,7 @@ async def _take_out(
     are stopped."""
     directory, ordinal = network.directory, int(name.removeprefix("node"))
     remaining = write_nodes(directory, without(network.spec.nodes, ordinal), dry_run=True)
-    if directory.node(name).exists() or not lost_validators(directory, remaining):
+    if directory.node(name).exists() or not lost_nodes(directory, remaining):
         check_change(directory, remaining)
     overview = await load_validators(network)
     candidate = seated_candidate(network.plan, overview, name)

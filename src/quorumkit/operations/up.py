@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
@@ -16,7 +16,7 @@ from quorumkit.model.spec_file import SPEC_NAME
 from quorumkit.operations.admission import admit_newcomers
 from quorumkit.operations.bootstrap import check_spec, start_exchange
 from quorumkit.operations.copies import reserve_start
-from quorumkit.operations.create import check_runtime, write_network, write_spec
+from quorumkit.operations.create import check_runtime, lost_nodes, write_network, write_spec
 from quorumkit.operations.pins import check_programs
 from quorumkit.operations.restart import NeededRestart, needed_restart
 from quorumkit.operations.url_changes import UrlChange, changed_urls, recorded_urls
@@ -45,15 +45,21 @@ class StartResult:
 
 @claimed_ports()
 def start_network(
-    network: OpenNetwork, progress: Progress, *, verify: bool = False, timeout: float | None = None
+    network: OpenNetwork,
+    progress: Progress,
+    *,
+    verify: bool = False,
+    timeout: float | None = None,
+    notify: Callable[[str], None] = lambda note: None,
 ) -> StartResult:
     """Starts a network. Returns when every node is connected to all its peers and blocks advance. Safe for a running
     network. Ctrl-C stops what this call started.
 
     Synchronous, because it may build a client, which Ctrl-C must end at once. For `timeout` see
-    `wait_until_complete`.
+    `wait_until_complete`. In a stopped network, a lost observer gets new keys, which `notify` is told.
 
     Raises:
+        CorruptFileError: a validator's directory is lost, or an observer's while the network runs.
         NodeError: a node cannot run, or a copy of this directory runs.
         WaitTimeoutError: the network was not complete in time.
         QuorumkitError: see `generate`, `start_exchange` and `Platform.install`.
@@ -66,9 +72,13 @@ def start_network(
     check_runtime(network)
     is_generated = spec.identities == "generated"
     (write_spec if is_generated else check_spec)(directory, spec)
+    lost = lost_nodes(directory, spec) if is_generated else []
     network.platform.install(progress)
     if is_generated:  # after the install, as the nodes' records keep the client's version as the network's default
-        write_network(network, progress)
+        # `node replace` needs a running network, so a lost observer must not keep a stopped one from starting.
+        write_network(network, progress, renews_observers=bool(lost) and not asyncio.run(network.is_running()))
+    for name in lost:
+        notify(_new_keys_note(network, name))
     is_new = not directory.exists()
     changed = [] if is_new else check_programs(network)
 
@@ -96,6 +106,13 @@ def start_network(
         work.close()  # prevents Python's warning if Ctrl-C came before the event loop ran
     changed += outdated_nodes(directory, spec, statuses)
     return StartResult(statuses, verification, changed, changed_urls(before, statuses, spec), restart)
+
+
+def _new_keys_note(network: OpenNetwork, name: str) -> str:
+    note = f"{name}: its directory was gone, so it has new keys and a new account"
+    if network.spec.transaction_manager is None:
+        return note
+    return f"{note}; if it had private contracts, run: quorumkit node replace {name}{network.directory.as_option}"
 
 
 def _has_blocks(directory: NetworkDirectory, spec: NetworkSpec) -> bool:

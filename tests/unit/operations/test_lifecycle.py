@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
+import shutil
 import signal
 from collections.abc import Callable
 from pathlib import Path
@@ -126,6 +127,18 @@ def test_up_starts_the_missing_nodes_of_a_running_network(network: Network, dire
     platform.states["node2"] = "stopped"
     assert [status.state for status in started(directory, platform).statuses] == ["running"] * 3
     assert "stop" not in platform.calls
+
+
+def test_lost_observer_of_a_stopped_network_gets_new_keys_with_a_warning(directory: NetworkDirectory) -> None:
+    platform, notes = FakeNetwork(planned(spec_of(2, 1))), []
+    started(directory, platform, notify=notes.append)
+    old = directory.load().node(3).identity
+    platform.put(dict.fromkeys(platform.states, "stopped"))
+    shutil.rmtree(directory.node("node3"))
+    for _ in range(2):
+        started(directory, platform, notify=notes.append)
+    assert notes == ["node3: its directory was gone, so it has new keys and a new account"]
+    assert directory.load().node(3).identity != old
 
 
 def test_up_and_verify(network: Network, directory: NetworkDirectory) -> None:
@@ -293,9 +306,9 @@ async def test_network_that_stops_during_verify_is_an_error(network: Network, di
         (["http://a", "http://b"], ["http://a"], "--health: 1 URLs for 2 of --rpc"),
     ],
 )
-def test_invalid_urls_are_usage_errors(urls: list[str], health: list[str], message: str) -> None:
+async def test_invalid_urls_are_usage_errors(urls: list[str], health: list[str], message: str) -> None:
     with pytest.raises(UsageError) as caught:
-        asyncio.run(verify_urls(urls, health, silent, 5))
+        await verify_urls(urls, health, silent, 5)
     assert caught.value.message == message
 
 

@@ -331,13 +331,13 @@ def test_commands_print_the_result(
     assert json.loads(printed("replace", "node2", "--json"))["node"] == "node2"
 
 
-def test_observer_is_denied_and_allowed_without_restarts(bank: tuple[NetworkDirectory, DirectoryNetwork]) -> None:
+async def test_observer_is_denied_and_allowed_without_restarts(bank: tuple[NetworkDirectory, DirectoryNetwork]) -> None:
     directory, platform = bank
-    assert asyncio.run(set_peer_access(directory, "5", silent, allowed=False, dry_run=True)).changed
+    assert (await set_peer_access(directory, "5", silent, allowed=False, dry_run=True)).changed
     assert directory.read_spec().nodes.denied == ()
     platform.states["node5"] = "removed"  # as its node program then reports
     platform.becomes["node5"] = "removed"
-    first, second = (asyncio.run(set_peer_access(directory, "5", silent, allowed=False)) for _ in range(2))
+    first, second = [await set_peer_access(directory, "5", silent, allowed=False) for _ in range(2)]
     assert (first.name, first.changed, second.changed) == ("node5", True, False)
     assert directory.read_spec().nodes.denied == (5,)
     assert platform.calls.count(("restart", "node5")) == 1
@@ -349,7 +349,7 @@ def test_observer_is_denied_and_allowed_without_restarts(bank: tuple[NetworkDire
     assert [node.name for node in directory.load().members] == ["node1", "node2", "node3", "node4", "node6"]
 
     platform.put({"node5": "running"})
-    asyncio.run(set_peer_access(directory, "node5", silent, allowed=True))
+    await set_peer_access(directory, "node5", silent, allowed=True)
     assert directory.read_spec().nodes == NodesSpec(validators=4, observers=2)
     assert len(read_record(directory.node("node5")).peers) == 5
 
@@ -545,3 +545,20 @@ def test_of_two_lost_validators_one_is_removed_and_then_the_other_replaced(bank,
     assert run(["node", "replace", "node2"]) == 0
     assert sorted(platform.chain.names) == ["node1", "node2", "node4", "node5", "node6"]
     assert "node3" not in {peer.name for peer in read_record(directory.node("node1")).peers}
+
+
+@pytest.mark.parametrize("command", ["up", "init", "node add", "node remove node5", "members deny node5"])
+def test_lost_observer_of_a_running_network_gets_no_keys_unasked(bank, capsys, command: str) -> None:
+    directory, platform = bank
+    shutil.rmtree(directory.node("node6"))
+    platform.put({"node6": "failed"})
+    assert run(command.split()) == 1
+    error = capsys.readouterr().err
+    assert "node6 is gone, and its peers accept only its old keys" in error
+    assert "quorumkit node replace node6" in error
+    assert not directory.node("node6").exists()
+
+    assert run(["node", "replace", "node6"]) == 0
+    key = read_record(directory.node("node6")).identity.enode_key
+    assert key in {peer.enode.key for peer in read_record(directory.node("node1")).peers}
+    assert ("node1", "node_reload", ["node1"]) in platform.calls
