@@ -76,6 +76,19 @@ class Evm:
             self.gas_of_last,
         )
 
+    def create(self, at: str, code: str) -> None:
+        """Runs creation code, and stores its contract at this address."""
+        state, sender = self._state, address("00" * 20)
+        message = Message(GAS_OF_A_TRANSACTION, b"", sender, 0, b"", address(code), create_address=address(at))
+        context = state.get_transaction_context_class()(gas_price=0, origin=sender)
+        state.computation_class.apply_create_message(state, message, context).raise_if_error()
+        state.lock_changes()
+        state.persist()
+
+    def storage(self, at: str, slot: str) -> str:
+        """`eth_getStorageAt`."""
+        return f"0x{self._state.get_storage(address(at), int(slot, 16)):064x}"
+
     def read(self, to: str, data: str) -> str:
         """`eth_call`.
 

@@ -76,17 +76,21 @@ def list_(name: str | None, directory: NetworkDirectory, through: Path | None, a
     """Show the private contracts of one node or of all nodes, with their parties, states and pending changes.
 
     A contract is `active`; `blocked` while a party is not a member; `behind` while a node catches up; `stopped` if the
-    parties' states differ; or `left` on a node that was removed from it.
+    parties' states differ; or `left` on a node that was removed from it. The contracts that `verify` and `check`
+    create have a note.
 
     \b
     quorumkit private list
     quorumkit private list node2 --json
     """
-    from quorumkit.operations.private_contracts import load_overview
+    from quorumkit.operations.private_contracts import label_contracts, load_overview
+
+    async def load(nodes: PrivateNodes) -> Overview:
+        return await label_contracts(nodes, await load_overview(nodes))
 
     if name and through:
         raise UsageError(f"{name}: with --through, or in a node's container, only that node is asked", hint="omit NODE")
-    overview = _with_nodes(directory, through, load_overview, name)
+    overview = _with_nodes(directory, through, load, name)
     if as_json:
         print_json(overview.to_json())
     else:
@@ -96,8 +100,12 @@ def list_(name: str | None, directory: NetworkDirectory, through: Path | None, a
 def _show(overview: Overview) -> None:
     from quorumkit.operations.private_contracts import listed
 
-    rows = [[each.address, listed(each.parties), _state(each)] for each in overview.contracts.values()]
-    if rows:
+    contracts = overview.contracts.values()
+    rows = [[each.address, listed(each.parties), _state(each)] for each in contracts]
+    notes = [f"created by quorumkit {each.label}" if each.label else "" for each in contracts]
+    if any(notes):
+        print_table(["CONTRACT", "PARTIES", "STATE", "NOTE"], [[*row, n] for row, n in zip(rows, notes, strict=True)])
+    elif rows:
         print_table(["CONTRACT", "PARTIES", "STATE"], rows)
     else:
         print_line("no private contracts")

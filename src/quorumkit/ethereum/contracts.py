@@ -1,6 +1,7 @@
 """Compiled contracts that ship with Quorumkit, and predeploys.
 
-`Storage` is used to verify networks, `Token` for load tests. compile.mjs compiles them from the sources in `solidity`.
+`Storage` and `MarkedStorage` are used to verify networks, `Token` for load tests. compile.mjs compiles them from the
+sources in `solidity`.
 """
 
 from __future__ import annotations
@@ -13,6 +14,9 @@ from importlib.resources import files
 from typing import Any
 
 _WORD = 32  # bytes; the ABI's unit
+
+MARK_SLOT, MARK = "0x1", "0x" + b"quorumkit verify".ljust(_WORD, b"\0").hex()
+"""Storage slot and value by which a `MarkedStorage` contract is recognised."""
 
 
 @dataclass(frozen=True)
@@ -41,9 +45,10 @@ def _word(value: int) -> str:
 
 
 @cache
-def storage_contract() -> StorageContract:
-    """Loads the compiled `Storage` contract."""
-    artifact = json.loads(files(__package__).joinpath("solidity", "Storage.json").read_bytes())
+def storage_contract(*, marked: bool = False) -> StorageContract:
+    """Loads the compiled `Storage` contract, or `MarkedStorage`, which has the same functions."""
+    name = "MarkedStorage.json" if marked else "Storage.json"
+    artifact = json.loads(files(__package__).joinpath("solidity", name).read_bytes())
     selectors = artifact["selectors"]
     return StorageContract(artifact["bytecode"], selectors["set(uint256)"], selectors["get()"])
 

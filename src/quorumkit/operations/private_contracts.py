@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Any, Literal
 
 from quorumkit.errors import NodeError, RpcError, UsageError
+from quorumkit.ethereum.contracts import MARK, MARK_SLOT
 from quorumkit.ethereum.hashing import checksum_address
 from quorumkit.ethereum.rpc import IpcRpc, Rpc, expecting, quantity
 from quorumkit.model.directory import not_running
@@ -25,6 +26,7 @@ from quorumkit.platforms.nodes import OpenNetwork
 
 _STATES = ("stopped", "behind", "blocked", "active", "left")
 """States of a contract on a node. If nodes differ, the first state in this order is shown."""
+_CONCURRENT_READS = 32
 
 
 @dataclass(frozen=True)
@@ -52,6 +54,8 @@ class Contract:
     state: str
     nodes: Mapping[str, str]
     """State on each node that has the contract."""
+    label: Literal["verify"] | None = None
+    """`verify` for a contract that `verify` or `check` has created; only `label_contracts` sets it."""
 
 
 @dataclass(frozen=True)
@@ -198,6 +202,22 @@ async def load_overview(nodes: PrivateNodes) -> Overview:
     order = sorted(answers, key=lambda name: (answers[name].is_behind, -answers[name].block, len(name), name))
     with expecting("private contracts"):
         return _combine({name: answers[name] for name in order}, unreachable)
+
+
+async def label_contracts(nodes: PrivateNodes, overview: Overview) -> Overview:
+    """Labels the contracts that `verify` has created. A contract that no node can read now gets no label."""
+    reads = asyncio.Semaphore(_CONCURRENT_READS)
+
+    async def labelled(contract: Contract) -> Contract:
+        for name in contract.nodes:
+            with contextlib.suppress(RpcError):
+                async with reads:
+                    word = await nodes.connections[name].call("eth_getStorageAt", contract.address, MARK_SLOT, "latest")
+                return replace(contract, label="verify") if word == MARK else contract
+        return contract
+
+    contracts = await asyncio.gather(*map(labelled, overview.contracts.values()))
+    return replace(overview, contracts={contract.address: contract for contract in contracts})
 
 
 async def members_seen_by(rpc: Rpc) -> list[Party]:

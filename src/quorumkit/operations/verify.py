@@ -321,7 +321,7 @@ async def verify_private(
     transaction = {
         "from": account,
         "gas": hex(_GAS),
-        "data": storage_contract().deploy_data(value),
+        "data": storage_contract(marked=True).deploy_data(value),
         "privateFrom": tm_keys[first],
         "privateFor": [tm_keys[second]],
     }

@@ -10,10 +10,12 @@ import pytest
 from aiohttp import web
 
 from quorumkit.errors import RpcError
+from quorumkit.ethereum.contracts import MARK, MARK_SLOT, storage_contract
 from quorumkit.ethereum.rpc import Rpc
 from quorumkit.model.node_status import NodeStatus, State
 from quorumkit.operations import verify
 from quorumkit.operations.verify import PrivateVerification, ask_tm_keys, verify_private
+from support.evm import Evm
 
 KEYS = {"node1": "key1", "node2": "key2", "node3": "key3"}
 
@@ -91,6 +93,15 @@ async def test_only_parties_read_the_contract() -> None:
     assert result.payloads == {"node1": True, "node2": True, "node3": False}
     (sent,) = network.sent
     assert (sent["privateFrom"], sent["privateFor"]) == ("key1", ["key2"])
+
+
+async def test_contract_has_a_mark_that_a_users_storage_contract_lacks() -> None:
+    network, evm, (probe, own) = Network(), Evm({}), ("0x" + "aa" * 20, "0x" + "bb" * 20)
+    await verified(42, 42, None, network=network)
+    evm.create(probe, network.sent[0]["data"])
+    evm.create(own, storage_contract().deploy_data(42))
+    assert [int(evm.read(each, storage_contract().get_data()), 16) for each in (probe, own)] == [42, 42]
+    assert [evm.storage(each, MARK_SLOT) == MARK for each in (probe, own)] == [True, False]
 
 
 async def test_parties_of_every_contract_read_it_too() -> None:

@@ -1,4 +1,4 @@
-// Makes Storage.json and Token.json (ABI, creation bytecode, function selectors) from the sources in this folder:
+// Makes a JSON file (ABI, creation bytecode, function selectors) for each contract in this folder:
 //   npx --yes --package solc@0.8.28 -- node compile.mjs
 // `istanbul` is the newest instruction set that the chains of all engines support from block 0.
 import { createRequire } from "node:module";
@@ -9,7 +9,7 @@ import { delimiter, dirname, join } from "node:path";
 const bin = process.env.PATH.split(delimiter).find((folder) => folder.endsWith(join("node_modules", ".bin")));
 const solc = createRequire(join(dirname(bin), "solc", "index.js"))("solc");
 const here = import.meta.dirname;
-const contracts = ["Storage", "Token"];
+const contracts = ["Storage", "MarkedStorage", "Token"];
 const input = {
   language: "Solidity",
   sources: Object.fromEntries(

@@ -1,0 +1,282 @@
+"""`quorumkit private` on fake nodes."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from quorumkit.cli.main import run
+from quorumkit.errors import RpcError
+from quorumkit.ethereum.client_errors import NONCE_TAKEN
+from quorumkit.model.node_status import CATCHING_UP
+from quorumkit.operations import private
+from support.commands import Result
+from support.fake_parties import FakeParties
+from support.fake_rpc import refusal
+
+Command = Callable[..., Result]
+UNKNOWN = "0x" + "77" * 20
+
+
+@pytest.fixture
+def bank(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeParties:
+    return FakeParties(tmp_path, monkeypatch)
+
+
+@pytest.fixture
+def command(capsys: pytest.CaptureFixture[str]) -> Command:
+    """Runs `quorumkit private` with these words, and checks its exit code."""
+
+    def run_private(words: str, code: int = 0) -> Result:
+        result = Result(run(["private", *words.split()]), *capsys.readouterr())
+        assert result.code == code, result
+        return result
+
+    return run_private
+
+
+def rows(result: Result) -> list[list[str]]:
+    return [re.split(r"\s{2,}", line.strip()) for line in result.out.splitlines()[1:]]
+
+
+def foreign_proposal(bank: FakeParties, *others: str) -> tuple[str, str]:
+    """Lets another operator's node propose to add node2 to a contract with node1. Returns both addresses."""
+    bank.add_member("node5")
+    contract = bank.deploy("node1", "node5", *others)
+    return contract, bank.propose("node5", {"contracts": [contract], "add": [bank.keys["node2"]]})["address"]
+
+
+def test_list_shows_contracts_of_all_nodes_or_of_one(bank: FakeParties, command: Command) -> None:
+    assert command("list").out == "no private contracts\n"
+    first, second = bank.deploy("node2", "node1"), bank.deploy("node3", "node4")
+    assert rows(command("list")) == [[first, "node1, node2", "active"], [second, "node3, node4", "active"]]
+    assert [each["address"] for each in command("list 3 --json").json["contracts"]] == [second]
+
+
+def test_list_marks_the_contracts_of_verify(bank: FakeParties, command: Command) -> None:
+    own, probe = bank.deploy("node1", "node2"), bank.deploy("node1", "node2")
+    bank.marked.add(probe)
+    bank.nodes["node1"].answers["eth_getStorageAt"] = refusal("the node is behind")
+    assert rows(command("list")) == [
+        [own, "node1, node2", "active"],
+        [probe, "node1, node2", "active", "created by quorumkit verify"],
+    ]
+    assert [each["label"] for each in command("list --json").json["contracts"]] == [None, "verify"]
+    assert [each["label"] for each in command("list node1 --json").json["contracts"]] == [None, None]
+
+
+def test_list_names_the_nodes_whose_states_differ(bank: FakeParties, command: Command) -> None:
+    contract = bank.deploy("node1", "node2")
+    bank.states["node3", contract] = "left"
+    bank.network.figures["node2"] = {CATCHING_UP: 1}
+    assert rows(command("list"))[0][2] == "active on node1; behind on node2; left on node3"
+    assert command("list --json").json["contracts"][0]["state"] == "behind"
+
+
+def test_list_warns_of_nodes_that_it_cannot_ask(bank: FakeParties, command: Command) -> None:
+    bank.network.put({"node2": "stopped"})
+    del bank.nodes["node3"].answers["quorumkit_privateMembers"]
+    assert command("list").err.splitlines() == [
+        "warning: contracts may be missing: node2: cannot be reached",
+        "warning: contracts may be missing: node3 runs an earlier Quorumkit, which cannot list private contracts",
+    ]
+    assert "node2: cannot be reached" in command("list node2", 1).err
+    bank.network.put(dict.fromkeys(bank.nodes, "stopped"))
+    assert "not running" in command("list", 1).err
+
+
+def test_list_shows_pending_changes(bank: FakeParties, command: Command) -> None:
+    contract, change = foreign_proposal(bank)
+    assert command("list").out.splitlines()[2:] == [
+        f"change {change} waits for the approval of node1, node2",
+        "  parties: node1, node2, node5 (now node1, node5)",
+        f"  contracts: {contract}",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("options", "reason"),
+    [("", "has no private transactions"), ("--private --engine goquorum", "does not list private contracts")],
+)
+def test_other_networks_are_refused(tmp_path: Path, command: Command, options: str, reason: str) -> None:
+    assert run(["init", "-n", "1", *options.split(), str(tmp_path)]) == 0
+    assert reason in command(f"list --dir {tmp_path}", 2).err
+    assert reason in command(f"list --through {tmp_path}/nodes/node1", 2).err
+
+
+def test_party_is_added_once(bank: FakeParties, command: Command) -> None:
+    contract, other = bank.deploy("node1", "node2"), bank.deploy("node1", "node2")
+    assert f"{contract}: the parties are now node1, node2, node3" in command(f"add-party node3 {contract}").out
+    assert (bank.parties_of(contract), bank.parties_of(other)) == (["node1", "node2", "node3"], ["node1", "node2"])
+    assert "no contract needs this change" in command(f"add-party node3 {contract}").out
+    assert len(bank.changes) == 1
+
+
+def test_contracts_with_the_same_parties_change_together(bank: FakeParties, command: Command) -> None:
+    first, wider, second = bank.deploy("node1", "node2"), bank.deploy(*bank.nodes), bank.deploy("node1", "node2")
+    untouched = bank.deploy("node3", "node4")
+    changes = command("remove-party 2 --all --json").json["changes"]
+    assert [each["contracts"] for each in changes] == [[first, second], [wider]]
+    assert [*map(bank.parties_of, (second, wider, untouched))] == [
+        ["node1"],
+        ["node1", "node3", "node4"],
+        ["node3", "node4"],
+    ]
+
+
+def test_parties_option_selects_exactly_these_parties(bank: FakeParties, command: Command) -> None:
+    exact, wider = bank.deploy("node1", "node2"), bank.deploy("node1", "node2", "node3")
+    command("replace-party node2 --by node4 --parties node2,1")
+    assert (bank.parties_of(exact), bank.parties_of(wider)) == (["node1", "node4"], ["node1", "node2", "node3"])
+
+
+def test_dry_run_shows_the_change_and_its_warnings(bank: FakeParties, command: Command) -> None:
+    bank.add_member("node5")
+    contract = bank.deploy("node1", "node5")
+    bank.warnings.append("it could no longer call its library")
+    result = command(f"add-party node2 {contract} --dry-run")
+    assert result.out == f"{contract}: the parties would be node1, node2, node5 (now node1, node5), if node5 approves\n"
+    assert result.err == "warning: it could no longer call its library\n"
+    assert not bank.changes
+
+
+def test_change_waits_for_other_operators_and_is_not_proposed_twice(bank: FakeParties, command: Command) -> None:
+    bank.add_member("node5")
+    contract = bank.deploy("node1", "node5")
+    out = command(f"add-party node2 {contract}", 3).out
+    (change,) = bank.changes
+    assert "missing approvals: node5" in out
+    assert f"quorumkit private approve {change}" in out
+    again = command(f"add-party node2 {contract} --json", 3).json
+    assert (again["complete"], again["changes"][0]["address"], len(bank.changes)) == (False, change, 1)
+
+
+def test_approval_completes_another_operators_change(bank: FakeParties, command: Command) -> None:
+    contract, change = foreign_proposal(bank)
+    assert "would be node1, node2, node5" in command(f"approve {change} --dry-run").out
+    assert bank.parties_of(contract) == ["node1", "node5"]
+    for _ in range(2):
+        assert "the parties are now node1, node2, node5" in command(f"approve {change}").out
+    assert bank.parties_of(contract) == ["node1", "node2", "node5"]
+    assert "has ended: all parties approved it" in command(f"decline {change}", 1).err
+
+
+def test_approval_names_the_approvals_that_are_still_missing(bank: FakeParties, command: Command) -> None:
+    _, change = foreign_proposal(bank, bank.add_member("node6"))
+    assert "missing approvals: node6" in command(f"approve {change}", 3).out
+    assert bank.changes[change]["missing"] == [bank.keys["node6"]]
+
+
+def test_declined_change_cannot_be_approved(bank: FakeParties, command: Command) -> None:
+    contract, change = foreign_proposal(bank)
+    assert "would be declined" in command(f"decline {change} --dry-run").out
+    assert bank.changes[change]["state"] == "open"
+    assert "declined; the contracts keep their parties" in command(f"decline {change}").out
+    assert command(f"decline {change} --json").json == {"declined": change, "contracts": [contract]}
+    assert "has ended: a party declined it" in command(f"approve {change}", 1).err
+    assert bank.parties_of(contract) == ["node1", "node5"]
+
+
+@pytest.mark.parametrize(
+    ("words", "reason"),
+    [
+        ("add-party node3", "give one of: their addresses, or --parties"),
+        (f"remove-party node3 {UNKNOWN} --all", "give one of: their addresses, --parties, or --all"),
+        (f"add-party {UNKNOWN}", "which party?"),
+        ("add-party node3 0x12", "0x12"),
+        (f"add-party node3 {UNKNOWN}", "is not a private contract of the nodes here"),
+        (f"approve {UNKNOWN}", "is not a change that the nodes here vote on"),
+        ("list node1 --through .", "only that node is asked"),
+    ],
+)
+def test_wrong_usage_is_refused(bank: FakeParties, command: Command, words: str, reason: str) -> None:
+    assert reason in command(words, 2).err
+
+
+def test_party_of_every_contract_is_not_removed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, command) -> None:
+    bank = FakeParties(tmp_path, monkeypatch, always_for=["node4"])
+    bank.deploy("node1", "node4")
+    assert "node4 must stay a party" in command("remove-party node4 --all", 2).err
+    assert not bank.changes
+
+
+def test_node_that_has_left_cannot_change_the_contract(bank: FakeParties, command: Command) -> None:
+    contract = bank.deploy(bank.add_member("node5"))
+    bank.states["node1", contract] = "left"
+    assert "only its parties can change it: node5" in command(f"add-party node1 {contract}", 1).err
+
+
+def test_nothing_is_proposed_if_one_of_the_changes_is_impossible(bank: FakeParties, command: Command) -> None:
+    bank.deploy("node1", "node2")
+    bank.deploy("node2", "node3")
+    bank.network.put({"node3": "stopped"})
+    assert "quorumkit node start node3" in command("remove-party node2 --all", 1).err
+    assert not bank.changes
+
+
+def test_vote_is_repeated_while_the_account_is_busy(bank: FakeParties, command: Command) -> None:
+    contract, refusals = bank.deploy("node1"), [refusal(NONCE_TAKEN[0])] * 2
+
+    def vote(*params):
+        if refusals:
+            raise refusals.pop()
+        return bank.vote("node2", *params)
+
+    bank.nodes["node2"].answers["quorumkit_votePartyChange"] = vote
+    command(f"add-party node2 {contract}")
+    assert (bank.parties_of(contract), refusals) == (["node1", "node2"], [])
+
+
+@pytest.mark.parametrize(
+    ("method", "answer", "reason"),
+    [
+        ("quorumkit_votePartyChange", RpcError("node2: quorumkit_votePartyChange: disk full"), "node2: disk full"),
+        ("eth_getTransactionReceipt", {"status": "0x0", "reason": "out of gas"}, "0x01 failed: out of gas"),
+    ],
+)
+def test_failed_vote_is_reported(bank: FakeParties, command: Command, method: str, answer: object, reason: str) -> None:
+    contract = bank.deploy("node1", bank.add_member("node5"))
+    bank.nodes["node2"].answers[method] = answer
+    assert reason in command(f"add-party node2 {contract}", 1).err
+
+
+def test_failed_vote_is_no_error_if_another_command_made_the_change(bank: FakeParties, command: Command) -> None:
+    contract = bank.deploy("node1")
+    bank.nodes["node2"].answers["eth_getTransactionReceipt"] = {"status": "0x0", "reason": "the change is done"}
+    assert "the parties are now node1, node2" in command(f"add-party node2 {contract}").out
+
+
+def test_void_change_is_an_error(bank: FakeParties, command: Command) -> None:
+    bank.when_approved = "void"
+    assert "parties have changed in another way" in command(f"add-party node2 {bank.deploy('node1')}", 1).err
+
+
+def test_command_and_its_repetition_wait_until_the_new_party_has_the_state(
+    bank: FakeParties, command: Command, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    contract, bank.when_approved = bank.deploy("node1"), "approved"
+    bank.propose("node1", {"contracts": [contract], "add": [bank.keys["node2"]]})
+    bank.vote("node2", *bank.changes, True)
+    assert "waits for the state to arrive" in command("list").out
+    monkeypatch.setattr(private, "TIMEOUT", 0.02)
+    for party in ("node2", "node3"):
+        assert "has not taken effect after 0.02 s" in command(f"add-party {party} {contract}", 1).err
+
+
+@pytest.mark.parametrize("wealth", [10**18, 0])
+def test_voter_without_ether_is_funded_if_gas_has_a_price(bank: FakeParties, command: Command, wealth: int) -> None:
+    contract, balances = bank.deploy("node1"), dict.fromkeys(bank.nodes, 0) | {"node1": wealth}
+
+    def transfer(transaction: dict[str, str]) -> str:
+        balances[transaction["to"]] += int(transaction["value"], 16)
+        return "0x02"
+
+    for name, node in bank.nodes.items():
+        node.answers |= {"eth_gasPrice": "0x1", "eth_accounts": [name], "eth_sendTransaction": transfer}
+        node.answers["eth_getBalance"] = lambda account, _: hex(balances[account])
+    result = command(f"add-party node2 {contract}", 0 if wealth else 1)
+    assert [name for name, wei in balances.items() if wei] == (["node1", "node2"] if wealth else [])
+    assert ("node1 has no ether to pay for its vote" in result.err) is not bool(wealth)
