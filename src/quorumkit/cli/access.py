@@ -154,7 +154,7 @@ def dashboard(
     "--api-key",
     metavar="KEY",
     envvar="QUORUMKIT_API_KEY",
-    help="The key for the URLs, if the network requires API keys.",
+    help="The key for the URLs, if the network requires API keys. The node must know it.",
 )
 @json_option
 def connect(
@@ -165,7 +165,7 @@ def connect(
     api_key: str | None,
     as_json: bool,
 ) -> None:
-    """Show how to connect your tools: URLs, chain id, an account with ether.
+    """Show how to connect your tools: URLs, chain id, a developer account with ether.
 
     With --to, print only the snippet to paste into that tool, including the account's private key.
 
@@ -176,6 +176,7 @@ def connect(
     eval "$(quorumkit connect --to env)"
     """
     from quorumkit.operations.connect import NO_API_KEY, NO_KEY, how_to_connect, snippet
+    from quorumkit.operations.developer_accounts import has_well_known_keys
     from quorumkit.operations.network import load_network
 
     network = load_network(directory)
@@ -184,7 +185,7 @@ def connect(
     if as_json:
         print_json(_as_json(way, tool), as_it_is=True)
     elif tool is None:
-        _show(way)
+        _show(way, has_public_key=has_well_known_keys(network.spec))
     else:
         click.echo(snippet(tool, way.connection), nl=False)
     if not way.node.started:
@@ -193,6 +194,10 @@ def connect(
         warn(f"the URL works while this command runs: {shlex.join(way.tunnel.command)}")
     if way.connection.url.endswith(NO_API_KEY):
         warn(f"{way.connection.name} requires API keys: pass --api-key KEY; `quorumkit api-key add NAME` makes one")
+    elif network.spec.rpc.api_keys and way.key is None:
+        warn("the API key was not checked: it is a token, or the node cannot be asked")
+    elif way.key and way.connection.parties and "private" not in way.key.rights:
+        warn(f"the key {way.key.name} lacks the right `private`, which this URL needs")
     if tool and not way.connection.private_keys and NO_KEY in snippet(tool, way.connection):
         warn(
             f"{way.connection.name} has no developer accounts: replace {NO_KEY} by the key of an account of yours; "
@@ -200,10 +205,15 @@ def connect(
         )
 
 
-def _show(way: Connecting) -> None:
+def _show(way: Connecting, *, has_public_key: bool) -> None:
     to = way.connection
     print_line(f"{to.name}, through {'its gateway' if way.by_gateway else way.node.name}")
-    lines = {"RPC URL": to.url, "WebSocket": to.ws_url, "chain id": str(to.chain_id), "account": to.account}
+    lines = {"RPC URL": to.url, "WebSocket": to.ws_url, "chain id": str(to.chain_id)}
+    if to.account:
+        key = "its key is public" if has_public_key else "its key is in the network directory"
+        lines["account"] = f"{to.account}  (developer account, for tests only: {key})"
+    if way.key:
+        lines["API key"] = f"{way.key.name}, with the rights {', '.join(way.key.rights)}"
     lines |= {"private to": ", ".join(to.parties), "TM key": None if way.by_gateway else way.node.tm_key}
     for name, value in lines.items():
         if value:
@@ -223,6 +233,10 @@ def _as_json(way: Connecting, tool: str | None) -> dict[str, Any]:
         shown["tm_key"] = way.node.tm_key
     if way.connection.parties:
         shown["parties"] = list(way.connection.parties)
+    if way.connection.account:
+        shown["account_kind"] = "developer"
+    if way.key:
+        shown["api_key"] = {"name": way.key.name, "rights": list(way.key.rights)}
     if way.tunnel:
         shown["tunnel"] = list(way.tunnel.command)
     return shown | ({"snippet": snippet(tool, way.connection)} if tool else {})

@@ -45,7 +45,12 @@ class ApiKey:
 def new_secret() -> tuple[str, str]:
     """Returns a new key of 256 random bits, and its hash."""
     secret = f"qk_{secrets.token_hex(32)}"
-    return secret, hashlib.sha256(secret.encode()).hexdigest()
+    return secret, hash_of(secret)
+
+
+def hash_of(secret: str) -> str:
+    """Returns the hash by which nodes know a key."""
+    return hashlib.sha256(secret.encode(errors="surrogateescape")).hexdigest()
 
 
 def parse_name(text: str) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -10,8 +11,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from quorumkit.errors import NotRunningError, UsageError
-from quorumkit.model.api_keys import ApiKey, change_keys, new_secret
+from quorumkit.errors import NotRunningError, QuorumkitError, UsageError
+from quorumkit.model.api_keys import ApiKey, change_keys, hash_of, new_secret
 from quorumkit.model.node_record import read_record
 from quorumkit.model.spec import gateway_url
 from quorumkit.operations.network import find_node
@@ -73,6 +74,19 @@ async def list_keys(nodes: KeyNodes) -> dict[str, list[ApiKey]]:
     """Returns the keys of each reachable node."""
     found = await asyncio.gather(*(change((), ()) for change in nodes.changes.values()))
     return {name: [*map(ApiKey.from_json, entries)] for name, entries in zip(nodes.changes, found, strict=True)}
+
+
+async def look_up_key(nodes: KeyNodes, secret: str) -> dict[str, ApiKey | None]:
+    """Returns each node's entry for a key; None if the node lacks the key. Leaves out nodes that cannot be asked."""
+    found: dict[str, ApiKey | None] = {}
+
+    async def ask(name: str, change: _Change) -> None:
+        with contextlib.suppress(QuorumkitError):
+            keys = map(ApiKey.from_json, await change((), ()))
+            found[name] = next((key for key in keys if key.sha256 == hash_of(secret)), None)
+
+    await asyncio.gather(*(ask(name, change) for name, change in nodes.changes.items()))
+    return {name: found[name] for name in nodes.changes if name in found}
 
 
 async def add_key(nodes: KeyNodes, name: str, rights: tuple[str, ...], rate: int | None) -> str:

@@ -12,10 +12,12 @@ from urllib.parse import quote
 from quorumkit.errors import NotRunningError, RpcError, UsageError
 from quorumkit.ethereum.contracts import predeploys
 from quorumkit.ethereum.rpc import expecting
+from quorumkit.model.api_keys import ApiKey
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.network import Node
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec, gateway_url
+from quorumkit.operations.api_keys import look_up_key, nodes_of_network
 from quorumkit.operations.developer_accounts import developer_accounts
 from quorumkit.operations.network import find_node
 from quorumkit.operations.waiting import wait_for_statuses
@@ -231,6 +233,8 @@ class Connecting:
     """Tunnel that must run if the node's URL is not reachable from here."""
     by_gateway: bool = False
     """Whether the URL is the gateway's, which forwards to any ready node."""
+    key: ApiKey | None = None
+    """The node's entry for the API key in the URLs, if the key was checked."""
 
 
 async def how_to_connect(
@@ -245,10 +249,10 @@ async def how_to_connect(
 
     With `private_for`, the connection is the node's private URL for these parties. The node is a party too, so the
     default is the first node, whatever its state. If the network requires API keys, the URLs contain `api_key`, or a
-    placeholder.
+    placeholder; the default is then among the nodes that have this key.
 
     Raises:
-        UsageError: there is no node with this name, or the network has no private URLs.
+        UsageError: there is no node with this name, the node lacks the key, or the network has no private URLs.
         NotRunningError: the node of a private URL does not run.
         CorruptFileError: the mnemonic of the developer accounts is invalid.
     """
@@ -256,9 +260,14 @@ async def how_to_connect(
     if private_for is not None:
         wanted = wanted or network.plan.nodes[0]
     statuses = await network.status()
-    status = _first_fit(statuses) if wanted is None else next(each for each in statuses if each.name == wanted.name)
+    keys = await _look_up_key(network, api_key)
+    holders = [each for each in statuses if keys.get(each.name)]
+    status = next(each for each in statuses if each.name == wanted.name) if wanted else _first_fit(holders or statuses)
+    if status.name in keys and keys[status.name] is None:
+        raise _unknown_key(network, status.name, [each.name for each in holders])
     tunnel = network.tunnel(network.plan.node(status.ordinal))
-    gateway = gateway_url(network.spec) if wanted is None else None
+    # The gateway forwards to any node, so all of them need the key.
+    gateway = gateway_url(network.spec) if wanted is None and all(keys.values()) else None
     accounts = developer_accounts(network.directory)
     connection = connection_to(
         network.spec,
@@ -274,7 +283,27 @@ async def how_to_connect(
         connection = replace(
             connection, url=connection.url + query, ws_url=connection.ws_url and connection.ws_url + query
         )
-    return Connecting(status, connection, tunnel, by_gateway=gateway is not None)
+    return Connecting(status, connection, tunnel, by_gateway=gateway is not None, key=keys.get(status.name))
+
+
+def _is_token(spec: NetworkSpec, api_key: str) -> bool:
+    """Whether the nodes take this for a token of the identity provider, as rpc/internal/auth does."""
+    return spec.rpc.jwt is not None and api_key.count(".") == 2
+
+
+async def _look_up_key(network: OpenNetwork, api_key: str | None) -> dict[str, ApiKey | None]:
+    """See `look_up_key`. Empty if there is no key to check."""
+    if not api_key or not network.spec.rpc.api_keys or _is_token(network.spec, api_key):
+        return {}
+    return await look_up_key(await nodes_of_network(network, ()), api_key)
+
+
+def _unknown_key(network: OpenNetwork, name: str, holders: Sequence[str]) -> UsageError:
+    add = f"add a key: quorumkit api-key add NAME --node {name}{network.directory.as_option}"
+    return UsageError(
+        f"{name} does not know the API key from --api-key or QUORUMKIT_API_KEY",
+        hint=f"it is a key of {', '.join(holders)}: use --node {holders[0]}, or {add}" if holders else add,
+    )
 
 
 def private_path(spec: NetworkSpec, parties: Sequence[str]) -> str:

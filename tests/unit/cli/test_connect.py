@@ -4,21 +4,27 @@ from __future__ import annotations
 
 import json
 import shlex
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
 from quorumkit.cli.main import run
+from quorumkit.errors import RpcError
 from quorumkit.ethereum.mnemonics import WELL_KNOWN
+from quorumkit.model.api_keys import change_keys
 from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.node_status import State
 from quorumkit.model.spec import NetworkSpec
+from quorumkit.model.spec_file import parse_spec
 from quorumkit.operations.connect import NO_KEY, TOOLS, connection_to, snippet
 from quorumkit.operations.create import generate
 from quorumkit.operations.developer_accounts import AccountOptions, add_developer_accounts
 from quorumkit.platforms.base import Tunnel
 from quorumkit.util.reporting import silent
 from support.fake_platform import FakeNetwork
-from support.samples import fixed_addresses, spec_of
+from support.fake_rpc import FakeRpc, refusal
+from support.samples import bft_addresses, fixed_addresses, spec_of
 
 Capture = pytest.CaptureFixture[str]
 ACCOUNT = "0xf39Fd6e51aad88F6F4ce6aB8827279cffFb92266"
@@ -63,6 +69,11 @@ def test_shows_the_url_and_no_key(platform: FakeNetwork, capsys: Capture) -> Non
     assert (answer["node"], answer["chain_id"], answer["account"]) == ("node1", 1337, ACCOUNT)
     assert KEY not in str(answer)
     assert KEY in json.loads(printed(capsys, "--json", "--to", "viem")[0])["snippet"]
+
+
+def test_account_is_named_as_a_developer_account(platform: FakeNetwork, capsys: Capture) -> None:
+    assert f"{ACCOUNT}  (developer account, for tests only: its key is public)" in printed(capsys)[0]
+    assert json.loads(printed(capsys, "--json")[0])["account_kind"] == "developer"
 
 
 def test_uses_the_first_ready_node_or_the_named_node(platform: FakeNetwork, capsys: Capture) -> None:
@@ -161,3 +172,112 @@ def test_node_status_is_not_evaluated_by_the_shell() -> None:
     text = snippet("env", hostile)
     assert list(variables(text)) == ["ETH_RPC_URL", "ETH_WS_URL", "CHAIN_ID", "ETH_FROM", "PRIVATE_KEY"]
     assert not set("$`';") & set(text)
+
+
+@pytest.fixture
+def with_spec(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., FakeNetwork]:
+    """Returns a function that creates three running `bft` nodes with these fields in their spec."""
+
+    def create(**fields: object) -> FakeNetwork:
+        directory, spec = NetworkDirectory(tmp_path), parse_spec({"name": "bank", "nodes": {"validators": 3}, **fields})
+        network = FakeNetwork(generate(directory, spec, bft_addresses(spec), silent), running=True)
+        network.answers["node_api_keys"] = lambda name, _, add, remove: change_keys(directory.node(name), add, remove)
+        network.replace_all(monkeypatch)
+        return network
+
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("QUORUMKIT_API_KEY", raising=False)
+    return create
+
+
+def new_key(capsys: Capture, *words: str) -> str:
+    assert run(["api-key", "add", *words, "--json"]) == 0
+    return json.loads(capsys.readouterr().out)["key"]
+
+
+def refused(capsys: Capture, *words: str, code: int = 2) -> str:
+    assert run(["connect", *words]) == code
+    out, err = capsys.readouterr()
+    assert out == ""
+    return err
+
+
+def test_api_key_selects_its_node(with_spec, capsys: Capture) -> None:
+    with_spec(rpc={"api_keys": True})
+    key = new_key(capsys, "app", "--node", "2", "--rights", "read,send")
+    out, err = printed(capsys, "--api-key", key)
+    assert f"http://127.0.0.1:10002?key={key}" in out
+    assert "app, with the rights read, send" in out
+    assert err == ""
+    answer = json.loads(printed(capsys, "--api-key", key, "--json")[0])
+    assert (answer["node"], answer["api_key"]) == ("node2", {"name": "app", "rights": ["read", "send"]})
+
+
+@pytest.mark.parametrize("state", ["running", "stopped"])
+def test_api_key_that_the_node_lacks_is_refused(with_spec, capsys: Capture, state: State) -> None:
+    network = with_spec(rpc={"api_keys": True})
+    key = new_key(capsys, "app", "--node", "2")
+    network.put(dict.fromkeys(network.states, state))
+    error = refused(capsys, "--api-key", key, "--node", "3")
+    assert "node3 does not know the API key" in error
+    assert "use --node node2" in error
+    assert key not in error
+    assert "quorumkit api-key add NAME --node node1" in refused(capsys, "--api-key", key[:-1])
+
+
+def test_gateway_is_used_only_with_a_key_of_all_nodes(with_spec, capsys: Capture) -> None:
+    with_spec(rpc={"api_keys": True}, gateway=True)
+    keys = new_key(capsys, "everywhere"), new_key(capsys, "one", "--node", "3")
+    assert [json.loads(printed(capsys, "--api-key", key, "--json")[0])["node"] for key in keys] == [None, "node3"]
+
+
+def test_credential_that_cannot_be_checked_is_used_with_a_warning(with_spec, capsys: Capture) -> None:
+    provider = {"issuer": "https://id.example", "jwks_url": "https://id.example/keys"}
+    network = with_spec(rpc={"api_keys": True, "jwt": provider})
+    out, err = printed(capsys, "--api-key", "head.claims.signature")
+    assert ("?key=head.claims.signature" in out, "was not checked" in err) == (True, True)
+    del network.answers["node_api_keys"]
+    out, err = printed(capsys, "--api-key", "qk_1")
+    assert ("?key=qk_1" in out, "was not checked" in err) == (True, True)
+
+
+def test_missing_api_key_gets_a_placeholder(with_spec, capsys: Capture) -> None:
+    with_spec(rpc={"api_keys": True})
+    out, err = printed(capsys)
+    assert ("?key=YOUR_API_KEY" in out, "pass --api-key" in err) == (True, True)
+
+
+def test_private_url_has_the_chain_id_of_its_parties(with_spec, capsys: Capture) -> None:
+    network = with_spec(transaction_manager={}, rpc={"api_keys": True})
+    node = FakeRpc(quorumkit_privateGroup=lambda parties: {"chainId": "0xabc", "names": ["node1", *parties]})
+    network.clients["node1"] = lambda: node
+    key = new_key(capsys, "app", "--node", "1")
+    out, err = printed(capsys, "--private-for", "2, node3", "--api-key", key, "--json")
+    answer = json.loads(out)
+    assert answer["url"] == f"http://127.0.0.1:10001/private/node2,node3?key={key}"
+    assert (answer["chain_id"], answer["parties"]) == (0xABC, ["node1", "node2", "node3"])
+    assert "the key app lacks the right `private`" in err
+
+
+@pytest.mark.parametrize(
+    ("error", "code", "reason"),
+    [
+        (refusal("quorumkit_privateGroup: node9 is unknown", -32602), 2, "--private-for: node9 is unknown"),
+        (refusal("no such method", -32601), 2, "quorumkit up --restart"),
+        (RpcError("connection lost"), 1, "connection lost"),
+    ],
+)
+def test_refusal_of_a_private_url_is_explained(with_spec, capsys: Capture, error, code: int, reason: str) -> None:
+    with_spec(transaction_manager={}).clients["node1"] = lambda: FakeRpc(quorumkit_privateGroup=error)
+    assert reason in refused(capsys, "--private-for", "node9", code=code)
+
+
+def test_private_url_needs_parties_and_a_running_node(with_spec, capsys: Capture) -> None:
+    network = with_spec(transaction_manager={})
+    assert "needs at least one party" in refused(capsys, "--private-for", ",")
+    network.put({"node1": "stopped"})
+    assert "only a running node knows the chain id" in refused(capsys, "--private-for", "2", code=1)
+
+
+def test_private_url_needs_private_transactions(platform: FakeNetwork, capsys: Capture) -> None:
+    assert "bank has no private transactions" in refused(capsys, "--private-for", "2")
