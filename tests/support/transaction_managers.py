@@ -55,6 +55,11 @@ class Running:
             text = await response.text()
             return response.status, json.loads(text) if response.status == 200 else text
 
+    async def raw(self, method: str, path: str, body: Any = None, headers: Any = None) -> tuple[int, bytes]:
+        """The status and the body of the response."""
+        async with self.session.request(method, f"http://tm{path}", data=body, headers=headers) as response:
+            return response.status, await response.read()
+
     async def send(self, payload: bytes, *to: Running | ManagerSite) -> str:
         """The payload hash in base64."""
         document = {"payload": base64.b64encode(payload).decode(), "to": [each.key for each in to]}
@@ -76,8 +81,8 @@ def places(root: Path, count: int, always_send_to: Sequence[int] = ()) -> list[M
     return made
 
 
-def configure(members: Sequence[ManagerSite], always_send_to: Sequence[ManagerSite] = ()) -> None:
-    """Writes each member's tm.conf."""
+def configure(members: Sequence[ManagerSite], always_send_to: Sequence[ManagerSite] = (), **fields: Any) -> None:
+    """Writes each member's tm.conf. `fields` are further arguments of `render_tm_conf`."""
     for place in members:
         others = [other for other in members if other is not place]
         content = render_tm_conf(
@@ -87,6 +92,7 @@ def configure(members: Sequence[ManagerSite], always_send_to: Sequence[ManagerSi
             other_nodes=[other.url for other in others],
             other_keys=[other.key for other in others],
             always_send_to=[str(each.directory / "tm.pub") for each in always_send_to],
+            **fields,
         )
         (place.directory / "tm.conf").write_bytes(content)
 

@@ -1,17 +1,22 @@
-"""`quorumkit api-key` on a network that does not run, and the spec's settings for keys and TLS."""
+"""`quorumkit api-key` without real nodes, and the spec's settings for keys and TLS."""
 
 from __future__ import annotations
 
 import hashlib
 import json
+import re
 import stat
 
 import pytest
 
 from quorumkit.cli.main import run
 from quorumkit.errors import SpecError
+from quorumkit.model.api_keys import change_keys
+from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_record import read_record
 from quorumkit.model.spec_file import parse_spec
+from quorumkit.platforms.node_program import NodeProgram
+from support.fake_platform import FakeNetwork
 
 JWT = {"issuer": "https://id.example", "jwks_url": "https://id.example/keys"}
 
@@ -104,3 +109,67 @@ def test_each_node_requires_its_own_audience(tmp_path):
 def test_unsupported_settings_are_refused(fields, reason):
     with pytest.raises(SpecError, match=reason):
         parse_spec({"name": "bank", **fields}, source="test")
+
+
+def test_output_shows_the_key_only_when_it_is_added(network, capsys):
+    def printed(*arguments):
+        assert run(["api-key", *arguments]) == 0
+        return capsys.readouterr().out
+
+    assert printed("list") == "no API keys\n"
+    added = printed("add", "app", "--node", "1", "--rate", "5")
+    key = re.search(r"key  (qk_\w+)", added)[1]
+    assert f"?key={key}" in added
+    listed = printed("list")
+    assert listed.splitlines()[1].split()[:4] == ["app", "node1", "read", "5"]
+    assert key not in listed
+    assert "key app removed from node1" in printed("remove", "app")
+
+
+def test_private_right_needs_private_transactions(tmp_path, capsys):
+    assert run(["init", "-n", "1", "--api-keys", str(tmp_path)]) == 0
+    assert run(["api-key", "add", "app", "--rights", "read,private", "--dir", str(tmp_path)]) == 2
+    assert "no private transactions" in capsys.readouterr().err
+
+
+@pytest.fixture
+def containers(network, monkeypatch):
+    """The network with its keys on volumes, where only running nodes can be reached."""
+    directory = NetworkDirectory(network)
+    platform = FakeNetwork(directory.load(), running=True)
+    platform.spec = platform.spec.model_copy(update={"runtime": "compose", "identities": "exchanged"})
+    platform.answers["node_api_keys"] = lambda name, _, add, remove: change_keys(directory.node(name), add, remove)
+    monkeypatch.setattr("quorumkit.operations.network.load_network", lambda _: platform)
+    return platform
+
+
+def test_stopped_container_is_named_and_gets_no_key(containers, capsys):
+    run_json(capsys, "add", "app", "--node", "1", "--node", "2")
+    containers.put({"node2": "stopped"})
+    assert run(["api-key", "add", "other", "--node", "1", "--node", "2"]) == 1
+    assert "node2 does not run" in capsys.readouterr().err
+    assert run(["api-key", "list"]) == 0
+    out, err = capsys.readouterr()
+    assert ("other" in out, "cannot be read now: node2" in err) == (False, True)
+
+
+def test_removal_fails_while_a_stopped_container_may_have_the_key(containers, capsys):
+    run_json(capsys, "add", "app", "--node", "1", "--node", "2")
+    containers.put({"node2": "stopped"})
+    assert run(["api-key", "remove", "app"]) == 1
+    assert "removed from node1; but these nodes do not run, and may have the key: node2" in capsys.readouterr().err
+    containers.put({"node2": "running"})
+    assert run_json(capsys, "remove", "app")["removed_from"] == ["node2"]
+
+
+def test_key_is_added_through_the_program_of_one_node(network, monkeypatch, capsys):
+    node = network / "nodes/node2"
+
+    async def call(program, method, name, add, remove):
+        assert (method, name) == ("node_api_keys", "node2")
+        return change_keys(node, add, remove)
+
+    monkeypatch.setattr(NodeProgram, "call", call)
+    added = run_json(capsys, "add", "app", "--through", str(node))
+    assert added["url"] == f"{read_record(node).endpoints.rpc_url}?key={added['key']}"
+    assert [key["node"] for key in run_json(capsys, "list")["keys"]] == ["node2"]
