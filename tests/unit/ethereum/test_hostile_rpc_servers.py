@@ -75,16 +75,13 @@ async def all_heads(rpc: Any) -> None:
 
 @settings(max_examples=150, deadline=None)
 @given(answers)
-def test_any_socket_response_causes_at_most_an_rpc_error(lines: list[bytes]) -> None:
-    async def run() -> None:
-        async with replying_with(*lines) as rpc:
-            with contextlib.suppress(RpcError):
-                await rpc.call("eth_x", timeout=5)
-        async with replying_with(*lines) as rpc:
-            with pytest.raises(RpcError):
-                await all_heads(rpc)
-
-    asyncio.run(run())
+async def test_any_socket_response_causes_at_most_an_rpc_error(lines: list[bytes]) -> None:
+    async with replying_with(*lines) as rpc:
+        with contextlib.suppress(RpcError):
+            await rpc.call("eth_x", timeout=5)
+    async with replying_with(*lines) as rpc:
+        with pytest.raises(RpcError):
+            await all_heads(rpc)
 
 
 @pytest.fixture
@@ -176,10 +173,10 @@ async def over_http(content: bytes, **headers: str) -> Any:
 
 @settings(max_examples=60, deadline=None)
 @given(answers)
-def test_any_http_response_causes_at_most_an_rpc_error(lines: list[bytes]) -> None:
+async def test_any_http_response_causes_at_most_an_rpc_error(lines: list[bytes]) -> None:
     content = b"\n".join(lines)
     with contextlib.suppress(RpcError, TimeoutError):  # it may report the same block forever
-        asyncio.run(asyncio.wait_for(over_http(content), 0.5))
+        await asyncio.wait_for(over_http(content), 0.5)
 
 
 @pytest.mark.parametrize("headers", [{"Content-Type": "application/json; charset=nonsense"}, {"Content-Type": "x"}])

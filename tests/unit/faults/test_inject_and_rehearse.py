@@ -258,7 +258,7 @@ def test_transactions_refused_by_a_full_disk_are_checked_on_other_nodes(
 
 
 @pytest.mark.usefixtures("quick")
-def test_every_second_transaction_is_private_if_supported() -> None:
+async def test_every_second_transaction_is_private_if_supported() -> None:
     asked: list[tuple[str, Any]] = []
 
     class Node(Client):
@@ -268,7 +268,7 @@ def test_every_second_transaction_is_private_if_supported() -> None:
                 return {"tx": {"to": f"0x{0x7A:040x}", "input": "0x" + "ab" * 64, "gas": "0x9c40"}}
             return f"0x{len(asked)}"
 
-    def sent(spec: NetworkSpec) -> list[str]:
+    async def sent(spec: NetworkSpec) -> list[str]:
         network = planned(spec)
         nodes = [replace(node, identity=replace(node.identity, tm_key=f"of {node.name}")) for node in network.nodes]
         network = replace(network, nodes=tuple(nodes))
@@ -277,15 +277,15 @@ def test_every_second_transaction_is_private_if_supported() -> None:
         load = BackgroundLoad(platform, 100.0)
         asked.clear()
         for node in network.nodes[:2]:
-            asyncio.run(load._send(node))
+            await load._send(node)
         assert len(load.take()) == 2
         return [method for method, _ in asked]
 
     private = spec_of(3, consensus={"kind": "bft"}, transaction_manager={})
-    assert sent(private) == ["eth_fillTransaction", "eth_sendRawTransaction", "eth_sendRawTransaction"]
+    assert await sent(private) == ["eth_fillTransaction", "eth_sendRawTransaction", "eth_sendRawTransaction"]
     assert asked[0][1]["privateFor"] == ["of node2"]
     assert "ab" * 64 in asked[1][1]
-    assert "eth_fillTransaction" not in sent(spec_of(3, engine={"kind": "goquorum"}))
+    assert "eth_fillTransaction" not in await sent(spec_of(3, engine={"kind": "goquorum"}))
 
 
 @pytest.mark.usefixtures("quick")

@@ -134,17 +134,14 @@ async def is_silent(directory: Path, process: asyncio.subprocess.Process, timeou
     ("answers", "silent"), [(3, True), (10**9, False), pytest.param(0, False, id="one that has not answered yet")]
 )
 @pytest.mark.usefixtures("quick")
-def test_client_that_stops_answering_is_silent(tmp_path: Path, answers: int, silent: bool) -> None:
-    async def play() -> None:
-        async with client(tmp_path, answers) as process:
-            assert await is_silent(tmp_path, process, 15 if silent else 1) is silent
-
-    asyncio.run(play())
+async def test_client_that_stops_answering_is_silent(tmp_path: Path, answers: int, silent: bool) -> None:
+    async with client(tmp_path, answers) as process:
+        assert await is_silent(tmp_path, process, 15 if silent else 1) is silent
 
 
 @pytest.mark.parametrize("silent", [True, False])
 @pytest.mark.usefixtures("quick")
-def test_http_probe_detects_silence_too(tmp_path: Path, silent: bool) -> None:
+async def test_http_probe_detects_silence_too(tmp_path: Path, silent: bool) -> None:
     asked: list[bytes] = []
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -156,29 +153,23 @@ def test_http_probe_detects_silence_too(tmp_path: Path, silent: bool) -> None:
                 writer.write(b"HTTP/1.0 500 Not now\r\n\r\n")
             writer.close()
 
-    async def play() -> None:
-        sign = LivenessProbe(Path("rpc.sock"), "health", is_http=True)
-        async with await asyncio.start_unix_server(serve, tmp_path / "rpc.sock"):
-            fell = False
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(15 if silent else 1):
-                    await until_unresponsive(tmp_path, sign, os.getpid())
-                    fell = True
-            assert fell is silent
-
-    asyncio.run(play())
+    sign = LivenessProbe(Path("rpc.sock"), "health", is_http=True)
+    async with await asyncio.start_unix_server(serve, tmp_path / "rpc.sock"):
+        fell = False
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(15 if silent else 1):
+                await until_unresponsive(tmp_path, sign, os.getpid())
+                fell = True
+        assert fell is silent
     assert len(asked) >= 3
     assert asked[0].startswith(b"GET /health HTTP/1.0\r\n")
 
 
 @pytest.mark.usefixtures("quick")
-def test_closed_port_is_not_silence(tmp_path: Path) -> None:
-    async def play() -> None:
-        async with client(tmp_path, 3) as process:
-            (tmp_path / "data/client.ipc").unlink()
-            assert not await is_silent(tmp_path, process, 1)
-
-    asyncio.run(play())
+async def test_closed_port_is_not_silence(tmp_path: Path) -> None:
+    async with client(tmp_path, 3) as process:
+        (tmp_path / "data/client.ipc").unlink()
+        assert not await is_silent(tmp_path, process, 1)
 
 
 def asked_of(kind: str, record: NodeRecord) -> str:
@@ -295,7 +286,7 @@ async def test_paused_client_is_not_killed(tmp_path: Path) -> None:
 
 
 @pytest.mark.usefixtures("quick")
-def test_silent_process_that_restarts_alone_leaves_its_group_running(
+async def test_silent_process_that_restarts_alone_leaves_its_group_running(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(silence, "ALONE_FIRST_RESTART_DELAY", 0.01)
@@ -309,13 +300,10 @@ def test_silent_process_that_restarts_alone_leaves_its_group_running(
     )
     log = Log()
 
-    async def play() -> None:
-        group = Group([spec], tmp_path, log, ErrorReporter(log, lambda _: None), main="client")
-        life = asyncio.create_task(group.run())
-        await until(lambda: log.lines.count("IPC endpoint opened") == 3)
-        assert not life.done()
-        group.stop()
-        assert (await life).silent_since is None
-
-    asyncio.run(play())
+    group = Group([spec], tmp_path, log, ErrorReporter(log, lambda _: None), main="client")
+    life = asyncio.create_task(group.run())
+    await until(lambda: log.lines.count("IPC endpoint opened") == 3)
+    assert not life.done()
+    group.stop()
+    assert (await life).silent_since is None
     assert "its one has not answered for 0.2 s: stopping it" in log

@@ -19,29 +19,26 @@ def owned_by(state: Path, pid: int, temporary: Path | None) -> None:
     (state / OWNER_NAME).write_text(json.dumps(value | {"pid": pid, "created": psutil.Process(pid).create_time()}))
 
 
-def test_directory_is_removed_when_the_owner_exits(tmp_path: Path) -> None:
+async def test_directory_is_removed_when_the_owner_exits(tmp_path: Path) -> None:
     network = tmp_path / "network"
-    with subprocess.Popen(["sleep", "60"]) as process:
+    with subprocess.Popen(["sleep", "60"]) as process:  # noqa: ASYNC220 # asyncio would reap it
         owned_by(network / ".state", process.pid, network)
         owner = read_owner(network / ".state")
         assert owner is not None
 
-        async def watch() -> None:
-            watching = asyncio.create_task(OwnerWatch(owner).run())
-            done, _ = await asyncio.wait({watching}, timeout=0.1)
-            assert not done
-            process.kill()  # a zombie: not reaped yet
-            await asyncio.wait_for(watching, 10)
-
         owner.remove_temporary()
         assert network.exists()
-        asyncio.run(watch())
+        watching = asyncio.create_task(OwnerWatch(owner).run())
+        done, _ = await asyncio.wait({watching}, timeout=0.1)
+        assert not done
+        process.kill()  # a zombie: not reaped yet
+        await asyncio.wait_for(watching, 10)
         owner.remove_temporary()
         assert not network.exists()
 
 
 def test_kept_network_outlives_its_owner(tmp_path: Path) -> None:
-    with subprocess.Popen(["sleep", "60"]) as process:
+    with subprocess.Popen(["sleep", "60"]) as process:  # asyncio would reap it
         owned_by(tmp_path, process.pid, None)
         assert read_owner(tmp_path) is not None
         process.kill()

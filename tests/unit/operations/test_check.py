@@ -142,19 +142,18 @@ def test_foreign_or_damaged_checkpoint_is_ignored(bank: Bank) -> None:
     assert bank.check().ok
 
 
-def test_acknowledged_transactions_are_waited_for(bank: Bank) -> None:
+def test_acknowledged_transactions_in_no_block_are_a_violation(bank: Bank) -> None:
     checked = bank.check("0x1", "0x2")
     assert only(checked) == ("transactions", "2 of 2 acknowledged are in no final block: 0x1, 0x2")
 
-    async def mined_meanwhile() -> Checked:
-        checker = bank.checker("0x1")
-        checker.acknowledged(["0x2", "0x3"])
-        checking_it = asyncio.create_task(checker.check(silent, 20))
-        await asyncio.sleep(0.01)
-        bank.clients["node3"].mined = ("0x1", "0x2", "0x3")
-        return await checking_it
 
-    checked = asyncio.run(mined_meanwhile())
+async def test_acknowledged_transactions_are_waited_for(bank: Bank) -> None:
+    checker = bank.checker("0x1")
+    checker.acknowledged(["0x2", "0x3"])
+    checking_it = asyncio.create_task(checker.check(silent, 20))
+    await asyncio.sleep(0.01)
+    bank.clients["node3"].mined = ("0x1", "0x2", "0x3")
+    checked = await checking_it
     assert (checked.ok, checked.transactions) == (True, 3)
 
 
@@ -191,7 +190,7 @@ def test_differing_validator_sets_are_reported() -> None:
     assert violation.text == "node1 counts 4 validators; node2 counts 5 validators"
 
 
-def test_private_state_is_checked_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_private_state_is_checked_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     bank = Bank(tmp_path)
     network = bank.platform.plan
     nodes = [replace(node, identity=replace(node.identity, tm_key=node.name)) for node in network.nodes]
@@ -214,16 +213,16 @@ def test_private_state_is_checked_once(tmp_path: Path, monkeypatch: pytest.Monke
     monkeypatch.setattr(checking, "verify_private", verify_private)
     checker = bank.checker()
 
-    def look() -> Checked:
-        return asyncio.run(checker.check(silent, 0))
+    async def look() -> Checked:
+        return await checker.check(silent, 0)
 
-    assert only(look()) == ("private", "not checked: node1: its client ended")
-    assert only(look()) == ("private", "node2 cannot read a private contract of node1 and node2")
-    checked = look()
+    assert only(await look()) == ("private", "not checked: node1: its client ended")
+    assert only(await look()) == ("private", "node2 cannot read a private contract of node1 and node2")
+    checked = await look()
     assert only(checked) == ("private", "node3 can read a private contract of node1 and node2")
     assert checked.is_broken
-    assert look().ok
-    assert look().ok  # it is not asked again
+    assert (await look()).ok
+    assert (await look()).ok  # it is not asked again
 
 
 async def test_watch_reports_each_node(bank: Bank, capsys: pytest.CaptureFixture[str]) -> None:

@@ -283,16 +283,13 @@ def at_once(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("at_once")
 @pytest.mark.parametrize("found", [None, Head(7, "0x07", 9)])
-def test_stalled_chain_checks_each_peers_branch_in_turn(found: Head | None) -> None:
+async def test_stalled_chain_checks_each_peers_branch_in_turn(found: Head | None) -> None:
     search, report = Search(found), Reported()
     watch = watching(search, report)
 
-    async def play() -> None:
-        await watch.finish()
-        await watch.look(3, 1)
-        await watch.look(3, 1)
-
-    asyncio.run(play())
+    await watch.finish()
+    await watch.look(3, 1)
+    await watch.look(3, 1)
     one = ["stop", "search b", "finish", "seal"]
     assert search.did == ["finish", *one, *(step.replace("b", "a") if "search" in step else step for step in one)]
     assert ("block 7, 0x07" in report.messages[1]) is (found is not None)
@@ -300,23 +297,23 @@ def test_stalled_chain_checks_each_peers_branch_in_turn(found: Head | None) -> N
 
 
 @pytest.mark.usefixtures("at_once")
-def test_validator_that_could_continue_restarts_sealing() -> None:
+async def test_validator_that_could_continue_restarts_sealing() -> None:
     search = Search(None)
     search.waits = False
-    asyncio.run(watching(search, Reported()).look(3, 1))
+    await watching(search, Reported()).look(3, 1)
     assert search.did == ["seal"]
 
 
 @pytest.mark.usefixtures("at_once")
 @pytest.mark.parametrize("case", ["it goes on", "too few peers", "not its turn"])
-def test_branches_are_not_checked_otherwise(case: str, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_branches_are_not_checked_otherwise(case: str, monkeypatch: pytest.MonkeyPatch) -> None:
     search, report = Search(None), Reported()
     if case == "it goes on":
         report.is_stalled = False
     elif case == "not its turn":
         monkeypatch.setattr(forks, "SEARCH_INTERVAL", 60.0)
         monkeypatch.setattr(Search, "turn", lambda self: asyncio.sleep(0, 2))
-    asyncio.run(watching(search, report).look(5, 3 if case == "too few peers" else 1))
+    await watching(search, report).look(5, 3 if case == "too few peers" else 1)
     assert search.did == []
 
 
