@@ -6,10 +6,13 @@ import os
 import sys
 import tempfile
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
 
+from quorumkit.ethereum.keystores import encrypt_key
+from quorumkit.model import node_keys, tm_keys
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.operations.create import generate
 from quorumkit.platforms import ports
@@ -34,6 +37,20 @@ def isolated_ports(monkeypatch: pytest.MonkeyPatch) -> None:
     """Lets networks get the default ports, whatever else runs on this machine. Unit tests never listen on them."""
     monkeypatch.setattr(ports, "port_is_free", lambda port: True)
     monkeypatch.setattr(ports, "_CLAIM", f"\0quorumkit-test-{os.getpid()}-port-{{}}")
+
+
+@pytest.fixture(autouse=True)
+def cheap_keys(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Encrypts the nodes' keys at the lowest cost, which otherwise is most of the work of creating a network. A test of
+    the real cost overrides this fixture."""
+    monkeypatch.setattr(node_keys, "encrypt_key", partial(encrypt_key, scrypt_n=2))
+    monkeypatch.setattr(tm_keys, "_ARGON2", tm_keys._ARGON2 | {"memory": 32, "iterations": 1})
+
+
+@pytest.fixture(autouse=True)
+def no_flushing(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Does not wait for the disk: only a loss of power could show the difference."""
+    monkeypatch.setattr(os, "fsync", os.fstat)
 
 
 @pytest.fixture
