@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import errno
+import ipaddress
 import os
+import socket
 import sys
 import tempfile
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -16,8 +20,10 @@ from quorumkit.model import node_keys, tm_keys
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.operations.create import generate
 from quorumkit.platforms import ports
+from quorumkit.util.addresses import is_literal_address
 from quorumkit.util.commands import compose_command
 from quorumkit.util.reporting import silent
+from support.ports import free_ports
 from support.samples import fixed_addresses, spec_of
 
 
@@ -37,6 +43,33 @@ def isolated_ports(monkeypatch: pytest.MonkeyPatch) -> None:
     """Lets networks get the default ports, whatever else runs on this machine. Unit tests never listen on them."""
     monkeypatch.setattr(ports, "port_is_free", lambda port: True)
     monkeypatch.setattr(ports, "_CLAIM", f"\0quorumkit-test-{os.getpid()}-port-{{}}")
+
+
+@pytest.fixture(autouse=True)
+def only_loopback(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keeps tests from asking a name server or connecting to another host, which could also take seconds."""
+    look_up, connect = socket.getaddrinfo, socket.socket.connect
+
+    def look_up_locally(host: Any, *arguments: Any, **options: Any) -> Any:
+        if host and host != "localhost" and not is_literal_address(host):
+            raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+        return look_up(host, *arguments, **options)
+
+    def connect_locally(self: socket.socket, address: Any) -> None:
+        if self.family in (socket.AF_INET, socket.AF_INET6):
+            ip = ipaddress.ip_address(look_up_locally(*address[:2], self.family)[0][4][0])
+            if not ip.is_loopback and not ip.is_unspecified:
+                raise OSError(errno.ENETUNREACH, os.strerror(errno.ENETUNREACH))
+        connect(self, address)
+
+    monkeypatch.setattr(socket, "getaddrinfo", look_up_locally)
+    monkeypatch.setattr(socket.socket, "connect", connect_locally)
+
+
+@pytest.fixture
+def closed_port() -> int:
+    """A reserved port on 127.0.0.1 on which nothing listens."""
+    return free_ports(1)[0]
 
 
 @pytest.fixture(autouse=True)

@@ -460,6 +460,7 @@ def test_backup_larger_than_the_disk_or_its_declared_size_is_refused(
     refused(1 << 21, QuorumkitError, "no space left on the disk for genesis.json")
 
 
+@pytest.mark.usefixtures("cheap_passphrases")
 def test_backup_verify_and_restore_print_their_results(
     bank: NetworkDirectory, monkeypatch: pytest.MonkeyPatch, capsys: Capture, tmp_path: Path
 ) -> None:

@@ -333,6 +333,7 @@ def test_large_file_has_its_size_in_one_header() -> None:
     assert (info.name, info.size, file.FORMAT) == ("big", 20 << 30, 1)
 
 
+@pytest.mark.usefixtures("cheap_passphrases")
 def test_passphrase_strength_does_not_depend_on_machine_load(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """age calibrates its work factor by the machine's speed, for writing and for reading."""
     encrypt, decrypt = pyrage.passphrase.encrypt, pyrage.passphrase.decrypt

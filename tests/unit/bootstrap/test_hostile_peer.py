@@ -94,7 +94,7 @@ ERROR = json.dumps({"error": "clock\x1b[31m", "message": "one\n\x1b]0;two\u202e"
         plain(status=b"999999999999 No"),
         plain(status=b"-1 No"),
         plain(status=b"100 Continue") * 20,
-        plain(b"Location: http://127.0.0.1:1/\xff", status=b"302 Found"),
+        plain(b"Location: /\xff", status=b"302 Found"),
         plain(b"Location: file:///etc/passwd", status=b"301 Moved"),
         plain(b"Set-Cookie: \xff=\xff; Max-Age=99999999999999999999"),
         plain(b"Content-Encoding: gzip", body=b"no gzip"),

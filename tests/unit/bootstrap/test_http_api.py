@@ -390,12 +390,12 @@ async def test_client_refuses_unauthenticated_responses() -> None:
     server.close()
 
 
-async def test_client_reports_why_a_peer_is_unreachable(tmp_path: Path) -> None:
+async def test_client_reports_why_a_peer_is_unreachable(tmp_path: Path, closed_port: int) -> None:
     client = ExchangeClient(KEYS, Resolver(tmp_path / "hosts"))
     with pytest.raises(UnreachableError, match="name not found"):
         await client.pull(Endpoint("nowhere.invalid", 9546), request())
     with pytest.raises(UnreachableError, match="refused"):
-        await client.pull(Endpoint("127.0.0.1", 1), request())
+        await client.pull(Endpoint("127.0.0.1", closed_port), request())
     await client.close()
 
 

@@ -54,15 +54,17 @@ def test_errors_hide_url_secrets() -> None:
 
 
 @pytest.mark.parametrize("json_option", [[], ["--json"]])
-def test_verify_by_urls_shows_no_password(json_option: list[str], capsys: pytest.CaptureFixture[str]) -> None:
-    url = "http://user:secret@127.0.0.1:1"
+def test_verify_by_urls_shows_no_password(
+    json_option: list[str], closed_port: int, capsys: pytest.CaptureFixture[str]
+) -> None:
+    url = f"http://user:secret@127.0.0.1:{closed_port}"
     assert run(["verify", "--rpc", url, "--timeout", "1", *json_option]) == 1
     shown = capsys.readouterr()
     assert "secret" not in shown.out + shown.err
-    assert "http://user:***@127.0.0.1:1" in shown.out + shown.err
+    assert f"http://user:***@127.0.0.1:{closed_port}" in shown.out + shown.err
     assert run(["verify", "--rpc", url, "--rpc", url]) == 2
     assert run(["verify", "--rpc", url, "--health", "user:secret@host"]) == 2
-    assert run(["verify", "--rpc", url, "--health", "http://u:secret@127.0.0.1:1", "--timeout", "1"]) == 1
+    assert run(["verify", "--rpc", url, "--health", f"http://u:secret@127.0.0.1:{closed_port}", "--timeout", "1"]) == 1
     shown = capsys.readouterr()
     assert "secret@127" not in shown.out + shown.err
 

@@ -233,11 +233,11 @@ def test_private_load_needs_private_transactions(network: Network) -> None:
         run_load(private_network(1), FakeChain(), Load(kind="private"))
 
 
-async def test_load_stops_while_connections_wait_for_work() -> None:
+async def test_load_stops_while_connections_wait_for_work(closed_port: int) -> None:
     """All transactions use one account and thus one connection, and exceed the number signed in advance."""
     work = (SentTransaction(f"0x{nonce:x}", "0x", 0, nonce, due=1e6) for nonce in range(2 * AHEAD))
 
-    sending = Sending({"node1": HttpRpc("http://127.0.0.1:1", where="node1")}, work)
+    sending = Sending({"node1": HttpRpc(f"http://127.0.0.1:{closed_port}", where="node1")}, work)
     await sending.sign_ahead()
     running = asyncio.create_task(sending.run(1.0))
     for _ in range(10):  # each connection has begun

@@ -65,9 +65,10 @@ def test_verify_refuses_invalid_urls(urls: list[str], expected: str, capsys: pyt
     assert expected in capsys.readouterr().err
 
 
-def test_verify_names_the_url_that_does_not_answer(capsys: pytest.CaptureFixture[str]) -> None:
-    assert run(["verify", "--rpc", "http://127.0.0.1:1", "--timeout", "1"]) == 1
-    assert "http://127.0.0.1:1" in capsys.readouterr().err
+def test_verify_names_the_url_that_does_not_answer(closed_port: int, capsys: pytest.CaptureFixture[str]) -> None:
+    url = f"http://127.0.0.1:{closed_port}"
+    assert run(["verify", "--rpc", url, "--timeout", "1"]) == 1
+    assert url in capsys.readouterr().err
 
 
 async def test_client_that_is_only_just_starting_is_waited_for() -> None:
@@ -93,9 +94,9 @@ async def test_client_that_is_only_just_starting_is_waited_for() -> None:
         await runner.cleanup()
 
 
-async def test_client_that_never_answers_is_given_up() -> None:
-    with pytest.raises(RpcError, match=r"127\.0\.0\.1:1"):
-        await connect_patiently("http://127.0.0.1:1", timeout=0.2)
+async def test_client_that_never_answers_is_given_up(closed_port: int) -> None:
+    with pytest.raises(RpcError, match=rf"127\.0\.0\.1:{closed_port}"):
+        await connect_patiently(f"http://127.0.0.1:{closed_port}", timeout=0.2)
 
 
 def test_json_rpc_accepts_extra_host_names(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -59,7 +59,7 @@ RAW = {
     "a chunk without end": CHUNKED + b"ffffffffffffffff\r\nx",
     "an encoding of bytes": http(headers=b"Content-Encoding: \xff\r\n", body=b"x"),
     "what is no gzip": http(headers=b"Content-Encoding: gzip\r\n", body=b"x"),
-    "a redirect": http(b"307 x", b"Location: http://127.0.0.1:1/\r\n"),
+    "a redirect": http(b"307 x", b"Location: /elsewhere\r\n"),
     "a redirect to nowhere": http(b"302 x", b"Location: http://[\xff\r\n"),
     "another protocol": b"HTTP/1.1 101 x\r\nUpgrade: x\r\nConnection: Upgrade\r\n\r\n",
     "much to come": b"HTTP/1.1 100 Continue\r\n\r\n" * 2000,
@@ -178,18 +178,16 @@ async def test_redirect_is_not_followed() -> None:
     assert not reached
 
 
-async def test_flood_of_keys_is_a_few_lines_in_the_log(caplog, monkeypatch) -> None:
+async def test_flood_of_keys_is_a_few_lines_in_the_log(caplog, monkeypatch, closed_port: int) -> None:
     """The peer's claims about other nodes, and invalid URLs, are ignored."""
     monkeypatch.setattr(peers, "_EXCHANGE_TIMEOUT", 30.0)  # 5,000 keys take a while on a busy machine
 
+    other = f"http://127.0.0.1:{closed_port}/"
+
     async def claim(url: str, writer: asyncio.StreamWriter) -> None:
         keys = [(os.urandom(32), url) for _ in range(5000)]
-        odd = [
-            (os.urandom(32), text) for text in ("http://169.254.169.254/", "http://[", "\x1b[31m\n", "file:///x", "")
-        ]
-        writer.write(
-            http(body=encode_party_info(PartyInfo("http://10.0.0.1/", (*keys, *odd), ("http://[::1]/",) * 99)))
-        )
+        odd = [(os.urandom(32), text) for text in (other, "http://[", "\x1b[31m\n", "file:///x", "")]
+        writer.write(http(body=encode_party_info(PartyInfo(other, (*keys, *odd), (other,) * 99))))
 
     async with peer_that(claim) as (client, peer):
         peer.dialect = Dialect.CLASSIC
