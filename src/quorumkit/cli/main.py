@@ -39,7 +39,7 @@ _COMMANDS = {
         "access:dashboard",
         "Show a network in the browser: its nodes, blocks and transactions, live.",
     ),
-    "connect": ("access:connect", "Show how to connect your tools: URLs, chain id, an account with ether."),
+    "connect": ("access:connect", "Show how to connect your tools: URLs, chain id, a developer account with ether."),
     "load": ("load:load", "Load-test a network: send transactions, and measure throughput and latency."),
     "accounts": ("accounts:accounts", "Show the developer accounts: address, balance and derivation path."),
     "faucet": ("accounts:faucet", "Send ether to an account, and wait for the block."),
