@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import hashlib
 from collections.abc import Sequence
 
@@ -26,6 +27,7 @@ def nodekey(name: object) -> bytes:
     return hashlib.sha256(f"nodekey of {name}".encode()).digest()
 
 
+@functools.cache
 def enode_key(name: object) -> str:
     return coincurve.PrivateKey(nodekey(name)).public_key.format(compressed=False)[1:].hex()
 
@@ -70,6 +72,7 @@ def commitment_of(ordinal: int, genesis: str, name: object = None) -> Commitment
     return Commitment(ordinal=ordinal, enode_key=enode_key(ordinal if name is None else name), genesis=genesis)
 
 
+@functools.cache
 def genesis_of(total: int = 3) -> str:
     return derive([proven_of(ordinal, spec=spec_of(total)).document.identity for ordinal in range(1, total + 1)]).digest
 

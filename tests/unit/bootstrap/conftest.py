@@ -10,8 +10,18 @@ from typing import Any
 
 import pytest
 
+from quorumkit.bootstrap import collect, maintain, settings
 from support import ports
 from support.exchange_nodes import TIMEOUT, ExchangeNodes
+
+
+@pytest.fixture
+def short_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Shortens the pauses between a node's attempts, which last seconds."""
+    monkeypatch.setattr(settings, "MAX_BACKOFF", 0.3)
+    monkeypatch.setattr(collect, "ASK_AGAIN_DELAY", 0.2)
+    for name in ("SYNC_PAUSE", "FIRST_RESOLVE_INTERVAL", "RESOLVE_INTERVAL", "LATE_LOOKUP_TIMEOUT"):
+        monkeypatch.setattr(maintain, name, getattr(maintain, name) / 5)
 
 
 @pytest.fixture
@@ -20,7 +30,7 @@ def free_ports() -> Callable[[int], list[int]]:
 
 
 @pytest.fixture
-def exchange_nodes(tmp_path: Path, free_ports: Callable[[int], list[int]]) -> Callable[..., Any]:
+def exchange_nodes(tmp_path: Path, free_ports: Callable[[int], list[int]], short_pauses: None) -> Callable[..., Any]:
     """Returns a context manager that provides `total` nodes and kills the started nodes at its end."""
 
     @contextlib.asynccontextmanager

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import itertools
 import random
 
@@ -14,9 +15,14 @@ from quorumkit.util.sealed_http import Refusal
 from support.exchange_samples import admission_of, enode_key, genesis_of, proven_of, spec_of
 
 
-def members_of(total: int = 5) -> Membership:
+@functools.cache
+def agreed(total: int) -> AgreedGenesis:
     documents = tuple(proven_of(ordinal, spec=spec_of(total)) for ordinal in range(1, total + 1))
-    return Membership(AgreedGenesis(genesis_of(total), documents, ()))
+    return AgreedGenesis(genesis_of(total), documents, ())
+
+
+def members_of(total: int = 5) -> Membership:
+    return Membership(agreed(total))
 
 
 def deliver(members: Membership, reports: list[Signed]) -> None:
@@ -125,14 +131,14 @@ def test_competing_admissions_converge() -> None:
     """One admission took effect on a node that did not yet know of the later admission."""
     first = [admission_of(5, "a", by=by, total=5, revision=1) for by in (1, 2, 3)]
     later = [admission_of(5, "b", by=by, total=5, revision=2) for by in (2, 3, 4)]
-    digests = set()
+    digests, document = set(), proven_of(5, "b", spec=spec_of(5))
     for order in itertools.permutations([*first, *later]):
         members = members_of(5)
         deliver(members, list(order))
         deliver(members, first)
         deliver(members, later)
         with contextlib.suppress(Refusal):
-            members.offer(proven_of(5, "b", spec=spec_of(5)), source="x")
+            members.offer(document, source="x")
         assert members.holder(5) == enode_key("b")
         digests.add(members.digest)
     assert len(digests) == 1

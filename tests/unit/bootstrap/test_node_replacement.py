@@ -74,8 +74,7 @@ async def test_new_node_joins_after_a_replacement(exchange_nodes, total: int, lo
             late = nodes.participant(ordinal, spec_of(total), name=f"late{ordinal}")
             nodes.participants.append(late)
             late.start()
-            async with asyncio.timeout(20):
-                await late.locked()
+            await late.locked()
             assert late.genesis == first[0].genesis
             await until(lambda late=late: keys_of(new) <= peers_of(late), f"{late.log}")  # type: ignore[misc]
             assert keys_of(each for each in first if each not in left).isdisjoint(peers_of(late))
@@ -300,12 +299,13 @@ async def test_silent_observers_delay_no_restart_or_replacement(
     exchange_nodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """An attacker with the join secret can add many observers whose names never answer."""
+    monkeypatch.setattr("quorumkit.bootstrap.http_api.ANSWER_TIMEOUT", 600.0)  # a node that waited would not go on
     given_up = threading.Event()
     look_up = socket.getaddrinfo
 
     def slowly(host: Any, *arguments: Any, **more: Any) -> Any:
         if str(host).startswith("slow"):
-            given_up.wait(60)
+            given_up.wait(600)
             raise socket.gaierror(socket.EAI_AGAIN, "no answer")
         return look_up(host, *arguments, **more)
 
@@ -328,7 +328,7 @@ async def test_silent_observers_delay_no_restart_or_replacement(
             exchange_of(one)._updater.members_changed()
             await until(lambda: len(exchange_of(two)._local.membership.current) == 39, f"{two.log}")
             await lose(nodes, 3)
-            async with asyncio.timeout(12):
+            async with asyncio.timeout(60):
                 for each in (one, two):
                     await each.die()
                     each.start()

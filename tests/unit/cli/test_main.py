@@ -7,7 +7,7 @@ import json
 import re
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -339,7 +339,8 @@ def test_network_comes_from_environment_or_working_directory(monkeypatch: pytest
     assert network() == "mynet"
 
 
-def test_doctor_lists_what_is_installed(capsys: Capture) -> None:
+def test_doctor_lists_what_is_installed(programs: Callable[[str, str], None], capsys: Capture) -> None:
+    programs("go", "echo go version go1.25.0 linux/amd64")
     code = run(["doctor", "--json"])
     answer = json.loads(capsys.readouterr().out)
     assert answer["ok"] is (code == 0)

@@ -15,11 +15,12 @@ _module_spec = importlib.util.spec_from_file_location("reference", _SCRIPT)
 assert _module_spec and _module_spec.loader
 reference = importlib.util.module_from_spec(_module_spec)
 _module_spec.loader.exec_module(reference)
+PAGES = reference.pages()
 
 
-@pytest.mark.parametrize("path", sorted(reference.pages()), ids=lambda path: path.name)
+@pytest.mark.parametrize("path", sorted(PAGES), ids=lambda path: path.name)
 def test_generated_page_is_up_to_date(path: Path) -> None:
-    assert path.read_text(encoding="utf-8") == reference.pages()[path], "run `make docs`"
+    assert path.read_text(encoding="utf-8") == PAGES[path], "run `make docs`"
 
 
 def test_every_field_of_the_spec_is_explained() -> None:
