@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import cache
+from functools import cache, lru_cache
 from types import ModuleType
 from typing import Any, Union, cast
 
@@ -61,7 +61,10 @@ def rlp_encode(item: RlpItem) -> bytes:
         item = item.to_bytes((item.bit_length() + 7) // 8, "big")
     if isinstance(item, bytes):
         return item if len(item) == 1 and item[0] < _STRING else _prefix(_STRING, len(item)) + item
-    payload = b"".join(rlp_encode(part) for part in item)
+    return _list(b"".join(rlp_encode(part) for part in item))
+
+
+def _list(payload: bytes) -> bytes:
     return _prefix(_LIST, len(payload)) + payload
 
 
@@ -76,6 +79,7 @@ EMPTY_ROOT = bytes.fromhex("56e81f171bcc55a6ff8345e692c0f86e5b48e01b996cadc00162
 """The root of an empty trie."""
 
 _EMBEDDED = 32  # bytes; shorter nodes are embedded in their parent
+_NO_CHILD = rlp_encode(b"")
 
 
 @dataclass
@@ -84,81 +88,76 @@ class _Branch:
 
     depth: int
     """Number of nibbles that all keys below the branch share."""
-    children: list[RlpItem] = field(default_factory=lambda: [b""] * 17)
+    children: list[bytes] = field(default_factory=lambda: [_NO_CHILD] * 17)
+    """References to the children, in RLP."""
 
 
 class TrieRoot:
-    """Computes the root of a trie from its sorted values. All keys must have the same length, such as hashes."""
+    """Computes the root of a trie from its sorted values. All keys must have the same length, such as hashes.
+
+    For speed, nibbles are hexadecimal digits, and each node is encoded in RLP only once.
+    """
 
     def __init__(self) -> None:
         self._open: list[_Branch] = []
         """The branches on the path to the last key, starting at the root."""
-        self._key = b""
+        self._key = ""
         self._value: bytes | None = None
 
     def add(self, key: bytes, value: bytes) -> None:
         """Raises:
         ValueError: the key is not greater than the previous one.
         """
-        nibbles = _nibbles(key)
+        nibbles = key.hex()
         if self._value is not None:
             if nibbles <= self._key:
-                raise ValueError(f"0x{key.hex()} is not greater than the previous key")
-            shared = next(
-                position for position, pair in enumerate(zip(self._key, nibbles, strict=True)) if pair[0] != pair[1]
-            )
-            self._close_branch(shared)
+                raise ValueError(f"0x{nibbles} is not greater than the previous key")
+            different_bits = (int(nibbles, 16) ^ int(self._key, 16)).bit_length()
+            self._close_branch(len(nibbles) - (different_bits + 3) // 4)
         self._key, self._value = nibbles, value
 
     def root(self) -> bytes:
         """The trie's root hash. No value can be added afterwards."""
         if self._value is None:
             return EMPTY_ROOT
-        return keccak256(rlp_encode(self._build_node(-1)))
+        return keccak256(self._build_node(-1))
 
     def _close_branch(self, depth: int) -> None:
         """Adds the complete part below that depth as a child of the branch at that depth."""
         node = self._build_node(depth)
         if not self._open or self._open[-1].depth < depth:
             self._open.append(_Branch(depth))
-        self._open[-1].children[self._key[depth]] = _reference(node)
+        self._open[-1].children[int(self._key[depth], 16)] = _reference(node)
 
-    def _build_node(self, depth: int) -> RlpItem:
+    def _build_node(self, depth: int) -> bytes:
         """Builds the node for everything added since the last branch at or above that depth. Its parent is at
         `depth`."""
         assert self._value is not None
-        node: RlpItem = self._value
+        node = rlp_encode(self._value)
         end, is_leaf = len(self._key), True
         while self._open and self._open[-1].depth > depth:
             branch = self._open.pop()
-            branch.children[self._key[branch.depth]] = _reference(
-                _node_at(self._key[branch.depth + 1 : end], node, leaf=is_leaf)
-            )
-            node, end, is_leaf = branch.children, branch.depth, False
+            child = _node_at(self._key[branch.depth + 1 : end], node, leaf=is_leaf)
+            branch.children[int(self._key[branch.depth], 16)] = _reference(child)
+            node, end, is_leaf = _list(b"".join(branch.children)), branch.depth, False
         return _node_at(self._key[depth + 1 : end], node, leaf=is_leaf)
 
 
-def _node_at(path: bytes, node: RlpItem, *, leaf: bool) -> RlpItem:
+def _node_at(path: str, node: bytes, *, leaf: bool) -> bytes:
     """Wraps a value or a branch so that it is reached by that path."""
     if leaf:
-        return [_path(path, leaf=True), node]
-    return [_path(path, leaf=False), _reference(node)] if path else node
+        return _list(_path(path, leaf=True) + node)
+    return _list(_path(path, leaf=False) + _reference(node)) if path else node
 
 
-def _reference(node: RlpItem) -> RlpItem:
-    encoded = rlp_encode(node)
-    return node if len(encoded) < _EMBEDDED else keccak256(encoded)
+def _reference(node: bytes) -> bytes:
+    return node if len(node) < _EMBEDDED else rlp_encode(keccak256(node))
 
 
-def _nibbles(key: bytes) -> bytes:
-    return bytes(nibble for byte in key for nibble in (byte >> 4, byte & 15))
-
-
-def _path(nibbles: bytes, *, leaf: bool) -> bytes:
-    """Hex-prefix encoding (Yellow Paper, appendix C)."""
+def _path(nibbles: str, *, leaf: bool) -> bytes:
+    """Hex-prefix encoding (Yellow Paper, appendix C), in RLP."""
     flag = 2 if leaf else 0
-    whole = bytes([flag + 1]) + nibbles if len(nibbles) % 2 else bytes([flag, 0]) + nibbles
-    return bytes(high << 4 | low for high, low in zip(whole[::2], whole[1::2], strict=True))
+    return rlp_encode(bytes.fromhex(f"{flag + 1}{nibbles}" if len(nibbles) % 2 else f"{flag}0{nibbles}"))
 
 
 # The hash of a genesis file's block, computed without a client.
@@ -209,17 +208,25 @@ def genesis_block_hash(genesis: Mapping[str, Any]) -> str | None:
 
 def state_root(alloc: Mapping[str, Mapping[str, Any]]) -> bytes:
     """The root of a state with the accounts of a genesis."""
-    accounts = {}
-    for address, account in alloc.items():
-        storage = {
-            keccak256(_bytes(slot, 32)): rlp_encode(_bytes(value).lstrip(b"\0"))
-            for slot, value in (account.get("storage") or {}).items()
-            if _bytes(value).strip(b"\0")
-        }
-        code = keccak256(_bytes(account.get("code") or ""))
-        state: list[RlpItem] = [_number(account.get("nonce", 0)), _number(account["balance"]), _root(storage), code]
-        accounts[keccak256(_bytes(address, 20))] = rlp_encode(state)
-    return _root(accounts)
+    return _root({keccak256(_bytes(address, 20)): encode_account(account) for address, account in alloc.items()})
+
+
+def encode_account(account: Mapping[str, Any]) -> bytes:
+    """Encodes an account for the state trie. It has `storage` as in a genesis, or `storage_root` as in an export."""
+    storage = {
+        keccak256(_bytes(slot, 32)): rlp_encode(_bytes(value).lstrip(b"\0"))
+        for slot, value in (account.get("storage") or {}).items()
+        if _bytes(value).strip(b"\0")
+    }
+    root = _bytes(account["storage_root"]) if "storage_root" in account else _root(storage)
+    code = _code_hash(account.get("code") or "")
+    return rlp_encode([_number(account.get("nonce", 0)), _number(account["balance"]), root, code])
+
+
+@lru_cache(maxsize=64)
+def _code_hash(code: str) -> bytes:
+    """Cached, as many contracts have the same code."""
+    return keccak256(_bytes(code))
 
 
 def _root(values: Mapping[bytes, bytes]) -> bytes:
