@@ -4,11 +4,13 @@ docs/explanation/private-contracts.md."""
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
-from quorumkit.errors import NodeError, WaitTimeoutError
+from quorumkit.errors import NodeError, RpcError, WaitTimeoutError
+from quorumkit.ethereum.client_errors import NOT_READY, is_one_of
 from quorumkit.ethereum.rpc import Rpc
 from quorumkit.migration.contracts import Contract
 
@@ -22,6 +24,7 @@ _PART_SLOTS = 2_000
 _SLOT_SIZE = 140  # bytes of JSON
 _TIMEOUT = 300.0  # seconds
 _POLL_INTERVAL = 0.2  # seconds; the state arrives between two blocks, without a notification
+_BEHIND = ("try again in a moment", *NOT_READY)  # rpc/internal/privateapi/blocks.go
 
 T = TypeVar("T")
 
@@ -118,7 +121,15 @@ class Importer:
             ) from None
 
     async def _call(self, method: str, *params: Any) -> Any:
-        return await self.rpc.call(method, *params, timeout=_TIMEOUT)
+        """Calls a method, and repeats it while the node is behind, as it is while it takes over a large state."""
+        deadline = time.monotonic() + _TIMEOUT
+        while True:
+            try:
+                return await self.rpc.call(method, *params, timeout=_TIMEOUT)
+            except RpcError as error:
+                if not is_one_of(error, _BEHIND) or time.monotonic() >= deadline:
+                    raise
+            await asyncio.sleep(_POLL_INTERVAL)
 
 
 def batches(contracts: Iterable[Contract]) -> Iterator[list[Contract]]:
