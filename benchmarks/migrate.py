@@ -3,19 +3,26 @@
     QUORUMKIT_GOQUORUM=/path/to/geth .venv/bin/python benchmarks/migrate.py [--contracts 1000] [SLOTS…]
 
 Each size is a network of two nodes with SLOTS public and SLOTS private slots, in `--contracts` public and as many
-private contracts. Both nodes are parties. Memory is that of the command, without the nodes. The reference only reads:
-`debug_dumpBlock` of the public state, and of each node's private state.
+private contracts. Both nodes are parties. The reference only reads: `debug_dumpBlock` of the public state, and of each
+node's private state. Processor time is that of the command, and of all old and new nodes together. Memory is the peak
+of one process.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import os
+import re
 import socket
 import subprocess
 import sys
 import time
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import psutil
 
 from measuring import (
     QUORUMKIT,
@@ -23,6 +30,8 @@ from measuring import (
     Table,
     engines_here,
     options,
+    processes_of,
+    processor_seconds,
     quorumkit,
     ratios,
     rounds_of,
@@ -35,7 +44,9 @@ from quorumkit.model.directory import NetworkDirectory
 from quorumkit.util.unix_sockets import short_socket_path
 
 GAS_LIMIT = 700_000_000
-IN_FLIGHT = 50
+IN_FLIGHT = 100
+SAMPLE_INTERVAL = 0.25  # seconds
+KINDS = ("command", "node program", "`quorumkit-rpc`", "`geth init`")
 
 
 def filling(slots: int) -> str:
@@ -73,19 +84,55 @@ def dump_seconds(old: NetworkDirectory) -> float:
     return time.monotonic() - started
 
 
-def migrate(old: NetworkDirectory) -> tuple[float, int]:
-    """Returns the seconds and peak megabytes of a migration."""
-    new = old.path.with_name("new")
-    started = time.monotonic()
+@dataclass
+class Measurement:
+    """The cost of one migration."""
+
+    seconds: float = 0.0
+    command_seconds: float = 0.0
+    """Processor time of the command."""
+    node_seconds: float = 0.0
+    megabytes: dict[str, int] = field(default_factory=dict)
+    """Peak memory by kind of process."""
+
+    def note_memory(self, kind: str, pid: int) -> None:
+        if found := re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{pid}/status").read_text(encoding="utf-8")):
+            self.megabytes[kind] = max(self.megabytes.get(kind, 0), int(found[1]) // 1024)
+
+    def note_nodes(self, new: NetworkDirectory) -> None:
+        program, *others = processes_of(new)
+        self.note_memory("node program", program.pid)
+        for process in others:
+            words = process.cmdline()
+            if words[1:2] == ["init"]:
+                self.note_memory("`geth init`", process.pid)
+            elif words and Path(words[0]).name == "quorumkit-rpc":
+                self.note_memory("`quorumkit-rpc`", process.pid)
+
+
+def migrate(old: NetworkDirectory, load: Load) -> Measurement:
+    """Migrates the network, and removes the new one again."""
+    new, found = NetworkDirectory(old.path.with_name("new")), Measurement()
+    started, before = time.monotonic(), processor_seconds(old)
     try:
-        process = subprocess.Popen([*QUORUMKIT, "migrate", old.path, new], stdout=subprocess.DEVNULL)
-        _, status, usage = os.wait4(process.pid, 0)
+        pid = subprocess.Popen([*QUORUMKIT, "migrate", old.path, new.path, "--json"], stdout=subprocess.DEVNULL).pid
+        while not (ended := os.wait4(pid, os.WNOHANG))[0]:
+            load.note()
+            with contextlib.suppress(OSError, psutil.Error):  # the nodes do not run yet, or a process has just ended
+                found.note_memory("command", pid)
+                found.note_nodes(new)
+            time.sleep(SAMPLE_INTERVAL)
+        _, status, usage = ended
         if status:
             sys.exit("the migration failed")
-        return time.monotonic() - started, usage.ru_maxrss // 1024
+        found.seconds, found.command_seconds = time.monotonic() - started, usage.ru_utime + usage.ru_stime
+        finished = processes_of(new)[0].cpu_times()  # has `geth init`
+        found.node_seconds = processor_seconds(old) - before + processor_seconds(new)
+        found.node_seconds += finished.children_user + finished.children_system
+        return found
     finally:
-        if NetworkDirectory(new).exists():
-            quorumkit("destroy", new, "--yes")
+        if new.exists():
+            quorumkit("destroy", new.path, "--yes")
 
 
 def main() -> None:
@@ -97,15 +144,26 @@ def main() -> None:
     if "goquorum" not in engines_here():
         skip("QUORUMKIT_GOQUORUM names no GoQuorum binary")
     contracts, sizes = (10, [1000]) if arguments.quick else (arguments.contracts, arguments.slots)
-    table = Table("public slots", "private slots", "contracts", "`migrate`", "ratio to the dump", "peak MB", "load")
+    times = ("`migrate`", "ratio to the dump", "processor: command", "nodes")
+    table = Table("public + private slots", *times, f"peak MB: {KINDS[0]}", *KINDS[1:], "load")
     for slots in sizes:
         public = slots if arguments.public is None else arguments.public
         with running_network("goquorum", f"genesis: {{gas_limit: {GAS_LIMIT}}}", validators=1, observers=1) as old:
             asyncio.run(fill(old, contracts, public, slots))
             load = Load()
-            rounds = [(dump_seconds(old), *migrate(old)) for _ in range(rounds_of(arguments))]
-        reference, seconds, memory = zip(*rounds, strict=True)
-        table.row(public, slots, contracts, spread(seconds, " s"), ratios(seconds, reference), max(memory), load)
+            dumps, rounds = zip(
+                *((dump_seconds(old), migrate(old, load)) for _ in range(rounds_of(arguments))), strict=True
+            )
+        seconds = [each.seconds for each in rounds]
+        table.row(
+            f"{public:,} + {slots:,}",
+            spread(seconds, " s"),
+            ratios(seconds, dumps),
+            spread([each.command_seconds for each in rounds], " s"),
+            spread([each.node_seconds for each in rounds], " s"),
+            *(max(each.megabytes.get(kind, 0) for each in rounds) or "–" for kind in KINDS),
+            load,
+        )
 
 
 if __name__ == "__main__":

@@ -31,6 +31,7 @@ from quorumkit.model.directory import (
     locked,
     read_network_id,
 )
+from quorumkit.model.genesis_state import STATE_NAME
 from quorumkit.model.network import Network, node_name
 from quorumkit.model.node_record import read_record
 from quorumkit.model.node_status import NodeStatus
@@ -44,7 +45,16 @@ from quorumkit.util.files import PARTIAL, file_exists_error, private_directory, 
 from quorumkit.util.reporting import Progress, silent
 from quorumkit.util.tar import Files, Tree, Writer, entries
 
-TOP_LEVEL = (SPEC_NAME, NETWORK_ID_NAME, "genesis.json", GENESIS_VALIDATORS_NAME, PINS_NAME, JOIN_SECRET, "mnemonic")
+TOP_LEVEL = (
+    SPEC_NAME,
+    NETWORK_ID_NAME,
+    "genesis.json",
+    STATE_NAME,
+    GENESIS_VALIDATORS_NAME,
+    PINS_NAME,
+    JOIN_SECRET,
+    "mnemonic",
+)
 """Files in the network's directory to back up; others can be generated again."""
 
 _STATE = ".state"

@@ -135,7 +135,7 @@ def _print_details(report: Report) -> None:
     for contract in shown:
         _print_contract(contract)
     for finding in report.findings:
-        print_line(f"note: {finding.address} {finding.message}")
+        print_line(" ".join(filter(None, ("note:", finding.address, finding.message))))
     for problem in report.problems:
         print_line(f"problem: {problem}")
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from quorumkit.cli.output import is_terminal, warn
+from quorumkit.cli.output import ProgressLine, is_terminal, warn
 from quorumkit.errors import SpecError, UsageError
 from quorumkit.model.directory import NetworkDirectory, default_directory
 from quorumkit.model.engine import all_engine_profiles, consensus_kinds, engine_profile, kinds
@@ -257,7 +257,7 @@ def spec_options(command: Callable[..., Any]) -> Callable[..., Any]:
                 "genesis__alloc",
                 type=click.Path(path_type=Path, exists=True, dir_okay=False),
                 metavar="FILE",
-                help="Accounts and contracts of the first block: from `quorumkit export state --as alloc`, "
+                help="Accounts and contracts of the first block: a file from `quorumkit export state`, "
                 "or another network's genesis.",
             ),
             click.option(
@@ -299,17 +299,22 @@ def spec_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def network_from_options(directory: NetworkDirectory, given: dict[str, Any]) -> OpenNetwork:
-    """Opens the network that the values of `spec_options` describe. Writes only the mnemonic of a new network."""
-    from quorumkit.operations.alloc import alloc_in
+    """Opens the network that the values of `spec_options` describe. Writes only the mnemonic and `genesis.state`."""
+    from quorumkit.operations.alloc import alloc_in, check_export, copy_state, is_export
     from quorumkit.operations.developer_accounts import AccountOptions, add_developer_accounts
     from quorumkit.operations.requested_spec import requested_spec
     from quorumkit.platforms.nodes import OpenNetwork
+    from quorumkit.util.files import sha256_of
 
     programs = {name: given.pop(name) for name in ("binary", "tm_binary")}
     accounts = AccountOptions(given.pop("accounts"), given.pop("balance"), _mnemonic(given.pop("mnemonic")))
     fields: dict[str, Any] = {"transaction_manager": {} if given.pop("private") else None}
     fields |= {name.replace("__", "."): value for name, value in given.items()}
-    if alloc := fields["genesis.alloc"]:
+    alloc = fields["genesis.alloc"]
+    state = alloc if alloc and is_export(alloc) else None
+    if state:
+        fields |= {"genesis.alloc": None, "genesis.state_sha256": sha256_of(state)}
+    elif alloc:
         fields["genesis.alloc"] = alloc_in(alloc)
     spec = requested_spec(directory, fields, **programs)
     is_new = not directory.is_made()
@@ -329,6 +334,10 @@ def network_from_options(directory: NetworkDirectory, given: dict[str, Any]) -> 
             f"{name} is public (rpc.public) and a party of every private contract, so all its callers can read "
             "them; name a validator in transaction_manager.always_for"
         )
+    if state:
+        with ProgressLine(quiet=not is_terminal(sys.stderr)) as progress:
+            check_export(state, spec.engine_profile, progress)
+        copy_state(state, directory)
     return OpenNetwork(directory, add_developer_accounts(directory, spec, accounts), **programs)
 
 

@@ -86,6 +86,8 @@ def _words(found: AccountDifference, names: dict[str, Path]) -> list[str]:
     if found.only_in:
         side = 0 if found.only_in == "first" else 1
         has = [format_ether(int((found.balance or ("0x0", "0x0"))[side] or "0x0", 16))]
+        nonce = int((found.nonce or ("0x0", "0x0"))[side] or "0x0", 16)
+        has += [f"nonce {nonce}"] if nonce else []
         has += ["code"] if found.code else []
         has += [f"{found.slots} storage slot{'s' if found.slots > 1 else ''}"] if found.slots else []
         return [f"only in {names[found.only_in]}, with {', '.join(has)}"]

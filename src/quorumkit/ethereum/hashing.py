@@ -80,6 +80,7 @@ EMPTY_ROOT = bytes.fromhex("56e81f171bcc55a6ff8345e692c0f86e5b48e01b996cadc00162
 
 _EMBEDDED = 32  # bytes; shorter nodes are embedded in their parent
 _NO_CHILD = rlp_encode(b"")
+_HASH_PREFIX = _prefix(_STRING, 32)
 
 
 @dataclass
@@ -151,7 +152,7 @@ def _node_at(path: str, node: bytes, *, leaf: bool) -> bytes:
 
 
 def _reference(node: bytes) -> bytes:
-    return node if len(node) < _EMBEDDED else rlp_encode(keccak256(node))
+    return node if len(node) < _EMBEDDED else _HASH_PREFIX + keccak256(node)
 
 
 def _path(nibbles: str, *, leaf: bool) -> bytes:

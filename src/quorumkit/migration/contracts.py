@@ -11,7 +11,7 @@ import orjson
 from quorumkit.errors import CorruptFileError, UsageError
 from quorumkit.ethereum.hashing import EMPTY_ROOT, keccak256
 from quorumkit.model.tm_keys import TmKeyError, format_public_key, parse_public_key
-from quorumkit.operations.state import StateHeader, read_header, read_rows
+from quorumkit.operations.state import StateHeader, is_private, read_header, read_rows
 from quorumkit.util.reporting import Progress
 
 
@@ -52,16 +52,19 @@ class Contract:
 
 
 def contracts_in(path: Path) -> dict[str, Contract]:
-    """Returns the contracts of a checked export, by address. Skips accounts without code: GoQuorum creates them in the
-    private state of nodes that are not parties."""
-    found = {}
+    """Returns the contracts of a checked export, by address."""
+    return {contract.address: contract for contract in each_contract(path)}
+
+
+def each_contract(path: Path) -> Iterator[Contract]:
+    """Yields the contracts of a checked export. Skips accounts without code: GoQuorum creates them in the private state
+    of nodes that are not parties."""
     with path.open("rb") as file:
         offset = len(file.readline())
         for line in file:
             if b'"code"' in line and "address" in (row := orjson.loads(line)):
-                address = row["address"].lower()
-                found[address] = Contract(
-                    address,
+                yield Contract(
+                    row["address"].lower(),
                     int(row["nonce"], 16),
                     keccak256(bytes.fromhex(row["code"][2:])),
                     row.get("storage_root", "0x" + EMPTY_ROOT.hex()),
@@ -70,7 +73,6 @@ def contracts_in(path: Path) -> dict[str, Contract]:
                     offset,
                 )
             offset += len(line)
-    return found
 
 
 def read_private_export(path: Path, progress: Progress) -> tuple[StateHeader, dict[str, Contract]]:
@@ -81,12 +83,11 @@ def read_private_export(path: Path, progress: Progress) -> tuple[StateHeader, di
         UsageError: the file has public state.
     """
     header = read_header(path)
-    with path.open("rb") as file:
-        if b'"private"' not in file.readline():
-            raise UsageError(
-                f"{path} has public state, not private contracts",
-                hint="export them with `quorumkit export state --url URL --private`",
-            )
+    if not is_private(path):
+        raise UsageError(
+            f"{path} has public state, not private contracts",
+            hint="export them with `quorumkit export state --url URL --private`",
+        )
     for row in read_rows(path):
         if ("key" if row.slot else "address") not in row.fields:
             raise CorruptFileError(f"{path}: an address or storage key is missing", hint="export the state again")

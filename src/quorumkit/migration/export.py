@@ -6,7 +6,7 @@ state root is that of the node's private state, and a contract's line has `parti
 
 from __future__ import annotations
 
-import asyncio
+import hashlib
 import json
 import tempfile
 from collections.abc import AsyncIterator, Collection, Iterator, Mapping, Sequence
@@ -16,16 +16,26 @@ from typing import Any
 
 import orjson
 
-from quorumkit.errors import CorruptFileError, NodeError, RpcError, UsageError
-from quorumkit.ethereum.hashing import EMPTY_ROOT, RlpItem, TrieRoot, keccak256, keccak256_hex, rlp_encode
+from quorumkit.errors import NodeError, RpcError, UsageError
+from quorumkit.ethereum.hashing import EMPTY_ROOT, TrieRoot, encode_account, keccak256, keccak256_hex, rlp_encode
 from quorumkit.ethereum.rpc import expecting
 from quorumkit.migration.old_node import Dump, OldNode
-from quorumkit.operations.state import Exported, Form, StateHeader, read_rows, write_alloc
+from quorumkit.operations.state import (
+    MAX_LISTED,
+    Exported,
+    Form,
+    MissingPreimagesError,
+    StateHeader,
+    read_rows,
+    write_alloc,
+)
 from quorumkit.util.files import new_file
 from quorumkit.util.reporting import Progress
 
 _METHOD_NOT_FOUND = -32601
-_YIELD_AFTER = 256  # rows
+
+StorageRoots = dict[bytes, str]
+"""Storage roots by a digest of the slots. Exports that share them check a contract once, not once for each party."""
 
 
 async def export_public(
@@ -56,6 +66,7 @@ async def export_private(
     *,
     manager: Path | None,
     only: Collection[str] = (),
+    roots: StorageRoots | None = None,
 ) -> Exported:
     """Writes the node's private state after a block to a new file with mode 0600, and checks it against the node's
     private state root. `manager` is the socket of the node's transaction manager. `only` selects contracts, which are
@@ -71,7 +82,7 @@ async def export_private(
         root = await node.rpc.call("debug_privateStateRoot", hex(header.block))
         accounts = node.private_accounts(header.block)
     path = to or Path(f"chain{header.chain_id}-{header.block}.private.state")
-    return await _write(node, path, replace(header, state_root=root), accounts, progress, parties)
+    return await _write(node, path, replace(header, state_root=root), accounts, progress, parties, roots)
 
 
 async def _header(node: OldNode, height: int | None) -> StateHeader:
@@ -96,39 +107,46 @@ async def _write(
     accounts: AsyncIterator[tuple[str, Dump]],
     progress: Progress,
     parties: Mapping[str, Sequence[str]] | None = None,
+    roots: StorageRoots | None = None,
 ) -> Exported:
-    """Writes and checks a state. `parties` is None for public state."""
+    """Writes a state, and checks it against its root. `parties` is None for public state."""
     stage = f"reading the {'public' if parties is None else 'private'} state of {node.name}"
     progress(stage)
-    with new_file(path) as file:
+    trie, count, slots = TrieRoot(), 0, 0
+    incomplete: list[str] = []
+    with new_file(path) as file, expecting(node.name):
         file.write(orjson.dumps(json.loads(header.line()) | ({} if parties is None else {"private": True})) + b"\n")
-        with expecting(node.name):
-            async for address, dump in accounts:
-                account = _account_row(address, dump)
-                if parties and address in parties:
-                    account["parties"] = parties[address]
-                file.writelines(orjson.dumps(row) + b"\n" for row in (account, *_slot_rows(dump)))
-                progress(stage, int(account["account"][2:4], 16) * 100 // 256, 100)
-        file.flush()
-        counts = await _prove(node, Path(file.name), progress)
-    return Exported(node.name, header.block, header.block_hash, header.state_root, *counts, str(path.absolute()))
+        async for address, dump in accounts:
+            account, rows = _account_row(address, dump), [*_slot_rows(dump)]
+            if parties and address in parties:
+                account["parties"] = parties[address]
+            file.writelines(orjson.dumps(row) + b"\n" for row in (account, *rows))
+            trie.add(bytes.fromhex(account["account"][2:]), encode_account(account))
+            count, slots = count + 1, slots + len(rows)
+            if _storage_root(rows, {} if roots is None else roots) != dump["root"] and len(incomplete) < MAX_LISTED:
+                incomplete.append(address)
+            progress(stage, int(account["account"][2:4], 16) * 100 // 256, 100)
+        if incomplete or f"0x{trie.root().hex()}" != header.state_root:
+            what = f"the storage of {incomplete[0]}" if incomplete else "the list of accounts"
+            raise MissingPreimagesError(
+                f"{node.name} lacks preimages (addresses or storage keys): {what} is not all there",
+                node.name,
+                header,
+                incomplete,
+                hint="let the node run all blocks again (full sync from an empty chain), which stores them",
+            )
+    return Exported(node.name, header.block, header.block_hash, header.state_root, count, slots, str(path.absolute()))
 
 
-async def _prove(node: OldNode, path: Path, progress: Progress) -> tuple[int, int]:
-    """Checks the file's state root, and returns its numbers of accounts and slots."""
-    accounts = slots = 0
-    try:
-        for row in read_rows(path):
-            accounts, slots = accounts + (not row.slot), slots + bool(row.slot)
-            if (accounts + slots) % _YIELD_AFTER == 0:
-                progress(f"checking the state of {node.name}", int(row.account[2:4], 16) * 100 // 256, 100)
-                await asyncio.sleep(0)
-    except CorruptFileError as error:
-        raise NodeError(
-            f"{node.name} lacks preimages (addresses or storage keys): {error.message.removeprefix(f'{path}: ')}",
-            hint="let the node run all blocks again (full sync from an empty chain), which stores them",
-        ) from None
-    return accounts, slots
+def _storage_root(slots: Sequence[Mapping[str, str]], roots: StorageRoots) -> str:
+    """Returns the root of sorted slots, from `roots` if it was computed before."""
+    digest = hashlib.sha256(orjson.dumps(slots)).digest()
+    if digest not in roots:
+        trie = TrieRoot()
+        for slot in slots:
+            trie.add(bytes.fromhex(slot["slot"][2:]), rlp_encode(int(slot["value"], 16)))
+        roots[digest] = trie.root().hex()
+    return roots[digest]
 
 
 def _account_row(address: str, dump: Dump) -> dict[str, Any]:
@@ -155,9 +173,7 @@ def _state_root(dumps: Sequence[tuple[str, Dump]]) -> str:
     """Returns the root of a state with only these accounts."""
     trie = TrieRoot()
     for address, dump in dumps:
-        hashes = bytes.fromhex(dump["root"]), bytes.fromhex(dump["codeHash"])
-        fields: list[RlpItem] = [dump["nonce"], int(dump["balance"]), *hashes]
-        trie.add(keccak256(bytes.fromhex(address[2:])), rlp_encode(fields))
+        trie.add(keccak256(bytes.fromhex(address[2:])), encode_account(_account_row(address, dump)))
     return "0x" + trie.root().hex()
 
 

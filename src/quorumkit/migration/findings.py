@@ -5,10 +5,13 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
+from functools import lru_cache
+from itertools import chain
 
 from quorumkit.ethereum.hashing import keccak256
 from quorumkit.migration.contracts import Contract
 from quorumkit.migration.report import Finding
+from quorumkit.operations.state import MissingPreimagesError
 
 MAX_CODE_SIZE = 24_576  # bytes; EIP-170
 
@@ -32,17 +35,23 @@ class _Code:
 
 def find_changes(public: Iterable[Contract], private: Mapping[str, Contract]) -> list[Finding]:
     """Returns the findings for all contracts that move."""
-    analyses: dict[bytes, _Code] = {}
     findings: list[Finding] = []
     by_number = {int(address, 16): contract for address, contract in private.items()}
-    for contract in (*public, *private.values()):
-        if contract.code_hash not in analyses:
-            analyses[contract.code_hash] = _analyse(contract.code())
-        code = analyses[contract.code_hash]
+    for contract in chain(public, private.values()):
+        code = _analyse(contract.code())
         findings += _code_findings(contract.address, code)
         if contract.parties:
             findings += _references(contract, code, by_number)
     return sorted(findings, key=lambda finding: (finding.kind, finding.address, finding.message))
+
+
+def preimage_findings(error: MissingPreimagesError, *, private: bool) -> list[Finding]:
+    """Returns a finding for each account whose address or storage keys a node lacks."""
+    state = f"the {'private' if private else 'public'} state of {error.node}"
+    return [
+        Finding(account, "preimage", f"cannot move: {state} has only the hash of its address or of a storage key")
+        for account in error.accounts
+    ] or [Finding("", "preimage", f"{state} has accounts whose addresses the node does not know")]
 
 
 def _code_findings(address: str, code: _Code) -> Iterator[Finding]:
@@ -66,6 +75,7 @@ def _references(contract: Contract, code: _Code, private: Mapping[int, Contract]
             yield Finding(contract.address, "other_parties", message)
 
 
+@lru_cache(maxsize=256)
 def _analyse(code: bytes) -> _Code:
     instructions = [*_instructions(_METADATA.sub(b"", code))]
     return _Code(

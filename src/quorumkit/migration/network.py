@@ -17,25 +17,28 @@ from pathlib import Path
 from quorumkit.engines.transaction_managers import TM_SOCKET
 from quorumkit.errors import CorruptFileError, NodeError, UsageError
 from quorumkit.migration import old_node
-from quorumkit.migration.contracts import Contract, contracts_in
-from quorumkit.migration.export import export_private
-from quorumkit.migration.findings import find_changes
+from quorumkit.migration.contracts import Contract, contracts_in, each_contract
+from quorumkit.migration.export import StorageRoots, export_private
+from quorumkit.migration.findings import find_changes, preimage_findings
 from quorumkit.migration.importer import Importer, batches
-from quorumkit.migration.new_network import check_genesis, check_keys, copy_keys, new_spec, read_alloc
+from quorumkit.migration.new_network import check_first_block, check_keys, check_preimages, copy_keys, new_spec
 from quorumkit.migration.plan import plan_contracts
-from quorumkit.migration.report import Report
+from quorumkit.migration.report import Finding, Report
 from quorumkit.model.directory import NetworkDirectory, locked
 from quorumkit.model.network import Node
+from quorumkit.operations.alloc import copy_state
 from quorumkit.operations.create import write_spec
 from quorumkit.operations.network import find_node
-from quorumkit.operations.state import StateHeader, export_state, read_header
+from quorumkit.operations.state import MissingPreimagesError, StateHeader, export_state, read_header
 from quorumkit.operations.up import start_network
+from quorumkit.operations.waiting import startup_timeout
 from quorumkit.platforms.nodes import OpenNetwork
-from quorumkit.util.files import mark_in_use, private_directory, read_json, remove_tree, to_json, write_atomic
+from quorumkit.util.files import PARTIAL, mark_in_use, private_directory, read_json, remove_tree, to_json, write_atomic
 from quorumkit.util.reporting import Progress
 
 _RECORD = "migration.json"
 _EXPORTS = "migration"
+_ROWS_PER_SECOND = 2000  # accounts and slots that a slow machine writes to a new chain
 
 
 @dataclass(frozen=True)
@@ -62,6 +65,27 @@ class _Record:
     leave: Collection[str]
 
 
+@dataclass
+class _MissingPreimages:
+    """Collects the missing preimages of all nodes in a dry run (`noted`). Otherwise the first is an error."""
+
+    noted: bool
+    header: StateHeader | None = None
+    findings: list[Finding] = field(default_factory=list)
+    problems: list[str] = field(default_factory=list)
+
+    @contextlib.contextmanager
+    def note(self, *, private: bool) -> Iterator[None]:
+        try:
+            yield
+        except MissingPreimagesError as error:
+            if not self.noted:
+                raise
+            self.header = error.header
+            self.findings += preimage_findings(error, private=private)
+            self.problems.append(f"{error.message}; {error.hint}")
+
+
 def migrate_network(old: OpenNetwork, new: NetworkDirectory, options: Options, progress: Progress) -> Report:
     """Creates and starts the new network with the state of the running old one, which it only reads. Creates nothing
     if the report has problems or differences.
@@ -78,20 +102,25 @@ def migrate_network(old: OpenNetwork, new: NetworkDirectory, options: Options, p
     with _export_directory(new, dry_run=options.dry_run) as folder:
         public = folder / "public.state"
         height = earlier.header.block if earlier else options.height
-        exported = asyncio.run(export_state(old, public, progress, height=height, node=source))
-        header, witness = read_header(public), find_node(old.plan, exported.node)
+        missing = _MissingPreimages(noted=options.dry_run)
+        with missing.note(private=False):
+            exported = asyncio.run(export_state(old, public, progress, height=height, node=source))
+            check_preimages(public, exported.node)
+        header = missing.header or read_header(public)
         if earlier and earlier.header != header:
             raise UsageError(f"{new.path} was migrated from another network", hint="name a new directory")
-        exports = asyncio.run(_export_private(old, header, folder, progress))
+        exports = asyncio.run(_export_private(old, header, folder, missing, progress))
+        report = Report(header.block, header.block_hash, options.dry_run, header.state_root)
+        if missing.problems:  # without all of the state, the parties and versions of contracts would be a guess
+            return replace(report, findings=missing.findings, problems=missing.problems)
         keys = {node.name: node.identity.tm_key for node in old.plan.nodes if node.identity.tm_key}
         plan = plan_contracts(exports, keys, use, leave)
 
         progress("checking the contracts")
-        alloc = read_alloc(public)
-        spec = new.read_spec() if earlier else new_spec(old.spec, new, alloc)
-        report = Report(header.block, header.block_hash, options.dry_run, header.state_root)
+        spec = new.read_spec() if earlier else new_spec(old.spec, new, exported)
+        witness = find_node(old.plan, exported.node)
         report.accounts, report.slots, report.contracts = exported.accounts, exported.slots, plan.results
-        report.findings = find_changes(contracts_in(public).values(), plan.moving) + plan.findings
+        report.findings = find_changes(each_contract(public), plan.moving) + plan.findings
         asyncio.run(_check_later_transactions(old, witness, report, options))
         if options.dry_run or not report.ok:
             return report
@@ -99,12 +128,15 @@ def migrate_network(old: OpenNetwork, new: NetworkDirectory, options: Options, p
         progress("creating the new network")
         write_atomic(new.state / _RECORD, to_json(asdict(_Record(header, use, sorted(leave)))))
         write_spec(new, spec)
+        if spec.genesis.state_sha256:
+            copy_state(public, new)
         with locked(new):
             copy_keys(old, new, spec)
         network = OpenNetwork(new, spec)
-        start_network(network, progress)
+        rows = (exported.accounts + exported.slots) * len(old.plan.nodes)
+        start_network(network, progress, timeout=startup_timeout(len(old.plan.nodes)) + rows / _ROWS_PER_SECOND)
         progress("comparing the state root")
-        check_genesis(new, alloc, header)
+        asyncio.run(check_first_block(network, public))
         if plan.moving:
             asyncio.run(_import(network, plan.moving.values(), progress))
     report.contracts = [replace(each, status="moved") if each.status == "ready" else each for each in plan.results]
@@ -135,7 +167,7 @@ def _earlier_run(new: NetworkDirectory, height: int | None) -> _Record | None:
     """Returns the record of the run that created the new network; None if there is no network yet."""
     record = new.state / _RECORD
     if not new.exists():
-        if new.path.exists() and (not new.path.is_dir() or {*new.path.iterdir()} - {new.state}):
+        if new.path.is_file() or any(each != new.state and each.suffix != PARTIAL for each in new.path.glob("*")):
             raise UsageError(f"{new.path} exists and is not an empty directory", hint="name a new directory")
         return None
     if not record.exists():
@@ -196,7 +228,7 @@ def _connect(old: OpenNetwork, node: Node) -> contextlib.AbstractAsyncContextMan
 
 
 async def _export_private(
-    old: OpenNetwork, header: StateHeader, folder: Path, progress: Progress
+    old: OpenNetwork, header: StateHeader, folder: Path, missing: _MissingPreimages, progress: Progress
 ) -> dict[str, dict[str, Contract]]:
     """Returns each node's private contracts. All nodes must run, as any of them may be a party."""
     if old.spec.transaction_manager is None:
@@ -207,14 +239,16 @@ async def _export_private(
             hint=f"quorumkit node start {stopped[0]}{old.directory.as_option}",
         )
     exports = {}
+    roots: StorageRoots = {}
     for node in old.plan.nodes:
         path = folder / f"{node.name}.state"
         async with _connect(old, node) as connection:
-            manager = old.directory.node(node.name) / TM_SOCKET
-            exported = await export_private(connection, path, header.block, progress, manager=manager)
-        if exported.block_hash != header.block_hash:
-            raise NodeError(f"{node.name} has another block {header.block} than the others", hint="quorumkit check")
-        exports[node.name] = contracts_in(path)
+            if (await connection.header(header.block)).block_hash != header.block_hash:
+                raise NodeError(f"{node.name} has another block {header.block} than the others", hint="quorumkit check")
+            with missing.note(private=True):
+                manager = old.directory.node(node.name) / TM_SOCKET
+                await export_private(connection, path, header.block, progress, manager=manager, roots=roots)
+                exports[node.name] = contracts_in(path)
     return exports
 
 

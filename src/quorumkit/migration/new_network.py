@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
-import json
-from collections.abc import Collection, Mapping
+import heapq
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
+from itertools import groupby
+from operator import itemgetter
 from pathlib import Path
 from typing import Any
 
-from quorumkit.errors import GenesisMismatchError, NodeError
-from quorumkit.ethereum.hashing import state_root
+from quorumkit.errors import GenesisMismatchError
+from quorumkit.ethereum.hashing import TrieRoot, encode_account, keccak256_hex
 from quorumkit.ethereum.keystores import find_keystore
+from quorumkit.ethereum.rpc import expecting
 from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.genesis_state import accounts_in, rows_in
 from quorumkit.model.node_keys import (
     KEYSTORE,
     PASSWORD,
@@ -24,44 +28,56 @@ from quorumkit.model.node_keys import (
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import parse_spec
 from quorumkit.model.tm_keys import load_key_pair
+from quorumkit.operations.alloc import check_built_in
+from quorumkit.operations.network import any_client
 from quorumkit.operations.requested_spec import name_from
-from quorumkit.operations.state import StateHeader, name_of, read_rows
+from quorumkit.operations.state import Exported, MissingPreimagesError, lacking_preimages, name_of, read_header
 from quorumkit.platforms.nodes import OpenNetwork
-from quorumkit.util.files import SECRET_MODE, private_directory, staged_directory, sync_trees, write_atomic
+from quorumkit.util.files import SECRET_MODE, private_directory, sha256_of, staged_directory, sync_trees, write_atomic
+
+MAX_IN_SPEC = 10_000
+"""Accounts and slots up to which the state is written to `genesis.alloc`. A larger state stays in a file."""
+
+_DIGEST = itemgetter(0)
 
 
-def read_alloc(state: Path) -> dict[str, dict[str, Any]]:
-    """Returns all accounts of an export, empty ones included, in the format of `genesis.alloc`.
+def check_preimages(state: Path, node: str) -> None:
+    """Raises MissingPreimagesError if a checked export lacks an address or a storage key."""
+    if lacking := lacking_preimages(rows_in(state)):
+        raise MissingPreimagesError(
+            f"missing preimage: {node} does not know the address or a storage key of {name_of(lacking[0])}",
+            node,
+            read_header(state),
+            lacking,
+            hint="name another node with --node: one that has run since the first block, and was never killed",
+        )
 
-    Raises:
-        NodeError: a preimage is missing.
-    """
+
+def _read_alloc(state: Path) -> dict[str, dict[str, Any]]:
+    """Returns all accounts of a checked export, empty ones included, in the format of `genesis.alloc`."""
     alloc: dict[str, dict[str, Any]] = {}
-    account: Mapping[str, Any] = {}
-    for _, slot, fields in read_rows(state):
-        account = account if slot else fields
-        if ("key" if slot else "address") not in fields:
-            raise NodeError(
-                f"missing preimage: the old node does not know {'a storage key of ' if slot else ''}{name_of(account)}",
-                hint="name another node with --node: one that has run since the first block, and was never killed",
-            )
-        if slot:
-            alloc[account["address"]]["storage"][fields["key"]] = fields["value"]
+    storage: dict[str, str] = {}
+    for row in rows_in(state):
+        if "slot" in row:
+            storage[row["key"]] = row["value"]
         else:
-            alloc[fields["address"]] = {
-                "balance": int(fields["balance"], 16),
-                "nonce": int(fields["nonce"], 16),
-                "code": fields.get("code", "0x"),
-                "storage": {},
-            }
+            storage = {}
+            numbers = {name: int(row[name], 16) for name in ("balance", "nonce")}
+            alloc[row["address"]] = {**numbers, "code": row.get("code", "0x"), "storage": storage}
     return alloc
 
 
-def new_spec(old: NetworkSpec, directory: NetworkDirectory, alloc: Mapping[str, Any]) -> NetworkSpec:
-    """Returns the spec of the new network. No account gets ether that it did not have."""
+def new_spec(old: NetworkSpec, directory: NetworkDirectory, public: Exported) -> NetworkSpec:
+    """Returns the spec of the new network. No account gets ether that it did not have.
+
+    Raises:
+        SpecError: the state has a contract at an address that the new client needs.
+    """
     validators = sum(ordinal <= old.nodes.validators for ordinal in old.nodes.ordinals) or 1
-    developers = old.genesis.accounts
-    emptied = {address.lower(): 0 for address in developers.addresses} if developers else {}
+    developers, state = old.genesis.accounts, Path(public.file)
+    emptied = {address.lower() for address in developers.addresses} if developers else set()
+    emptied.difference_update(account["address"] for account in accounts_in(state))
+    is_small = public.accounts + public.slots <= MAX_IN_SPEC
     spec = parse_spec(
         {
             "name": name_from(directory.path),
@@ -77,11 +93,13 @@ def new_spec(old: NetworkSpec, directory: NetworkDirectory, alloc: Mapping[str, 
             "genesis": {
                 "node_balance": 0,
                 "accounts": developers.model_dump() if developers else None,
-                "alloc": {**emptied, **alloc},
+                "alloc": dict.fromkeys(sorted(emptied), 0) | (_read_alloc(state) if is_small else {}),
+                "state_sha256": None if is_small else sha256_of(state),
             },
         },
         source="the new network",
     )
+    check_built_in(state, spec.engine_profile)
     gas_limit = max(spec.genesis.gas_limit, old.genesis.gas_limit)
     return spec.model_copy(update={"genesis": spec.genesis.model_copy(update={"gas_limit": gas_limit})})
 
@@ -114,17 +132,36 @@ def copy_keys(old: OpenNetwork, directory: NetworkDirectory, spec: NetworkSpec) 
         write_atomic(directory.mnemonic, old.directory.mnemonic.read_bytes(), mode=SECRET_MODE)
 
 
-def check_genesis(directory: NetworkDirectory, addresses: Collection[str], header: StateHeader) -> None:
-    """Checks that these accounts of the new genesis have the state root of the old block.
+async def check_first_block(network: OpenNetwork, state: Path) -> None:
+    """Checks that the new block 0 has exactly the accounts of the checked export, and the other accounts of the new
+    genesis, such as the validator contract.
 
     Raises:
-        GenesisMismatchError: they have another root.
+        GenesisMismatchError: the block has another state root.
     """
-    alloc = json.loads(directory.genesis.read_bytes())["alloc"]
-    moved = {name: account for name, account in alloc.items() if f"0x{name.lower().removeprefix('0x')}" in addresses}
-    if (root := f"0x{state_root(moved).hex()}") != header.state_root:
+    name, rpc = await any_client(network)
+    async with rpc:
+        block = await rpc.call("eth_getBlockByNumber", "0x0", False)
+    with expecting(name):
+        actual = block["stateRoot"]
+    if actual != (expected := _expected_root(network, state)):
         raise GenesisMismatchError(
-            f"{directory.genesis}: the old accounts have the state root {root}, and block {header.block} has "
-            f"{header.state_root}",
-            hint=f"start again: quorumkit destroy{directory.as_argument}",
+            f"{name}: block 0 has the state root {actual}, and the old accounts give {expected}",
+            hint=f"start again: quorumkit destroy{network.directory.as_argument}",
         )
+
+
+def _expected_root(network: OpenNetwork, state: Path) -> str:
+    """Computes the root from the storage roots in the export, so it reads no slots."""
+    own = {keccak256_hex(bytes.fromhex(name)): account for name, account in network.plan.genesis["alloc"].items()}
+    built_in = network.spec.engine_profile.built_in_contracts()
+
+    def old_accounts() -> Iterator[tuple[str, Mapping[str, Any]]]:
+        for row in accounts_in(state):
+            digest = row["account"]
+            yield digest, {**own[digest], "balance": row["balance"]} if row["address"] in built_in else row
+
+    trie = TrieRoot()
+    for digest, accounts in groupby(heapq.merge(old_accounts(), sorted(own.items()), key=_DIGEST), key=_DIGEST):
+        trie.add(bytes.fromhex(digest[2:]), encode_account(next(accounts)[1]))  # the old account comes first
+    return f"0x{trie.root().hex()}"

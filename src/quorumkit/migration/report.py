@@ -25,10 +25,11 @@ class ContractResult:
 
 @dataclass(frozen=True)
 class Finding:
-    """A contract that behaves differently in the new network."""
+    """A contract that behaves differently in the new network, or cannot move."""
 
     address: str
-    kind: Literal["size", "selfdestruct", "other_parties", "permissions", "former_party"]
+    """With the kind `preimage`, it may be the hash of the address, or empty if that is unknown too."""
+    kind: Literal["size", "selfdestruct", "other_parties", "permissions", "former_party", "preimage"]
     message: str
 
 

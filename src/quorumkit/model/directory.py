@@ -19,6 +19,7 @@ from typing import Any
 from pydantic import TypeAdapter, ValidationError
 
 from quorumkit.errors import CorruptFileError, NewerFormatError, NodeError, NotANetworkError, NotRunningError, SpecError
+from quorumkit.model.genesis_state import STATE_NAME
 from quorumkit.model.large_alloc import cut_accounts, insert_accounts, load_spec_text
 from quorumkit.model.network import Network, Node, node_name, node_names, plan, ports_in
 from quorumkit.model.node_keys import PublicIdentity
@@ -91,6 +92,11 @@ class NetworkDirectory:
     @property
     def genesis(self) -> Path:
         return self.path / "genesis.json"
+
+    @property
+    def genesis_state(self) -> Path:
+        """Further accounts of the first block, if the spec has `genesis.state_sha256`."""
+        return self.path / STATE_NAME
 
     @property
     def compose(self) -> Path:
@@ -340,7 +346,7 @@ def locked(directory: NetworkDirectory) -> Iterator[None]:
     if path.exists() and not directory.exists():
         if not path.is_dir():
             raise NotANetworkError(f"{path}: not a directory", hint="choose another path")
-        known = {directory.state.name, directory.nodes.name, directory.mnemonic.name}
+        known = {directory.state.name, directory.nodes.name, directory.mnemonic.name, STATE_NAME}
         foreign = sorted(
             entry.name for entry in path.iterdir() if entry.name not in known and not entry.name.endswith(PARTIAL)
         )

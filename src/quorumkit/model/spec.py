@@ -434,7 +434,7 @@ def _genesis_problem(spec: NetworkSpec, profile: EngineProfile) -> str | None:
     if maximum is not None and validators > maximum:
         kind = spec.consensus.kind
         return f"nodes.validators: {kind} supports at most {maximum}, not {validators}; make the other nodes observers"
-    for field in ("base_fee", "gas_price", "fork_times"):
+    for field in ("base_fee", "gas_price", "fork_times", "state_sha256"):
         if getattr(genesis, field) and field not in profile.genesis_fields:
             others = _and(
                 [each for other in all_engine_profiles() if field in other.genesis_fields for each in other.consensus]
@@ -457,6 +457,8 @@ def _alloc_problem(spec: NetworkSpec, profile: EngineProfile) -> str | None:
     """Finds an account of `genesis.alloc` whose address another setting or the client already uses. An account with
     only a balance conflicts only with a predeploy."""
     genesis = spec.genesis
+    if genesis.state_sha256 and spec.runtime == "kubernetes":
+        return "genesis.state_sha256: not with runtime kubernetes, as the chart cannot hold the file genesis.state"
     well_known = {predeploys()[name].address.lower(): f"{name} of genesis.predeploys" for name in genesis.predeploys}
     developers = genesis.accounts.addresses if genesis.accounts else ()
     for account, entry in genesis.alloc.items():

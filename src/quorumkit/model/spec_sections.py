@@ -504,6 +504,10 @@ class GenesisSpec(Part):
     ] = Field(default_factory=dict)
     """Further accounts: a balance in wei, or `balance`, `nonce`, `code` and `storage` as in geth's genesis. All
     balances may also be written as `1000 ether`, `20 gwei`, `1e21` or `0x3635c9adc5dea00000`."""
+    state_sha256: str | None = Field(default=None, pattern=r"^[0-9a-f]{64}$")
+    """SHA-256 digest of the file `genesis.state` in the network directory: an exported state of any size, whose
+    accounts replace those of the other fields. `--alloc` and `quorumkit migrate` set it. Only with bft, and not on
+    Kubernetes."""
     predeploys: tuple[Annotated[str, OneOf(lambda: NAMES)], ...] = Field(default=(), strict=False)
     """Well-known contracts, at the addresses that tools expect: `multicall3`, `deterministic_deployment_proxy`,
     `safe_singleton_factory`, `erc1820_registry` (see docs/how-to/contracts-and-gas.md). `quorumkit init` and `up` add

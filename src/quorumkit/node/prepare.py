@@ -20,11 +20,12 @@ from quorumkit.engines.transaction_managers import manager_of
 from quorumkit.errors import CorruptFileError, EngineError, GenesisMismatchError, NodeError
 from quorumkit.ethereum.hashing import genesis_block_hash
 from quorumkit.ethereum.rpc import Rpc, expecting
+from quorumkit.model.genesis_state import DIGEST_FIELD, STATE_NAME, write_whole_genesis
 from quorumkit.model.node_keys import check_identity
 from quorumkit.model.node_record import ClientBuild, NodeRecord
 from quorumkit.node.log import ErrorReporter, LogSink, format_log_line
 from quorumkit.node.process import Process
-from quorumkit.util.files import write_atomic
+from quorumkit.util.files import private_directory, sha256_of, write_atomic
 from quorumkit.util.reporting import one_line
 
 _COMMAND_TIMEOUT = 5.0
@@ -125,13 +126,33 @@ class Preparation:
             self._log.line(format_log_line("WARN", text))
             write_atomic(self._directory / CHAIN_LOST, b"")
             marker.unlink()  # until the new chain is complete
-        for command in self._engine.setup_commands(binary.path, self._record, str(genesis.path)):
-            failure = await self._run_to_end(command)
-            if self._is_stopped:
-                return  # the next start repeats all commands
-            if failure is not None:
-                raise NodeError(f"the client rejected {genesis.path.name}: {failure}")
+        whole = self._directory / _WHOLE_GENESIS
+        try:
+            if genesis.state_digest:
+                await asyncio.to_thread(self._add_state, genesis, whole)
+            path = whole if genesis.state_digest else genesis.path
+            for command in self._engine.setup_commands(binary.path, self._record, str(path)):
+                failure = await self._run_to_end(command)
+                if self._is_stopped:
+                    return  # the next start repeats all commands
+                if failure is not None:
+                    raise NodeError(f"the client rejected {genesis.path.name}: {failure}")
+        finally:
+            whole.unlink(missing_ok=True)
         write_atomic(marker, (genesis.digest + "\n").encode())
+
+    def _add_state(self, genesis: Genesis, to: Path) -> None:
+        """Writes the genesis with the accounts of `genesis.state`."""
+        state = state_file_of(self._directory)
+        if not state.is_file() or sha256_of(state) != genesis.state_digest:
+            problem = "does not have the digest in genesis.state_sha256" if state.is_file() else "is missing"
+            raise CorruptFileError(
+                f"{STATE_NAME} {problem}",
+                hint=f"copy the network's {STATE_NAME} to {self._directory}, or to the network directory",
+            )
+        private_directory(to.parent)
+        with to.open("wb") as file:
+            write_whole_genesis(json.loads(genesis.path.read_bytes()), state, self._engine.built_in_contracts(), file)
 
     async def _run_to_end(self, command: list[str]) -> str | None:
         """Runs a client command that is expected to end. Returns the error if it failed."""
@@ -195,6 +216,9 @@ async def _wait_for_payloads(marker: Path, context: TaskContext) -> None:
 GENESIS_MARKER = Path("data/genesis.sha256")
 """File with the digest of the genesis from which the chain was created."""
 
+_WHOLE_GENESIS = Path("data/whole-genesis.json")
+"""The genesis with the accounts of `genesis.state`. It exists only while the client creates the chain."""
+
 
 @dataclass(frozen=True)
 class Genesis:
@@ -204,12 +228,23 @@ class Genesis:
     digest: str
     block_hash: str | None
     """Hash of the first block; None if it cannot be derived from the genesis."""
+    state_digest: str | None = None
+    """Digest of `genesis.state`, if the first block has its accounts."""
 
 
 def genesis_of(directory: Path) -> Path:
     """The genesis file of a node: the node's own copy, or the one in its network directory."""
-    own = directory / "genesis.json"
-    return own if own.exists() else directory.parent.parent / "genesis.json"
+    return _own_or_shared(directory, "genesis.json")
+
+
+def state_file_of(directory: Path) -> Path:
+    """Like `genesis_of`, for `genesis.state`. Most networks do not have that file."""
+    return _own_or_shared(directory, STATE_NAME)
+
+
+def _own_or_shared(directory: Path, name: str) -> Path:
+    own = directory / name
+    return own if own.exists() else directory.parent.parent / name
 
 
 def read_genesis(directory: Path) -> Genesis:
@@ -222,12 +257,13 @@ def read_genesis(directory: Path) -> Genesis:
     except FileNotFoundError:
         raise CorruptFileError(f"{path}: the genesis is missing", hint="run `quorumkit up`") from None
     try:
-        block_hash = genesis_block_hash(json.loads(content))
+        fields = json.loads(content)
+        block_hash = genesis_block_hash(fields)
     except (ValueError, TypeError, AttributeError, LookupError, RecursionError):
         raise CorruptFileError(
             f"{path}: not a genesis", hint="remove it: the next `quorumkit up` recreates it from the spec"
         ) from None
-    return Genesis(path, hashlib.sha256(content).hexdigest(), block_hash)
+    return Genesis(path, hashlib.sha256(content).hexdigest(), block_hash, fields.get(DIGEST_FIELD))
 
 
 def must_create_chain(directory: Path, engine: Engine, record: NodeRecord, genesis: Genesis) -> bool:

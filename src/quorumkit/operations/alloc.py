@@ -2,15 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import filecmp
+import os
+import shutil
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
 from quorumkit.errors import CorruptFileError, SpecError
+from quorumkit.model.directory import NetworkDirectory, locked
 from quorumkit.model.engine import EngineProfile
+from quorumkit.model.genesis_state import DIGEST_FIELD, STATE_NAME, accounts_in
 from quorumkit.model.spec_file import parse_alloc
 from quorumkit.model.spec_sections import AccountSpec
 from quorumkit.model.values import load_json
+from quorumkit.operations.state import FORMAT, is_private, lacking_preimages, name_of, read_rows
+from quorumkit.util.files import PUBLIC_MODE, new_file
+from quorumkit.util.reporting import Progress
 from quorumkit.util.text import MAX_DATA_SIZE, read_text
 
 _FIELDS = ("balance", "nonce", "code", "storage", "constructor")
@@ -32,6 +40,8 @@ def alloc_in(path: Path) -> Mapping[str, AccountSpec]:
         value = load_json(read_text(path, max_size=MAX_DATA_SIZE))
     except (ValueError, RecursionError) as error:
         raise CorruptFileError(f"{path}: not a valid list of accounts ({error})") from None
+    if isinstance(value, Mapping) and DIGEST_FIELD in value:
+        raise SpecError(f"{path}: most of its accounts are in {STATE_NAME}", hint=f"give {path.with_name(STATE_NAME)}")
     accounts = _accounts(value)
     if not isinstance(accounts, Mapping):
         raise SpecError(f"{path}: no accounts found", hint="expected a genesis with `alloc`, or accounts by address")
@@ -53,6 +63,59 @@ def without_own(alloc: Mapping[str, AccountSpec], profile: EngineProfile) -> dic
         elif account.balance:
             found[address] = AccountSpec(balance=account.balance)
     return found
+
+
+def is_export(path: Path) -> bool:
+    """Whether the file is an exported state. Does not read from a pipe, as that would use up its content."""
+    if not path.is_file():
+        return False
+    with path.open("rb") as file:
+        return f'"{FORMAT}"'.encode() in file.readline(100)
+
+
+def check_export(path: Path, profile: EngineProfile, progress: Progress) -> None:
+    """Checks that an exported state can be the `genesis.state` of a network with this engine.
+
+    Raises:
+        CorruptFileError, NewerFormatError: the file is damaged.
+        SpecError: the state is private, lacks preimages, or has a contract at an address that the client needs.
+    """
+    if is_private(path):
+        raise SpecError(f"{path} has private contracts, and a genesis is public", hint="export it without --private")
+
+    def rows() -> Iterator[Mapping[str, Any]]:
+        for row in read_rows(path):
+            if not row.slot:
+                progress(f"checking {path}", int(row.account[2:4], 16) * 100 // 256, 100)
+            yield row.fields
+
+    if lacking := lacking_preimages(rows()):
+        raise SpecError(
+            f"{path}: the address or a storage key of {name_of(lacking[0])} is missing, and a genesis needs it",
+            hint="export the state from a node that has run since the first block",
+        )
+    check_built_in(path, profile)
+
+
+def check_built_in(state: Path, profile: EngineProfile) -> None:
+    """Raises SpecError if a checked export has other code at the address of one of the engine's own contracts."""
+    contracts = profile.built_in_contracts()
+    for account in accounts_in(state):
+        own = contracts.get(account["address"].lower())
+        if own is not None and account.get("code", own.code) != own.code:
+            raise SpecError(f"{account['address']}: the address is already used by {own.about}")
+
+
+def copy_state(state: Path, directory: NetworkDirectory) -> None:
+    """Copies a checked export to the network's `genesis.state`, unless it is there already."""
+    target = directory.genesis_state
+    with locked(directory):
+        if target.exists() and filecmp.cmp(state, target, shallow=False):
+            return
+        target.unlink(missing_ok=True)
+        with state.open("rb") as source, new_file(target) as file:
+            os.fchmod(file.fileno(), PUBLIC_MODE)  # containers read it as another user
+            shutil.copyfileobj(source, file)
 
 
 def _accounts(value: Any) -> Any:

@@ -15,9 +15,8 @@ import asyncio
 import contextlib
 import json
 import tempfile
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
-from functools import lru_cache
 from itertools import groupby
 from pathlib import Path
 from typing import Any, BinaryIO, Literal, NamedTuple
@@ -25,7 +24,7 @@ from typing import Any, BinaryIO, Literal, NamedTuple
 import orjson
 
 from quorumkit.errors import CorruptFileError, NewerFormatError, NodeError, NotRunningError, QuorumkitError, RpcError
-from quorumkit.ethereum.hashing import EMPTY_ROOT, RlpItem, TrieRoot, keccak256, keccak256_hex, rlp_encode
+from quorumkit.ethereum.hashing import EMPTY_ROOT, TrieRoot, encode_account, keccak256, keccak256_hex, rlp_encode
 from quorumkit.ethereum.rpc import expecting, quantity
 from quorumkit.model.directory import not_running
 from quorumkit.model.engine import all_engine_profiles
@@ -39,6 +38,26 @@ VERSION = 1
 
 class IncompleteStateError(CorruptFileError):
     """The file's accounts are not those of its block, or their storage is not all there."""
+
+    def __init__(self, message: str, accounts: Sequence[str] = (), *, hint: str | None = None) -> None:
+        super().__init__(message, hint=hint)
+        self.accounts = accounts
+        """The first `MAX_LISTED` accounts that lack storage (`identifier_of`)."""
+
+
+class MissingPreimagesError(NodeError):
+    """A node has only the hashes of some addresses or storage keys."""
+
+    def __init__(self, message: str, node: str, header: StateHeader, accounts: Sequence[str], *, hint: str) -> None:
+        super().__init__(message, hint=hint)
+        self.node = node
+        self.header = header
+        self.accounts = accounts
+        """The accounts concerned (`identifier_of`); empty if the node left out whole accounts."""
+
+    @property
+    def kind(self) -> str:
+        return NodeError.__name__
 
 
 @dataclass(frozen=True)
@@ -88,7 +107,7 @@ def read_rows(path: Path) -> Iterator[Row]:
         proof = _Proof(_header(file, path), path)
         for number, line in enumerate(file, 2):
             try:
-                yield proof.take(json.loads(line))
+                yield proof.take(orjson.loads(line))
             except (ValueError, TypeError, LookupError, AttributeError, OverflowError, RecursionError) as error:
                 raise CorruptFileError(f"{path}, line {number}: neither an account nor a slot ({error})") from None
         proof.finish()
@@ -104,6 +123,7 @@ class _Proof:
         self._storage = TrieRoot()
         self._open: Mapping[str, Any] | None = None
         """The account whose slots come."""
+        self._incomplete: list[str] = []
 
     def take(self, fields: Mapping[str, Any]) -> Row:
         """Raises:
@@ -128,6 +148,9 @@ class _Proof:
         IncompleteStateError: it is not the state of that block.
         """
         self._close()
+        if self._incomplete:
+            message = f"{self._path}: the storage of {name_of(self._incomplete[0])} is not all there"
+            raise IncompleteStateError(message, self._incomplete)
         if (root := "0x" + self._accounts.root().hex()) != self._header.state_root:
             raise IncompleteStateError(
                 f"{self._path}: its accounts have the state root {root}, and block {self._header.block} has "
@@ -140,20 +163,37 @@ class _Proof:
         if (account := self._open) is None:
             return
         root, self._storage = self._storage.root(), TrieRoot()
-        if root != bytes.fromhex(account.get("storage_root", "0x" + EMPTY_ROOT.hex())[2:]):
-            raise IncompleteStateError(f"{self._path}: the storage of {name_of(account)} is not all there")
-        state: list[RlpItem] = [
-            int(account["nonce"], 16),
-            int(account["balance"], 16),
-            root,
-            _code_hash(account.get("code", "0x")),
-        ]
-        self._accounts.add(bytes.fromhex(account["account"][2:]), rlp_encode(state))
+        named = account.get("storage_root", "0x" + EMPTY_ROOT.hex())
+        if root != bytes.fromhex(named[2:]) and len(self._incomplete) < MAX_LISTED:
+            self._incomplete.append(identifier_of(account))
+        self._accounts.add(bytes.fromhex(account["account"][2:]), encode_account({**account, "storage_root": named}))
 
 
-def name_of(account: Mapping[str, Any]) -> str:
-    """An account's address, or what there is in its place."""
-    return str(account.get("address") or f"the account whose address has the hash {account['account']}")
+def identifier_of(account: Mapping[str, Any]) -> str:
+    """An account's address, or the hash of the address if it is unknown."""
+    return str(account.get("address") or account["account"])
+
+
+def name_of(identifier: str) -> str:
+    """Names an account in a message, given its `identifier_of`."""
+    return f"the account whose address has the hash {identifier}" if len(identifier) == 2 + 64 else identifier
+
+
+def lacking_preimages(rows: Iterable[Mapping[str, Any]]) -> list[str]:
+    """Returns the first `MAX_LISTED` accounts that lack their address or a storage key (`identifier_of`)."""
+    found: list[str] = []
+    account = ""
+    for row in rows:
+        account = account if "slot" in row else identifier_of(row)
+        if ("key" if "slot" in row else "address") not in row and account not in found[-1:] and len(found) < MAX_LISTED:
+            found.append(account)
+    return found
+
+
+def is_private(path: Path) -> bool:
+    """Whether an export has a node's private state."""
+    with path.open("rb") as file:
+        return b'"private"' in file.readline(4096)
 
 
 def _header(file: BinaryIO, path: Path) -> StateHeader:
@@ -184,12 +224,6 @@ def _hash(digest: str, preimage: str | None, length: int) -> bytes:
         if len(content) != length or keccak256(content) != found:
             raise ValueError(f"{preimage} has another hash than {digest}")
     return found
-
-
-@lru_cache(maxsize=64)
-def _code_hash(code: str) -> bytes:
-    """Many contracts have the same code."""
-    return keccak256(bytes.fromhex(code[2:]))
 
 
 # What two exported states have different: `quorumkit diff`.
@@ -469,11 +503,12 @@ class _Source:
                 accounts += 1
                 self._progress("computing the state root", int(row.account[2:4], 16) * 100 // 256, 100)
         except CorruptFileError as error:
-            raise NodeError(
-                f"{self._name} does not know the whole state after block {header.block}: "
-                f"{error.message.removeprefix(f'{path}: ')}",
-                hint="see `Export and compare the state` in docs/how-to/backup.md",
-            ) from None
+            reason = error.message.removeprefix(f"{path}: ")
+            message = f"{self._name} does not know the whole state after block {header.block}: {reason}"
+            hint = "see `Export and compare the state` in docs/how-to/backup.md"
+            if isinstance(error, IncompleteStateError):
+                raise MissingPreimagesError(message, self._name, header, error.accounts, hint=hint) from None
+            raise NodeError(message, hint=hint) from None
         return accounts, slots
 
 
@@ -526,30 +561,31 @@ def _addresses(receipt: Mapping[str, Any]) -> Iterator[str]:
 
 
 def write_alloc(rows: Iterable[Row], without: Collection[str], to: BinaryIO) -> None:
-    """Writes one JSON object, with a line for each account but those `without` (lower-case addresses).
+    """Writes one JSON object, with a line for each account but those `without` (lower-case addresses). Holds one row in
+    memory at a time.
 
     Raises:
         NodeError: an address or a storage key is known by its hash alone.
     """
     to.write(b"{")
     separator = b"\n"
-    account: dict[str, Any] = {}
-    address = ""
-    for row in (*rows, None):
-        if row is not None and row.slot:
-            if "key" not in row.fields:
-                raise _nameless(f"a storage key of {address}")
-            account.setdefault("storage", {})[row.fields["key"]] = row.fields["value"]
+    for _, group in groupby(rows, key=lambda row: row.account):
+        fields = next(group).fields
+        if "address" not in fields:
+            raise _nameless(name_of(fields["account"]))
+        account = {"balance": fields["balance"], "nonce": int(fields["nonce"], 16), "code": fields.get("code", "0x")}
+        account = {name: value for name, value in account.items() if value not in (0, "0x0", "0x")}
+        has_storage = "storage_root" in fields
+        if fields["address"] in without or not (account or has_storage):
             continue
-        if account and address not in without:
-            to.write(separator + json.dumps(address).encode() + b": " + json.dumps(account).encode())
-            separator = b",\n"
-        if row is not None:
-            if "address" not in row.fields:
-                raise _nameless(name_of(row.fields))
-            address, nonce = row.fields["address"], int(row.fields["nonce"], 16)
-            account = {"balance": row.fields["balance"], "nonce": nonce, "code": row.fields.get("code", "0x")}
-            account = {name: value for name, value in account.items() if value not in (0, "0x0", "0x")}
+        text = json.dumps(account | {"storage": {}}).removesuffix("}}") if has_storage else json.dumps(account)
+        to.write(separator + f"{json.dumps(fields['address'])}: {text}".encode())
+        for place, row in enumerate(group):
+            if "key" not in row.fields:
+                raise _nameless(f"a storage key of {fields['address']}")
+            to.write(f'{", " if place else ""}"{row.fields["key"]}": "{row.fields["value"]}"'.encode())
+        to.write(b"}}" if has_storage else b"")
+        separator = b",\n"
     to.write(b"\n}\n")
 
 

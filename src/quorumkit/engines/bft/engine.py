@@ -116,7 +116,7 @@ class BftEngine(GethEngine):
     )
     further_keys: ExtraKeys | None = KEYS
     max_validators: int | None = MAX_VALIDATORS
-    genesis_fields: tuple[str, ...] = ("base_fee", "gas_price", "fork_times")
+    genesis_fields: tuple[str, ...] = ("base_fee", "gas_price", "fork_times", "state_sha256")
     timed_forks: tuple[str, ...] = ("bpo1", "bpo2")
     """Amsterdam is not supported, because the Engine API then requires slot numbers and block access lists
     (newPayloadV5). Nor are bpo3 to bpo5, which geth orders after Amsterdam: from the time of such a fork, no block

@@ -28,6 +28,7 @@ from quorumkit.engines.base import StatePart, StateStart
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.hashing import EMPTY_ROOT, keccak256_hex
 from quorumkit.ethereum.rpc import expecting
+from quorumkit.model.genesis_state import STATE_NAME, rows_in
 
 if TYPE_CHECKING:
     from quorumkit.ethereum.rpc import Rpc
@@ -251,4 +252,7 @@ def _preimages_in(genesis: Path) -> Mapping[str, str]:
     for address, account in json.loads(genesis.read_bytes())["alloc"].items():
         preimages.add("0x" + _digits(address).lower())
         preimages |= {"0x" + _digits(key).lower().rjust(64, "0") for key in account.get("storage") or ()}
-    return {_hash(name): name for name in preimages}
+    found = {_hash(name): name for name in preimages}
+    if (state := genesis.with_name(STATE_NAME)).exists():
+        found.update((row.get("slot") or row["account"], row.get("key") or row["address"]) for row in rows_in(state))
+    return found

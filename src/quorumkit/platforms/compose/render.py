@@ -16,6 +16,7 @@ from typing import Any
 
 from quorumkit.engines.transaction_managers import manager_of
 from quorumkit.model.directory import DOCKER_LABEL
+from quorumkit.model.genesis_state import STATE_NAME
 from quorumkit.model.network import Network, Node, NodeEndpoints
 from quorumkit.model.spec import DASHBOARD_PORT, NetworkSpec, dashboard_endpoint, gateway_endpoint
 from quorumkit.model.spec_file import SPEC_NAME
@@ -121,7 +122,7 @@ def render_exchanged_compose(
             | {
                 "hostname": name,
                 "ports": [_published(endpoint, spec.rpc_address(ordinal))],
-                "volumes": [f"{name}:/node"],
+                "volumes": [f"{name}:/node", *_state_mount(spec)],
                 **(
                     {"environment": {**shared["environment"], AGREED: _quoted(str(agreed))}}
                     if agreed and ordinal > agreed
@@ -306,10 +307,14 @@ def _service(node: Node, spec: NetworkSpec) -> dict[str, Any]:
     return {
         "hostname": node.name,
         "ports": [_published(node.endpoints, spec.rpc_address(node.ordinal))],
-        "volumes": [f"./nodes/{node.name}:/node", "./genesis.json:/genesis.json:ro"],
+        "volumes": [f"./nodes/{node.name}:/node", "./genesis.json:/genesis.json:ro", *_state_mount(spec)],
         **({"depends_on": [manager_service(node.name)]} if spec.manager_apart else {}),
         "networks": {"quorum": {"ipv4_address": node.endpoints.p2p.host}},
     }
+
+
+def _state_mount(spec: NetworkSpec) -> list[str]:
+    return [f"./{STATE_NAME}:/{STATE_NAME}:ro"] if spec.genesis.state_sha256 else []
 
 
 def _manager_service(network: Network, node: Node) -> dict[str, Any]:

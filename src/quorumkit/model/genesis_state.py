@@ -1,0 +1,56 @@
+"""Adds the accounts of `genesis.state` to a genesis, one line at a time.
+
+That file is an exported state (`operations/state.py`) that is too large for `genesis.alloc`. The spec and
+`genesis.json` have only its digest, so commands never read it, and nodes that agree on the genesis agree on the file.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping
+from pathlib import Path
+from typing import Any, BinaryIO
+
+import orjson
+
+STATE_NAME = "genesis.state"
+"""Name of the file, in the network's directory or in a node's."""
+
+DIGEST_FIELD = "stateSha256"
+"""The field of `genesis.json` with the file's digest."""
+
+
+def rows_in(state: Path) -> Iterator[dict[str, Any]]:
+    """Yields the accounts and slots of an export that was checked before."""
+    with state.open("rb") as file:
+        file.readline()
+        yield from map(orjson.loads, file)
+
+
+def accounts_in(state: Path) -> Iterator[dict[str, Any]]:
+    """Like `rows_in`, without the slots."""
+    with state.open("rb") as file:
+        yield from (orjson.loads(line) for line in file if b'"account"' in line)
+
+
+def write_whole_genesis(genesis: Mapping[str, Any], state: Path, built_in: Collection[str], to: BinaryIO) -> None:
+    """Writes the genesis for the client. An account of the state replaces the one in the genesis, but the client's own
+    contracts (`built_in`, lower-case addresses) get only its balance."""
+    own = {f"0x{name.lower().removeprefix('0x')}": account for name, account in genesis["alloc"].items()}
+    fields = {name: value for name, value in genesis.items() if name not in ("alloc", DIGEST_FIELD)}
+    to.write(orjson.dumps(fields)[:-1] + b',"alloc":{')
+    separator = b""
+    slot_separator: bytes | None = None  # None while slots are skipped
+    for row in rows_in(state):
+        if "slot" in row:
+            if slot_separator is not None:
+                digits = row["value"][2:]
+                to.write(slot_separator + f'"{row["key"]}":"0x{"0" * (len(digits) % 2)}{digits}"'.encode())
+                slot_separator = b","
+        elif (address := row["address"].lower()) in built_in:
+            own[address], slot_separator = {**own[address], "balance": row["balance"]}, None
+        else:
+            own.pop(address, None)
+            account = {"balance": row["balance"], "nonce": row["nonce"], "code": row.get("code", "0x")}
+            to.write(separator + f'\n"{address}":'.encode() + orjson.dumps(account)[:-1] + b',"storage":{')
+            separator, slot_separator = b"}},", b""
+    to.write((separator if own else separator[:-1]) + b"\n" + orjson.dumps(own)[1:] + b"}\n")
