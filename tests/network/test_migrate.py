@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import json
-import shutil
 
 import pytest
 
+from support.fake_migration import accounts_of_genesis
 from support.goquorum import needs_goquorum
 from support.migration import EXPORTS, STORAGE, deploy, key, old_network, run_application, send, values
 from support.networks import RunningNetwork, begin, brought_up, destroy, eventually, quorumkit
+from support.states import write_export
 
 pytestmark = pytest.mark.network
 
@@ -47,6 +48,25 @@ def assert_application_continues(new, contracts):
     assert values(new, contracts["child"]) == [None, 23, 23]
 
 
+def assert_only_senders_differ(old, new):
+    """The new nodes sent the imports, and empty transactions from new accounts that keep the gas price at 0."""
+    differences = quorumkit("diff", old.path, new.path, "--json").json["differences"]
+    blocks = (new.ask(1, "eth_getBlockByNumber", hex(number), True) for number in range(new.height(1) + 1))
+    senders = {transaction["from"] for block in blocks for transaction in block["transactions"]}
+    assert {each["account"] for each in differences} <= senders
+    assert not [each for each in differences if each["only_in"] == "first" or each["code"] or each["slots"]]
+
+
+def write_tessera_keys(number, folder):
+    """Writes a member's keys in the layout of `tessera -keygen`, which lets every user read them."""
+    private = json.loads((EXPORTS / f"node{number}.key").read_text())["data"]["bytes"]
+    fields = {"type": "unlocked", "data": {"bytes": private}}
+    folder.mkdir(parents=True)
+    (folder / "tm.key").write_text(json.dumps(fields, indent=3, separators=(",", " : ")))
+    (folder / "tm.key").chmod(0o644)
+    (folder / "tm.pub").write_text((EXPORTS / f"node{number}.pub").read_text())
+
+
 def test_clique_network_moves_with_its_accounts(tmp_path, new):
     with brought_up(tmp_path / "old", "-n", "1", "--consensus", "clique") as old:
         receipt = send(old, 1, data=STORAGE.deploy_data(1))
@@ -66,13 +86,13 @@ def test_clique_network_moves_with_its_accounts(tmp_path, new):
     new.run("up", "--verify")
 
 
-def test_members_import_their_own_exports(new):
+def test_members_import_their_own_exports(tmp_path, new):
     contracts = json.loads((EXPORTS / "contracts.json").read_text())
     for number in (1, 2, 3):
-        (new.node(number) / "tm").mkdir(parents=True)
-        for suffix in ("key", "pub"):
-            shutil.copyfile(EXPORTS / f"node{number}.{suffix}", new.node(number) / f"tm/tm.{suffix}")
-    new.up("-n", "1", "--observers", "2", "--exchange", "--private", "--alloc", EXPORTS / "alloc.json")
+        write_tessera_keys(number, new.node(number) / "tm")
+    public = accounts_of_genesis(json.loads((EXPORTS / "alloc.json").read_text()))
+    write_export(tmp_path / "public.state", public)
+    new.up("-n", "1", "--observers", "2", "--exchange", "--private", "--alloc", tmp_path / "public.state")
 
     def member(number, *options, code):
         for other in (1, 2, 3):  # members take turns, so each sees the others' transactions
@@ -114,6 +134,7 @@ def test_goquorum_network_moves_with_its_private_contracts(tmp_path, new, consen
             next(line for line in killed.stderr if "importing private contracts" in line)
             killed.kill()
         assert {*statuses(migrate(old.path, new.path), contracts).values()} == {"moved", "left"}
+        assert_only_senders_differ(old, new)
         changed = quorumkit("migrate", old.path, new.path, "--use", f"{contracts['disputed']}=node3")
         assert (changed.code, "another choice" in changed.err) == (2, True)
         assert [key(new, number) for number in (1, 2, 3)] == [key(old, number) for number in (1, 2, 3)]

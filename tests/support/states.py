@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import base64
+import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
 
 import rlp  # type: ignore[import-untyped]
@@ -45,6 +47,20 @@ def state_root(state: Mapping[str, Account]) -> str:
         for who, one in state.items()
     }
     return "0x" + _root(leaves).hex()
+
+
+def write_export(path: Path, state: Mapping[str, Account]) -> None:
+    """Writes the file of `export state` for block 5."""
+    header = {"format": "quorumkit-state", "version": 1, "chain_id": 1337, "block": 5, "block_hash": BLOCK_HASH}
+    rows: list[Any] = [header | {"state_root": state_root(state)}]
+    for who in sorted(state, key=hash_of):
+        one = state[who]
+        row = {"account": hash_of(who), "address": who, "nonce": hex(one.nonce), "balance": hex(one.balance)}
+        row |= {"code": f"0x{one.code.hex()}"} if one.code else {}
+        rows.append(row | ({"storage_root": f"0x{one.storage_root.hex()}"} if one.storage else {}))
+        for key in sorted((f"0x{key:064x}" for key in one.storage), key=hash_of):
+            rows.append({"slot": hash_of(key), "key": key, "value": hex(one.storage[int(key, 16)])})
+    path.write_text("".join(json.dumps(row) + "\n" for row in rows))
 
 
 def _root(leaves: Mapping[bytes, bytes]) -> bytes:

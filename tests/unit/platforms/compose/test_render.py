@@ -21,7 +21,7 @@ from quorumkit.platforms.subnets import address, manager_address
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.reporting import silent
 from support.paths import DATA
-from support.samples import identity_number, spec_of
+from support.samples import identity_number, planned, spec_of
 
 GOLDEN = DATA / "golden/compose.yaml"
 SUBNET = "172.28.7.0/24"
@@ -86,6 +86,12 @@ def test_each_service_has_its_own_directory_port_and_address_and_all_limits() ->
         assert service["read_only"] is True and service["cap_drop"] == ["ALL"]
         assert service["security_opt"] == ["no-new-privileges:true"]
         assert service["restart"] == "unless-stopped"
+
+
+def test_nodes_can_read_the_state_of_the_first_block() -> None:
+    spec = spec_of(1, consensus={"kind": "bft"}, genesis={"state_sha256": "a" * 64})
+    files = render_compose(planned(spec), image="quorumkit/node:1-geth1", user="1000:1000", subnet=SUBNET)
+    assert b"./genesis.state:/genesis.state:ro" in files["compose.yaml"]
 
 
 def test_own_image_is_never_pulled_and_a_named_image_may_be() -> None:

@@ -1,0 +1,31 @@
+"""Fixtures for migrations between fake nodes."""
+
+from __future__ import annotations
+
+import contextlib
+
+import pytest
+
+from quorumkit.cli.main import run
+from quorumkit.migration import importer
+from support.commands import Result
+from support.fake_migration import serving
+
+
+@pytest.fixture(autouse=True)
+def quick_polls(monkeypatch):
+    monkeypatch.setattr(importer, "_POLL_INTERVAL", 0)
+
+
+@pytest.fixture
+def serve():
+    """Returns `serving` as a function. The servers stop after the test."""
+    with contextlib.ExitStack() as stack:
+        yield lambda *arguments, **options: stack.enter_context(serving(*arguments, **options))
+
+
+@pytest.fixture
+def command(capsys, monkeypatch, tmp_path):
+    """Returns a function that runs a command in this process, in the test's directory."""
+    monkeypatch.chdir(tmp_path)
+    return lambda *arguments: Result(run([str(each) for each in arguments]), *capsys.readouterr())

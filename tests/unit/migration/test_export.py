@@ -1,0 +1,123 @@
+"""`export state --url`, against a fake GoQuorum with the state that a real one exported."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from quorumkit.errors import RpcError
+from quorumkit.migration import old_node
+from quorumkit.migration.contracts import read_private_export
+from quorumkit.util.reporting import silent
+from support.fake_migration import FakeGoQuorum, accounts_of
+from support.migration import EXPORTS
+from support.states import Account, address
+
+CONTRACTS = json.loads((EXPORTS / "contracts.json").read_text())
+KEYS = [(EXPORTS / f"node{number}.pub").read_text() for number in (2, 3)]
+PUBLIC = {address(number): Account(balance=number) for number in range(1, 8)} | {
+    address(20): Account(nonce=1, code=b"\x60\x00", storage={key: key + 1 for key in range(10)})
+}
+
+
+@pytest.fixture
+def node():
+    node = FakeGoQuorum(PUBLIC, accounts_of(EXPORTS / "node3.state"))
+    node.deployments = {CONTRACTS["disputed"]: None, CONTRACTS["factory"]: KEYS, CONTRACTS["factory2"]: KEYS}
+    return node
+
+
+@pytest.fixture
+def export(command, serve, node, tmp_path):
+    url = serve(node, tmp_path / "geth.ipc")
+    serve(node, tmp_path / "tm.ipc", manager=True)
+    return lambda *options: command("export", "state", "--url", url, *options)
+
+
+@pytest.mark.parametrize("over_http", [False, True])
+def test_private_export_equals_that_of_the_real_node(export, serve, node, monkeypatch, over_http):
+    monkeypatch.setattr(old_node, "_CHUNK_SIZE", 7)  # addresses cross the ends of chunks
+
+    result = export("--private", "--tm", "tm.ipc", "--json", *(("--url", serve(node)) if over_http else ()))
+
+    written, real = Path("chain1337-5.private.state"), EXPORTS / "node3.state"
+    assert written.read_text().splitlines()[1:] == real.read_text().splitlines()[1:]
+    assert result.json["state_root"] == read_private_export(real, silent)[0].state_root
+    assert written.stat().st_mode & 0o777 == 0o600
+
+
+def test_selected_contract_is_exported_alone(export):
+    assert export("--private", "--contract", CONTRACTS["child"], "--to", "one").code == 0
+    assert read_private_export(Path("one"), silent)[1].keys() == {CONTRACTS["child"]}
+
+    refused = export("--private", "--contract", CONTRACTS["pair"])  # node3 has only an empty account there
+    assert (refused.code, "is not a private contract" in refused.err) == (2, True)
+
+
+def test_public_state_is_exported_in_both_formats(export):
+    assert "8 accounts and 10 storage slots after block 5" in export().out
+    assert accounts_of(Path("chain1337-5.state")) == PUBLIC
+
+    assert export("--as", "alloc").code == 0
+    alloc = json.loads(Path("chain1337-5.alloc.json").read_text())
+    assert (alloc.keys(), len(alloc[address(20)]["storage"])) == (PUBLIC.keys(), 10)
+
+
+def test_later_transactions_are_noticed(export, node):
+    node.later_transactions = 2
+
+    assert "2 transaction(s) after block 5 are not in the file" in export("--height", 5).err
+    assert "has no block 9 yet" in export("--height", 9).err
+
+
+@pytest.mark.parametrize(("forgotten", "options"), [(address(3), ()), (address(0xDD), ("--private",))])
+def test_missing_preimages_leave_no_file(export, node, forgotten, options):
+    node.private[address(0xDD)] = Account(nonce=1, code=b"\0", storage={1: 1})
+    node.forgotten = {forgotten}
+
+    result = export("--to", "exported", *options)
+
+    assert (result.code, "lacks preimages" in result.err) == (1, True)
+    assert not [*Path().glob("*exported*")]
+
+
+def test_node_without_the_debug_api_is_reported(export, node):
+    node.debug_privateStateRoot = None
+
+    assert "does not serve GoQuorum's debug API" in export("--private").err
+
+
+@pytest.mark.parametrize("method", ["debug_privateStateRoot", "debug_dumpBlock"])
+def test_error_of_the_node_is_not_taken_for_an_empty_state(export, node, method):
+    def fail(*_):
+        raise RpcError("missing trie node")
+
+    setattr(node, method, fail)
+    result = export("--private")
+
+    assert (result.code, "missing trie node" in result.err) == (1, True)
+
+
+@pytest.mark.parametrize("answer", [(500, ""), (200, "no key")])
+def test_failure_of_the_manager_is_not_taken_for_unknown_parties(export, node, answer):
+    node.manager = lambda _: answer
+
+    assert "did not name the parties" in export("--private", "--tm", "tm.ipc").err
+
+
+@pytest.mark.parametrize(
+    ("options", "reason"),
+    [
+        (("--tm", "tm.ipc"), "only with --private"),
+        (("--private", "--as", "alloc"), "cannot be written --as alloc"),
+        (("--node", "node1"), "not with --url"),
+        (("--url", "nothing"), "neither an HTTP URL nor a socket"),
+        (("--private", "--contract", "0x12"), "not an account address"),
+    ],
+)
+def test_wrong_options_are_refused(export, options, reason):
+    result = export(*options)
+
+    assert (result.code, reason in result.err) == (2, True)
