@@ -61,14 +61,16 @@ func (x *Executor) TraceCall(ctx context.Context, t *Transaction, block uint64, 
 	return result, nil
 }
 
-// simulate runs a transaction on a state, in the context of the state's block.
+// simulate runs a transaction on a state, in the context of the state's block, with at most the gas that this block allows.
 func (x *Executor) simulate(ctx context.Context, state *privateState, t *Transaction, tracer *tracing.Hooks) (*guard, *core.ExecutionResult, error) {
 	machine, err := x.machineAt(ctx, state.block)
 	if err != nil {
 		return nil, nil, err
 	}
 	machine.tracer = tracer
-	return machine.run(ctx, state, t, common.Hash{}, 0)
+	limited := *t
+	limited.Gas = min(t.Gas, maxGas(machine.rules()))
+	return machine.run(ctx, state, &limited, common.Hash{}, 0)
 }
 
 // machineAt returns a machine with the context and the public state of a block.

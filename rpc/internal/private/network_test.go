@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"crypto/ecdsa"
+	"flag"
 	"fmt"
 	"math/big"
 	"path/filepath"
@@ -42,9 +43,20 @@ type network struct {
 	managers map[string]*fakeManager
 }
 
+// allAmsterdam runs the tests under the rules of Amsterdam: go test ./internal/private -amsterdam
+var allAmsterdam = flag.Bool("amsterdam", false, "start every chain with the Amsterdam fork")
+
 func newNetwork(t *testing.T, parties ...string) *network {
+	if *allAmsterdam {
+		return newForkingNetwork(t, new(uint64), parties...)
+	}
+	return newForkingNetwork(t, nil, parties...)
+}
+
+// newForkingNetwork returns a network with Amsterdam from that time on, or never.
+func newForkingNetwork(t *testing.T, amsterdam *uint64, parties ...string) *network {
 	config := *params.AllDevChainProtocolChanges
-	config.BogotaTime = nil
+	config.AmsterdamTime, config.BogotaTime = amsterdam, nil
 	n := &network{T: t, geth: filepath.Join(t.TempDir(), "geth.ipc"), config: &config,
 		nonces: map[common.Address]uint64{}, managers: map[string]*fakeManager{}}
 	alloc := types.GenesisAlloc{}
@@ -71,10 +83,13 @@ func (n *network) account(i int) common.Address { return crypto.PubkeyToAddress(
 
 // sign signs a public transaction with the account's next nonce.
 func (n *network) sign(i int, to *common.Address, data []byte) *types.Transaction {
-	from := n.account(i)
+	from, gas := n.account(i), uint64(1_000_000)
+	if *allAmsterdam {
+		gas *= 3
+	}
 	tx := types.MustSignNewTx(n.keys[i], types.LatestSigner(n.config), &types.DynamicFeeTx{
-		ChainID: n.config.ChainID, Nonce: n.nonces[from], To: to, Data: data, Gas: 1_000_000,
-		GasFeeCap: big.NewInt(1e12), GasTipCap: big.NewInt(1e9),
+		ChainID: n.config.ChainID, Nonce: n.nonces[from], To: to, Data: data, Gas: gas,
+		GasFeeCap: big.NewInt(1e11), GasTipCap: big.NewInt(1e9),
 	})
 	n.nonces[from]++
 	return tx

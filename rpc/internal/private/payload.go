@@ -6,7 +6,6 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
-	"github.com/ethereum/go-ethereum/params"
 )
 
 // Payload versions. The private state is rebuilt by running old payloads again, so the rules of a released version never
@@ -108,7 +107,7 @@ func decodeStored(tx *types.Transaction, sender common.Address, found *sealed) *
 	if json.Unmarshal(found.Terms, &agreed) != nil || agreed.Version != version2 {
 		return nil
 	}
-	t.Version, t.Gas = agreed.Version, min(t.Gas, params.MaxTxGas)
+	t.Version = agreed.Version
 	t.setOptions(agreed.options)
 	return t
 }

@@ -5,7 +5,6 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/vm"
-	"github.com/ethereum/go-ethereum/params"
 )
 
 const maxCachedCallers = 10_000
@@ -19,7 +18,6 @@ func (x *Executor) checkReach(ctx context.Context, t Transaction) error {
 	if mayReach, err := x.mayReachOthers(t.To); err != nil || !mayReach {
 		return err
 	}
-	t.Gas = min(t.Gas, params.MaxTxGas)
 	state, done := x.latestState()
 	defer done()
 	guard, _, err := x.simulate(ctx, state, &t, nil)
@@ -69,6 +67,10 @@ func reachesOthers(code []byte) bool {
 			reachable = false // as is the metadata that compilers append
 		case vm.JUMPDEST:
 			reachable = true
+		case vm.DUPN, vm.SWAPN, vm.EXCHANGE: // their operand is never a JUMPDEST or a PUSH (EIP-8024)
+			if pc+1 < len(code) && (code[pc+1] < byte(vm.JUMPDEST) || code[pc+1] > byte(vm.PUSH32)) {
+				pc++
+			}
 		default:
 			if op.IsPush() {
 				pc += int(op - vm.PUSH0)

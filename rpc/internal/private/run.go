@@ -41,14 +41,22 @@ func (x *Executor) newMachine(ctx context.Context, config *params.ChainConfig, h
 	}
 }
 
+func (m *machine) rules() params.Rules { return m.config.Rules(m.header.Number, true, m.header.Time) }
+
 // run runs a transaction on go-ethereum's EVM. It returns an error only if there is no result. The guard has the reason for a
 // refused transaction, and the result's Err has the reason for one that cannot start.
 func (m *machine) run(ctx context.Context, private *privateState, t *Transaction, marker common.Hash, index int) (*guard, *core.ExecutionResult, error) {
-	rules := m.config.Rules(m.header.Number, true, m.header.Time)
+	rules := m.rules()
 	if !rules.IsCancun {
 		return nil, nil, errors.New("private transactions need the rules of the Cancun fork or later")
 	}
-	view := newView(private, m.public, t)
+	// The node restarts if geth has the wrong time of the fork. No result may be stored until then.
+	if rules.IsAmsterdam != (m.header.SlotNumber != nil) {
+		return nil, nil, errors.New("geth runs with a time of the Amsterdam fork that does not fit its blocks")
+	}
+	limited := *t
+	limited.Gas = t.gasUnder(rules)
+	view := newView(private, m.public, &limited)
 	if m.tracer == nil { // a tracer must see a single run
 		view.lazy[t.From] = true
 		for _, precompile := range vm.ActivePrecompiles(rules) {

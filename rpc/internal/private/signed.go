@@ -9,7 +9,6 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
-	"github.com/ethereum/go-ethereum/params"
 )
 
 // To a wallet, each group of parties looks like a chain of its own. The group's chain id keeps a signed transaction from
@@ -50,7 +49,7 @@ func (t *Transaction) unpackSigned() error {
 	if err := tx.UnmarshalBinary(t.Signed); err != nil {
 		return err
 	}
-	t.To, t.Data, t.Gas, t.GroupChain = tx.To(), tx.Data(), min(tx.Gas(), params.MaxTxGas), true
+	t.To, t.Data, t.Gas, t.GroupChain = tx.To(), tx.Data(), tx.Gas(), true
 	return nil
 }
 

@@ -31,6 +31,7 @@ type executor interface {
 	SealStored(ctx context.Context, tx *types.Transaction, options *private.Transaction, from string, to []string) error
 	Stored(ctx context.Context, hash []byte) ([]byte, error)
 	ChainConfig() *params.ChainConfig
+	MaxGas(ctx context.Context) (uint64, error)
 	Describe(keys ...string) string
 	Names(keys ...string) []string
 	WithNames(message string) string

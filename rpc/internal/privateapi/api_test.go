@@ -106,6 +106,8 @@ func (x *fakeExecutor) SealStored(_ context.Context, tx *types.Transaction, _ *p
 	return nil
 }
 
+func (x *fakeExecutor) MaxGas(context.Context) (uint64, error) { return params.MaxTxGas, nil }
+
 func (x *fakeExecutor) ChainConfig() *params.ChainConfig { return params.MergedTestChainConfig }
 func (x *fakeExecutor) Describe(keys ...string) string {
 	return strings.Join(x.Names(keys...), " and ")

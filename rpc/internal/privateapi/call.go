@@ -131,9 +131,9 @@ func decodeCall(req *jsonrpc.Request) (*txArgs, *rpc.BlockNumberOrHash, error) {
 	if len(overrides.StateOverrides)+len(overrides.BlockOverrides) > 0 {
 		return nil, nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "private contracts cannot be called with other state or another block")
 	}
-	args.Gas = maxGas
+	args.Gas = private.MaxAmsterdamGas // the executor lowers it for earlier blocks
 	if args.gas != nil && *args.gas != 0 {
-		args.Gas = min(uint64(*args.gas), maxGas)
+		args.Gas = min(uint64(*args.gas), args.Gas)
 	}
 	return args, block, nil
 }
@@ -159,7 +159,11 @@ func (api *API) gasEstimate(ctx context.Context, _ *jsonrpc.Request, args *txArg
 	}
 	// A transaction with v 37 or 38 is its own marker, so its gas must also pay for a payload's hash.
 	minimum := api.intrinsicGas(args.To, bytes.Repeat([]byte{1}, payloadHashLength))
-	limit := args.Gas
+	limit, err := api.MaxGas(ctx)
+	if err != nil {
+		return nil, err
+	}
+	limit = min(limit, args.Gas)
 	for args.Gas = max(result.GasUsed+result.GasUsed/32, minimum, 1); args.Gas < limit; args.Gas *= 2 {
 		if _, err := api.try(ctx, args, block); err == nil {
 			return hexutil.Uint64(args.Gas), nil

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
+	"github.com/ethereum/go-ethereum/params"
 	"github.com/ethereum/go-ethereum/crypto"
 
 	"quorumkit.invalid/rpc/internal/jsonrpc"
@@ -230,7 +231,7 @@ func (api *API) sendChange(ctx context.Context, from, to *common.Address, data [
 		from = &accounts[0]
 	}
 	account, _ := json.Marshal(from)
-	gas, _ := json.Marshal(hexutil.Uint64(maxGas))
+	gas, _ := json.Marshal(hexutil.Uint64(params.MaxTxGas))
 	sent, err := api.sendTo(ctx, map[string]json.RawMessage{"from": account, "gas": gas}, to, data, []string{})
 	hash, _ := sent.(common.Hash)
 	return hash, err

@@ -10,7 +10,6 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core"
-	"github.com/ethereum/go-ethereum/params"
 	"github.com/holiman/uint256"
 
 	"quorumkit.invalid/rpc/internal/geth"
@@ -19,10 +18,7 @@ import (
 	"quorumkit.invalid/rpc/internal/private"
 )
 
-const (
-	markerGas = 40_000          // a marker needs at most 23,560
-	maxGas    = params.MaxTxGas // of a private call, as of any transaction (EIP-7825)
-)
+const markerGas = 40_000 // a marker needs at most 23,560
 
 // sendTransaction answers eth_sendTransaction.
 func (api *API) sendTransaction(req *jsonrpc.Request) (methods.Handler, error) {
@@ -87,6 +83,10 @@ func (api *API) prepare(ctx context.Context, args *txArgs) error {
 	}
 	args.Mandatory = args.mandatory
 	if err := api.resolveTarget(ctx, args); err != nil {
+		return err
+	}
+	maxGas, err := api.MaxGas(ctx)
+	if err != nil {
 		return err
 	}
 	if args.gas == nil {

@@ -1,0 +1,38 @@
+package private
+
+import (
+	"context"
+
+	"github.com/ethereum/go-ethereum/params"
+)
+
+// MaxAmsterdamGas is the gas of a private transaction from the Amsterdam fork on. It pays for the largest contract, whose
+// code costs 100 million. As in public, at most params.MaxTxGas of it is for execution, and the rest for new state.
+const MaxAmsterdamGas = 150_000_000
+
+// maxGas returns the most gas that a private transaction can have under these rules. A transaction runs by the rules of its
+// block, so old payloads keep their results after a fork.
+func maxGas(rules params.Rules) uint64 {
+	if rules.IsAmsterdam {
+		return MaxAmsterdamGas
+	}
+	return params.MaxTxGas
+}
+
+// gasUnder returns the gas that a transaction runs with. Before Amsterdam, only a signed transaction is cut to the maximum,
+// and any other that asks for more fails.
+func (t *Transaction) gasUnder(rules params.Rules) uint64 {
+	if rules.IsAmsterdam || t.Signed != nil {
+		return min(t.Gas, maxGas(rules))
+	}
+	return t.Gas
+}
+
+// MaxGas returns the most gas that a new transaction can have, by the rules of the last block that has run.
+func (x *Executor) MaxGas(ctx context.Context) (uint64, error) {
+	machine, err := x.machineAt(ctx, x.Block())
+	if err != nil {
+		return 0, err
+	}
+	return maxGas(machine.rules()), nil
+}
