@@ -54,7 +54,7 @@ class FakeChain:
         if method == "eth_getHeaderByNumber":
             return self.blocks[-1] if self.finality else None
         if method == "eth_getBlockByNumber":
-            number = int(params[0], 16)
+            number = len(self.blocks) - 1 if params[0] == "latest" else int(params[0], 16)
             return self.blocks[number] if number < len(self.blocks) else None
         if method == "eth_fillTransaction":
             to = self.marker or params[0].get("to")

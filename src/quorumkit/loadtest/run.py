@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from quorumkit.errors import NodeError, RpcError, UsageError
-from quorumkit.ethereum.accounts import TRANSFER_GAS, AccountKey, contract_address
+from quorumkit.ethereum.accounts import FUNDING_GAS, TRANSFER_GAS, AccountKey, contract_address
 from quorumkit.ethereum.contracts import storage_contract, token_contract
 from quorumkit.ethereum.rpc import HttpRpc, Rpc, final_block
 from quorumkit.loadtest.report import Generator, Names, Report, at, build_report
@@ -18,15 +18,18 @@ from quorumkit.model.directory import not_running
 from quorumkit.model.network import Network
 from quorumkit.operations.network import connect_as_user, connected, connects, find_node
 from quorumkit.operations.permissions import temporary_roles
-from quorumkit.operations.senders import find_payer, wait_for_balance
+from quorumkit.operations.senders import DEPLOY_GAS, find_payer, wait_for_balance
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import Progress
 from quorumkit.util.tasks import background_tasks
 
 _DEPLOY_GAS = 1_500_000
-_PRIVATE_DEPLOY_GAS = 300_000
 _HOLDER_GAS = 30_000
 """Additional gas for each account that gets tokens."""
+_AMSTERDAM_FACTOR = 5
+"""Factor on both amounts from the Amsterdam fork on, which raises the price of new code and storage."""
+_FIRST_VALUE = 2**255
+"""Value of a new `storage`. With 0 the first call would pay for a new slot, and need more gas than the others."""
 _PRICE_MARGIN = 3
 """Factor on the gas price, as the base fee rises while blocks are full."""
 _PREPARATION = 60.0  # seconds without progress
@@ -125,13 +128,16 @@ async def _prepared(
         price = 0
     parties = _parties(network.plan)
     senders = Senders(network.spec.chain_id, price, keys, parties=[parties[name] for name in nodes.to])
+    deploy_gas = _DEPLOY_GAS + _HOLDER_GAS * len(keys)
+    if "slotNumber" in await first.call("eth_getBlockByNumber", "latest", False):
+        deploy_gas *= _AMSTERDAM_FACTOR
     if price:
-        each = -(-load.total // len(keys)) * CALL_GAS[load.kind] + _DEPLOY_GAS + _HOLDER_GAS * len(keys)
+        each = -(-load.total // len(keys)) * CALL_GAS[load.kind] + deploy_gas
         await _fund(network, [key.account for key in keys], each * price, progress)
     contract = bytes.fromhex(contract_address(keys[0].account, 0)[2:])
     introduced = await run(
         nodes,
-        _introductions(senders, load),
+        _introductions(senders, load, deploy_gas),
         progress,
         what="the first transaction of each account",
         total=len(keys),
@@ -153,16 +159,17 @@ def _parties(network: Network) -> dict[str, str]:
     return {node.name: keys[(place + 1) % len(keys)] for place, node in enumerate(network.nodes)}
 
 
-def _introductions(senders: Senders, load: Load) -> Iterator[SentTransaction]:
+def _introductions(senders: Senders, load: Load, deploy_gas: int) -> Iterator[SentTransaction]:
     accounts = [key.address for key in senders.keys]
+    storage = storage_contract().deploy_data(_FIRST_VALUE)
     for place, account in enumerate(accounts):
         if load.kind == "private":
-            yield senders.private(place, b"", bytes.fromhex(storage_contract().deploy_data(0)[2:]), _PRIVATE_DEPLOY_GAS)
+            yield senders.private(place, b"", bytes.fromhex(storage[2:]), DEPLOY_GAS)
         elif place or load.kind == "transfer":
             yield senders.signed(place, account, b"", TRANSFER_GAS)
         else:
-            code = storage_contract().deploy_data(0) if load.kind == "storage" else token_contract(accounts)
-            yield senders.signed(place, b"", bytes.fromhex(code[2:]), _DEPLOY_GAS + _HOLDER_GAS * len(accounts))
+            code = storage if load.kind == "storage" else token_contract(accounts)
+            yield senders.signed(place, b"", bytes.fromhex(code[2:]), deploy_gas)
 
 
 async def _fund(network: OpenNetwork, accounts: Sequence[str], wei: int, progress: Progress) -> None:
@@ -181,7 +188,7 @@ async def _fund(network: OpenNetwork, accounts: Sequence[str], wei: int, progres
             )
         for place, account in enumerate(accounts):
             progress("funding accounts", place, len(accounts))
-            await payer.send(to=account, data="0x", gas=TRANSFER_GAS, value=wei)
+            await payer.send(to=account, data="0x", gas=FUNDING_GAS, value=wei)
         await wait_for_balance(next(iter(rpcs.values())), accounts[-1], wei)
 
 

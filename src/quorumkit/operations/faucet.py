@@ -8,7 +8,7 @@ from dataclasses import asdict, dataclass
 from typing import Any
 
 from quorumkit.errors import NodeError, RpcError, WaitTimeoutError
-from quorumkit.ethereum.accounts import Transaction, sign
+from quorumkit.ethereum.accounts import FUNDING_GAS, Transaction, sign
 from quorumkit.ethereum.rpc import Rpc, expecting, found_at_head
 from quorumkit.model.network import Network
 from quorumkit.model.values import format_ether
@@ -24,9 +24,6 @@ from quorumkit.platforms.nodes import OpenNetwork
 
 TIMEOUT = 60.0
 """Seconds to wait for the block."""
-
-_MAX_GAS = 100_000
-"""Upper bound for the gas of a transfer. A transfer to an account that is not a contract needs 21,000."""
 
 
 @dataclass(frozen=True)
@@ -102,7 +99,7 @@ async def _from_a_node(
 ) -> tuple[str, str, str] | None:
     """Sends from a node's account; returns sender, owner and transaction. Returns None if no account has enough ether.
     `idle` excludes accounts that others use now."""
-    payer = await find_payer(nodes, wei + _MAX_GAS * price, idle=idle)
+    payer = await find_payer(nodes, wei + FUNDING_GAS * price, idle=idle)
     if payer is None:
         return None
     gas = await _gas(nodes[payer.node], payer.address, to, wei)
@@ -114,7 +111,7 @@ async def _from_a_developer(
     rpc: Rpc, network: Network, developers: Sequence[DeveloperAccount], to: str, wei: int, price: int
 ) -> tuple[str, str, str] | None:
     for developer in reversed(developers):
-        if await balance_of(rpc, developer.address) >= wei + _MAX_GAS * price:
+        if await balance_of(rpc, developer.address) >= wei + FUNDING_GAS * price:
             nonce = int(await rpc.call("eth_getTransactionCount", developer.address, "pending"), 16)
             gas = await _gas(rpc, developer.address, to, wei)
             called = bytes.fromhex(to.removeprefix("0x"))

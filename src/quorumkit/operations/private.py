@@ -13,7 +13,7 @@ from dataclasses import asdict, dataclass, field, replace
 from typing import Any, TypeVar
 
 from quorumkit.errors import NodeError, RpcError, UsageError, WaitTimeoutError
-from quorumkit.ethereum.accounts import TRANSFER_GAS
+from quorumkit.ethereum.accounts import FUNDING_GAS
 from quorumkit.ethereum.client_errors import NONCE_TAKEN, NOT_READY, ONE_AT_A_TIME, is_one_of
 from quorumkit.ethereum.rpc import Rpc, expecting, quantity
 from quorumkit.model.tm_keys import TmKeyError, format_public_key, parse_public_key
@@ -453,7 +453,7 @@ async def _fund(nodes: PrivateNodes, voters: Sequence[Party]) -> None:
             payer = await find_payer(nodes.connections, 2 * needed)
             if payer is None:
                 raise NodeError(f"{name} has no ether to pay for its vote", hint=f"send ether to its account {account}")
-            await payer.send(to=account, data="0x", gas=TRANSFER_GAS, value=needed)
+            await payer.send(to=account, data="0x", gas=FUNDING_GAS, value=needed)
             await wait_for_balance(rpc, account, needed)
 
 

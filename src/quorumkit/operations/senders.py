@@ -8,14 +8,15 @@ from collections.abc import Awaitable, Mapping
 from typing import Any, Protocol
 
 from quorumkit.errors import RpcError
-from quorumkit.ethereum.accounts import TRANSFER_GAS, AccountKey, Transaction, sign
+from quorumkit.ethereum.accounts import FUNDING_GAS, AccountKey, Transaction, sign
 from quorumkit.ethereum.client_errors import NO_FUNDS, NONCE_TAKEN, NOT_READY, is_one_of
 from quorumkit.ethereum.rpc import Rpc, expecting, found_at_head, quantity
 
 _SHORT_DELAY = 0.02  # seconds
 _RECENT = 3
 """Number of recent blocks in which an idle account has sent nothing."""
-DEPLOY_GAS = 300_000
+DEPLOY_GAS = 1_000_000
+"""Gas for deploying `storage`, which uses about 650,000 from the Amsterdam fork on."""
 PRICE_MARGIN = 2
 """Factor on the gas price, as the base fee may rise. Clients use the same factor for default prices."""
 
@@ -114,7 +115,7 @@ async def choose_sender(connections: Mapping[str, Rpc], first: str) -> Sender:
         return sender
     if funder := await find_payer(connections, needed, idle=True):
         key = AccountKey.fresh()
-        await funder.send(to=key.account, data="0x", gas=TRANSFER_GAS, value=needed)
+        await funder.send(to=key.account, data="0x", gas=FUNDING_GAS, value=needed)
         await wait_for_balance(rpc, key.account, needed)
         return KeySender(rpc, key, chain_id=chain_id, gas_price=price)
     if sender := await find_payer({first: rpc}, needed):  # the only funded account, even if others use it now

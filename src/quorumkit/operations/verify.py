@@ -276,7 +276,6 @@ def check_urls(urls: Sequence[str], health_urls: Sequence[str]) -> None:
 # A private contract is read by its parties, and by nobody else.
 
 
-_GAS = 300_000
 _OVERLOOKED_AFTER = 5
 _MANAGERS_TIMEOUT = 30.0
 """Seconds that transaction managers have to learn of each other: Tessera asks its peers every 5 s."""
@@ -320,7 +319,7 @@ async def verify_private(
     account = await own_account(rpc)
     transaction = {
         "from": account,
-        "gas": hex(_GAS),
+        "gas": hex(DEPLOY_GAS),
         "data": storage_contract(marked=True).deploy_data(value),
         "privateFrom": tm_keys[first],
         "privateFor": [tm_keys[second]],
@@ -333,7 +332,7 @@ async def verify_private(
         if not receipt and next(looks) == _OVERLOOKED_AFTER:
             # GoQuorum's raft minter can overlook a transaction until another one comes: one that is in a block
             # already and still in the pool hides its account's later ones (raft/minter.go, commitTransactions).
-            await rpc.call("eth_sendTransaction", {"from": account, "to": account, "gas": hex(_GAS)})
+            await rpc.call("eth_sendTransaction", {"from": account, "to": account, "gas": hex(DEPLOY_GAS)})
         return receipt
 
     receipt = await found_at_head(rpc, look)

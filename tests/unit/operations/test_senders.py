@@ -146,7 +146,7 @@ async def test_account_in_use_is_left_alone(use: Any, without: set[str]) -> None
     assert first.sent == second.sent == []
     (given,) = third.sent
     assert given["to"] == sender.address
-    assert int(given["value"], 16) == 300_000 * 2 * GAS_PRICE
+    assert int(given["value"], 16) == 1_000_000 * 2 * GAS_PRICE
     assert "nonce" not in given
 
 

@@ -107,7 +107,7 @@ var storage = (function () {
       refuseMore(arguments, 2, "storage.deploy(value) or storage.deploy(value, [parties])");
       if (arguments.length > 1) check(parties);
       var data = factory.new.getData(number(value === undefined ? 0 : value), { data: artifact.bytecode });
-      var contract = factory.at(send({ data: data, gas: 300000 }, parties).contractAddress);
+      var contract = factory.at(send({ data: data, gas: 1000000 }, parties).contractAddress);
       if (parties) contract.parties = parties;
       return contract;
     },
@@ -115,7 +115,7 @@ var storage = (function () {
       refuseMore(arguments, 3, "storage.set(contract, value) or storage.set(contract, value, [parties])");
       parties = arguments.length > 2 ? check(parties) : contract.parties;
       var data = contract.set.getData(number(value));
-      return send({ to: contract.address, data: data, gas: 100000 }, parties).blockNumber;
+      return send({ to: contract.address, data: data, gas: 200000 }, parties).blockNumber;
     },
   };
 })();
