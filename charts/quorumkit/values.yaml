@@ -96,6 +96,9 @@ network:
     baseFee: "0"
     # -- Minimum tip for transactions in wei per gas, with bft.
     gasPrice: "0"
+    # -- The rules that contracts follow from the first block on, with bft: `osaka` or `amsterdam`. Empty means `osaka`.
+    # Never changes after the install; a running network changes its fork with `quorumkit rules set --fork`.
+    fork: null
     # -- Initial balance of each validator's own account in wei. Write large numbers in quotes, or as "1000 ether".
     # Never changes after the install.
     nodeBalance: "1000000000000000000000"

@@ -89,6 +89,11 @@ def test_pods_get_a_valid_spec() -> None:
     assert (spec.genesis.alloc, spec.genesis.predeploys) == (accounts, ("multicall3",))
 
 
+def test_network_can_start_with_amsterdam() -> None:
+    text = documents("--set", "network.genesis.fork=amsterdam")["ConfigMap", "mynet-spec"]["data"]["quorumkit.yaml"]
+    assert parse_spec(YAML(typ="safe", pure=True).load(text)).genesis.fork == "amsterdam"
+
+
 def test_defaults_match_the_spec() -> None:
     text = documents()["ConfigMap", "mynet-spec"]["data"]["quorumkit.yaml"]
     spec = parse_spec(YAML(typ="safe", pure=True).load(text))

@@ -13,7 +13,6 @@ from typing import Any
 from quorumkit.engines.bft.bridge.engine_api import BEACON_ROOT, Payload
 
 NO_HASH = "0x" + "00" * 32
-_EMPTY_BLOOM = "0x" + "00" * 256
 
 
 GAS_LIMIT = 10**9
@@ -55,6 +54,9 @@ class FakeGeth:
         self.instead: dict[str, Callable[..., Any]] = {}
         """Handlers that override its methods, called with the parameters."""
         self.logs: dict[str, list[dict[str, Any]]] = {}
+        self.forks = {"osakaTime": 0}
+        self.bloom = 0
+        """`logsBloom` of the blocks that it builds."""
         first = {"blockNumber": "0x0", "timestamp": "0x0", "parentHash": NO_HASH}
         self.genesis = block_hash(first, NO_HASH)
         self.known = {self.genesis: first | {"blockHash": self.genesis, BEACON_ROOT: NO_HASH}}
@@ -101,6 +103,9 @@ class FakeGeth:
     def engine_exchangeCapabilities(self, _: list[str]) -> list[str]:
         return sorted(self.methods)
 
+    def admin_nodeInfo(self) -> dict[str, Any]:
+        return {"protocols": {"eth": {"config": self.forks}}}
+
     def miner_setGasPrice(self, price: str) -> bool:
         self.gas_price = int(price, 16)
         return True
@@ -126,6 +131,14 @@ class FakeGeth:
         del self.chain[self.head + 1 :]
 
     def engine_forkchoiceUpdatedV3(self, state: dict[str, str], attributes: dict[str, Any] | None) -> Any:
+        self._require_fork(attributes, is_amsterdam=False)
+        return self._forkchoice(state, attributes)
+
+    def engine_forkchoiceUpdatedV4(self, state: dict[str, str], attributes: dict[str, Any] | None) -> Any:
+        self._require_fork(attributes, is_amsterdam=True)
+        return self._forkchoice(state, attributes)
+
+    def _forkchoice(self, state: dict[str, str], attributes: dict[str, Any] | None) -> Any:
         name = state["headBlockHash"]
         if name not in self.known:
             if name not in self.peers_have:
@@ -145,6 +158,14 @@ class FakeGeth:
         return _verdict("VALID", "0x01")
 
     def engine_newPayloadV4(self, fields: dict[str, Any], _: list[str], root: str, requests: list[str]) -> Any:
+        self._require_fork(fields, is_amsterdam=False)
+        return self._new_payload(fields, root)
+
+    def engine_newPayloadV5(self, fields: dict[str, Any], _: list[str], root: str, requests: list[str]) -> Any:
+        self._require_fork(fields, is_amsterdam=True)
+        return self._new_payload(fields, root)
+
+    def _new_payload(self, fields: dict[str, Any], root: str) -> Any:
         name = block_hash(fields, root)
         if name != fields["blockHash"]:
             return {"status": "INVALID", "latestValidHash": None, "validationError": "blockhash mismatch"}
@@ -164,9 +185,21 @@ class FakeGeth:
         return self._built(parent, attributes, transactions)
 
     def engine_getPayloadV5(self, payload_id: str) -> dict[str, Any]:
+        self._require_fork(self._building[payload_id]["executionPayload"], is_amsterdam=False)
+        return self._building[payload_id]
+
+    def engine_getPayloadV6(self, payload_id: str) -> dict[str, Any]:
+        self._require_fork(self._building[payload_id]["executionPayload"], is_amsterdam=True)
         return self._building[payload_id]
 
     # ---- internals
+
+    def _is_amsterdam(self, block: dict[str, Any]) -> bool:
+        return int(block["timestamp"], 16) >= self.forks.get("amsterdamTime", 2**64)
+
+    def _require_fork(self, block: dict[str, Any] | None, *, is_amsterdam: bool) -> None:
+        if block is not None and self._is_amsterdam(block) != is_amsterdam:
+            raise Refusal(-38005, "Unsupported fork")
 
     def _built(self, parent: str, attributes: dict[str, Any], transactions: list[str] | None = None) -> dict[str, Any]:
         included = ["0x02"] * self.pool if transactions is None else transactions
@@ -177,11 +210,13 @@ class FakeGeth:
             "timestamp": attributes["timestamp"],
             "prevRandao": attributes["prevRandao"],
             "feeRecipient": attributes["suggestedFeeRecipient"],
-            "logsBloom": _EMPTY_BLOOM,
+            "logsBloom": f"0x{self.bloom:0512x}",
             "transactions": included,
             "gasLimit": hex(GAS_LIMIT),
             "gasUsed": hex(GAS_OF_EACH * len(included)),
         }
+        if self._is_amsterdam(attributes):
+            fields |= {"slotNumber": attributes["slotNumber"], "blockAccessList": "0xc0" + "00" * len(included)}
         fields["blockHash"] = block_hash(fields, attributes[BEACON_ROOT])
         return {"executionPayload": fields, "executionRequests": []}
 
@@ -269,7 +304,7 @@ def _header(block: dict[str, Any]) -> dict[str, Any]:
         "hash": block["blockHash"],
         "timestamp": block["timestamp"],
         BEACON_ROOT: block[BEACON_ROOT],
-    }
+    } | ({"slotNumber": block["slotNumber"]} if "slotNumber" in block else {})
 
 
 def _verdict(status: str, payload_id: str | None = None) -> dict[str, Any]:

@@ -260,6 +260,9 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- if ne (regexFind $alloc $was | trim) (regexFind $alloc $is | trim) -}}
 {{- fail "network.genesis.alloc: the accounts in the genesis cannot change: undo the change, or create another network" -}}
 {{- end -}}
+{{- if ne (contains "\n  fork: amsterdam" $was) (contains "\n  fork: amsterdam" $is) -}}
+{{- fail "network.genesis.fork: the fork of the first block cannot change: undo the change, and vote for a fork with `quorumkit rules set --fork`" -}}
+{{- end -}}
 {{- $predeploys := "\n  predeploys: [^\n]*" -}}
 {{- if ne (regexFind $predeploys $was) (regexFind $predeploys $is) -}}
 {{- fail "network.genesis.predeploys: the contracts in the genesis cannot change: undo the change, or create another network" -}}

@@ -23,6 +23,7 @@ genesis.gas_limit: network.genesis.gasLimit
 genesis.free_gas: network.genesis.freeGas
 genesis.base_fee: network.genesis.baseFee
 genesis.gas_price: network.genesis.gasPrice
+genesis.fork: network.genesis.fork
 genesis.node_balance: network.genesis.nodeBalance
 genesis.alloc: network.genesis.alloc
 genesis.accounts: network.genesis.alloc
@@ -155,6 +156,9 @@ genesis:
   {{- if not (has ($amount | replace "\"" "") (list "" "0")) }}
   {{ $field }}: {{ $amount }}
   {{- end }}
+  {{- end }}
+  {{- with $network.genesis.fork }}
+  fork: {{ . }}
   {{- end }}
   node_balance: {{ include "quorumkit.amount" $network.genesis.nodeBalance }}
   {{- with include "quorumkit.alloc" . | fromYaml }}

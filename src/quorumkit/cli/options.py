@@ -202,6 +202,12 @@ def spec_options(command: Callable[..., Any]) -> Callable[..., Any]:
                 help=f"Make gas free.  [default: on with bft; always on with {ALWAYS_FREE}]",
             ),
             click.option(
+                "--fork",
+                "genesis__fork",
+                type=click.Choice(["osaka", "amsterdam"]),
+                help="The rules that contracts follow from the first block on, with bft.  [default: osaka]",
+            ),
+            click.option(
                 "--period",
                 "consensus__period",
                 type=WholeDuration("s"),

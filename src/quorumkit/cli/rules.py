@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -11,19 +13,38 @@ import click
 from quorumkit.cli.options import ListByDefault, WholeRange, directory_option, json_option, through_option
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line
 from quorumkit.cli.permissions import open_voters
+from quorumkit.errors import UsageError
 from quorumkit.model.directory import NetworkDirectory
-from quorumkit.model.rules import GAS_LIMIT, GAS_LIMITS, RulesState
+from quorumkit.model.rules import AMSTERDAM, GAS_LIMIT, GAS_LIMITS, LAST_TIME, RulesState, format_time
 
 if TYPE_CHECKING:
     from quorumkit.operations.rules_votes import Voters
 
 
+class _Time(click.ParamType):  # type: ignore[type-arg]
+    """A time in ISO 8601 with its zone, or in seconds since 1970. Operators in different zones must get the same."""
+
+    name = "time"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
+        seconds = 0
+        with contextlib.suppress(ValueError):
+            if value.isdecimal():
+                seconds = int(value)
+            elif (moment := datetime.fromisoformat(value)).tzinfo:
+                seconds = int(moment.timestamp())
+        if not 0 < seconds <= LAST_TIME:
+            self.fail(f"{value!r} is no time with a zone (2030-01-31T18:00Z) or in seconds since 1970", param, ctx)
+        return seconds
+
+
 @click.group(cls=ListByDefault)
 def rules() -> None:
-    """Show the fork and the gas limit, and change the gas limit by vote.
+    """Show the fork and the gas limit, and change them by vote.
 
     \b
     quorumkit rules
+    quorumkit rules set --fork amsterdam
     quorumkit rules set --gas-limit 2000000000
     """
 
@@ -44,36 +65,60 @@ def list_(through: Path | None, directory: NetworkDirectory, as_json: bool) -> N
     if as_json:
         print_json(shown)
         return
-    print_line(f"fork: {state.fork}")
+    print_line(_describe_fork(state))
     print_line(_describe_gas_limit(state))
-    for vote in shown["votes"]:
-        count = f"{len(vote['voters'])} of {state.needed} needed"
-        print_line(f"open vote for a gas limit of {vote['gas_limit']:,}: {count} ({', '.join(vote['voters'])})")
+    for subject, names in (
+        *((f"{AMSTERDAM} at {format_time(vote['time'])}", vote["voters"]) for vote in shown["fork_votes"]),
+        *((f"a gas limit of {vote['gas_limit']:,}", vote["voters"]) for vote in shown["votes"]),
+    ):
+        print_line(f"open vote for {subject}: {len(names)} of {state.needed} needed ({', '.join(names)})")
 
 
 @rules.command("set")
-@click.option("--gas-limit", type=WholeRange(1, GAS_LIMITS[-1]), required=True, metavar="GAS", help="Gas of a block.")
+@click.option("--fork", type=click.Choice([AMSTERDAM]), help="The fork to move to. There is no way back.")
+@click.option(
+    "--at",
+    type=_Time(),
+    help="When the fork begins: 2030-01-31T18:00Z, or seconds since 1970.  [default: once the nodes have restarted]",
+)
+@click.option("--gas-limit", type=WholeRange(1, GAS_LIMITS[-1]), metavar="GAS", help="Gas of a block.")
 @through_option
 @directory_option
 @json_option
-def set_(gas_limit: int, through: Path | None, directory: NetworkDirectory, as_json: bool) -> None:
-    """Vote for another gas limit. More than half of the validators must vote for the same.
+def set_(
+    *,
+    fork: str | None,
+    at: int | None,
+    gas_limit: int | None,
+    through: Path | None,
+    directory: NetworkDirectory,
+    as_json: bool,
+) -> None:
+    """Vote for the next fork, or for another gas limit. More than half of the validators must vote for the same.
 
-    Each block then moves the limit by up to 1/1024, so twice or half the limit takes about 710 blocks. If the votes of
-    other operators' validators are needed, the exit code is 3; they run the same command.
+    For a fork, the nodes restart one after the other; another vote can move its time until it has begun. The gas limit
+    moves by up to 1/1024 with each block, so twice or half the limit takes about 710 blocks. If the votes of other
+    operators' validators are needed, the exit code is 3; they run the same command.
 
     \b
+    quorumkit rules set --fork amsterdam
+    quorumkit rules set --fork amsterdam --at 2030-01-31T18:00Z
     quorumkit rules set --gas-limit 2000000000
     """
-    from quorumkit.operations.rules import set_gas_limit
+    from quorumkit.operations.rules import set_fork, set_gas_limit
 
+    if (fork is None) == (gas_limit is None):
+        raise UsageError("name either --fork or --gas-limit", hint="each change has its own vote")
+    if at is not None and fork is None:
+        raise UsageError("--at is the time of a fork", hint="the gas limit begins to move as soon as its vote passes")
     voters = open_voters(directory, through)
     with ProgressLine(quiet=as_json) as progress:
-        outcome = asyncio.run(set_gas_limit(voters, gas_limit, progress))
+        change = set_fork(voters, at, progress) if gas_limit is None else set_gas_limit(voters, gas_limit, progress)
+        outcome = asyncio.run(change)
     if as_json:
         print_json({"passed": outcome.passed, "voted": outcome.voted, **_as_json(voters, outcome.state)})
     elif outcome.passed:
-        print_done(_describe_gas_limit(outcome.state))
+        print_done((_describe_fork if fork else _describe_gas_limit)(outcome.state))
     else:
         print_line(
             f"{', '.join(outcome.voted)} voted; the change needs the votes of {outcome.state.needed} validators, "
@@ -81,6 +126,11 @@ def set_(gas_limit: int, through: Path | None, directory: NetworkDirectory, as_j
         )
     if not outcome.passed:
         raise click.exceptions.Exit(3)
+
+
+def _describe_fork(state: RulesState) -> str:
+    planned = "" if state.fork_time is None else f", and {AMSTERDAM} by vote from {format_time(state.fork_time)}"
+    return f"fork: {state.fork}{planned}"
 
 
 def _describe_gas_limit(state: RulesState) -> str:
@@ -94,15 +144,18 @@ def _describe_gas_limit(state: RulesState) -> str:
 
 def _as_json(voters: Voters, state: RulesState) -> dict[str, Any]:
     nodes = {account: name for name, account in voters.accounts.items()}
-    votes: dict[int, list[str]] = {}
+    votes: dict[str, dict[int, list[str]]] = {GAS_LIMIT: {}, AMSTERDAM: {}}
     for vote in state.votes:
-        if vote.name == GAS_LIMIT:
-            votes.setdefault(vote.value, []).append(nodes.get(vote.voter, vote.voter))
+        is_void = vote.name == AMSTERDAM and (state.fork == AMSTERDAM or vote.value <= state.time)
+        if vote.name in votes and not is_void:
+            votes[vote.name].setdefault(vote.value, []).append(nodes.get(vote.voter, vote.voter))
     return {
         "block": state.block,
         "fork": state.fork,
+        "next_fork": None if state.fork_time is None else {"fork": AMSTERDAM, "time": state.fork_time},
+        "fork_votes": [{"fork": AMSTERDAM, "time": time, "voters": names} for time, names in votes[AMSTERDAM].items()],
         "gas_limit": state.gas_limit,
         "voted_gas_limit": state.voted_gas_limit,
-        "votes": [{"gas_limit": value, "voters": names} for value, names in votes.items()],
+        "votes": [{"gas_limit": value, "voters": names} for value, names in votes[GAS_LIMIT].items()],
         "needed": state.needed,
     }

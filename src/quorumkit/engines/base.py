@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from quorumkit.ethereum.rpc import Rpc
     from quorumkit.model.network import Network, Node
     from quorumkit.model.node_record import NodeRecord
-    from quorumkit.model.rules import RulesState
+    from quorumkit.model.rules import ForkSupport, RulesState
     from quorumkit.model.spec import NetworkSpec
     from quorumkit.util.reporting import Finding, Progress
 
@@ -265,11 +265,16 @@ class RulesKeeper(Protocol):
         """Returns the rules at the client's latest block."""
         ...
 
+    async def fork_support(self, rpc: Rpc, directory: Path, record: NodeRecord) -> list[ForkSupport]:
+        """Returns whether this node, and each of its peers that answers, can follow the next fork."""
+        ...
+
     async def change_rules(
         self, rpc: Rpc, directory: Path, record: NodeRecord, action: str, arguments: Sequence[Any]
     ) -> int:
         """Sends a transaction with the node's account, and returns the number of its block. The actions are `deploy`,
-        `vote` (name, value), `voteToEnable` (admins, accounts), and `grant` and `revoke` (accounts, names of roles).
+        `vote` (name, value), `voteToEnable` (admins, accounts), `grant` and `revoke` (accounts, names of roles), and
+        `touch`, which changes nothing and only causes a block.
 
         Raises:
             NodeError: the node may not do this, or the transaction failed.

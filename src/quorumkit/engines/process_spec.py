@@ -80,6 +80,8 @@ class ProcessSpec:
     argv: tuple[str, ...]
     title: str = ""
     """Name in messages, such as `transaction manager`; defaults to `name`."""
+    stored_arguments: Callable[[Path], Sequence[str]] = lambda directory: ()
+    """Returns further arguments at each start, from files in the node's directory."""
     environment: Mapping[str, str] = field(default_factory=dict)
     """Variables to add to the node program's environment."""
     after: tuple[str, ...] = ()

@@ -166,6 +166,8 @@ def _variations(spec: NetworkSpec) -> Iterator[tuple[str, Any, NetworkSpec]]:
         if field not in ("accounts", "alloc", "node_balance", "predeploys"):
             value = getattr(spec.genesis, field)
             others = _other_values(spec.genesis, field, value)
+            if field == "fork":
+                others = [None, "amsterdam"]
             if field == "fork_times":
                 others = [{}, dict.fromkeys(spec.engine_profile.timed_forks, 1)]
             elif field == "state_sha256":

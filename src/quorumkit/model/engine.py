@@ -151,6 +151,8 @@ class GenesisContent:
     """The validators, by ordinal."""
     consensus_fields: Mapping[str, Any]
     """Fields that the consensus kind decides (`Consensus.genesis_fields`)."""
+    fork: str | None = None
+    """The newest fork that is active from the start; None for the engine's default."""
 
 
 class EngineProfile(Protocol):

@@ -183,6 +183,7 @@ def plan(
             gas_limit=spec.genesis.gas_limit,
             free_gas=spec.gas_is_free,
             base_fee=spec.genesis.base_fee,
+            fork=spec.genesis.fork,
             fork_times=spec.genesis.fork_times,
             balances=balances,
             contracts=contracts,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import asdict, dataclass
+from datetime import UTC, datetime
 from typing import Any
 
 PERMISSIONS = "permissions"
@@ -12,6 +13,31 @@ GAS_LIMIT = "gasLimit"
 """The parameter with the gas limit that blocks move towards."""
 GAS_LIMITS = range(30_000_000, 2**63)
 """Its valid values. Nodes ignore others, as with less gas a block may have no room for the next vote."""
+
+OSAKA = "osaka"
+AMSTERDAM = "amsterdam"
+"""The fork after Osaka, and the parameter with its time in seconds since 1970."""
+
+RESTART_TURN = 8.0
+"""Seconds that each validator has for its restart, once the time of a fork is decided."""
+
+LAST_TIME = 253_402_300_799
+"""The end of the year 9999, in seconds since 1970."""
+
+
+def format_time(seconds: int) -> str:
+    """Returns a time in ISO 8601, or as a number if it is too late for that."""
+    return str(seconds) if seconds > LAST_TIME else f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%SZ}"
+
+
+@dataclass(frozen=True)
+class ForkSupport:
+    """Whether a node's release and client can follow the next fork."""
+
+    node: str
+    validator: str | None
+    """The node's account, if the node is a validator."""
+    has_fork: bool
 
 
 @dataclass(frozen=True)
@@ -44,6 +70,18 @@ class RulesState:
     """The fork whose rules contracts follow."""
     gas_limit: int
     """The gas limit of this block."""
+    time: int = 0
+    """The timestamp of this block. Earlier releases report neither this field nor the following ones."""
+    period: float = 1.0
+    """Seconds between blocks."""
+    client_fork_time: int | None = None
+    """The time of Amsterdam that this node's client runs with."""
+
+    @property
+    def fork_time(self) -> int | None:
+        """The time at which Amsterdam will begin; None if it has begun, or no future time was voted for."""
+        time = self.parameters.get(AMSTERDAM, 0)
+        return time if self.fork != AMSTERDAM and self.time < time else None
 
     @property
     def voted_gas_limit(self) -> int | None:
@@ -66,5 +104,5 @@ class RulesState:
 
     @classmethod
     def from_json(cls, value: Any) -> RulesState:
-        fields = {name: value[name] for name in cls.__dataclass_fields__}
+        fields = {name: value[name] for name in cls.__dataclass_fields__ if name in value}
         return cls(**fields | {"votes": [RuleVote(**vote) for vote in value["votes"]]})

@@ -434,7 +434,7 @@ def _genesis_problem(spec: NetworkSpec, profile: EngineProfile) -> str | None:
     if maximum is not None and validators > maximum:
         kind = spec.consensus.kind
         return f"nodes.validators: {kind} supports at most {maximum}, not {validators}; make the other nodes observers"
-    for field in ("base_fee", "gas_price", "fork_times", "state_sha256"):
+    for field in ("base_fee", "gas_price", "fork", "fork_times", "state_sha256"):
         if getattr(genesis, field) and field not in profile.genesis_fields:
             others = _and(
                 [each for other in all_engine_profiles() if field in other.genesis_fields for each in other.consensus]
@@ -443,9 +443,16 @@ def _genesis_problem(spec: NetworkSpec, profile: EngineProfile) -> str | None:
     if genesis.free_gas and (genesis.base_fee or genesis.gas_price):
         named = "base_fee" if genesis.base_fee else "gas_price"
         return f"genesis.{named}: free gas has no price; remove genesis.free_gas"
+    return _fork_problem(spec, profile)
+
+
+def _fork_problem(spec: NetworkSpec, profile: EngineProfile) -> str | None:
+    genesis = spec.genesis
     if unknown := [fork for fork in genesis.fork_times if fork not in profile.timed_forks]:
         known = ", ".join(profile.timed_forks)
         return f"genesis.fork_times.{unknown[0]}: unknown fork; {spec.engine.kind} knows {known}"
+    if genesis.fork == "amsterdam" and genesis.fork_times:
+        return "genesis.fork_times: these forks come before amsterdam, which genesis.fork starts with; remove the field"
     times = [(fork, genesis.fork_times[fork]) for fork in profile.timed_forks if fork in genesis.fork_times]
     for (before, earlier), (fork, time) in pairwise(times):
         if time < earlier:

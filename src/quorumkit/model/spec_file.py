@@ -191,7 +191,7 @@ def spec_to_yaml(spec: NetworkSpec) -> bytes:
     }
     if spec.engine_profile.gas_is_always_free and not spec.genesis.free_gas:
         del values["genesis"]["free_gas"]
-    for field in ("accounts", "alloc", "base_fee", "gas_price", "fork_times", "state_sha256", "predeploys"):
+    for field in ("accounts", "alloc", "base_fee", "gas_price", "fork", "fork_times", "state_sha256", "predeploys"):
         if not values["genesis"][field]:
             del values["genesis"][field]
     if is_large(alloc := values["genesis"].get("alloc", {})):

@@ -492,9 +492,12 @@ class GenesisSpec(Part):
     bft."""
     gas_price: Annotated[int, BeforeValidator(parse_wei)] = Field(default=0, ge=0, le=2**63 - 1)
     """The minimum tip of a transaction, in wei per gas. Only with bft."""
+    fork: Literal["osaka", "amsterdam"] | None = None
+    """The rules that contracts follow from the first block on. Only with bft, where the default is `osaka`. A running
+    network changes its fork with `quorumkit rules set --fork`, and this field stays as it is."""
     fork_times: dict[str, Annotated[WholeNumber, Field(ge=1, le=2**63 - 1)]] = Field(default_factory=dict)
-    """Activation times of later forks, in seconds since 1970, by the fork's name. Only with bft, which starts with the
-    Osaka rules."""
+    """Activation times of later forks, in seconds since 1970, by the fork's name. Only with bft, which knows `bpo1`
+    and `bpo2`."""
     node_balance: Annotated[int, BeforeValidator(parse_wei)] = Field(default=10**21, ge=0, le=2**256 - 1)
     """Balance of each validator's own account, in wei, to pay for gas. Observers' accounts have none."""
     accounts: AccountsSpec | None = None

@@ -210,6 +210,7 @@ class Process:
         try:
             return await asyncio.create_subprocess_exec(
                 *self.spec.argv,
+                *self.spec.stored_arguments(self._directory),
                 cwd=self._directory,
                 env=os.environ | {MARK: self.spec.name} | dict(self.spec.environment),
                 stdin=asyncio.subprocess.DEVNULL,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import asdict
 from typing import Any
 
 from quorumkit.engines.base import RulesKeeper, driver_of
@@ -25,10 +26,15 @@ def rules_methods(node_of: Callable[[str], Node]) -> dict[str, Callable[..., Awa
         """Returns `RulesState.to_json`."""
         return (await with_keeper(name, lambda keeper, rpc, node: keeper.rules(rpc, node.record))).to_json()
 
+    async def fork_support(name: str) -> Any:
+        """See `RulesKeeper.fork_support`."""
+        found = await with_keeper(name, lambda keeper, rpc, node: keeper.fork_support(rpc, node.directory, node.record))
+        return [asdict(each) for each in found]
+
     async def change(name: str, action: str, arguments: Sequence[Any] = ()) -> Any:
         """See `RulesKeeper.change_rules`."""
         return await with_keeper(
             name, lambda keeper, rpc, node: keeper.change_rules(rpc, node.directory, node.record, action, arguments)
         )
 
-    return {"node_rules": rules, "node_change_rules": change}
+    return {"node_rules": rules, "node_fork_support": fork_support, "node_change_rules": change}

@@ -2,15 +2,27 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import math
+import time
+from collections import Counter
+from collections.abc import Mapping, Sequence
 
-from quorumkit.errors import UsageError
-from quorumkit.model.rules import GAS_LIMIT, GAS_LIMITS
-from quorumkit.operations.rules_votes import Outcome, Voters
+from quorumkit.errors import NodeError, QuorumkitError, UsageError, WaitTimeoutError
+from quorumkit.model.rules import AMSTERDAM, GAS_LIMIT, GAS_LIMITS, RESTART_TURN, RulesState, format_time
+from quorumkit.operations.rules_votes import Outcome, Voters, newest
 from quorumkit.util.reporting import Progress
 
 _STEP = 1 / 1024
 """Share by which one block can change the gas limit (EIP-1559)."""
+
+MIN_NOTICE = 10
+"""Seconds from a vote to its fork at least. A time that is over when the vote passes has no effect."""
+_VOTING_BLOCKS = 5  # for the deployment of the rules contract, and the votes
+_MAX_RESTARTS = 90.0  # seconds for all restarts, if the user names no time; large networks have shorter turns
+_RESTART_TIMEOUT = 60.0  # seconds after the last turn
+_POLL = 1.0  # seconds
 
 
 async def set_gas_limit(voters: Voters, limit: int, progress: Progress) -> Outcome:
@@ -33,3 +45,117 @@ async def set_gas_limit(voters: Voters, limit: int, progress: Progress) -> Outco
 def blocks_until(limit: int, target: int) -> int:
     """Returns about how many blocks the gas limit needs to reach a target."""
     return math.ceil(math.log(target / limit) / math.log(1 + _STEP if target > limit else 1 - _STEP))
+
+
+async def set_fork(voters: Voters, at: int | None, progress: Progress) -> Outcome:
+    """Votes for Amsterdam to begin at a time, in seconds since 1970, and waits until the nodes have restarted for it.
+    Without a time, chooses the earliest that leaves each validator its turn, and waits for the fork too.
+
+    Raises:
+        UsageError: the time is too near, or is missing although other operators must vote too.
+        NodeError: a validator lacks the fork, too few answer, or the votes came too late; or see `Voters.vote`.
+        WaitTimeoutError: a node has not restarted in time.
+    """
+    progress("asking the nodes")
+    states, _ = await voters.states()
+    state = newest(states)
+    if state.fork == AMSTERDAM:
+        return Outcome(True, (), state)
+    if at is not None and at != state.fork_time and at < _now(state) + MIN_NOTICE:
+        raise UsageError(
+            f"--at: {format_time(at)} is over, or less than {MIN_NOTICE} s away", hint="name a later time, or none"
+        )
+    await _require_fork(voters, states)
+    own_votes = sum(voters.accounts[name] in state.validators for name in states)
+    fork_time = at or _earliest_time(state, own_votes=own_votes)
+    outcome = await voters.set_parameter(AMSTERDAM, fork_time, progress)
+    if not outcome.passed:
+        return outcome
+    if outcome.state.fork != AMSTERDAM and outcome.state.fork_time is None:
+        raise NodeError(
+            f"the votes passed after {format_time(fork_time)}, and so have no effect",
+            hint="repeat the command, with a later time in --at",
+        )
+    until_fork = at is None and fork_time <= _now(state) + _notice(state)
+    try:
+        async with asyncio.timeout(_notice(state) + RESTART_TURN * len(state.validators) + _RESTART_TIMEOUT):
+            state = await _wait_for_nodes(voters, [*states], fork_time, progress, until_fork=until_fork)
+    except TimeoutError:
+        raise WaitTimeoutError(
+            f"{AMSTERDAM} is set for {format_time(fork_time)}, but not all nodes have followed yet",
+            hint="see `quorumkit status`; a node follows by itself once it runs",
+        ) from None
+    return Outcome(True, outcome.voted, state)
+
+
+async def _require_fork(voters: Voters, states: Mapping[str, RulesState]) -> None:
+    """Checks that no validator and none of these nodes lacks the fork. Validators that are away follow later, so they
+    must be few enough for blocks to continue without them."""
+    lacking = {name for name, state in states.items() if AMSTERDAM not in state.features}
+    ready = set()
+    for told in await asyncio.gather(*(voters.fork_support(name) for name in states if name not in lacking)):
+        lacking |= {
+            each.node for each in told if not each.has_fork and (each.validator or each.node in voters.accounts)
+        }
+        ready |= {each.validator for each in told if each.has_fork and each.validator}
+    if lacking:
+        raise NodeError(
+            f"{', '.join(sorted(lacking))}: the release or the client lacks {AMSTERDAM}",
+            hint="update it (quorumkit up --restart, quorumkit upgrade); nothing was changed",
+        )
+    if 3 * len(ready) <= 2 * (count := len(newest(states).validators)):
+        raise NodeError(
+            f"only {len(ready)} of {count} validators report that they have {AMSTERDAM}; more than two thirds must",
+            hint="start the others, see `quorumkit status`; nothing was changed",
+        )
+
+
+def _earliest_time(state: RulesState, *, own_votes: int) -> int:
+    """Returns the time to vote for if the user names none."""
+    now = _now(state)
+    earliest = now + _notice(state)
+    if state.fork_time is not None and state.fork_time <= earliest:
+        return state.fork_time
+    if own_votes >= state.needed:
+        return earliest
+    proposed = Counter(vote.value for vote in state.votes if vote.name == AMSTERDAM and vote.value >= now + MIN_NOTICE)
+    if agreed := max(proposed, key=proposed.__getitem__, default=state.fork_time):
+        return agreed
+    raise UsageError(
+        f"the fork needs the votes of {state.needed} validators, and {own_votes} can vote here",
+        hint="agree on a time with the other operators, and name it with --at",
+    )
+
+
+async def _wait_for_nodes(
+    voters: Voters, names: Sequence[str], fork_time: int, progress: Progress, *, until_fork: bool
+) -> RulesState:
+    """Waits until these nodes run with the time of the fork, and with `until_fork` until they have its first block."""
+    while True:
+        states: dict[str, RulesState] = {}
+        with contextlib.suppress(QuorumkitError):  # all nodes are restarting
+            states, _ = await voters.states()
+        ready = [name for name in names if name in states and states[name].client_fork_time == fork_time]
+        forked = [name for name in ready if states[name].fork == AMSTERDAM]
+        if len(forked if until_fork else ready) == len(names):
+            return newest(states)
+        left = fork_time - time.time()
+        if len(ready) < len(names):
+            progress("restarting the nodes in turn", len(ready), len(names))
+        elif forked or left > -2 * _POLL:
+            progress(f"{AMSTERDAM} begins in {max(left, 0):.0f} s")
+        elif validators := [name for name in ready if voters.accounts[name] in states[name].validators]:
+            with contextlib.suppress(QuorumkitError):  # no block has come, as when blocks are created on demand
+                await voters.change(validators[0], "touch")
+        await asyncio.sleep(_POLL)
+
+
+def _notice(state: RulesState) -> int:
+    """Returns the seconds that the votes and the restarts need."""
+    restarts = min(RESTART_TURN * (len(state.validators) + 2), _MAX_RESTARTS)
+    return math.ceil(restarts + _VOTING_BLOCKS * max(state.period, 1))
+
+
+def _now(state: RulesState) -> int:
+    """Returns the present time, or the chain's if that is ahead."""
+    return max(math.ceil(time.time()), state.time)

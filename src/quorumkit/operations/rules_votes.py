@@ -11,7 +11,7 @@ from typing import Any
 from quorumkit.engines.base import RulesKeeper, driver_of
 from quorumkit.errors import NodeError, NotRunningError, QuorumkitError, UsageError, WaitTimeoutError
 from quorumkit.model.node_record import read_record
-from quorumkit.model.rules import RulesState
+from quorumkit.model.rules import ForkSupport, RulesState
 from quorumkit.operations.node_requests import ask_program
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import Progress
@@ -106,6 +106,10 @@ class Voters:
                 hint="run this release on all nodes (quorumkit up --restart); nothing was changed",
             )
         return newest(states)
+
+    async def fork_support(self, name: str) -> list[ForkSupport]:
+        """Returns whether a node and its peers can follow the next fork (`RulesKeeper.fork_support`)."""
+        return [ForkSupport(**each) for each in await self._call(name, "node_fork_support", name)]
 
     async def change(self, name: str, action: str, *arguments: Any) -> RulesState:
         """Has a node call the rules contract (`RulesKeeper.change_rules`), and returns the rules afterwards."""

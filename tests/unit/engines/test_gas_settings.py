@@ -106,3 +106,17 @@ def test_later_forks_come_in_their_order(times: dict[str, int], complaint: str) 
         parse_spec({"name": "bank", "genesis": {"fork_times": times}})
     parse_spec({"name": "bank", "genesis": {"fork_times": {"bpo2": 5}}})
     parse_spec({"name": "bank", "genesis": {"fork_times": {"bpo2": 5, "bpo1": 5}}})
+
+
+def test_network_can_start_with_amsterdam() -> None:
+    default, osaka, amsterdam = (
+        parse_spec({"name": "bank", "genesis": genesis}) for genesis in ({}, {"fork": "osaka"}, {"fork": "amsterdam"})
+    )
+    assert genesis_of(default) == genesis_of(osaka)
+    assert genesis_of(amsterdam)["config"] == genesis_of(default)["config"] | {"amsterdamTime": 0}
+    assert "amsterdamTime" not in genesis_of(default)["config"]
+    assert [b"fork:" in spec_to_yaml(spec) for spec in (default, amsterdam)] == [False, True]
+    with pytest.raises(SpecError, match=r"genesis\.fork: not with clique"):
+        spec_of(genesis={"fork": "amsterdam"})
+    with pytest.raises(SpecError, match="these forks come before amsterdam"):
+        parse_spec({"name": "bank", "genesis": {"fork": "amsterdam", "fork_times": {"bpo1": 5}}})

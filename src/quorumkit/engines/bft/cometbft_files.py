@@ -21,6 +21,7 @@ from quorumkit.engines.geth_common.engine import FORKS, MAX_HANDSHAKES, GethEngi
 from quorumkit.errors import CorruptFileError, QuorumkitError
 from quorumkit.model.engine import BuiltInContract
 from quorumkit.model.node_keys import NewKeys
+from quorumkit.model.rules import AMSTERDAM
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.files import SECRET_MODE, remove_leftovers, to_json, write_atomic
 
@@ -417,7 +418,7 @@ def config_of(network: Network, node: Node) -> bytes:
     return f"{head}{toml_lines(root)}\n{toml_tables(tables)}".encode()
 
 
-# Genesis files: geth's, with all rules up to Osaka, and CometBFT's, with the validators. Pure.
+# Genesis files: geth's, with all rules up to Osaka or Amsterdam, and CometBFT's, with the validators. Pure.
 
 
 _BLOBS = {"target": 3, "max": 6, "baseFeeUpdateFraction": 3338477}
@@ -436,10 +437,12 @@ times."""
 
 
 def client_genesis(content: GenesisContent) -> dict[str, Any]:
-    """Returns geth's genesis. It has the merge at block 0, the system contracts of all forks up to Osaka (EIP-4788,
-    2935, 7002, 7251) and possibly later ones, and the validator contract."""
+    """Returns geth's genesis. It has the merge at block 0, the system contracts of all forks up to Amsterdam
+    (EIP-4788, 2935, 7002, 7251, 8282), and the validator contract."""
     fields = dict(content.consensus_fields)
     times = {f"{fork}Time": time for fork, time in content.fork_times.items()}
+    if content.fork == AMSTERDAM:
+        times["amsterdamTime"] = 0
     schedule = {"cancun": _BLOBS, "prague": _BLOBS} | dict.fromkeys(
         (fork for fork in content.fork_times if fork.startswith("bpo")), _BLOBS
     )

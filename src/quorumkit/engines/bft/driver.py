@@ -13,14 +13,14 @@ from typing import TYPE_CHECKING, Any, cast
 
 from quorumkit.engines.base import ClientEvents, ClientMonitor, Driver, MemberList, Validator, ValidatorSet, Vote
 from quorumkit.engines.bft import rules_contract
-from quorumkit.engines.bft.bridge.engine_api import BEACON_ROOT, Geth, Payload, beacon_root
+from quorumkit.engines.bft.bridge.engine_api import BEACON_ROOT, SLOT, Geth, Payload, beacon_root
 from quorumkit.engines.bft.bridge.permissions import read_roles
 from quorumkit.engines.bft.cometbft import CometRpc, PeerDialer, Progress
 from quorumkit.engines.bft.cometbft_files import GETH_IPC, RPC_SOCKET, VALIDATOR, peer_names_of, validator_address
 from quorumkit.engines.bft.halts import resume_voting, voting_pause
 from quorumkit.engines.bft.light_client import FLAG_COMMIT
 from quorumkit.engines.bft.own_transactions import send_as_node
-from quorumkit.engines.bft.rules_client import change_rules, read_rules
+from quorumkit.engines.bft.rules_client import change_rules, fork_support, read_rules
 from quorumkit.engines.bft.rules_contract import DEPLOY, SEND
 from quorumkit.engines.bft.validator_contract import (
     ADDRESS,
@@ -44,7 +44,7 @@ from quorumkit.errors import NodeError, RpcError
 from quorumkit.ethereum.accounts import TRANSFER_GAS, AccountKey, Transaction, sign
 from quorumkit.ethereum.rpc import IpcRpc, Rpc, expecting, quantity
 from quorumkit.model.node_status import CATCHING_UP, COMPARISON_PROBLEM, NOT_COMPARED, OTHER_PARTIES, STOPPED_CONTRACTS
-from quorumkit.model.rules import RulesState
+from quorumkit.model.rules import ForkSupport, RulesState
 
 if TYPE_CHECKING:
     from quorumkit.engines.base import StateReader
@@ -81,6 +81,9 @@ class BftDriver:
 
     async def rules(self, rpc: Rpc, record: NodeRecord) -> RulesState:
         return await read_rules(rpc, record)
+
+    async def fork_support(self, rpc: Rpc, directory: Path, record: NodeRecord) -> list[ForkSupport]:
+        return await fork_support(rpc, directory, record)
 
     async def change_rules(
         self, rpc: Rpc, directory: Path, record: NodeRecord, action: str, arguments: Sequence[Any]
@@ -336,6 +339,7 @@ class BftState(GethState):
                 "suggestedFeeRecipient": _ZERO_ADDRESS,
                 "withdrawals": [],
                 BEACON_ROOT: root,
+                SLOT: "0x0",  # geth ignores it before Amsterdam
             }
         envelope = await geth.build_now(block["hash"], attributes, [])
         if envelope is None:
@@ -362,9 +366,9 @@ class BftState(GethState):
 # signatures through CometBFT.
 
 
-_GAS, _GAS_PER_VALIDATOR = 750_000, 50_000
-"""Gas for a vote: the contract's `GAS`, and `GAS_EACH` per validator, with a reserve for the call itself and a few more
-validators."""
+_GAS, _GAS_PER_VALIDATOR = 1_500_000, 50_000
+"""Gas for a vote that also makes the change, and the contract's `GAS_EACH` per validator. The contract's own `GAS` is
+too low for Amsterdam, where each of up to nine new storage slots costs 110,000."""
 
 
 _CONCURRENCY = 16

@@ -25,6 +25,7 @@ from quorumkit.engines.bft.cometbft_files import (
     SIGNER_SOCKET,
     signing_state,
 )
+from quorumkit.engines.bft.fork_time import fork_flags
 from quorumkit.engines.bft.validator_contract import MAX_VALIDATORS
 from quorumkit.engines.geth_common.engine import (
     EXCLUDED,
@@ -116,11 +117,10 @@ class BftEngine(GethEngine):
     )
     further_keys: ExtraKeys | None = KEYS
     max_validators: int | None = MAX_VALIDATORS
-    genesis_fields: tuple[str, ...] = ("base_fee", "gas_price", "fork_times", "state_sha256")
+    genesis_fields: tuple[str, ...] = ("base_fee", "gas_price", "fork", "fork_times", "state_sha256")
     timed_forks: tuple[str, ...] = ("bpo1", "bpo2")
-    """Amsterdam is not supported, because the Engine API then requires slot numbers and block access lists
-    (newPayloadV5). Nor are bpo3 to bpo5, which geth orders after Amsterdam: from the time of such a fork, no block
-    would be valid (eth/catalyst/api.go)."""
+    """Amsterdam begins with the first block, or by vote (`bridge/fork_schedule.py`). bpo3 to bpo5 are not supported:
+    geth orders them after Amsterdam, whose time is not known in advance."""
     api_modules: tuple[str, ...] = ("eth", "net", "web3", "txpool", "admin", "debug", "miner")
     reserved_flags = rf"({RESERVED_FLAGS})|(state\.scheme|cache\.gc|blobpool\.datacap|beacon|synctarget)(\..*)?"
     spec_field_of_flag: Mapping[str, str] = {**SPEC_FIELD_OF_FLAG, "state": "engine.state"}
@@ -238,6 +238,8 @@ class BftEngine(GethEngine):
             # Limits the pool for blob transactions: blobs are stored separately from blocks, and other nodes would not
             # receive them.
             *("--blobpool.datacap", "1"),
+            # Under Amsterdam the largest contract needs 101 million gas, twice geth's limit for calls and estimates.
+            *("--rpc.gascap", "150000000"),
             *POOL_FLAGS,
             *NO_PORTS,
         ]
@@ -342,6 +344,7 @@ def node_processes(
             name=record.engine.kind,
             title="client",
             argv=(str(binary.path), *geth_flags),
+            stored_arguments=fork_flags,
             after=(*(task.name for task in signer), "light", "journal", "caught-up"),
             ready=LogReadinessProbe(lambda line: "IPC endpoint opened" in line),
             liveness=LivenessProbe(GETH_IPC, "eth_blockNumber"),

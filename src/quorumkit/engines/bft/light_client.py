@@ -22,8 +22,10 @@ from typing import TYPE_CHECKING, Any
 
 from quorumkit.engines.bft.cometbft import VALIDATORS_PER_PAGE, CometSession
 from quorumkit.engines.bft.cometbft_files import GENESIS, Powers, address_of, light_urls, named_members
+from quorumkit.engines.bft.fork_time import NEVER
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import result_of
+from quorumkit.model.rules import AMSTERDAM
 
 if TYPE_CHECKING:
     from quorumkit.model.node_record import NodeRecord
@@ -44,6 +46,10 @@ class Height:
     earliest: int
     skips_up_to: int = 0
     """Height up to which the member does not vote (`cometbft_files.skips_up_to`)."""
+    has_amsterdam: bool = False
+    """Whether the member's release and client can follow that fork."""
+    fork_time: int = NEVER
+    """Time of the fork that the member's geth runs with, if it was voted for."""
 
 
 @dataclass(frozen=True)
@@ -137,6 +143,12 @@ class NewBlocks:
         return None
 
 
+async def peer_heights(directory: Path, record: NodeRecord) -> dict[str, Height]:
+    """Returns `heights_of` for the peers of the node in that directory."""
+    chain_id = json.loads((directory / GENESIS).read_bytes())["chain_id"]
+    return await heights_of(chain_id, light_urls(record), ask_by_http)
+
+
 async def heights_of(chain_id: str, urls: Sequence[str], ask: Ask) -> dict[str, Height]:
     """Returns the block ranges of the members that answer and belong to the chain, by URL."""
 
@@ -148,8 +160,11 @@ async def heights_of(chain_id: str, urls: Sequence[str], ask: Ask) -> dict[str, 
             if status["node_info"]["network"] != chain_id:
                 return None
             earliest = max(1, int(info["earliest_block_height"]))
-            return Height(int(info["latest_block_height"]), earliest, int(status.get("skips_up_to", 0)))
-        except (RpcError, TimeoutError, KeyError, TypeError, ValueError):
+            forks = dict(status.get("forks", {}))
+            fork_time = min(int(forks.get(AMSTERDAM) or NEVER), NEVER)
+            skips_up_to = int(status.get("skips_up_to", 0))
+            return Height(int(info["latest_block_height"]), earliest, skips_up_to, AMSTERDAM in forks, fork_time)
+        except (RpcError, TimeoutError, KeyError, TypeError, ValueError, OverflowError):
             return None
 
     answers = await asyncio.gather(*map(one, urls))

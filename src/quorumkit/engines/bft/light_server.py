@@ -57,9 +57,16 @@ class LightServer:
     """Answers requests on behalf of the CometBFT with the RPC socket `socket`."""
 
     def __init__(
-        self, socket: Path, rate_limiter: RateLimiter | None = None, *, skips_up_to: Callable[[], int] = lambda: 0
+        self,
+        socket: Path,
+        rate_limiter: RateLimiter | None = None,
+        *,
+        skips_up_to: Callable[[], int] = lambda: 0,
+        forks: Callable[[], Mapping[str, int | None]] = dict,
     ) -> None:
-        """`skips_up_to` returns the height up to which the node does not vote, for its status (see `halts`)."""
+        """`skips_up_to` returns the height up to which the node does not vote, for its status (see `halts`). `forks`
+        returns the forks that the node can follow by vote, each with its voted time."""
+        self._forks = forks
         self._skips_up_to = skips_up_to
         self._socket = socket
         self._request_lock = asyncio.Lock()
@@ -116,7 +123,8 @@ class LightServer:
                 # Pass on the error text: the client uses it to recognise a height that is too high, or no longer
                 # available.
                 raise _Refused(_INTERNAL, one_line(error.get("data") or error.get("message")))
-            return _status(answer["result"], self._skips_up_to()) if method == "status" else answer["result"]
+            result = answer["result"]
+            return _status(result, self._skips_up_to(), self._forks()) if method == "status" else result
         except (RpcError, KeyError, TypeError, AttributeError):
             raise _Refused(_INTERNAL, "CometBFT does not answer now") from None
 
@@ -139,11 +147,12 @@ def _parse_request(body: bytes) -> tuple[Any, str, dict[str, str]]:
     return number, method, {name: str(value) for name, value in known.items()}
 
 
-def _status(status: Mapping[str, Any], skips_up_to: int) -> dict[str, Any]:
+def _status(status: Mapping[str, Any], skips_up_to: int, forks: Mapping[str, int | None]) -> dict[str, Any]:
     """Returns the part of CometBFT's status that joining nodes need."""
     names = ("latest_block_height", "earliest_block_height", "catching_up")
     return {
         "node_info": {"network": status["node_info"]["network"]},
         "sync_info": {name: status["sync_info"][name] for name in names},
         **({"skips_up_to": str(skips_up_to)} if skips_up_to else {}),
+        **({"forks": forks} if forks else {}),
     }

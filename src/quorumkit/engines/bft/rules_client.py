@@ -9,25 +9,26 @@ from pathlib import Path
 from typing import Any
 
 from quorumkit.engines.bft import rules_contract, validator_contract
+from quorumkit.engines.bft.bridge.engine_api import SLOT, fork_times, max_gas_for_free
+from quorumkit.engines.bft.cometbft_files import LIGHT_PORT, VALIDATOR, endpoint_of
+from quorumkit.engines.bft.fork_time import NEVER, has_amsterdam
+from quorumkit.engines.bft.light_client import peer_heights
 from quorumkit.engines.bft.own_transactions import send_as_node
 from quorumkit.engines.bft.rules_contract import DEPLOYMENT_GAS, DEPLOYMENT_PRICE, ROLES, call, read_rows
 from quorumkit.errors import NodeError, RpcError, WaitTimeoutError
 from quorumkit.ethereum.accounts import TRANSFER_GAS
 from quorumkit.ethereum.rpc import Rpc, expecting, found_at_head
 from quorumkit.model.node_record import NodeRecord
-from quorumkit.model.rules import GAS_LIMIT, RulesState, RuleVote
+from quorumkit.model.rules import AMSTERDAM, GAS_LIMIT, OSAKA, ForkSupport, RulesState, RuleVote, format_time
 
 FEATURES = ("permissions", GAS_LIMIT)
-"""The rules that this release enforces."""
-
-_FORK = "osaka"
-"""Active from the first block. The later forks of `genesis.fork_times` change only the limits of blobs."""
+"""The rules that this release enforces with any client."""
 
 _PAGE_SIZE = 1000  # accounts in one call
 _BLOCK_TIMEOUT = 50.0  # seconds for a transaction to get into a block
-_VOTE_GAS, _GAS_PER_VALIDATOR, _GAS_PER_ACCOUNT = 1_500_000, 50_000, 250_000
+_VOTE_GAS, _GAS_PER_VALIDATOR, _GAS_PER_ACCOUNT = 1_500_000, 50_000, 400_000
 """Gas for a call. It is not estimated, because other votes decide whether a vote also makes the change."""
-_MAX_GAS = 2**24  # EIP-7825
+_MAX_GAS = 2**24  # before Amsterdam (EIP-7825)
 _REFUSALS = {
     "NotAValidator": "this node is no validator, so it has no vote",
     "NotAnAdmin": "this node's account is no admin",
@@ -45,6 +46,7 @@ async def read_rules(rpc: Rpc, record: NodeRecord) -> RulesState:
 
     with expecting("the rules contract"):
         seats = await read(validator_contract.validators_call(), validator_contract.ADDRESS)
+        header, fork_time = await rpc.call("eth_getHeaderByNumber", block), (await fork_times(rpc)).get(AMSTERDAM)
         parameters = await read(call("parameters"))
         roles: dict[str, list[str]] = {}
         while page := read_rows(await read(call("roleHolders", len(roles), _PAGE_SIZE)), 1):
@@ -54,19 +56,42 @@ async def read_rules(rpc: Rpc, record: NodeRecord) -> RulesState:
             deployed=parameters != "0x",
             block=int(block, 16),
             account=record.identity.account.lower(),
-            features=list(FEATURES),
+            features=[*FEATURES, *([AMSTERDAM] if has_amsterdam(record.engine.version) else [])],
             validators=[seat.account.lower() for seat in validator_contract.read_validators(seats)],
             parameters={
                 rules_contract.decode_name(name): int.from_bytes(value) for name, value in read_rows(parameters, 2)
             },
             roles=roles,
-            fork=_FORK,
-            gas_limit=int((await rpc.call("eth_getHeaderByNumber", block))["gasLimit"], 16),
+            fork=AMSTERDAM if SLOT in header else OSAKA,
+            gas_limit=int(header["gasLimit"], 16),
+            time=int(header["timestamp"], 16),
+            period=record.consensus.period,
+            client_fork_time=None if fork_time == NEVER else fork_time,
             votes=[
                 RuleVote(f"0x{voter[12:].hex()}", rules_contract.decode_name(name), int.from_bytes(value))
                 for voter, name, value, _ in read_rows(await read(call("votes")), 4)
             ],
         )
+
+
+async def fork_support(rpc: Rpc, directory: Path, record: NodeRecord) -> list[ForkSupport]:
+    """See `RulesKeeper.fork_support`. Asks the peers at their port for joining nodes, so it covers the nodes of other
+    operators too."""
+    seats = await rpc.call(
+        "eth_call", {"to": validator_contract.ADDRESS, "data": validator_contract.validators_call()}, "latest"
+    )
+    with expecting("the contract of validators"):
+        accounts = {seat.key.hex(): seat.account.lower() for seat in validator_contract.read_validators(seats)}
+    own = accounts.get(record.identity.further_keys[VALIDATOR])
+    answers = await peer_heights(directory, record)
+    return [
+        ForkSupport(record.name, own, has_amsterdam(record.engine.version)),
+        *(
+            ForkSupport(peer.name, accounts.get(peer.further_keys.get(VALIDATOR, "")), answer.has_amsterdam)
+            for peer in record.peers
+            if (answer := answers.get(f"http://{endpoint_of(peer, LIGHT_PORT)}"))
+        ),
+    ]
 
 
 async def change_rules(rpc: Rpc, directory: Path, record: NodeRecord, action: str, arguments: Sequence[Any]) -> int:
@@ -75,7 +100,11 @@ async def change_rules(rpc: Rpc, directory: Path, record: NodeRecord, action: st
         raise NodeError(f"{record.name}: the node's JSON-RPC is public, so its account is locked")
     if action == "deploy":
         return await _deploy(rpc, directory, record)
-    if action == "vote":
+    if action == "touch":
+        data, accounts = call("adminCount"), 0
+    elif action == "vote":
+        if arguments[0] == AMSTERDAM:
+            await _check_fork_order(rpc, arguments[1])
         data, accounts = call("vote", rules_contract.encode_name(arguments[0]), arguments[1]), 1
     elif action == "voteToEnable":
         data, accounts = call(action, *arguments), sum(map(len, arguments))
@@ -86,11 +115,13 @@ async def change_rules(rpc: Rpc, directory: Path, record: NodeRecord, action: st
         "eth_call", {"to": validator_contract.ADDRESS, "data": validator_contract.threshold_call()}, "latest"
     )
     gas = _VOTE_GAS + 2 * _GAS_PER_VALIDATOR * int(validators, 16) + _GAS_PER_ACCOUNT * accounts
+    limit = int(header["gasLimit"], 16)
+    gas = min(gas, max_gas_for_free(limit) if record.free_gas else limit)
     request = {
         "from": record.identity.account,
         "to": rules_contract.address(record.chain_id),
         "data": data,
-        "gas": hex(min(gas, _MAX_GAS, int(header["gasLimit"], 16))),
+        "gas": hex(gas if SLOT in header else min(gas, _MAX_GAS)),
     }
     try:
         await rpc.call("eth_call", request, "latest")
@@ -99,6 +130,13 @@ async def change_rules(rpc: Rpc, directory: Path, record: NodeRecord, action: st
             raise NodeError(f"{record.name}: {_REFUSALS.get(name, f'the rules contract refused: {name}')}") from None
         raise
     return await _succeeded(rpc, record, await send_as_node(rpc, directory, record, request))
+
+
+async def _check_fork_order(rpc: Rpc, time: int) -> None:
+    """Refuses a time that all nodes would ignore."""
+    for fork, earlier in (await fork_times(rpc)).items():
+        if fork != AMSTERDAM and earlier > time:
+            raise NodeError(f"amsterdam cannot begin before {fork}, which the genesis sets to {format_time(earlier)}")
 
 
 async def _deploy(rpc: Rpc, directory: Path, record: NodeRecord) -> int:

@@ -22,7 +22,7 @@ SEND, DEPLOY, ADMIN, VALIDATOR = 1, 2, 4, 8
 ROLES = {"send": SEND, "deploy": DEPLOY, "admin": ADMIN}
 
 DEPLOYMENT_GAS = 15_000_000
-"""The deployment uses about a tenth of this gas; forks can raise the price of code."""
+"""The deployment uses about a tenth of this gas with Osaka, and three quarters with Amsterdam."""
 DEPLOYMENT_PRICE = 50 * 10**9
 """Wei per gas. geth refuses a transaction whose fee can exceed 1 ether."""
 

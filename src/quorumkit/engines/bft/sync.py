@@ -46,6 +46,7 @@ from quorumkit.engines.bft.cometbft_files import (
     named_members,
     skips_up_to,
 )
+from quorumkit.engines.bft.fork_time import has_amsterdam, read_fork_time
 from quorumkit.engines.bft.light_client import (
     Ask,
     Height,
@@ -67,6 +68,7 @@ from quorumkit.engines.bft.signing_height import (
 )
 from quorumkit.engines.geth_common.engine import toml_lines
 from quorumkit.errors import NodeError, QuorumkitError, RestartNeededError, RpcError
+from quorumkit.model.rules import AMSTERDAM
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.files import (
     remove_tree,
@@ -333,7 +335,11 @@ async def serve(context: TaskContext) -> None:
     await find_blocks(context.directory, record, context.log)
     await prepare(context.directory, record, context.log)
     bind = Endpoint(record.endpoints.p2p_bind.host, record.endpoints.ports[LIGHT_PORT])
-    server = LightServer(context.directory / RPC_SOCKET, skips_up_to=partial(skips_up_to, context.directory))
+    server = LightServer(
+        context.directory / RPC_SOCKET,
+        skips_up_to=partial(skips_up_to, context.directory),
+        forks=lambda: {AMSTERDAM: read_fork_time(context.directory)} if has_amsterdam(record.engine.version) else {},
+    )
     asking = [] if may_vote else [restart_when_height_is_known(context.directory, record, context.log)]
     await run_until_first_exit(
         server.serve(bind, ready=context.ready), restart_when_behind(context.directory, context.record), *asking

@@ -16,7 +16,8 @@ import pytest
 from aiohttp import web
 
 from quorumkit.engines.bft import light_server, sync
-from quorumkit.engines.bft.light_client import ask_by_http
+from quorumkit.engines.bft.fork_time import NEVER
+from quorumkit.engines.bft.light_client import ask_by_http, heights_of
 from quorumkit.engines.bft.light_server import LightServer
 from quorumkit.errors import PortError, RpcError
 from quorumkit.util.addresses import Endpoint
@@ -57,7 +58,7 @@ class Comet:
 
 @contextlib.asynccontextmanager
 async def running(
-    directory: Path, *, comet: bool = True, rate_limiter: RateLimiter | None = None
+    directory: Path, *, comet: bool = True, rate_limiter: RateLimiter | None = None, **options: Any
 ) -> AsyncIterator[tuple[Comet, str]]:
     double, path = Comet(), directory / "rpc.sock"
     application = web.Application()
@@ -69,7 +70,7 @@ async def running(
     [port] = free_ports(1)
     listening = asyncio.Event()
     serving = asyncio.create_task(
-        LightServer(path, rate_limiter).serve(Endpoint("127.0.0.1", port), ready=listening.set)
+        LightServer(path, rate_limiter, **options).serve(Endpoint("127.0.0.1", port), ready=listening.set)
     )
     try:
         await asyncio.wait_for(listening.wait(), 5)
@@ -79,6 +80,15 @@ async def running(
         with contextlib.suppress(asyncio.CancelledError):
             await serving
         await runner.cleanup()
+
+
+@pytest.mark.parametrize(
+    ("forks", "told"), [({}, (False, NEVER)), ({"amsterdam": None}, (True, NEVER)), ({"amsterdam": 70}, (True, 70))]
+)
+async def test_peers_learn_whether_and_when_the_node_forks(tmp_path: Path, forks: Any, told: tuple[bool, int]) -> None:
+    async with running(tmp_path, forks=lambda: forks) as (_, url):
+        height = (await heights_of("quorumkit-1", [url], ask_by_http))[url]
+    assert (height.has_amsterdam, height.fork_time) == told
 
 
 async def test_light_client_methods_are_served(tmp_path: Path) -> None:

@@ -17,7 +17,7 @@ import orjson
 
 from quorumkit.errors import QuorumkitError, RestartNeededError, RpcError
 from quorumkit.ethereum.client_errors import REORGING, is_one_of
-from quorumkit.ethereum.rpc import IpcRpc, expecting, quantity
+from quorumkit.ethereum.rpc import IpcRpc, Rpc, expecting, quantity
 
 ENGINE_TIMEOUT = 120.0
 """Time limit for one payload or one change of the head, in seconds. It may involve a replay of hundreds of blocks."""
@@ -39,7 +39,12 @@ class NewStartError(ExecutionError, RestartNeededError):
 
 
 _FORKCHOICE, _NEW_PAYLOAD, _GET_PAYLOAD = "engine_forkchoiceUpdatedV3", "engine_newPayloadV4", "engine_getPayloadV5"
-"""Methods for Osaka, the newest fork that is active at block 0 (execution-apis, src/engine/osaka.md)."""
+"""Methods for Osaka (execution-apis, src/engine/osaka.md). Without a build, `_FORKCHOICE` serves later forks too."""
+_AMSTERDAM_FORKCHOICE, _AMSTERDAM_NEW_PAYLOAD = "engine_forkchoiceUpdatedV4", "engine_newPayloadV5"
+_AMSTERDAM_GET_PAYLOAD = "engine_getPayloadV6"
+
+SLOT, ACCESS_LIST = "slotNumber", "blockAccessList"
+"""Fields of a block from Amsterdam on (EIP-7843, EIP-7928). The slot is the consensus height."""
 
 
 @dataclass(frozen=True)
@@ -143,13 +148,14 @@ class Geth:
         """
         final_block = head if final else NO_HASH
         state = {"headBlockHash": head, "safeBlockHash": final_block, "finalizedBlockHash": final_block}
+        method = _AMSTERDAM_FORKCHOICE if attributes and SLOT in attributes else _FORKCHOICE
         try:
-            answer = await self.call(_FORKCHOICE, state, attributes, timeout=ENGINE_TIMEOUT)
+            answer = await self.call(method, state, attributes, timeout=ENGINE_TIMEOUT)
         except RpcError as error:
             if is_one_of(error, REORGING):
                 return Verdict("SYNCING", error.message)
             raise
-        with expecting(f"geth: {_FORKCHOICE}"):
+        with expecting(f"geth: {method}"):
             status = answer["payloadStatus"]
             return Verdict(status["status"], status["validationError"], answer["payloadId"])
 
@@ -166,8 +172,9 @@ class Geth:
         """
         fields = {name: value for name, value in payload.fields.items() if name != BEACON_ROOT}
         requests = list(payload.requests)
-        answer = await self.call(_NEW_PAYLOAD, fields, [], payload.beacon_root, requests, timeout=ENGINE_TIMEOUT)
-        with expecting(f"geth: {_NEW_PAYLOAD}"):
+        method = _AMSTERDAM_NEW_PAYLOAD if payload.is_amsterdam else _NEW_PAYLOAD
+        answer = await self.call(method, fields, [], payload.beacon_root, requests, timeout=ENGINE_TIMEOUT)
+        with expecting(f"geth: {method}"):
             if answer["status"] == "VALID" and answer["latestValidHash"] != payload.hash:
                 # geth computed another hash than the payload has.
                 return Verdict("INVALID", f"the block's hash is {answer['latestValidHash']}")
@@ -191,10 +198,10 @@ class Geth:
             raise
         return _envelope(answer, method)
 
-    async def built(self, payload_id: str) -> dict[str, Any]:
+    async def built(self, payload_id: str, *, is_amsterdam: bool) -> dict[str, Any]:
         """Returns the current result of a build that was requested before."""
-        answer = await self.call(_GET_PAYLOAD, payload_id, timeout=ENGINE_TIMEOUT)
-        return _envelope(answer, _GET_PAYLOAD)
+        method = _AMSTERDAM_GET_PAYLOAD if is_amsterdam else _GET_PAYLOAD
+        return _envelope(await self.call(method, payload_id, timeout=ENGINE_TIMEOUT), method)
 
     async def pending(self) -> int:
         """Returns the number of transactions in geth's pool that could be in a block."""
@@ -238,6 +245,13 @@ class Geth:
             answer = await self.call("eth_syncing")
             return quantity(answer.get("currentBlock"), "eth_syncing", "geth") if answer else None
         return None
+
+
+async def fork_times(geth: Geth | Rpc) -> dict[str, int]:
+    """Returns the times of the forks that geth runs with, by name."""
+    with expecting("geth: admin_nodeInfo"):
+        config = (await geth.call("admin_nodeInfo"))["protocols"]["eth"]["config"]
+        return {name.removesuffix("Time"): int(time) for name, time in config.items() if name.endswith("Time")}
 
 
 def _envelope(answer: Any, method: str) -> dict[str, Any]:
@@ -284,8 +298,8 @@ class Payload:
     """A block in the format of the Engine API."""
 
     fields: Mapping[str, Any]
-    """ExecutionPayloadV3, with the transactions in hexadecimal, and also the parent beacon root, which is separate in
-    the Engine API but affects the block's hash."""
+    """ExecutionPayloadV3 or V4, with the transactions in hexadecimal, and also the parent beacon root, which is
+    separate in the Engine API but affects the block's hash."""
     requests: tuple[str, ...] = ()
     """Execution requests (EIP-7685), in hexadecimal."""
     mark: float = 0.0
@@ -295,6 +309,10 @@ class Payload:
         """Returns whether the payloads differ in nothing but the mark. Comparing hashes is not enough: the proposer
         sets the hash, and could combine the hash of a valid block with other contents."""
         return self.fields == other.fields and self.requests == other.requests
+
+    @property
+    def is_amsterdam(self) -> bool:
+        return SLOT in self.fields
 
     @property
     def hash(self) -> str:

@@ -15,15 +15,17 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Awaitable, Callable, Sequence
-from itertools import accumulate
+from itertools import accumulate, takewhile
 from pathlib import Path
 from typing import Any, TypeVar
 
 from quorumkit.engines.bft.bridge.application import PROVABLE_AFTER, Newer, fetch_state, no_newer
 from quorumkit.engines.bft.bridge.block_size import BlockSize
 from quorumkit.engines.bft.bridge.engine_api import (
+    ACCESS_LIST,
     BEACON_ROOT,
     GETH_RETRY,
+    SLOT,
     ExecutionError,
     Geth,
     GethGoneError,
@@ -35,6 +37,7 @@ from quorumkit.engines.bft.bridge.engine_api import (
     max_gas_for_free,
     prev_randao,
 )
+from quorumkit.engines.bft.bridge.fork_schedule import ForkSchedule
 from quorumkit.engines.bft.bridge.gas_limit import follow_voted_gas_limit
 from quorumkit.engines.bft.bridge.permissions import Permissions
 from quorumkit.engines.bft.bridge.pool_sweeper import raw_of, sort_pool
@@ -66,11 +69,13 @@ class Execution:
         newer: Newer = no_newer,
         period: float = 1.0,
         permissions: Permissions | None = None,
+        forks: ForkSchedule | None = None,
     ) -> None:
         """Creates the interface. `remembered` is a file in CometBFT's data directory (see `cometbft_files.py`).
         `period` is the time between blocks in seconds."""
         self._size = BlockSize(period)
         self._permissions = permissions
+        self._forks = forks
         self.last_block_was_full = False
         """Whether the last committed block had no room for further transactions."""
         self._own_block: asyncio.Task[None] | None = None
@@ -114,7 +119,12 @@ class Execution:
             await self.close()
             self._geth, head = await self._connect(self._first_head)
             self._head = head
-            return head
+        await self._read_fork_time()
+        return head
+
+    async def newest(self) -> Head:
+        """Returns geth's newest block, which is not the committed one while geth fetches blocks."""
+        return await self._query(Geth.head)
 
     async def close(self) -> None:
         if self._own_block is not None:
@@ -154,6 +164,8 @@ class Execution:
 
         if self._has_more():
             return None
+        is_amsterdam = self._is_amsterdam(timestamp)
+        self._prepare_geth(timestamp, is_amsterdam=is_amsterdam)
 
         async def ask(geth: Geth) -> Payload | None:
             for _ in range(2):
@@ -169,6 +181,7 @@ class Execution:
                     free_gas=self._free_gas,
                     size=self._size,
                     permissions=self._permissions,
+                    is_amsterdam=is_amsterdam,
                 )
                 if payload is not None:
                     return payload
@@ -208,6 +221,11 @@ class Execution:
         """
         if await self._contradicts(payload):
             return "geth has another block with this number: CometBFT lost its database, and needs it from other nodes"
+        if payload.is_amsterdam != self._is_amsterdam(payload.timestamp):
+            return (
+                f"the block {'follows' if payload.is_amsterdam else 'ignores'} Amsterdam, against the validators' vote"
+            )
+        self._prepare_geth(payload.timestamp, is_amsterdam=payload.is_amsterdam)
         try:
             verdict = await self._executed(payload)
             if not verdict.valid:
@@ -236,6 +254,7 @@ class Execution:
                 f"the others decided another block {payload.number} than this node has: they restarted the chain",
                 hint="stop them and restore a backup; or, to discard this chain, move data/geth/chaindata away",
             )
+        self._prepare_geth(payload.timestamp, is_amsterdam=payload.is_amsterdam)
         await self._wait_for_own_block()
         if self._has_executed(payload):
             return
@@ -267,6 +286,9 @@ class Execution:
                         self._permissions.committed(payload)
                     self.last_block_was_full = self._size.is_full(payload.gas_used)
                     self._head_sent_at = time.monotonic()
+                    if self._forks:
+                        self._forks.committed(payload)
+                    await self._read_fork_time()
                     return
                 self._log("WARN", f"geth did not switch to block {payload.number}: sending the block again")
                 self._valid = None
@@ -320,7 +342,21 @@ class Execution:
         self._head = head
         if self._permissions:
             self._permissions.changes += 1
+        if self._forks:
+            self._forks.committed(None)
+        await self._read_fork_time()
         return head
+
+    async def _read_fork_time(self) -> None:
+        if (forks := self._forks) and forks.needs_reading(self.head):
+            await self._query(lambda geth: forks.read(geth, self.head))
+
+    def _is_amsterdam(self, timestamp: int) -> bool:
+        return self._forks is not None and self._forks.is_amsterdam(self.head, timestamp)
+
+    def _prepare_geth(self, timestamp: int, *, is_amsterdam: bool) -> None:
+        if self._forks:
+            self._forks.prepare_for(timestamp, is_amsterdam=is_amsterdam)
 
     def _has_executed(self, payload: Payload) -> bool:
         """Returns whether this geth already executed the block before the vote. If geth restarted unnoticed since,
@@ -410,6 +446,8 @@ class Execution:
     async def _first_head(self, geth: Geth) -> Head:
         remembered = self._remembered
         try:
+            if self._forks:
+                await self._forks.start(geth)
             head = await first_head(geth, remembered.last, nothing_yet=remembered.is_first, log=self._log)
         except RpcError as error:
             raise _permanent_error(error) from None
@@ -451,6 +489,10 @@ _MAX_REBUILDS = 3
 (`--miner.recommit`) can pass before it adds the first transaction: its pool is locked while it removes the transactions
 of a large block."""
 
+_MAX_ACCESS_LIST = 8 * 2**20
+"""Maximum size of a block's access list, so that the block fits into a proposal. The reads of one transaction fill at
+most 256 KiB, and the code that it creates at most 2.7 MiB."""
+
 
 async def build(
     geth: Geth,
@@ -463,6 +505,7 @@ async def build(
     size: BlockSize,
     free_gas: bool = False,
     permissions: Permissions | None = None,
+    is_amsterdam: bool = False,
 ) -> Payload | None:
     """Builds a payload after `parent`, which must be geth's head; None if geth has another head.
 
@@ -480,6 +523,7 @@ async def build(
         "suggestedFeeRecipient": fee_recipient,
         "withdrawals": [],
         BEACON_ROOT: root,
+        **({SLOT: hex(height)} if is_amsterdam else {}),
     }
     if (await geth.head()).hash != parent.hash:
         return None
@@ -491,7 +535,11 @@ async def build(
     if envelope is not None and permissions:
         envelope = await _without_forbidden(envelope, geth, parent, attributes, permissions)
     if envelope is not None:
+        had_transactions = bool(envelope["executionPayload"]["transactions"])
         envelope = await _within_limits(envelope, geth, parent, attributes, size, free_gas=free_gas)
+        if envelope is not None and had_transactions and not envelope["executionPayload"]["transactions"]:
+            envelope = await _without_oversized(envelope, geth, parent, attributes, permissions)
+            envelope = envelope and await _within_limits(envelope, geth, parent, attributes, size, free_gas=free_gas)
     if envelope is None:
         return None
     fields = envelope["executionPayload"] | {BEACON_ROOT: root}
@@ -509,10 +557,30 @@ async def _without_forbidden(
     if await permissions.first_problem(geth, parent.hash, envelope["executionPayload"]["transactions"]) is None:
         return envelope
     pending = [fields for of_sender in (await sort_pool(geth, permissions.rules)).pending for fields in of_sender]
-    transactions = [raw_of(fields) for fields in pending]
+    return await _built_from([raw_of(fields) for fields in pending], geth, parent, attributes, permissions)
+
+
+async def _without_oversized(
+    empty: dict[str, Any], geth: Geth, parent: Head, attributes: dict[str, Any], permissions: Permissions | None
+) -> dict[str, Any] | None:
+    """Returns a block of the pool's transactions that cannot end free gas. Needed if the pool's first transaction alone
+    uses too much gas for that, as it would keep all others out of every block."""
+    max_gas = max_gas_for_free(int(empty["executionPayload"]["gasLimit"], 16))
+    transactions = []
+    with expecting("geth: txpool_content"):
+        for by_nonce in (await geth.call("txpool_content"))["pending"].values():
+            in_order = (by_nonce[nonce] for nonce in sorted(by_nonce, key=int))
+            transactions += [raw_of(each) for each in takewhile(lambda each: int(each["gas"], 16) <= max_gas, in_order)]
+    return await _built_from(transactions, geth, parent, attributes, permissions)
+
+
+async def _built_from(
+    transactions: list[str], geth: Geth, parent: Head, attributes: dict[str, Any], permissions: Permissions | None
+) -> dict[str, Any] | None:
+    """Returns a block with these transactions, or with as many of the first ones as are allowed and can run."""
     while True:
         try:
-            if await permissions.first_problem(geth, parent.hash, transactions) is None:
+            if not permissions or await permissions.first_problem(geth, parent.hash, transactions) is None:
                 return await geth.build_now(parent.hash, attributes, transactions)
         except RpcError as error:  # one transaction that cannot run, or does not fit, fails the whole call
             if isinstance(error, GethGoneError) or not transactions:
@@ -531,6 +599,8 @@ async def _within_limits(
         if free_gas:
             max_gas = max_gas_for_free(max_gas)
         count = min(fitting_count(transactions, used, max_gas), size.fitting_count(len(transactions), used))
+        if len(block.get(ACCESS_LIST, "")) // 2 > _MAX_ACCESS_LIST:
+            count = min(count, len(transactions) // 2)
         if count == len(transactions):
             return envelope
         smaller = await geth.build_now(parent.hash, attributes, transactions[:count])
@@ -557,7 +627,7 @@ async def _build_in(wait: float, geth: Geth, parent: Head, attributes: dict[str,
     if verdict.payload_id is None:
         return None
     await asyncio.sleep(wait)
-    return await geth.built(verdict.payload_id)
+    return await geth.built(verdict.payload_id, is_amsterdam=SLOT in attributes)
 
 
 # Number of decided blocks that CometBFT must keep.

@@ -3,13 +3,15 @@
 A proposal's bytes come from a validator that may be malicious. So every payload has exactly one encoding, and fields
 that no block of this network may have (withdrawals, blobs) cannot be encoded at all.
 
-    1 byte            version: 1
+    1 byte            version: 1, or 2 from the Amsterdam fork on
     8 bytes           mark: when its proposer released it, in microseconds since 1970 (for the pace alone)
     fixed size        the fields of ExecutionPayloadV3 (execution-apis, src/engine/cancun.md) that have a fixed size, in
                       the order of `_FIXED`; numbers are unsigned and big-endian
     1 byte, bytes     extra data: length and content
     4 bytes, entries  execution requests (EIP-7685): their number, then each after its length (4 bytes)
     4 bytes, entries  transactions (EIP-2718): the same
+    8 bytes           in version 2: the slot number (EIP-7843)
+    4 bytes, bytes    in version 2: the block access list (EIP-7928): length and content
 
 The block's hash covers everything except the mark. geth checks it.
 """
@@ -23,7 +25,9 @@ from dataclasses import dataclass
 from typing import Any, Final
 
 from quorumkit.engines.bft.bridge.engine_api import (
+    ACCESS_LIST,
     BEACON_ROOT,
+    SLOT,
     Head,
     Payload,
     beacon_root,
@@ -32,9 +36,10 @@ from quorumkit.engines.bft.bridge.engine_api import (
 )
 
 MAX_PROPOSAL_SIZE: Final = 12 * 1024 * 1024
-"""Maximum size of an encoded payload, in bytes. A block has at most 8 MiB (EIP-7934), plus execution requests."""
+"""Maximum size of an encoded payload, in bytes. A block has at most 8 MiB (EIP-7934), plus execution requests and
+its access list."""
 
-_VERSION = 1
+_OSAKA_VERSION, _AMSTERDAM_VERSION = 1, 2
 _MAX_MICROSECONDS = 1 << 53  # exact in a float; until the year 2255
 _MAX_EXTRA_LENGTH = 32  # bytes (yellow paper, section 4.3.4)
 _BLOB_TRANSACTION = "0x03"  # EIP-4844
@@ -61,6 +66,7 @@ _ABSENT: Final[Mapping[str, Any]] = {"withdrawals": [], "blobGasUsed": "0x0", "e
 
 _HEAD = struct.Struct(">BQ")
 _LENGTH = struct.Struct(">I")
+_SLOT_AND_LENGTH = struct.Struct(">QI")
 
 
 def encode_proposal(payload: Payload) -> bytes:
@@ -74,9 +80,11 @@ def encode_proposal(payload: Payload) -> bytes:
         if fields.get(name, value) != value:
             raise ValueError(f"{name} is {fields[name]}")
     known = {name for name, _, _ in _FIXED} | _ABSENT.keys() | {"extraData", "transactions"}
+    if payload.is_amsterdam:
+        known |= {SLOT, ACCESS_LIST}
     if unknown := fields.keys() - known:
         raise ValueError(f"{min(unknown)} cannot be part of a proposal")
-    parts = [_HEAD.pack(_VERSION, round(payload.mark * 1e6))]
+    parts = [_HEAD.pack(_AMSTERDAM_VERSION if payload.is_amsterdam else _OSAKA_VERSION, round(payload.mark * 1e6))]
     for name, kind, size in _FIXED:
         if name not in fields:
             raise ValueError(f"{name} is missing")
@@ -94,6 +102,9 @@ def encode_proposal(payload: Payload) -> bytes:
         for entry in entries:
             content = _bytes(entry)
             parts += _LENGTH.pack(len(content)), content
+    if payload.is_amsterdam:
+        access_list = _bytes(fields.get(ACCESS_LIST, ""))
+        parts += _SLOT_AND_LENGTH.pack(int(fields[SLOT], 16), len(access_list)), access_list
     return b"".join(parts)
 
 
@@ -107,7 +118,7 @@ def decode_proposal(data: bytes) -> Payload:
         raise ValueError(f"{len(data)} bytes")
     reader = _Reader(data)
     version, microseconds = _HEAD.unpack(reader.take(_HEAD.size))
-    if version != _VERSION:
+    if version not in (_OSAKA_VERSION, _AMSTERDAM_VERSION):
         raise ValueError(f"version {version}")
     if microseconds > _MAX_MICROSECONDS:
         raise ValueError("the mark is out of range")
@@ -121,6 +132,9 @@ def decode_proposal(data: bytes) -> Payload:
     fields["extraData"] = "0x" + reader.take(length).hex()
     requests = reader.entries()
     fields["transactions"] = reader.entries()
+    if version == _AMSTERDAM_VERSION:
+        slot, length = _SLOT_AND_LENGTH.unpack(reader.take(_SLOT_AND_LENGTH.size))
+        fields |= {SLOT: hex(slot), ACCESS_LIST: "0x" + reader.take(length).hex()}
     if reader.left:
         raise ValueError(f"{reader.left} bytes too many")
     return Payload(fields={**fields, **_ABSENT}, requests=tuple(requests), mark=microseconds / 1e6)
@@ -146,6 +160,8 @@ def find_problem(  # noqa: PLR0911
         return f"the number is {payload.number} after {head.number}"
     if payload.beacon_root != beacon_root(height):
         return f"the beacon root is {payload.beacon_root} at height {height}"
+    if payload.is_amsterdam and fields[SLOT] != hex(height):
+        return f"the slot number is {int(fields[SLOT], 16)} at height {height}"
     if fields["prevRandao"] != prev_randao(payload.parent_hash, height):
         return "prevRandao does not match the parent and height"
     if payload.timestamp <= head.timestamp:

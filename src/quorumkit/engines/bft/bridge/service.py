@@ -25,6 +25,7 @@ from quorumkit.engines.bft.bridge.application import (
 )
 from quorumkit.engines.bft.bridge.engine_api import NewStartError
 from quorumkit.engines.bft.bridge.execution import Execution
+from quorumkit.engines.bft.bridge.fork_schedule import ForkSchedule, PeerTimes, no_peer_times
 from quorumkit.engines.bft.bridge.mempool import Mempool, Relay, WakeUp, first_transaction
 from quorumkit.engines.bft.bridge.permissions import Permissions
 from quorumkit.engines.bft.bridge.pool_sweeper import PoolSweeper
@@ -38,6 +39,7 @@ from quorumkit.engines.bft.cometbft_files import (
     has_signed,
     read_committed,
 )
+from quorumkit.engines.bft.fork_time import has_amsterdam
 from quorumkit.errors import QuorumkitError
 from quorumkit.util.reporting import LogFunction
 from quorumkit.util.tasks import background_tasks, run_until_first_exit
@@ -75,6 +77,9 @@ class BridgeSettings:
     """Determines the address of the rules contract."""
     newer: Newer = no_newer
     """Returns new blocks, for a node that fetches the state of a block from its peers."""
+    has_amsterdam: bool = True
+    """Whether geth can follow that fork."""
+    peer_fork_times: PeerTimes = no_peer_times
 
 
 async def run_bridge(
@@ -100,6 +105,14 @@ async def run_bridge(
         )
     permissions = Permissions(settings.chain_id)
     sweeper = PoolSweeper(directory / GETH_IPC, permissions, log)
+    forks = ForkSchedule(
+        directory,
+        chain_id=settings.chain_id,
+        account=settings.fee_recipient,
+        log=log,
+        is_supported=settings.has_amsterdam,
+        peer_times=settings.peer_fork_times,
+    )
     execution = Execution(
         directory / GETH_IPC,
         store=CometBlockStore(directory / RPC_SOCKET, decode_proposal),
@@ -109,6 +122,7 @@ async def run_bridge(
         newer=settings.newer,
         period=settings.period,
         permissions=permissions,
+        forks=forks,
     )
     mempool = Mempool(directory / RPC_SOCKET)
     relay = Relay(directory / GETH_IPC, mempool.put, now=lambda: instant().steady)
@@ -134,6 +148,8 @@ async def run_bridge(
             if not uses_state_sync(directory) and await execution.lacks_state():
                 (directory / STATE_NEEDED).touch()
                 raise NewStartError("geth was interrupted while it fetched a state: restarting the node to fetch one")
+            if uses_state_sync(directory):
+                await forks.ask_peers(await execution.newest())
             if last is not None and last.height > head.height + _LONG_REPLAY:
                 # Shown until CometBFT answers, which is after the replay.
                 publish(
@@ -158,7 +174,8 @@ async def run_bridge(
             other_tasks = [] if settings.empty_blocks else [wake_up.run()]
             if uses_state_sync(directory):
                 other_tasks.append(state_sync_begins(answers.snapshots, directory))
-            await run_until_first_exit(server.wait(), *other_tasks)
+                other_tasks.append(forks.follow_peers(execution.newest, until=answers.snapshots.is_applied))
+            await run_until_first_exit(server.wait(), forks.restart_in_turn(), *other_tasks)
         finally:
             listeners.remove(relay.on_pool_event)
             listeners.remove(sweeper.on_pool_event)
@@ -199,9 +216,12 @@ async def serve(context: TaskContext, listeners: list[Callable[[bytes], None]]) 
         QuorumkitError: the node cannot continue; its processes must be restarted.
     """
     from quorumkit.engines.bft.cometbft_files import peer_names_of
-    from quorumkit.engines.bft.light_client import newer_blocks
+    from quorumkit.engines.bft.light_client import newer_blocks, peer_heights
 
     record = context.record()
+
+    async def peer_fork_times() -> list[int]:
+        return [each.fork_time for each in (await peer_heights(context.directory, context.record())).values()]
 
     settings = BridgeSettings(
         directory=context.directory,
@@ -213,5 +233,7 @@ async def serve(context: TaskContext, listeners: list[Callable[[bytes], None]]) 
         free_gas=record.free_gas,
         chain_id=record.chain_id,
         newer=newer_blocks(context.directory, record),
+        has_amsterdam=has_amsterdam(record.engine.version),
+        peer_fork_times=peer_fork_times,
     )
     await run_bridge(settings, listeners, log=context.log, ready=context.ready, publish=context.publish)

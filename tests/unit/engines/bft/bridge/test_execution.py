@@ -521,3 +521,24 @@ async def test_free_gas_blocks_stay_below_the_base_fee_threshold(tmp_path: Path)
         payload = await node.build()
         used = int(payload.fields["gasUsed"], 16)
         assert used <= GAS_LIMIT // 2 < used + 2 * GAS_OF_EACH
+
+
+async def test_transaction_with_too_much_gas_for_a_free_block_keeps_no_other_out(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(execution, "raw_of", lambda fields: fields["raw"])
+    oversized, its_next, small = (
+        {"raw": raw, "gas": hex(gas)} for raw, gas in (("0x01", GAS_LIMIT), ("0x02", 21_000), ("0x04", 21_000))
+    )
+    async with running_node(tmp_path) as node:
+
+        def build(parent: str, attributes: Any, transactions: list[str] | None, _: None) -> Any:
+            chosen = ["0x01", "0x02", "0x04"] if transactions is None else transactions
+            envelope = node.geth.testing_buildBlockV1(parent, attributes, chosen, None)
+            if "0x01" in chosen:
+                envelope["executionPayload"]["gasUsed"] = hex(GAS_LIMIT // 2 + 1)
+            return envelope
+
+        pool = {"pending": {"0xa": {"10": its_next, "9": oversized}, "0xb": {"0": small}}}
+        node.geth.instead |= {"testing_buildBlockV1": build, "txpool_content": lambda: pool}
+        assert (await node.build()).fields["transactions"] == ["0x04"]

@@ -26,6 +26,20 @@ def test_payload_round_trips() -> None:
     assert decode_proposal(encode_proposal(payload())) == payload()
 
 
+def test_amsterdam_payload_has_its_own_version_and_the_height_as_slot() -> None:
+    fields = {"slotNumber": hex(HEIGHT), "blockAccessList": "0xc180"}
+    data = encode_proposal(payload(**fields))
+    assert (data[0], encode_proposal(payload())[0], decode_proposal(data)) == (2, 1, payload(**fields))
+    assert objection(**fields) is None
+    assert objection(**fields | {"slotNumber": "0x1"}) == "the slot number is 1 at height 9"
+    for other in (data[:-1], data + b"\0", b"\1" + data[1:], b"\2" + encode_proposal(payload())[1:]):
+        with pytest.raises(ValueError, match=r"too early|too many"):
+            decode_proposal(other)
+    for name, value in fields.items():
+        with pytest.raises(ValueError, match=r"cannot be part|not hexadecimal"):
+            encode_proposal(payload(**{name: value}))
+
+
 def test_transactions_and_requests_stay_apart() -> None:
     one = dataclasses.replace(payload(transactions=[]), requests=("0x01",))
     other = dataclasses.replace(payload(transactions=["0x01"]), requests=())

@@ -1,0 +1,186 @@
+"""Nodes whose rules methods are the real ones, on a fake geth that runs the real contracts in py-evm.
+
+Each transaction is a block of its own. Time passes only while the code under test sleeps.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from pathlib import Path
+from types import SimpleNamespace
+
+from quorumkit.engines.bft import rules_client, rules_contract, validator_contract
+from quorumkit.engines.bft.cometbft_files import VALIDATOR, light_urls
+from quorumkit.engines.bft.driver import BftDriver
+from quorumkit.engines.bft.light_client import Height
+from quorumkit.engines.node_files import record_of
+from quorumkit.errors import RpcError
+from quorumkit.model.network import plan
+from quorumkit.model.rules import AMSTERDAM
+from quorumkit.model.spec_file import parse_spec
+from quorumkit.node.rules import rules_methods
+from quorumkit.operations import rules
+from quorumkit.operations.rules_votes import Voters
+from support.evm import Evm
+from support.rules import rules_account
+from support.samples import bft_addresses, planned
+
+RULES = rules_contract.address(1337)
+_NOBODY = "0x" + "00" * 20
+
+
+class RulesNetwork:
+    """Tests may change the public attributes at any time."""
+
+    def __init__(self, monkeypatch, validators=4, observers=0):
+        spec = parse_spec({"name": "bank", "nodes": {"validators": validators, "observers": observers}})
+        identities = [node.identity for node in planned(spec).nodes]
+        self.plan = plan(spec, identities, bft_addresses(spec)([]))
+        self.records = {node.name: record_of(self.plan, node) for node in self.plan.nodes}
+        self.accounts = {name: record.identity.account.lower() for name, record in self.records.items()}
+        seats = [
+            validator_contract.Validator(each.account, bytes.fromhex(each.further_keys[VALIDATOR]))
+            for each in self.plan.genesis_validators
+        ]
+        alloc = {RULES: rules_account(), validator_contract.ADDRESS: validator_contract.genesis_account(seats)}
+        self.evm = Evm(alloc)
+        self.now = float(self.evm.timestamp)
+        self.is_deployed = False
+        self.gas_limit = 10**9
+        self.balances = dict.fromkeys(self.accounts.values(), 10**21)
+        self.stopped = set()
+        self.earlier_release = set()
+        """Nodes that know the rules contract, and no fork."""
+        self.never_restarting = set()
+        self.makes_empty_blocks = True
+        self.seconds_per_block = 1
+        self.genesis_forks = {"osakaTime": 0}
+        self.fork_time = None
+        """The time of Amsterdam that is in effect."""
+        self.sent = []
+        self._statuses = []
+        self._outcomes = {}
+        """Results of calls since the last transaction, as py-evm is slow."""
+        self._methods = rules_methods(lambda name: SimpleNamespace(record=self.records[name], directory=Path(name)))
+
+        async def connect(_, directory, record):
+            return _Geth(self, record.name)
+
+        monkeypatch.setattr(BftDriver, "connect", connect)
+        monkeypatch.setattr(rules_client, "send_as_node", self._send)
+        monkeypatch.setattr(rules_client, "peer_heights", self._peer_heights)
+        monkeypatch.setattr(rules, "time", SimpleNamespace(time=lambda: self.now))
+        monkeypatch.setattr(rules, "asyncio", SimpleNamespace(**vars(asyncio) | {"sleep": self._sleep}))
+
+    def voters(self, *names):
+        """Returns what a command sees that can reach these nodes; by default all."""
+        return Voters({name: self.accounts[name] for name in names or self.accounts}, self.call)
+
+    def change(self, name, **fields):
+        self.records[name] = self.records[name].model_copy(update=fields)
+
+    async def call(self, name, method, *params):
+        if name in self.stopped:
+            raise RpcError(f"{name} does not run")
+        answer = json.loads(json.dumps(await self._methods[method](*json.loads(json.dumps(params)))))
+        if method == "node_rules" and name in self.earlier_release:
+            answer["features"].remove(AMSTERDAM)
+            del answer["time"], answer["period"], answer["client_fork_time"]
+        return answer
+
+    @property
+    def is_amsterdam(self):
+        return self.fork_time is not None and self.evm.timestamp >= self.fork_time
+
+    def new_block(self):
+        self.now += self.seconds_per_block
+        self.evm.number, self.evm.timestamp = self.evm.number + 1, int(self.now)
+
+    async def _sleep(self, seconds):
+        if self.makes_empty_blocks:
+            self.new_block()
+        else:
+            self.now += seconds
+        await asyncio.sleep(0)
+
+    async def _send(self, rpc, directory, record, call):
+        self.new_block()
+        self.sent.append(call)
+        self._outcomes.clear()
+        self.balances[call["to"]] = self.balances.get(call["to"], 0) + int(call.get("value", "0x0"), 16)
+        self._statuses.append(self.evm.send(call["from"], call["to"], call["data"], gas=int(call["gas"], 16)).ok)
+        voted = int(self.evm.read(RULES, rules_contract.call("parameter", rules_contract.encode_name(AMSTERDAM))), 16)
+        if voted > self.evm.timestamp and not self.is_amsterdam:
+            self.fork_time = voted
+        return hex(len(self._statuses) - 1)
+
+    async def _peer_heights(self, directory, record):
+        return {
+            url: Height(self.evm.number, 1, has_amsterdam=peer.name not in self.earlier_release)
+            for peer, url in zip(record.peers, light_urls(record), strict=True)
+            if peer.name not in self.stopped
+        }
+
+
+class _Geth:
+    def __init__(self, network, name):
+        self._network, self._name = network, name
+
+    async def __aenter__(self):
+        return self
+
+    async def __aexit__(self, *_):
+        pass
+
+    async def heads(self):
+        while True:
+            yield self._network.evm.number
+            await asyncio.sleep(0)
+
+    async def call(self, method, *params):
+        return getattr(self, method)(*params)
+
+    def eth_blockNumber(self):
+        return hex(self._network.evm.number)
+
+    def eth_getHeaderByNumber(self, _):
+        network = self._network
+        numbers = {"number": network.evm.number, "timestamp": network.evm.timestamp, "gasLimit": network.gas_limit}
+        numbers |= {"baseFeePerGas": 0} | ({"slotNumber": 1} if network.is_amsterdam else {})
+        return {name: hex(number) for name, number in numbers.items()}
+
+    def admin_nodeInfo(self):
+        network = self._network
+        knows = network.fork_time is not None and self._name not in network.never_restarting
+        config = {"chainId": 1337, **network.genesis_forks, **({"amsterdamTime": network.fork_time} if knows else {})}
+        return {"protocols": {"eth": {"config": config}}}
+
+    def eth_call(self, call, _):
+        if call["to"] == RULES and not self._network.is_deployed:
+            return "0x"
+        arguments, known = (call.get("from", _NOBODY), call["to"], call["data"]), self._network._outcomes
+        outcome = known[arguments] = known.get(arguments) or self._network.evm.send(*arguments, keep=False)
+        if not outcome.ok:
+            error = RpcError("execution reverted")
+            error.code, error.data = 3, outcome.output
+            raise error
+        return outcome.output
+
+    def eth_getCode(self, *_):
+        return "0x60" if self._network.is_deployed else "0x"
+
+    def eth_getBalance(self, account, _):
+        return hex(self._network.balances.get(account.lower(), 0))
+
+    def eth_sendRawTransaction(self, raw):
+        deployment = rules_contract.deployment(1337)
+        assert raw == deployment.raw
+        assert (
+            self._network.balances[deployment.sender] >= rules_contract.DEPLOYMENT_GAS * rules_contract.DEPLOYMENT_PRICE
+        )
+        self._network.new_block()
+        self._network.is_deployed = True
+
+    def eth_getTransactionReceipt(self, sent):
+        return {"status": hex(self._network._statuses[int(sent, 16)]), "blockNumber": self.eth_blockNumber()}

@@ -1,0 +1,55 @@
+"""What `quorumkit rules` accepts and prints."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+from click.testing import CliRunner
+
+from quorumkit.cli import rules
+from quorumkit.errors import UsageError
+from support.rules_network import RulesNetwork
+
+
+@pytest.fixture
+def run(monkeypatch, tmp_path):
+    network = RulesNetwork(monkeypatch, validators=2)
+    monkeypatch.chdir(tmp_path)
+
+    def run(*arguments, nodes=()):
+        monkeypatch.setattr(rules, "open_voters", lambda *_: network.voters(*nodes))
+        return CliRunner().invoke(rules.rules, arguments)
+
+    return run
+
+
+def test_open_and_decided_votes_on_the_fork_are_shown(run):
+    fork = ("set", "--fork", "amsterdam", "--at")
+    assert run(*fork, "2030-01-31T19:00+01:00", nodes=["node1"]).exit_code == 3
+    assert "open vote for amsterdam at 2030-01-31T18:00:00Z: 1 of 2 needed (node1)" in run("list").stdout
+    assert "fork: osaka, and amsterdam by vote from 2030-01-31T18:00:00Z" in run(*fork, "1896112800").output
+    shown = json.loads(run("list", "--json").stdout)
+    assert (shown["next_fork"], shown["fork_votes"]) == ({"fork": "amsterdam", "time": 1896112800}, [])
+    shown = json.loads(run("set", "--fork", "amsterdam", "--json").stdout)
+    assert (shown["passed"], shown["fork"], shown["next_fork"]) == (True, "amsterdam", None)
+
+
+def test_votes_on_the_gas_limit_are_shown(run):
+    assert run("set", "--gas-limit", "2000000000", nodes=["node2"]).exit_code == 3
+    assert "open vote for a gas limit of 2,000,000,000: 1 of 2 needed (node2)" in run("list").stdout
+    assert "2,000,000,000 by vote after about 711 more blocks" in run("set", "--gas-limit", "2000000000").output
+
+
+@pytest.mark.parametrize("time", ["2030-01-31T18:00", "tomorrow", "0", "1896112800000", "-5", ""])
+def test_time_needs_a_zone_and_a_possible_year(run, time):
+    result = run("set", "--fork", "amsterdam", "--at", time)
+    assert (result.exit_code, "is no time with a zone" in result.output) == (2, True)
+
+
+@pytest.mark.parametrize(
+    "options",
+    [(), ("--fork", "amsterdam", "--gas-limit", "50000000"), ("--gas-limit", "50000000", "--at", "1896112800")],
+)
+def test_each_vote_has_one_subject(run, options):
+    assert isinstance(run("set", *options).exception, UsageError)
