@@ -11,6 +11,7 @@ import secrets
 import subprocess
 import tempfile
 import threading
+import warnings
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future
 from contextlib import contextmanager, nullcontext
@@ -184,7 +185,8 @@ class Network:
         """
         if self._ours:
             write_owner(self._directory.state, temporary=self.path if self._temporary else None)
-        started = _in_thread(partial(start_nodes, self._open, silent, timeout=timeout), stop=self._stop)
+        work = partial(start_nodes, self._open, silent, timeout=timeout, notify=warnings.warn)
+        started = _in_thread(work, stop=self._stop)
         self._take(started.statuses)
         self._stopped.clear()
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -15,7 +16,8 @@ import pytest
 
 import quorumkit
 from quorumkit.api import open_network, start_network
-from quorumkit.errors import NodeError, UsageError
+from quorumkit.errors import NodeError, QuorumkitError, UsageError, WaitTimeoutError
+from support.fake_parties import FakeParties
 from support.fake_platform import FakeNetwork
 from support.samples import planned, spec_of
 
@@ -131,6 +133,42 @@ def test_without_a_quorum_a_started_node_only_has_to_answer(platform: FakeNetwor
         platform.becomes["node2"] = "syncing"
         network.nodes[1].start()
         assert network.nodes[1].state == "syncing"
+
+
+def test_node_that_stays_behind_is_an_error(platform: FakeNetwork, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorumkit.api.SYNC_TIMEOUT", 0.01)
+    with start_network() as network:
+        network.nodes[3].stop()
+        platform.becomes["node4"] = "syncing"
+        with pytest.raises(WaitTimeoutError, match="node4: not in sync"):
+            network.nodes[3].start()
+        assert network.nodes[3].logs(5) == "node4 follow=False lines=5\n"
+
+
+def test_new_keys_of_a_lost_observer_cause_a_warning(platform: FakeNetwork, tmp_path: Path) -> None:
+    start_network(tmp_path / "bank", nodes=3, observers=1).close()
+    shutil.rmtree(tmp_path / "bank/nodes/node4")
+    with pytest.warns(UserWarning, match="node4: its directory was gone"):
+        start_network(tmp_path / "bank").close()
+
+
+def test_parties_are_given_as_nodes_or_names(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    bank = FakeParties(tmp_path, monkeypatch)
+    contract, network = bank.deploy("node1", "node2"), open_network(tmp_path)
+    first, second, third, _ = network.nodes
+    assert first.private_url([second, "node3"]) == f"{first.rpc_url}/private/node2,node3"
+    assert first.private_url([]) == f"{first.rpc_url}/private/node1"
+    network.add_party(third, contract)
+    network.remove_party("node2", contract)
+    assert bank.parties_of(contract) == ["node1", "node3"]
+
+
+def test_change_that_another_operator_must_approve_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    bank = FakeParties(tmp_path, monkeypatch)
+    contract = bank.deploy("node1", bank.add_member("node5"))
+    with pytest.raises(QuorumkitError, match="lacks the approval of node5") as incomplete:
+        open_network(tmp_path).add_party("node2", contract)
+    assert incomplete.value.hint == f"their operators run: quorumkit private approve {next(iter(bank.changes))}"
 
 
 def test_invalid_arguments_are_reported(platform: FakeNetwork) -> None:

@@ -22,6 +22,7 @@ from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.network import Network
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
+from quorumkit.operations.private_contracts import Contract, Overview, Party
 from quorumkit.util.reporting import silent
 from support.fake_platform import FakeNetwork
 from support.forking_client import Client
@@ -236,6 +237,39 @@ def test_rehearsal_stops_when_a_transaction_is_lost(
     assert not result.ok
     assert [violation.invariant for violation in result.rounds[-1].breaches] == ["transactions"]
     assert len(result.rounds) == 1
+
+
+@pytest.mark.usefixtures("quick")
+@pytest.mark.parametrize("returns", [True, False])
+def test_lost_private_data_is_a_fault_until_shared_contracts_are_back(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, returns: bool
+) -> None:
+    programs = NodePrograms(planned(spec_of(3, consensus={"kind": "bft"}, transaction_manager={})))
+    shared = Contract("0x01", (Party("one"), Party("two")), (), "active", {})
+    alone = Contract("0x02", (Party("two"),), (), "active", {})
+    during = [NodeError("node2 is starting"), [replace(shared, state="behind")], *([[shared]] if returns else [])]
+    offered: list[str] = []
+
+    async def list_contracts(network: FakeNetwork, name: str | None = None) -> Overview:
+        is_lost = "node2" in programs.present
+        found = [shared, alone] if not is_lost else during.pop(0) if during else []
+        if isinstance(found, NodeError):
+            raise found
+        return Overview({each.address: each for each in found}, {}, {}, {})
+
+    def plan(*arguments: Any) -> list[PlannedFault]:
+        offered.extend(arguments[-1])
+        return [PlannedFault(Fault("lost-private-data"), ("node2",))]
+
+    monkeypatch.setattr(background_load, "list_contracts", list_contracts)
+    monkeypatch.setattr(background_load, "plan_faults", plan)
+    monkeypatch.setattr(background_load, "_POLL_INTERVAL", 0.001)
+    monkeypatch.setattr(background_load, "startup_timeout", lambda nodes: 60 if returns else 0.1)
+    (done,) = rehearsed(programs, tmp_path).rounds
+    lost = [] if returns else ["node2 did not get 1 private contracts back in 0.1 s, such as 0x01"]
+    assert [violation.text for violation in done.breaches] == lost
+    assert "lost-private-data" in offered
+    assert "node2" not in programs.present, "the fault is healed in both cases"
 
 
 @pytest.mark.usefixtures("quick")
