@@ -443,9 +443,11 @@ class HttpRpc:
     async def _post(self, request: Any, method: str, timeout: float) -> Any:
         refused = self._key
         status, answer = await self._post_once(request, method, timeout)
-        # Credentials in the URL are the user's choice.
-        if status == 401 and "@" not in self._url and (key := await self._key_source(refused)) not in (None, refused):
-            self._key = key
+        for _ in range(2):  # the source's first key may be from before the node's restart
+            # Credentials in the URL are the user's choice.
+            if status != 401 or "@" in self._url or (key := await self._key_source(refused)) in (None, refused):
+                break
+            self._key = refused = key
             status, answer = await self._post_once(request, method, timeout)
         return answer
 
