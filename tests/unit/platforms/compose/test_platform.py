@@ -6,22 +6,24 @@ import asyncio
 import contextlib
 import json
 import os
+import shutil
 from collections.abc import Callable, Sequence
 from datetime import datetime
+from ipaddress import ip_address, ip_network
 from pathlib import Path
 from typing import Any
 
 import pytest
 from ruamel.yaml import YAML
 
-from quorumkit.errors import NodeError, NotRunningError, RpcError, RuntimeUnavailableError
+from quorumkit.errors import NodeError, NotRunningError, PortError, RpcError, RuntimeUnavailableError
 from quorumkit.ethereum.rpc import IpcRpc
 from quorumkit.model.directory import DOCKER_LABEL, NetworkDirectory, read_network_id
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import spec_to_yaml
 from quorumkit.operations.bootstrap import start_exchange
-from quorumkit.operations.create import generate, write_before_start
+from quorumkit.operations.create import generate, write_before_start, write_network
 from quorumkit.platforms import nodes
 from quorumkit.platforms.base import open_platform
 from quorumkit.platforms.compose import platform as platform_module
@@ -428,3 +430,49 @@ def test_one_container_can_get_another_image(
     monkeypatch.setattr(platform_module, "find_image", lambda name: None)
     with pytest.raises(NotRunningError, match="not built yet"):
         platform.install(None)
+
+
+def written(directory: NetworkDirectory, subnet: str = "10.77.0.0/24", **fields: Any) -> OpenNetwork:
+    """Writes the files of a network whose nodes' directories are on this machine."""
+    spec = spec_of(NODES, runtime="compose", compose={"subnet": subnet}, **fields)
+    network = OpenNetwork(directory, spec)
+    write_network(network, silent)
+    return network
+
+
+def test_running_containers_keep_their_addresses_and_ports(directory: NetworkDirectory, engine: Engine) -> None:
+    before = [node.endpoints for node in written(directory).plan.nodes]
+    assert {ip_address(each.p2p.host) in ip_network("10.77.0.0/24") for each in before} == {True}
+    assert len({each.p2p.host for each in before}) == len({each.rpc_url for each in before}) == NODES
+    for name in ("node1", "node2", "node3"):
+        engine.put(name)
+    assert [node.endpoints for node in written(directory).plan.nodes] == before
+
+
+def test_raft_members_cannot_move_to_another_subnet(directory: NetworkDirectory, engine: Engine) -> None:
+    network = written(directory, engine={"kind": "goquorum"}, consensus={"kind": "raft"})
+    present = [node.endpoints for node in network.plan.nodes]
+    moved = network.spec.model_copy(
+        update={"compose": network.spec.compose.model_copy(update={"subnet": "10.78.0.0/24"})}
+    )
+    assert open_platform(directory, moved).endpoints(present)[0].p2p.host.startswith("10.78.")
+    (directory.node("node1") / "data/geth/chaindata").mkdir(parents=True)
+    (directory.node("node1") / "data/geth/chaindata/CURRENT").write_text("MANIFEST-000001\n")
+    with pytest.raises(PortError, match="with raft nodes cannot change their address"):
+        open_platform(directory, moved).endpoints(present)
+
+
+def test_users_image_that_is_missing_is_not_built(directory: NetworkDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(platform_module, "compose_command", lambda: ("docker", "compose"))
+    monkeypatch.setattr(platform_module, "find_image", lambda name: None)
+    platform = open_platform(directory, spec_of(NODES, runtime="compose", compose={"image": "bank:1"}))
+    with pytest.raises(RuntimeUnavailableError, match=r"compose\.image: bank:1 is missing"):
+        platform.install(silent)
+
+
+def test_container_whose_files_are_gone_has_failed(directory: NetworkDirectory, engine: Engine) -> None:
+    network = written(directory)
+    engine.put("node2")
+    shutil.rmtree(directory.node("node2"))
+    status = asyncio.run(network.status())[1]
+    assert (status.state, "the node's files are gone" in str(status.error)) == ("failed", True)
