@@ -113,9 +113,10 @@ def test_added_party_gets_a_contract_back_after_it_lost_its_stores(release: Rele
 
     assert not has_code(1)
     # Each pod approves for its own node. node4 is a party of every contract.
-    add_party = ["quorumkit", "private", "add-party", "node2", contract]
-    for index, code in ((0, 3), (3, 3), (1, 0)):
-        release.kubectl("exec", f"mynet-{index}", "--", *add_party, code=code)
+    proposed = release.kubectl("exec", "mynet-0", "--", "quorumkit", "private", "add-party", "node2", contract, code=3)
+    approve = proposed.partition("each of their operators runs: ")[2].split()[:4]
+    for index, code in ((3, 3), (1, 0)):
+        release.kubectl("exec", f"mynet-{index}", "--", *approve, code=code)
     eventually(lambda: has_code(1), "the contract on the new party")
 
     release.kubectl("exec", "mynet-1", "--", "sh", "-c", "rm -r /node/data/private /node/tm/payloads.sqlite*")

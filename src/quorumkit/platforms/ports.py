@@ -103,18 +103,21 @@ def choose_each(
     running: frozenset[int] = frozenset(),
     fixed: bool = False,
     gone: Collection[int] = (),
+    lost: Collection[int] = (),
 ) -> list[int]:
     """Chooses every node's port of one kind, and records the ports in the reservations. Returns them by ordinal.
 
     New nodes get one block: the requested one or a free one. Nodes that have a port already (`held`, by ordinal) keep
     it; new nodes then get the ports right after, or a separate block. `running` are ports that the network itself
     listens on now. `fixed` nodes cannot change their port. The ports of `gone` nodes (ordinals) may be in use by
-    others.
+    others. `lost` nodes (ordinals) have no record, so their held ports are guesses, and change if they have an owner.
 
     Raises:
         PortError: a requested port, or a held port of `fixed` nodes, is taken; or no block is free.
     """
     held = held[:total]
+    if requested is None:
+        held = _replace_wrong_guesses(reservations, kind, held, {*lost} - {*gone})
     taken = [
         port
         for ordinal, port in enumerate(held, start=1)
@@ -142,6 +145,24 @@ def choose_each(
         return ports
     # Another process has claimed a port since it was found to be free.
     return choose_each(reservations, kind, requested, total, held=held, running=running, fixed=fixed, gone=gone)
+
+
+def _replace_wrong_guesses(
+    reservations: Reservations, kind: str, held: Sequence[int], lost: Collection[int]
+) -> list[int]:
+    """Gives a lost node a free port if its guessed port belongs to another node, kind or network. That happens if the
+    node was added later, when the ports after its neighbour's were taken."""
+    ports = [*held]
+    for index in (index for index in range(len(ports)) if index + 1 in lost):
+        taken = [range(port, port + 1) for port in ports[:index] + ports[index + 1 :]] + _taken(reservations, kind)
+        if any(ports[index] in block for block in taken):
+            ports[index] = _free_block(kind, 1, taken)
+    return ports
+
+
+def lost_records(present: Sequence[NodeEndpoints | None]) -> list[int]:
+    """Returns the ordinals of the nodes without a record."""
+    return [ordinal for ordinal, node in enumerate(present, start=1) if node is None]
 
 
 def held_ports(present: Sequence[NodeEndpoints | None], port_of: Callable[[NodeEndpoints], int | None]) -> list[int]:

@@ -44,7 +44,7 @@ from quorumkit.platforms.addons import CONFIG, gateway_config
 from quorumkit.platforms.base import CONTROL_TIMEOUT, PROGRAMS_POLL, Command, PlatformTerms, Route, Storage, Unit
 from quorumkit.platforms.identities import ensure_join_secret
 from quorumkit.platforms.node_program import NodeProgram, NodePrograms, all_of, spawn
-from quorumkit.platforms.ports import choose_each, held_ports, port_holder, port_is_free
+from quorumkit.platforms.ports import choose_each, held_ports, lost_records, port_holder, port_is_free
 from quorumkit.platforms.reservations import open_reservations
 from quorumkit.platforms.storage import Inventory
 from quorumkit.util.addresses import LOOPBACK, Endpoint
@@ -140,6 +140,7 @@ class ProcessPlatform:
                     running=running,
                     fixed=runs or kind in kept,
                     gone=spec.nodes.removed,
+                    lost=lost_records(present),
                 )
 
             rpc = choose("rpc", lambda node: node.rpc_bind.port)

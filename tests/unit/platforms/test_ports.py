@@ -267,3 +267,17 @@ def test_port_of_a_lost_record_follows_its_neighbour() -> None:
     assert held(1, 2, None) == [10001, 10002]
     assert held(1, None, 3, 7) == [10001, 10002, 10003, 10007]
     assert held(None, 2) == [10001, 10002]
+
+
+def test_lost_node_that_was_added_later_takes_no_port_of_another_kind(tmp_path: Path, monkeypatch) -> None:
+    """The ports of CometBFT and of the transaction managers come from the same range."""
+    monkeypatch.setattr(ports, "port_is_free", lambda _: True)
+    with open_reservations(tmp_path) as reservations:
+        first = choose_each(reservations, "bft", None, 2)
+        reservations.mine.ports["tm"] = range(first[-1] + 1, first[-1] + 3)
+        grown = choose_each(reservations, "bft", None, 4, held=first)
+
+        guessed = [*first, first[-1] + 1, grown[-1]]
+        chosen = choose_each(reservations, "bft", None, 4, held=guessed, lost=[2, 3], fixed=True)
+    assert [chosen[index] for index in (0, 1, 3)] == [*first, grown[-1]]
+    assert chosen[2] not in {*first, grown[-1], *reservations.mine.ports["tm"]}

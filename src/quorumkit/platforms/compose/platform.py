@@ -48,7 +48,7 @@ from quorumkit.platforms.identities import ensure_join_secret, has_node_records
 from quorumkit.platforms.image import build_image, find_image, image_tag, is_of_first_release
 from quorumkit.platforms.image_target import image_machine, install_clients
 from quorumkit.platforms.nodes import call_program
-from quorumkit.platforms.ports import choose_each, container_endpoints, held_ports
+from quorumkit.platforms.ports import choose_each, container_endpoints, held_ports, lost_records
 from quorumkit.platforms.reservations import open_reservations
 from quorumkit.platforms.storage import Inventory, find_lost_storage, restored_nodes
 from quorumkit.platforms.subnets import address, manager_address
@@ -141,6 +141,7 @@ class ComposePlatform:
                 # With a new `ports.rpc` the containers are recreated, so the ports can change.
                 fixed=bool(running) and spec.ports.rpc is None,
                 gone=spec.nodes.removed,
+                lost=lost_records(present),
             )
             reservations.mine.subnet = subnet
         if present and (first := present[0]):
