@@ -9,6 +9,7 @@ import http.server
 import json
 import queue
 import threading
+import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
 import aiohttp
@@ -25,6 +26,7 @@ from support.private_client import GAS, STORAGE, clients_of, keys_of
 
 pytestmark = pytest.mark.network
 
+GRAPHQL = {"engine.client_arguments": ["--graphql"]}
 SETTINGS = {"transaction_manager.callback_hosts": ["127.0.0.1"], "transaction_manager.auto_approve": ["node2"]}
 EMPTY_ROOT = "0x56e81f171bcc55a6ff8345e692c0f86e5b48e01b996cadc001622fb5e363b421"
 REVERTS = "0x602a60005260206000fd"
@@ -34,9 +36,11 @@ REVERTS = "0x602a60005260206000fd"
 @pytest.fixture(
     scope="module",
     params=[
-        pytest.param({"private": True, "settings": SETTINGS}, id="bft"),
+        pytest.param({"private": True, "settings": SETTINGS | GRAPHQL}, id="bft"),
         pytest.param(
-            {"engine": "goquorum", "settings": {"engine.binary": str(GOQUORUM)}}, id="goquorum", marks=needs_goquorum
+            {"engine": "goquorum", "settings": {"engine.binary": str(GOQUORUM)} | GRAPHQL},
+            id="goquorum",
+            marks=needs_goquorum,
         ),
     ],
 )
@@ -156,6 +160,19 @@ def test_storage_root_is_that_of_a_public_contract_with_the_same_storage(nodes, 
         node.receipt(public["transactionHash"])
     assert [node("eth_storageRoot", created["contractAddress"], "latest") for node in nodes[:2]] == [root, root]
     assert nodes[2]("eth_storageRoot", created["contractAddress"]) == EMPTY_ROOT
+
+
+def test_graphql_has_the_private_fields(nodes, created):
+    def fields_at(node, receipt):
+        node.receipt(receipt["transactionHash"])
+        query = f'{{ transaction(hash: "{receipt["transactionHash"]}") {{ isPrivate data: privateInputData }} }}'
+        body, headers = json.dumps({"query": query}).encode(), {"Content-Type": "application/json"}
+        with urllib.request.urlopen(urllib.request.Request(f"{node.url}/graphql", body, headers)) as response:
+            return json.load(response)["data"]["transaction"]
+
+    expected = [{"isPrivate": True, "data": data} for data in (STORAGE.deploy_data(42), STORAGE.deploy_data(42), "0x")]
+    assert [fields_at(node, created) for node in nodes] == expected
+    assert fields_at(nodes[0], nodes[0].deploy(3)) == {"isPrivate": False, "data": "0x"}
 
 
 def test_coinbase_is_the_account_of_the_node(only_bft, nodes):

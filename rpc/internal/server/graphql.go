@@ -79,9 +79,11 @@ func (s *Server) serveGraphQL(w http.ResponseWriter, r *http.Request) {
 	s.graphQL.ServeHTTP(w, r.WithContext(auth.NewContext(r.Context(), key)))
 }
 
-// graphQLProxy forwards queries to geth. It runs the mutation sendRawTransaction itself, as eth_sendRawTransaction.
+// graphQLProxy forwards queries to geth. It runs the mutation sendRawTransaction itself, as eth_sendRawTransaction, and
+// adds GoQuorum's private fields.
 type graphQLProxy struct {
 	target    *url.URL
+	table     tableOfKey
 	mutations *graphql.Schema
 }
 
@@ -91,8 +93,9 @@ type graphQLRequest struct {
 	Variables     json.RawMessage `json:"variables"`
 }
 
-func newGraphQLProxy(target *url.URL, table func(*auth.Key) *methods.Table) *graphQLProxy {
-	return &graphQLProxy{target, graphql.MustParseSchema(mutationSchema, &mutationResolver{table}, graphql.MaxDepth(maxGraphQLDepth))}
+func newGraphQLProxy(target *url.URL, table tableOfKey) *graphQLProxy {
+	mutations := graphql.MustParseSchema(mutationSchema, &mutationResolver{table}, graphql.MaxDepth(maxGraphQLDepth))
+	return &graphQLProxy{target, table, mutations}
 }
 
 func (p *graphQLProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -117,6 +120,10 @@ func (p *graphQLProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			req = graphQLRequest{Query: "{__typename}"}
 			r.Header.Del("Accept-Encoding")
 			proxy.ModifyResponse = func(response *http.Response) error { return p.mutate(r.Context(), mutation, response) }
+		} else if public := withoutPrivateFields(req.Query); public != req.Query {
+			req.Query = public
+			r.Header.Del("Accept-Encoding")
+			proxy.ModifyResponse = func(response *http.Response) error { return p.fillPrivateFields(r.Context(), response) }
 		}
 		body, _ = json.Marshal(req)
 	}
@@ -141,20 +148,33 @@ func (p *graphQLProxy) mutate(ctx context.Context, req graphQLRequest, response 
 		}
 	}
 	body, err := json.Marshal(result)
-	response.Body.Close()
-	response.Body, response.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
-	response.Header.Del("Content-Length")
+	replaceBody(response, body)
 	return err
 }
 
+func replaceBody(response *http.Response, body []byte) {
+	response.Body.Close()
+	response.Body, response.ContentLength = io.NopCloser(bytes.NewReader(body)), int64(len(body))
+	response.Header.Del("Content-Length")
+}
+
 type mutationResolver struct {
-	table func(*auth.Key) *methods.Table
+	table tableOfKey
 }
 
 func (m *mutationResolver) SendRawTransaction(ctx context.Context, args struct{ Data hexutil.Bytes }) (hash common.Hash, err error) {
-	req, err := jsonrpc.NewRequest("eth_sendRawTransaction", args.Data)
-	if err == nil {
-		err = jsonrpc.DecodeResult(m.table(auth.FromContext(ctx)).Answer(ctx, req, []string{"eth"}), &hash)
-	}
+	err = m.table.call(ctx, &hash, "eth_sendRawTransaction", args.Data)
 	return hash, err
+}
+
+// A tableOfKey returns the methods for an API key.
+type tableOfKey func(*auth.Key) *methods.Table
+
+// call calls a method of the module eth, with the rights of the client's key.
+func (table tableOfKey) call(ctx context.Context, result any, method string, params ...any) error {
+	req, err := jsonrpc.NewRequest(method, params...)
+	if err != nil {
+		return err
+	}
+	return jsonrpc.DecodeResult(table(auth.FromContext(ctx)).Answer(ctx, req, []string{"eth"}), result)
 }
