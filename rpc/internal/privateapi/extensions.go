@@ -3,6 +3,7 @@ package privateapi
 import (
 	"context"
 	"encoding/json"
+	"errors"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
@@ -35,8 +36,22 @@ func (api *API) extendContract(req *jsonrpc.Request) (methods.Handler, error) {
 		if _, err := api.executedBlock(ctx, nil); err != nil {
 			return nil, err
 		}
+		if !api.isPrivate(contract) {
+			return nil, api.errNotExtendable(ctx, contract)
+		}
 		return api.sendTo(ctx, fields, nil, private.ExtensionRequest(contract, key, recipient), []string{key}) // and to all others
 	}, nil
+}
+
+// errNotExtendable returns the error for an address that is no private contract. It has GoQuorum's texts, which applications
+// compare.
+func (api *API) errNotExtendable(ctx context.Context, address common.Address) error {
+	if isPublic, err := api.isPublicContract(ctx, address); err != nil {
+		return err
+	} else if isPublic {
+		return errors.New("extending a public contract!!! not allowed")
+	}
+	return errors.New("extending a non-existent private contract!!! not allowed")
 }
 
 // approveExtension answers quorumExtension_approveExtension: address, vote, and the fields of a transaction.

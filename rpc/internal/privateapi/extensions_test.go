@@ -38,6 +38,10 @@ func TestContractsAreExtendedAsInGoQuorum(t *testing.T) {
 		{"getExtensionStatus", fmt.Sprintf(`["%v"]`, contract), "is no contract extension", nil, nil, nil},
 		{"cancelExtension", fmt.Sprintf(`["%v",%s]`, contract, by), "is no contract extension", nil, nil, nil},
 		{"extendContract", fmt.Sprintf(`["%v","x","%v",%s]`, contract, public, by), "is not the key of a transaction manager", nil, nil, nil},
+		{"extendContract", fmt.Sprintf(`["%v","node3","%v",%s]`, public, public, by),
+			`"extending a public contract!!! not allowed"`, nil, nil, nil},
+		{"extendContract", fmt.Sprintf(`["%v","node3","%v",%s]`, alice, public, by),
+			`"extending a non-existent private contract!!! not allowed"`, nil, nil, nil},
 		{"activeExtensionContracts", `[]`, fmt.Sprintf(`"result":[{"contractExtended":"%s","initiator":"%s","managementContractAddress":"%s",`+
 			`"recipient":"%s","recipientPtmKey":"%s"}]`, lower(contract), lower(alice), lower(open), lower(public), keys[2]), nil, nil, nil},
 		{"generateExtensionApprovalUuid", fmt.Sprintf(`["%v","%v",%s]`, open, public, by), `"result":"` + lower(open), nil, nil, nil},
