@@ -306,10 +306,7 @@ func TestChangeWarnsOfLinkedContractsAndKeepsThePast(t *testing.T) {
 }
 
 func TestHandoverEndsWhenSilentWitnessLeaves(t *testing.T) {
-	n := newNetwork(t, "A", "B", "C")
-	a, b, c := n.running("A"), n.running("B"), n.running("C")
-	_, contract := n.private(a, 0, nil, box, "B")
-	n.commit(a, b, c)
+	n, a, b, c, contract := contractOfAAndB(t, latestVersion)
 	address, _ := n.propose(a, adding("C", contract))
 	n.commit(a, b, c)
 	n.vote(b, 1, address, ExtensionVote(true))
@@ -330,11 +327,7 @@ func TestHandoverEndsWhenSilentWitnessLeaves(t *testing.T) {
 }
 
 func TestHandoverOfVersion1SurvivesItsProposer(t *testing.T) {
-	n := newNetwork(t, "A", "B", "C")
-	n.managers["C"].version = version1
-	a, b, c := n.running("A"), n.running("B"), n.running("C")
-	_, contract := n.private(a, 0, nil, box, "B")
-	n.commit(a, b, c)
+	n, a, b, c, contract := contractOfAAndB(t, version1)
 	n.set(a, 0, contract, 1, 11, "B")
 	extension := n.ask(a, 0, contract, "C", 2)
 	n.commit(a, b, c)
@@ -344,4 +337,17 @@ func TestHandoverOfVersion1SurvivesItsProposer(t *testing.T) {
 	n.commit(b, c)
 	n.until("C has the contract", func() bool { return c.isPrivate(contract) })
 	n.wantValue(contract, 1, 11, c)
+}
+
+func TestCallAtOldPrivateURLNamesTheNewOne(t *testing.T) {
+	n, a, b, c, contract := contractOfAAndB(t, latestVersion)
+	nodes := map[string]*Executor{"A": a, "B": b, "C": c}
+	call := func() error {
+		_, err := a.Seal(t.Context(), &Transaction{To: &contract, GroupChain: true}, "", []string{"B"})
+		return err
+	}
+	n.change(nodes, "A", adding("C", contract))
+	n.wantError(call(), "is private to A, B and C: use this node's private URL /private/B,C")
+	n.change(nodes, "A", ChangeRequest{Contracts: []common.Address{contract}, Remove: []string{"B", "C"}})
+	n.wantError(call(), "is private to A: use this node's private URL /private/A")
 }

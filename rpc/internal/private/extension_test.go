@@ -136,11 +136,7 @@ func TestDeclinedExtensionChangesNothing(t *testing.T) {
 }
 
 func testDeclinedExtensionChangesNothing(t *testing.T, version int) {
-	n := newNetwork(t, "A", "B", "C")
-	n.managers["C"].version = version
-	a, b, c := n.running("A"), n.running("B"), n.running("C")
-	_, contract := n.private(a, 0, nil, box, "B")
-	n.commit(a, b, c)
+	n, a, b, c, contract := contractOfAAndB(t, version)
 	before := n.agree(contract, a, b)
 	for _, end := range []func(common.Address) common.Hash{
 		func(e common.Address) common.Hash { return n.vote(c, 2, e, ExtensionVote(false)) },
@@ -218,11 +214,7 @@ func TestConcurrentExtensionsInVersion1(t *testing.T) {
 func TestForgedStateIsRejected(t *testing.T) { inBothVersions(t, testForgedStateIsRejected) }
 
 func testForgedStateIsRejected(t *testing.T, version int) {
-	n := newNetwork(t, "A", "B", "C")
-	n.managers["C"].version = version
-	a, b, c := n.running("A"), n.running("B"), n.running("C")
-	_, contract := n.private(a, 0, nil, box, "B")
-	n.commit(a, b, c)
+	n, a, b, c, contract := contractOfAAndB(t, version)
 	n.set(a, 0, contract, 1, 1, "B")
 	extension := n.ask(a, 0, contract, "C", 2)
 	n.commit(a, b, c)

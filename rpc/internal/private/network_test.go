@@ -79,6 +79,17 @@ func newForkingNetwork(t *testing.T, amsterdam *uint64, parties ...string) *netw
 	return n
 }
 
+// contractOfAAndB starts the parties A, B and C, and has A create a contract with B. C runs the given payload version.
+func contractOfAAndB(t *testing.T, versionOfC int) (n *network, a, b, c *Executor, contract common.Address) {
+	t.Helper()
+	n = newNetwork(t, "A", "B", "C")
+	n.managers["C"].version = versionOfC
+	a, b, c = n.running("A"), n.running("B"), n.running("C")
+	_, contract = n.private(a, 0, nil, box, "B")
+	n.commit(a, b, c)
+	return n, a, b, c, contract
+}
+
 func (n *network) account(i int) common.Address { return crypto.PubkeyToAddress(n.keys[i].PublicKey) }
 
 // sign signs a public transaction with the account's next nonce.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
@@ -86,7 +87,12 @@ func (x *Executor) complete(ctx context.Context, d *draft, from string, to []str
 			return errMessageToContract
 		}
 	}
-	if d.sender, d.Parties, err = x.partiesFor(d.identity, contract, from, to); err != nil {
+	if contract == nil {
+		d.sender, d.Parties, err = x.partiesOfNew(d.identity, from, to)
+	} else {
+		d.sender, d.Parties, err = x.partiesOfCall(d, from, to)
+	}
+	if err != nil {
 		return err
 	}
 	d.recipients = without(d.Parties, d.sender)
@@ -143,34 +149,46 @@ func (x *Executor) PartiesOfNew(ctx context.Context, from string, to []string) (
 	if err != nil {
 		return nil, err
 	}
-	_, parties, err := x.partiesFor(identity, nil, from, to)
+	_, parties, err := x.partiesOfNew(identity, from, to)
 	return parties, x.withNames(err)
 }
 
-// partiesFor returns the sender's key and all parties of a transaction to a contract, or of one without a contract.
-func (x *Executor) partiesFor(identity *identity, contract *common.Address, from string, to []string) (string, []string, error) {
+// partiesOfNew returns the sender's key and all parties of a creation or a message.
+func (x *Executor) partiesOfNew(identity *identity, from string, to []string) (string, []string, error) {
 	always, alwaysErr := identity.alwaysFor(x.settings.Always)
-	if contract == nil {
-		sender, err := identity.sender(from, nil)
-		return sender, union([]string{sender}, to, always), errors.Join(err, alwaysErr)
-	}
-	parties, err := x.writableParties(*contract)
+	sender, err := identity.sender(from, nil)
+	return sender, union([]string{sender}, to, always), errors.Join(err, alwaysErr)
+}
+
+// partiesOfCall returns the sender's key and all parties of a transaction to a contract.
+func (x *Executor) partiesOfCall(d *draft, from string, to []string) (string, []string, error) {
+	parties, err := x.writableParties(*d.To)
 	if err == nil {
-		err = x.check(*contract)
+		err = x.check(*d.To)
 	}
 	if err != nil {
 		return "", nil, err
 	}
-	sender, err := identity.sender(from, parties)
+	sender, err := d.identity.sender(from, parties)
 	if err != nil {
 		return "", nil, err
 	}
 	// The sender need not name the parties of every new contract, and an older contract may not have them.
+	always, _ := d.identity.alwaysFor(x.settings.Always)
 	if named := union([]string{sender}, to); isSubset(named, parties) && isSubset(parties, union(named, always)) {
 		return sender, parties, nil
 	}
-	others, _ := json.Marshal(x.Names(without(parties, sender)...))
-	return "", nil, fmt.Errorf("%v is private to %s: set privateFor to %s", *contract, joinWithAnd(parties), others)
+	others := x.Names(without(parties, sender)...)
+	slices.Sort(others)
+	list, _ := json.Marshal(others)
+	advice := fmt.Sprintf("set privateFor to %s", list)
+	if d.GroupChain {
+		if len(others) == 0 {
+			others = x.Names(sender) // a private URL names at least one party
+		}
+		advice = "use this node's private URL /private/" + strings.ReplaceAll(strings.Join(others, ","), "/", "%2F")
+	}
+	return "", nil, fmt.Errorf("%v is private to %s: %s", *d.To, joinWithAnd(parties), advice)
 }
 
 // writableParties returns the parties of a contract that this node is still a party of.
