@@ -23,6 +23,8 @@ DATA = Path(__file__).parents[1] / "data"
 COUNTER = json.loads((DATA / "Counter.json").read_text())
 PROXY = "0x3d602d80600a3d3981f3363d3d373d3d3d363d73ADDRESS5af43d82803e903d91602b57fd5bf3"
 """Creation code of an EIP-1167 proxy."""
+ADD = "0x1003e2d2"
+"""Selector of Counter's add(uint256)."""
 MARKER = f"0x{0x7A:040x}"
 
 NPM = ("npm", "install", "--no-audit", "--no-fund", "--prefer-offline")
@@ -130,21 +132,33 @@ def test_tool_deploys_and_calls_a_private_proxy(network, nodes, install, tool, s
     assert_only_markers_since(first_block, nodes[0])
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("signer", ["node", "key"])
-def test_forge_script_deploys_and_calls_a_private_contract(nodes, private, install, signer):
+@pytest.fixture
+def forge(install):
+    """Runs forge in a project with the contract Counter and a script that deploys it."""
     path = install("forge")
     for name in ("Deploy.sol", "solc"):
         shutil.copy(DATA / "private_url" / name, path)
     (path / "Counter.sol").write_text(COUNTER["source"])
     (path / "foundry.toml").write_text(f'[profile.default]\nsolc = "{path}/solc"\nevm_version = "cancun"\nlibs = []\n')
+    return partial(run_in, path, "forge")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("signer", ["node", "key"])
+@pytest.mark.parametrize("command", ["script", "create"])
+def test_forge_deploys_a_private_contract(nodes, private, forge, command, signer):
     key = ["--private-key", AccountKey.fresh().secret.hex()]
-    signing = ["--unlocked", "--sender", private.account] if signer == "node" else key
+    account = ["--unlocked", "--sender" if command == "script" else "--from", private.account]
+    options = ["--broadcast", "--json", "--rpc-url", private.url, *(account if signer == "node" else key)]
     first_block = height_of(nodes[0])
 
-    output = run_in(path, "forge", "script", "Deploy.sol", "--broadcast", "--json", "--rpc-url", private.url, *signing)
+    if command == "script":
+        contract = json.loads(forge("script", "Deploy.sol", *options).splitlines()[0])["returns"]["counter"]["value"]
+    else:
+        contract = json.loads(forge("create", "Counter.sol:Counter", *options))["deployedTo"]
+        private.receipt(private.send(to=contract, data=f"{ADD}{7:064x}"))
 
-    assert_only_parties_have(json.loads(output.splitlines()[0])["returns"]["counter"]["value"], nodes)
+    assert_only_parties_have(contract, nodes)
     assert_only_markers_since(first_block, nodes[0])
 
 
@@ -260,6 +274,8 @@ def test_python_api_gives_the_private_url_and_changes_parties(network, nodes):
         assert [node.stored(contract, receipt) for node in nodes] == [7, 7, None]
 
         opened.add_party(third, contract)
+        with pytest.raises(RpcError, match="use this node's private URL /private/node2,node3;"):
+            Client(first.private_url(second)).send(to=contract, data=STORAGE.set_data(8))
         opened.remove_party("node2", contract)
         client = Client(first.private_url(third))
         receipt = client.receipt(client.send(to=contract, data=STORAGE.set_data(8)))
