@@ -61,7 +61,7 @@ _COMMANDS = {
         "permissions:permissions",
         "Show and change which accounts may send transactions and deploy contracts. Consensus enforces this.",
     ),
-    "rules": ("rules:rules", "Show the fork and the gas limit, and change the gas limit by vote."),
+    "rules": ("rules:rules", "Show the fork and the gas limit, and change them by vote."),
     "api-key": ("api_keys:api_key", "Add, list and remove the API keys of JSON-RPC."),
     "private": ("private:private", "Show private contracts, and add, remove or replace their parties."),
     "fault": (
