@@ -10,7 +10,7 @@ import pytest
 
 from support.compose_projects import Project
 
-pytestmark = [pytest.mark.compose, pytest.mark.slow]
+pytestmark = pytest.mark.compose
 
 
 def inside(bank: Project, script: str, *, code: int | None = 0) -> str:

@@ -14,7 +14,7 @@ from support.commands import COMMAND
 from support.compose_projects import Project, docker, eventually, quorumkit
 from support.node_files import read_node_file
 
-pytestmark = [pytest.mark.compose, pytest.mark.slow]
+pytestmark = pytest.mark.compose
 
 
 @pytest.fixture(scope="module")

@@ -17,7 +17,7 @@ from support.earlier import FACTS, unpack
 from support.paths import ROOT
 from support.ports import free_ports
 
-pytestmark = [pytest.mark.compose, pytest.mark.slow]
+pytestmark = pytest.mark.compose
 
 
 @pytest.mark.slow

@@ -10,7 +10,7 @@ import pytest
 from support import tutorial
 from support.compose_projects import Project
 
-pytestmark = [pytest.mark.compose, pytest.mark.slow]
+pytestmark = pytest.mark.compose
 
 
 def test_tutorial_with_compose(engine: None, tmp_path: Path) -> None:

@@ -110,7 +110,6 @@ def organisations(default_tag: str, join_secret: str, new_namespace: Callable[[]
             organisation.abandon()
 
 
-@pytest.mark.slow
 def test_two_releases_share_a_private_contract(organisations: list[Organisation]) -> None:
     first, second, _ = organisations
     assert first.wait_for(peers=1)["name"] == "node1"
@@ -121,14 +120,12 @@ def test_two_releases_share_a_private_contract(organisations: list[Organisation]
     assert "holds 42" in second.test()
 
 
-@pytest.mark.slow
 def test_installed_release_keeps_its_node_numbers(organisations: list[Organisation]) -> None:
     second = organisations[1]
     upgrade = ["helm", "upgrade", "-n", second.namespace, second.name, CHART, "--reuse-values"]
     assert "was installed with 2" in command(*upgrade, "--set=consortium.firstNode=1", code=1).stderr
 
 
-@pytest.mark.slow
 def test_organisations_join_and_leave(organisations: list[Organisation], join_secret: str, default_tag: str) -> None:
     first, second, third = organisations
     third.join(organisations, join_secret, default_tag)

@@ -12,8 +12,6 @@ import pytest
 import release as packages
 from support.cluster import Release, command
 
-pytestmark = [pytest.mark.slow]
-
 
 @pytest.fixture
 def release(new_namespace: Callable[[], str]) -> Iterator[Release]:

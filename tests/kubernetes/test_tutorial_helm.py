@@ -6,12 +6,8 @@ import os
 from collections.abc import Callable
 from pathlib import Path
 
-import pytest
-
 from support import tutorial
 from support.cluster import LOADER, command
-
-pytestmark = [pytest.mark.slow]
 
 
 def test_tutorial_with_helm(load_image: Callable[[str], None], tmp_path: Path) -> None:

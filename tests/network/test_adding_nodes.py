@@ -11,7 +11,7 @@ import pytest
 from support.clique import CLIQUE
 from support.networks import RunningNetwork, begin, eventually, quorumkit
 
-pytestmark = [pytest.mark.network, pytest.mark.slow]
+pytestmark = pytest.mark.network
 
 
 def ask_for(network: RunningNetwork, observers: int) -> None:

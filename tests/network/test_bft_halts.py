@@ -9,7 +9,7 @@ import pytest
 from quorumkit.engines.bft.cometbft_files import SIGNED
 from support.networks import eventually, quorumkit
 
-pytestmark = [pytest.mark.slow, pytest.mark.network, pytest.mark.usefixtures("bft")]
+pytestmark = [pytest.mark.network, pytest.mark.usefixtures("bft")]
 
 REASON = "blocks cannot continue"
 REMEDY = "quorumkit validators resume"

@@ -29,7 +29,7 @@ from support.browser import Dashboard, checked_page, chromium, new_page, visit
 from support.networks import TIMEOUT, RunningNetwork, brought_up, eventually
 from support.ports import free_ports
 
-pytestmark = [pytest.mark.network, pytest.mark.slow]
+pytestmark = pytest.mark.network
 
 
 @pytest.fixture(scope="module")

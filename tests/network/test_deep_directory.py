@@ -10,7 +10,6 @@ from support.goquorum import GOQUORUM, needs_goquorum
 from support.networks import brought_up
 
 pytestmark = [
-    pytest.mark.slow,
     pytest.mark.network,
     needs_goquorum,
 ]

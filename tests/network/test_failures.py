@@ -20,7 +20,7 @@ from support.clique import CLIQUE
 from support.networks import TIMEOUT, RunningNetwork, destroy, eventually, processes_of, quorumkit
 from support.ports import free_block
 
-pytestmark = [pytest.mark.network, pytest.mark.slow]
+pytestmark = pytest.mark.network
 
 NewNetwork = Callable[[str], RunningNetwork]
 

@@ -15,7 +15,7 @@ from support import tutorial
 from support.commands import COMMAND
 from support.paths import ROOT
 
-pytestmark = [pytest.mark.network, pytest.mark.slow]
+pytestmark = pytest.mark.network
 
 EXAMPLES = sorted(path.parent.name for path in ROOT.glob("examples/*/quorumkit.yaml"))
 

@@ -13,7 +13,7 @@ import pytest
 from support.clique import CLIQUE
 from support.networks import TIMEOUT, RunningNetwork, begin, eventually, kill_all, processes_of
 
-pytestmark = [pytest.mark.network, pytest.mark.slow]
+pytestmark = pytest.mark.network
 
 NewNetwork = Callable[[str], RunningNetwork]
 

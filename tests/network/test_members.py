@@ -16,7 +16,7 @@ from quorumkit.engines.bft.validator_contract import ADDRESS
 from quorumkit.errors import RpcError
 from support.networks import RunningNetwork, begin, brought_up, eventually
 
-pytestmark = [pytest.mark.network, pytest.mark.slow]
+pytestmark = pytest.mark.network
 
 
 @pytest.fixture(scope="module")

@@ -11,7 +11,7 @@ import pytest
 from support.clique import CLIQUE
 from support.networks import TIMEOUT, RunningNetwork, begin, processes_of, quorumkit
 
-pytestmark = [pytest.mark.network, pytest.mark.slow]
+pytestmark = pytest.mark.network
 
 NewNetwork = Callable[[str], RunningNetwork]
 

@@ -14,7 +14,7 @@ from quorumkit.engines.base import Binary
 from support import tutorial
 from support.paths import ROOT
 
-pytestmark = [pytest.mark.network, pytest.mark.slow]
+pytestmark = pytest.mark.network
 
 PAGE = ROOT / "docs/how-to/several-organisations.md"
 

@@ -27,7 +27,7 @@ from support import cells
 from support.networks import RunningNetwork, begin, brought_up, eventually, quorumkit
 from support.private_model import Contract, Model
 
-pytestmark = [pytest.mark.network, pytest.mark.slow]
+pytestmark = pytest.mark.network
 
 STEPS = int(os.environ.get("QUORUMKIT_MODEL_STEPS", "80"))
 SEED = int(os.environ.get("QUORUMKIT_MODEL_SEED", "1"))

@@ -25,7 +25,7 @@ from quorumkit.engines.base import Binary
 from quorumkit.model.node_record import read_record
 from support.networks import TIMEOUT, RunningNetwork, brought_up, eventually
 
-pytestmark = [pytest.mark.network, pytest.mark.slow]
+pytestmark = pytest.mark.network
 
 COUNTER = Path(__file__).parents[1] / "data/Counter.json"
 """A contract with an event."""

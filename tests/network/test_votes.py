@@ -12,7 +12,7 @@ from support.clique import CLIQUE
 from support.goquorum import GOQUORUM, needs_goquorum
 from support.networks import RunningNetwork, brought_up, eventually, quorumkit
 
-pytestmark = [pytest.mark.network, pytest.mark.slow]
+pytestmark = pytest.mark.network
 
 
 def arguments(consensus: str) -> list[str]:

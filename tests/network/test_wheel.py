@@ -11,7 +11,7 @@ import clients_wheel
 import release
 from quorumkit.engines.base import Binary
 
-pytestmark = [pytest.mark.network, pytest.mark.slow]
+pytestmark = pytest.mark.network
 
 
 @pytest.fixture(scope="module")

@@ -12,7 +12,7 @@ from eth_account import Account
 from quorumkit.errors import RpcError
 from support.networks import RunningNetwork, destroy, eventually, processes_of
 
-pytestmark = [pytest.mark.network, pytest.mark.slow]
+pytestmark = pytest.mark.network
 
 ACCOUNTS = [Account.create() for _ in range(4)]
 EACH = 12

@@ -21,7 +21,7 @@ from support.block_production import assert_halted, wait_for_blocks
 from support.networks import TIMEOUT, RunningNetwork, begin, brought_up, eventually
 from support.private_contracts import all_parties_agree, private_to, read
 
-pytestmark = [pytest.mark.network, pytest.mark.slow]
+pytestmark = pytest.mark.network
 
 
 @pytest.fixture(scope="module")

@@ -17,7 +17,7 @@ import pytest
 from support.paths import ROOT
 from support.tm_processes import until
 
-pytestmark = [pytest.mark.network, pytest.mark.slow]
+pytestmark = pytest.mark.network
 
 
 def start_to_crash(manager, step: str) -> None:
