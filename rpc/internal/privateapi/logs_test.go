@@ -118,6 +118,9 @@ func TestSubscriptionSendsPrivateLogs(t *testing.T) {
 	undone := logAt(8, 1<<20, contract)
 	undone.Removed = true
 	x.blocks <- private.Block{Number: 4, Logs: x.logs[:1]}
+	for len(x.blocks) > 0 { // the subscription reads the executor's position before it takes a block
+		time.Sleep(time.Millisecond)
+	}
 	x.run(10)
 	x.blocks <- private.Block{Number: 8, Logs: x.logs[1:]}
 	x.blocks <- private.Block{Number: 8, Logs: []*types.Log{undone}, Removed: true}

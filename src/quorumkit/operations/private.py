@@ -176,7 +176,10 @@ def _member(overview: Overview, text: str) -> Party:
 def _leaving(overview: Overview, text: str) -> list[Party]:
     """Returns the keys that a name stands for. Refuses a name that stands for a present and a former party."""
     found = _find(overview, text)
-    in_use = {party for contract in overview.contracts.values() for party in contract.parties}
+    # A removed party's copy keeps the parties that the contract had then.
+    in_use = {
+        party for contract in overview.contracts.values() if contract.state != "left" for party in contract.parties
+    }
     present = [each for each in found if each.membership != "former"]
     former = [each for each in found if each.membership == "former" and each in in_use]
     if present and former:

@@ -51,6 +51,12 @@ def test_a_name_is_refused_if_it_could_mean_the_present_or_a_former_key() -> Non
     assert replacing(["node2"])(known) == Request(replace={OLD_TWO.key: TWO.key})
 
 
+def test_a_former_key_in_the_copy_of_a_removed_party_does_not_make_a_name_ambiguous() -> None:
+    copy = Contract(f"0x{2:040}", (OLD_TWO,), (), "left", {"node1": "left"})
+    request = removing(["node2"])(overview(contract(ONE, TWO), copy))
+    assert request.applied_to([ONE.key, TWO.key]) == Request(remove=(TWO.key,))
+
+
 def test_a_successor_takes_only_one_place() -> None:
     request = Request(replace={"old": "new", "older": "new"})
     assert request.applied_to(["other", "old", "older"]) == Request(remove=("older",), replace={"old": "new"})
