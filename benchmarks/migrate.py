@@ -2,7 +2,7 @@
 
     QUORUMKIT_GOQUORUM=/path/to/geth .venv/bin/python benchmarks/migrate.py [--contracts 1000] [SLOTS…]
 
-Each size is a network of two nodes with SLOTS public and SLOTS private slots, in `--contracts` public and as many
+Each size is a raft network of two nodes with SLOTS public and SLOTS private slots, in `--contracts` public and as many
 private contracts. Both nodes are parties. The reference only reads: `debug_dumpBlock` of the public state, and of each
 node's private state. Processor time is that of the command, and of all old and new nodes together. Memory is the peak
 of one process.
@@ -25,6 +25,7 @@ from pathlib import Path
 import psutil
 
 from measuring import (
+    ENGINES,
     QUORUMKIT,
     Load,
     Table,
@@ -143,12 +144,14 @@ def main() -> None:
     arguments = parser.parse_args()
     if "goquorum" not in engines_here():
         skip("QUORUMKIT_GOQUORUM names no GoQuorum binary")
+    # QBFT drops a block that takes longer than its period to build, so it might never take the large deployments.
+    ENGINES["raft"] = ENGINES["goquorum"].replace("qbft", "raft")
     contracts, sizes = (10, [1000]) if arguments.quick else (arguments.contracts, arguments.slots)
     times = ("`migrate`", "ratio to the dump", "processor: command", "nodes")
     table = Table("public + private slots", *times, f"peak MB: {KINDS[0]}", *KINDS[1:], "load")
     for slots in sizes:
         public = slots if arguments.public is None else arguments.public
-        with running_network("goquorum", f"genesis: {{gas_limit: {GAS_LIMIT}}}", validators=1, observers=1) as old:
+        with running_network("raft", f"genesis: {{gas_limit: {GAS_LIMIT}}}", validators=1, observers=1) as old:
             asyncio.run(fill(old, contracts, public, slots))
             load = Load()
             dumps, rounds = zip(
