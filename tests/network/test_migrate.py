@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
+import shutil
 
 import pytest
 
+from quorumkit.errors import RpcError
 from support.fake_migration import accounts_of_genesis
 from support.goquorum import needs_goquorum
 from support.migration import EXPORTS, STORAGE, deploy, key, old_network, run_application, send, values
@@ -46,6 +49,31 @@ def assert_application_continues(new, contracts):
     assert values(new, contracts["pair"]) == [13, 13, None]
     assert values(new, second_child) == [None, 24, 24]
     assert values(new, contracts["child"]) == [None, 23, 23]
+
+
+def assert_imported_state_is_safe(new, contracts, backup):
+    """An imported contract returns after lost stores, reaches a later party, and is in a backup."""
+
+    def reads(*expected):
+        with contextlib.suppress(RpcError):  # a node is catching up
+            return values(new, contracts["child"]) == [*expected]
+        return False
+
+    new.on_node("node stop node2")
+    shutil.rmtree(new.node(2) / "data/private")
+    for file in new.node(2).glob("tm/payloads.sqlite*"):
+        file.unlink()
+    new.on_node("node start node2")
+    eventually(lambda: reads(None, 23, 23), "the contract after lost stores")
+
+    new.on_node("private add-party node1", contracts["child"])
+    eventually(lambda: reads(23, 23, 23), "the contract on a later party")
+
+    for words in (("backup", new.path, "--to", backup), ("destroy", new.path, "--yes"), ("restore", backup, new.path)):
+        done = quorumkit(*words, env={"QUORUMKIT_PASSPHRASE": "a test"})
+        assert done.code == 0, done.err
+    new.up()
+    eventually(lambda: reads(23, 23, 23), "the contract after a restore")
 
 
 def assert_only_senders_differ(old, new):
@@ -115,6 +143,7 @@ def test_members_import_their_own_exports(tmp_path, new):
     assert third == dict.fromkeys(("disputed", "factory", "factory2", "child", "child2"), "moved")
     assert {*member(1, code=0).values(), *member(2, code=0).values()} == {"moved"}
     assert_application_continues(new, contracts)
+    assert_imported_state_is_safe(new, contracts, tmp_path / "backup")
 
 
 @pytest.mark.slow

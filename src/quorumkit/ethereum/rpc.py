@@ -283,6 +283,7 @@ class IpcRpc:
         try:
             while line := await self._reader.readline():
                 self._dispatch(self._decode(line))
+                del line  # a cancelled task keeps its variables until the next full garbage collection
                 received += 1
                 if received % _YIELD_AFTER == 0:
                     await asyncio.sleep(0)
