@@ -182,9 +182,12 @@ class FakeImporter:
         change = {"address": address(len(self.changes) + 1), "contracts": [*imports], "imports": imports}
         change |= {"parties": [], "add": parties, "missing": parties, "proposer": self.key, "state": "open"}
         self.changes.append(change)
-        return {"address": change["address"], "transaction": self.quorumkit_votePartyChange(change["address"], True)}
+        return {"address": change["address"], "transaction": self._vote(change["address"], True)}
 
     def quorumkit_votePartyChange(self, proposal: str, approves: bool) -> str:
+        return self._vote(proposal, approves)
+
+    def _vote(self, proposal: str, approves: bool) -> str:
         (change,) = (each for each in self._own() if each["address"] == proposal)
         if differing := [who for who, proposed in change["imports"].items() if self.staged.get(who) != proposed]:
             raise RpcError(f"this node has staged another state of {', '.join(differing)} than the proposer")

@@ -188,9 +188,11 @@ def test_interrupted_import_continues(migrate, networks):
     def fail(*_):
         raise RpcError("node2: connection lost")
 
-    networks.importers["node2"].quorumkit_votePartyChange = fail
+    for importer in networks.importers.values():  # the order of the keys decides which node proposes
+        importer.quorumkit_votePartyChange = fail
     assert "connection lost" in migrate().err
-    del networks.importers["node2"].quorumkit_votePartyChange
+    for importer in networks.importers.values():
+        del importer.quorumkit_votePartyChange
 
     assert migrate().code == 0
     assert [change["state"] for change in networks.importers["node1"].changes] == ["done", "done"]

@@ -43,7 +43,10 @@ async def test_many_payloads_come_in_order_with_their_senders(tmp_path: Path) ->
         assert to_another is None
 
 
-async def test_payloads_that_are_sent_together_reach_all_their_parties_and_nobody_else(tmp_path: Path) -> None:
+async def test_payloads_that_are_sent_together_reach_all_their_parties_and_nobody_else(
+    tmp_path: Path, monkeypatch
+) -> None:
+    monkeypatch.setattr(peers, "PUSH_DEADLINE", 60.0)  # all four managers share one thread
     payloads = [b"twice", b"twice", bytes(300_000), *(b"%d" % number for number in range(97))]
 
     async with network(tmp_path, 4, always_send_to=[2]) as (first, second, regulator, outsider):

@@ -15,7 +15,7 @@ import aiohttp
 import pytest
 from aiohttp import web
 
-from quorumkit.engines.bft import light_server, sync
+from quorumkit.engines.bft import light_client, light_server, sync
 from quorumkit.engines.bft.fork_time import NEVER
 from quorumkit.engines.bft.light_client import ask_by_http, heights_of
 from quorumkit.engines.bft.light_server import LightServer
@@ -185,7 +185,8 @@ async def test_absent_or_hanging_cometbft_is_reported(tmp_path: Path, monkeypatc
             await ask_by_http(url, "status", {})
 
 
-async def test_requests_are_rate_limited_and_serialised(tmp_path: Path) -> None:
+async def test_requests_are_rate_limited_and_serialised(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(light_client, "_TIMEOUT", 60.0)  # the last request waits for all others
     async with running(tmp_path, rate_limiter=RateLimiter(rate=0.0, burst=20)) as (comet, url):
         asking = [asyncio.create_task(ask_by_http(url, "commit", {})) for _ in range(30)]
         answers = await asyncio.gather(*asking, return_exceptions=True)
