@@ -10,6 +10,7 @@ them again.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import struct
 from collections.abc import Iterable, Sequence
@@ -20,7 +21,7 @@ from quorumkit.tm.enclave import Enclave
 from quorumkit.tm.errors import BadRequestError, WireError
 from quorumkit.tm.peers import PeerClient, describe
 from quorumkit.tm.store import Store, StoredDigest
-from quorumkit.util.tasks import Backoff, wait_for_event
+from quorumkit.util.tasks import Backoff
 
 MAX_DIGESTS = 1000
 """Digests in one request or response."""
@@ -141,11 +142,12 @@ class Digests:
         """
         if after is None:
             return self._store.last_received_digest(), []
-        news = self._news
-        found = self._store.received_digests(after, MAX_DIGESTS)
-        if not found and not self._ending:
-            await wait_for_event(news, _WAIT)
-            found = self._store.received_digests(after, MAX_DIGESTS)
+        found: list[StoredDigest] = []
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_WAIT):
+                # A party may send digests again that this node has already.
+                while not (found := self._store.received_digests(after, MAX_DIGESTS)) and not self._ending:
+                    await self._news.wait()
         return found[-1].number if found else after, found
 
     def _deliver(self, parties: Iterable[bytes]) -> None:
