@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from collections.abc import Callable, Iterator
 
 import pytest
@@ -123,3 +124,18 @@ def test_added_party_gets_a_contract_back_after_it_lost_its_stores(release: Rele
     release.delete_pods(1)
     eventually(lambda: has_code(1), "the contract after the restart")
     assert not has_code(2)
+
+
+@pytest.mark.slow
+def test_validators_in_pods_vote_for_amsterdam(release: Release) -> None:
+    release.whole(4)
+    vote = ["quorumkit", "rules", "set", "--fork", "amsterdam", "--at", str(int(time.time()) + 70)]
+    for index, code in ((0, 3), (1, 3), (2, 0)):
+        release.kubectl("exec", f"mynet-{index}", "--", *vote, code=code)
+
+    def has_forked() -> bool:
+        return "fork: amsterdam" in release.kubectl("exec", "mynet-3", "--", "quorumkit", "rules", code=None)
+
+    eventually(has_forked, "the fork on the validator that did not vote")
+    release.whole(4)
+    assert "a private contract reads 42" in release.test()
