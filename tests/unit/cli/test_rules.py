@@ -1,4 +1,4 @@
-"""What `quorumkit rules` accepts and prints."""
+"""The arguments and output of `quorumkit rules`."""
 
 from __future__ import annotations
 
