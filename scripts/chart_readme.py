@@ -66,7 +66,7 @@ def documented_values() -> list[Value]:
     """
     text = (CHART / "values.yaml").read_text(encoding="utf-8")
     defaults = YAML(typ="safe", pure=True).load(text)
-    found = [Value(path, _at(defaults, path), said) for path, said in _comments(text)]
+    found = [Value(path, _at(defaults, path), comment) for path, comment in _comments(text)]
     covered = {value.path for value in found}
     for path in _leaves(defaults):
         parts = path.split(".")
@@ -78,21 +78,21 @@ def documented_values() -> list[Value]:
 def _comments(text: str) -> Iterator[tuple[str, str]]:
     """Yields paths with their descriptions."""
     path: list[tuple[int, str]] = []
-    said: list[str] = []
+    comment: list[str] = []
     for line in text.splitlines():
         stripped = line.strip()
         if stripped.startswith("# -- "):
-            said = [stripped.removeprefix("# -- ")]
-        elif stripped.startswith("#") and said:
-            said.append(stripped.removeprefix("#").strip())
+            comment = [stripped.removeprefix("# -- ")]
+        elif stripped.startswith("#") and comment:
+            comment.append(stripped.removeprefix("#").strip())
         elif match := re.match(r"( *)([A-Za-z]\w*):", line):
             indent = len(match[1])
             path = [(depth, name) for depth, name in path if depth < indent] + [(indent, match[2])]
-            if said:
-                yield ".".join(name for _, name in path), " ".join(said)
-            said = []
+            if comment:
+                yield ".".join(name for _, name in path), " ".join(comment)
+            comment = []
         else:
-            said = []
+            comment = []
 
 
 def _at(values: Any, path: str) -> Any:

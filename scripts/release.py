@@ -135,9 +135,9 @@ def check_installed(package: Path, folder: Path) -> None:
         ([program, "doctor", "--json"], '"ok"'),
         ([str(bin_ / "python"), "-P", "-c", script], "0x"),
     ):
-        said = _run(command, folder)
-        if part not in said:
-            raise RuntimeError(f"{' '.join(command)}: its output has no {part!r}:\n{said}")
+        output = _run(command, folder)
+        if part not in output:
+            raise RuntimeError(f"{' '.join(command)}: its output has no {part!r}:\n{output}")
 
 
 def check_clients(clients: Path, folder: Path) -> None:
@@ -157,9 +157,9 @@ def check_clients(clients: Path, folder: Path) -> None:
             _run([program, "up", "-n", "2", "--consensus", consensus, "--verify", "clients"], folder, **without_go)
         finally:
             _run([program, "destroy", "--yes", "clients"], folder, **without_go)
-    said = _run([program, "doctor", "--json"], folder, **without_go)
-    if said.count("from the package quorumkit-clients") != len(PROGRAMS):
-        raise RuntimeError(f"doctor: a program does not come from the wheel:\n{said}")
+    output = _run([program, "doctor", "--json"], folder, **without_go)
+    if output.count("from the package quorumkit-clients") != len(PROGRAMS):
+        raise RuntimeError(f"doctor: a program does not come from the wheel:\n{output}")
 
 
 def _run(command: Sequence[str], folder: Path, **variables: str) -> str:

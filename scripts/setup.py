@@ -122,19 +122,19 @@ def _progress(text: str) -> Iterator[_Line]:
 
 def _run(command: list[str], show: _Line) -> None:
     """Runs a command, and prints its output only if it fails."""
-    said = []
+    output = []
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as process:
         assert process.stdout is not None
         for line in process.stdout:
-            said.append(line)
+            output.append(line)
             if line.startswith("Collecting "):
                 show.detail = line.split()[1].split("==")[0]
             elif line.startswith("Installing "):
                 show.detail = "unpacking"
     if process.returncode != 0:
         show.end()
-        sys.stderr.write("".join(said[-20:]))
-        hint = "install it with your system's packages (Debian: python3-venv)" if "ensurepip" in "".join(said) else ""
+        sys.stderr.write("".join(output[-20:]))
+        hint = "install it with your system's packages (Debian: python3-venv)" if "ensurepip" in "".join(output) else ""
         sys.exit(f"error: {' '.join(command[:4])} … failed\n" + (f"  try: {hint}\n" if hint else ""))
 
 

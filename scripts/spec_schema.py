@@ -139,9 +139,9 @@ def _model(model: type[BaseModel], path: str) -> _Schema:
         found = _with_short_forms(name, _SHARPENED.get(full) or _field(written[name]))
         default = {"default": written[name]["default"]} if _has_default(written[name], full) else {}
         properties[name] = {"description": comments[name], **found, **default}
-    said = {"description": " ".join((inspect.getdoc(model) or "").split())}
+    description = {"description": " ".join((inspect.getdoc(model) or "").split())}
     return {
-        **said,
+        **description,
         "type": "object",
         "properties": properties,
         **({"required": required} if required else {}),

@@ -54,7 +54,7 @@ def browser() -> Iterator[Browser]:
 def dashboard(network: RunningNetwork) -> Iterator[Dashboard]:
     """The dashboard of a network with a pending vote."""
     candidate = network.reported()["node5"]
-    network.tell("node_propose", "node1", candidate["account"].lower(), candidate["further_keys"], True)
+    network.control("node_propose", "node1", candidate["account"].lower(), candidate["further_keys"], True)
     with Dashboard(str(network.path), "--allow-actions") as dashboard:
         yield dashboard
 
@@ -159,9 +159,9 @@ def test_gateway_forwards_to_a_ready_node(network: RunningNetwork) -> None:
 
     assert in_thread(led_to) == "node5"  # the observer
     assert in_thread(subscribes)
-    network.tell("node_stop", ["node5"])
+    network.control("node_stop", ["node5"])
     assert in_thread(led_to) != "node5"  # at once: nobody listens there
-    network.tell("node_start", ["node5"])
+    network.control("node_start", ["node5"])
     eventually(lambda: network.reported()["node5"]["state"] == "running", "node5 is back")
 
 

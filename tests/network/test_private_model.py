@@ -138,10 +138,10 @@ class Nodes:
         return eventually(look, f"the receipt of {transaction} on {node}", pause=0.02)
 
     def stop(self, node: str) -> None:
-        self.network.tell("node_stop", [node])
+        self.network.control("node_stop", [node])
 
     def start(self, node: str) -> None:
-        self.network.tell("node_start", [node])
+        self.network.control("node_start", [node])
 
     def wait_until_complete(self) -> None:
         eventually(self.network.complete, "all nodes run with all peers", pause=0.2)
@@ -332,7 +332,7 @@ class Run:
     def _kill(self, node: str) -> None:
         before = self.network.reported()[node]["processes"]
         processes = self._chance.choice([[], ["tm"], sorted(before)[-1:]])
-        self.network.tell("node_fault", node, {"kind": "kill", "processes": processes})
+        self.network.control("node_fault", node, {"kind": "kill", "processes": processes})
 
         def has_restarted() -> bool:
             now = self.network.reported()[node]["processes"]

@@ -74,10 +74,10 @@ class Pool:
         self._writers: list[asyncio.StreamWriter] = []
         self._server: asyncio.Server | None = None
 
-    def take(self, *those: tuple[dict[str, Any], str], tell: bool = True) -> None:
-        for reported, raw in those:
+    def take(self, *transactions: tuple[dict[str, Any], str], notify: bool = True) -> None:
+        for reported, raw in transactions:
             self.pending[reported["hash"]] = (reported, raw)
-            for follower in self._followers if tell else ():
+            for follower in self._followers if notify else ():
                 follower.write(notification(reported))
 
     def _content(self, show):

@@ -101,9 +101,9 @@ class RunningNetwork:
 
     def reported(self) -> dict[str, dict[str, Any]]:
         """Returns the nodes by name from the node program, which is faster than a command."""
-        return {node["name"]: node for node in self.tell("node_status")}
+        return {node["name"]: node for node in self.control("node_status")}
 
-    def tell(self, method: str, *params: Any) -> Any:
+    def control(self, method: str, *params: Any) -> Any:
         """Calls the node program from another thread, because some tests run an event loop in theirs."""
 
         async def call() -> Any:

@@ -32,7 +32,7 @@ class Chain:
         """The number of changes that are skipped although they have enough votes."""
         self.ends_at: int | None = None
         self.when_block: Callable[[], None] = lambda: None
-        platform.answers |= {"node_validators": self.tell, "node_propose": self.propose}
+        platform.answers |= {"node_validators": self.report_validators, "node_propose": self.propose}
         platform.clients = dict.fromkeys(self.of, lambda: cast("Rpc", Client(self)))
 
     @property
@@ -43,7 +43,7 @@ class Chain:
     def needed(self) -> int:
         return len(self.validators) // 2 + 1
 
-    def tell(self, name: str, asked: str, blocks: int) -> dict[str, Any]:
+    def report_validators(self, name: str, asked: str, blocks: int) -> dict[str, Any]:
         assert name == asked
         made = [Validator(address, 0, proposed=blocks, signed=blocks) for address in self.validators]
         votes = tuple(Vote(voter, about, admits) for (voter, about), admits in self.votes.items())

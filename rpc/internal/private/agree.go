@@ -106,7 +106,7 @@ func (x *Executor) sendUnsent(ctx context.Context) bool {
 	for {
 		digests, err := x.takeUnsent()
 		if err == nil && len(digests) > 0 {
-			err = x.manager.tell(ctx, digests)
+			err = x.manager.sendDigests(ctx, digests)
 		}
 		if err != nil {
 			x.lock.Lock()

@@ -33,7 +33,7 @@ func TestManagerFailureHoldsBackPrivateBlocks(t *testing.T) {
 	n.Unlock()
 	n.set(a, 0, contract, 1, 2)
 	after := n.commit()
-	n.until("the reason is told", func() bool { return strings.Contains(a.Status().Problem, "the disk is full") })
+	n.until("the reason is reported", func() bool { return strings.Contains(a.Status().Problem, "the disk is full") })
 	if status := a.Status(); status.Block != before || status.Head != after {
 		t.Errorf("%+v", status)
 	}
@@ -152,18 +152,18 @@ func TestWithheldContractIsNoticedAmongManyUnknown(t *testing.T) {
 	}
 	n.commit(a)
 	manager := n.managers["B"]
-	told := func(count int) {
-		n.until("A has told its digests", func() bool {
+	waitForDigests := func(count int) {
+		n.until("A has sent its digests", func() bool {
 			n.Lock()
 			defer n.Unlock()
 			return len(manager.digests) >= count
 		})
 	}
-	told(2 * maxUnknownContracts)
+	waitForDigests(2 * maxUnknownContracts)
 	n.managers["A"].withheld = []string{"B"}
 	_, withheld := n.private(a, 0, nil, box, "B")
 	block := n.commit(a)
-	told(2*maxUnknownContracts + 1)
+	waitForDigests(2*maxUnknownContracts + 1)
 	n.Lock()
 	for i := range maxUnknownContracts {
 		manager.digests = slices.Insert(manager.digests, 0, digest{Contract: common.Address{byte(i)}, Block: 1 << 60, Party: "C"})

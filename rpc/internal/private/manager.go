@@ -167,8 +167,8 @@ type digest struct {
 	Party    string         `json:"party,omitempty"`   // sender
 }
 
-// tell sends digests to their contracts' other parties.
-func (m *manager) tell(ctx context.Context, digests []digest) error {
+// sendDigests sends digests to their contracts' other parties.
+func (m *manager) sendDigests(ctx context.Context, digests []digest) error {
 	return m.ask(ctx, http.MethodPost, "/digests", map[string]any{"digests": digests}, nil)
 }
 

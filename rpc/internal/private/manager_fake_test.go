@@ -67,8 +67,8 @@ func (n *network) manager(party string) *fakeManager {
 	route("/sendlabelled", m.sendLabelled)
 	route("/receivemany", m.receive)
 	route("/arrivals", m.arrived)
-	route("POST /digests", m.tell)
-	route("GET /digests", m.told)
+	route("POST /digests", m.postDigests)
+	route("GET /digests", m.getDigests)
 	server := &http.Server{Handler: routes}
 	go server.Serve(listener)
 	n.Cleanup(func() { server.Close() })
@@ -177,7 +177,7 @@ func (m *fakeManager) arrived(request *http.Request) (any, error) {
 	return map[string]any{"cursor": len(m.arrivals), "keys": m.arrivals[after:]}, nil
 }
 
-func (m *fakeManager) tell(request *http.Request) (any, error) {
+func (m *fakeManager) postDigests(request *http.Request) (any, error) {
 	var sent struct{ Digests []digest }
 	if err := json.NewDecoder(request.Body).Decode(&sent); err != nil {
 		return nil, err
@@ -192,7 +192,7 @@ func (m *fakeManager) tell(request *http.Request) (any, error) {
 	return map[string]any{}, nil
 }
 
-func (m *fakeManager) told(request *http.Request) (any, error) {
+func (m *fakeManager) getDigests(request *http.Request) (any, error) {
 	after, err := strconv.Atoi(request.URL.Query().Get("after"))
 	if err != nil || after > len(m.digests) {
 		return nil, fmt.Errorf("after %s", request.URL.Query().Get("after"))

@@ -74,7 +74,7 @@ class Actions:
             name = find_node(self._nodes.network.plan, name).name
         if name in self.under_way:
             raise NodeError(f"{name}: busy ({self.under_way[name]})")
-        self._tell(name, _WORDS[action])
+        self._show_progress(name, _WORDS[action])
         task = asyncio.create_task(self._do(action, name, confirmed=confirmed))
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
@@ -122,12 +122,12 @@ class Actions:
             return {"confirm": f"Careful: {reason}."}
 
         def progress(text: str, done: int | None = None, total: int | None = None) -> None:
-            self._tell(name, text)
+            self._show_progress(name, text)
 
         (change,) = await change_validators(network, [candidate], progress, admits=admits, force=confirmed)
         return {"done": change.outcome}
 
-    def _tell(self, name: str, text: str) -> None:
+    def _show_progress(self, name: str, text: str) -> None:
         self.under_way[name] = text
         self._nodes.changes.notify()
 

@@ -124,12 +124,12 @@ class Server:
             response = web.StreamResponse(headers={**HEADERS, "Content-Type": "text/event-stream"})
             await response.prepare(request)
             if request.method == "GET":
-                await self._tell(request, response)
+                await self._send_changes(request, response)
             return response
         finally:
             self._viewers -= 1
 
-    async def _tell(self, request: web.BaseRequest, response: web.StreamResponse) -> None:
+    async def _send_changes(self, request: web.BaseRequest, response: web.StreamResponse) -> None:
         """Sends changes to a viewer until it disconnects or stops reading."""
         seen, edition, state = -1, 0, b""
         while True:

@@ -422,7 +422,7 @@ class Faults:
         self._active[fault.kind] = active
         if fault.seconds is not None:
             active.ending = asyncio.get_running_loop().call_later(fault.seconds, self._end, active)
-        self._tell()
+        self._publish_status()
 
     async def heal(self, kinds: Iterable[Kind] = KINDS) -> list[Kind]:
         """Heals the active faults of these kinds, and returns their kinds."""
@@ -438,7 +438,7 @@ class Faults:
                 active.ending.cancel()
             self._active.pop(kind, None)
         if ended:
-            self._tell()
+            self._publish_status()
         return ended
 
     async def links(self) -> list[Link]:
@@ -469,7 +469,7 @@ class Faults:
                 except (NodeError, OSError):  # for example, the clock of a paused client
                     active.ending = asyncio.get_running_loop().call_later(_HEAL_AGAIN, self._end, active)
 
-    def _tell(self) -> None:
+    def _publish_status(self) -> None:
         self.subject.status.faults = {kind: active.to_json() for kind, active in self._active.items()}
         self.changed()
 

@@ -240,7 +240,7 @@ async def run(
     pace = SenderDelay()
     async with background_tasks(blocks.follow(), pace.measure(), _forward(stop, sending.stopping, blocks.changed)):
         await blocks.ready(timeout)
-        async with background_tasks(_tell(sending, progress, what, total)):
+        async with background_tasks(_report_progress(sending, progress, what, total)):
             await sending.run(timeout)
             busy, pace.late = pace.late, []
             await _all_there(sending, blocks, timeout, finality=nodes.finality)
@@ -248,7 +248,7 @@ async def run(
     return Run(list(sending.sent.values()), Generator(round(pace.cpu, 3), round(late, 4)))
 
 
-async def _tell(sending: Sending, progress: Progress, what: str, total: int) -> None:
+async def _report_progress(sending: Sending, progress: Progress, what: str, total: int) -> None:
     while True:
         there = sum(one.included is not None for one in sending.sent.values())
         if sending.stopping.is_set():

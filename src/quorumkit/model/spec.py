@@ -364,8 +364,8 @@ def engine_problem(spec: NetworkSpec) -> str | None:
         return problem
     if problem := _private_problem(spec, profile):
         return problem
-    said_free = spec.genesis.free_gas or "free_gas" not in spec.genesis.model_fields_set
-    if profile.gas_is_always_free and not said_free:
+    allows_free_gas = spec.genesis.free_gas or "free_gas" not in spec.genesis.model_fields_set
+    if profile.gas_is_always_free and not allows_free_gas:
         return f"genesis.free_gas: gas is always free with {kind}; remove this field"
     if engine.image is not None and not profile.comes_in_image:
         return (

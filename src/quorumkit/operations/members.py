@@ -223,7 +223,9 @@ async def _detach(network: OpenNetwork, name: str, progress: Progress) -> None:
     if network.spec.identities == "exchanged":
         with contextlib.suppress(QuorumkitError):  # its status says how it can return
             await rejoin_member_list(network, name)
-        await tell_each(network, [each for each in node_names(network.spec) if each != name], name, allowed=False)
+        await send_peer_access(
+            network, [each for each in node_names(network.spec) if each != name], name, allowed=False
+        )
     else:
         progress(f"stopping {name}")
         await network.platform.stop([name], progress)
@@ -243,7 +245,7 @@ async def apply_nodes(directory: NetworkDirectory, progress: Progress, *, replac
     return network
 
 
-async def tell_each(
+async def send_peer_access(
     network: OpenNetwork, names: Sequence[str], name: str, *, allowed: bool
 ) -> dict[str, QuorumkitError]:
     """Tells nodes that created their own keys to allow or deny the node `name`. A node that is told about itself knows

@@ -19,7 +19,7 @@ from quorumkit.model.node_record import unknown_to_first_release
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.operations.admission import rejoin_member_list, remove_from_member_list, wait_until_synced
-from quorumkit.operations.members import after_start, apply_nodes, check_change, seated_candidate, tell_each
+from quorumkit.operations.members import after_start, apply_nodes, check_change, seated_candidate, send_peer_access
 from quorumkit.operations.network import find_node, running_network
 from quorumkit.operations.private_members import Notify, affected_contracts, ignore
 from quorumkit.operations.validators import (
@@ -97,10 +97,10 @@ async def set_peer_access(
     if spec.identities == "exchanged":
         progress("updating the other nodes")
         others = [node.name for node in network.plan.nodes if node.name != name]
-        failed = await tell_each(network, others, name, allowed=allowed)
+        failed = await send_peer_access(network, others, name, allowed=allowed)
         if len(failed) == len(others):
             raise NodeError(f"{name}: no other node was reached: {failed[others[0]].message}")
-        await tell_each(network, [name], name, allowed=allowed)
+        await send_peer_access(network, [name], name, allowed=allowed)
         untold = tuple(failed)
     elif not already_applied:
         network = await apply_nodes(directory, progress)
@@ -162,4 +162,4 @@ async def allow_again(directory: NetworkDirectory, names: Sequence[str]) -> None
     if spec.identities == "exchanged" and directory.is_network(spec):
         others = [node for node in node_names(spec) if node not in names]
         for name in names:
-            await tell_each(OpenNetwork(directory, spec), others, name, allowed=True)
+            await send_peer_access(OpenNetwork(directory, spec), others, name, allowed=True)

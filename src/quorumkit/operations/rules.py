@@ -93,11 +93,11 @@ async def _require_fork(voters: Voters, states: Mapping[str, RulesState]) -> Non
     must be few enough for blocks to continue without them."""
     lacking = {name for name, state in states.items() if AMSTERDAM not in state.features}
     ready = set()
-    for told in await asyncio.gather(*(voters.fork_support(name) for name in states if name not in lacking)):
+    for support in await asyncio.gather(*(voters.fork_support(name) for name in states if name not in lacking)):
         lacking |= {
-            each.node for each in told if not each.has_fork and (each.validator or each.node in voters.accounts)
+            each.node for each in support if not each.has_fork and (each.validator or each.node in voters.accounts)
         }
-        ready |= {each.validator for each in told if each.has_fork and each.validator}
+        ready |= {each.validator for each in support if each.has_fork and each.validator}
     if lacking:
         raise NodeError(
             f"{', '.join(sorted(lacking))}: the release or the client lacks {AMSTERDAM}",

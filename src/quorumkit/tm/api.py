@@ -325,7 +325,7 @@ class PrivateCalls:
     async def send_digests(self, _: web.BaseRequest, body: bytes) -> web.Response:
         """Takes digests of private contracts for the other parties. GoQuorum does not call this."""
         fields = json_body(body)
-        await self._manager.digests.tell(digests_in(fields))
+        await self._manager.digests.send(digests_in(fields))
         if fields.has("withdraw"):
             await self._manager.digests.withdraw(fields.number("withdraw", MAX_BLOCK))
         return json_answer({})
@@ -539,7 +539,7 @@ class PublicCalls:
         if kind == "all":
             count = await self._manager.resending.resend_all(key)
             log.info("resent %d payloads to %s", count, format_public_key(key))
-            await self._manager.digests.tell_again(key)
+            await self._manager.digests.resend(key)
             return web.Response(text="")
         raise BadRequestError(f"type must be ALL or INDIVIDUAL, not {kind[:40]!r}")
 

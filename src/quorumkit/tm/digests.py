@@ -80,7 +80,7 @@ class Digests:
             task.cancel()
         await asyncio.gather(*self._delivering.values(), return_exceptions=True)
 
-    async def tell(self, digests: Iterable[SharedDigest]) -> None:
+    async def send(self, digests: Iterable[SharedDigest]) -> None:
         """Stores digests for their other parties, and returns before the parties have them.
 
         Raises BadRequestError (this node is no party of a contract), StoreError.
@@ -98,7 +98,7 @@ class Digests:
         await self._store.put_digests_to_send(for_parties)
         self._deliver({party for party, *_ in for_parties})
 
-    async def tell_again(self, party: bytes) -> None:
+    async def resend(self, party: bytes) -> None:
         """Sends all digests to a party that may have lost some. Raises StoreError."""
         await self._store.forget_delivery(party)
         if pausing := self._delivering.pop(party, None):
@@ -165,7 +165,7 @@ class Digests:
                     content = b"".join(
                         _RECORD.pack(each.contract, each.block, each.digest, each.number) for each in now
                     )
-                    await self._peers.tell(party, "digests", self._enclave.seal_message(own, party, content))
+                    await self._peers.post_message(party, "digests", self._enclave.seal_message(own, party, content))
                     await self._store.mark_delivered([each.number for each in now])
                     backoff.start_over()
                 return

@@ -122,7 +122,7 @@ class PeerClient:
         except (aiohttp.ClientError, TimeoutError, OSError, RefusedError, WireError) as error:
             raise PartyUnreachableError(f"{peer.url} did not accept the resent payloads: {describe(error)}") from error
 
-    async def tell(self, holder: bytes, path: str, message: bytes) -> None:
+    async def post_message(self, holder: bytes, path: str, message: bytes) -> None:
         """Sends a message to the transaction manager that holds a key, once.
 
         Raises UnknownPartyError, RefusedError, and aiohttp's errors, OSError, TimeoutError.

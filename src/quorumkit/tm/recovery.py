@@ -177,7 +177,7 @@ class Recovery:
         if request.has("started"):
             if peer := self._parties.peer_of(member):
                 self.retry(peer)
-            await self._digests.tell_again(member)
+            await self._digests.resend(member)
         if request.has("after"):
             response |= await self._offers(member, request.number("after", MAX_BLOCK))
         if request.has("fetch"):

@@ -36,15 +36,15 @@ class Halves:
         self.halves = turns[:2], turns[2:]
 
     def cut(self) -> None:
-        self._tell_all("admin_removeTrustedPeer", "admin_removePeer")
+        self._call_all("admin_removeTrustedPeer", "admin_removePeer")
 
     def join(self) -> None:
-        self._tell_all("admin_addTrustedPeer", "admin_addPeer")
+        self._call_all("admin_addTrustedPeer", "admin_addPeer")
 
-    def _tell_all(self, *methods: str) -> None:
+    def _call_all(self, *methods: str) -> None:
         """Calls both sides of each connection at once, because the next block comes in a second."""
 
-        async def tell(number: int, others: list[int]) -> None:
+        async def call_node(number: int, others: list[int]) -> None:
             async with await IpcRpc.connect(self.network.node(number) / "data/geth.ipc") as rpc:
                 for method in methods:
                     for other in others:
@@ -53,7 +53,7 @@ class Halves:
         async def everyone() -> None:
             one, other = self.halves
             pairs = [(number, theirs) for ours, theirs in ((one, other), (other, one)) for number in ours]
-            await asyncio.gather(*(tell(number, theirs) for number, theirs in pairs))
+            await asyncio.gather(*(call_node(number, theirs) for number, theirs in pairs))
 
         asyncio.run(everyone())
 

@@ -30,7 +30,7 @@ def network(bft: Binary, tmp_path_factory: pytest.TempPathFactory) -> Iterator[R
         yield network
 
 
-def says(network: RunningNetwork, name: str, words: str) -> None:
+def wait_for_error(network: RunningNetwork, name: str, words: str) -> None:
     eventually(lambda: words in (network.reported()[name]["error"] or ""), f"{name} says: {words}")
 
 
@@ -72,13 +72,13 @@ def test_clock_that_is_an_hour_off_changes_nothing(network: RunningNetwork) -> N
 
 def test_node_with_a_failed_disk_gives_a_hint(network: RunningNetwork) -> None:
     network.on_node("fault disk-full", "node4")
-    says(network, "node4", "no space left on the disk")
+    wait_for_error(network, "node4", "no space left on the disk")
     wait_for_blocks(network, 1, 2, 3)
     network.on_node("fault heal")
     wait_for_blocks(network, 1, 4)
 
     network.on_node("fault corrupt", "node4", "--yes")
-    says(network, "node4", "move data/geth/chaindata away")
+    wait_for_error(network, "node4", "move data/geth/chaindata away")
     network.on_node("node stop", "node4")
     shutil.rmtree(network.node(4) / "data/geth/chaindata")
     network.on_node("node start", "node4")

@@ -215,8 +215,8 @@ async def test_exit_code_of_a_short_process_is_not_lost(tmp_path: Path, monkeypa
 async def test_process_that_logs_a_hang_is_stopped(tmp_path: Path) -> None:
     """As CometBFT does when it cannot write a decided block."""
 
-    says = {"exit_reason": lambda line: f"it says {line}", "is_hang_message": lambda line: line == "hello"}
-    async with running_group(tmp_path, [one("c", "b"), one("b", "a", **says), one("a")]) as running:
+    hang_detection = {"exit_reason": lambda line: f"it says {line}", "is_hang_message": lambda line: line == "hello"}
+    async with running_group(tmp_path, [one("c", "b"), one("b", "a", **hang_detection), one("a")]) as running:
         with pytest.raises(NodeError, match="its b has stopped working: it says hello"):
             await running.ending()
     assert running.events[-1] == "end a"

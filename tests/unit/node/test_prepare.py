@@ -72,7 +72,7 @@ QBFT = {
 
 
 @pytest.mark.parametrize(
-    ("genesis", "told_by_client"),
+    ("genesis", "client_hash"),
     [
         # geth 1.13.15: `geth init`, then eth.getBlock(0).hash
         (many_accounts(), "0x20bf247cd79ca05c04cc2036363443c77e7f09727f12a3ee56302e15947837b2"),
@@ -80,8 +80,8 @@ QBFT = {
         (QBFT, "0xdb8afd3441d5eabe905f6aabee1e1bfab18677660d5a3254bbc16448d7e7629d"),
     ],
 )
-def test_genesis_hash_matches_the_clients(genesis: dict[str, Any], told_by_client: str) -> None:
-    assert genesis_block_hash(genesis) == told_by_client
+def test_genesis_hash_matches_the_clients(genesis: dict[str, Any], client_hash: str) -> None:
+    assert genesis_block_hash(genesis) == client_hash
 
 
 @pytest.mark.parametrize("field", ["gasLimit", "timestamp", "difficulty", "extraData", "alloc", "baseFeePerGas"])

@@ -164,9 +164,9 @@ def test_full_disk_is_detected_at_each_line(tmp_path: Path) -> None:
         sink.line("x" * 10_000)
     path.unlink()
     sink.line("room again")
-    told_lines = path.read_text().splitlines()
-    assert "3 lines could not be written" in told_lines[0]
-    assert told_lines[1:] == ["room again"]
+    logged = path.read_text().splitlines()
+    assert "3 lines could not be written" in logged[0]
+    assert logged[1:] == ["room again"]
     assert messages == ["No space left on device", None]
     sink.close()
 

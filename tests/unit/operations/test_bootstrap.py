@@ -33,7 +33,7 @@ class Case:
         self.fake.directory = self.directory
         self.messages: list[str] = []
 
-    def say(self, text: str, done: int | None = None, total: int | None = None) -> None:
+    def progress(self, text: str, done: int | None = None, total: int | None = None) -> None:
         self.messages.append(text if done is None else f"{text} {done}/{total}")
 
     def agree(self, *ordinals: int, first: int = 0) -> None:
@@ -53,7 +53,7 @@ class Case:
             self.fake.statuses[name] = NodeStatus(name, ordinal, "validator", state="exchanging", error=error)
 
     async def form_async(self, timeout: float = 10) -> list[str]:
-        await start_exchange(self.fake, self.say, timeout)
+        await start_exchange(self.fake, self.progress, timeout)
         return [node.identity.account for node in self.fake.plan.nodes]
 
     def form(self, timeout: float = 10) -> list[str]:

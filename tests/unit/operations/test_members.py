@@ -362,11 +362,11 @@ def test_nodes_with_own_keys_are_updated_one_by_one(
     directory.spec.write_bytes(spec_to_yaml(spec.model_copy(update={"identities": "exchanged"})))
     reports: list[tuple[str, str, bool]] = []
 
-    def tell(name: str, other: str, allowed: bool) -> None:
+    def let_in(name: str, other: str, allowed: bool) -> None:
         reports.append((name, other, allowed))
         platform.plan = directory.load()
 
-    platform.answers["node_let_in"] = tell
+    platform.answers["node_let_in"] = let_in
     platform.states |= {"node3": "stopped", "node5": "removed"}
     assert run(["members", "deny", "node5"]) == 0
     output = capsys.readouterr()

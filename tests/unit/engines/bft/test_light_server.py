@@ -83,12 +83,14 @@ async def running(
 
 
 @pytest.mark.parametrize(
-    ("forks", "told"), [({}, (False, NEVER)), ({"amsterdam": None}, (True, NEVER)), ({"amsterdam": 70}, (True, 70))]
+    ("forks", "expected"), [({}, (False, NEVER)), ({"amsterdam": None}, (True, NEVER)), ({"amsterdam": 70}, (True, 70))]
 )
-async def test_peers_learn_whether_and_when_the_node_forks(tmp_path: Path, forks: Any, told: tuple[bool, int]) -> None:
+async def test_peers_learn_whether_and_when_the_node_forks(
+    tmp_path: Path, forks: Any, expected: tuple[bool, int]
+) -> None:
     async with running(tmp_path, forks=lambda: forks) as (_, url):
         height = (await heights_of("quorumkit-1", [url], ask_by_http))[url]
-    assert (height.has_amsterdam, height.fork_time) == told
+    assert (height.has_amsterdam, height.fork_time) == expected
 
 
 async def test_light_client_methods_are_served(tmp_path: Path) -> None:

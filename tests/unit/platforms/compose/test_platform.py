@@ -344,10 +344,10 @@ async def test_mapped_containers_are_started_and_watched_by_their_state(
         await platform.stop(["node1"], silent)
     messages: list[str] = []
 
-    def say(text: str, done: int | None = None, total: int | None = None) -> None:
+    def progress(text: str, done: int | None = None, total: int | None = None) -> None:
         messages.append(f"{text} {done}")
 
-    assert await platform.start(None, say) is True
+    assert await platform.start(None, progress) is True
     assert messages[-1] == "starting containers 3"
     assert await platform.start(None, silent) is False
 

@@ -120,15 +120,15 @@ class Application:
         pruned: bool,
         members: Callable[[], Set[str]],
         log: LogFunction,
-        tell: Callable[[BridgeMetrics], None] = lambda figures: None,
+        on_metrics: Callable[[BridgeMetrics], None] = lambda figures: None,
         take: Callable[[bytes], bool] = lambda data: False,
         has_signed: Callable[[bytes], bool] = lambda block: False,
         now: Callable[[], Instant] = instant,
     ) -> None:
         """Creates the application. `execution` must have started. `members` returns the CometBFT ids of the nodes that
-        may connect. `tell` receives the metrics after each height and proposal. `take` receives mempool entries that
-        are no wake-ups, and returns whether to forward them to other nodes (see `mempool.py`). `has_signed` returns
-        whether this validator's last vote was for the block with that hash."""
+        may connect. `on_metrics` receives the metrics after each height and proposal. `take` receives mempool entries
+        that are no wake-ups, and returns whether to forward them to other nodes (see `mempool.py`). `has_signed`
+        returns whether this validator's last vote was for the block with that hash."""
         self._execution = execution
         self._rules = rules
         self._fee_recipient = fee_recipient
@@ -136,7 +136,7 @@ class Application:
         self._members = members
         self._peer_filter = PeerFilter(members)
         self._log = log
-        self._tell = tell
+        self._on_metrics = on_metrics
         self._take = take
         self._has_signed = has_signed
         self._now = now
@@ -288,11 +288,11 @@ class Application:
         self.figures.checked = self._now().steady - before.steady
         status = ResponseProcessProposal.Status
         if problem is None:
-            self._tell(self.figures)
+            self._on_metrics(self.figures)
             return ResponseProcessProposal(status=status.ACCEPT)
         self.figures.rejected += 1
         self.figures.rejected_because = f"height {request.height}: {problem}"
-        self._tell(self.figures)
+        self._on_metrics(self.figures)
         self._log("WARN", f"rejected a proposal for height {request.height}: {problem}")
         return ResponseProcessProposal(status=status.REJECT)
 
@@ -353,7 +353,7 @@ class Application:
             self.figures.blocks += 1
             self.snapshots.note(self._execution.head)
         self._set_height(decided.height)
-        self._tell(self.figures)
+        self._on_metrics(self.figures)
         retain = await self._execution.retain_height(_KEPT_WHEN_PRUNED) if self._pruned else 0
         return ResponseCommit(retain_height=retain)
 

@@ -179,10 +179,10 @@ class ForkSchedule:
         the time from the chain. Raises like `prepare_for`.
         """
         times = await self._peer_times()
-        for told, count in Counter(times).most_common(1):
-            is_possible = newest.timestamp < min(told, self._configured) and told >= self._earliest
-            if 2 * count > len(times) and told not in (NEVER, self._configured) and is_possible:
-                self._restart(told)
+        for reported, count in Counter(times).most_common(1):
+            is_possible = newest.timestamp < min(reported, self._configured) and reported >= self._earliest
+            if 2 * count > len(times) and reported not in (NEVER, self._configured) and is_possible:
+                self._restart(reported)
 
     async def follow_peers(self, newest: Callable[[], Awaitable[Head]], until: asyncio.Event) -> NoReturn:
         """Repeats `ask_peers` until the event is set, as a vote may pass while geth fetches a state."""

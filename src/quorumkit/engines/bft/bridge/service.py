@@ -132,7 +132,7 @@ async def run_bridge(
         transaction=lambda: first_transaction(directory / GETH_IPC, execution.pending),
     )
 
-    def tell(figures: BridgeMetrics) -> None:
+    def on_metrics(figures: BridgeMetrics) -> None:
         wake_up.decided(figures.height)
         relay.decided(figures.height, released=figures.released, is_full=execution.last_block_was_full)
         for name, value in figures.as_mapping().items():
@@ -162,7 +162,7 @@ async def run_bridge(
                 pruned=settings.pruned,
                 members=settings.members,
                 log=log,
-                tell=tell,
+                on_metrics=on_metrics,
                 take=relay.take,
                 has_signed=partial(has_signed, directory),
             )

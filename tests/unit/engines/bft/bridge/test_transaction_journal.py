@@ -261,14 +261,14 @@ async def test_last_notifications_of_geth_are_stored(tmp_path: Path) -> None:
 
 
 async def test_pool_is_stored_before_geth_stops(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    untold, reported = signed(0), signed(1)
+    unreported, reported = signed(0), signed(1)
 
     async with kept(tmp_path, []) as pool:
         await pool.followed.wait()
         await until(lambda: "txpool_status" in pool.asked)
-        pool.take(untold, tell=False)
+        pool.take(unreported, notify=False)
         await store_pool(tmp_path)
-        assert written(tmp_path, untold)
+        assert written(tmp_path, unreported)
         monkeypatch.setattr(transaction_journal, "_MAX_QUERIED_POOL", 1)
         pool.take(reported)
         await store_pool(tmp_path)
@@ -285,7 +285,7 @@ async def test_earlier_transactions_are_found_and_rejected_ones_expire(
 
     async with kept(tmp_path, []) as pool:
         early = signed(0)
-        pool.take(early, tell=False)
+        pool.take(early, notify=False)
         await until(lambda: written(tmp_path, early))
         pool.refuses = True
         pool.pending.clear()
