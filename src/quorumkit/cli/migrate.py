@@ -164,6 +164,8 @@ def _print_summary(report: Report, new: Path) -> None:
         )
     elif counts["waiting"]:
         print_line(f"{counts['waiting']} contract(s) wait for other members: run again after they have imported theirs")
+    elif report.ok and report.dry_run and report.state_root and NetworkDirectory(new).exists():
+        print_done(f"an earlier run created {new}; another run would move only what it lacks of {what}")
     elif report.ok and report.dry_run:
         print_done(f"{what} would move to {new}")
     elif report.ok:

@@ -144,6 +144,12 @@ def test_dry_run_names_findings_and_creates_nothing(migrate, networks, monkeypat
         assert text in result.out
 
 
+def test_dry_run_after_a_migration_names_the_earlier_run(migrate):
+    assert migrate().code == 0
+
+    assert "an earlier run created new" in migrate("--dry-run").out
+
+
 def test_dry_run_names_the_missing_preimages_of_all_nodes(migrate, networks):
     networks.add_public(SAFE, contract(2))
     networks.nodes["node1"].forgotten = {TOKEN, SAFE}
