@@ -25,6 +25,7 @@ func NewTable(client *geth.Client, freeGas bool) *Table {
 		"eth_getLogs":                {Route: t.getLogs},
 		"eth_sendRawTransaction":     {Route: refuseBlobs, Amend: t.resendForNewAccount},
 		"eth_sendRawTransactionSync": {Route: refuseBlobs},
+		"eth_sendTransaction":        {Route: t.sendWithFreeNonce},
 		"eth_signTransaction":        {Route: t.signTransaction},
 	} {
 		t.Add(name, method)
@@ -57,6 +58,22 @@ func (t *Table) resendForNewAccount(ctx context.Context, req *jsonrpc.Request, r
 		return response
 	}
 	return req.Response(t.geth.SendRawTransactionUntil(ctx, req.FirstParam().Str, start.Add(geth.ResendTimeout)))
+}
+
+// sendWithFreeNonce sends a transaction whose nonce geth chooses, and sends it again if geth chose a used nonce.
+func (t *Table) sendWithFreeNonce(req *jsonrpc.Request) (Handler, error) {
+	var tx struct{ From, Nonce *json.RawMessage }
+	if req.IsNotification() || req.DecodeParams(&tx) != nil || tx.From == nil || tx.Nonce != nil {
+		return nil, nil
+	}
+	return func(ctx context.Context) (_ any, err error) {
+		var result json.RawMessage
+		geth.WaitForPool(ctx, func() bool {
+			err = jsonrpc.DecodeResult(t.amend(ctx, req, t.forward(ctx, req), time.Now()), &result)
+			return !geth.IsNonceTaken(err)
+		})
+		return result, err
+	}, nil
 }
 
 // signTransaction signs a transaction that pays nothing, which geth would refuse.

@@ -2,6 +2,7 @@ package methods_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -57,6 +58,31 @@ func TestNewAccountWaitsForPreviousTransaction(t *testing.T) {
 		t.Error(got)
 	}
 	if sent := fake.ParamsOf("eth_sendRawTransaction"); len(sent) != 4 {
+		t.Error(sent)
+	}
+}
+
+func TestUsedNonceIsReplacedOnlyIfGethChoseIt(t *testing.T) {
+	const refusal = `"error":{"code":-32000,"message":"replacement transaction underpriced"}`
+	fake := rpctest.StartGeth(t)
+	port := rpctest.Serve(t, rpctest.Config(methods.NewTable(geth.NewClient(fake.Path), true)))
+	calls := 0
+	fake.Results = func(_, params string) string {
+		if calls++; calls < 3 || strings.Contains(params, "nonce") {
+			return refusal
+		}
+		return `"result":"0xabc"`
+	}
+	first, second, free := `[{"from":"0x1"}]`, `[{"from":"0x2"}]`, `[{"from":"0x2","gasPrice":"0x0"}]`
+	batch := "[" + rpctest.Request(1, "eth_sendTransaction", first) + "," + rpctest.Request(2, "eth_sendTransaction", free) + "]"
+	if _, text := rpctest.Post(t, port.URL, batch); gjson.Get(text, "#.result").Raw != `["0xabc","0xabc"]` {
+		t.Error(text)
+	}
+	withNonce := `[{"from":"0x2","nonce":"0x0"}]`
+	if got := rpctest.Call(t, port, "eth_sendTransaction", withNonce); got != refusal {
+		t.Error(got)
+	}
+	if sent := fake.ParamsOf("eth_sendTransaction"); !slices.Equal(sent, []string{first, first, first, second, withNonce}) {
 		t.Error(sent)
 	}
 }

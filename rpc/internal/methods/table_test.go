@@ -81,7 +81,7 @@ func TestErrorsMatchGeth(t *testing.T) {
 
 func TestZeroPricesAreOmitted(t *testing.T) {
 	for params, expected := range map[string]string{
-		`[{"from":"0x1","gasPrice":"0x0"}]`:                        `[{"from":"0x1"}]`,
+		`[{"to":"0x1","gasPrice":"0x0"}]`:                          `[{"to":"0x1"}]`,
 		`[{"gasPrice":"0x00"},"latest"]`:                           `[{},"latest"]`,
 		`[{"maxFeePerGas":"0x0","maxPriorityFeePerGas":"0x0"}]`:    `[{}]`,
 		`[{"maxFeePerGas": "0x1", "maxPriorityFeePerGas": "0x0"}]`: `[{"maxFeePerGas": "0x1", "maxPriorityFeePerGas": "0x0"}]`,

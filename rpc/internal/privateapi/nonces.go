@@ -2,11 +2,12 @@ package privateapi
 
 import (
 	"context"
-	"strings"
 	"sync"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
+
+	"quorumkit.invalid/rpc/internal/geth"
 )
 
 // maxAttempts is how many nonces are tried for one transaction.
@@ -36,23 +37,20 @@ func (api *API) sendInTurn(
 		if err == nil {
 			turn.nonce++
 		}
-		if err == nil || attempt == maxAttempts || !isNonceTaken(err) {
+		if attempt == maxAttempts || !geth.IsNonceTaken(err) {
 			return hash, err
 		}
-		// A transaction outside the queue took the nonce. geth's pool may not have noticed yet.
-		next, err := pendingNonce()
+		// A transaction outside the queue, or one whose turn has ended, took the nonce.
+		var next uint64
+		geth.WaitForPool(ctx, func() bool {
+			next, err = pendingNonce()
+			return err != nil || next > turn.nonce
+		})
 		if err != nil {
 			return common.Hash{}, err
 		}
 		turn.nonce = max(next, turn.nonce+1)
 	}
-}
-
-// isNonceTaken recognizes geth's errors for a used nonce (core/txpool/errors.go and core/error.go).
-func isNonceTaken(err error) bool {
-	text := err.Error()
-	return strings.Contains(text, "nonce too low") || strings.Contains(text, "replacement transaction underpriced") ||
-		strings.Contains(text, "already known")
 }
 
 // nonceAt returns an account's public nonce at a block such as "latest" or "pending".

@@ -159,16 +159,22 @@ func TestCallbackHosts(t *testing.T) {
 	}
 }
 
-func TestTakenNonceIsReplaced(t *testing.T) {
+func TestTakenNonceIsReplacedOnceThePoolHasCountedIt(t *testing.T) {
 	fake, x, port := servingPrivate(t)
 	others := fake.Results
+	counts := 0
 	fake.Results = func(method, params string) string {
-		if method == "eth_sendTransaction" && strings.Contains(params, `"nonce":"0x5"`) {
-			return `"error":{"code":-32000,"message":"nonce too low: next nonce 6, tx nonce 5"}`
+		if method == "eth_getTransactionCount" && strings.Contains(params, "pending") {
+			if counts++; counts > 4 {
+				return `"result":"0x9"`
+			}
+		}
+		if method == "eth_sendTransaction" && !strings.Contains(params, `"nonce":"0x9"`) {
+			return `"error":{"code":-32000,"message":"replacement transaction underpriced"}`
 		}
 		return others(method, params)
 	}
-	if response := rpctest.Call(t, port, "eth_sendTransaction", transaction(privately)); !strings.Contains(response, "result") || x.sealed[1].Nonce != 6 {
+	if response := rpctest.Call(t, port, "eth_sendTransaction", transaction(privately)); !strings.Contains(response, "result") || x.sealed[1].Nonce != 9 {
 		t.Error(response, x.sealed)
 	}
 }
