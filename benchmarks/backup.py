@@ -1,10 +1,9 @@
-"""Bytes a second of `quorumkit backup` and `restore`, against `tar | zstd` of the same tree and back.
+"""Measures `quorumkit backup` and `restore`, against `tar | zstd` of the same files and back.
 
     .venv/bin/python benchmarks/backup.py [--rounds 5] [200 1000]
 
-The sizes are those of a chain, in MB, of which half cannot be compressed. The reference has zstd's level and threads
-from ours. What it does not do: a digest of each file, encryption, and on the way back reading everything before
-anything has its name.
+A size is the chain's, in MB; half of it cannot be compressed. The reference has the same zstd level and threads. It
+does not hash or encrypt the files, and does not check them before it restores them.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ from statistics import median
 
 import pyrage
 
-from measuring import Load, Table, options, ratios, rounds_of, skip
+from measuring import Table, options, ratios, rounds_of, skip
 from quorumkit.backup.backup import back_up
 from quorumkit.backup.file import DecryptionKeys, key_for_recipients
 from quorumkit.backup.restore import restore_network
@@ -36,7 +35,7 @@ FILE = 8 * MEGABYTE
 
 
 def network(place: Path, size: int) -> NetworkDirectory:
-    """Of one node that does not run, with a chain of so many bytes."""
+    """Creates a stopped network of one node, with a chain of `size` bytes."""
     directory = NetworkDirectory(place / "bank")
     spec = parse_spec({"name": "bank", "nodes": {"validators": 1}})
     generate(directory, spec, open_platform(directory, spec).endpoints, silent)
@@ -50,7 +49,7 @@ def network(place: Path, size: int) -> NetworkDirectory:
 
 
 def timed(work: Callable[[], object]) -> float:
-    """Seconds, with all that was written on the disk."""
+    """Returns the seconds until the work is done and its files are on the disk."""
     began = time.perf_counter()
     work()
     os.sync()
@@ -61,8 +60,8 @@ def shell(command: str, *arguments: Path) -> None:
     subprocess.run(["bash", "-o", "pipefail", "-c", command, "bash", *arguments], check=True)
 
 
-def measure(place: Path, size: int, rounds: int, load: Load) -> list[list[float]]:
-    """Seconds of each round, of the reference and ours there, and of the reference and ours back."""
+def measure(place: Path, size: int, rounds: int) -> list[list[float]]:
+    """Returns the seconds of each round for `tar`, `backup`, `tar x` and `restore`."""
     os.environ["QUORUMKIT_CACHE"] = str(place / "cache")  # the register of ports is kept there
     directory = network(place, size * MEGABYTE)
     key = pyrage.x25519.Identity.generate()
@@ -82,7 +81,6 @@ def measure(place: Path, size: int, rounds: int, load: Load) -> list[list[float]
     for _ in range(rounds):
         for times, work in zip(seconds, works, strict=True):
             times.append(timed(work))
-        load.note()
         for made in (packed, backup):
             made.unlink()
         for tree in (unpacked, restored.path):
@@ -99,28 +97,25 @@ def main() -> None:
     table = Table(
         "MB",
         "rounds",
-        "load",
         "`tar \\| zstd`",
         "`backup`",
-        "times as long",
+        "ratio of time",
         "`zstd -d \\| tar x`",
         "`restore`",
-        "times as long",
+        "ratio of time",
     )
     for size in [16] if arguments.quick else arguments.sizes:
-        load = Load()
         with tempfile.TemporaryDirectory() as folder:
-            there, ours_there, back, ours_back = measure(Path(folder), size, rounds_of(arguments), load)
+            pack, backup, unpack, restore = measure(Path(folder), size, rounds_of(arguments))
         table.row(
             size,
-            len(there),
-            load,
-            speed(size, there),
-            speed(size, ours_there),
-            ratios(ours_there, there),
-            speed(size, back),
-            speed(size, ours_back),
-            ratios(ours_back, back),
+            len(pack),
+            speed(size, pack),
+            speed(size, backup),
+            ratios(backup, pack),
+            speed(size, unpack),
+            speed(size, restore),
+            ratios(restore, unpack),
         )
 
 

@@ -1,11 +1,10 @@
-"""`quorumkit up --verify` of containers, from an empty directory, against a bare `docker compose up -d` of the same.
+"""Measures `quorumkit up --verify` with Compose, against `docker compose up -d` of the same containers.
 
     .venv/bin/python benchmarks/compose.py [--nodes 5] [--rounds 5]
 
-Each round runs both, one after the other. Ours makes keys, genesis and files, starts the containers, waits until all
-nodes see each other, and verifies: a contract is read from all at the same block. The bare one gets a directory that is
-made already, and has only to start its containers until every node answers JSON-RPC with a first block. The image is
-there before.
+Quorumkit starts with an empty directory: it creates keys and files, starts the containers, waits until all nodes are
+connected, and reads a contract from each. The reference gets a generated directory, and waits until each node has a
+first block. The image exists before.
 """
 
 from __future__ import annotations
@@ -20,7 +19,7 @@ import time
 import urllib.request
 from pathlib import Path
 
-from measuring import Load, Table, options, quorumkit, ratios, rounds_of, run, skip, spread
+from measuring import Table, options, quorumkit, ratios, rounds_of, run, skip, spread
 from quorumkit.model.node_record import read_record
 from support.clique import CLIQUE
 
@@ -72,8 +71,7 @@ def main() -> None:
     nodes, rounds = 2 if arguments.quick else arguments.nodes, rounds_of(arguments)
     check_engine()
     quorumkit("image", "build", *CLIQUE)
-    table = Table("nodes", "rounds", "load", "bare", "ours", "ours / bare")
-    load = Load()
+    table = Table("nodes", "rounds", "reference", "Quorumkit", "ratio")
     seconds: dict[str, list[float]] = {"bare": [], "ours": []}
     contenders = {"bare": bare, "ours": ours}
     with tempfile.TemporaryDirectory(prefix="qk") as folder:
@@ -85,12 +83,9 @@ def main() -> None:
                 finally:
                     if directory.exists():
                         quorumkit("destroy", directory, "--yes")
-            load.note()
             print("  ".join(f"{kind} {values[-1]:.2f}" for kind, values in seconds.items()), file=sys.stderr)
     bare_seconds, our_seconds = seconds["bare"], seconds["ours"]
-    table.row(
-        nodes, rounds, load, spread(bare_seconds, " s"), spread(our_seconds, " s"), ratios(our_seconds, bare_seconds)
-    )
+    table.row(nodes, rounds, spread(bare_seconds, " s"), spread(our_seconds, " s"), ratios(our_seconds, bare_seconds))
 
 
 if __name__ == "__main__":

@@ -1,11 +1,10 @@
-"""How long nodes that share nothing take to agree, and how many requests that costs.
+"""Measures how long nodes that share nothing take to agree, and how many requests they make.
 
     .venv/bin/python benchmarks/exchange.py [--nodes 5,25,100] [--rounds 5]
 
-All nodes are on one machine, in two processes; everything is as in a real node but that no client is started. The time
-is from the start of the last node to the moment when the last one has its lock and its files on the disk. Keys are made
-beforehand. The reference is the same number of bare aiohttp round trips, with bodies of the size of a request and an
-answer, made by the same two processes at the same time: what no exchange over aiohttp could do without.
+All nodes run in two processes, with existing keys and without clients. The time is from the last node's start until
+every node has its lock and its files on the disk. The reference is the same number of aiohttp requests of the same
+size, made by the same two processes.
 """
 
 from __future__ import annotations
@@ -28,7 +27,7 @@ from typing import Any
 import aiohttp
 from aiohttp import web
 
-from measuring import Load, Table, options, rounds_of, spread
+from measuring import Table, options, rounds_of, spread
 from quorumkit.bootstrap.exchange import Exchange, own_identity
 from quorumkit.bootstrap.settings import ExchangeSettings, Names
 from quorumkit.model.spec_file import parse_spec
@@ -189,30 +188,18 @@ def main() -> None:
     arguments = parser.parse_args()
     sizes = [5] if arguments.quick else [int(each) for each in arguments.nodes.split(",")]
     rounds = rounds_of(arguments)
-    table = Table(
-        "nodes",
-        "rounds",
-        "load",
-        "seconds: median (min–max)",
-        "processor time",
-        "requests a node",
-        "that by log₂N",
-        "/ reference",
-    )
+    table = Table("nodes", "rounds", "time", "processor time", "requests of each node", "ratio")
     growth = []
     for nodes in sizes:
-        load = Load()
         seen = [measure(nodes) for _ in range(rounds)]
         requests = median(each.requests for each in seen) / nodes
         growth.append(requests / math.log2(nodes))
         table.row(
             nodes,
             rounds,
-            load,
-            spread([each.seconds for each in seen]),
+            spread([each.seconds for each in seen], " s"),
             spread([each.cpu_seconds for each in seen], " s"),
             f"{requests:.1f}",
-            f"{growth[-1]:.1f}",
             spread([each.seconds / each.reference_seconds for each in seen]),
         )
     if len(growth) > 1 and max(growth) > 3 * median(growth):

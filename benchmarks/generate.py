@@ -1,10 +1,8 @@
-"""Generation of a network directory, against the bare cost of its cryptography on all cores.
+"""Measures the creation of a network directory, against the cost of its cryptography on all cores.
 
     .venv/bin/python benchmarks/generate.py [--rounds 20] [5 50 500]
 
-Each round runs the reference and ours one after the other, so that what else the machine does weighs on both. The
-reference makes the same keys and keystores with the same libraries in a plain thread pool and writes nothing. "Best
-against best" compares the quickest round of each, which the rest of a busy machine disturbs least.
+The reference creates the same keys and keystores with the same libraries in a thread pool, and writes nothing.
 """
 
 from __future__ import annotations
@@ -25,7 +23,7 @@ import coincurve
 from Crypto.Cipher import AES
 from Crypto.Hash import keccak
 
-from measuring import Load, Table, options, ratios, rounds_of, spread
+from measuring import Table, options, ratios, rounds_of, spread
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.spec_file import parse_spec
 from quorumkit.operations.create import generate
@@ -33,8 +31,8 @@ from quorumkit.platforms.base import open_platform
 from quorumkit.util.reporting import silent
 from support.clique import on_clique
 
-LARGE, MANY = 100, 5
-"""Networks of more nodes than that are measured not more often than that."""
+LARGE_NETWORK = 100  # nodes
+MAX_LARGE_ROUNDS = 5
 
 
 def bare(nodes: int) -> None:
@@ -60,7 +58,7 @@ def ours(nodes: int, directory: NetworkDirectory) -> None:
 
 
 def measure(work: Callable[[], None]) -> tuple[float, float]:
-    """Seconds by the clock, and of the processors."""
+    """Returns the elapsed seconds and the processor seconds."""
     used = resource.getrusage(resource.RUSAGE_SELF)
     began = time.perf_counter()
     work()
@@ -75,39 +73,27 @@ def main() -> None:
     parser.add_argument("--place", type=Path, help="where to write; the default is the temporary directory")
     arguments = parser.parse_args()
     sizes = [5] if arguments.quick else arguments.sizes
-    table = Table(
-        "nodes",
-        "rounds",
-        "load",
-        "ratio by the clock: median (min–max)",
-        "best against best",
-        "ratio of processor time",
-        "processor time of ours",
-        "ours by the clock",
-    )
+    table = Table("nodes", "rounds", "time", "ratio of time", "processor time", "ratio of processor time")
     with tempfile.TemporaryDirectory(dir=arguments.place) as folder:
         os.environ["QUORUMKIT_CACHE"] = folder  # the register of ports is kept there
         place = Path(folder)
-        compare(1, 1, place)  # the first loads what is loaded late
+        compare(1, 1, place)  # warms up late imports
         for nodes in sizes:
-            rounds = min(rounds_of(arguments), MANY) if nodes > LARGE else rounds_of(arguments)
-            load = Load()
-            measured = compare(nodes, rounds, place, load)
+            rounds = min(rounds_of(arguments), MAX_LARGE_ROUNDS) if nodes > LARGE_NETWORK else rounds_of(arguments)
+            measured = compare(nodes, rounds, place)
             bare_wall, bare_cpu, our_wall, our_cpu = (list(column) for column in zip(*measured, strict=True))
             table.row(
                 nodes,
                 rounds,
-                load,
-                ratios(our_wall, bare_wall),
-                f"{min(our_wall) / min(bare_wall):.2f}",
-                f"{median(our_cpu) / median(bare_cpu):.2f}",
-                f"{median(our_cpu):.2f} s",
                 spread(our_wall, " s"),
+                ratios(our_wall, bare_wall),
+                f"{median(our_cpu):.2f} s",
+                f"{median(our_cpu) / median(bare_cpu):.2f}",
             )
 
 
-def compare(nodes: int, rounds: int, place: Path, load: Load | None = None) -> list[tuple[float, float, float, float]]:
-    """A round a row: seconds by the clock and of the processors of the reference, and the same of ours."""
+def compare(nodes: int, rounds: int, place: Path) -> list[tuple[float, float, float, float]]:
+    """Returns for each round the elapsed and processor seconds of the reference, then of Quorumkit."""
     measured = []
     for number in range(rounds):
         reference = measure(partial(bare, nodes))
@@ -117,8 +103,6 @@ def compare(nodes: int, rounds: int, place: Path, load: Load | None = None) -> l
         result = measure(partial(ours, nodes, directory))
         directory.spec.unlink()  # its ports are free again
         measured.append((*reference, *result))
-        if load is not None:
-            load.note()
     return measured
 
 

@@ -1,4 +1,4 @@
-"""From `helm install` to verified, against bare pods of the same image becoming ready.
+"""Measures the start of a network on Kubernetes, against idle pods of the same image.
 
     .venv/bin/python benchmarks/kubernetes.py [--image registry.example/quorumkit/node:1] [--nodes 4 10] [--rounds 3]
 
@@ -26,7 +26,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from measuring import QUORUMKIT, Load, Table, options, rounds_of, run, skip, spread
+from measuring import QUORUMKIT, Table, options, rounds_of, run, skip, spread
 from quorumkit.model.spec_file import parse_spec
 from quorumkit.platforms.kubernetes.chart import chart_values
 from support.clique import CLIQUE, on_clique
@@ -154,22 +154,20 @@ def image_of_this_checkout() -> str:
 
 def main() -> None:
     parser = options(__doc__, rounds=3)
-    parser.add_argument("--image", help="one that the cluster can start; where not given, it is built and brought in")
+    parser.add_argument("--image", help="an image that the cluster can start (default: build and load one)")
     parser.add_argument("--nodes", type=int, nargs="+", default=[4, 10])
     arguments = parser.parse_args()
     check_cluster()
     image = arguments.image or image_of_this_checkout()
     rounds = rounds_of(arguments)
-    table = Table("nodes", "rounds", "load", *(f"`{name}`" for name in CONTENDERS))
+    table = Table("nodes", "rounds", *(f"`{name}`" for name in CONTENDERS))
     for nodes in [1] if arguments.quick else arguments.nodes:
-        load = Load()
         seconds: dict[str, list[float]] = {name: [] for name in CONTENDERS}
         for _ in range(rounds):
             for name, contender in CONTENDERS.items():
                 seconds[name].append(timed(contender, image, nodes, tidy=not arguments.quick))
-            load.note()
             print("  ".join(f"{name} {values[-1]:.1f}" for name, values in seconds.items()), file=sys.stderr)
-        table.row(nodes, rounds, load, *(spread(values, " s") for values in seconds.values()))
+        table.row(nodes, rounds, *(spread(values, " s") for values in seconds.values()))
 
 
 if __name__ == "__main__":

@@ -9,7 +9,7 @@ if QUORUMKIT_GOQUORUM names its binary.
 Cases:
     burst     --count transfers at once
     storage   --count calls of a contract at once
-    steady    300 transfers a second for --seconds
+    steady    300 transfers a second for --steady-seconds
     overload  twice the rate of the burst before it, for --seconds (bft only)
     private   --private-count private calls at once, from before a node has the payload
     alone     the burst on one validator (bft only)
@@ -109,7 +109,7 @@ def run_round(engine: str, arguments: argparse.Namespace) -> Iterator[tuple[str,
     """Yields the result of each chosen case that the engine supports."""
     cases = {case for case in arguments.cases if engine == "bft" or case not in {"overload", "alone"}}
     burst = Load(rate=None, burst=arguments.count, timeout=60.0)
-    steady = replace(burst, rate=_STEADY_RATE, seconds=arguments.seconds)
+    steady = replace(burst, rate=_STEADY_RATE, seconds=arguments.steady_seconds)
     if cases - {"private", "alone"}:
         with running_network(engine, _PUBLIC_SPEC) as directory:
             if "steady" in cases:
@@ -118,7 +118,8 @@ def run_round(engine: str, arguments: argparse.Namespace) -> Iterator[tuple[str,
                 best = asyncio.run(run_load(directory, burst))
                 yield "burst", best
                 if "overload" in cases:
-                    yield "overload", asyncio.run(run_load(directory, replace(steady, rate=2 * best.rate)))
+                    overload = replace(burst, rate=2 * best.rate, seconds=arguments.seconds)
+                    yield "overload", asyncio.run(run_load(directory, overload))
             if "storage" in cases:
                 yield "storage", asyncio.run(run_load(directory, replace(burst, kind="storage")))
     if "private" in cases and engine in _PRIVATE_SPECS:
@@ -148,11 +149,11 @@ def print_table(runs: dict[tuple[str, str], list[Run]], arguments: argparse.Name
     row("… processor time of a node for a transfer", "burst", lambda run: run.processor_time, " µs")
     row(f"burst of {arguments.count:,} contract calls: a second", "storage", lambda run: run.rate, ratio=True)
     row(f"burst of {arguments.private_count:,} private calls: a second", "private", lambda run: run.rate, ratio=True)
-    duration = f"for {arguments.seconds:g} s"
-    row(f"{_STEADY_RATE:g} transfers a second {duration}: 50 % final", "steady", lambda run: run.latency.p50, " s")
+    steady = f"{_STEADY_RATE:g} transfers a second for {arguments.steady_seconds:g} s"
+    row(f"{steady}: 50 % final", "steady", lambda run: run.latency.p50, " s")
     row("… 95 % final", "steady", lambda run: run.latency.p95, " s")
     row("… processor time of a node for a transfer", "steady", lambda run: run.processor_time, " µs")
-    row(f"twice the burst's rate {duration}: a second", "overload", lambda run: run.rate)
+    row(f"twice the burst's rate for {arguments.seconds:g} s: a second", "overload", lambda run: run.rate)
     if overloads := runs["bft", "overload"]:
         shares = [100 * run.rate / burst.rate for run, burst in zip(overloads, runs["bft", "burst"], strict=False)]
         cells = [spread(shares, " %") if engine == "bft" else "" for engine in engines]
@@ -183,7 +184,8 @@ def main() -> None:
     parser = options(__doc__, rounds=5)
     parser.add_argument("--count", type=int, default=10_000, help="transactions of a burst (default: 10000)")
     parser.add_argument("--private-count", type=int, default=3000, help="private calls of a burst (default: 3000)")
-    parser.add_argument("--seconds", type=float, default=60.0, help="duration of a load at a rate (default: 60)")
+    parser.add_argument("--seconds", type=float, default=60.0, help="duration of the overload (default: 60)")
+    parser.add_argument("--steady-seconds", type=float, default=15.0, help="duration of `steady` (default: 15)")
     parser.add_argument("--cases", type=_some_of(CASES), default=CASES, help="separated by commas (default: all)")
     parser.add_argument(
         "--engines", type=_some_of([*ENGINES]), default=engines_here(), help="separated by commas (default: all)"
@@ -191,7 +193,8 @@ def main() -> None:
     arguments = parser.parse_args()
     arguments.rounds = rounds_of(arguments)
     if arguments.quick:
-        arguments.count, arguments.private_count, arguments.seconds = 200, 100, 2.0
+        arguments.count, arguments.private_count = 200, 100
+        arguments.seconds = arguments.steady_seconds = 2.0
     runs: dict[tuple[str, str], list[Run]] = defaultdict(list)
     failures = []
     for number, engine in itertools.product(range(1, arguments.rounds + 1), arguments.engines):

@@ -118,23 +118,6 @@ def processor_seconds(directory: NetworkDirectory) -> float:
     return total
 
 
-class Load:
-    """The machine's load (the average of the last minute) while something is measured."""
-
-    def __init__(self) -> None:
-        self._seen: list[float] = []
-        self.note()
-
-    def note(self) -> None:
-        """Records the current load; call it once a round."""
-        self._seen.append(os.getloadavg()[0])
-
-    def __str__(self) -> str:
-        self.note()
-        low, high = f"{min(self._seen):.0f}", f"{max(self._seen):.0f}"
-        return low if low == high else f"{low}–{high}"
-
-
 class Table:
     """A table of README.md, printed row by row."""
 

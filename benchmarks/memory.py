@@ -1,10 +1,9 @@
-"""Resident memory of everything that is ours beside the clients, by real runs.
+"""Measures the memory of the node program, beside that of its Clique clients.
 
     .venv/bin/python benchmarks/memory.py [--settle 20] [--rounds 1] [1 5 25]
 
-Starts a network of each size, lets it seal for a while, and reads the node program's memory and its children's. Ours is
-the node program; the clients are for comparison. PSS shares out what processes have in common (libraries, the
-client's code), so that the numbers may be added up; RSS counts it in each.
+Each size is a network that has made blocks for --settle seconds. PSS divides shared pages among the processes, so the
+figures can be added; RSS counts them in each process.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ from pathlib import Path
 
 import psutil
 
-from measuring import Load, Table, options, quorumkit, rounds_of, spread
+from measuring import Table, options, quorumkit, rounds_of, spread
 from quorumkit.node.control import INFO_NAME
 from support.clique import CLIQUE
 
@@ -30,29 +29,16 @@ def main() -> None:
     arguments = parser.parse_args()
     sizes, settle = ([1], 1.0) if arguments.quick else (arguments.sizes, arguments.settle)
     rounds = rounds_of(arguments)
-    table = Table(
-        "nodes",
-        "rounds",
-        "load",
-        "node program RSS",
-        "PSS",
-        "PSS a node",
-        "its processor share",
-        "clients, PSS a node",
-        "`up` to verified",
-    )
+    table = Table("nodes", "rounds", "RSS", "PSS", "of a core", "PSS of each client", "`up --verify`")
     with tempfile.TemporaryDirectory(prefix="qk") as folder:
         for nodes in sizes:
-            load = Load()
             seen = [measure(nodes, settle, Path(folder) / f"{nodes}-{number}") for number in range(rounds)]
             rss, pss, processor, clients, seconds = (list(column) for column in zip(*seen, strict=True))
             table.row(
                 nodes,
                 rounds,
-                load,
                 spread(rss, " MiB"),
                 spread(pss, " MiB"),
-                spread([each / nodes for each in pss], " MiB"),
                 spread(processor, " %"),
                 spread([each / nodes for each in clients], " MiB"),
                 spread(seconds, " s"),

@@ -27,7 +27,6 @@ import psutil
 from measuring import (
     ENGINES,
     QUORUMKIT,
-    Load,
     Table,
     engines_here,
     options,
@@ -111,14 +110,13 @@ class Measurement:
                 self.note_memory("`quorumkit-rpc`", process.pid)
 
 
-def migrate(old: NetworkDirectory, load: Load) -> Measurement:
+def migrate(old: NetworkDirectory) -> Measurement:
     """Migrates the network, and removes the new one again."""
     new, found = NetworkDirectory(old.path.with_name("new")), Measurement()
     started, before = time.monotonic(), processor_seconds(old)
     try:
         pid = subprocess.Popen([*QUORUMKIT, "migrate", old.path, new.path, "--json"], stdout=subprocess.DEVNULL).pid
         while not (ended := os.wait4(pid, os.WNOHANG))[0]:
-            load.note()
             with contextlib.suppress(OSError, psutil.Error):  # the nodes do not run yet, or a process has just ended
                 found.note_memory("command", pid)
                 found.note_nodes(new)
@@ -148,15 +146,12 @@ def main() -> None:
     ENGINES["raft"] = ENGINES["goquorum"].replace("qbft", "raft")
     contracts, sizes = (10, [1000]) if arguments.quick else (arguments.contracts, arguments.slots)
     times = ("`migrate`", "ratio to the dump", "processor: command", "nodes")
-    table = Table("public + private slots", *times, f"peak MB: {KINDS[0]}", *KINDS[1:], "load")
+    table = Table("public + private slots", *times, f"peak MB: {KINDS[0]}", *KINDS[1:])
     for slots in sizes:
         public = slots if arguments.public is None else arguments.public
         with running_network("raft", f"genesis: {{gas_limit: {GAS_LIMIT}}}", validators=1, observers=1) as old:
             asyncio.run(fill(old, contracts, public, slots))
-            load = Load()
-            dumps, rounds = zip(
-                *((dump_seconds(old), migrate(old, load)) for _ in range(rounds_of(arguments))), strict=True
-            )
+            dumps, rounds = zip(*((dump_seconds(old), migrate(old)) for _ in range(rounds_of(arguments))), strict=True)
         seconds = [each.seconds for each in rounds]
         table.row(
             f"{public:,} + {slots:,}",
@@ -165,7 +160,6 @@ def main() -> None:
             spread([each.command_seconds for each in rounds], " s"),
             spread([each.node_seconds for each in rounds], " s"),
             *(max(each.megabytes.get(kind, 0) for each in rounds) or "–" for kind in KINDS),
-            load,
         )
 
 

@@ -14,9 +14,10 @@ import re
 import shutil
 import sys
 from pathlib import Path
+from statistics import median
 from typing import Any
 
-from measuring import Load, Table, options, ratios, rounds_of, run, running_network, skip, spread
+from measuring import Table, options, ratios, rounds_of, run, running_network, skip
 from quorumkit import open_network
 from quorumkit.engines.bft.cometbft_files import GETH_IPC
 from quorumkit.ethereum.contracts import storage_contract
@@ -73,15 +74,16 @@ def main() -> None:
         urls = open_network(directory.path).nodes[0].rpc_url, f"http://127.0.0.1:{port}"
         messages = asyncio.run(prepare(directory.node("node1"), urls[0], port))
         script = directory.state / "request.lua"
-        table = Table("request", "connections", "load", "geth alone, a second", "node's port, a second", "ratio")
+        table = Table("request", f"geth alone, {counts[-1]} clients", *(f"clients: {count}" for count in counts))
         for name, message in messages.items():
             header = 'wrk.method = "POST"\nwrk.headers["Content-Type"] = "application/json"'
             script.write_text(f"{header}\nwrk.body = [==[{json.dumps(message)}]==]\n", encoding="utf-8")
+            cells = []
             for count in counts:
-                machine = Load()
                 pairs = [[per_second(url, script, count, seconds) for url in urls] for _ in range(rounds_of(arguments))]
                 ours, alone = zip(*pairs, strict=True)
-                table.row(name, count, machine, spread(alone), spread(ours), ratios(ours, alone))
+                cells.append(ratios(ours, alone))
+            table.row(name, f"{median(alone):.0f}/s", *cells)
 
 
 if __name__ == "__main__":

@@ -14,7 +14,6 @@ import re
 import time
 from multiprocessing.connection import Connection
 
-from measuring import Load as MachineLoad
 from measuring import Table, options, rounds_of, spread
 from quorumkit.ethereum.accounts import AccountKey
 from quorumkit.ethereum.rpc import HttpRpc
@@ -50,10 +49,10 @@ class Sink(asyncio.Protocol):
         self._transport.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(body) + body)
 
 
-def sink(told: Connection) -> None:
+def sink(port_pipe: Connection) -> None:
     async def serve() -> None:
         server = await asyncio.get_running_loop().create_server(Sink, "127.0.0.1", 0)
-        told.send(server.sockets[0].getsockname()[1])
+        port_pipe.send(server.sockets[0].getsockname()[1])
         await server.serve_forever()
 
     asyncio.run(serve())
@@ -99,16 +98,15 @@ def measure_sender(count: int, seconds: float, rounds: int) -> None:
     server = multiprocessing.get_context("spawn").Process(target=sink, args=(there,), daemon=True)
     server.start()
     port = here.recv()
-    machine, burst = MachineLoad(), Load(rate=None, burst=count)
+    burst = Load(rate=None, burst=count)
     ours, bare, shares = [], [], []
     for _ in range(rounds):
         bare.append(count / asyncio.run(sent_barely(port, burst)))
         ours.append(count / asyncio.run(sent(port, burst))[0])
         shares.append(100 * asyncio.run(sent(port, Load(rate=300.0, seconds=seconds)))[1])
-        machine.note()
     server.terminate()
-    table = Table("rounds", "load", "bare sender, a second", "ours, a second", "of a core at 300 a second")
-    table.row(rounds, machine, spread(bare), spread(ours), spread(shares, " %"))
+    table = Table("rounds", "reference, a second", "`quorumkit load`, a second", "of a core at 300 a second")
+    table.row(rounds, spread(bare), spread(ours), spread(shares, " %"))
 
 
 def main() -> None:

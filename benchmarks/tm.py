@@ -1,12 +1,10 @@
-"""Private transactions a second through the builtin transaction manager, end to end, on three instances.
+"""Measures private payloads a second through three builtin transaction managers.
 
     .venv/bin/python benchmarks/tm.py [--transactions N] [--concurrency N] [--size BYTES] [--rounds 3]
 
-One transaction is: node 1 takes a payload for nodes 2 and 3 (`/sendraw` over its unix socket), both have it on their
-disks, node 1 too, and both read it back in clear (`/receiveraw`). Three processes on loopback; this one is the client
-of all of them on the same cores. Beside it, in the same run, the bare cost of the cryptography that such a transaction
-needs, in one thread, without network, disk or HTTP: the ratio of the two says what the transaction manager adds and
-depends less on the machine than either.
+Node 1 takes a payload for nodes 2 and 3 (`/sendraw`), all three store it, and nodes 2 and 3 read it (`/receiveraw`).
+This script is the client, on the same cores. The reference is the cryptography of such a payload in one thread, without
+network, disk or HTTP.
 """
 
 from __future__ import annotations
@@ -27,16 +25,11 @@ from pathlib import Path
 import aiohttp
 import psutil
 
-from measuring import Load, Table, options, rounds_of, spread
+from measuring import Table, options, rounds_of, spread
 from quorumkit.model.tm_keys import KeyPair, generate_key_pair, write_key_files
 from quorumkit.tm.adapter import render_tm_conf
 from quorumkit.tm.enclave import Enclave, for_recipient
 from support.ports import free_ports
-
-PUBLISHED_TRANSACTIONS_PER_SECOND = 137
-"""The best figure published for private transactions on three GoQuorum nodes with another transaction manager."""
-
-TARGET_RSS_MB = 60
 
 
 def main() -> None:
@@ -51,26 +44,23 @@ def main() -> None:
     table = Table(
         "at a time",
         "rounds",
-        "load",
-        f"transactions a second; {PUBLISHED_TRANSACTIONS_PER_SECOND} is published",
-        "of the bare cryptography",
+        "payloads a second",
+        "of the reference",
         "latency p50, p95, p99",
-        "one at a time: p50, p95, p99",
-        "CPU a transaction: sender, parties, client",
-        f"resident, loaded (aim: {TARGET_RSS_MB} MB)",
-        "one disk sync",
+        "latency of a single client",
+        "processor time: sender, parties, client",
+        "memory",
+        "disk sync",
     )
     for at_a_time in concurrency:
-        load, seen = Load(), []
+        seen = []
         for _ in range(rounds):
             with tempfile.TemporaryDirectory(prefix="qktm-", dir=arguments.directory) as root:
                 seen.append(asyncio.run(measure(Path(root), transactions, at_a_time, arguments.size)))
-            load.note()
         middle = sorted(seen, key=lambda each: each.rate)[len(seen) // 2]
         table.row(
             at_a_time,
             rounds,
-            load,
             spread([each.rate for each in seen]),
             f"{middle.rate / middle.reference:.1%}",
             percentiles(middle.latencies),

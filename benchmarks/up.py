@@ -1,17 +1,14 @@
-"""`quorumkit up --verify` of a generated directory, against a bare script that starts the same clients at once.
+"""Measures `quorumkit up --verify` of a generated directory, against a script that starts the same clients.
 
     .venv/bin/python benchmarks/up.py [--nodes 5] [--rounds 7]
 
-One directory is generated; each round copies it for each contender, in turn, and measures from nothing running to a
-contract read from every node at the same block with the same hash. The bare script knows where everything is: it runs
-`geth init` for all nodes at once, starts all clients at once, each with its account open, and speaks raw JSON-RPC. It
-comes in two kinds:
+Each round copies the directory for each contender, and measures until every node returns a contract at the same block.
+The script runs `geth init` and starts the Clique clients for all nodes at once, and uses JSON-RPC directly.
 
-mine     the clients seal from their start (`--mine`), as such scripts do
-connect  they seal once all are connected, as ours do: the quickest we could make it
-
-Ours is the command itself, its start included: with Clique, which the scripts run, and with the default engine, whose
-nodes are three processes each.
+    mine     the script; the clients seal from their start (`--mine`)
+    connect  the script; the clients seal once all are connected, as with Quorumkit
+    clique   the command with Clique
+    bft      the command with the default engine, whose nodes have three processes each
 """
 
 from __future__ import annotations
@@ -31,7 +28,7 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
-from measuring import Load, Table, options, quorumkit, ratios, rounds_of, spread
+from measuring import Table, options, quorumkit, ratios, rounds_of, spread
 from quorumkit.engines.base import engine_of, installer_of
 from quorumkit.engines.geth_common.json_rpc import NO_PORTS
 from quorumkit.engines.process_spec import client_of
@@ -170,13 +167,9 @@ def main() -> None:
     parser.add_argument("--nodes", type=int, default=5)
     arguments = parser.parse_args()
     nodes, rounds = 2 if arguments.quick else arguments.nodes, rounds_of(arguments)
-    compared = {
-        "ours / `mine`": ("ours", "mine"),
-        "ours / `connect`": ("ours", "connect"),
-        "`bft` / ours": ("bft", "ours"),
-    }
-    table = Table("nodes", "rounds", "load", "`mine`", "`connect`", "ours", "ours with `bft`", *compared)
-    load = Load()
+    compared = [("clique", "mine"), ("clique", "connect"), ("bft", "clique")]
+    titles = [f"`{one}` / `{other}`" for one, other in compared]
+    table = Table("nodes", "rounds", "`mine`", "`connect`", "`clique`", "`bft`", *titles)
     with tempfile.TemporaryDirectory(prefix="qk") as folder:
         place = Path(folder)
         clique, bft = place / "clique", place / "bft"
@@ -186,21 +179,20 @@ def main() -> None:
         contenders: dict[str, tuple[Path, Callable[[Path], float]]] = {
             "mine": (clique, lambda directory: bare(directory, network, mine=True)),
             "connect": (clique, lambda directory: bare(directory, network, mine=False)),
-            "ours": (clique, ours),
+            "clique": (clique, ours),
             "bft": (bft, ours),
         }
         seconds: dict[str, list[float]] = {name: [] for name in contenders}
         for number in range(rounds):
             for name, (template, contender) in contenders.items():
                 seconds[name].append(_timed(contender, template, place / f"{name}{number}"))
-            load.note()
             print("  ".join(f"{name} {values[-1]:.2f}" for name, values in seconds.items()), file=sys.stderr)
-    against = [ratios(seconds[one], seconds[other]) for one, other in compared.values()]
-    table.row(nodes, rounds, load, *(spread(values, " s") for values in seconds.values()), *against)
+    against = [ratios(seconds[one], seconds[other]) for one, other in compared]
+    table.row(nodes, rounds, *(spread(values, " s") for values in seconds.values()), *against)
 
 
 def _timed(contender: Callable[[Path], float], template: Path, directory: Path) -> float:
-    """Seconds of one round, on a copy. One that came to a standstill is told, and does not count."""
+    """Returns the seconds of one round on a copy. A round whose chain stalls is reported and repeated."""
     for _ in range(TRIES):
         shutil.copytree(template, directory, ignore=shutil.ignore_patterns(".state"))
         try:

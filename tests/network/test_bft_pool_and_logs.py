@@ -16,8 +16,7 @@ pytestmark = [pytest.mark.network, pytest.mark.usefixtures("bft")]
 
 
 async def test_indexed_queries_return_what_geth_finds_by_reading_every_block(bft, tmp_path):
-    async with long_chain(bft, tmp_path) as chain:
-        await chain.add_blocks(1200, log_every=100)
+    async with long_chain(bft, tmp_path, 1200, log_every=100) as chain:
         everything = await chain.geth.call("eth_getLogs", {"fromBlock": "0x0"})
         assert len(everything) == 12
         await chain.geth.call("debug_verbosity", 4)  # geth now logs the blocks that it reads

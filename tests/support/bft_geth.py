@@ -21,7 +21,7 @@ from support.ports import free_ports
 CHAIN_ID = 1337
 FUNDED = PrivateKey(b"\x01" * 32)
 
-_SYSTEM_CONTRACTS = {
+SYSTEM_CONTRACTS = {
     # EIP-4788, EIP-2935, EIP-7002, EIP-7251
     "0x000F3df6D732807Ef1319fB7B8bB8522d0Beac02": (
         "3373fffffffffffffffffffffffffffffffffffffffe14604d57602036146024575f5ffd5b5f35801560495762001fff8106"
@@ -88,7 +88,7 @@ def genesis(*, alloc: dict[str, Any] | None = None) -> dict[str, Any]:
         },
         "alloc": {
             address: {"balance": "0x0", "nonce": "0x1", "code": "0x" + code}
-            for address, code in _SYSTEM_CONTRACTS.items()
+            for address, code in SYSTEM_CONTRACTS.items()
         }
         | {address_of(FUNDED): {"balance": hex(10**24)}}
         | (alloc or {}),
@@ -134,7 +134,7 @@ class RealGeth:
         public = self._key.public_key.format(compressed=False)[1:].hex()
         return f"enode://{public}@127.0.0.1:{self._ports[0]}"
 
-    def start(self) -> None:
+    def start(self, *flags: str) -> None:
         nodes = json.dumps([peer.enode for peer in self.peers])
         (self.directory / "geth.toml").write_text(f"[Node.P2P]\nStaticNodes = {nodes}\n")
         with self.log.open("ab") as log:
@@ -181,6 +181,7 @@ class RealGeth:
                     "--verbosity",
                     "3",
                     *self._flags,
+                    *flags,
                 ],
                 stdin=subprocess.DEVNULL,
                 stdout=log,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import signal
 import subprocess
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
@@ -12,13 +13,17 @@ from pathlib import Path
 from quorumkit.engines.base import Binary
 from quorumkit.engines.bft.bridge.engine_api import NO_HASH, Geth, geth_rpc
 from quorumkit.engines.geth_common.json_rpc import RPC_SERVER
+from quorumkit.errors import RpcError
 from quorumkit.ethereum.accounts import AccountKey, Transaction, sign
 from quorumkit.ethereum.rpc import IpcRpc
-from support.bft_geth import CHAIN_ID, RealGeth
+from support.bft_geth import CHAIN_ID, SYSTEM_CONTRACTS, RealGeth
 from support.ports import free_ports
 from support.waiting import until
 
 _BATCH = 100
+_NO_INDEX = "--history.logs.disable"
+_HISTORY_CONTRACTS = [address for address in SYSTEM_CONTRACTS if address.lower().endswith(("beac02", "002935"))]
+"""The contracts of EIP-4788 and EIP-2935, which record each block."""
 
 
 def topic(number: int) -> str:
@@ -36,25 +41,23 @@ class LongChain:
     geth: IpcRpc
     server: IpcRpc
     pids: Sequence[int]
-    head: int = 0
+    head: int
 
-    async def add_blocks(self, count: int, *, log_every: int = 0) -> None:
-        """Adds final blocks. Each block whose number is a multiple of `log_every` has a log with that number."""
-        last = self.head + count
-        while self.head < last:
-            numbers = range(self.head + 1, min(self.head + _BATCH, last) + 1)
-            calls = [
-                (
-                    _attributes(number),
-                    [_logging_transaction(number)] if log_every and number % log_every == 0 else [],
-                    None,
-                )
-                for number in numbers
-            ]
-            newest = (await self.geth.call_each("testing_commitBlockV1", calls))[-1]
-            assert isinstance(newest, str), newest
-            assert await Geth(self.geth).moves_to(newest)
-            self.head = numbers[-1]
+    async def add_empty_blocks(self, count: int) -> None:
+        await _add_blocks(self.geth, range(self.head + 1, self.head + count + 1), 0)
+        self.head += count
+
+
+async def _add_blocks(geth: IpcRpc, numbers: range, log_every: int) -> None:
+    """Adds final blocks. Each block whose number is a multiple of `log_every` has a log with that number."""
+    for first in range(0, len(numbers), _BATCH):
+        calls = [
+            (_attributes(number), [_logging_transaction(number)] if log_every and number % log_every == 0 else [], None)
+            for number in numbers[first : first + _BATCH]
+        ]
+        newest = (await geth.call_each("testing_commitBlockV1", calls))[-1]
+        assert isinstance(newest, str), newest
+        assert await Geth(geth).moves_to(newest)
 
 
 def _attributes(number: int) -> dict[str, object]:
@@ -68,24 +71,50 @@ def _attributes(number: int) -> dict[str, object]:
 
 
 @contextlib.asynccontextmanager
-async def long_chain(binary: Binary, directory: Path, *, geth_index: bool = False) -> AsyncIterator[LongChain]:
-    """Runs both programs, with the server's log index, or with geth's own."""
-    flags = ["--verbosity", "2", "--crypto.kzg.lazy", *([] if geth_index else ["--history.logs.disable"])]
-    geth = RealGeth(binary.path, directory, flags=flags)
+async def long_chain(
+    binary: Binary,
+    directory: Path,
+    blocks: int,
+    *,
+    log_every: int,
+    geth_index: bool = False,
+    block_history: bool = True,
+) -> AsyncIterator[LongChain]:
+    """Creates a chain, and then runs both programs on it, with the server's log index or with geth's own. Without
+    `block_history`, the system contracts record nothing, so an empty block leaves the state as it is."""
+    alloc = None if block_history else {each: {"balance": "0x1", "code": "0x00"} for each in _HISTORY_CONTRACTS}
+    geth = RealGeth(binary.path, directory, flags=["--verbosity", "2", "--crypto.kzg.lazy"], alloc=alloc)
     (directory / "server.toml").write_text(f'[Node]\nHTTPHost = "127.0.0.1"\nHTTPPort = {free_ports(1)[0]}\n')
     command = [binary.helpers[RPC_SERVER].path, "--config", "server.toml", "--geth", geth.ipc.name]
     command += ["--socket", "server.ipc", "--modules", "eth", *([] if geth_index else ["--log-index", "log-index"])]
     async with contextlib.AsyncExitStack() as running:
-        geth.start()
         running.callback(geth.kill)
+        geth.start(_NO_INDEX, "--cache.gc", "50", "--gogc", "400")  # does not sync the disk for each block
+        async with await _connect(geth.ipc) as rpc:
+            await _add_blocks(rpc, range(1, blocks + 1), log_every)
+        await asyncio.to_thread(geth.kill, signal.SIGTERM)
+        geth.start(*([] if geth_index else [_NO_INDEX]))
         server = running.enter_context(
             await asyncio.to_thread(subprocess.Popen, command, cwd=directory, stdout=subprocess.DEVNULL)
         )
         running.callback(server.terminate)
-        await until((directory / "server.ipc").exists, "the JSON-RPC server listens")
         assert geth._process is not None
         yield LongChain(
-            await running.enter_async_context(await geth_rpc(geth.ipc)),
-            await running.enter_async_context(await geth_rpc(directory / "server.ipc")),
+            await running.enter_async_context(await _connect(geth.ipc)),
+            await running.enter_async_context(await _connect(directory / "server.ipc")),
             [geth._process.pid, server.pid],
+            blocks,
         )
+
+
+async def _connect(socket: Path) -> IpcRpc:
+    """Connects once the program listens: its socket exists a moment before."""
+    connections = []
+
+    async def connects() -> bool:
+        with contextlib.suppress(RpcError):
+            connections.append(await geth_rpc(socket))
+        return bool(connections)
+
+    await until(connects, f"{socket.name} accepts connections")
+    return connections[0]
