@@ -6,6 +6,7 @@ import argparse
 import contextlib
 import json
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -116,6 +117,12 @@ def processor_seconds(directory: NetworkDirectory) -> float:
             times = process.cpu_times()
             total += times.user + times.system
     return total
+
+
+def process_megabytes(pid: int, field: str) -> int:
+    """Returns a size in /proc/PID/status, such as `VmHWM`, the peak memory; 0 if the process has just ended."""
+    found = re.search(rf"{field}:\s*(\d+)", Path(f"/proc/{pid}/status").read_text(encoding="utf-8"))
+    return int(found[1]) // 1024 if found else 0
 
 
 class Table:

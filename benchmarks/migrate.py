@@ -14,7 +14,6 @@ import asyncio
 import contextlib
 import json
 import os
-import re
 import socket
 import subprocess
 import sys
@@ -30,6 +29,7 @@ from measuring import (
     Table,
     engines_here,
     options,
+    process_megabytes,
     processes_of,
     processor_seconds,
     quorumkit,
@@ -96,8 +96,7 @@ class Measurement:
     """Peak memory by kind of process."""
 
     def note_memory(self, kind: str, pid: int) -> None:
-        if found := re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{pid}/status").read_text(encoding="utf-8")):
-            self.megabytes[kind] = max(self.megabytes.get(kind, 0), int(found[1]) // 1024)
+        self.megabytes[kind] = max(self.megabytes.get(kind, 0), process_megabytes(pid, "VmHWM"))
 
     def note_nodes(self, new: NetworkDirectory) -> None:
         program, *others = processes_of(new)

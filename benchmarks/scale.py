@@ -10,6 +10,10 @@ skips its table.
     restart  `node stop` of the observer, and `up`
     joining  `node add`; for the private contract, until the observer has rebuilt its deleted private state
     memory   the processes of the validator (RSS), without the node program
+    peak     the highest memory of these processes, while the state grew
+
+geth keeps the changes of its last 128 blocks in memory. The accounts are measured once it has written them to the disk,
+so that the figures show the cost of the state's size, not of its fast growth.
 """
 
 from __future__ import annotations
@@ -21,9 +25,16 @@ from dataclasses import dataclass
 from statistics import median
 from typing import Any
 
-import psutil
-
-from measuring import Table, options, processor_seconds, quorumkit, rounds_of, running_network, spread
+from measuring import (
+    Table,
+    options,
+    process_megabytes,
+    processor_seconds,
+    quorumkit,
+    rounds_of,
+    running_network,
+    spread,
+)
 from quorumkit.engines.geth_common.json_rpc import PRIVATE_STATE
 from quorumkit.ethereum.rpc import IpcRpc, found_at_head
 from quorumkit.model.directory import NetworkDirectory
@@ -33,6 +44,7 @@ from quorumkit.platforms.nodes import OpenNetwork
 _PER_TRANSACTION = 400
 _GAS = 16_000_000
 _WINDOW = 50  # transactions that are sent before their receipts are awaited
+_BLOCKS_IN_MEMORY = 130
 _FIRST = 2**100  # the first address or slot
 
 _PAY_ONE_WEI = "5f5f5f5f6001855ff150"  # CALL with a value of 1 to the address on the stack
@@ -119,16 +131,28 @@ class Growing:
         asyncio.run(self.observer_has_the_state())
         return 1000 * (processor_seconds(self.directory) - used) / 2
 
-    def memory(self) -> float:
+    def memory(self, field: str) -> float:
+        """Returns the validator's megabytes, by a field of /proc/PID/status."""
         validator, *_ = asyncio.run(OpenNetwork(self.directory, self.directory.read_spec()).status())
-        return sum(psutil.Process(pid).memory_info().rss for pid in validator.processes.values()) / 1e6
+        return sum(process_megabytes(pid, field) for pid in validator.processes.values())
 
-    def measure(self, size: int, rounds: int) -> list[list[float]]:
+    async def wait_for_blocks(self, count: int) -> None:
+        async with await self.connect("node2") as rpc:
+            last = int(await rpc.call("eth_blockNumber"), 16) + count
+
+            async def is_reached(head: int) -> bool | None:
+                return head >= last or None
+
+            await found_at_head(rpc, is_reached)
+
+    def measure(self, size: int, rounds: int, settle_blocks: int) -> list[list[float]]:
         """Grows to that size, and returns the results of each figure. Joining is measured once."""
         asyncio.run(self.grow(size))
         asyncio.run(self.observer_has_the_state())
+        asyncio.run(self.wait_for_blocks(settle_blocks))
         blocks = [self.block_time() for _ in range(2 * rounds - 1)]
-        return [blocks, [self.restart_observer() for _ in range(rounds)], [self.join()], [self.memory()]]
+        restarts = [self.restart_observer() for _ in range(rounds)]
+        return [blocks, restarts, [self.join()], [self.memory("VmRSS")], [self.memory("VmHWM")]]
 
 
 def main() -> None:
@@ -137,17 +161,18 @@ def main() -> None:
     parser.add_argument("--slots", type=int, default=1_000_000, help="slots of a private contract (default: 1000000)")
     arguments = parser.parse_args()
     rounds = rounds_of(arguments)
-    table = Table("state", "block", "restart", "joining", "memory")
+    table = Table("state", "block", "restart", "joining", "memory", "peak")
     for what, size, is_private in (("accounts", arguments.accounts, False), ("private slots", arguments.slots, True)):
         if not size:
             continue
         sizes = [_PER_TRANSACTION] if arguments.quick else [max(size // 10, 1), size]
         more = "transaction_manager: {}" if is_private else ""
+        settle_blocks = 0 if is_private or arguments.quick else _BLOCKS_IN_MEMORY
         with running_network("bft", more, validators=1, observers=1) as directory:
             network = Growing(directory, is_private)
-            results = [network.measure(each, rounds) for each in sizes]
+            results = [network.measure(each, rounds, settle_blocks) for each in sizes]
         for each, figures in zip(sizes, results, strict=True):
-            table.row(f"{each:,} {what}", *map(spread, figures, (" ms", " s", " s", " MB")))
+            table.row(f"{each:,} {what}", *map(spread, figures, (" ms", " s", " s", " MB", " MB")))
         growth = (median(large) / median(small) for small, large in zip(results[0], results[-1], strict=True))
         table.row("… ratio", *(f"{each:.1f}" for each in growth))
 
