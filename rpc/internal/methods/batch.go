@@ -14,6 +14,10 @@ import (
 // learns exactly which of its transactions were sent.
 const gracePeriod = 5 * time.Second
 
+// maxCallsTogether is the number of eth_call requests that share a message to geth. A message costs more than a usual call,
+// but geth cannot be interrupted, so it may run that many calls after the batch's deadline.
+const maxCallsTogether = 10
+
 // BatchLimits limit a batch; 0 means no limit.
 type BatchLimits struct {
 	MaxRequests     int
@@ -29,7 +33,7 @@ type batchItem struct {
 }
 
 // AnswerBatch returns the response to a batch, or nil if the batch has only notifications. Each request sees the effects of
-// the requests before it. As in geth, no request starts after ctx is done; the remaining requests get an error.
+// the requests before it. As in geth, no request is sent after ctx is done; the remaining requests get an error.
 func (t *Table) AnswerBatch(ctx context.Context, reqs []*jsonrpc.Request, modules []string, limits BatchLimits) []byte {
 	if len(reqs) == 0 {
 		return jsonrpc.ErrorResponse(jsonrpc.Errorf(jsonrpc.CodeInvalidRequest, "empty batch"))
@@ -106,26 +110,42 @@ func (t *Table) runGroup(ctx context.Context, items []batchItem) {
 	}
 	wg.Wait()
 
-	var short []*batchItem
+	var message []*batchItem
 	for i := range items {
 		switch item := &items[i]; {
 		case item.response != nil:
 		case item.handler != nil && ctx.Err() != nil: // its handler may not have run, so geth must not get the request
 			item.response = item.req.Response(nil, jsonrpc.ErrTimeout)
-		case geth.IsBatchable(item.req):
-			short = append(short, item)
 		default:
-			t.forwardTogether(ctx, short)
-			short = nil
-			item.response, item.forwarded = t.forward(ctx, item.req), true
+			if !canJoin(message, item.req) {
+				t.forwardTogether(ctx, message)
+				message = nil
+			}
+			message = append(message, item)
 		}
 	}
-	t.forwardTogether(ctx, short)
+	t.forwardTogether(ctx, message)
 }
 
-// forwardTogether sends short requests to geth in one message, unless ctx is done.
+// canJoin reports whether a request may be added to a message. A message has short requests, a few calls, or one other request.
+func canJoin(message []*batchItem, req *jsonrpc.Request) bool {
+	if len(message) == 0 {
+		return true
+	}
+	if first := message[0].req; first.Method != "eth_call" {
+		return geth.IsBatchable(first) && geth.IsBatchable(req)
+	}
+	return req.Method == "eth_call" && len(message) < maxCallsTogether
+}
+
+// forwardTogether sends requests to geth in one message, unless ctx is done.
 func (t *Table) forwardTogether(ctx context.Context, items []*batchItem) {
 	if len(items) == 0 {
+		return
+	}
+	isShort := geth.IsBatchable(items[0].req)
+	if len(items) == 1 && !isShort {
+		items[0].response, items[0].forwarded = t.forward(ctx, items[0].req), true
 		return
 	}
 	reqs := make([]*jsonrpc.Request, len(items))
@@ -135,7 +155,7 @@ func (t *Table) forwardTogether(ctx context.Context, items []*batchItem) {
 	var responses [][]byte
 	err := ctx.Err()
 	if err == nil {
-		if deadline, ok := ctx.Deadline(); ok {
+		if deadline, ok := ctx.Deadline(); ok && isShort {
 			var cancel context.CancelFunc
 			ctx, cancel = context.WithDeadline(context.WithoutCancel(ctx), deadline.Add(gracePeriod))
 			defer cancel()

@@ -82,3 +82,28 @@ func TestBatchStopsAtDeadline(t *testing.T) {
 		t.Error("geth got", got)
 	}
 }
+
+func TestBatchSendsTenCallsAtOnce(t *testing.T) {
+	fake := rpctest.StartGeth(t)
+	calls := 0
+	fake.Results = func(string, string) string {
+		if calls++; calls == 11 {
+			time.Sleep(1500 * time.Millisecond)
+		}
+		return ""
+	}
+	config := rpctest.Config(methods.NewTable(geth.NewClient(fake.Path), false))
+	config.Timeout = time.Second
+	port := rpctest.Serve(t, config)
+	batch := make([]string, 30)
+	for i := range batch {
+		batch[i] = rpctest.Request(i, "eth_call", "[]")
+	}
+	_, text := rpctest.Post(t, port.URL, "["+strings.Join(batch, ",")+"]")
+	if gjson.Get(text, "#.result|#").Int() != 10 || gjson.Get(text, "#.error|#").Int() != 20 {
+		t.Error(text)
+	}
+	if got := len(fake.Requests()); got != 20 {
+		t.Errorf("geth got %d calls", got)
+	}
+}
