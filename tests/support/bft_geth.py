@@ -199,12 +199,12 @@ class RealGeth:
             self._process.wait(60)
             self._process = None
 
-    async def answering(self, timeout: float = 90) -> None:
-        """Waits until its socket accepts connections."""
+    async def answering(self, timeout: float = 90, *, socket: Path | None = None) -> None:
+        """Waits until its socket, or the socket of a server in front of it, accepts connections."""
         deadline = time.monotonic() + timeout
         while True:
             try:
-                _, writer = await asyncio.open_unix_connection(str(self.ipc))
+                _, writer = await asyncio.open_unix_connection(str(socket or self.ipc))
             except OSError:
                 assert time.monotonic() < deadline, self.log.read_text()[-3000:]
                 await asyncio.sleep(0.02)

@@ -13,12 +13,10 @@ from pathlib import Path
 from quorumkit.engines.base import Binary
 from quorumkit.engines.bft.bridge.engine_api import NO_HASH, Geth, geth_rpc
 from quorumkit.engines.geth_common.json_rpc import RPC_SERVER
-from quorumkit.errors import RpcError
 from quorumkit.ethereum.accounts import AccountKey, Transaction, sign
 from quorumkit.ethereum.rpc import IpcRpc
 from support.bft_geth import CHAIN_ID, SYSTEM_CONTRACTS, RealGeth
 from support.ports import free_ports
-from support.waiting import until
 
 _BATCH = 100
 _NO_INDEX = "--history.logs.disable"
@@ -90,7 +88,8 @@ async def long_chain(
     async with contextlib.AsyncExitStack() as running:
         running.callback(geth.kill)
         geth.start(_NO_INDEX, "--cache.gc", "50", "--gogc", "400")  # does not sync the disk for each block
-        async with await _connect(geth.ipc) as rpc:
+        await geth.answering()
+        async with await geth_rpc(geth.ipc) as rpc:
             await _add_blocks(rpc, range(1, blocks + 1), log_every)
         await asyncio.to_thread(geth.kill, signal.SIGTERM)
         geth.start(*([] if geth_index else [_NO_INDEX]))
@@ -98,23 +97,11 @@ async def long_chain(
             await asyncio.to_thread(subprocess.Popen, command, cwd=directory, stdout=subprocess.DEVNULL)
         )
         running.callback(server.terminate)
+        await geth.answering(socket=directory / "server.ipc")  # the server listens once geth does
         assert geth._process is not None
         yield LongChain(
-            await running.enter_async_context(await _connect(geth.ipc)),
-            await running.enter_async_context(await _connect(directory / "server.ipc")),
+            await running.enter_async_context(await geth_rpc(geth.ipc)),
+            await running.enter_async_context(await geth_rpc(directory / "server.ipc")),
             [geth._process.pid, server.pid],
             blocks,
         )
-
-
-async def _connect(socket: Path) -> IpcRpc:
-    """Connects once the program listens: its socket exists a moment before."""
-    connections = []
-
-    async def connects() -> bool:
-        with contextlib.suppress(RpcError):
-            connections.append(await geth_rpc(socket))
-        return bool(connections)
-
-    await until(connects, f"{socket.name} accepts connections")
-    return connections[0]
