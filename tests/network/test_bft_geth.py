@@ -61,6 +61,18 @@ class Node:
         self.geth.kill()
         await self.start_geth()
 
+    async def lose_last_blocks(self) -> None:
+        """Restarts geth with the largest loss that a kill can cause: all blocks are in its freezer, and the state of
+        the last 128 blocks is missing. geth then deletes these blocks."""
+        self.geth.kill(signal.SIGTERM)
+        await self.start_geth()  # geth fills its freezer at each start, and then once a minute
+        async with await engine_api.geth_rpc(self.geth.ipc) as rpc:
+            while await rpc.call("debug_dbAncients") <= self.height:  # noqa: ASYNC110 - geth has no event for it
+                await asyncio.sleep(0.02)
+        self.geth.kill(signal.SIGTERM)
+        (self.geth.directory / "geth" / "triedb" / "merkle.journal").unlink()  # a killed geth does not write it
+        await self.start_geth()
+
     async def step(self, *, kill_before: str = "") -> Payload:
         """Builds and commits the next block."""
         execution, height = self.execution, self.height + 1
@@ -171,19 +183,45 @@ def test_geth_killed_between_any_two_steps_continues_the_decided_chain(new_node:
 
 
 def test_pruned_state_loses_128_blocks_to_a_kill_and_gets_them_again(new_node: Callable[..., Node]) -> None:
+    """A kill loses the state of these blocks. Whether geth also loses the blocks depends on its last write, and on a
+    race between its freezer and its repair. The next test has the case that it does."""
+
     async def test() -> None:
         node = new_node("path")
         await node.start_geth()
         await node.execution.start()
         await node.make(150)
         payload = await node.step(kill_before="commit")
-        assert payload.number == 151
-        assert any("CometBFT sends the missing blocks" in line for line in node.messages)
+        assert await node.head() == payload.number == 151
         await node.killed()
         head = await node.anew().start()
-        assert 0 < head.height < 151
+        assert 0 < head.height <= 151
         await node.replay(head.height + 1, 151)
         await node.step()
+        assert await node.head() == 152
+        assert node.geth.log.read_text().count("Head state missing, repairing") == 2
+
+    run(test)
+
+
+def test_cometbft_sends_the_blocks_that_geth_deleted_with_their_state(new_node: Callable[..., Node]) -> None:
+    async def test() -> None:
+        node = new_node("path")
+        await node.start_geth()
+        await node.execution.start()
+        await node.make(150)
+
+        await node.lose_last_blocks()  # while the bridge runs
+        await node.step()
+        assert await node.head() == 151
+        assert any("CometBFT sends the missing blocks" in line for line in node.messages)
+
+        await node.lose_last_blocks()  # before the bridge starts
+        head = await node.anew().start()
+        assert head.height == 151 - 128
+        await node.replay(head.height + 1, 151)
+        await node.step()
+        assert await node.head() == 152
 
     run(test)
 
