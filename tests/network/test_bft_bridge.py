@@ -17,9 +17,11 @@ from eth_account import Account
 
 from quorumkit.engines.base import Binary
 from quorumkit.engines.bft.bridge import abci_pb2 as abci
-from quorumkit.engines.bft.bridge import proposal
+from quorumkit.engines.bft.bridge import mempool, proposal
 from quorumkit.engines.bft.bridge.application import Application
+from quorumkit.engines.bft.bridge.block_size import BlockSize
 from quorumkit.engines.bft.bridge.proposal import Instant
+from quorumkit.ethereum.accounts import TRANSFER_GAS, AccountKey, Transaction, sign
 from support.bft_geth import CHAIN_ID, FUNDED
 from support.bft_network import BftNetwork, BftNode
 from support.waiting import until
@@ -183,6 +185,40 @@ def test_on_demand_transaction_is_final_at_once_after_idling(binaries: dict[str,
             assert [await node.number() for node in network.nodes] == [len(took)] * 5
 
     asyncio.run(run())
+
+
+async def test_proposer_without_gossip_makes_no_empty_block_after_a_full_block(
+    binaries: dict[str, Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(BlockSize, "limit", mempool.BUSY_BLOCK * TRANSFER_GAS)
+    monkeypatch.setattr(mempool, "_MAX_SENT", mempool.BUSY_BLOCK)  # so that a full block empties the others' pools
+    monkeypatch.setattr(mempool, "_REQUEST_TIMEOUT", 30.0)  # the machine may be busy
+    key = AccountKey.fresh()
+    network = BftNetwork(tmp_path, **binaries, alloc={key.account: {"balance": "0x1"}})
+    network.config["mempool"] = {"broadcast": True}
+    network.write_files()
+    for node in network.nodes:
+        node.geth.peers = []
+    holder, count = network.nodes[0], 6 * mempool.BUSY_BLOCK
+    transfers = [sign(Transaction(CHAIN_ID, nonce, TRANSFER_GAS, key.address, 0, b""), key) for nonce in range(count)]
+
+    async def all_are_included() -> bool:
+        return await holder.call("eth_getTransactionCount", key.account, "latest") == hex(count)
+
+    try:
+        await network.start(*network.nodes)
+        await holder.reached(2)
+        for transfer in [*transfers[1:], transfers[0]]:  # none can run before all have arrived
+            await holder.call("eth_sendRawTransaction", transfer.raw)
+        await until(all_are_included, timeout=120)
+        last = await holder.call("eth_getTransactionByHash", transfers[-1].hash)
+        sizes = [len((await holder.block(n))["transactions"]) for n in range(int(last["blockNumber"], 16) + 1)]
+    finally:
+        await network.stop()
+
+    after_busy_blocks = [after for before, after in pairwise(sizes) if before >= mempool.BUSY_BLOCK]
+    assert after_busy_blocks
+    assert 0 not in after_busy_blocks, sizes
 
 
 async def connected(node: BftNode, peers: int) -> bool:

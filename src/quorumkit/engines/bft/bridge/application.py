@@ -61,7 +61,7 @@ from quorumkit.engines.bft.bridge.abci_pb2 import (
 )
 from quorumkit.engines.bft.bridge.abci_server import Handler
 from quorumkit.engines.bft.bridge.engine_api import ExecutionError, Geth, Head, Payload
-from quorumkit.engines.bft.bridge.mempool import is_wake_up
+from quorumkit.engines.bft.bridge.mempool import BUSY_BLOCK, is_wake_up
 from quorumkit.engines.bft.bridge.proposal import (
     MAX_PROPOSAL_SIZE,
     Instant,
@@ -122,13 +122,15 @@ class Application:
         log: LogFunction,
         on_metrics: Callable[[BridgeMetrics], None] = lambda figures: None,
         take: Callable[[bytes], bool] = lambda data: False,
+        request_transactions: Callable[[], Awaitable[None]] | None = None,
         has_signed: Callable[[bytes], bool] = lambda block: False,
         now: Callable[[], Instant] = instant,
     ) -> None:
         """Creates the application. `execution` must have started. `members` returns the CometBFT ids of the nodes that
         may connect. `on_metrics` receives the metrics after each height and proposal. `take` receives mempool entries
-        that are no wake-ups, and returns whether to forward them to other nodes (see `mempool.py`). `has_signed`
-        returns whether this validator's last vote was for the block with that hash."""
+        that are no wake-ups, and returns whether to forward them to other nodes (see `mempool.py`).
+        `request_transactions` asks the other nodes for their transactions. `has_signed` returns whether this
+        validator's last vote was for the block with that hash."""
         self._execution = execution
         self._rules = rules
         self._fee_recipient = fee_recipient
@@ -138,6 +140,8 @@ class Application:
         self._log = log
         self._on_metrics = on_metrics
         self._take = take
+        self._request_transactions = request_transactions
+        self._last_block_was_busy = False
         self._has_signed = has_signed
         self._now = now
         self.figures = BridgeMetrics()
@@ -243,6 +247,9 @@ class Application:
         self._check_time(height, block_time, self._now())
         if repeated := self._candidates.repeated(self._now().wall):
             return repeated
+        may_lack_transactions = self._last_block_was_busy and not self._lag.catches_up
+        if may_lack_transactions and self._request_transactions and not await self._execution.pending():
+            await self._request_transactions()
         due = release_time(self._last, parent=head.timestamp, period=rules.period, clock=self._clock, now=self._now())
         if self._lag.catches_up:  # CometBFT takes no blocks from its peers while it waits for a proposal
             due = self._now().steady
@@ -434,6 +441,7 @@ class Application:
         self._consecutive_heights = self._consecutive_heights + 1 if took_part else 0
         self._signed_at = now if self._consecutive_heights > 1 else None
         self._decided_at = now
+        self._last_block_was_busy = payload is not None and len(payload.fields["transactions"]) >= BUSY_BLOCK
         if payload is not None:
             self._last = Released(payload.mark, self._seen.get(_key(payload), now))
             self.figures.released = released_at(self._last, self._rules.period)

@@ -13,6 +13,9 @@ the first to send them saves the others the work.
 
 After a block has missed a large share of a node's transactions, the node does not wait for the next block to miss some:
 for a while it forwards new transactions as they arrive.
+
+A full block misses transactions anyway, so nodes forward none after it. The next proposer may lack all of them, and
+then requests them through the mempool.
 """
 
 from __future__ import annotations
@@ -45,9 +48,12 @@ _FORWARD_ALL_SHARE = 0.05
 gossip always delays a few in a thousand, and forwarding all costs about 5 % of a node's processor time."""
 _FIRST_RESEND_DELAY, _MAX_RESEND_DELAY = 5.0, 300.0
 """Seconds until a transaction that is still in no block is sent again: doubled each time, up to the maximum."""
+BUSY_BLOCK: Final = 100
+"""Number of transactions from which a block may have been full for its proposer."""
 _MAX_LATE = 2000
-"""Maximum number of delayed transactions to forward. If there are more, blocks are full, and forwarding would not
-help."""
+"""Number of delayed transactions above which a busy block counts as full."""
+_REQUEST_MARK = b"txs?"
+_REQUEST_TIMEOUT = 0.8  # seconds; the others wait 1.5 s longer than a period for a proposal
 _MAX_SENT = 500
 """Maximum number of transactions that a node sends to the others at one height."""
 _MAX_RECEIVED = 4 * _MAX_SENT
@@ -84,7 +90,11 @@ class Relay:
         self._included: deque[set[str]] = deque(maxlen=_BLOCKS_KNOWN)
         """Transactions in the newest blocks, by block."""
         self._height = 0
+        self._requested_at = -1
+        """The last height after which a proposer requested transactions."""
         self._decided = asyncio.Event()
+        self._arrived = asyncio.Event()
+        """Set when geth's pool gets a transaction."""
         self._received: asyncio.Queue[dict[str, bytes]] = asyncio.Queue()
         """Received transactions by hash."""
         self._room, self._to_give = _MAX_RECEIVED, _MAX_SENT
@@ -97,6 +107,7 @@ class Relay:
             if len(self._due) < _MAX_KNOWN:
                 self._due.setdefault(match[1].decode(), (due, _FIRST_RESEND_DELAY))
         self._partial_hash = data[max(end, len(data) - _CUT) :]
+        self._arrived.set()
 
     def decided(self, height: int, *, released: float, is_full: bool = False) -> None:
         """Reports that a height is done and its block is geth's head. `released` is the time at which the last block
@@ -109,11 +120,24 @@ class Relay:
             self._own.clear()
             self._decided.set()
 
+    async def request(self) -> None:
+        """Asks the other nodes for their transactions, and waits a moment for the first to arrive in geth's pool."""
+        self._arrived.clear()
+        with contextlib.suppress(RpcError, TimeoutError):
+            async with asyncio.timeout(_REQUEST_TIMEOUT):
+                await self._put(request_after(self._height))
+                await self._arrived.wait()
+
     def take(self, data: bytes) -> bool:
-        """Accepts a pack, and passes its transactions to geth. Returns False if the data is not a pack, or the limit
-        for this height is reached."""
+        """Accepts a request, or a pack, whose transactions it passes to geth. Returns False for other data, and if the
+        limit for this height is reached."""
         if data in self._own:
             return True
+        for height in (self._height, self._height + 1):  # the proposer may be a height ahead
+            if data == request_after(height):
+                self._requested_at = height
+                self._decided.set()
+                return True
         if self._room <= 0 or not data.startswith(MARK):
             return False
         transactions = unpack_transactions(data, maximum=self._room)
@@ -157,6 +181,10 @@ class Relay:
         all transactions before it."""
         return name in self._due or any(name in block for block in self._included)
 
+    @property
+    def _is_requested(self) -> bool:
+        return self._requested_at == self._height
+
     async def _forward(self, geth: IpcRpc) -> None:
         while True:
             forwards_all = self._now() < self._forward_until and self._to_give > 0
@@ -170,7 +198,7 @@ class Relay:
             if self._due:
                 await self._remove_included(geth)
                 await asyncio.sleep(random.uniform(0, _SPREAD))  # noqa: S311 - no secret
-                missed = await self._forward_due(geth, self._released)
+                missed = await self._forward_due(geth, self._now() + GOSSIP if self._is_requested else self._released)
                 if missed > _FORWARD_ALL_SHARE * len(self._included[-1]):
                     self._forward_until = self._now() + _FORWARD_ALL_FOR
 
@@ -189,7 +217,7 @@ class Relay:
     async def _forward_due(self, geth: IpcRpc, until: float) -> int:
         """Sends the transactions to the others that were due at that time. Returns their number."""
         late = [name for name, (due, _) in self._due.items() if due <= until]
-        if not late or len(late) > _MAX_LATE:
+        if not late or (len(late) > _MAX_LATE and len(self._included[-1]) >= BUSY_BLOCK and not self._is_requested):
             return 0
         late = late[: self._to_give]
         self._to_give -= len(late)
@@ -205,6 +233,11 @@ class Relay:
             self._own.add(pack)
             await self._put(pack)
         return len(raws)
+
+
+def request_after(height: int) -> bytes:
+    """Returns the mempool entry with which a proposer requests transactions after `height` was decided."""
+    return _REQUEST_MARK + height.to_bytes(8, "big")
 
 
 def _is_transaction(raw: Any) -> bool:

@@ -164,6 +164,7 @@ async def run_bridge(
                 log=log,
                 on_metrics=on_metrics,
                 take=relay.take,
+                request_transactions=relay.request,
                 has_signed=partial(has_signed, directory),
             )
             if (block := await execution.provable()) is not None:

@@ -12,12 +12,13 @@ import pytest
 from quorumkit.engines.bft.bridge import abci_pb2 as abci
 from quorumkit.engines.bft.bridge.application import Application, Rules
 from quorumkit.engines.bft.bridge.engine_api import BEACON_ROOT, ExecutionError, Head, Payload, beacon_root, prev_randao
-from quorumkit.engines.bft.bridge.mempool import wake_up
+from quorumkit.engines.bft.bridge.mempool import BUSY_BLOCK, wake_up
 from quorumkit.engines.bft.bridge.proposal import Instant, decode_proposal, encode_proposal
 from support.bft_payloads import payload
 
 START = 1_000_000
 MEMBER = "ab" * 20
+FROM_OTHERS = 7  # transactions
 
 
 def block_hash(number: int) -> str:
@@ -102,9 +103,13 @@ class Node:
             pruned=pruned,
             members=lambda: frozenset([MEMBER]),
             log=lambda level, text: self.messages.append(f"{level} {text}"),
+            request_transactions=self._request_transactions,
             has_signed=lambda block: block == b"signed",
             now=self.clock,
         )
+
+    async def _request_transactions(self) -> None:
+        self.geth.pool += FROM_OTHERS
 
     def time(self) -> abci.Time:
         return abci.Time(seconds=int(self.clock.time) - 1)
@@ -132,6 +137,23 @@ async def test_proposal_voted_for_before_a_restart_is_never_too_old() -> None:
     assert not await node.accepts(1, *txs, block=b"another")
     assert "s too early" in node.messages[-1]
     assert await node.accepts(1, *txs, block=b"signed")
+
+
+@pytest.mark.parametrize(
+    ("in_last_block", "in_pool", "proposed"), [(BUSY_BLOCK, 0, FROM_OTHERS), (BUSY_BLOCK, 1, 1), (BUSY_BLOCK - 1, 0, 0)]
+)
+async def test_proposer_with_an_empty_pool_requests_transactions_after_a_busy_block(
+    in_last_block: int, in_pool: int, proposed: int
+) -> None:
+    node = Node()
+    node.geth.pool = in_last_block
+    await node.decided(1, *await node.prepared(1))
+    node.geth.pool = in_pool
+    node.clock.time += 5
+
+    (data,) = await node.prepared(2)
+
+    assert len(decode_proposal(data).fields["transactions"]) == proposed
 
 
 async def test_height_goes_from_proposal_to_commit() -> None:

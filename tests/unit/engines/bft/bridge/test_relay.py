@@ -13,12 +13,20 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorumkit.engines.bft.bridge import mempool
-from quorumkit.engines.bft.bridge.mempool import MARK, MAX_PACK_SIZE, Relay, pack_transactions, unpack_transactions
+from quorumkit.engines.bft.bridge.mempool import (
+    MARK,
+    MAX_PACK_SIZE,
+    Relay,
+    pack_transactions,
+    request_after,
+    unpack_transactions,
+)
 from quorumkit.engines.bft.bridge.service import BridgeSettings, run_bridge
 from support.geth_pool import BOB, Pool, beside_pool, notification, signed
 from support.waiting import until
 
 ALL = 10_000
+BUSY = [f"0x{number:064x}" for number in range(mempool.BUSY_BLOCK)]
 
 
 @given(st.lists(st.binary(min_size=1, max_size=200_000), max_size=8))
@@ -132,7 +140,7 @@ async def test_rare_miss_of_a_large_block_is_relayed_alone(tmp_path: Path, monke
     async with relaying(tmp_path) as (pool, relay, others):
         pool.take(late, fresh)
         relay.on_pool_event(notification(late[0]))
-        pool.blocks.append([f"0x{number:064x}" for number in range(100)])
+        pool.blocks.append(BUSY)
         relay.decided(1, released=time.monotonic())
         await until(lambda: others.packs)
         relay.on_pool_event(notification(fresh[0]))
@@ -140,23 +148,92 @@ async def test_rare_miss_of_a_large_block_is_relayed_alone(tmp_path: Path, monke
         assert others.given == [late[1]]
 
 
+def three_waiting(pool: Pool, relay: Relay) -> list[tuple[dict, str]]:
+    several = [signed(nonce) for nonce in range(3)]
+    pool.take(*several)
+    relay.on_pool_event(b"".join(notification(reported) for reported, _ in several))
+    return several
+
+
 async def test_nothing_is_relayed_while_blocks_are_full(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(mempool, "GOSSIP", 0.0)
     monkeypatch.setattr(mempool, "_MAX_LATE", 2)
 
     async with relaying(tmp_path) as (pool, relay, others):
-        several = [signed(nonce) for nonce in range(3)]
-        pool.take(*several)
-        relay.on_pool_event(b"".join(notification(reported) for reported, _ in several))
-        pool.blocks.append([])
+        several = three_waiting(pool, relay)
+        pool.blocks.append(BUSY)
         relay.decided(1, released=time.monotonic())
         await until(lambda: "eth_getBlockByNumber" in pool.asked)
         await asyncio.sleep(0.05)
         assert others.packs == []
-        pool.blocks.append([several[0][0]["hash"]])
+        pool.blocks.append([several[0][0]["hash"], *BUSY])
         relay.decided(2, released=time.monotonic())
         await until(lambda: others.packs)
         assert others.given == [raw for _, raw in several[1:]]
+
+
+async def test_large_backlog_is_relayed_after_a_small_block(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(mempool, "GOSSIP", 0.0)
+    monkeypatch.setattr(mempool, "_MAX_LATE", 2)
+    monkeypatch.setattr(mempool, "_MAX_SENT", 2)
+
+    async with relaying(tmp_path) as (pool, relay, others):
+        several = three_waiting(pool, relay)
+        pool.blocks.append([])
+        relay.decided(1, released=time.monotonic())
+        await until(lambda: others.packs)
+        assert others.given == [raw for _, raw in several[:2]]
+
+
+@pytest.mark.parametrize("is_behind", [False, True])
+async def test_request_is_answered_after_a_full_block(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_behind: bool
+) -> None:
+    monkeypatch.setattr(mempool, "GOSSIP", 0.0)
+    monkeypatch.setattr(mempool, "_MAX_LATE", 2)
+
+    async with relaying(tmp_path) as (pool, relay, others):
+        several = three_waiting(pool, relay)
+        pool.blocks.append(BUSY)
+        relay.decided(1, released=time.monotonic(), is_full=True)
+        await until(lambda: "eth_getBlockByNumber" in pool.asked)
+        await asyncio.sleep(0.05)
+        assert others.packs == []
+
+        assert relay.take(request_after(2 if is_behind else 1))
+        if is_behind:
+            relay.decided(2, released=time.monotonic(), is_full=True)
+
+        await until(lambda: others.packs)
+        assert others.given == [raw for _, raw in several]
+
+
+async def test_request_for_another_height_is_refused(tmp_path: Path) -> None:
+    async with relaying(tmp_path) as (_, relay, _):
+        relay.decided(5, released=time.monotonic())
+        assert [relay.take(request_after(height)) for height in (4, 5, 6, 7)] == [False, True, True, False]
+
+
+async def test_request_waits_for_the_first_transaction(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(mempool, "_REQUEST_TIMEOUT", 600.0)
+
+    async with relaying(tmp_path) as (_, relay, others):
+        relay.on_pool_event(notification(signed(0)[0]))
+        relay.decided(5, released=time.monotonic(), is_full=True)
+        request = asyncio.create_task(relay.request())
+        await until(lambda: others.packs)
+        assert (others.packs, request.done()) == ([request_after(5)], False)
+
+        relay.on_pool_event(notification(signed(1)[0]))
+        await until(request.done)
+
+
+async def test_unanswered_request_ends(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(mempool, "_REQUEST_TIMEOUT", 0.01)
+
+    async with relaying(tmp_path) as (_, relay, others), asyncio.timeout(30):
+        await relay.request()
+        assert others.packs == [request_after(0)]
 
 
 async def test_transaction_relayed_by_a_peer_is_not_relayed_again(
