@@ -61,7 +61,7 @@ def migrate(
 
     OLD is the directory of a running network, which is only read; NEW is created and started. If each member runs its
     own node, OLD is a member's file from `export state --private`, and NEW is the directory of its new node. Exits with
-    1 if a contract needs a decision or another member. Can be repeated at any time.
+    1 if a contract needs a decision or another member. Can be repeated while the old network runs.
 
     \b
     quorumkit migrate old new --dry-run
@@ -164,6 +164,8 @@ def _print_summary(report: Report, new: Path) -> None:
         )
     elif counts["waiting"]:
         print_line(f"{counts['waiting']} contract(s) wait for other members: run again after they have imported theirs")
+    elif report.ok and report.already_moved:
+        print_done(f"nothing to move: an earlier run moved {what} to {new}")
     elif report.ok and report.dry_run and report.state_root and NetworkDirectory(new).exists():
         print_done(f"an earlier run created {new}; another run would move only what it lacks of {what}")
     elif report.ok and report.dry_run:

@@ -63,6 +63,11 @@ class _Record:
     header: StateHeader
     use: Mapping[str, str]
     leave: Collection[str]
+    is_complete: bool = False
+    """Whether a run with these choices has reached its end."""
+
+    def write(self, new: NetworkDirectory) -> None:
+        write_atomic(new.state / _RECORD, to_json(asdict(self)))
 
 
 @dataclass
@@ -122,11 +127,15 @@ def migrate_network(old: OpenNetwork, new: NetworkDirectory, options: Options, p
         report.accounts, report.slots, report.contracts = exported.accounts, exported.slots, plan.results
         report.findings = find_changes(each_contract(public), plan.moving) + plan.findings
         asyncio.run(_check_later_transactions(old, witness, report, options))
+        complete = _Record(header, use, sorted(leave), is_complete=True)
+        report.already_moved = earlier == complete
+        if report.already_moved:
+            report.mark_moved()
         if options.dry_run or not report.ok:
             return report
 
-        progress("creating the new network")
-        write_atomic(new.state / _RECORD, to_json(asdict(_Record(header, use, sorted(leave)))))
+        progress("checking the new network" if earlier else "creating the new network")
+        replace(complete, is_complete=report.already_moved).write(new)
         write_spec(new, spec)
         if spec.genesis.state_sha256:
             copy_state(public, new)
@@ -138,8 +147,10 @@ def migrate_network(old: OpenNetwork, new: NetworkDirectory, options: Options, p
         progress("comparing the state root")
         asyncio.run(check_first_block(network, public))
         if plan.moving:
-            asyncio.run(_import(network, plan.moving.values(), progress))
-    report.contracts = [replace(each, status="moved") if each.status == "ready" else each for each in plan.results]
+            imported = asyncio.run(_import(network, plan.moving.values(), progress))
+            report.already_moved &= imported == 0
+        complete.write(new)
+    report.mark_moved()
     asyncio.run(_check_later_transactions(old, witness, report, options))
     return report
 
@@ -182,7 +193,7 @@ def _earlier_run(new: NetworkDirectory, height: int | None) -> _Record | None:
             f"{new.path} has the state after block {header.block}, not {height}",
             hint=f"name a new directory, or remove it first: quorumkit destroy{new.as_argument}",
         )
-    return _Record(header, use, leave)
+    return _Record(header, use, leave, is_complete=fields.get("is_complete") is True)
 
 
 def _with_earlier_choices(
@@ -262,8 +273,8 @@ async def _check_later_transactions(old: OpenNetwork, node: Node, report: Report
         )
 
 
-async def _import(network: OpenNetwork, contracts: Collection[Contract], progress: Progress) -> None:
-    """Imports the contracts that their parties do not have yet, one change after the other."""
+async def _import(network: OpenNetwork, contracts: Collection[Contract], progress: Progress) -> int:
+    """Imports the contracts that their parties do not have yet, one change after the other. Returns their number."""
     async with contextlib.AsyncExitStack() as stack:
         nodes: dict[str, Importer] = {}
         for node in network.plan.members:
@@ -288,3 +299,4 @@ async def _import(network: OpenNetwork, contracts: Collection[Contract], progres
             await asyncio.gather(*(party.wait_until_done(address) for party in parties))
             done += len(batch)
         await asyncio.gather(*(importer.discard() for importer in nodes.values()))
+    return len(missing)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Literal
 
 Status = Literal["ready", "moved", "waiting", "differs", "left"]
@@ -46,6 +46,8 @@ class Report:
     slots: int = 0
     later_transactions: int = 0
     """Number of transactions after the block, which do not move."""
+    already_moved: bool = False
+    """Whether an earlier run completed the migration of this network directory, so that nothing is left to move."""
     contracts: list[ContractResult] = field(default_factory=list)
     findings: list[Finding] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
@@ -54,6 +56,10 @@ class Report:
     @property
     def ok(self) -> bool:
         return not self.problems and not any(each.status in ("waiting", "differs") for each in self.contracts)
+
+    def mark_moved(self) -> None:
+        """Gives all contracts that were ready the status `moved`."""
+        self.contracts = [replace(each, status="moved") if each.status == "ready" else each for each in self.contracts]
 
     def to_json(self) -> dict[str, Any]:
         return {"ok": self.ok, **asdict(self)}

@@ -130,7 +130,6 @@ def test_state_and_keys_move_and_the_old_network_stays_unchanged(migrate, networ
     assert (TOKEN in new.spec.read_text(), new.genesis_state.exists()) == (in_spec, not in_spec)
     assert (new.mnemonic.read_text(), (new.state / "migration").exists()) == ("the words", False)
     assert files_in("old") == before
-    assert (migrate().out, len(networks.importers["node1"].changes)) == (result.out, 2)
 
 
 def test_dry_run_names_findings_and_creates_nothing(migrate, networks, monkeypatch):
@@ -144,10 +143,34 @@ def test_dry_run_names_findings_and_creates_nothing(migrate, networks, monkeypat
         assert text in result.out
 
 
-def test_dry_run_after_a_migration_names_the_earlier_run(migrate):
+@pytest.mark.parametrize("options", [(), ("--dry-run",)])
+def test_run_after_a_complete_migration_has_nothing_to_move(migrate, networks, options):
+    assert migrate("--json").json["already_moved"] is False
+
+    report = migrate("--json", *options).json
+
+    assert (report["ok"], report["already_moved"]) == (True, True)
+    assert [each["status"] for each in report["contracts"]] == ["moved", "moved"]
+    assert "nothing to move: an earlier run moved 3 accounts" in migrate(*options).out
+    assert len(networks.importers["node1"].changes) == 2
+
+
+def test_migration_is_not_complete_after_a_new_choice(migrate):
+    assert migrate("--leave", PAIR).code == 0
+
+    assert migrate("--use", f"{PAIR}=node1", "--dry-run", "--json").json["already_moved"] is False
+    assert migrate("--use", f"{PAIR}=node1", "--json").json["already_moved"] is False
+    assert migrate("--json").json["already_moved"] is True
+
+
+def test_record_of_an_earlier_release_is_not_taken_for_complete(migrate):
     assert migrate().code == 0
+    record = Path("new/.state/migration.json")
+    fields = json.loads(record.read_text())
+    record.write_text(json.dumps({name: fields[name] for name in ("header", "use", "leave")}))
 
     assert "an earlier run created new" in migrate("--dry-run").out
+    assert migrate().code == 0
 
 
 def test_dry_run_names_the_missing_preimages_of_all_nodes(migrate, networks):
@@ -197,6 +220,7 @@ def test_interrupted_import_continues(migrate, networks):
     for importer in networks.importers.values():  # the order of the keys decides which node proposes
         importer.quorumkit_votePartyChange = fail
     assert "connection lost" in migrate().err
+    assert migrate("--dry-run", "--json").json["already_moved"] is False
     for importer in networks.importers.values():
         del importer.quorumkit_votePartyChange
 
