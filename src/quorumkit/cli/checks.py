@@ -49,7 +49,7 @@ def check(
     Checks that no height has two final blocks, that no final block has disappeared since an earlier check, that all
     nodes are connected, count the same validators and have clocks at most 5 s apart, that every listed transaction is
     in a block, and that only its parties can read private state. Exits with 1 if a check fails, and prints node, height
-    and hashes.
+    and hashes. If the network has private transactions, each check creates a small private contract.
 
     \b
     quorumkit check

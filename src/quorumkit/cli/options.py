@@ -335,6 +335,11 @@ def network_from_options(directory: NetworkDirectory, given: dict[str, Any]) -> 
             f"the observers' JSON-RPC listens on {spec.rpc.address} without authentication; to require keys, "
             "set rpc.api_keys"
         )
+    if spec.rpc.developer and not spec.serves_developer and spec.rpc.ws.enabled is None:
+        warn(
+            "rpc.developer works only with runtime process and generated keys; for WebSocket set rpc.ws.enabled, and "
+            "for web pages rpc.http.origins"
+        )
     for name in () if spec.rpc.api_keys else spec.public_parties:
         warn(
             f"{name} is public (rpc.public) and a party of every private contract, so all its callers can read "

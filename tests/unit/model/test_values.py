@@ -252,6 +252,23 @@ def test_public_party_of_all_private_contracts_causes_a_warning(
     assert (f"warning: {party} is public" in capsys.readouterr().err) is is_public
 
 
+@pytest.mark.parametrize(
+    ("fields", "warns"),
+    [
+        ("runtime: compose\nrpc: {developer: true}", True),
+        ("runtime: compose\nrpc: {developer: true, ws: {enabled: true}}", False),
+        ("runtime: compose", False),
+        ("rpc: {developer: true}", False),
+    ],
+)
+def test_developer_settings_without_effect_cause_a_warning(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str], fields: str, warns: bool
+) -> None:
+    (tmp_path / "quorumkit.yaml").write_text(f"name: bank\nnodes: {{validators: 1}}\n{fields}\n")
+    assert run(["init", str(tmp_path)]) == 0
+    assert ("warning: rpc.developer works only" in capsys.readouterr().err) is warns
+
+
 @pytest.mark.parametrize(("chain_id", "name"), [("1", "Ethereum"), ("0x89", "Polygon"), ("1337", None)])
 def test_public_chain_id_causes_a_warning(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], chain_id: str, name: str | None
