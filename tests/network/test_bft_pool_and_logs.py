@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import time
 
 import pytest
 
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.accounts import TRANSFER_GAS, AccountKey, Transaction, sign
+from quorumkit.ethereum.rpc import IpcRpc
 from support.long_chain import long_chain, topic
 from support.networks import eventually
 from support.waiting import until
 
 pytestmark = [pytest.mark.network, pytest.mark.usefixtures("bft")]
+
+SENDER = AccountKey.fresh()
 
 
 async def test_indexed_queries_return_what_geth_finds_by_reading_every_block(bft, tmp_path):
@@ -44,16 +48,18 @@ async def test_indexed_queries_return_what_geth_finds_by_reading_every_block(bft
             await chain.server.call("eth_getLogs", {"fromBlock": "0x0", "toBlock": hex(5000)})
 
 
+def transfer(nonce):
+    return sign(Transaction(1337, nonce, TRANSFER_GAS, SENDER.address, 0, b"", gas_price=0), SENDER).raw
+
+
 def start(network, *client_arguments):
     network.path.mkdir()
     spec = f"name: bank\nnodes: {{validators: 1}}\nengine: {{client_arguments: {list(client_arguments)}}}\n"
     (network.path / "quorumkit.yaml").write_text(spec)
     network.up()
-    key = AccountKey.fresh()
 
     def send(nonce):
-        transfer = Transaction(1337, nonce, TRANSFER_GAS, key.address, 0, b"", gas_price=0)
-        return network.ask_http(1, "eth_sendRawTransaction", sign(transfer, key).raw)
+        return network.ask_http(1, "eth_sendRawTransaction", transfer(nonce))
 
     wait_for_receipt(network, send(0))
     return send
@@ -74,6 +80,24 @@ def test_node_refuses_what_its_queue_would_drop_and_runs_all_that_it_accepted(ne
     send(1)
     wait_for_receipt(network, accepted[-1])
     assert (network.node(1) / "data/log-index").is_dir()
+
+
+def test_accepted_transaction_runs_although_peers_overflow_the_queue(new_network):
+    network = new_network()
+    send = start(network, "--txpool.globalqueue=16")
+
+    async def send_as_a_peer(nonces):
+        async with await IpcRpc.connect(network.node(1) / "data/client.ipc") as geth:
+            await geth.call_each("eth_sendRawTransaction", [(transfer(nonce),) for nonce in nonces])
+
+    accepted = send(18)
+    asyncio.run(send_as_a_peer(range(2, 18)))
+    eventually(lambda: network.ask(1, "eth_getTransactionByHash", accepted) is None, "the overflow", pause=0.05)
+    time.sleep(2)  # the node looks at the queue twice a second
+
+    send(1)
+
+    wait_for_receipt(network, accepted)
 
 
 @pytest.mark.slow

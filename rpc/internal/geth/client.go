@@ -35,6 +35,8 @@ type Client struct {
 	RangeLimit uint64
 	// LogIndex replaces geth's own log index, if it is set.
 	LogIndex LogIndex
+	// OnAccepted receives each transaction that geth accepts from SendRawTransaction, if it is set.
+	OnAccepted func(raw string)
 
 	path     string
 	idle     chan *conn

@@ -26,14 +26,17 @@ func IsInFlightLimit(text string) bool {
 
 // SendRawTransaction sends a signed transaction and returns its hash. geth takes one transaction at a time from an account that
 // is new to the chain, so a further transaction waits here until the first is in a block.
-func (c *Client) SendRawTransaction(ctx context.Context, raw any) (json.RawMessage, error) {
+func (c *Client) SendRawTransaction(ctx context.Context, raw string) (json.RawMessage, error) {
 	return c.SendRawTransactionUntil(ctx, raw, time.Now().Add(ResendTimeout))
 }
 
 // SendRawTransactionUntil is like [Client.SendRawTransaction], and stops waiting at the deadline.
-func (c *Client) SendRawTransactionUntil(ctx context.Context, raw any, deadline time.Time) (hash json.RawMessage, err error) {
+func (c *Client) SendRawTransactionUntil(ctx context.Context, raw string, deadline time.Time) (hash json.RawMessage, err error) {
 	send := func() (retry bool) {
 		err = c.Call(ctx, &hash, "eth_sendRawTransaction", raw)
+		if err == nil && c.OnAccepted != nil {
+			c.OnAccepted(raw)
+		}
 		return err != nil && IsInFlightLimit(err.Error())
 	}
 	if !send() {

@@ -2,7 +2,7 @@
 //
 // geth returns a transaction's hash before it applies the limits of its pool, and then drops transactions silently
 // (core/txpool/legacypool, truncatePending and truncateQueue). So a transaction that may not fit waits here for room,
-// and is refused with an error if none comes.
+// and is refused with an error if none comes. A signed transaction that geth drops nevertheless is sent again.
 package overload
 
 import (
@@ -13,8 +13,10 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/tidwall/gjson"
 
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
@@ -75,6 +77,16 @@ func (g *Guard) Register(table *methods.Table) {
 	} {
 		table.Add(name, methods.Method{Route: g.route, Amend: explainFullPool})
 	}
+	resender := &resender{geth: g.geth, queueStatus: g.queueStatus}
+	g.geth.OnAccepted = resender.add
+	table.Add("eth_sendRawTransaction", methods.Method{
+		Amend: func(_ context.Context, req *jsonrpc.Request, response []byte, _ time.Time) []byte {
+			if gjson.GetBytes(response, "result").Exists() {
+				resender.add(req.FirstParam().Str)
+			}
+			return response
+		},
+	})
 }
 
 func (g *Guard) route(req *jsonrpc.Request) (methods.Handler, error) {
@@ -132,6 +144,14 @@ func (g *Guard) queueIsFull() bool {
 	return g.queued >= g.limits.Queued
 }
 
+// queueStatus returns the number of transactions in geth's queue, and whether the queue has reached the guard's limit.
+func (g *Guard) queueStatus(ctx context.Context) (queued int, isFull bool, err error) {
+	_, err = g.refresh(ctx)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.queued, g.queued >= g.limits.Queued, err
+}
+
 // refresh reads the size of the pool, unless that was done just now. It returns for how long the pool has been full.
 func (g *Guard) refresh(ctx context.Context) (fullFor time.Duration, err error) {
 	g.refreshing.Lock()
@@ -166,17 +186,23 @@ func (g *Guard) hasGap(ctx context.Context, req *jsonrpc.Request) bool {
 	if req.Method == "eth_sendRawPrivateTransaction" {
 		return false
 	}
+	var next hexutil.Uint64
+	sender, nonce, ok := senderAndNonce(req.FirstParam().Str)
+	return ok && g.geth.Call(ctx, &next, "eth_getTransactionCount", sender, "pending") == nil && nonce > uint64(next)
+}
+
+// senderAndNonce decodes a signed transaction from its hex form.
+func senderAndNonce(text string) (sender common.Address, nonce uint64, ok bool) {
 	var tx types.Transaction
-	if raw, err := hexutil.Decode(req.FirstParam().Str); err != nil || tx.UnmarshalBinary(raw) != nil {
-		return false
+	if raw, err := hexutil.Decode(text); err != nil || tx.UnmarshalBinary(raw) != nil {
+		return sender, 0, false
 	}
 	var signer types.Signer = types.HomesteadSigner{}
 	if tx.ChainId().Sign() > 0 {
 		signer = types.LatestSignerForChainID(tx.ChainId())
 	}
-	var next hexutil.Uint64
 	sender, err := types.Sender(signer, &tx)
-	return err == nil && g.geth.Call(ctx, &next, "eth_getTransactionCount", sender, "pending") == nil && tx.Nonce() > uint64(next)
+	return sender, tx.Nonce(), err == nil
 }
 
 // explainFullPool adds the way out to geth's own refusals of a full pool, which large transactions can fill early.

@@ -84,7 +84,7 @@ func (api *API) sendRawPrivate(req *jsonrpc.Request) (methods.Handler, error) {
 			forget = api.creations.add(&args.Transaction)
 		}
 		raw, _ := tx.MarshalBinary()
-		hash, err := api.geth.SendRawTransaction(ctx, hexutil.Bytes(raw))
+		hash, err := api.geth.SendRawTransaction(ctx, hexutil.Encode(raw))
 		if err != nil {
 			forget()
 			return nil, err

@@ -4,9 +4,9 @@ geth's notifications about its pool are written to disk as they arrive, and tran
 some time are sent to geth again, which accepts them if it lost them.
 
 The sender of a transaction gets its hash once the transaction is in geth's pool, and a moment later it is in this
-journal. In that moment (a millisecond or less on an idle machine) it can be lost to `kill -9` of both processes, or to
-an overflow of geth's queue. geth does not send a notification for a transaction that waits for an earlier one of its
-account, so these are queried. They expire in the journal as they do in geth.
+journal. In that moment (a millisecond or less on an idle machine) it can be lost to `kill -9` of both processes. geth
+does not send a notification for a transaction that waits for an earlier one of its account, so these are queried; the
+JSON-RPC server covers an overflow of geth's queue before that query. They expire in the journal as they do in geth.
 """
 
 from __future__ import annotations
