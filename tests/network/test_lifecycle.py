@@ -132,8 +132,9 @@ def test_chain_continues_after_all_clients_are_killed(network: RunningNetwork) -
 
 
 def test_down_then_up_continues_the_chain(network: RunningNetwork) -> None:
-    height = network.height()
-    known = network.block_hash(1, height)
+    settled = network.height()
+    wait_until_in_sync(network, above=settled + 1)  # Clique may still replace its newest block
+    known, height = network.block_hash(1, settled), network.height()
     endpoints = {name: (node["rpc_url"], node["enode"]) for name, node in network.status().items()}
     keys = network.keys()
     assert network.down() is True
@@ -143,7 +144,7 @@ def test_down_then_up_continues_the_chain(network: RunningNetwork) -> None:
     nodes = network.up()
     assert all(node["block"] > height for node in nodes)
     wait_until_in_sync(network, above=height)
-    assert all(network.block_hash(number, height) == known for number in EVERYBODY)
+    assert all(network.block_hash(number, settled) == known for number in EVERYBODY)
     assert {name: (node["rpc_url"], node["enode"]) for name, node in network.status().items()} == endpoints
     assert network.keys() == keys
 

@@ -106,7 +106,7 @@ def test_clique_network_moves_with_its_accounts(tmp_path, new):
         assert not new.path.exists()
 
         report = migrate(old.path, new.path)
-        assert migrate(old.path, new.path) == report
+        assert migrate(old.path, new.path) == report | {"already_moved": True}
         for method in ("eth_getBalance", "eth_getTransactionCount"):
             assert new.ask(1, method, account, "latest") == old.ask(1, method, account, "latest")
         assert new.ask(1, "eth_accounts") == old.ask(1, "eth_accounts")
