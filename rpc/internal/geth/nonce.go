@@ -4,6 +4,9 @@ import (
 	"context"
 	"strings"
 	"time"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
 )
 
 const (
@@ -33,4 +36,11 @@ func WaitForPool(ctx context.Context, done func() bool) {
 			return
 		}
 	}
+}
+
+// NonceAt returns an account's public nonce at a block such as "latest" or "pending".
+func (c *Client) NonceAt(ctx context.Context, account common.Address, block string) (uint64, error) {
+	var nonce hexutil.Uint64
+	err := c.Call(ctx, &nonce, "eth_getTransactionCount", account, block)
+	return uint64(nonce), err
 }

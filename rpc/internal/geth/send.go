@@ -8,6 +8,9 @@ import (
 	"math/big"
 	"strings"
 	"time"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/types"
 )
 
 const (
@@ -22,6 +25,14 @@ const (
 // the state yet (core/txpool/legacypool/legacypool.go, checkDelegationLimit).
 func IsInFlightLimit(text string) bool {
 	return strings.Contains(text, "in-flight transaction limit reached") || strings.Contains(text, "gapped-nonce tx from delegated")
+}
+
+// Sender recovers the sender of a public transaction, which is signed for its own chain ID or for none.
+func Sender(tx *types.Transaction) (common.Address, error) {
+	if tx.ChainId().Sign() > 0 {
+		return types.Sender(types.LatestSignerForChainID(tx.ChainId()), tx)
+	}
+	return types.Sender(types.HomesteadSigner{}, tx)
 }
 
 // SendRawTransaction sends a signed transaction and returns its hash. geth takes one transaction at a time from an account that

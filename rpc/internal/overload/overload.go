@@ -186,9 +186,12 @@ func (g *Guard) hasGap(ctx context.Context, req *jsonrpc.Request) bool {
 	if req.Method == "eth_sendRawPrivateTransaction" {
 		return false
 	}
-	var next hexutil.Uint64
 	sender, nonce, ok := senderAndNonce(req.FirstParam().Str)
-	return ok && g.geth.Call(ctx, &next, "eth_getTransactionCount", sender, "pending") == nil && nonce > uint64(next)
+	if !ok {
+		return false
+	}
+	next, err := g.geth.NonceAt(ctx, sender, "pending")
+	return err == nil && nonce > next
 }
 
 // senderAndNonce decodes a signed transaction from its hex form.
@@ -197,11 +200,7 @@ func senderAndNonce(text string) (sender common.Address, nonce uint64, ok bool) 
 	if raw, err := hexutil.Decode(text); err != nil || tx.UnmarshalBinary(raw) != nil {
 		return sender, 0, false
 	}
-	var signer types.Signer = types.HomesteadSigner{}
-	if tx.ChainId().Sign() > 0 {
-		signer = types.LatestSignerForChainID(tx.ChainId())
-	}
-	sender, err := types.Sender(signer, &tx)
+	sender, err := geth.Sender(&tx)
 	return sender, tx.Nonce(), err == nil
 }
 

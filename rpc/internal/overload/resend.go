@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/common/hexutil"
 
 	"quorumkit.invalid/rpc/internal/geth"
 )
@@ -128,14 +127,14 @@ func (r *resender) check(kept []*keptTx) []*keptTx {
 // resend sends the transactions that continue an account's pending transactions. It returns the nonce from which the account's
 // transactions were not pending before that.
 func (r *resender) resend(ctx context.Context, sender common.Address, byNonce map[uint64]*keptTx) uint64 {
-	var next hexutil.Uint64
-	if r.geth.Call(ctx, &next, "eth_getTransactionCount", sender, "pending") != nil {
+	next, err := r.geth.NonceAt(ctx, sender, "pending")
+	if err != nil {
 		return 0
 	}
-	for nonce := uint64(next); byNonce[nonce] != nil; nonce++ {
+	for nonce := next; byNonce[nonce] != nil; nonce++ {
 		if r.geth.Call(ctx, new(json.RawMessage), "eth_sendRawTransaction", byNonce[nonce].raw) != nil {
 			break // geth still has the transaction, or has no room for it yet
 		}
 	}
-	return uint64(next)
+	return next
 }

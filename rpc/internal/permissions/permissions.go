@@ -118,12 +118,8 @@ func decodeSigned(req *jsonrpc.Request) (tx transaction, err error) {
 	if err != nil {
 		return tx, err
 	}
-	var signer types.Signer = types.HomesteadSigner{}
-	if signed.Protected() && signed.ChainId().Sign() > 0 {
-		signer = types.LatestSignerForChainID(signed.ChainId())
-	}
 	tx.To, tx.setsCode, tx.authorities = signed.To(), signed.Type() == types.SetCodeTxType, signed.SetCodeAuthorities()
-	tx.From, err = types.Sender(signer, &signed)
+	tx.From, err = geth.Sender(&signed)
 	return tx, err
 }
 

@@ -5,7 +5,6 @@ import (
 	"sync"
 
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/common/hexutil"
 
 	"quorumkit.invalid/rpc/internal/geth"
 )
@@ -20,7 +19,7 @@ const maxAttempts = 3
 func (api *API) sendInTurn(
 	ctx context.Context, account common.Address, prepare func(nonce uint64) error, send func(nonce uint64) (common.Hash, error),
 ) (common.Hash, error) {
-	pendingNonce := func() (uint64, error) { return api.nonceAt(ctx, account, "pending") }
+	pendingNonce := func() (uint64, error) { return api.geth.NonceAt(ctx, account, "pending") }
 	turn, err := api.nonces.begin(account, pendingNonce)
 	if err != nil {
 		return common.Hash{}, err
@@ -51,13 +50,6 @@ func (api *API) sendInTurn(
 		}
 		turn.nonce = max(next, turn.nonce+1)
 	}
-}
-
-// nonceAt returns an account's public nonce at a block such as "latest" or "pending".
-func (api *API) nonceAt(ctx context.Context, account common.Address, block string) (uint64, error) {
-	var nonce hexutil.Uint64
-	err := api.geth.Call(ctx, &nonce, "eth_getTransactionCount", account, block)
-	return uint64(nonce), err
 }
 
 // nonceQueues orders the transactions that each account is sending.

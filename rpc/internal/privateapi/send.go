@@ -207,5 +207,5 @@ func (api *API) nonceFor(ctx context.Context, args *txArgs) (uint64, error) {
 	if args.nonce != nil {
 		return uint64(*args.nonce), nil
 	}
-	return api.nonceAt(ctx, args.From, "pending")
+	return api.geth.NonceAt(ctx, args.From, "pending")
 }

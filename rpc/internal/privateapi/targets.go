@@ -88,12 +88,12 @@ func (api *API) resolveTarget(ctx context.Context, args *txArgs) error {
 
 // waitUntilMined waits until the transactions that an account has sent so far are in blocks, or for creationTimeout.
 func (api *API) waitUntilMined(ctx context.Context, account common.Address) error {
-	pending, err := api.nonceAt(ctx, account, "pending")
+	pending, err := api.geth.NonceAt(ctx, account, "pending")
 	if err != nil {
 		return err
 	}
 	for deadline := time.Now().Add(creationTimeout); time.Now().Before(deadline); time.Sleep(pollInterval) {
-		if mined, err := api.nonceAt(ctx, account, "latest"); err != nil || mined >= pending {
+		if mined, err := api.geth.NonceAt(ctx, account, "latest"); err != nil || mined >= pending {
 			return err
 		}
 	}
