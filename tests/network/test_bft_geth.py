@@ -18,6 +18,7 @@ from quorumkit.engines.bft.bridge.execution import Execution
 from quorumkit.engines.bft.cometbft_files import CommittedFile
 from quorumkit.errors import RpcError
 from support.bft_geth import RealGeth
+from support.waiting import until
 
 pytestmark = pytest.mark.network
 
@@ -67,8 +68,11 @@ class Node:
         self.geth.kill(signal.SIGTERM)
         await self.start_geth()  # geth fills its freezer at each start, and then once a minute
         async with await engine_api.geth_rpc(self.geth.ipc) as rpc:
-            while await rpc.call("debug_dbAncients") <= self.height:  # noqa: ASYNC110 - geth has no event for it
-                await asyncio.sleep(0.02)
+
+            async def is_frozen() -> bool:
+                return await rpc.call("debug_dbAncients") > self.height
+
+            await until(is_frozen, "all blocks are in the freezer")
         self.geth.kill(signal.SIGTERM)
         (self.geth.directory / "geth" / "triedb" / "merkle.journal").unlink()  # a killed geth does not write it
         await self.start_geth()

@@ -130,6 +130,7 @@ def test_state_and_keys_move_and_the_old_network_stays_unchanged(migrate, networ
     assert (TOKEN in new.spec.read_text(), new.genesis_state.exists()) == (in_spec, not in_spec)
     assert (new.mnemonic.read_text(), (new.state / "migration").exists()) == ("the words", False)
     assert files_in("old") == before
+    assert (migrate().code, len(networks.importers["node1"].changes)) == (0, 2)
 
 
 def test_dry_run_names_findings_and_creates_nothing(migrate, networks, monkeypatch):
