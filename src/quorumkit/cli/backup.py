@@ -294,7 +294,7 @@ def restore(
         f"{restored.spec.name}: {', '.join(restored.nodes)} restored to {directory.path}, as of {backed_up.made}"
     )
     for path in restored.copies:
-        warn(f"{path} has the same network with the same keys: destroy it before you start this one")
+        warn(f"{path} has the same network with the same keys: run only one of the two, and destroy the other first")
     print_line(
         f"start {'it' if len(restored.nodes) == 1 or not names else 'them'}: quorumkit up{directory.as_argument}"
     )
