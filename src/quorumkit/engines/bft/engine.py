@@ -214,7 +214,7 @@ class BftEngine(GethEngine):
         server = json_rpc_server(binary, record, self, open_once=CAUGHT_UP, signer=signer)
         rules = f"--rules-contract={rules_contract.address(record.chain_id)}"
         server = replace(server, argv=(*server.argv, *_server_flags(record.engine.flags), rules))
-        return node_processes(binary, record, [*self._flags(record), *record.engine.client_arguments], server)
+        return node_processes(binary, record, [*self._flags(record), *record.engine.flags], server)
 
     def _flags(self, record: NodeRecord) -> list[str]:
         flags = [
@@ -222,6 +222,9 @@ class BftEngine(GethEngine):
             *("--networkid", str(record.chain_id), "--nat", "none"),
             *_state_flags(record),
             _PREIMAGES,
+            # Otherwise a pruned node finds only the transactions of its last 2,350,000 blocks by hash. geth indexes
+            # older blocks again by itself (core/txindexer.go).
+            *("--history.transactions", "0"),
             *(("--keystore", str(NO_KEYS)) if record.public else ("--signer", str(SIGNER_SOCKET))),
             # The node uses the Engine API over the unix socket. This port cannot be disabled, and needs a secret.
             *("--authrpc.addr", "127.0.0.1", "--authrpc.port", "0"),
