@@ -70,6 +70,7 @@ def record_of(network: Network, node: Node) -> NodeRecord:
         tm=_transaction_manager(network, node),
         node=node,
         peers=tuple(_peer(peer) for peer in network.peers_of(node)),
+        aliases=dict(network.aliases),
     )
 
 

@@ -80,6 +80,8 @@ class Network:
     genesis: dict[str, Any]
     genesis_validators: tuple[PublicIdentity, ...]
     """The validators that the first block names, by ordinal. They may have been removed or replaced since."""
+    aliases: Mapping[str, str] = field(default_factory=dict, kw_only=True, hash=False)
+    """The members' names, by the name of their node: `{"node2": "insurer"}`."""
 
     def node(self, ordinal: int) -> Node:
         return self.nodes[_index(self.nodes, ordinal)]

@@ -138,12 +138,15 @@ class NodeRecord(StrictModel):
     tm: TmRecord | None = None
     node: Node
     peers: tuple[PeerRecord, ...]
+    aliases: Mapping[str, str] = Field(default_factory=dict)
+    """The names of all members that have one, by the name of their node: `{"node2": "insurer"}`."""
 
     @model_serializer(mode="wrap")
     def _omit_empty(self, rest: SerializerFunctionWrapHandler) -> dict[str, Any]:
-        """Omits `public`, `denied` and `access` if they are not set, for the same reason as `PeerRecord`."""
+        """Omits the optional fields that are not set, for the same reason as `PeerRecord`."""
         fields: dict[str, Any] = rest(self)
-        return {name: value for name, value in fields.items() if value or name not in ("public", "denied", "access")}
+        optional = ("public", "denied", "access", "aliases")
+        return {name: value for name, value in fields.items() if value or name not in optional}
 
     @field_serializer("node", mode="wrap")
     def _omit_empty_keys(self, node: Node, rest: SerializerFunctionWrapHandler) -> dict[str, Any]:

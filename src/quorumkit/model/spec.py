@@ -21,6 +21,7 @@ from quorumkit.model.engine import (
     engine_profiles,
     kinds,
 )
+from quorumkit.model.membership_spec import MemberSpec
 from quorumkit.model.spec_sections import (
     FIRST_HOST,
     ComposeSpec,
@@ -68,6 +69,12 @@ class NetworkSpec(Part):
     identities: Literal["generated", "exchanged"] = "generated"
     """`generated`: one command creates all keys. `exchanged`: each node creates its own keys, and the nodes share only
     a join secret."""
+    member: MemberSpec | None = None
+    """Only for an organisation that runs one node of a shared network. See docs/how-to/several-organisations.md."""
+    admission: Literal["secret", "invitation"] = "secret"
+    """What a new node needs before this node accepts it, with exchanged identities. `secret`: the join secret is
+    enough. `invitation`: a validator must have invited it (`quorumkit members invite`); nodes that are members already
+    stay. Networks that are founded with `--member` have `invitation`."""
     chain_id: int = Field(default=1337, ge=1, le=MAX_CHAIN_ID)
     """Part of every signature, so that a transaction is not valid on another chain (EIP-155). At most 2^53 - 1 in a new
     network, as JavaScript tools know no larger integer."""
@@ -97,6 +104,13 @@ class NetworkSpec(Part):
     @classmethod
     def _set_pod_identities(cls, value: Any) -> Any:
         return {"identities": "exchanged", **value} if _on_kubernetes(value) else value
+
+    @model_validator(mode="after")
+    def _check_membership(self) -> NetworkSpec:
+        if self.identities != "exchanged" and (self.member or self.admission != "secret"):
+            field = "member" if self.member else "admission"
+            raise ValueError(f"{field}: only with `identities: exchanged`, where each node creates its own keys")
+        return self
 
     @model_validator(mode="after")
     def _check_kubernetes(self) -> NetworkSpec:

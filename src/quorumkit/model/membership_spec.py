@@ -1,0 +1,50 @@
+"""The spec's section `member`, for an organisation that runs one node of a shared network, and members' names."""
+
+from __future__ import annotations
+
+import re
+from typing import Annotated
+
+from pydantic import AfterValidator, Field
+
+from quorumkit.model.values import Part
+from quorumkit.util.addresses import is_literal_address
+
+_NAME = re.compile(r"[a-z]([-a-z0-9]{0,28}[a-z0-9])?")
+"""At most 30 characters, so that a name is shorter than any address or key."""
+_RESERVED = re.compile(r"node-?\d*|all|none|self")
+_HOST = re.compile(r"[0-9A-Za-z]([-0-9A-Za-z_.]{0,251}[0-9A-Za-z])?|[0-9A-Fa-f:.]{2,45}")
+
+
+def checked_member_name(value: str) -> str:
+    """Refuses a name that could be mistaken for a node's number, a key or an address."""
+    if not _NAME.fullmatch(value):
+        raise ValueError(
+            f"{value!r} must be 1 to 30 lower-case letters, digits or '-', begin with a letter, and not end with '-'"
+        )
+    if _RESERVED.fullmatch(value):
+        raise ValueError(f"{value!r} is reserved: commands would read it as a node's number or as a choice of nodes")
+    return value
+
+
+def checked_host(value: str) -> str:
+    """Refuses text that is neither a host name nor an IP address."""
+    if not _HOST.fullmatch(value) or ".." in value or (":" in value and not is_literal_address(value)):
+        raise ValueError("not a host name or address")
+    return value
+
+
+MemberName = Annotated[str, AfterValidator(checked_member_name)]
+Host = Annotated[str, AfterValidator(checked_host)]
+
+
+class MemberSpec(Part):
+    """The one node that this directory runs, in a network whose other nodes belong to other organisations.
+    `quorumkit up --member` and `quorumkit join` write this section."""
+
+    name: MemberName | None = None
+    """The member's name, which works wherever `node2` does. It cannot change once the other members know it."""
+    ordinal: int = Field(default=1, ge=1, le=2000)
+    """The number of the member's node. The network assigns it when the member joins."""
+    host: Host | None = None
+    """The host name or IP address at which the other members reach this node."""
