@@ -99,11 +99,13 @@ class NodeStatus:
     figures: dict[str, Any] = field(default_factory=dict)
     """Further figures that the client's driver and background tasks publish, by name: numbers in the unit that the name
     ends with, texts, and numbers by label."""
+    aliases: dict[str, str] = field(default_factory=dict)
+    """The names of all members that have one, by the name of their node: `{"node2": "insurer"}`."""
 
     def describe(self, record: NodeRecord) -> None:
         """Copies the facts that are in the node's record."""
         self.name, self.ordinal, self.role = record.name, record.ordinal, record.role
-        self.expected_peers = len(record.peers)
+        self.expected_peers, self.aliases = len(record.peers), dict(record.aliases)
         self.rpc_url, self.enode, self.account = (
             record.endpoints.rpc_url,
             str(record.node.enode),
