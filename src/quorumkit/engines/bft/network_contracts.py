@@ -1,0 +1,79 @@
+"""Describes the calls and events of the validator contract and the rules contract in words. Pure."""
+
+from __future__ import annotations
+
+from quorumkit.engines.base import NetworkContract
+from quorumkit.engines.bft import rules_contract, validator_contract
+from quorumkit.ethereum.abi import Decoded, Value
+from quorumkit.model.rules import AMSTERDAM, GAS_LIMIT, PERMISSIONS, format_time
+
+
+def network_contracts(chain_id: int) -> list[NetworkContract]:
+    """See `RulesKeeper.contracts`."""
+    return [
+        NetworkContract(
+            "validator contract", validator_contract.ADDRESS, validator_contract.artifact()["abi"], _about_validators
+        ),
+        NetworkContract(
+            "rules contract", rules_contract.address(chain_id).lower(), rules_contract.artifact()["abi"], _about_rules
+        ),
+    ]
+
+
+def _about_validators(item: Decoded) -> str | None:
+    match item.name, [value for _, _, value in item.arguments]:
+        case "vote", [account, str(key)]:
+            return f"A vote to {_change_of_validators(account, key)}"
+        case "Voted", [voter, account, str(key), _]:
+            return f"{voter} voted to {_change_of_validators(account, key)}"
+        case "withdraw", [account]:
+            return f"Withdraws the vote about {account}"
+        case "VoteWithdrawn", [voter, account]:
+            return f"{voter} withdrew its vote about {account}"
+        case "ValidatorUpdate", [account, _, power]:
+            return f"This key of {account} {'no longer signs' if power == '0' else 'now signs'} blocks"
+    return None
+
+
+def _change_of_validators(account: Value, key: str) -> str:
+    return f"make {account} a validator" if int(key, 16) else f"remove {account} from the validators"
+
+
+def _about_rules(item: Decoded) -> str | None:
+    match item.name, [value for _, _, value in item.arguments]:
+        case "vote", [str(name), str(value)]:
+            return f"A vote to {_change_of_rules(name, int(value))}"
+        case "Voted", [voter, str(name), str(value)]:
+            return f"{voter} voted to {_change_of_rules(name, int(value))}"
+        case "Changed", [str(name), str(value)]:
+            return f"The validators decided to {_change_of_rules(name, int(value))}"
+        case "voteToEnable", _:
+            return "A vote to enforce the roles of accounts"
+    return _about_roles(item)
+
+
+def _about_roles(item: Decoded) -> str | None:
+    match item.name, [value for _, _, value in item.arguments]:
+        case "grant", [_, str(roles)]:
+            return f"Grants these accounts the roles: {_roles(roles)}"
+        case "revoke", [_, str(roles)]:
+            return f"Takes from these accounts the roles: {_roles(roles)}"
+        case "RolesChanged", [account, str(roles)]:
+            return f"{account} now has the roles: {_roles(roles)}"
+    return None
+
+
+def _change_of_rules(word: str, value: int) -> str:
+    name = rules_contract.decode_name(bytes.fromhex(word[2:]))
+    if name.startswith("admin:"):
+        account = name.removeprefix("admin:")
+        return f"make {account} an admin" if value else f"remove {account} from the admins"
+    if name == PERMISSIONS:
+        return f"{'enforce' if value else 'stop enforcing'} the roles of accounts"
+    if name == AMSTERDAM:
+        return f"begin {AMSTERDAM} at {format_time(value)}"
+    return f"set {'the gas limit' if name == GAS_LIMIT else name} to {value:,}"
+
+
+def _roles(bits: str) -> str:
+    return ", ".join(name for name, bit in rules_contract.ROLES.items() if int(bits) & bit) or "none"
