@@ -56,6 +56,8 @@ class NodeStatus:
     peers: int | None = None
     expected_peers: int = 0
     rpc_url: str = ""
+    api_keys: bool | None = None
+    """Whether JSON-RPC requires an API key; None if no node program runs, or one of an earlier release."""
     enode: str = ""
     account: str = ""
     validator_address: str | None = None
@@ -112,6 +114,7 @@ class NodeStatus:
             record.identity.account,
         )
         self.validator_address = address_to_vote_for(record.consensus.kind, record.identity)
+        self.api_keys = record.access is not None and record.access.api_keys
         self.tm_key = record.identity.tm_key
         self.further_keys = dict(record.identity.further_keys)
         self.network, self.chain_id = record.network, record.chain_id

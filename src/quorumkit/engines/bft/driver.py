@@ -11,7 +11,16 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
-from quorumkit.engines.base import ClientEvents, ClientMonitor, Driver, MemberList, Validator, ValidatorSet, Vote
+from quorumkit.engines.base import (
+    ClientEvents,
+    ClientMonitor,
+    Driver,
+    MemberList,
+    NetworkContract,
+    Validator,
+    ValidatorSet,
+    Vote,
+)
 from quorumkit.engines.bft import rules_contract
 from quorumkit.engines.bft.bridge.engine_api import BEACON_ROOT, SLOT, Geth, Payload, beacon_root
 from quorumkit.engines.bft.bridge.permissions import read_roles
@@ -19,8 +28,9 @@ from quorumkit.engines.bft.cometbft import CometRpc, PeerDialer, Progress
 from quorumkit.engines.bft.cometbft_files import GETH_IPC, RPC_SOCKET, VALIDATOR, peer_names_of, validator_address
 from quorumkit.engines.bft.halts import resume_voting, voting_pause
 from quorumkit.engines.bft.light_client import FLAG_COMMIT
+from quorumkit.engines.bft.network_contracts import network_contracts
 from quorumkit.engines.bft.own_transactions import send_as_node
-from quorumkit.engines.bft.rules_client import change_rules, fork_support, read_rules
+from quorumkit.engines.bft.rules_client import chain_rules, change_rules, fork_support, read_rules
 from quorumkit.engines.bft.rules_contract import DEPLOY, SEND
 from quorumkit.engines.bft.validator_contract import (
     ADDRESS,
@@ -42,7 +52,7 @@ from quorumkit.engines.geth_common.peers import Connections, GethPeers, PeerUpda
 from quorumkit.engines.geth_common.state import GethState
 from quorumkit.errors import NodeError, RpcError
 from quorumkit.ethereum.accounts import TRANSFER_GAS, AccountKey, Transaction, sign
-from quorumkit.ethereum.rpc import IpcRpc, Rpc, expecting, quantity
+from quorumkit.ethereum.rpc import Client, IpcRpc, Rpc, expecting, quantity
 from quorumkit.model.node_status import CATCHING_UP, COMPARISON_PROBLEM, NOT_COMPARED, OTHER_PARTIES, STOPPED_CONTRACTS
 from quorumkit.model.rules import ForkSupport, RulesState
 
@@ -81,6 +91,12 @@ class BftDriver:
 
     async def rules(self, rpc: Rpc, record: NodeRecord) -> RulesState:
         return await read_rules(rpc, record)
+
+    async def chain_rules(self, client: Client, chain_id: int) -> RulesState:
+        return await chain_rules(client, chain_id)
+
+    def contracts(self, chain_id: int) -> list[NetworkContract]:
+        return network_contracts(chain_id)
 
     async def fork_support(self, rpc: Rpc, directory: Path, record: NodeRecord) -> list[ForkSupport]:
         return await fork_support(rpc, directory, record)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +18,7 @@ from quorumkit.engines.bft.own_transactions import send_as_node
 from quorumkit.engines.bft.rules_contract import DEPLOYMENT_GAS, DEPLOYMENT_PRICE, ROLES, call, read_rows
 from quorumkit.errors import NodeError, RpcError, WaitTimeoutError
 from quorumkit.ethereum.accounts import TRANSFER_GAS
-from quorumkit.ethereum.rpc import Rpc, expecting, found_at_head
+from quorumkit.ethereum.rpc import Client, Rpc, expecting, found_at_head
 from quorumkit.model.node_record import NodeRecord
 from quorumkit.model.rules import AMSTERDAM, GAS_LIMIT, OSAKA, ForkSupport, RulesState, RuleVote, format_time
 
@@ -38,15 +39,27 @@ _REFUSALS = {
 
 
 async def read_rules(rpc: Rpc, record: NodeRecord) -> RulesState:
-    """Returns the rules at geth's latest block."""
-    address, block = rules_contract.address(record.chain_id), await rpc.call("eth_blockNumber")
+    """Returns the rules at geth's latest block, and what this node supports."""
+    state, fork_time = await chain_rules(rpc, record.chain_id), (await fork_times(rpc)).get(AMSTERDAM)
+    return replace(
+        state,
+        account=record.identity.account.lower(),
+        features=[*FEATURES, *([AMSTERDAM] if has_amsterdam(record.engine.version) else [])],
+        period=record.consensus.period,
+        client_fork_time=None if fork_time == NEVER else fork_time,
+    )
+
+
+async def chain_rules(rpc: Client, chain_id: int) -> RulesState:
+    """See `RulesKeeper.chain_rules`."""
+    address, block = rules_contract.address(chain_id), await rpc.call("eth_blockNumber")
 
     async def read(data: str, to: str = address) -> str:
         return str(await rpc.call("eth_call", {"to": to, "data": data}, block))
 
     with expecting("the rules contract"):
         seats = await read(validator_contract.validators_call(), validator_contract.ADDRESS)
-        header, fork_time = await rpc.call("eth_getHeaderByNumber", block), (await fork_times(rpc)).get(AMSTERDAM)
+        header = await rpc.call("eth_getHeaderByNumber", block)
         parameters = await read(call("parameters"))
         roles: dict[str, list[str]] = {}
         while page := read_rows(await read(call("roleHolders", len(roles), _PAGE_SIZE)), 1):
@@ -55,8 +68,8 @@ async def read_rules(rpc: Rpc, record: NodeRecord) -> RulesState:
             address=address,
             deployed=parameters != "0x",
             block=int(block, 16),
-            account=record.identity.account.lower(),
-            features=[*FEATURES, *([AMSTERDAM] if has_amsterdam(record.engine.version) else [])],
+            account="",
+            features=[],
             validators=[seat.account.lower() for seat in validator_contract.read_validators(seats)],
             parameters={
                 rules_contract.decode_name(name): int.from_bytes(value) for name, value in read_rows(parameters, 2)
@@ -65,8 +78,6 @@ async def read_rules(rpc: Rpc, record: NodeRecord) -> RulesState:
             fork=AMSTERDAM if SLOT in header else OSAKA,
             gas_limit=int(header["gasLimit"], 16),
             time=int(header["timestamp"], 16),
-            period=record.consensus.period,
-            client_fork_time=None if fork_time == NEVER else fork_time,
             votes=[
                 RuleVote(f"0x{voter[12:].hex()}", rules_contract.decode_name(name), int.from_bytes(value))
                 for voter, name, value, _ in read_rows(await read(call("votes")), 4)
