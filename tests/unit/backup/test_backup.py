@@ -143,7 +143,7 @@ def test_nodes_with_private_payloads_are_copied_in_turn(
     bank = bft_network(tmp_path / "bank", 4, transaction_manager={})
     for name in ("node1", "node4"):
         (bank.node(name) / "data/private").mkdir()
-        (bank.node(name) / "data/private/state").write_text("made again from chain and payloads")
+        (bank.node(name) / "data/private/state").write_text(f"state of {name}")
         (bank.node(name) / "tm/payloads.sqlite").write_text(name)
     platform = FakeNetwork(bank.load(), running=True)
     made = backed_up(bank, platform, online=True)
@@ -153,7 +153,9 @@ def test_nodes_with_private_payloads_are_copied_in_turn(
     restore_network(made.path, keys[1], copy, silent)
     assert (copy.node("node1") / "tm/payloads.sqlite").read_text() == "node1"
     assert (copy.node("node1") / "tm/recover").exists()
-    assert not (copy.node("node1") / "data/private").exists()
+    assert (copy.node("node1") / "data/private/state").read_text() == "state of node1"
+    assert (copy.node("node1") / "data/private/restored-at").read_text() == "0x" + "0" * 64 + "\n"
+    assert not (copy.node("node2") / "data/private").exists()  # as in a backup of an earlier release
 
 
 def test_observer_is_stopped_rather_than_a_validator(tmp_path: Path, backed_up: Callable[..., BackupResult]) -> None:

@@ -67,6 +67,10 @@ _CLIENT_CHAIN = (Path("data/geth/chaindata"), _STATE_JOURNAL, Path("data/genesis
 _LOG_INDEX = Path("data/log-index")
 """The JSON-RPC server builds it again from the chain if it is missing."""
 
+_RESTORED_AT = PRIVATE_STATE / "restored-at"
+"""File with the hash of the last block of a restored network. The JSON-RPC server undoes the private transactions of
+later blocks, which a node had run before its turn in the backup came (rpc/internal/private/restored.go)."""
+
 _PREIMAGES = "--cache.preimages"
 """Makes geth store the addresses and storage keys behind its hashes. Without them, the state can be exported and
 compared, but not converted to a genesis."""
@@ -190,7 +194,7 @@ class BftEngine(GethEngine):
         from quorumkit.engines.bft.cometbft_files import COMMITTED_FILE
 
         shared = [*_CLIENT_CHAIN, *(_STORE / name for name in _DECIDED)]
-        excluded = (*EXCLUDED, PRIVATE_STATE, _LOG_INDEX, Path("data/geth/blobpool"), _STORE)
+        excluded = (*EXCLUDED, _LOG_INDEX, Path("data/geth/blobpool"), _STORE)
         return BackupRules(shared=tuple(shared), height_files=(COMMITTED_FILE,), excluded=excluded)
 
     def chain_height(self, directory: Path) -> int:
@@ -201,8 +205,13 @@ class BftEngine(GethEngine):
 
     def files_for_restored_node(self, directory: Path, *, alone: bool) -> Mapping[Path, bytes]:
         """Returns the signing state. A node that is restored alone signs nothing before it knows the height of the
-        others (`sync`)."""
-        return {SIGNED: signing_state(LAST_HEIGHT if alone else self.chain_height(directory))}
+        others (`sync`). If the whole network is restored, the private state must go back to the backup's last block."""
+        from quorumkit.engines.bft.cometbft_files import COMMITTED_FILE, read_committed
+
+        files = {SIGNED: signing_state(LAST_HEIGHT if alone else self.chain_height(directory))}
+        if not alone and (directory / PRIVATE_STATE).is_dir() and (last := read_committed(directory / COMMITTED_FILE)):
+            files[_RESTORED_AT] = f"{last.hash}\n".encode()
+        return files
 
     def setup_commands(self, binary: Path, record: NodeRecord, genesis: str) -> list[list[str]]:
         return [[str(binary), "init", *_state_flags(record)[:2], _PREIMAGES, "--datadir", "data", genesis]]
