@@ -107,6 +107,9 @@ func (x *Executor) prepare(ctx context.Context) error {
 	if err = x.store.bind(genesis.Hash()); err != nil {
 		return fatal{err}
 	}
+	if err = x.undoAfterBackup(ctx); err != nil {
+		return err
+	}
 	// This also declares the payload version, which other nodes need before they send.
 	if _, err = x.manager.refresh(ctx, nil); err != nil {
 		return err
