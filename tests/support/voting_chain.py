@@ -51,7 +51,7 @@ class Chain:
 
     def propose(self, name: str, asked: str, about: str, keys: dict[str, str], admits: bool | None) -> None:
         if admits is not None and name in self.refuses:
-            raise RpcError(f"the node program: node_propose: {self.refuses[name]}")
+            raise RpcError(self.refuses[name])
         self.sent.append((name, about, admits))
 
     def next_block(self) -> int:

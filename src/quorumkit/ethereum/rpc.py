@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 HEAD_IDLE = 1.0
 """Seconds without a new head after which `heads` repeats the last one."""
 
+_PROGRAM_METHODS = ("node_", "supervisor_")
 _MAX_QUANTITY_LENGTH = 2 + 64  # characters: 256 bits
 
 
@@ -62,17 +63,27 @@ def parse_answer(text: bytes) -> Any:
         raise ValueError("nested too deeply") from None
 
 
+def _subject(where: str, method: str) -> str:
+    """Returns the start of an error about a call. It names a client's method, which users can look up, but not a
+    method of the node program, which means nothing to them."""
+    return where if method.startswith(_PROGRAM_METHODS) else f"{where}: {method}"
+
+
 def result_of(answer: Any, method: str, where: str) -> Any:
     """The result in a JSON-RPC answer (specification, section 5). Raises RpcError if the answer contains an error."""
+    subject = _subject(where, method)
     if not isinstance(answer, dict):
-        raise RpcError(f"{where}: {method}: not a JSON-RPC answer")
+        raise RpcError(f"{subject}: not a JSON-RPC answer")
     if answer.get("error") is not None:
         error = answer["error"]
-        message = error.get("message", error) if isinstance(error, dict) else error
-        failure = RpcError(f"{where}: {method}: {one_line(message, max_length=1000)}")
-        code = error.get("code") if isinstance(error, dict) else None
+        fields = error if isinstance(error, dict) else {}
+        message = one_line(fields.get("message", error), max_length=1000)
+        code, data = fields.get("code"), fields.get("data")
+        hint = data.get("hint") if subject == where and isinstance(data, dict) else None
+        failure = RpcError(
+            f"{subject}: {message.removeprefix(f'{subject}: ')}", hint=one_line(hint, max_length=1000) if hint else None
+        )
         failure.code = code if isinstance(code, int) else 0
-        data = error.get("data") if isinstance(error, dict) else None
         failure.data = data if isinstance(data, str) else None
         raise failure
     return answer.get("result")
@@ -170,8 +181,9 @@ class IpcRpc:
 
     async def _answer(self, request_id: int, request: Any, method: str, timeout: float) -> Any:
         """Sends a request, or a batch whose first id is `request_id`, and returns the answer."""
+        subject = _subject(self._where, method)
         if self._closed:
-            raise RpcError(f"{self._where}: {method}: the connection is closed")
+            raise RpcError(f"{subject}: the connection is closed")
         future: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
         self._pending[request_id] = future
         try:
@@ -180,9 +192,9 @@ class IpcRpc:
                 await self._writer.drain()
                 return await future
         except TimeoutError:
-            raise RpcError(f"{self._where}: {method}: no answer in {timeout:g} s") from None
+            raise RpcError(f"{subject}: no answer in {timeout:g} s") from None
         except OSError as error:
-            raise RpcError(f"{self._where}: {method}: connection lost ({error.strerror or error})") from None
+            raise RpcError(f"{subject}: connection lost ({error.strerror or error})") from None
         finally:
             self._pending.pop(request_id, None)
             if future.done() and not future.cancelled():

@@ -41,6 +41,8 @@ async def answer_to(request: Mapping[str, Any], methods: Methods) -> dict[str, A
         answer["error"] = {"code": -32602, "message": str(error)}
     except QuorumkitError as error:
         answer["error"] = {"code": -32000, "message": error.message}
+        if error.hint:
+            answer["error"]["data"] = {"hint": error.hint}
     except Exception as error:
         # Answer immediately instead of letting the caller run into its timeout.
         traceback.print_exc()

@@ -44,7 +44,7 @@ async def resume_validators(
             height = await network.call(name, "node_resume_voting", name, force, dry_run)
         except RpcError as error:
             raise NodeError(
-                error.message.rpartition("node_resume_voting: ")[2],
+                error.message,
                 hint="start all validators, or restore a backup. --force skips the checks, and can split the chain",
             ) from None
         if height is not None:

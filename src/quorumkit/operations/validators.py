@@ -281,7 +281,7 @@ class _Ballot:
         try:
             await self._propose(name, self._admits)
         except QuorumkitError as error:
-            self._refused[address] = error.message.rpartition(f"{_PROPOSE}: ")[2]
+            self._refused[address] = error.message
             return False
         return True
 

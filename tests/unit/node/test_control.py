@@ -13,8 +13,8 @@ from typing import Any
 import pytest
 
 from quorumkit.errors import NodeError, RpcError
-from quorumkit.ethereum.rpc import IpcRpc
-from quorumkit.node.control import ControlServer, Methods
+from quorumkit.ethereum.rpc import IpcRpc, result_of
+from quorumkit.node.control import ControlServer, Methods, answer_to
 from quorumkit.util.unix_sockets import short_socket_path
 
 
@@ -88,6 +88,17 @@ async def test_sync_and_async_methods_are_executed(tmp_path: Path) -> None:
 async def test_unknown_node_is_reported(tmp_path: Path) -> None:
     with pytest.raises(RpcError, match="no node node9 here"):
         await run(tmp_path / "s", asking(tmp_path / "s", ("node_stop", ["node9"])))
+
+
+async def test_refusal_keeps_its_hint_and_names_the_node_once_but_no_method() -> None:
+    def refuse() -> None:
+        raise NodeError("node1: this node is no validator", hint="see `quorumkit validators`")
+
+    answer = await answer_to({"method": "node_change_rules"}, {"node_change_rules": refuse})
+    with pytest.raises(RpcError) as refusal:
+        result_of(answer, "node_change_rules", "node1")
+    assert refusal.value.message == "node1: this node is no validator"
+    assert refusal.value.hint == "see `quorumkit validators`"
 
 
 @pytest.mark.parametrize("call", [("node_explode",), ("node_stop",), ("node_stop", ["node1"], 2), ("node_stop", 5)])

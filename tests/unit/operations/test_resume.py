@@ -52,11 +52,11 @@ def test_dry_run_names_all_validators_that_halt_the_chain(halted: FakeNetwork, c
 
 def test_failed_check_stops_before_the_next_validator(halted: FakeNetwork, capsys: Capture) -> None:
     def refuse(*_: object) -> None:
-        raise refusal("node2: node_resume_voting: node1 is ahead")
+        raise refusal("node2: node1 is ahead")
 
     halted.answers["node_resume_voting"] = refuse
     error = printed(capsys, code=1)
-    assert "error: node1 is ahead\n" in error
+    assert "error: node2: node1 is ahead\n" in error
     assert "--force skips the checks, and can split the chain" in error
     assert [call[0] for call in halted.calls] == ["node2"]
 
