@@ -140,6 +140,7 @@ $export_evm
 cast block-number
 cast send --private-key $private_key$legacy_cast --value $value $account
 # in a project: forge create src/Counter.sol:Counter --broadcast --private-key $private_key$legacy_cast
+# after the Amsterdam fork, `forge script --broadcast` needs --skip-simulation, as it computes too little gas itself
 """,
     "hardhat": """\
 // an entry for `networks` in hardhat.config
