@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/core/vm"
 )
 
@@ -138,6 +139,28 @@ func TestMemberCannotBeDeclaredAbsent(t *testing.T) {
 	n.commit(a, b)
 	_, err := b.Seal(t.Context(), &Transaction{To: &address, Data: ExtensionVote(true)}, "", nil)
 	n.wantError(err, "removes C without its approval")
+}
+
+func TestSignedProposalIsCheckedLikeAnyOther(t *testing.T) {
+	n, a, _, _, contract := contractOfAAndB(t, version2)
+	n.edit("B", hasLeft, a)
+	plan, err := a.PlanChange(t.Context(), removing("B", contract))
+	if err != nil {
+		t.Fatal(err)
+	}
+	n.edit("B", func(m *fakeManager) { m.hasLeft = false }, a)
+	raw, _ := n.signFor(ab, FirstNonce(n.config.ChainID, ab), nil, plan.Data)
+	_, err = a.Seal(t.Context(), &Transaction{From: n.account(0), Signed: raw}, "", ab)
+	n.wantError(err, "without its approval")
+	stored := types.MustSignNewTx(n.keys[0], types.HomesteadSigner{}, &types.LegacyTx{Data: make([]byte, 64), Gas: 1e6})
+	n.wantError(a.SealStored(t.Context(), stored, &Transaction{Data: plan.Data}, "", ab), "without its approval")
+
+	unknown := n.account(1)
+	_, err = a.Seal(t.Context(), &Transaction{From: n.account(0), To: &unknown, Data: ExtensionVote(true), Message: true}, "", ab)
+	n.wantError(err, "no party change")
+	if !a.DecidesOnParties(&Transaction{Data: plan.Data}) || a.DecidesOnParties(&Transaction{To: &contract, Data: ExtensionVote(true)}) {
+		t.Error("only proposals, and transactions to them, decide on parties")
+	}
 }
 
 func TestPartiesObjectToBeingRemovedAsAbsent(t *testing.T) {

@@ -177,6 +177,9 @@ func (x *Executor) completeProposal(ctx context.Context, d *draft, p *proposal, 
 		return err
 	}
 	if p.isExtension {
+		if d.Signed != nil || d.isStored { // the data is fixed, so the node cannot complete the request
+			return errors.New("a signed transaction cannot ask for an extension: use quorumExtension_extendContract")
+		}
 		if p, err = x.upgradeExtension(ctx, d.identity, p); err != nil {
 			return err
 		}

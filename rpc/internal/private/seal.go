@@ -74,7 +74,7 @@ func (x *Executor) complete(ctx context.Context, d *draft, from string, to []str
 			return err
 		}
 	}
-	if d.To == nil && d.Signed == nil && !d.isStored {
+	if d.To == nil {
 		if p := decodeProposal(d.Data, nil); p != nil {
 			return x.completeProposal(ctx, d, p, from)
 		}
@@ -83,6 +83,9 @@ func (x *Executor) complete(ctx context.Context, d *draft, from string, to []str
 	}
 	contract := d.To
 	if d.Message {
+		if isVoteOrCancel(d.Data) { // a proposal could get this address before the message runs, and would count it unchecked
+			return fmt.Errorf("%v is no party change that this node knows", d.To)
+		}
 		if contract = nil; d.To == nil || x.isPrivate(*d.To) {
 			return errMessageToContract
 		}
@@ -114,6 +117,14 @@ func (x *Executor) complete(ctx context.Context, d *draft, from string, to []str
 		return err
 	}
 	return x.checkReach(ctx, executed)
+}
+
+// DecidesOnParties reports whether a transaction proposes a change of parties, or votes on one.
+func (x *Executor) DecidesOnParties(t *Transaction) bool {
+	if t.To == nil {
+		return decodeProposal(t.Data, nil) != nil
+	}
+	return x.proposalAt(t.To) != nil || t.Message && isVoteOrCancel(t.Data)
 }
 
 // departed returns the keys that belong to no member of the network.

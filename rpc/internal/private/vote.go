@@ -55,6 +55,11 @@ func decodeVote(data []byte) (approves, ok bool) {
 	return common.BytesToHash(data[4:4+common.HashLength]) != common.Hash{}, true
 }
 
+func isVoteOrCancel(data []byte) bool {
+	_, isVote := decodeVote(data)
+	return isVote || bytes.Equal(data, cancelCall)
+}
+
 // runChange runs a proposal or a vote and completes its receipt. It reports false for any other transaction.
 func (r *results) runChange(t *privateTransaction, receipt *Receipt) (handled bool, err error) {
 	var refusal error

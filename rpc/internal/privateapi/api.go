@@ -14,6 +14,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/params"
 
+	"quorumkit.invalid/rpc/internal/auth"
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
@@ -27,6 +28,7 @@ type executor interface {
 	Block() uint64
 	Wait(ctx context.Context, block uint64) error
 	Seal(ctx context.Context, t *private.Transaction, from string, to []string) ([]byte, error)
+	DecidesOnParties(t *private.Transaction) bool
 	PartiesOfNew(ctx context.Context, from string, to []string) ([]string, error)
 	SealStored(ctx context.Context, tx *types.Transaction, options *private.Transaction, from string, to []string) error
 	Stored(ctx context.Context, hash []byte) ([]byte, error)
@@ -125,10 +127,10 @@ func (api *API) Register(table *methods.Table) {
 		"eth_fillTransaction":           {Route: api.fillTransaction, Concurrent: true},
 		"eth_sendRawTransaction":        {Route: api.sendRaw},
 		"eth_sendRawTransactionSync":    {Route: api.sendRaw},
-		"eth_sendRawPrivateTransaction": {Route: api.sendRawPrivate},
+		"eth_sendRawPrivateTransaction": {Right: auth.Send, Route: api.sendRawPrivate},
 
-		"eth_distributePrivateTransaction": {Route: api.distribute},
-		"eth_sendTransactionAsync":         {Route: api.sendAsync(table)},
+		"eth_distributePrivateTransaction": {Right: auth.Send, Route: api.distribute},
+		"eth_sendTransactionAsync":         {Right: auth.Sign, Route: api.sendAsync(table)},
 
 		// These have no more power than the methods of the module eth.
 		"eth_coinbase":             {Route: api.coinbase},
@@ -147,10 +149,10 @@ func (api *API) Register(table *methods.Table) {
 		"debug_traceTransaction":  {Route: api.traceTransaction},
 
 		"eth_getTransactionReceipt":        {Route: api.getReceipt(api.mergedReceipt), Concurrent: true},
-		"eth_getPrivateTransactionReceipt": {Route: api.getReceipt(api.privateReceipt), Concurrent: true},
+		"eth_getPrivateTransactionReceipt": {Right: auth.Read, Route: api.getReceipt(api.privateReceipt), Concurrent: true},
 		"eth_getBlockReceipts":             {Route: api.blockReceipts},
-		"eth_getPrivateTransactionByHash":  {Route: api.privateTransaction},
-		"eth_getQuorumPayload":             {Route: api.quorumPayload},
+		"eth_getPrivateTransactionByHash":  {Right: auth.Read, Route: api.privateTransaction},
+		"eth_getQuorumPayload":             {Right: auth.Read, Route: api.quorumPayload},
 		"eth_getTransactionByHash":         {Amend: api.findByAlias},
 
 		"eth_getLogs":          {Route: api.getLogs},
@@ -160,19 +162,19 @@ func (api *API) Register(table *methods.Table) {
 		"eth_uninstallFilter":  {Route: api.uninstallFilter},
 		"eth_subscribe":        {Route: api.subscribeLogs},
 
-		"eth_getContractPrivacyMetadata":  {Route: api.privacyMetadata},
-		"eth_getPrivacyPrecompileAddress": {Route: methods.Constant(private.MarkerAddress)},
-		"eth_getPSI":                      {Route: methods.Constant("private")}, // GoQuorum's name of a node's only private state
+		"eth_getContractPrivacyMetadata":  {Right: auth.Read, Route: api.privacyMetadata},
+		"eth_getPrivacyPrecompileAddress": {Right: auth.Read, Route: methods.Constant(private.MarkerAddress)},
+		"eth_getPSI":                      {Right: auth.Read, Route: methods.Constant("private")}, // as in GoQuorum
 		"quorumkit_privateStatus":         {Route: api.status},
-		"quorumkit_privateGroup":          {Route: api.privateGroup},
+		"quorumkit_privateGroup":          {Right: auth.Read, Route: api.privateGroup},
 
 		// A client that can send private transactions can also extend private contracts.
-		"quorumExtension_extendContract":                {Route: api.extendContract, Module: "eth"},
-		"quorumExtension_approveExtension":              {Route: api.approveExtension, Module: "eth"},
-		"quorumExtension_cancelExtension":               {Route: api.cancelExtension, Module: "eth"},
-		"quorumExtension_getExtensionStatus":            {Route: api.routeExtension(extensionStatus), Module: "eth"},
-		"quorumExtension_activeExtensionContracts":      {Route: api.activeExtensions, Module: "eth"},
-		"quorumExtension_generateExtensionApprovalUuid": {Route: api.routeExtension(approvalUuid), Module: "eth"},
+		"quorumExtension_extendContract":                {Right: auth.Sign, Route: api.extendContract, Module: "eth"},
+		"quorumExtension_approveExtension":              {Right: auth.Sign, Route: api.approveExtension, Module: "eth"},
+		"quorumExtension_cancelExtension":               {Right: auth.Sign, Route: api.cancelExtension, Module: "eth"},
+		"quorumExtension_getExtensionStatus":            {Right: auth.Read, Route: api.routeExtension(extensionStatus), Module: "eth"},
+		"quorumExtension_activeExtensionContracts":      {Right: auth.Read, Route: api.activeExtensions, Module: "eth"},
+		"quorumExtension_generateExtensionApprovalUuid": {Right: auth.Read, Route: api.routeExtension(approvalUuid), Module: "eth"},
 	} {
 		method.Private = true
 		table.Add(name, method)

@@ -23,6 +23,7 @@ import (
 	"quorumkit.invalid/rpc/internal/methods"
 	"quorumkit.invalid/rpc/internal/private"
 	"quorumkit.invalid/rpc/internal/rpctest"
+	"quorumkit.invalid/rpc/internal/server"
 )
 
 const secret = "5ec2e7"
@@ -59,6 +60,7 @@ type fakeExecutor struct {
 
 	extensions []private.Extension
 	creation   *common.Hash
+	decides    bool // every transaction counts as a proposal or a vote
 }
 
 func (x *fakeExecutor) Status() private.Status {
@@ -105,6 +107,8 @@ func (x *fakeExecutor) SealStored(_ context.Context, tx *types.Transaction, _ *p
 	x.signed = tx
 	return nil
 }
+
+func (x *fakeExecutor) DecidesOnParties(*private.Transaction) bool { return x.decides }
 
 func (x *fakeExecutor) MaxGas(context.Context) (uint64, error) { return params.MaxTxGas, nil }
 
@@ -223,6 +227,10 @@ func servingPrivate(t *testing.T) (*rpctest.FakeGeth, *fakeExecutor, *httptest.S
 
 // serve starts a server with the private methods of an executor.
 func serve(t *testing.T, fake *rpctest.FakeGeth, x executor) *httptest.Server {
+	return rpctest.Serve(t, configFor(t, fake, x))
+}
+
+func configFor(t *testing.T, fake *rpctest.FakeGeth, x executor) server.Config {
 	client := geth.NewClient(fake.Path)
 	table := methods.NewTable(client, true)
 	api := newAPI(x, client)
@@ -230,7 +238,7 @@ func serve(t *testing.T, fake *rpctest.FakeGeth, x executor) *httptest.Server {
 	api.Register(table)
 	config := rpctest.Config(table)
 	config.Table = func(path string) *methods.Table { return TableAt(path, table, api) }
-	return rpctest.Serve(t, config)
+	return config
 }
 
 func transaction(more string) string {

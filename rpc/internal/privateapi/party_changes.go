@@ -12,6 +12,7 @@ import (
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/ethereum/go-ethereum/params"
 
+	"quorumkit.invalid/rpc/internal/auth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
 	"quorumkit.invalid/rpc/internal/private"
@@ -33,15 +34,16 @@ type partyExecutor interface {
 // registerPartyChanges adds the methods that list and change the parties of contracts. A client that can send private
 // transactions can use them.
 func (api *API) registerPartyChanges(table *methods.Table) {
-	for name, route := range map[string]methods.Route{
-		"quorumkit_privateMembers":     api.privateMembers,
-		"quorumkit_privateContracts":   api.privateContracts,
-		"quorumkit_privateParties":     api.privateParties,
-		"quorumkit_partyChanges":       api.partyChanges,
-		"quorumkit_proposePartyChange": api.proposePartyChange,
-		"quorumkit_votePartyChange":    api.votePartyChange,
+	for name, method := range map[string]methods.Method{
+		"quorumkit_privateMembers":     {Right: auth.Read, Route: api.privateMembers},
+		"quorumkit_privateContracts":   {Right: auth.Read, Route: api.privateContracts},
+		"quorumkit_privateParties":     {Right: auth.Read, Route: api.privateParties},
+		"quorumkit_partyChanges":       {Right: auth.Read, Route: api.partyChanges},
+		"quorumkit_proposePartyChange": {Right: auth.Sign, Route: api.proposePartyChange},
+		"quorumkit_votePartyChange":    {Right: auth.Sign, Route: api.votePartyChange},
 	} {
-		table.Add(name, methods.Method{Route: route, Module: "eth", Private: true})
+		method.Module, method.Private = "eth", true
+		table.Add(name, method)
 	}
 	// These write to the node's disk, so they belong to the module of the owner's socket.
 	table.Add("quorumkit_stageImport", methods.Method{Route: api.stageImport})
