@@ -48,7 +48,7 @@ func (t *Table) AnswerBatch(ctx context.Context, reqs []*jsonrpc.Request, module
 		if item.forwarded {
 			item.response = t.amend(ctx, item.req, item.response, start)
 		}
-		logWrite(auth.FromContext(ctx), item.req, item.response)
+		t.logWrite(auth.FromContext(ctx), item.req, item.response)
 		if !item.req.IsNotification() {
 			responses[i] = item.response
 		}

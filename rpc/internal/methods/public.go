@@ -18,6 +18,7 @@ import (
 // NewTable returns the table of a network without private transactions. freeGas is set if the chain's gas price is 0.
 func NewTable(client *geth.Client, freeGas bool) *Table {
 	t := &Table{geth: client, methods: map[string]entry{}}
+	t.addGethRights()
 	for name, method := range map[string]Method{
 		"admin_startHTTP":            {Route: refuseToOpenPort},
 		"admin_startRPC":             {Route: refuseToOpenPort},

@@ -1,6 +1,7 @@
 package methods
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"strings"
@@ -18,8 +19,9 @@ const (
 	codeLimitExceeded = -32005
 )
 
-// methodsByRight lists the methods that each right allows. No API key can call any other method.
-var methodsByRight = map[auth.Right]string{
+// gethRights has the rights for the methods that geth answers, or that a node answers whether or not it is a party. Every other
+// method names its right in its own [Method].
+var gethRights = map[auth.Right]string{
 	auth.Read: `
 		eth_accounts eth_baseFee eth_blobBaseFee eth_blockNumber eth_call eth_capabilities eth_chainId eth_coinbase eth_config
 		eth_createAccessList eth_estimateGas eth_feeHistory eth_gasPrice eth_getBalance eth_getBlockAccessList
@@ -33,20 +35,11 @@ var methodsByRight = map[auth.Right]string{
 		eth_newBlockFilter eth_newFilter eth_newPendingTransactionFilter eth_pendingTransactions eth_simulateV1
 		eth_storageRoot eth_subscribe eth_syncing eth_uninstallFilter eth_unsubscribe
 		net_listening net_peerCount net_version personal_listAccounts rpc_modules
-		txpool_content txpool_contentFrom txpool_inspect txpool_status web3_clientVersion web3_sha3
-
-		eth_getContractPrivacyMetadata eth_getPSI eth_getPrivacyPrecompileAddress eth_getPrivateTransactionByHash
-		eth_getPrivateTransactionReceipt eth_getQuorumPayload quorumExtension_activeExtensionContracts
-		quorumExtension_generateExtensionApprovalUuid quorumExtension_getExtensionStatus
-		quorumkit_accountRoles quorumkit_partyChanges quorumkit_privateMembers quorumkit_privateContracts quorumkit_privateGroup quorumkit_privateParties`,
-	auth.Send: `
-		eth_distributePrivateTransaction eth_fillTransaction eth_sendRawPrivateTransaction eth_sendRawTransaction
-		eth_sendRawTransactionSync`,
+		txpool_content txpool_contentFrom txpool_inspect txpool_status web3_clientVersion web3_sha3`,
+	auth.Send: `eth_fillTransaction eth_sendRawTransaction eth_sendRawTransactionSync`,
 	auth.Sign: `
-		eth_resend eth_sendTransaction eth_sendTransactionAsync eth_sign eth_signTransaction
-		personal_sendTransaction personal_signTransaction personal_unlockAccount
-		quorumExtension_approveExtension quorumExtension_cancelExtension quorumExtension_extendContract
-		quorumkit_proposePartyChange quorumkit_votePartyChange`,
+		eth_resend eth_sendTransaction eth_sign eth_signTransaction
+		personal_sendTransaction personal_signTransaction personal_unlockAccount`,
 	// The other methods of the module debug change the node, or write files.
 	auth.Debug: `
 		debug_accountRange debug_dumpBlock debug_getBadBlocks debug_getModifiedAccountsByHash debug_getModifiedAccountsByNumber
@@ -54,15 +47,13 @@ var methodsByRight = map[auth.Right]string{
 		debug_traceBlock debug_traceBlockByHash debug_traceBlockByNumber debug_traceCall debug_traceTransaction`,
 }
 
-var rightOf = func() map[string]auth.Right {
-	rights := map[string]auth.Right{}
-	for right, names := range methodsByRight {
+func (t *Table) addGethRights() {
+	for right, names := range gethRights {
 		for _, name := range strings.Fields(names) {
-			rights[name] = right
+			t.Add(name, Method{Right: right})
 		}
 	}
-	return rights
-}()
+}
 
 // Authorize counts a request against a key's rate limit, and returns an error if the key lacks the right.
 func Authorize(key *auth.Key, right auth.Right) error {
@@ -79,28 +70,37 @@ func lacksRight(key *auth.Key, right auth.Right) error {
 	return jsonrpc.Errorf(CodeUnauthorized, "the key %s lacks the right %q; nothing was done", key.Name, right)
 }
 
-// authorizeRequest returns an error if a key may not make a request.
-func authorizeRequest(key *auth.Key, req *jsonrpc.Request) error {
+// Require returns an error if the key of a request's client lacks a right that the request needs beyond its method's right.
+// purpose completes the sentence "which it needs".
+func Require(ctx context.Context, right auth.Right, purpose string) error {
+	if key := auth.FromContext(ctx); !key.Has(right) {
+		return jsonrpc.Errorf(CodeUnauthorized, "the key %s lacks the right %q, which it needs %s; nothing was sent",
+			key.Name, right, purpose)
+	}
+	return nil
+}
+
+// authorize returns an error if a key may not make a request.
+func (t *Table) authorize(key *auth.Key, req *jsonrpc.Request) error {
 	if key == nil {
 		return nil
 	}
-	right, ok := rightOf[req.Method]
-	if !ok {
+	e := t.methods[req.Method]
+	if e.Right == "" {
 		return jsonrpc.Errorf(jsonrpc.CodeMethodNotFound, "the method %s does not exist/is not available with an API key", req.Method)
 	}
-	if err := Authorize(key, right); err != nil {
+	if err := Authorize(key, e.Right); err != nil {
 		return err
 	}
-	if !key.Has(auth.Private) && (req.PrivateField != "" || isPrivateMethod(req.Method) ||
-		strings.Contains(strings.ToLower(req.Method), "party")) {
+	if !key.Has(auth.Private) && (req.PrivateField != "" || e.needsPrivate) {
 		return lacksRight(key, auth.Private)
 	}
 	return nil
 }
 
 // logWrite logs a request that sends or signs, with the name of its key and without its data.
-func logWrite(key *auth.Key, req *jsonrpc.Request, response []byte) {
-	if right := rightOf[req.Method]; key == nil || right != auth.Send && right != auth.Sign {
+func (t *Table) logWrite(key *auth.Key, req *jsonrpc.Request, response []byte) {
+	if right := t.methods[req.Method].Right; key == nil || right != auth.Send && right != auth.Sign {
 		return
 	}
 	outcome := "done"

@@ -38,7 +38,11 @@ type Method struct {
 	Amend func(ctx context.Context, req *jsonrpc.Request, response []byte, start time.Time) []byte
 	// Concurrent is set if requests do not affect each other, so that neighbours in a batch can run concurrently.
 	Concurrent bool
-	// Private is set if the method handles private fields or data. All other methods refuse a request with such a field.
+	// Right is what an API key needs for the method. No key can call a method without a right. A method that is added under a
+	// name that has a right already leaves it empty.
+	Right auth.Right
+	// Private is set if the method handles private fields or data. It serves only keys with the right private. All other methods
+	// refuse a request with such a field.
 	Private bool
 	// Module is the API module that enables the method, if that is not the prefix of its name.
 	Module string
@@ -57,8 +61,9 @@ type Table struct {
 // entry merges the methods that were added under one name.
 type entry struct {
 	Method
-	routes []Route
-	added  []Method
+	routes       []Route
+	added        []Method
+	needsPrivate bool // the right is that of a private method
 }
 
 // Clone returns a copy of the table, to which other methods can be added.
@@ -74,6 +79,9 @@ func (t *Table) WithoutPrivate() *Table {
 			if !m.Private {
 				public.Add(name, m)
 			}
+		}
+		if e.needsPrivate { // so that the error names the missing right
+			public.methods[name] = entry{Method: Method{Right: e.Right}, needsPrivate: true}
 		}
 	}
 	return public
@@ -97,6 +105,9 @@ func (t *Table) Add(name string, m Method) {
 	if m.Module != "" {
 		e.Module = m.Module
 	}
+	if m.Right != "" {
+		e.Right, e.needsPrivate = m.Right, m.Private
+	}
 	e.Concurrent = e.Concurrent || m.Concurrent
 	e.Private = e.Private || m.Private
 	t.hasPrivate = t.hasPrivate || m.Private
@@ -111,7 +122,7 @@ func (t *Table) Answer(ctx context.Context, req *jsonrpc.Request, modules []stri
 	if response == nil {
 		response = t.amend(ctx, req, t.forward(ctx, req), start)
 	}
-	logWrite(auth.FromContext(ctx), req, response)
+	t.logWrite(auth.FromContext(ctx), req, response)
 	if req.IsNotification() {
 		return nil
 	}
@@ -126,7 +137,7 @@ func (t *Table) resolve(ctx context.Context, req *jsonrpc.Request, modules []str
 	if len(req.Method) > maxMethodLength {
 		return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidRequest, "method name too long: %d > %d", len(req.Method), maxMethodLength)
 	}
-	if err := authorizeRequest(auth.FromContext(ctx), req); err != nil {
+	if err := t.authorize(auth.FromContext(ctx), req); err != nil {
 		return nil, err
 	}
 	if t.Check != nil {

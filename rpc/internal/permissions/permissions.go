@@ -15,6 +15,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
 
+	"quorumkit.invalid/rpc/internal/auth"
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
@@ -87,7 +88,7 @@ func (c *Checker) Register(table *methods.Table) {
 		table.Add(name, methods.Method{Route: c.route(decodeSigned)})
 	}
 	table.Add("eth_sendTransaction", methods.Method{Route: c.route(decodeUnsigned)})
-	table.Add("quorumkit_accountRoles", methods.Method{Route: c.accountRoles, Module: "eth"})
+	table.Add("quorumkit_accountRoles", methods.Method{Route: c.accountRoles, Right: auth.Read, Module: "eth"})
 }
 
 // A need is a set of roles of which an account must have one.

@@ -181,9 +181,10 @@ func (u *privateURL) sendRawSync(req *jsonrpc.Request) (methods.Handler, error) 
 // relay sends a signed transaction as the payload of a marker.
 func (u *privateURL) relay(ctx context.Context, tx *types.Transaction) error {
 	api := u.api
-	if key := auth.FromContext(ctx); key != nil && !api.FreeGas && !key.Has(auth.Sign) {
-		return jsonrpc.Errorf(methods.CodeUnauthorized, "the key %s lacks the right %q, which it needs at a private URL "+
-			"because the node's account pays for the gas; nothing was sent", key.Name, auth.Sign)
+	if !api.FreeGas {
+		if err := methods.Require(ctx, auth.Sign, "at a private URL because the node's account pays for the gas"); err != nil {
+			return err
+		}
 	}
 	g, err := api.groupOf(ctx, u.recipients)
 	if err != nil {

@@ -12,6 +12,7 @@ import (
 	"github.com/ethereum/go-ethereum/core"
 	"github.com/holiman/uint256"
 
+	"quorumkit.invalid/rpc/internal/auth"
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
@@ -85,6 +86,9 @@ func (api *API) prepare(ctx context.Context, args *txArgs) error {
 	if err := api.resolveTarget(ctx, args); err != nil {
 		return err
 	}
+	if err := api.checkRightToDecide(ctx, args); err != nil {
+		return err
+	}
 	maxGas, err := api.MaxGas(ctx)
 	if err != nil {
 		return err
@@ -99,6 +103,15 @@ func (api *API) prepare(ctx context.Context, args *txArgs) error {
 		return refuse("%v: gas %d, minimum needed %d", core.ErrIntrinsicGas, args.Gas, needed)
 	}
 	return nil
+}
+
+// checkRightToDecide reserves proposals and votes for keys that may act for the node. A change of parties counts the node that
+// seals the payload, whichever account has signed the transaction.
+func (api *API) checkRightToDecide(ctx context.Context, args *txArgs) error {
+	if !api.DecidesOnParties(&args.Transaction) {
+		return nil
+	}
+	return methods.Require(ctx, auth.Sign, "to decide on the parties of contracts")
 }
 
 // intrinsicGas returns the gas that a transaction needs before any code runs. It is 0 while the executor starts.
