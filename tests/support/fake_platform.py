@@ -15,11 +15,13 @@ import pytest
 from quorumkit.errors import NotRunningError, QuorumkitError, RpcError
 from quorumkit.ethereum.rpc import Rpc
 from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.members import Member
 from quorumkit.model.network import Network, Node, NodeEndpoints
 from quorumkit.model.node_record import ClientBuild
 from quorumkit.model.node_status import NodeStatus, State, stopped_status
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.platforms.base import Command, PlatformTerms, Tunnel, Unit
+from quorumkit.platforms.handle import Nodes
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.platforms.storage import Inventory
 from quorumkit.util.reporting import Progress
@@ -29,7 +31,7 @@ from quorumkit.util.tar import Files, Tree
 OpenNetwork.__new__ = staticmethod(lambda cls, *_, **__: object.__new__(cls))  # type: ignore[assignment]
 
 
-class FakeNetwork:
+class FakeNetwork(Nodes):
     """Implements both `OpenNetwork` and `Platform`.
 
     A started node is complete at once, unless `becomes` gives it another state.
@@ -66,6 +68,8 @@ class FakeNetwork:
         """The current or last build of each node."""
         self.configured: float | None = 4e9
         """When the nodes read their settings; in the year 2096, so after every edit."""
+        self.others: list[Member] = []
+        """Other operators' members."""
         self._change = asyncio.Event()
         if running:
             self._start(list(self.states))
@@ -131,6 +135,18 @@ class FakeNetwork:
         self._start(names)
 
     # As an open network.
+
+    @property
+    def members(self) -> tuple[Member, ...]:
+        return tuple(sorted([*super().members, *self.others], key=lambda member: member.ordinal))
+
+    @property
+    def controls_all(self) -> bool:
+        return super().controls_all and not self.others
+
+    @property
+    def option(self) -> str:
+        return self.directory.as_option
 
     async def is_running(self) -> bool:
         return any(state != "stopped" for state in self.states.values())

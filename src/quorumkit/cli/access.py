@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 import secrets
 import shlex
 import signal
@@ -15,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from quorumkit.cli.options import WholeRange, directory_argument, directory_option, json_option
+from quorumkit.cli.options import WholeRange, directory_argument, json_option, nodes_option
 from quorumkit.cli.output import print_json, print_line, replace_by, run_and_pass_on, run_for_output, warn
 from quorumkit.errors import QuorumkitError, UsageError
 from quorumkit.model.directory import NetworkDirectory
@@ -24,6 +23,7 @@ from quorumkit.util.addresses import LOOPBACK
 
 if TYPE_CHECKING:
     from quorumkit.operations.connect import Connecting
+    from quorumkit.platforms.nodes import OpenNetwork
 
 
 @click.command()
@@ -247,12 +247,12 @@ def _as_json(way: Connecting, tool: str | None) -> dict[str, Any]:
 
 @click.command()
 @click.argument("name", metavar="NODE", required=False)
-@directory_option
+@nodes_option
 @click.option(
     "--exec", "execute", metavar="JAVASCRIPT", help="Evaluate this JavaScript and print the result, without a prompt."
 )
 @json_option
-def console(name: str | None, directory: NetworkDirectory, execute: str | None, as_json: bool) -> None:
+def console(name: str | None, nodes: OpenNetwork, execute: str | None, as_json: bool) -> None:
     """Open the client's JavaScript console on a running node. Inside a node's container, NODE is that node.
 
     The console has an object `storage`: storage.last().get() reads the newest storage contract on the chain. With
@@ -263,17 +263,10 @@ def console(name: str | None, directory: NetworkDirectory, execute: str | None, 
     quorumkit console node2 --exec 'storage.last().get()'
     """
     from quorumkit.operations.connect import console_command
-    from quorumkit.operations.network import find_node, load_network
-    from quorumkit.platforms.nodes import console_inside
 
-    inside = os.environ.get("QUORUMKIT_NODE_DIR")
-    if name is None and inside is None:
+    if name is None and nodes.controls_all:
         raise UsageError("which node?", hint="quorumkit console node1")
-    if name is None:
-        command = console_inside(Path(str(inside)), execute=execute)
-    else:
-        network = load_network(directory)
-        command = console_command(network, find_node(network.plan, name), execute=execute)
+    command = console_command(nodes, nodes.node(name) if name else nodes.plan.nodes[0], execute=execute)
     if not as_json and command.failure is None:
         replace_by(command)
     if execute is None:
@@ -296,9 +289,9 @@ def console(name: str | None, directory: NetworkDirectory, execute: str | None, 
 @click.command("exec", context_settings={"ignore_unknown_options": True})
 @click.argument("name", metavar="NODE")
 @click.argument("arguments", metavar="COMMAND...", nargs=-1, required=True, type=click.UNPROCESSED)
-@directory_option
+@nodes_option
 @json_option
-def exec_(name: str, arguments: tuple[str, ...], directory: NetworkDirectory, as_json: bool) -> None:
+def exec_(name: str, arguments: tuple[str, ...], nodes: OpenNetwork, as_json: bool) -> None:
     """Run a command where a node runs: in its directory or container.
 
     The environment variables QUORUMKIT_NODE, _ENODE, _ACCOUNT, _RPC_URL and _IPC describe that node.
@@ -306,10 +299,7 @@ def exec_(name: str, arguments: tuple[str, ...], directory: NetworkDirectory, as
     \b
     quorumkit exec node1 -- sh -c 'echo $QUORUMKIT_RPC_URL'
     """
-    from quorumkit.operations.network import find_node, load_network
-
-    network = load_network(directory)
-    command = network.execute(find_node(network.plan, name), arguments)
+    command = nodes.execute(nodes.node(name), arguments)
     if not as_json:
         replace_by(command)
     answer = run_for_output(command)
@@ -323,21 +313,18 @@ def exec_(name: str, arguments: tuple[str, ...], directory: NetworkDirectory, as
 
 @click.command()
 @click.argument("names", metavar="NODE...", nargs=-1)
-@directory_option
+@nodes_option
 @click.option("-f", "--follow", is_flag=True, help="Print new lines as they appear, until Ctrl-C.")
 @click.option("--lines", type=WholeRange(min=0), default=100, show_default=True, help="How many past lines to print.")
 @json_option
-def logs(names: tuple[str, ...], directory: NetworkDirectory, follow: bool, lines: int, as_json: bool) -> None:
+def logs(names: tuple[str, ...], nodes: OpenNetwork, follow: bool, lines: int, as_json: bool) -> None:
     """Show the log of a node's client, or of all nodes' clients if none is named.
 
     \b
     quorumkit logs node2 -f
     """
-    from quorumkit.operations.network import find_node, load_network
-
-    network = load_network(directory)
-    chosen = [find_node(network.plan, name).name for name in names] or [node.name for node in network.plan.nodes]
-    command = network.logs(chosen, follow=follow, lines=lines)
+    chosen = nodes.chosen(names)
+    command = nodes.logs(chosen, follow=follow, lines=lines)
     if not as_json:
         replace_by(command)
     if len(chosen) != 1:

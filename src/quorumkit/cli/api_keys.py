@@ -3,25 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
-from quorumkit.cli.options import WholeRange, directory_option, json_option, through_option
+from quorumkit.cli.options import WholeRange, json_option, nodes_option
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table, warn
 from quorumkit.model.api_keys import RIGHTS, parse_name, parse_rights
-from quorumkit.model.directory import NetworkDirectory
 
 if TYPE_CHECKING:
-    from quorumkit.operations.api_keys import KeyNodes
-
-
-def _find_nodes(directory: NetworkDirectory, names: tuple[str, ...], through: Path | None) -> KeyNodes:
-    from quorumkit.operations.api_keys import node_in_directory, nodes_of_network
-    from quorumkit.operations.network import load_network
-
-    return node_in_directory(through) if through else asyncio.run(nodes_of_network(load_network(directory), names))
+    from quorumkit.platforms.nodes import OpenNetwork
 
 
 @click.group("api-key")
@@ -40,23 +31,21 @@ def api_key() -> None:
 @click.argument("name")
 @click.option(
     "--node",
-    "nodes",
+    "named",
     metavar="NODE",
     multiple=True,
     help="The node that accepts the key; can be repeated.  [default: the only node, or all nodes behind the gateway]",
 )
 @click.option("--rights", default="read", show_default=True, help=f"Any of {', '.join(RIGHTS)}, separated by commas.")
 @click.option("--rate", type=WholeRange(1, 1_000_000), metavar="N", help="Limit the key to N requests a second.")
-@through_option
-@directory_option
+@nodes_option
 @json_option
 def add(
     name: str,
-    nodes: tuple[str, ...],
+    named: tuple[str, ...],
     rights: str,
     rate: int | None,
-    through: Path | None,
-    directory: NetworkDirectory,
+    nodes: OpenNetwork,
     as_json: bool,
 ) -> None:
     """Add a key, and print it. The node stores only its hash, so it cannot be shown again.
@@ -70,57 +59,57 @@ def add(
     name, parsed = parse_name(name), parse_rights(rights)
     with ProgressLine(quiet=as_json) as progress:
         progress("adding the key")
-        found = _find_nodes(directory, nodes, through)
-        secret = asyncio.run(add_key(found, name, parsed, rate))
-    names, url = [*found.changes], f"{found.url}?key={secret}"
+        secret, url = asyncio.run(add_key(nodes, named, name, parsed, rate))
+    names, url = nodes.chosen(named), f"{url}?key={secret}"
     if as_json:
         result = {"name": name, "key": secret, "nodes": names, "rights": parsed, "rate": rate, "url": url}
         print_json(result, as_it_is=True)
         return
-    print_done(f"key {name} added to {', '.join(names)}, with the rights {', '.join(parsed)}; it is shown only now")
+    shown = ", ".join(map(nodes.label, names))
+    print_done(f"key {name} added to {shown}, with the rights {', '.join(parsed)}; it is shown only now")
     click.echo(f"  key  {secret}\n  URL  {url}")
 
 
 @api_key.command("list")
-@click.option("--node", "nodes", metavar="NODE", multiple=True, help="Only this node; can be repeated.")
-@through_option
-@directory_option
+@click.option("--node", "named", metavar="NODE", multiple=True, help="Only this node; can be repeated.")
+@nodes_option
 @json_option
-def list_(nodes: tuple[str, ...], through: Path | None, directory: NetworkDirectory, as_json: bool) -> None:
+def list_(named: tuple[str, ...], nodes: OpenNetwork, as_json: bool) -> None:
     """Show the names and rights of the keys.
 
     \b
     quorumkit api-key list
     """
-    from quorumkit.operations.api_keys import list_keys
+    from quorumkit.operations.api_keys import change_keys_of
 
-    found = _find_nodes(directory, nodes, through)
-    keys = [(node, key) for node, keys in asyncio.run(list_keys(found)).items() for key in keys]
+    found = asyncio.run(change_keys_of(nodes, nodes.chosen(named)))
+    keys = [(node, key) for node, keys in found.answers.items() for key in keys]
     if as_json:
         entries = [
             {"name": key.name, "node": node, "rights": key.rights, "rate": key.rate, "created": key.created}
             for node, key in keys
         ]
-        print_json({"required": found.requires_keys, "keys": entries, "unreachable": found.unreachable})
+        print_json({"required": nodes.spec.rpc.api_keys, "keys": entries, "unreachable": [*found.failures]})
         return
     if keys:
-        rows = [[key.name, node, ",".join(key.rights), str(key.rate or "-"), key.created] for node, key in keys]
+        rows = [
+            [key.name, nodes.label(node), ",".join(key.rights), str(key.rate or "-"), key.created] for node, key in keys
+        ]
         print_table(["NAME", "NODE", "RIGHTS", "RATE", "CREATED"], rows)
     else:
         print_line("no API keys")
-    if not found.requires_keys:
+    if not nodes.spec.rpc.api_keys:
         warn("this network does not require API keys: see rpc.api_keys in quorumkit.yaml")
-    if found.unreachable:
-        warn(f"the keys of these nodes cannot be read now: {', '.join(found.unreachable)}")
+    if found.failures:
+        warn(f"the keys of these nodes cannot be read now: {', '.join(found.failures)}")
 
 
 @api_key.command()
 @click.argument("name")
-@click.option("--node", "nodes", metavar="NODE", multiple=True, help="Only from this node; can be repeated.")
-@through_option
-@directory_option
+@click.option("--node", "named", metavar="NODE", multiple=True, help="Only from this node; can be repeated.")
+@nodes_option
 @json_option
-def remove(name: str, nodes: tuple[str, ...], through: Path | None, directory: NetworkDirectory, as_json: bool) -> None:
+def remove(name: str, named: tuple[str, ...], nodes: OpenNetwork, as_json: bool) -> None:
     """Remove a key from all nodes that have it, and close its WebSockets.
 
     \b
@@ -131,8 +120,9 @@ def remove(name: str, nodes: tuple[str, ...], through: Path | None, directory: N
     name = parse_name(name)
     with ProgressLine(quiet=as_json) as progress:
         progress("removing the key")
-        removed = asyncio.run(remove_key(_find_nodes(directory, nodes, through), name))
+        removed = asyncio.run(remove_key(nodes, named, name))
     if as_json:
         print_json({"name": name, "removed_from": removed})
     else:
-        print_done(f"key {name} removed from {', '.join(removed)}" if removed else f"no node has a key named {name}")
+        shown = ", ".join(map(nodes.label, removed))
+        print_done(f"key {name} removed from {shown}" if removed else f"no node has a key named {name}")

@@ -19,6 +19,7 @@ from quorumkit.cli.programs import run_
 from quorumkit.errors import QuorumkitError, UsageError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.network import node_name
+from quorumkit.model.node_status import NodeStatus
 
 if TYPE_CHECKING:
     from quorumkit.operations.nodes import Change
@@ -29,12 +30,6 @@ if TYPE_CHECKING:
 @click.command()
 @click.argument("name", metavar="NODE")
 @directory_option
-@click.option(
-    "--through",
-    type=click.Path(path_type=Path, file_okay=False),
-    envvar="QUORUMKIT_NODE_DIR",
-    help="Sign as the node in this directory, in a network whose nodes exchange their identities.",
-)
 @dry_run_option
 @json_option
 def replace(name: str, directory: NetworkDirectory, through: Path | None, dry_run: bool, as_json: bool) -> None:
@@ -268,14 +263,15 @@ def node_status(directory: Path | None, as_json: bool) -> None:
     kubectl exec mynet-0 -- quorumkit node status
     docker compose exec node1 quorumkit node status
     """
-    from quorumkit.operations.node_requests import ask_statuses
+    from quorumkit.platforms.node_program import program_of
 
     if directory is None:
         raise UsageError(
             "which node's directory?",
             hint="quorumkit node status NODE_DIR; or `quorumkit status` for a whole network",
         )
-    statuses = asyncio.run(ask_statuses(directory))
+    statuses = [*map(NodeStatus.from_json, asyncio.run(program_of(directory).call("node_status")))]
+    statuses = [status for status in statuses if status.name == directory.absolute().name] or statuses
     if as_json:
         print_json([status.to_json() for status in statuses])
     for status in [] if as_json else statuses:
@@ -409,9 +405,9 @@ def call_(method: str, through: Path, as_json: bool) -> None:
     \b
     quorumkit node call node_status --through mynet/nodes/node1 <<< '[]'
     """
-    from quorumkit.operations.node_requests import ask_program
+    from quorumkit.platforms.node_program import program_of
 
-    print_json({"result": asyncio.run(ask_program(through, method, json.load(sys.stdin)))})
+    print_json({"result": asyncio.run(program_of(through).call(method, *json.load(sys.stdin)))})
 
 
 node.add_command(add)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import inspect
 import ipaddress
 import math
 import os
@@ -17,9 +18,10 @@ from quorumkit.cli.output import ProgressLine, is_terminal, warn
 from quorumkit.errors import SpecError, UsageError
 from quorumkit.model.directory import NetworkDirectory, default_directory
 from quorumkit.model.engine import all_engine_profiles, consensus_kinds, engine_profile, kinds
+from quorumkit.model.node_directory import NODE_VARIABLE, NodeDirectory, directory_at
 from quorumkit.model.spec_file import empty_manager_problem
 from quorumkit.model.values import chain_id_taken, chain_id_too_large, parse_duration, parse_integer, parse_wei
-from quorumkit.util.text import read_stdin, read_text
+from quorumkit.util.text import read_path_variable, read_stdin, read_text
 
 if TYPE_CHECKING:
     from quorumkit.platforms.nodes import OpenNetwork
@@ -29,7 +31,7 @@ class _Directory(click.ParamType):  # type: ignore[type-arg]
     name = "dir"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> NetworkDirectory:
-        return value if isinstance(value, NetworkDirectory) else NetworkDirectory(Path(value).expanduser())
+        return value if isinstance(value, NetworkDirectory) else directory_at(Path(value).expanduser())
 
 
 class _WholeNumber(click.ParamType):  # type: ignore[type-arg]
@@ -112,18 +114,73 @@ class ListByDefault(click.Group):
         return super().parse_args(ctx, args)
 
 
-def directory_argument(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Adds the network directory, as the argument DIR or the option --dir."""
+def directory_option(command: Callable[..., Any], *, argument: bool = False) -> Callable[..., Any]:
+    """Adds the options --dir and --through, and with `argument` the argument DIR. Passes the directory that they name:
+    a network's, a member's or a single node's."""
 
     @functools.wraps(command)
-    def with_directory(directory: NetworkDirectory | None, named: NetworkDirectory | None, **others: Any) -> Any:
-        if directory and named and directory.path.absolute() != named.path.absolute():
-            raise UsageError(f"two network directories: {directory.path} and {named.path}", hint="name one")
-        return command(_with_private_secrets(directory or named or NetworkDirectory(default_directory())), **others)
+    def with_directory(*, dir_option: NetworkDirectory | None, node_directory: Path | None, **others: Any) -> Any:
+        first, named = others.pop("directory", None), dir_option
+        if first and named and first.path.absolute() != named.path.absolute():
+            raise UsageError(f"two network directories: {first.path} and {named.path}", hint="name one")
+        directory = _with_private_secrets(_chosen(first or named, node_directory))
+        if "through" in inspect.signature(command).parameters:
+            others["through"] = directory.path if isinstance(directory, NodeDirectory) else None
+        return command(directory=directory, **others)
 
-    option = click.option("-d", "--dir", "named", type=_Directory(), help="The same as DIR.  [default: ., or mynet]")
-    argument = click.argument("directory", metavar="[DIR]", type=_Directory(), required=False)
-    return argument(option(with_directory))
+    about = "The same as DIR." if argument else "The directory of a network, of a member, or of a node."
+    with_options = click.option(
+        "-d", "--dir", "dir_option", type=_Directory(), help=f"{about}  [default: ., or mynet]"
+    )(
+        click.option(
+            "--through",
+            "node_directory",
+            type=click.Path(path_type=Path, file_okay=False),
+            help=f"Use only the node in this directory.  [default: ${NODE_VARIABLE}, which a node's container sets]",
+        )(with_directory)
+    )
+    if argument:
+        return click.argument("directory", metavar="[DIR]", type=_Directory(), required=False)(with_options)
+    return with_options
+
+
+directory_argument = functools.partial(directory_option, argument=True)
+
+
+def nodes_option(command: Callable[..., Any], *, argument: bool = False) -> Callable[..., Any]:
+    """Like `directory_option`, but opens the directory, and passes it as `nodes`."""
+
+    @functools.wraps(command)
+    def with_nodes(directory: NetworkDirectory, **others: Any) -> Any:
+        from quorumkit.operations.network import load_network
+
+        return command(nodes=load_network(directory), **others)
+
+    return directory_option(with_nodes, argument=argument)
+
+
+nodes_argument = functools.partial(nodes_option, argument=True)
+
+
+def through_option(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Marks a command that takes `through`, the path of a single node's directory, from `directory_option`."""
+    return command
+
+
+def _chosen(named: NetworkDirectory | None, node: Path | None) -> NetworkDirectory:
+    """Returns the directory of a command. What the user names comes before the environment.
+
+    Raises:
+        UsageError: the node is not in the named directory, or is a whole network.
+    """
+    if named and node and not node.absolute().is_relative_to(named.path.absolute()):
+        raise UsageError(f"two directories: {named.path} and --through {node}", hint="name one")
+    if node := node or (None if named else read_path_variable(NODE_VARIABLE)):
+        directory = NetworkDirectory(node)
+        if directory.exists() and directory.read_spec().member is None:
+            raise UsageError(f"{node}: a whole network, not one node", hint=f"use --dir {node}, or {node}/nodes/node1")
+        return directory if directory.exists() else NodeDirectory(node)
+    return named or directory_at(default_directory())
 
 
 def _with_private_secrets(directory: NetworkDirectory) -> NetworkDirectory:
@@ -137,22 +194,6 @@ def _with_private_secrets(directory: NetworkDirectory) -> NetworkDirectory:
     return directory
 
 
-directory_option = click.option(
-    "-d",
-    "--dir",
-    "directory",
-    type=_Directory(),
-    default=default_directory,
-    show_default="., or mynet",
-    help="The network directory.",
-    callback=lambda _context, _parameter, value: _with_private_secrets(value),
-)
-through_option = click.option(
-    "--through",
-    type=click.Path(path_type=Path, file_okay=False),
-    envvar="QUORUMKIT_NODE_DIR",
-    help="Use only the running node in this directory. In a node's container it is set.",
-)
 dry_run_option = click.option("--dry-run", is_flag=True, help="Only show what would be done, or why it is refused.")
 json_option = click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
 

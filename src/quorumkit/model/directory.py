@@ -21,7 +21,8 @@ from pydantic import TypeAdapter, ValidationError
 from quorumkit.errors import CorruptFileError, NewerFormatError, NodeError, NotANetworkError, NotRunningError, SpecError
 from quorumkit.model.genesis_state import STATE_NAME
 from quorumkit.model.large_alloc import cut_accounts, insert_accounts, load_spec_text
-from quorumkit.model.network import Network, Node, node_name, node_names, plan, ports_in
+from quorumkit.model.members import NO_ACCOUNT, MemberNetwork
+from quorumkit.model.network import Network, Node, node_name, node_names, own_ordinals, plan, ports_in
 from quorumkit.model.node_keys import PublicIdentity
 from quorumkit.model.node_record import RECORD_NAME, NodeRecord, PeerRecord, made_with, read_record
 from quorumkit.model.spec import NetworkSpec
@@ -52,9 +53,6 @@ DEFAULT_DIRECTORY = "mynet"
 
 FIRST_MEMORY = "  mem_limit: 1g\n"
 """The line in `compose.yaml` for the default memory limit of Quorumkit 0.1.0."""
-
-NO_ACCOUNT = "0x" + "00" * 20
-"""Placeholder for an unknown account (`load_available`)."""
 
 
 def default_directory() -> Path:
@@ -195,7 +193,7 @@ class NetworkDirectory:
     def is_network(self, spec: NetworkSpec) -> bool:
         """Whether the nodes' identities are known here. Nodes that create their own keys must first agree on a
         genesis."""
-        return spec.identities == "generated" or (self.node(node_name(1)) / RECORD_NAME).exists()
+        return spec.identities == "generated" or (self.node(node_names(spec)[0]) / RECORD_NAME).exists()
 
     def load(self) -> Network:
         """Loads the network from the spec and the nodes' records.
@@ -211,9 +209,11 @@ class NetworkDirectory:
                 hint=f"start it: quorumkit up{self.as_argument}",
             )
         records = [read_record(self.node(name)) for name in node_names(spec)]
-        for ordinal, record in zip(spec.nodes.ordinals, records, strict=True):
+        for ordinal, record in zip(own_ordinals(spec), records, strict=True):
             if record.ordinal != ordinal:
                 raise CorruptFileError(f"{self.node(node_name(ordinal))}: contains the record of node{record.ordinal}")
+        if spec.member:
+            return MemberNetwork.of(spec, records[0], self.node(records[0].name))
         return self._planned(spec, [record.node for record in records])
 
     @property
@@ -266,12 +266,12 @@ class NetworkDirectory:
         """
         spec = self.read_spec()
         records: dict[int, NodeRecord] = {}
-        for ordinal in spec.nodes.ordinals:
+        for ordinal in own_ordinals(spec):
             with contextlib.suppress(CorruptFileError, NewerFormatError, OSError):
                 record = read_record(self.node(node_name(ordinal)))
                 if record.ordinal == ordinal:
                     records[ordinal] = record
-        if len(records) in (0, len(spec.nodes.ordinals)):
+        if len(records) in (0, len(own_ordinals(spec))):
             return self.load()
         peers = {peer.name: peer for record in records.values() for peer in record.peers}
         witness = next(iter(records.values())).node

@@ -12,14 +12,14 @@ from quorumkit.errors import NodeError, QuorumkitError
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.network import Network, Node
 from quorumkit.operations.waiting import wait_until_status
-from quorumkit.platforms.base import NodeAccess
+from quorumkit.platforms.handle import Nodes
 from quorumkit.util.reporting import Progress
 from quorumkit.util.tasks import background_tasks
 
 _ADMISSION_POLL = 0.3  # seconds; no status shows when a member can add a node
 
 
-async def admit_newcomers(network: NodeAccess) -> None:
+async def admit_newcomers(network: Nodes) -> None:
     """Adds waiting nodes to the member list, one after the other, as soon as a member can.
 
     Returns when no node waits, which may never happen, so the caller must cancel it. After an interruption, the next
@@ -46,7 +46,7 @@ async def admit_newcomers(network: NodeAccess) -> None:
         await asyncio.sleep(_ADMISSION_POLL)
 
 
-async def remove_from_member_list(network: NodeAccess, name: str) -> None:
+async def remove_from_member_list(network: Nodes, name: str) -> None:
     """Removes a node from the member list; does nothing with other consensus kinds. Safe to repeat.
 
     Raises:
@@ -70,7 +70,7 @@ async def remove_from_member_list(network: NodeAccess, name: str) -> None:
     raise failure
 
 
-async def rejoin_member_list(network: NodeAccess, name: str) -> None:
+async def rejoin_member_list(network: Nodes, name: str) -> None:
     """Makes a node that was removed from the member list join again at its next start, as an observer with its chain.
 
     Raises:
@@ -80,7 +80,7 @@ async def rejoin_member_list(network: NodeAccess, name: str) -> None:
         await network.call(name, "node_dismissed", name)
 
 
-async def keep_as_observer(network: NodeAccess, name: str, progress: Progress) -> None:
+async def keep_as_observer(network: Nodes, name: str, progress: Progress) -> None:
     """Makes a node rejoin the member list as an observer. Restarts it if it is running, and waits until it is in sync.
 
     Raises:
@@ -96,7 +96,7 @@ async def keep_as_observer(network: NodeAccess, name: str, progress: Progress) -
     await wait_until_synced(network, name, progress)
 
 
-async def wait_until_synced(network: NodeAccess, name: str, progress: Progress) -> None:
+async def wait_until_synced(network: Nodes, name: str, progress: Progress) -> None:
     """Waits until a node that has just started is in sync. Adds it to the member list if needed.
 
     Raises:
@@ -111,7 +111,7 @@ def _keeps_list(network: Network) -> bool:
     return consensus_of(network.spec.consensus.kind).has_fixed_addresses
 
 
-async def _ask(network: NodeAccess, members: Sequence[Node], newcomer: Node) -> str | None:
+async def _ask(network: Nodes, members: Sequence[Node], newcomer: Node) -> str | None:
     """Asks the members to add a node to the member list. Returns the first answer, or None if no member can."""
     for member in members:
         with contextlib.suppress(QuorumkitError):

@@ -11,10 +11,8 @@ from typing import Any
 from quorumkit.engines.base import ValidatorSet
 from quorumkit.errors import UsageError
 from quorumkit.ethereum.rpc import expecting
-from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_record import read_record
-from quorumkit.model.node_status import NodeStatus
-from quorumkit.platforms.node_program import NodeProgram
+from quorumkit.platforms.node_program import program_of
 
 _ADDRESS = re.compile("0x[0-9a-fA-F]{40}")
 
@@ -80,19 +78,4 @@ async def ask_program(node: Path, method: str, params: Sequence[Any] = ()) -> An
         NotRunningError: the node program does not run.
         RpcError: the node program refuses, or does not answer.
     """
-    return await _program_of(node).call(method, *params)
-
-
-async def ask_statuses(node: Path) -> list[NodeStatus]:
-    """Returns the status of the node in this directory, or of all nodes of its program. Raises like `ask_program`."""
-    statuses = [NodeStatus.from_json(each) for each in await ask_program(node, "node_status")]
-    return [status for status in statuses if status.name == node.absolute().name] or statuses
-
-
-def _program_of(node: Path) -> NodeProgram:
-    """Returns the node's program: its own, or the one that runs all nodes of the network directory."""
-    network = NetworkDirectory(node.absolute().parent.parent)
-    shared = NodeProgram(network.state, [node], network=network.path)
-    if network.exists() and network.nodes == node.absolute().parent and shared.process():
-        return shared
-    return NodeProgram(node / ".state", [node], network=node)
+    return await program_of(node).call(method, *params)

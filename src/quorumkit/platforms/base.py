@@ -2,18 +2,18 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
 from importlib import import_module
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from quorumkit.engines.process_spec import STOP_TIMEOUT
-from quorumkit.ethereum.rpc import Rpc
-from quorumkit.model.network import Network, Node, NodeEndpoints
+from quorumkit.model.network import Network, NodeEndpoints
+from quorumkit.model.node_directory import NodeDirectory
 from quorumkit.model.node_record import ClientBuild
-from quorumkit.model.node_status import NodeStatus, State
+from quorumkit.model.node_status import State
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.platforms.storage import Inside, Inventory
 from quorumkit.util.reporting import Progress
@@ -42,37 +42,6 @@ class Tunnel:
     """Forwards for as long as it runs."""
     url: str
     """The node's JSON-RPC while the command runs."""
-
-
-class NodeAccess(Protocol):
-    """Nodes that can be asked: `OpenNetwork`, or nodes that are reached over HTTP."""
-
-    @property
-    def plan(self) -> Network: ...
-
-    async def status(self) -> list[NodeStatus]:
-        """Returns the current status of every node, by ordinal."""
-        ...
-
-    def watch(self) -> AsyncGenerator[list[NodeStatus]]:
-        """Yields the status of every node, first at once and then at each change."""
-        ...
-
-    async def connect(self, node: Node) -> Rpc:
-        """Connects to the JSON-RPC of a node's client.
-
-        Raises:
-            RpcError: the client cannot be reached.
-        """
-        ...
-
-    async def call(self, name: str, method: str, *params: Any) -> Any:
-        """Calls a method of the node program that runs the node `name` (node/control.py).
-
-        Raises:
-            NotRunningError, RpcError: the node program does not run, cannot be reached, or refuses.
-        """
-        ...
 
 
 # The interface of a platform. `platforms.nodes.OpenNetwork` does everything else on top of it.
@@ -239,8 +208,10 @@ _PLATFORMS = {
     "process": "quorumkit.platforms.processes:ProcessPlatform",
     "compose": "quorumkit.platforms.compose.platform:ComposePlatform",
     "kubernetes": "quorumkit.platforms.kubernetes.platform:KubernetesPlatform",
+    "node": "quorumkit.platforms.single_node:SingleNodePlatform",
 }
-"""Platform classes by the spec's `runtime`. Only the class that is needed is imported."""
+"""Platform classes by the spec's `runtime`, and that of a single node's directory. Only the
+class that is needed is imported."""
 
 
 def open_platform(
@@ -248,11 +219,12 @@ def open_platform(
 ) -> Platform:
     """Returns the platform that the spec selects. `binary` is a client binary to use in place of the spec's client,
     `tm_binary` a transaction manager binary."""
-    module, _, name = _PLATFORMS[spec.runtime].partition(":")
+    kind = "node" if isinstance(directory, NodeDirectory) else spec.runtime
+    module, _, name = _PLATFORMS[kind].partition(":")
     programs = {"binary": binary, "tm_binary": tm_binary}
-    if spec.runtime == "kubernetes":  # the image has the programs
+    if kind == "kubernetes":  # the image has the programs
         programs = {}
-    elif spec.runtime == "compose":
+    elif kind != "process":
         del programs["tm_binary"]
     platform: Platform = getattr(import_module(module), name)(directory, spec, **programs)
     return platform

@@ -18,6 +18,7 @@ from quorumkit.engines.process_spec import MARK, STOP_TIMEOUT
 from quorumkit.engines.transaction_managers import managers
 from quorumkit.errors import NodeError, NotRunningError, RpcError
 from quorumkit.ethereum.rpc import IpcRpc
+from quorumkit.model.directory import NetworkDirectory
 from quorumkit.node.control import INFO_NAME, SOCKET_NAME, read_info
 from quorumkit.platforms.base import CONTROL_POLL, CONTROL_TIMEOUT
 from quorumkit.util.commands import without_secrets
@@ -236,6 +237,16 @@ class NodeProgram:
     @property
     def _control_socket(self) -> Path:
         return self.state.absolute() / SOCKET_NAME
+
+
+def program_of(node: Path) -> NodeProgram:
+    """Returns the program of the node in this directory: its own, or the one that runs its whole network directory."""
+    path = node.absolute()
+    network = NetworkDirectory(path.parent.parent)
+    shared = NodeProgram(network.state, [path], network=network.path)
+    if network.exists() and network.nodes == path.parent and shared.process():
+        return shared
+    return NodeProgram(path / ".state", [path], network=node)
 
 
 def _was_started_by_node_program(process: psutil.Process) -> bool:

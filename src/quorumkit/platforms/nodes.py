@@ -26,6 +26,7 @@ from quorumkit.errors import (
 from quorumkit.ethereum.contracts import console_script
 from quorumkit.ethereum.rpc import HttpRpc, IpcRpc, KeySource, Rpc
 from quorumkit.model.directory import NetworkDirectory, not_running
+from quorumkit.model.members import Member
 from quorumkit.model.network import Network, Node, node_names
 from quorumkit.model.node_record import (
     RECORD_NAME,
@@ -50,6 +51,7 @@ from quorumkit.platforms.base import (
     Unit,
     open_platform,
 )
+from quorumkit.platforms.handle import Nodes
 from quorumkit.platforms.ports import HEALTH_PORT, RPC_PORT
 from quorumkit.platforms.storage import (
     VolumeFiles,
@@ -65,6 +67,7 @@ from quorumkit.util.files import SECRET_MODE, cache_directory, private_directory
 from quorumkit.util.reporting import Progress
 from quorumkit.util.tar import Files, Tree
 from quorumkit.util.tasks import background_tasks
+from quorumkit.util.text import read_path_variable
 
 _MAX_NEW_TUNNELS = 8
 """Tunnels that may be opened at the same time."""
@@ -89,8 +92,8 @@ async def poll(
         await asyncio.sleep(every)
 
 
-class OpenNetwork:
-    """The network that a command works on: its directory, spec, plan and nodes, on any platform."""
+class OpenNetwork(Nodes):
+    """The nodes of a directory, on any platform: a whole network's, a member's, or a single node's."""
 
     def __init__(
         self,
@@ -109,7 +112,7 @@ class OpenNetwork:
         self._operator_keys: dict[str, str] = {}
 
     @cached_property
-    def plan(self) -> Network:
+    def plan(self) -> Network:  # type: ignore[override]
         """The nodes with their identities and addresses. Read from the directory at its first use.
 
         Raises:
@@ -117,6 +120,18 @@ class OpenNetwork:
             QuorumkitError: see `NetworkDirectory.load_available`.
         """
         return self.directory.load_available()
+
+    @property
+    def members(self) -> tuple[Member, ...]:
+        if self.controls_all:
+            return super().members
+        from quorumkit.platforms.members import members_known_to  # `status` starts faster without it
+
+        return members_known_to(self.directory.node(self.plan.nodes[0].name), self.plan)
+
+    @property
+    def option(self) -> str:
+        return self.directory.as_option
 
     # Status.
 
@@ -141,7 +156,7 @@ class OpenNetwork:
         programs = self._programs()
         units: Mapping[str, Unit] = {}
         if programs:
-            answers = await asyncio.gather(*(_ask_program(socket, names) for socket, names in programs.items()))
+            answers = await asyncio.gather(*(_statuses_at(socket, names) for socket, names in programs.items()))
             reported = {name: status for answer in answers if answer for name, status in answer.items()}
             if None in answers:
                 units = await self.platform.units()
@@ -316,11 +331,6 @@ class OpenNetwork:
     # Calls and connections.
 
     async def call(self, name: str, method: str, *params: Any) -> Any:
-        """Calls a method of the node program that runs the node `name` (node/control.py).
-
-        Raises:
-            NotRunningError, RpcError: the node program does not run, cannot be reached, or refuses.
-        """
         try:
             return await call_program(self.platform, name, method, *params)
         except RpcError as error:
@@ -331,11 +341,6 @@ class OpenNetwork:
             raise
 
     async def connect(self, node: Node) -> Rpc:
-        """Connects to the JSON-RPC of a node's client.
-
-        Raises:
-            RpcError: the client cannot be reached.
-        """
         route = self.platform.route(node.name)
         if route.client_socket:
             return await IpcRpc.connect(route.client_socket, where=node.name)
@@ -388,6 +393,7 @@ class OpenNetwork:
         """Returns the command that opens the client's console, or with `execute` evaluates this JavaScript."""
         if self.platform.route(node.name).client_socket:
             directory, binary = self.directory.node(node.name), self.directory.engine_override(self.spec)
+            binary = binary or read_path_variable("QUORUMKIT_ENGINE_BINARY")  # set in a container
             return client_console(directory, state=self.directory.state, binary=binary, execute=execute)
         return self.execute(node, ["quorumkit", "console", *(["--exec", execute] if execute is not None else [])])
 
@@ -498,7 +504,7 @@ def _by_name(names: Sequence[str], nodes: Sequence[dict[str, Any]]) -> dict[str,
     return {names[0]: statuses[0]} if len(names) == len(statuses) == 1 else {each.name: each for each in statuses}
 
 
-async def _ask_program(socket: Path, names: Sequence[str]) -> dict[str, NodeStatus] | None:
+async def _statuses_at(socket: Path, names: Sequence[str]) -> dict[str, NodeStatus] | None:
     """Returns the statuses that a node program reports, by node; None if it does not answer."""
     with contextlib.suppress(RpcError):
         async with await IpcRpc.connect(socket) as control:
@@ -566,7 +572,7 @@ async def call_program(platform: Platform, name: str, method: str, *params: Any)
             except RpcError as error:
                 if error.code != METHOD_NOT_FOUND:
                     raise
-                too_old = unknown_to_first_release(f"{name}: {method}")
+                too_old = unknown_to_first_release(name)
                 raise RpcError(too_old.message, hint=too_old.hint) from None
     command = await asyncio.to_thread(platform.command, name, ["quorumkit", "node", "call", method, "--json"], {})
     async with running(await start(command.arguments, stdin=PIPE, directory=command.directory)) as process:
@@ -574,11 +580,11 @@ async def call_program(platform: Platform, name: str, method: str, *params: Any)
             async with asyncio.timeout(CALL_TIMEOUT):
                 output, stderr = await process.communicate(json.dumps(params).encode())
         except TimeoutError:
-            raise RpcError(f"{name}: {method}: no answer in {CALL_TIMEOUT:g} s") from None
-    return _result(output, stderr, method, where=name)
+            raise RpcError(f"{name}: no answer in {CALL_TIMEOUT:g} s") from None
+    return _result(output, stderr, where=name)
 
 
-def _result(output: bytes, stderr: bytes, method: str, *, where: str) -> Any:
+def _result(output: bytes, stderr: bytes, *, where: str) -> Any:
     text = output.decode("utf-8", "replace")
     try:
         answer = json.loads(text)
@@ -591,7 +597,7 @@ def _result(output: bytes, stderr: bytes, method: str, *, where: str) -> Any:
     reason = str(error.get("message")) if isinstance(error, dict) else lines[-1]
     if "no such command" in reason.lower():  # releases before 0.2.0
         raise RpcError(
-            f"{where}: the node's image is older than this Quorumkit and does not support {method}",
+            f"{where}: the node's image is older than this Quorumkit and does not support this",
             hint="build a new image with `quorumkit image build`, and start the nodes with it",
         )
     if isinstance(error, dict):
@@ -602,15 +608,6 @@ def _result(output: bytes, stderr: bytes, method: str, *, where: str) -> Any:
 
 
 # The console of a node on this machine, or inside the node's container.
-
-
-def console_inside(directory: Path, *, execute: str | None) -> Command:
-    """Returns the command that opens the client's console in the container of the node in that directory. Raises the
-    errors of `client_console`."""
-    binary = os.environ.get("QUORUMKIT_ENGINE_BINARY")
-    return client_console(
-        directory, state=directory / ".state", binary=Path(binary) if binary else None, execute=execute
-    )
 
 
 def client_console(directory: Path, *, state: Path, binary: Path | None, execute: str | None) -> Command:

@@ -17,10 +17,12 @@ from urllib.parse import urlsplit
 from quorumkit.errors import NotRunningError, RpcError
 from quorumkit.ethereum.rpc import HttpRpc, Rpc, bounded_body, parse_answer
 from quorumkit.model.consensus import consensus_of
-from quorumkit.model.network import Network, Node
+from quorumkit.model.network import Node
 from quorumkit.model.node_status import NodeStatus, fault_words
+from quorumkit.model.spec import NetworkSpec
 from quorumkit.node.control import REMOTE_PATH
 from quorumkit.platforms.base import CALL_TIMEOUT, PODS_POLL, STATUS_TIMEOUT
+from quorumkit.platforms.handle import Nodes
 from quorumkit.platforms.nodes import poll
 from quorumkit.platforms.ports import HEALTH_PORT, REMOTE_PORT, RPC_PORT
 from quorumkit.util.addresses import Endpoint
@@ -31,17 +33,18 @@ if TYPE_CHECKING:
     from pydantic import TypeAdapter
 
 
-class RemoteNodes:
-    """Nodes that are reached over HTTP. See `NodeAccess`."""
-
-    plan: Network
-    """The nodes to show and to call; set it first."""
+class RemoteNodes(Nodes):
+    """Nodes that are reached over HTTP. Set `plan` first, to the nodes to show and to call."""
 
     def __init__(self, hosts: Mapping[str, str], keys: Path) -> None:
         """Creates access to nodes. `hosts` are host names by node name. `keys` is a directory with one key file for
         each node, named after the first label of its host name."""
         self._hosts = hosts
         self._keys = keys
+
+    @property
+    def spec(self) -> NetworkSpec:  # type: ignore[override]
+        return self.plan.spec
 
     async def look(self) -> dict[str, NodeStatus]:
         """Returns the statuses by node. They need no key. A node that does not answer is left out."""
@@ -90,7 +93,7 @@ class RemoteNodes:
             raise RpcError(f"{name}: {pod} rejected the operator's key: {reason}")
         answer = json.loads(open_answer(keys, status, nonce, proof, sealed, source=name))
         if "error" in answer:
-            raise RpcError(f"{name}: {method}: {answer['error']['message']}")
+            raise RpcError(f"{name}: {answer['error']['message']}")
         return answer["result"]
 
 

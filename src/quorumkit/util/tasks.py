@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
-from collections.abc import AsyncIterator, Callable, Coroutine
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from typing import Any, TypeVar
 
 T = TypeVar("T")
@@ -22,6 +22,14 @@ async def background_tasks(*work: Coroutine[Any, Any, T]) -> AsyncIterator[list[
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
+
+
+async def until(look: Callable[[], Awaitable[T | None]], *, every: float = 0.2) -> T:
+    """Returns the first result of `look` that is neither None nor False. `every` is in seconds. The caller sets a time
+    limit with `asyncio.timeout`."""
+    while (found := await look()) is None or found is False:  # noqa: ASYNC110 - others' state has no event
+        await asyncio.sleep(every)
+    return found
 
 
 async def run_in_thread(work: Callable[..., T], *arguments: Any) -> T:

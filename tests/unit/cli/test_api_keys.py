@@ -15,7 +15,6 @@ from quorumkit.model.api_keys import change_keys
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_record import read_record
 from quorumkit.model.spec_file import parse_spec
-from quorumkit.platforms.node_program import NodeProgram
 from support.fake_platform import FakeNetwork
 
 JWT = {"issuer": "https://id.example", "jwks_url": "https://id.example/keys"}
@@ -162,14 +161,10 @@ def test_removal_fails_while_a_stopped_container_may_have_the_key(containers, ca
     assert run_json(capsys, "remove", "app")["removed_from"] == ["node2"]
 
 
-def test_key_is_added_through_the_program_of_one_node(network, monkeypatch, capsys):
+def test_key_is_added_only_to_the_node_in_the_directory(network, capsys):
     node = network / "nodes/node2"
-
-    async def call(program, method, name, add, remove):
-        assert (method, name) == ("node_api_keys", "node2")
-        return change_keys(node, add, remove)
-
-    monkeypatch.setattr(NodeProgram, "call", call)
-    added = run_json(capsys, "add", "app", "--through", str(node))
+    assert run(["api-key", "add", "app", "--through", str(node), "--node", "node1"]) == 2
+    assert "node1 cannot be reached from here: this command controls only node2" in capsys.readouterr().err
+    added = run_json(capsys, "add", "app", "--through", str(node), "--node", "node2")
     assert added["url"] == f"{read_record(node).endpoints.rpc_url}?key={added['key']}"
     assert [key["node"] for key in run_json(capsys, "list")["keys"]] == ["node2"]

@@ -44,7 +44,7 @@ def test_json_has_the_full_status(asked: list[Path], capsys: Capture) -> None:
     assert run(["node", "status", "somewhere", "--json"]) == 0
     [reported] = json.loads(capsys.readouterr().out)
     assert NodeStatus.from_json(reported) == WAITING
-    assert asked == [Path("somewhere/.state")]
+    assert asked == [Path("somewhere/.state").absolute()]
 
 
 def test_missing_directory_is_a_usage_error(monkeypatch: pytest.MonkeyPatch, capsys: Capture) -> None:

@@ -189,7 +189,6 @@ def test_declined_change_cannot_be_approved(bank: FakeParties, command: Command)
         ("add-party node3 0x12", "0x12"),
         (f"add-party node3 {UNKNOWN}", "is not a private contract of the nodes here"),
         (f"approve {UNKNOWN}", "is not a change that the nodes here vote on"),
-        ("list node1 --through .", "only that node is asked"),
     ],
 )
 def test_wrong_usage_is_refused(bank: FakeParties, command: Command, words: str, reason: str) -> None:

@@ -18,7 +18,7 @@ from quorumkit.ethereum.rpc import Rpc
 from quorumkit.model.engine import engine_profile
 from quorumkit.operations.senders import own_account
 from quorumkit.platforms.compose.render import chown_tree
-from quorumkit.platforms.nodes import console_inside
+from quorumkit.platforms.nodes import client_console
 from quorumkit.util.files import to_json
 from support.samples import planned, spec_of
 
@@ -41,7 +41,7 @@ def test_console_script_is_in_a_directory_only_the_node_can_write(
     monkeypatch.setattr(tempfile, "tempdir", str(common))
     monkeypatch.setattr(GoInstaller, "find", lambda *args, **given: Binary(Path("/bin/true"), "1", ""))
 
-    command = console_inside(node, execute="1")
+    command = client_console(node, state=node / ".state", binary=None, execute="1")
 
     script = Path(command.arguments[command.arguments.index("--preload") + 1])
     assert script.parent == node / ".state"

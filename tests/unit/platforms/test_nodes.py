@@ -96,7 +96,7 @@ async def test_silent_commands_time_out(network: OpenNetwork, scripts: Scripts, 
     scripts.forward = scripts.call = "exec sleep 60"
     with pytest.raises(RpcError, match="node1: not reached in"):
         await network.connect(network.plan.node(1))
-    with pytest.raises(RpcError, match="node1: node_status: no answer in"):
+    with pytest.raises(RpcError, match="node1: no answer in"):
         await network.call("node1", "node_status")
 
 

@@ -1,0 +1,119 @@
+"""`launch.json`: the options with which an operator ran `quorumkit node run`, so that commands can start it again."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from quorumkit.errors import CorruptFileError
+from quorumkit.model.engine import named_ports
+from quorumkit.util.files import read_json, to_json, write_if_changed
+
+if TYPE_CHECKING:
+    import psutil
+
+LAUNCH_NAME = "launch.json"
+COPIES = Path("launch")
+"""Folder in a restored node's directory with the files that its options name."""
+
+_FLAGS = ("exchange", "free-gas")
+_FILES = ("spec", "join-secret-file", "hosts-file", "tls-cert", "tls-key", "tls-ca", "remote-key-file")
+"""Options that name small files which the node needs to start."""
+_PATHS = (*_FILES, "engine-binary", "tm-binary", "logs", "gateway")
+_VALUES = (
+    *("peers", "peer-prefix", "peer-suffix", "first-index", "ordinal", "node-name", "host", "network-name"),
+    *("nodes", "observers", "agreed-nodes", "engine", "consensus", "chain-id", "period"),
+    *("exchange-bind", "p2p-bind", "p2p-port", "tm-bind", "rpc-bind", "rpc-url", "rpc-names"),
+    *("health", "health-names", "remote"),
+)
+
+
+def variable_options() -> list[str]:
+    """Returns the options of `node run` that an environment variable can set."""
+    ports = (f"{name}-port" for name in named_ports())
+    return [option for option in (*_FLAGS, *_PATHS, *_VALUES, *ports) if option not in ("logs", "gateway")]
+
+
+@dataclass(frozen=True)
+class Launch:
+    """The options of one node's program."""
+
+    options: Mapping[str, str]
+    """Values by the options' names, without dashes in front. Relative paths are in the node's directory."""
+    output: str | None = None
+    """The file that the program's standard output was sent to."""
+
+    @classmethod
+    def of(cls, process: psutil.Process) -> Launch:
+        """Reads the options of a running node program from its environment and its command line."""
+        environment, line, home = process.environ(), process.cmdline(), Path(process.cwd())
+        variables = {option: "QUORUMKIT_" + option.upper().replace("-", "_") for option in variable_options()}
+        options = {option: value for option, name in variables.items() if (value := environment.get(name, "").strip())}
+        for flag in _FLAGS:
+            if options.get(flag, "").lower() in ("0", "false", "f", "no", "n", "off"):
+                del options[flag]
+        words = iter(line[next((at + 2 for at in range(len(line)) if line[at : at + 2] == ["node", "run"]), 0) :])
+        for word in words:
+            if word.startswith("--") and word != "--":
+                option, has_value, value = word[2:].partition("=")
+                options[option] = "1" if option in _FLAGS else value if has_value else next(words, "")
+        options = {
+            option: str(home / value) if option in _PATHS else value
+            for option, value in options.items()
+            if option not in ("state", "ready-descriptor")  # each start chooses them
+        }
+        output = None
+        with contextlib.suppress(OSError):  # only Linux has /proc
+            output = os.readlink(f"/proc/{process.pid}/fd/1")  # noqa: PTH115
+        return cls(options, output if output and Path(output).is_file() else None)
+
+    def write(self, node: Path) -> None:
+        write_if_changed(node / LAUNCH_NAME, to_json({"format": 1, "options": self.options, "output": self.output}))
+
+    def arguments(self, node: Path) -> list[str]:
+        """Returns the options for a start in the background, which writes rotated logs."""
+        options = {"logs": ".state/logs", **self.options}
+        return [
+            f"--{option}" if option in _FLAGS else f"--{option}={node / value if option in _PATHS else value}"
+            for option, value in options.items()
+        ]
+
+    def log_file(self, node: Path) -> Path | None:
+        """Returns the file with the node's log; None if the log goes to a terminal or a pipe."""
+        if "logs" in self.options:
+            return node / self.options["logs"] / f"{node.name}.log"
+        return Path(self.output) if self.output else None
+
+    def files(self, node: Path) -> dict[str, Path]:
+        """Returns the files that the node needs to start, by option."""
+        return {option: node / value for option, value in self.options.items() if option in _FILES}
+
+    def with_client(self, binary: Path | None) -> Launch:
+        """Returns these options with another client; None stands for the one that Quorumkit installs."""
+        others = {option: value for option, value in self.options.items() if option != "engine-binary"}
+        return replace(self, options=others | ({"engine-binary": str(binary.absolute())} if binary else {}))
+
+    def restored(self) -> Launch:
+        """Returns these options for a node from a backup, which has its files in `COPIES` and no logs."""
+        options = {option: value for option, value in self.options.items() if option != "logs"}
+        return Launch(options | {option: str(COPIES / option) for option in options if option in _FILES})
+
+
+def read_launch(node: Path) -> Launch | None:
+    """Reads the noted options; None if there are none.
+
+    Raises:
+        CorruptFileError: the file is damaged.
+    """
+    path, hint = node / LAUNCH_NAME, "remove it, and start the node with `quorumkit node run`"
+    try:
+        value = read_json(path, what="list of options", hint=hint)
+        return Launch({str(name): str(each) for name, each in value["options"].items()}, value["output"])
+    except FileNotFoundError:
+        return None
+    except (LookupError, TypeError, AttributeError):
+        raise CorruptFileError(f"{path}: not a list of options", hint=hint) from None
