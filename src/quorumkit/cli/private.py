@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Awaitable, Callable, Sequence
-from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
 
 import click
@@ -26,12 +25,6 @@ _ADDRESS = re.compile(r"0[xX][0-9a-zA-Z]*|[0-9a-fA-F]{40}")  # a TM public key e
 
 T = TypeVar("T")
 
-through_option = click.option(
-    "--through",
-    type=click.Path(path_type=Path, file_okay=False),
-    envvar="QUORUMKIT_NODE_DIR",
-    help="Act only as the node in this directory. In a node's container it is set.",
-)
 parties_option = click.option(
     "--parties", metavar="NODE,NODE...", help="Change all contracts that have exactly these parties."
 )
@@ -49,16 +42,13 @@ def private() -> None:
 
 
 def _with_nodes(
-    directory: NetworkDirectory,
-    through: Path | None,
-    work: Callable[[PrivateNodes], Awaitable[T]],
-    only: str | None = None,
+    directory: NetworkDirectory, work: Callable[[PrivateNodes], Awaitable[T]], only: str | None = None
 ) -> T:
-    """Runs `work` with connections to the node in `through`, or else to the nodes of the network."""
+    """Runs `work` with connections to this operator's nodes."""
     from quorumkit.operations.network import load_network
-    from quorumkit.operations.private_contracts import node_at, nodes_of
+    from quorumkit.operations.private_contracts import nodes_of
 
-    connecting = node_at(through) if through else nodes_of(load_network(directory), only)
+    connecting = nodes_of(load_network(directory), only)
 
     async def run() -> T:
         async with connecting as nodes:
@@ -70,9 +60,8 @@ def _with_nodes(
 @private.command("list")
 @click.argument("name", metavar="[NODE]", required=False)
 @directory_option
-@through_option
 @json_option
-def list_(name: str | None, directory: NetworkDirectory, through: Path | None, as_json: bool) -> None:
+def list_(name: str | None, directory: NetworkDirectory, as_json: bool) -> None:
     """Show the private contracts of one node or of all nodes, with their parties, states and pending changes.
 
     A contract is `active`; `blocked` while a party is not a member; `behind` while a node catches up; `stopped` if the
@@ -88,9 +77,7 @@ def list_(name: str | None, directory: NetworkDirectory, through: Path | None, a
     async def load(nodes: PrivateNodes) -> Overview:
         return await label_contracts(nodes, await load_overview(nodes))
 
-    if name and through:
-        raise UsageError(f"{name}: with --through, or in a node's container, only that node is asked", hint="omit NODE")
-    overview = _with_nodes(directory, through, load, name)
+    overview = _with_nodes(directory, load, name)
     if as_json:
         print_json(overview.to_json())
     else:
@@ -132,14 +119,12 @@ def _state(contract: Contract) -> str:
 @click.argument("words", metavar="NODE... [CONTRACT...]", nargs=-1, required=True)
 @parties_option
 @directory_option
-@through_option
 @dry_run_option
 @json_option
 def add_party(
     words: tuple[str, ...],
     parties: str | None,
     directory: NetworkDirectory,
-    through: Path | None,
     dry_run: bool,
     as_json: bool,
 ) -> None:
@@ -154,7 +139,7 @@ def add_party(
     """
     from quorumkit.operations.private import adding
 
-    _change(adding, words, parties, None, directory, through, dry_run=dry_run, as_json=as_json)
+    _change(adding, words, parties, None, directory, dry_run=dry_run, as_json=as_json)
 
 
 @private.command("remove-party")
@@ -162,7 +147,6 @@ def add_party(
 @parties_option
 @all_option
 @directory_option
-@through_option
 @dry_run_option
 @json_option
 def remove_party(
@@ -170,7 +154,6 @@ def remove_party(
     parties: str | None,
     is_all: bool,
     directory: NetworkDirectory,
-    through: Path | None,
     dry_run: bool,
     as_json: bool,
 ) -> None:
@@ -185,7 +168,7 @@ def remove_party(
     """
     from quorumkit.operations.private import removing
 
-    _change(removing, words, parties, is_all, directory, through, dry_run=dry_run, as_json=as_json)
+    _change(removing, words, parties, is_all, directory, dry_run=dry_run, as_json=as_json)
 
 
 @private.command("replace-party")
@@ -194,7 +177,6 @@ def remove_party(
 @parties_option
 @all_option
 @directory_option
-@through_option
 @dry_run_option
 @json_option
 def replace_party(
@@ -203,7 +185,6 @@ def replace_party(
     parties: str | None,
     is_all: bool,
     directory: NetworkDirectory,
-    through: Path | None,
     dry_run: bool,
     as_json: bool,
 ) -> None:
@@ -221,7 +202,7 @@ def replace_party(
     def intent(names: Sequence[str]) -> Intent:
         return replacing(names, successor)
 
-    _change(intent, words, parties, is_all, directory, through, dry_run=dry_run, as_json=as_json)
+    _change(intent, words, parties, is_all, directory, dry_run=dry_run, as_json=as_json)
 
 
 def _change(
@@ -230,7 +211,6 @@ def _change(
     parties: str | None,
     is_all: bool | None,
     directory: NetworkDirectory,
-    through: Path | None,
     *,
     dry_run: bool,
     as_json: bool,
@@ -249,7 +229,7 @@ def _change(
         raise UsageError("which contracts?", hint=f"give one of: {ways}")
     with ProgressLine(quiet=as_json) as progress:
         changes = _with_nodes(
-            directory, through, lambda nodes: change_parties(nodes, intent(names), selection, progress, dry_run=dry_run)
+            directory, lambda nodes: change_parties(nodes, intent(names), selection, progress, dry_run=dry_run)
         )
     if not changes and not as_json:
         print_done("no contract needs this change")
@@ -293,10 +273,9 @@ def show_changes(changes: Sequence[PartyChange], *, dry_run: bool = False) -> No
 @private.command()
 @click.argument("change")
 @directory_option
-@through_option
 @dry_run_option
 @json_option
-def approve(change: str, directory: NetworkDirectory, through: Path | None, dry_run: bool, as_json: bool) -> None:
+def approve(change: str, directory: NetworkDirectory, dry_run: bool, as_json: bool) -> None:
     """Approve a change of parties that another operator proposed. `quorumkit private list` shows its address.
 
     The exit code is 3 while further approvals are missing.
@@ -308,19 +287,16 @@ def approve(change: str, directory: NetworkDirectory, through: Path | None, dry_
     from quorumkit.operations.private import vote
 
     with ProgressLine(quiet=as_json) as progress:
-        result = _with_nodes(
-            directory, through, lambda nodes: vote(nodes, change, progress, approves=True, dry_run=dry_run)
-        )
+        result = _with_nodes(directory, lambda nodes: vote(nodes, change, progress, approves=True, dry_run=dry_run))
     _report([result], dry_run=dry_run, as_json=as_json)
 
 
 @private.command()
 @click.argument("change")
 @directory_option
-@through_option
 @dry_run_option
 @json_option
-def decline(change: str, directory: NetworkDirectory, through: Path | None, dry_run: bool, as_json: bool) -> None:
+def decline(change: str, directory: NetworkDirectory, dry_run: bool, as_json: bool) -> None:
     """Decline a change of parties, or withdraw your own proposal. The contracts keep their parties.
 
     \b
@@ -329,9 +305,7 @@ def decline(change: str, directory: NetworkDirectory, through: Path | None, dry_
     from quorumkit.operations.private import vote
 
     with ProgressLine(quiet=as_json) as progress:
-        result = _with_nodes(
-            directory, through, lambda nodes: vote(nodes, change, progress, approves=False, dry_run=dry_run)
-        )
+        result = _with_nodes(directory, lambda nodes: vote(nodes, change, progress, approves=False, dry_run=dry_run))
     if as_json:
         print_json({"declined": result.address, "contracts": result.contracts})
     elif dry_run:

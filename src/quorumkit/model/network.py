@@ -120,8 +120,13 @@ def node_name(ordinal: int) -> str:
 
 
 def node_names(spec: NetworkSpec) -> list[str]:
-    """The names of all nodes of a spec, by ordinal."""
-    return [node_name(ordinal) for ordinal in spec.nodes.ordinals]
+    """The names of the nodes that a spec's directory has, by ordinal."""
+    return [node_name(ordinal) for ordinal in own_ordinals(spec)]
+
+
+def own_ordinals(spec: NetworkSpec) -> tuple[int, ...]:
+    """The ordinals of the nodes that a spec's directory has: one member's, or else all."""
+    return (spec.member.ordinal,) if spec.member else spec.nodes.ordinals
 
 
 def role_of(ordinal: int, spec: NetworkSpec) -> Role:

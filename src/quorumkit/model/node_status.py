@@ -9,7 +9,7 @@ from datetime import datetime
 from typing import Any, Literal
 
 from quorumkit.model.consensus import address_to_vote_for
-from quorumkit.model.network import Network, Node, node_names, role_of
+from quorumkit.model.network import Network, Node, node_name, own_ordinals, role_of
 from quorumkit.model.node_record import ClientBuild, NodeRecord
 from quorumkit.model.spec import NetworkSpec
 
@@ -304,7 +304,4 @@ def stopped_status(network: Network, node: Node) -> NodeStatus:
 
 def of_spec(spec: NetworkSpec) -> list[NodeStatus]:
     """The status of every node of the spec, by ordinal, as long as nothing else is known."""
-    return [
-        NodeStatus(name, ordinal, role_of(ordinal, spec))
-        for ordinal, name in zip(spec.nodes.ordinals, node_names(spec), strict=True)
-    ]
+    return [NodeStatus(node_name(ordinal), ordinal, role_of(ordinal, spec)) for ordinal in own_ordinals(spec)]

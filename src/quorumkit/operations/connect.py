@@ -17,7 +17,7 @@ from quorumkit.model.consensus import consensus_of
 from quorumkit.model.network import Node
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec, gateway_url
-from quorumkit.operations.api_keys import look_up_key, nodes_of_network
+from quorumkit.operations.api_keys import look_up_key
 from quorumkit.operations.developer_accounts import developer_accounts
 from quorumkit.operations.network import find_node
 from quorumkit.operations.waiting import wait_for_statuses
@@ -296,7 +296,7 @@ async def _look_up_key(network: OpenNetwork, api_key: str | None) -> dict[str, A
     """See `look_up_key`. Empty if there is no key to check."""
     if not api_key or not network.spec.rpc.api_keys or _is_token(network.spec, api_key):
         return {}
-    return await look_up_key(await nodes_of_network(network, ()), api_key)
+    return await look_up_key(network, api_key)
 
 
 def _unknown_key(network: OpenNetwork, name: str, holders: Sequence[str]) -> UsageError:

@@ -6,8 +6,6 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
-from functools import partial
-from pathlib import Path
 from typing import Any, Literal
 
 from quorumkit.errors import NodeError, RpcError, UsageError
@@ -16,11 +14,9 @@ from quorumkit.ethereum.hashing import checksum_address
 from quorumkit.ethereum.rpc import IpcRpc, Rpc, expecting, quantity
 from quorumkit.model.directory import not_running
 from quorumkit.model.engine import EngineProfile
-from quorumkit.model.node_record import read_record
 from quorumkit.model.node_status import CATCHING_UP
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.node.control import METHOD_NOT_FOUND
-from quorumkit.operations.network import connected, find_node
 from quorumkit.operations.verify import always_parties
 from quorumkit.platforms.nodes import OpenNetwork
 
@@ -148,29 +144,13 @@ async def nodes_of(network: OpenNetwork, only: str | None = None) -> AsyncIterat
     """
     spec = network.spec
     _check_support(spec.name, spec.engine_profile, has_manager=spec.transaction_manager is not None)
-    chosen = [find_node(network.plan, only)] if only else network.plan.members
+    chosen = [network.node(only)] if only else network.plan.members
     if not await network.is_running():
         raise not_running(network.directory, spec.name)
     keys = {node.name: node.identity.tm_key for node in chosen if node.identity.tm_key}
     behind = [status.name for status in await network.status() if status.figures.get(CATCHING_UP)]
-    async with connected({node.name: partial(network.connect, node) for node in chosen}) as (connections, failures):
-        yield PrivateNodes(connections, keys, failures, always_parties(spec), network.directory.as_option, behind)
-
-
-@contextlib.asynccontextmanager
-async def node_at(directory: Path) -> AsyncIterator[PrivateNodes]:
-    """Connects to the node in a node directory of this machine or container.
-
-    Raises:
-        CorruptFileError: the directory has no node record.
-        UsageError: the node cannot list private contracts.
-        RpcError: the node does not run.
-    """
-    record = read_record(directory)
-    name, key = record.name, record.identity.tm_key
-    _check_support(name, record.engine_profile, has_manager=record.tm is not None)
-    async with await IpcRpc.connect(directory / record.engine_profile.ipc, where=name) as rpc:
-        yield PrivateNodes({name: rpc}, {name: key} if key else {}, {}, option=f" --through {directory}")
+    async with network.connections(node.name for node in chosen) as found:
+        yield PrivateNodes(found.answers, keys, found.reasons, always_parties(spec), network.option, behind)
 
 
 async def list_contracts(network: OpenNetwork, node: str | None = None) -> Overview:

@@ -19,7 +19,7 @@ from quorumkit.ethereum.accounts import TRANSFER_GAS
 from quorumkit.ethereum.hashing import checksum_address
 from quorumkit.ethereum.rpc import Rpc, expecting
 from quorumkit.model.consensus import consensus_of
-from quorumkit.model.directory import NO_ACCOUNT
+from quorumkit.model.members import NO_ACCOUNT
 from quorumkit.model.network import Network, Node, role_of
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
@@ -27,7 +27,7 @@ from quorumkit.operations.admission import keep_as_observer
 from quorumkit.operations.bootstrap import reported_identity
 from quorumkit.operations.network import find_node
 from quorumkit.operations.senders import choose_sender
-from quorumkit.platforms.base import NodeAccess
+from quorumkit.platforms.handle import Nodes
 from quorumkit.platforms.ports import container_endpoints
 from quorumkit.platforms.remote import RemoteNodes
 from quorumkit.util.reporting import Progress
@@ -85,7 +85,7 @@ def vote_timeout(network: Network) -> float:
 
 
 async def preview_change(
-    network: NodeAccess, candidates: Sequence[Candidate], *, admits: bool, force: bool = False
+    network: Nodes, candidates: Sequence[Candidate], *, admits: bool, force: bool = False
 ) -> tuple[ValidatorOverview, ValidatorOverview]:
     """Returns the current validators, and those after the change. Changes nothing.
 
@@ -119,7 +119,7 @@ async def preview_change(
 
 
 async def change_validators(
-    network: NodeAccess,
+    network: Nodes,
     candidates: Sequence[Candidate],
     progress: Progress,
     *,
@@ -157,7 +157,7 @@ class _Ballot:
 
     def __init__(
         self,
-        network: NodeAccess,
+        network: Nodes,
         validator_overview: ValidatorOverview,
         candidate: Candidate,
         *,
@@ -594,7 +594,7 @@ def candidate_of(network: Network, name: str, *, admits: bool) -> Candidate:
     return Candidate(node.name, address, dict(node.identity.further_keys))
 
 
-async def load_validators(network: NodeAccess, *, blocks: int = 0) -> ValidatorOverview:
+async def load_validators(network: Nodes, *, blocks: int = 0) -> ValidatorOverview:
     """Loads the validators and pending votes from all running nodes, as some votes are not in a block yet. Also counts
     proposals and signatures of the last `blocks` blocks.
 
@@ -632,7 +632,7 @@ def overview_from(
     )
 
 
-async def ask(network: NodeAccess, name: str, *, blocks: int = 0) -> ValidatorSet:
+async def ask(network: Nodes, name: str, *, blocks: int = 0) -> ValidatorSet:
     """Asks one node for the validators.
 
     Raises:
@@ -643,7 +643,7 @@ async def ask(network: NodeAccess, name: str, *, blocks: int = 0) -> ValidatorSe
         return ValidatorSet.from_json(answer)
 
 
-async def ask_any(network: NodeAccess, names: Sequence[str]) -> ValidatorSet:
+async def ask_any(network: Nodes, names: Sequence[str]) -> ValidatorSet:
     """Asks the nodes in turn for the validators, and returns the first answer.
 
     Raises:

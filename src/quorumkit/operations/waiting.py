@@ -14,7 +14,7 @@ from quorumkit.errors import (
 from quorumkit.ethereum.rpc import connect_patiently
 from quorumkit.model.node_status import HALTED, NodeStatus
 from quorumkit.model.spec import NetworkSpec, gateway_url
-from quorumkit.platforms.base import NodeAccess
+from quorumkit.platforms.handle import Nodes
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import Progress
 
@@ -86,7 +86,7 @@ async def wait_until_complete(
 
 
 async def wait_for_statuses(
-    network: NodeAccess, condition: Callable[[Sequence[NodeStatus]], bool], *, timeout: float
+    network: Nodes, condition: Callable[[Sequence[NodeStatus]], bool], *, timeout: float
 ) -> bool:
     """Waits until the nodes' statuses meet a condition. Returns False after `timeout` seconds.
 
@@ -101,7 +101,7 @@ async def wait_for_statuses(
     return False
 
 
-async def wait_until_status(network: NodeAccess, name: str, is_so: Callable[[NodeStatus], bool], fallback: str) -> None:
+async def wait_until_status(network: Nodes, name: str, is_so: Callable[[NodeStatus], bool], fallback: str) -> None:
     """Waits until a node's status meets a condition; `fallback` describes the failure, such as "not in sync".
 
     Raises:

@@ -119,7 +119,7 @@ async def test_node_votes_only_for_holders_of_its_own_key(tmp_path: Path, monkey
             await nodes.call("node1", "node_propose")
         async with remote_control(remote, methods, log=lambda level, text: messages.append(text)):
             assert await nodes.call("node1", "node_propose", "node1", {"a": 1}, None) == ["node1", {"a": 1}, None]
-            with pytest.raises(RpcError, match="node1: node_propose: that cannot be"):
+            with pytest.raises(RpcError, match="node1: that cannot be"):
                 await nodes.call("node1", "node_propose", "wrong")
             with pytest.raises(RpcError, match="no method node_stop"):
                 await nodes.call("node1", "node_stop", "node1")

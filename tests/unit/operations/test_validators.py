@@ -11,7 +11,8 @@ import pytest
 
 from quorumkit.cli.main import run
 from quorumkit.errors import NodeError, NotRunningError, RpcError, UsageError, WaitTimeoutError
-from quorumkit.model.directory import NO_ACCOUNT, NetworkDirectory
+from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.members import NO_ACCOUNT
 from quorumkit.model.network import Network
 from quorumkit.operations import validators as vote
 from quorumkit.operations.members import replace_validator
