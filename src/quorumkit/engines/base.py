@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
@@ -12,7 +12,8 @@ from quorumkit.model.engine import EngineProfile, engine_module, engine_package
 
 if TYPE_CHECKING:
     from quorumkit.engines.process_spec import PartSpec
-    from quorumkit.ethereum.rpc import Rpc
+    from quorumkit.ethereum.abi import Decoded
+    from quorumkit.ethereum.rpc import Client, Rpc
     from quorumkit.model.network import Network, Node
     from quorumkit.model.node_record import NodeRecord
     from quorumkit.model.rules import ForkSupport, RulesState
@@ -257,12 +258,32 @@ class VoteResumer(Protocol):
         ...
 
 
+@dataclass(frozen=True)
+class NetworkContract:
+    """A contract with which the validators govern the network."""
+
+    name: str
+    address: str
+    """In lower case."""
+    abi: Sequence[Mapping[str, Any]]
+    describe: Callable[[Decoded], str | None]
+    """Returns the meaning of one of its calls or events in words; None for a call that only reads."""
+
+
 @runtime_checkable
 class RulesKeeper(Protocol):
     """A driver whose network has rules that change by vote: account permissions, and parameters."""
 
     async def rules(self, rpc: Rpc, record: NodeRecord) -> RulesState:
         """Returns the rules at the client's latest block."""
+        ...
+
+    async def chain_rules(self, client: Client, chain_id: int) -> RulesState:
+        """Like `rules`, for any client of JSON-RPC. The fields that describe the answering node are empty."""
+        ...
+
+    def contracts(self, chain_id: int) -> list[NetworkContract]:
+        """Returns the contracts that hold the validators and the rules."""
         ...
 
     async def fork_support(self, rpc: Rpc, directory: Path, record: NodeRecord) -> list[ForkSupport]:
