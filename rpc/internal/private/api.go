@@ -86,6 +86,9 @@ type Status struct {
 	Contracts int       `json:"contracts"`
 	Stopped   []Stopped `json:"stopped"`
 	Problem   string    `json:"problem,omitempty"`
+	// Syncing is set while the node may not know all its contracts: from its start until it has fetched the payloads that it
+	// lacks and has run the chain, and again while it runs many blocks for a second time.
+	Syncing bool `json:"syncing"`
 	Recovery
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/common/lru"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/params"
@@ -15,6 +16,9 @@ import (
 
 // firstLog is the index of a block's first private log. Public logs count from 0, so the indexes do not overlap.
 const firstLog = 1 << 20
+
+// syncedWithin is the number of blocks that may still have to run when a node ends syncing. Requests wait for them.
+const syncedWithin = 20
 
 // maxDecodedBlocks is the number of blocks whose receipts stay in memory.
 const maxDecodedBlocks = 8
@@ -34,12 +38,13 @@ type Executor struct {
 	head    head
 	latest  *types.Header // of the head, if known
 	present uint64        // geth's latest block
+	synced  bool          // see Status.Syncing
 	directory
 	handing     chan struct{} // wakes handOver
 	agreement   *agreement
 	rerunFrom   uint64 // first block to run again, or 0
 	problem     error
-	moved       chan struct{} // closed when the head moves
+	moved       chan struct{} // closed when the head moves, or syncing ends
 	subscribers map[chan Block]bool
 
 	callers *lru.Cache[common.Address, bool]      // whether a contract's code can reach other contracts
@@ -93,6 +98,7 @@ func (x *Executor) Status() Status {
 	x.lock.RLock()
 	defer x.lock.RUnlock()
 	status := Status{Block: x.head.Number, Head: x.present, Contracts: len(x.contracts) - len(x.extensions), Stopped: x.stopped(nil)}
+	status.Syncing = !x.synced
 	status.Recovery = x.agreement.recovery.status()
 	if x.problem != nil {
 		status.Problem = x.problem.Error()
@@ -114,13 +120,45 @@ func (x *Executor) setProblem(problem error) {
 	x.problem = problem
 }
 
-// Wait returns once the block has run.
+// IsSyncing reports whether the node may not know all its contracts; see Status.Syncing.
+func (x *Executor) IsSyncing() bool {
+	x.lock.RLock()
+	defer x.lock.RUnlock()
+	return !x.synced
+}
+
+// IsCurrent reports whether the node has run all blocks that it has seen, and so knows all its contracts.
+func (x *Executor) IsCurrent() bool {
+	x.lock.RLock()
+	defer x.lock.RUnlock()
+	return x.synced && x.head.Number >= x.present
+}
+
+// endSyncing is called while the node has the payloads of all members that answer. It ends syncing if the chain has run too.
+func (x *Executor) endSyncing(ctx context.Context) {
+	var latest hexutil.Uint64
+	if !x.IsSyncing() || x.geth.CallContext(ctx, &latest, "eth_blockNumber") != nil {
+		return
+	}
+	x.lock.Lock()
+	defer x.lock.Unlock()
+	x.synced = x.head.Number+syncedWithin >= uint64(latest)
+	x.wakeWaiters()
+}
+
+// wakeWaiters makes the callers of Wait look again. The caller holds the lock.
+func (x *Executor) wakeWaiters() {
+	close(x.moved)
+	x.moved = make(chan struct{})
+}
+
+// Wait returns once the block has run and the node is not syncing.
 func (x *Executor) Wait(ctx context.Context, block uint64) error {
 	for {
 		x.lock.RLock()
-		at, moved := x.head.Number, x.moved
+		hasRun, moved := x.synced && x.head.Number >= block, x.moved
 		x.lock.RUnlock()
-		if at >= block {
+		if hasRun {
 			return nil
 		}
 		select {
@@ -156,12 +194,11 @@ func (x *Executor) publish(b Block) {
 	}
 }
 
-// setHead moves the head. The caller holds the lock.
+// setHead moves the head, which ends the problem that held it up. The caller holds the lock.
 func (x *Executor) setHead(to head, latest *types.Header) {
-	x.head, x.latest = to, latest
+	x.head, x.latest, x.problem = to, latest, nil
 	x.decoded.Purge() // blocks may have been undone
-	close(x.moved)
-	x.moved = make(chan struct{})
+	x.wakeWaiters()
 	x.compare()
 }
 
@@ -195,6 +232,7 @@ func (x *Executor) rollBack(block uint64, isNewChain bool) error {
 		x.agreement.changed(contract)
 	}
 	x.reopen(block)
+	x.synced = x.synced && block+syncedWithin >= x.head.Number
 	x.setHead(to, nil)
 	return nil
 }

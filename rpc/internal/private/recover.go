@@ -69,6 +69,8 @@ func (x *Executor) followComparisons(ctx context.Context) {
 		if identity, err := x.manager.refresh(ctx, nil); err == nil {
 			if x.updateRecovery(identity, x.currentMembers(ctx, identity, milestones)) {
 				pause = recoveryPoll
+			} else {
+				x.endSyncing(ctx)
 			}
 			x.compareWithSuspects(ctx)
 		}

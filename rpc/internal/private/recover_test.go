@@ -1,6 +1,7 @@
 package private
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -37,8 +38,11 @@ func TestNodeThatIsBehindRefusesReadsAndSendsNoDigests(t *testing.T) {
 	b := n.running("B")
 	n.set(a, 0, contract, 3, 4, "B")
 	n.deliverLatest("A", "B")
-	block := n.commit(a, b)
-	n.until("B is behind A", func() bool { return slices.Equal(b.Status().Behind, []string{"A"}) })
+	block := n.commit(a)
+	n.until("B is behind A", func() bool { return b.Block() == block && slices.Equal(b.Status().Behind, []string{"A"}) })
+	if !b.IsSyncing() || b.IsCurrent() {
+		t.Error("B has run all blocks, but it cannot know all its contracts without A's payloads")
+	}
 	recoveryWait = 200 * time.Millisecond
 	if _, err := b.Storage(contract, common.Hash{}, block); err == nil || !strings.Contains(err.Error(), "is behind") {
 		t.Error(err)
@@ -49,7 +53,7 @@ func TestNodeThatIsBehindRefusesReadsAndSendsNoDigests(t *testing.T) {
 	}
 	n.deliver("A", "B")
 	n.setComparison("B", "A", "done")
-	n.until("B is current", func() bool { return len(b.Status().Behind) == 0 })
+	n.wait(b, block)
 	if got := n.value(b, contract, 1); got != common.BytesToHash(word(2)) {
 		t.Error(got)
 	}
@@ -90,4 +94,18 @@ func TestDifferentDigestStartsAComparisonOfPayloads(t *testing.T) {
 		defer n.Unlock()
 		return slices.Contains(n.managers["B"].suspects, "A")
 	})
+}
+
+func TestProblemEndsWithTheNextBlockThatRuns(t *testing.T) {
+	n := newNetwork(t, "A")
+	x := n.node("A", t.TempDir())
+	defer x.Close()
+	n.commit()
+	x.setProblem(errors.New("state not available"))
+	if err := errors.Join(x.prepare(t.Context()), x.advance(t.Context())); err != nil {
+		t.Fatal(err)
+	}
+	if status := x.Status(); status.Problem != "" || !status.Syncing {
+		t.Errorf("%+v", status)
+	}
 }

@@ -26,6 +26,8 @@ type executor interface {
 	partyExecutor
 	Status() private.Status
 	Block() uint64
+	IsSyncing() bool
+	IsCurrent() bool
 	Wait(ctx context.Context, block uint64) error
 	Seal(ctx context.Context, t *private.Transaction, from string, to []string) ([]byte, error)
 	DecidesOnParties(t *private.Transaction) bool

@@ -45,6 +45,7 @@ type fakeExecutor struct {
 	fakeParties
 	sync.Mutex
 	block   uint64
+	syncing bool
 	born    uint64 // the block that created the contract
 	sealed  []private.Transaction
 	from    string
@@ -64,8 +65,14 @@ type fakeExecutor struct {
 }
 
 func (x *fakeExecutor) Status() private.Status {
+	if x.syncing {
+		return private.Status{Block: x.Block(), Syncing: true}
+	}
 	return private.Status{Block: x.Block(), Contracts: 1}
 }
+
+func (x *fakeExecutor) IsSyncing() bool { return x.syncing }
+func (x *fakeExecutor) IsCurrent() bool { return !x.syncing && x.Block() >= 9 }
 
 func (x *fakeExecutor) Block() uint64 {
 	x.Lock()
@@ -80,7 +87,7 @@ func (x *fakeExecutor) run(block uint64) {
 }
 
 func (x *fakeExecutor) Wait(ctx context.Context, block uint64) error {
-	for block > x.Block() && ctx.Err() == nil {
+	for (x.syncing || block > x.Block()) && ctx.Err() == nil {
 		time.Sleep(time.Millisecond)
 	}
 	return ctx.Err()

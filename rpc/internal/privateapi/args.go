@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/json"
+	"strings"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
@@ -55,6 +56,16 @@ func decodeTxArgs(req *jsonrpc.Request) (*txArgs, error) {
 		return nil, refuse("contract creation without any data provided")
 	}
 	return args, nil
+}
+
+// targetOf returns the recipient and the data of the public transaction in a request. geth says what is wrong with a malformed one.
+func targetOf(req *jsonrpc.Request) (*common.Address, []byte) {
+	var tx struct {
+		To          *common.Address
+		Data, Input string
+	}
+	req.DecodeParams(&tx)
+	return tx.To, common.FromHex(cmp.Or(strings.TrimPrefix(tx.Input, "0x"), tx.Data))
 }
 
 // decodePrivateTx reads a transaction with its private fields.

@@ -13,6 +13,17 @@ import (
 // executionTimeout is how long a request waits for the private transactions of a block.
 var executionTimeout = 2 * time.Second
 
+var errFetching = jsonrpc.Errorf(jsonrpc.CodeServer,
+	"this node is behind with its private contracts, and fetches transactions from the other parties: try again in a moment")
+
+// checkSynced returns an error if the node stays syncing. A request calls it before it answers that something does not exist.
+func (api *API) checkSynced(ctx context.Context) (err error) {
+	if api.IsSyncing() {
+		_, err = api.executedBlock(ctx, nil)
+	}
+	return err
+}
+
 // executedBlock waits until the private transactions of a block have run, and returns its number. The default is geth's latest
 // block, so that a client that has seen a block can read what happened in it.
 func (api *API) executedBlock(ctx context.Context, block *rpc.BlockNumberOrHash) (uint64, error) {
@@ -23,7 +34,7 @@ func (api *API) executedBlock(ctx context.Context, block *rpc.BlockNumberOrHash)
 	return number, api.waitFor(ctx, number)
 }
 
-// waitFor waits until the private transactions of a block have run.
+// waitFor waits until the private transactions of a block have run, and the node knows all its contracts.
 func (api *API) waitFor(ctx context.Context, number uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, executionTimeout)
 	defer cancel()
@@ -32,6 +43,9 @@ func (api *API) waitFor(ctx context.Context, number uint64) error {
 		status := api.Status()
 		if status.Problem != "" {
 			return jsonrpc.Errorf(jsonrpc.CodeServer, "private transactions stopped at block %d: %s", status.Block, status.Problem)
+		}
+		if status.Syncing && status.Block >= number {
+			return errFetching
 		}
 		return jsonrpc.Errorf(jsonrpc.CodeServer, "private transactions have run up to block %d of %d: try again in a moment", status.Block, number)
 	}

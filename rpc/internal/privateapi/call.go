@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/ethereum/go-ethereum/accounts/abi"
 	"github.com/ethereum/go-ethereum/common"
@@ -90,26 +91,29 @@ func (api *API) needsGethCheck(req *jsonrpc.Request, args *txArgs) bool {
 // routeMulticall returns a handler that runs a call to Multicall3 privately if one of its targets is a private contract.
 func (api *API) routeMulticall(data []byte, runPrivately methods.Handler) methods.Handler {
 	return func(ctx context.Context) (any, error) {
-		if api.Status().Problem == "" {
-			api.executedBlock(ctx, nil) // a target may be new; public calls go on if the executor is late
+		arguments := addressesIn(data)
+		if len(arguments) == 0 || !api.IsCurrent() && !api.mayBePrivate(ctx, arguments...) {
+			return nil, methods.ErrPass
 		}
-		if !api.hasPrivateArgument(data) {
+		if _, err := api.executedBlock(ctx, nil); err != nil { // a target may be new
+			return nil, err
+		}
+		if !slices.ContainsFunc(arguments, api.isPrivate) {
 			return nil, methods.ErrPass
 		}
 		return runPrivately(ctx)
 	}
 }
 
-// hasPrivateArgument reports whether a word of ABI-encoded call data is the address of a private contract.
-func (api *API) hasPrivateArgument(data []byte) bool {
-	const selectorLength, padding = 4, common.HashLength - common.AddressLength
+// addressesIn returns the words of ABI-encoded call data that may be addresses.
+func addressesIn(data []byte) (addresses []common.Address) {
+	const selectorLength = 4
 	for end := selectorLength + common.HashLength; end <= len(data); end += common.HashLength {
-		word := data[end-common.HashLength : end]
-		if bytes.Count(word[:padding], []byte{0}) == padding && api.isPrivate(common.BytesToAddress(word)) {
-			return true
+		if word := common.TrimLeftZeroes(data[end-common.HashLength : end]); len(word) <= common.AddressLength {
+			addresses = append(addresses, common.BytesToAddress(word))
 		}
 	}
-	return false
+	return addresses
 }
 
 // decodeCall reads a call and its block.

@@ -2,6 +2,7 @@ package privateapi
 
 import (
 	"context"
+	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
@@ -36,6 +37,27 @@ func (api *API) isPublicContract(ctx context.Context, address common.Address) (b
 	return true, nil
 }
 
+// mayBePrivate reports whether one of these addresses, or any address if there is none, may be a private contract of this
+// node's. While the executor is behind, only requests about such addresses get its error.
+func (api *API) mayBePrivate(ctx context.Context, addresses ...common.Address) bool {
+	if !api.IsSyncing() && api.Status().Contracts == 0 {
+		return false
+	}
+	return len(addresses) == 0 || slices.ContainsFunc(addresses, func(a common.Address) bool { return !api.isSurelyPublic(ctx, a) })
+}
+
+// isSurelyPublic reports whether an address is known to be no private contract, however far the executor is behind.
+func (api *API) isSurelyPublic(ctx context.Context, address common.Address) bool {
+	if api.isPrivate(address) {
+		return false
+	}
+	isPublic, _ := api.isPublicContract(ctx, address)
+	return isPublic || isReserved(address) || api.isAccount(ctx, address)
+}
+
+// isReserved reports whether an address is in the range of precompiles (EIP-1352), which includes the markers' address.
+func isReserved(address common.Address) bool { return len(common.TrimLeftZeroes(address[:])) <= 2 }
+
 // routeContract has handler answer a request about a private contract, and leaves other addresses to geth. A client may have
 // seen the block that created a contract before this node has run it, so an address without public code waits for that block.
 func (api *API) routeContract(address common.Address, handler methods.Handler) methods.Handler {
@@ -55,8 +77,7 @@ func (api *API) routeContract(address common.Address, handler methods.Handler) m
 		if isPrivate {
 			return handler(ctx)
 		}
-		// While the executor is behind, only an address that may be a private contract gets its error.
-		if err != nil && api.Status().Contracts > 0 && !api.isAccount(ctx, address) {
+		if err != nil && api.mayBePrivate(ctx, address) {
 			return nil, err
 		}
 		return nil, methods.ErrPass

@@ -92,7 +92,9 @@ func (api *API) filterChanges(req *jsonrpc.Request) (methods.Handler, error) {
 		}
 		logs, err := filter.cursor.advance(ctx, head)
 		// A client that names a private contract learns why its logs are missing.
-		if query := filter.cursor.query; err == nil && len(logs) == 0 && slices.ContainsFunc(query.Addresses, api.isPrivate) {
+		query := filter.cursor.query
+		if err == nil && len(logs) == 0 && (slices.ContainsFunc(query.Addresses, api.isPrivate) ||
+			len(query.Addresses) > 0 && api.IsSyncing() && api.mayBePrivate(ctx, query.Addresses...)) {
 			if err = api.waitFor(ctx, head); err == nil {
 				_, err = api.Logs(ctx, head, head, query.Addresses, query.Topics)
 			}

@@ -31,7 +31,7 @@ func (api *API) getLogs(req *jsonrpc.Request) (methods.Handler, error) {
 			return nil, methods.ErrPass
 		}
 		if err := api.waitFor(ctx, to); err != nil {
-			if !api.mayMatchPrivate(query.Addresses) {
+			if !api.mayBePrivate(ctx, query.Addresses...) {
 				return nil, methods.ErrPass
 			}
 			return nil, err
@@ -62,14 +62,6 @@ func (api *API) areKnownPublic(addresses []common.Address) bool {
 	return len(addresses) > 0 && !slices.ContainsFunc(addresses, func(a common.Address) bool {
 		return api.isPrivate(a) || !api.public.Contains(a)
 	})
-}
-
-// mayMatchPrivate reports whether a query for these addresses can match the logs of one of the node's private contracts.
-func (api *API) mayMatchPrivate(addresses []common.Address) bool {
-	if len(addresses) == 0 {
-		return api.Status().Contracts > 0
-	}
-	return slices.ContainsFunc(addresses, api.isPrivate)
 }
 
 // blockRange returns the first and the last block of a query.
@@ -154,7 +146,7 @@ func (c *logCursor) advance(ctx context.Context, head uint64) ([]any, error) {
 		head = min(head, last.Uint64())
 	}
 	// Wait for the executor, so that the logs are in the order of the chain, unless it is known to be behind.
-	if c.nextPublic <= min(head, c.api.Block()+1) {
+	if c.nextPublic <= min(head, c.api.Block()+1) && !c.api.IsSyncing() {
 		c.api.waitFor(ctx, head)
 	}
 	var public []json.RawMessage
@@ -166,7 +158,7 @@ func (c *logCursor) advance(ctx context.Context, head uint64) ([]any, error) {
 		c.nextPublic = head + 1
 	}
 	var private []*types.Log
-	if executed := min(head, c.api.Block()); c.nextPrivate <= executed {
+	if executed := min(head, c.api.Block()); c.nextPrivate <= executed && !c.api.IsSyncing() {
 		var err error
 		if private, err = c.api.Logs(ctx, c.nextPrivate, executed, c.query.Addresses, c.query.Topics); err == nil {
 			c.nextPrivate = executed + 1

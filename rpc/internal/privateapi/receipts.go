@@ -106,7 +106,7 @@ func (api *API) privateResult(ctx context.Context, public json.RawMessage) (_ *p
 	fields := gjson.GetManyBytes(public, "transactionHash", "blockNumber", "to")
 	hash, to := common.HexToHash(fields[0].Str), common.HexToAddress(fields[2].Str)
 	block, _ := geth.ParseBlockNumber(fields[1].Str)
-	hasRun, isCreation := block <= api.Block(), fields[2].Str == ""
+	hasRun, isCreation := block <= api.Block() && !api.IsSyncing(), fields[2].Str == ""
 	switch {
 	case to == private.MarkerAddress || !isCreation && api.isPrivate(to):
 	case hasRun && !isCreation:

@@ -2,6 +2,7 @@ package privateapi
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -113,12 +114,12 @@ func (api *API) isAccount(ctx context.Context, address common.Address) bool {
 }
 
 // routePublic is the route for a public transaction to an address. Most need no handler.
-func (api *API) routePublic(to *common.Address) (methods.Handler, error) {
-	if to == nil || !api.isPrivate(*to) && !api.creations.Contains(*to) {
+func (api *API) routePublic(to *common.Address, data []byte) (methods.Handler, error) {
+	if to == nil || api.IsCurrent() && !api.isPrivate(*to) && !api.creations.Contains(*to) {
 		return nil, nil
 	}
 	return func(ctx context.Context) (any, error) {
-		if err := api.checkPublicTarget(ctx, to); err != nil {
+		if err := api.checkPublicTarget(ctx, to, data); err != nil {
 			return nil, err
 		}
 		return nil, methods.ErrPass
@@ -126,10 +127,15 @@ func (api *API) routePublic(to *common.Address) (methods.Handler, error) {
 }
 
 // checkPublicTarget refuses a public transaction to a private contract. The transaction would do nothing, and all members could
-// read its data.
-func (api *API) checkPublicTarget(ctx context.Context, to *common.Address) error {
+// read its data. While the executor is behind, it also refuses data for any address that may turn out to be such a contract.
+func (api *API) checkPublicTarget(ctx context.Context, to *common.Address, data []byte) error {
 	if to == nil {
 		return nil
+	}
+	if len(data) > 0 && !api.IsCurrent() && !api.isSurelyPublic(ctx, *to) {
+		if isPrivate, err := api.isPrivateNow(ctx, *to); !isPrivate && err != nil {
+			return notSent(fmt.Errorf("this node cannot tell yet whether %v is a private contract: %w", to, err))
+		}
 	}
 	keys, isPrivate := api.Contract(*to)
 	if !isPrivate {

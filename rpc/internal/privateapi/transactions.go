@@ -29,10 +29,35 @@ func (api *API) chainHash(alias common.Hash) (common.Hash, bool) {
 	return api.aliases.Get(alias) // it has not run yet
 }
 
+// awaitAliases returns an error if a hash may be an alias that the node does not know yet.
+func (api *API) awaitAliases(ctx context.Context, hash common.Hash) error {
+	if !api.IsSyncing() {
+		return nil
+	}
+	var pending *struct{}
+	if err := api.geth.Call(ctx, &pending, "eth_getTransactionByHash", hash); err != nil || pending != nil {
+		return err
+	}
+	return api.checkSynced(ctx)
+}
+
+// payloadWith returns the payload with a hash, or nil if this node is no party.
+func (api *API) payloadWith(ctx context.Context, hash []byte) (*private.Transaction, error) {
+	notSynced := api.checkSynced(ctx)
+	payload, err := api.Payload(ctx, hash)
+	if payload == nil && err == nil {
+		err = notSynced
+	}
+	return payload, err
+}
+
 // lookUp calls a method of geth's with the chain's hash for a hash or an alias. The result is nil if geth has none.
 func (api *API) lookUp(ctx context.Context, method string, hash common.Hash) (result json.RawMessage, isAlias bool, err error) {
 	err = api.geth.Call(ctx, &result, method, hash)
 	if err == nil && string(result) == "null" {
+		if err := api.awaitAliases(ctx, hash); err != nil {
+			return nil, false, err
+		}
 		if hash, isAlias = api.chainHash(hash); isAlias {
 			err = api.geth.Call(ctx, &result, method, hash)
 		}
@@ -53,7 +78,7 @@ func (api *API) payloadOf(ctx context.Context, tx json.RawMessage) (*private.Tra
 	if json.Unmarshal(tx, &marker) != nil || !isMarker(marker.To) || len(marker.Input) != payloadHashLength {
 		return nil, nil
 	}
-	payload, err := api.Payload(ctx, marker.Input)
+	payload, err := api.payloadWith(ctx, marker.Input)
 	if payload != nil && payload.Raw {
 		return nil, err
 	}
@@ -65,6 +90,9 @@ func (api *API) findByAlias(ctx context.Context, req *jsonrpc.Request, response 
 	var alias common.Hash
 	if gjson.GetBytes(response, "result").Raw != "null" || req.DecodeParams(&alias) != nil {
 		return response
+	}
+	if err := api.checkSynced(ctx); err != nil {
+		return req.Response(nil, err)
 	}
 	hash, isAlias := api.chainHash(alias)
 	if !isAlias {
@@ -144,6 +172,11 @@ func (api *API) privateTransaction(req *jsonrpc.Request) (methods.Handler, error
 			return withTarget(public, payload), nil
 		}
 		// A transaction with v 37 or 38 is its own marker.
+		if len(common.FromHex(gjson.GetBytes(public, "input").Str)) == payloadHashLength {
+			if err := api.checkSynced(ctx); err != nil {
+				return nil, err
+			}
+		}
 		receipt, err := api.Receipt(common.HexToHash(gjson.GetBytes(public, "hash").Str))
 		if receipt == nil || err != nil || isMarker(receipt.To) {
 			return nil, err
@@ -163,7 +196,7 @@ func (api *API) quorumPayload(req *jsonrpc.Request) (methods.Handler, error) {
 		return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "the hash of a payload has 64 bytes: it is the input of the transaction")
 	}
 	return func(ctx context.Context) (any, error) {
-		payload, err := api.Payload(ctx, hash)
+		payload, err := api.payloadWith(ctx, hash)
 		if payload == nil {
 			return hexutil.Bytes{}, err
 		}
