@@ -114,7 +114,8 @@ class Nodes:
             height = int(self.ask(node, "eth_blockNumber"), 16)
         except RpcError:
             return True
-        return height < self.block or any(status.get(name) for name in ("behind", "notCompared", "stopped", "problem"))
+        signs = ("syncing", "behind", "notCompared", "stopped", "problem")
+        return height < self.block or any(status.get(name) for name in signs)
 
     def values(self, node: str, contracts: Sequence[Contract]) -> list[int | RpcError | None]:
         """Reads contracts: the value, None if the node has no such contract, or the node's refusal."""

@@ -111,6 +111,31 @@ def test_contract_survives_the_loss_of_every_store_in_turn(network):
     wait_for_value(network, contract, 43, 1, 2, 3)
 
 
+def test_node_that_rebuilds_its_state_publishes_nothing_and_is_not_ready(network):
+    contract = create(network, 2)
+    write(network, contract, 43, 2)
+    public_call = {"from": network.ask(2, "eth_accounts")[0], "to": contract, "data": STORAGE.set_data(44)}
+    events = {"address": contract, "fromBlock": "0x0"}
+    expected = network.ask(1, "eth_getLogs", events)
+    assert expected
+
+    def has_rebuilt() -> bool:
+        is_ready = network.reported()["node2"]["state"] == "running"
+        with pytest.raises(RpcError):
+            network.ask(2, "eth_sendTransaction", public_call | {"gas": hex(300_000)})
+        try:
+            assert network.ask(2, "eth_getLogs", events) == expected
+        except RpcError:
+            assert not is_ready
+        return is_ready
+
+    with stopped(network, 2):
+        lose_payloads(network, 2)
+        lose_state(network, 2)
+        network.control("node_start", ["node2"])
+        eventually(has_rebuilt, "the private state of node2", pause=0.01)
+
+
 async def store_raw(network: RunningNetwork, payload: bytes) -> bytes:
     with short_socket_path(network.node(1) / "tm/tm.ipc") as path:
         session = aiohttp.ClientSession(connector=aiohttp.UnixConnector(path))

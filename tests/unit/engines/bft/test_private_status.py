@@ -1,0 +1,63 @@
+"""A node is `syncing` until it knows all its private contracts."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from quorumkit.engines.base import ConsensusStatus
+from quorumkit.engines.bft import driver
+from quorumkit.engines.node_files import record_of
+from quorumkit.ethereum.rpc import IpcRpc
+from quorumkit.model.node_status import NodeStatus, State
+from quorumkit.node.state import RunningState
+from support.samples import planned, spec_of
+from support.waiting import until
+
+
+class FakeServer:
+    """Connection to a JSON-RPC server that answers `quorumkit_privateStatus`."""
+
+    def __init__(self) -> None:
+        self.status = {"block": 1200, "head": 30000, "contracts": 0, "stopped": [], "syncing": True}
+
+    async def connect(self, socket: Path, *, where: str) -> FakeServer:
+        return self
+
+    async def call(self, method: str) -> dict[str, Any]:
+        return self.status
+
+    async def close(self) -> None:
+        pass
+
+
+async def test_node_is_not_ready_while_it_rebuilds_its_private_state(monkeypatch: pytest.MonkeyPatch) -> None:
+    server, network, status = FakeServer(), planned(spec_of(1)), NodeStatus("node1")
+    monkeypatch.setattr(IpcRpc, "connect", server.connect)
+
+    def set_state(state: State, error: str | None) -> None:
+        status.state, status.error = state, error
+
+    state = RunningState(status, set_state)
+    state.begin(record_of(network, network.node(1)))
+    state.on_account_unlocked()
+    state.on_consensus_status(ConsensusStatus(validates=True, validators=1))
+    state.on_first_head(29999, "0x01")
+    state.on_head(30000, "0x02")
+    publishing = asyncio.create_task(driver.publish_private_state(Path("rpc.ipc"), state))
+    try:
+        await until(lambda: status.error == "running private transactions: block 1,200 of 30,000")
+        assert (status.state, status.ready) == ("syncing", False)
+        server.status["block"] = 30000
+        await until(lambda: status.error == "fetching private transactions from the other members")
+        server.status["syncing"] = False
+        await until(lambda: status.ready and status.error is None)
+    finally:
+        state.forget()
+        publishing.cancel()
+        with contextlib.suppress(asyncio.CancelledError):
+            await publishing
