@@ -36,12 +36,13 @@ func (api *API) sendTransaction(req *jsonrpc.Request) (methods.Handler, error) {
 // sendPublic checks a public transaction, and gives it a nonce from the same queue as private transactions.
 func (api *API) sendPublic(req *jsonrpc.Request) (methods.Handler, error) {
 	var tx struct {
-		From, To *common.Address
-		Nonce    *hexutil.Uint64
+		From  *common.Address
+		Nonce *hexutil.Uint64
 	}
 	req.DecodeParams(&tx) // geth says what is wrong with it
 	return func(ctx context.Context) (any, error) {
-		if err := api.checkPublicTarget(ctx, tx.To); err != nil {
+		to, data := targetOf(req)
+		if err := api.checkPublicTarget(ctx, to, data); err != nil {
 			return nil, err
 		}
 		if tx.From == nil || tx.Nonce != nil {
@@ -188,9 +189,7 @@ func (api *API) marker(args *txArgs, nonce uint64, payloadHash []byte) map[strin
 // sends like any other transaction.
 func (api *API) fillTransaction(req *jsonrpc.Request) (methods.Handler, error) {
 	if req.PrivateField == "" {
-		var tx struct{ To *common.Address }
-		req.DecodeParams(&tx) // geth says what is wrong with it
-		return api.routePublic(tx.To)
+		return api.routePublic(targetOf(req))
 	}
 	args, err := decodePrivateTx(req)
 	if err != nil {

@@ -32,7 +32,7 @@ func (api *API) sendRaw(req *jsonrpc.Request) (methods.Handler, error) {
 		return nil, errors.New("only replay-protected (EIP-155) transactions allowed over RPC") // geth's text
 	}
 	if req.Method == "eth_sendRawTransaction" || !isMarker(tx.To()) {
-		return api.routePublic(tx.To())
+		return api.routePublic(tx.To(), tx.Data())
 	}
 	return func(ctx context.Context) (any, error) {
 		var receipt json.RawMessage

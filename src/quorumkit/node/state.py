@@ -13,7 +13,7 @@ from quorumkit.engines.base import ClientEvents, ConsensusStatus, driver_of
 from quorumkit.errors import GenesisMismatchError, RpcError
 from quorumkit.ethereum.rpc import Rpc
 from quorumkit.model.node_record import NodeRecord
-from quorumkit.model.node_status import CHECKPOINT_INTERVAL, HALTED, NodeStatus, State
+from quorumkit.model.node_status import CHECKPOINT_INTERVAL, HALTED, PRIVATE_SYNCING, NodeStatus, State
 from quorumkit.node.prepare import Genesis, check_first_block
 from quorumkit.util.reporting import LogFunction, one_line
 
@@ -97,7 +97,9 @@ class RunningState:
             return
         is_new_text = (isinstance(value, str) or value is None) and self._status.figures.get(name) != value
         self._status.figures[name] = value
-        if is_new_text:
+        if is_new_text and name == PRIVATE_SYNCING:
+            self._update_state()
+        elif is_new_text:
             self._set_state(self._status.state, self._status.error)
 
     @contextlib.contextmanager
@@ -202,7 +204,8 @@ class RunningState:
             self._set_state("stalled", problem)
         elif in_sync and self._account_open and self._all_ready and not problem:
             self._was_ready = True
-            self._set_state("running", None)
+            progress = status.figures.get(PRIVATE_SYNCING)
+            self._set_state("syncing" if progress else "running", progress)
         else:
             self._set_state("waiting" if alone else "syncing", problem)
 

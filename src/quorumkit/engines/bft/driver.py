@@ -53,7 +53,14 @@ from quorumkit.engines.geth_common.state import GethState
 from quorumkit.errors import NodeError, RpcError
 from quorumkit.ethereum.accounts import TRANSFER_GAS, AccountKey, Transaction, sign
 from quorumkit.ethereum.rpc import Client, IpcRpc, Rpc, expecting, quantity
-from quorumkit.model.node_status import CATCHING_UP, COMPARISON_PROBLEM, NOT_COMPARED, OTHER_PARTIES, STOPPED_CONTRACTS
+from quorumkit.model.node_status import (
+    CATCHING_UP,
+    COMPARISON_PROBLEM,
+    NOT_COMPARED,
+    OTHER_PARTIES,
+    PRIVATE_SYNCING,
+    STOPPED_CONTRACTS,
+)
 from quorumkit.model.rules import ForkSupport, RulesState
 
 if TYPE_CHECKING:
@@ -150,6 +157,7 @@ class BftMonitor:
         self._progress = Progress(comet, record, report, partial(voting_pause, directory))
         self._json_rpc = directory / record.engine_profile.ipc
         self._heads = _Heads(report, self._progress)
+        self._has_run = False
 
     def update_record(self, record: NodeRecord) -> None:
         self._record = record
@@ -175,7 +183,10 @@ class BftMonitor:
         if self._record.free_gas:
             tasks.append(asyncio.create_task(keep_gas_price_zero(ipc, self._directory, self._record)))
         if self._record.tm is not None:
+            if not self._has_run:
+                self._report.publish(PRIVATE_SYNCING, "opening its private state")
             tasks.append(asyncio.create_task(publish_private_state(self._json_rpc, self._report)))
+        self._has_run = True
         account_task = asyncio.create_task(self._wait_for_account(ipc))
         try:
             # A task ends if an answer took too long. All tasks are then restarted together.
@@ -229,11 +240,22 @@ async def publish_private_state(socket: Path, report: ClientEvents) -> None:
                         report.publish(STOPPED_CONTRACTS, {name: each["block"] for name, each in stopped.items()})
                         report.publish(OTHER_PARTIES, {name: each["party"] for name, each in stopped.items()})
                         report.publish("private_problem", status.get("problem") or None)
-                        is_current = _publish_recovery(status, report)
+                        is_current = _publish_recovery(status, report) and not status.get("syncing")
+                        report.publish(PRIVATE_SYNCING, _private_progress(status))
                     await asyncio.sleep(_PRIVATE_POLL if is_current else _RECOVERY_POLL)
             finally:
                 await rpc.close()
-        await asyncio.sleep(_PRIVATE_POLL)
+        await asyncio.sleep(_RECOVERY_POLL)
+
+
+def _private_progress(status: Mapping[str, Any]) -> str | None:
+    """Describes what a node does until it knows all its private contracts. The health port shows this text to others,
+    so it names no contract and no party."""
+    if not status.get("syncing"):
+        return None
+    if status["block"] < status["head"]:
+        return f"running private transactions: block {status['block']:,} of {status['head']:,}"
+    return "fetching private transactions from the other members"
 
 
 def _publish_recovery(status: Mapping[str, Any], report: ClientEvents) -> bool:
