@@ -32,6 +32,9 @@ def summary(spec: NetworkSpec, statuses: Sequence[NodeStatus] = ()) -> str:
         if consensus_of(spec.consensus.kind).blocks_on_demand(spec.consensus)
         else f" every {spec.consensus.period} s"
     )
+    running = [status.idle_period for status in statuses if status.ready]
+    if idle := running[0] if running else spec.consensus.empty_block_period:
+        pace += f" ({idle} s when idle)"
     return (
         f"{spec.name}: {validators}{observers if others else ''}, {spec.engine.kind} "
         f"{spec.engine.version}, {spec.consensus.kind}{pace}, chain id {spec.chain_id}"

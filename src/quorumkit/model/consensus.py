@@ -417,6 +417,10 @@ class ConsensusSpec(Part):
     empty_blocks: bool = True
     """Whether BFT creates a block every period even without transactions. Otherwise it creates a block only when there
     is a transaction, without waiting for the period."""
+    empty_block_period: int = Field(default=0, ge=0, le=3600)
+    """Seconds between blocks while there are no transactions, with bft; 0 for a block in every period. A transaction
+    still gets its block within `period`. With `60s`, a quiet network needs a sixtieth of the disk space. A vote
+    (`quorumkit rules set --empty-block-period`) replaces this value."""
     epoch: int = Field(default=30000, ge=1, le=2**63 - 1)
     """Number of blocks after which pending votes are dropped (EIP-225's `EPOCH_LENGTH`)."""
     request_timeout: int = Field(default=4, ge=1, le=3600)
@@ -430,5 +434,5 @@ class ConsensusSpec(Part):
 
     @property
     def own_fields(self) -> dict[str, Any]:
-        """The kind, and the fields that apply to it."""
+        """The kind, and its fields that all nodes must agree on."""
         return {field: getattr(self, field) for field in ("kind", *consensus_of(self.kind).spec_fields)}

@@ -37,6 +37,9 @@ could be read."""
 CHECKPOINT_INTERVAL = 100
 """Blocks between two checkpoints (`NodeStatus.checkpoint`)."""
 
+IDLE_PERIOD = "empty_block_period_seconds"
+"""Figure of a node whose chain has a period for empty blocks, by the spec or by vote."""
+
 
 @dataclass
 class NodeStatus:
@@ -121,6 +124,12 @@ class NodeStatus:
         self.client = f"{record.engine.kind} {record.engine.version}"
         self.consensus, self.quorum = record.consensus.kind, record.consensus.quorum
         self.period = None if record.consensus.blocks_on_demand else record.consensus.period
+
+    @property
+    def idle_period(self) -> int | None:
+        """Seconds between two blocks while there are no transactions; None if that is `period`, or is not known yet."""
+        seconds = self.figures.get(IDLE_PERIOD)
+        return seconds if isinstance(seconds, int) else None
 
     @property
     def started(self) -> bool:

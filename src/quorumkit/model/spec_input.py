@@ -13,7 +13,10 @@ from pydantic_core import ErrorDetails
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.values import parse_duration
 
-TIME_UNITS = {"period": "s", "request_timeout": "s", "max_request_timeout": "s", "raft_block_time": "ms"}
+TIME_UNITS = {
+    **dict.fromkeys(["period", "empty_block_period", "request_timeout", "max_request_timeout"], "s"),
+    "raft_block_time": "ms",
+}
 """Units of the fields that are durations."""
 
 

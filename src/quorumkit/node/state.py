@@ -13,7 +13,7 @@ from quorumkit.engines.base import ClientEvents, ConsensusStatus, driver_of
 from quorumkit.errors import GenesisMismatchError, RpcError
 from quorumkit.ethereum.rpc import Rpc
 from quorumkit.model.node_record import NodeRecord
-from quorumkit.model.node_status import CHECKPOINT_INTERVAL, HALTED, PRIVATE_SYNCING, NodeStatus, State
+from quorumkit.model.node_status import CHECKPOINT_INTERVAL, HALTED, IDLE_PERIOD, PRIVATE_SYNCING, NodeStatus, State
 from quorumkit.node.prepare import Genesis, check_first_block
 from quorumkit.util.reporting import LogFunction, one_line
 
@@ -96,7 +96,10 @@ class RunningState:
         if self._record is None:
             return
         is_new_text = (isinstance(value, str) or value is None) and self._status.figures.get(name) != value
+        is_new_period = name == IDLE_PERIOD and value != self._status.idle_period
         self._status.figures[name] = value
+        if is_new_period and self._status.block is not None:  # the block with the vote may have been reported first
+            self._restart_stall_timer(self._record)
         if is_new_text and name == PRIVATE_SYNCING:
             self._update_state()
         elif is_new_text:
@@ -177,8 +180,8 @@ class RunningState:
         if self._stall_timer is not None:
             self._stall_timer.cancel()
         if not record.consensus.blocks_on_demand:
-            loop = asyncio.get_running_loop()
-            self._stall_timer = loop.call_later(stall_after(record.consensus.period), self._stalled)
+            seconds = stall_after(record.consensus.period) + (self._status.idle_period or 0)
+            self._stall_timer = asyncio.get_running_loop().call_later(seconds, self._stalled)
 
     def _stalled(self) -> None:
         self._is_stalled = True

@@ -18,7 +18,7 @@ from quorumkit.engines.base import ConsensusStatus
 from quorumkit.engines.node_files import record_of
 from quorumkit.errors import NodeError, WaitTimeoutError
 from quorumkit.model.directory import NetworkDirectory
-from quorumkit.model.node_status import NodeStatus, State
+from quorumkit.model.node_status import IDLE_PERIOD, NodeStatus, State
 from quorumkit.node.http_api import HealthServer
 from quorumkit.node.state import RunningState
 from quorumkit.operations.check import clocks_off
@@ -277,3 +277,17 @@ def test_clock_far_from_chain_time_is_reported(
         assert f"node1: its clock is {words}" in shown
         assert len(reported) == 2
         assert all(words in text for text in reported)
+
+
+async def test_period_for_empty_blocks_is_no_stall(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorumkit.node.state.stall_after", lambda period: 0.01)
+    network = planned(spec_of(1))
+    state = RunningState(NodeStatus("node1"), lambda state, error: None)
+    state.begin(record_of(network, network.node(1)))
+    state.on_first_head(1, "0x01")
+    state.publish(IDLE_PERIOD, 60)
+    await asyncio.sleep(0.05)
+    stalled = [state.is_stalled]
+    state.publish(IDLE_PERIOD, None)
+    await asyncio.sleep(0.05)
+    assert [*stalled, state.is_stalled] == [False, True]

@@ -37,6 +37,7 @@ BFT_FIGURES = {
     "proposal_check_seconds": 0.02,
     "waits_for": None,
     "consensus_step": "propose",
+    "empty_block_period_seconds": 60,
     "private_block": 201,
     "private_catching_up": 0,
     "private_not_compared": 0,
@@ -195,7 +196,8 @@ CASES: dict[str, tuple[list[dict[str, str]], list[dict[str, str]]]] = {
         ],
         [
             series("quorumkit_clock_seconds", "2+60x70"),
-            node("block_seen_timestamp_seconds", "0+60x70"),
+            node("block_seen_timestamp_seconds", "0+60x60 3600x10"),
+            node("empty_block_period_seconds", "900x70"),
             node("block_period_seconds", "1x70"),
         ],
     ),

@@ -239,8 +239,8 @@ FIRST_POLL_INTERVAL = 0.25
 SLOW_AFTER = 3.0
 """Time beyond the block period after which the status says what a height is waiting for, in seconds."""
 
-ON_DEMAND_TIMEOUT = 10.0
-"""Time limit for including transactions in a block, in seconds, in addition to five periods."""
+HEIGHT_TIMEOUT = 10.0
+"""Time limit for a height that has begun, in seconds, in addition to five periods."""
 
 OLD_AFTER = 45.0
 """Age from which a block counts as decided long ago, in seconds, in addition to five periods. Clocks may differ by half
@@ -385,11 +385,8 @@ class Progress:
         return int(await self._geth.call("eth_blockNumber"), 16) if self._geth else 0
 
     def _is_stalled(self, seconds: float) -> bool:
-        """Returns whether the chain is stalled. If blocks are created on demand, only CometBFT knows that one is
-        due."""
-        consensus = self._record.consensus
-        timeout = ON_DEMAND_TIMEOUT + 5.0 * consensus.period
-        return self._report.is_stalled or (consensus.blocks_on_demand and seconds > timeout)
+        """Returns whether the chain is stalled. If the chain can sleep, only CometBFT knows that a block is due."""
+        return self._report.is_stalled or seconds > HEIGHT_TIMEOUT + 5.0 * self._record.consensus.period
 
     def _publish(self, state: RoundState, seconds: float, waits_for: str | None) -> None:
         publish = self._report.publish

@@ -536,6 +536,8 @@ Powers = Mapping[bytes, int]
 GETH_IPC = GethEngine.client_ipc
 CAUGHT_UP = Path("data/caught-up")
 """Empty file that exists once geth is at the last committed block (see `bridge.recovery`)."""
+IDLE = Path("data/idle.json")
+"""File that exists while the chain sleeps, from which the JSON-RPC server takes the time (see `bridge.idling`)."""
 SIGNER_SOCKET = Path("signer.ipc")
 """Socket for geth's `--signer`."""
 NO_KEYS = Path("data/no-keys")

@@ -15,6 +15,7 @@ from quorumkit.engines.bft.client_arguments import pool_limit, uses_geth_log_ind
 from quorumkit.engines.bft.cometbft_files import (
     CAUGHT_UP,
     GETH_IPC,
+    IDLE,
     KEYS,
     LAST_HEIGHT,
     LIGHT_PORT,
@@ -194,7 +195,7 @@ class BftEngine(GethEngine):
         from quorumkit.engines.bft.cometbft_files import COMMITTED_FILE
 
         shared = [*_CLIENT_CHAIN, *(_STORE / name for name in _DECIDED)]
-        excluded = (*EXCLUDED, _LOG_INDEX, Path("data/geth/blobpool"), _STORE)
+        excluded = (*EXCLUDED, IDLE, _LOG_INDEX, Path("data/geth/blobpool"), _STORE)
         return BackupRules(shared=tuple(shared), height_files=(COMMITTED_FILE,), excluded=excluded)
 
     def chain_height(self, directory: Path) -> int:
@@ -222,7 +223,7 @@ class BftEngine(GethEngine):
         signer = None if record.public else SIGNER_SOCKET
         server = json_rpc_server(binary, record, self, open_once=CAUGHT_UP, signer=signer)
         rules = f"--rules-contract={rules_contract.address(record.chain_id)}"
-        server = replace(server, argv=(*server.argv, *_server_flags(record.engine.flags), rules))
+        server = replace(server, argv=(*server.argv, *_server_flags(record.engine.flags), rules, f"--idle-file={IDLE}"))
         return node_processes(binary, record, [*self._flags(record), *record.engine.flags], server)
 
     def _flags(self, record: NodeRecord) -> list[str]:
@@ -322,6 +323,10 @@ def price_suggestions(*, free: bool, min_price: int) -> dict[str, int]:
 COMETBFT = "cometbft"
 """Name of the CometBFT process, and of its program next to geth's."""
 
+_SLEEP_WITHOUT_BLOCK = "--consensus.create_empty_blocks=false"
+"""Makes CometBFT sleep after a height without a block, and has no effect while every height has one. So the bridge
+alone decides on empty blocks, and a vote on their period needs no restart (`bridge/idling.py`)."""
+
 _BLOCK_BY_BLOCK = RepeatedLine(
     re.compile(
         r"(INFO|WARN) *\[[^\]]*\] "
@@ -381,7 +386,7 @@ def node_processes(
         ProcessSpec(
             name=COMETBFT,
             title="CometBFT",
-            argv=(str(binary.helpers[COMETBFT].path), "start", "--home", "cometbft"),
+            argv=(str(binary.helpers[COMETBFT].path), "start", "--home", "cometbft", _SLEEP_WITHOUT_BLOCK),
             after=("bridge",),
             ready=HttpReadinessProbe(RPC_SOCKET, "/health"),
             liveness=LivenessProbe(RPC_SOCKET, "health", is_http=True),

@@ -25,7 +25,7 @@ from quorumkit.engines.bft.cometbft_files import GENESIS, Powers, address_of, li
 from quorumkit.engines.bft.fork_time import NEVER
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import result_of
-from quorumkit.model.rules import AMSTERDAM
+from quorumkit.model.rules import AMSTERDAM, EMPTY_BLOCK_PERIOD
 
 if TYPE_CHECKING:
     from quorumkit.model.node_record import NodeRecord
@@ -50,6 +50,8 @@ class Height:
     """Whether the member's release and client can follow that fork."""
     fork_time: int = NEVER
     """Time of the fork that the member's geth runs with, if it was voted for."""
+    can_idle: bool = False
+    """Whether the member's release knows the period for empty blocks."""
 
 
 @dataclass(frozen=True)
@@ -163,7 +165,8 @@ async def heights_of(chain_id: str, urls: Sequence[str], ask: Ask) -> dict[str, 
             forks = dict(status.get("forks", {}))
             fork_time = min(int(forks.get(AMSTERDAM) or NEVER), NEVER)
             skips_up_to = int(status.get("skips_up_to", 0))
-            return Height(int(info["latest_block_height"]), earliest, skips_up_to, AMSTERDAM in forks, fork_time)
+            latest, can_idle = int(info["latest_block_height"]), EMPTY_BLOCK_PERIOD in status.get("features", ())
+            return Height(latest, earliest, skips_up_to, AMSTERDAM in forks, fork_time, can_idle)
         except (RpcError, TimeoutError, KeyError, TypeError, ValueError, OverflowError):
             return None
 

@@ -21,6 +21,7 @@ from quorumkit.engines.bft.light_client import (
     MAX_RESPONSE_SIZE,
 )
 from quorumkit.errors import PortError, RpcError
+from quorumkit.model.rules import EMPTY_BLOCK_PERIOD
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.http_server import LimitedServer, RateLimiter, ServerLimits
 from quorumkit.util.reporting import one_line
@@ -155,4 +156,5 @@ def _status(status: Mapping[str, Any], skips_up_to: int, forks: Mapping[str, int
         "sync_info": {name: status["sync_info"][name] for name in names},
         **({"skips_up_to": str(skips_up_to)} if skips_up_to else {}),
         **({"forks": forks} if forks else {}),
+        "features": [EMPTY_BLOCK_PERIOD],
     }

@@ -360,7 +360,7 @@ async def test_idle_on_demand_chain_reports_no_problem(
     tmp_path: Path, comet: FakeComet, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(cometbft, "SLOW_AFTER", -1.0)
-    monkeypatch.setattr(cometbft, "ON_DEMAND_TIMEOUT", 0.0)
+    monkeypatch.setattr(cometbft, "HEIGHT_TIMEOUT", 0.0)
     comet.where = "8/0/2"
 
     async with following_progress(tmp_path, comet, record(period=0, blocks_on_demand=True)) as (reported, _):

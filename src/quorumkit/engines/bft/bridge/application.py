@@ -61,6 +61,7 @@ from quorumkit.engines.bft.bridge.abci_pb2 import (
 )
 from quorumkit.engines.bft.bridge.abci_server import Handler
 from quorumkit.engines.bft.bridge.engine_api import ExecutionError, Geth, Head, Payload
+from quorumkit.engines.bft.bridge.idling import Idling
 from quorumkit.engines.bft.bridge.mempool import BUSY_BLOCK, is_wake_up
 from quorumkit.engines.bft.bridge.proposal import (
     MAX_PROPOSAL_SIZE,
@@ -83,6 +84,7 @@ from quorumkit.engines.bft.bridge.proposal import (
 from quorumkit.engines.bft.bridge.recovery import is_ahead
 from quorumkit.engines.bft.cometbft_files import COMMITTED_FILE, CONFIG
 from quorumkit.engines.bft.validator_contract import CONSENSUS_POWER, POWER
+from quorumkit.model.node_status import IDLE_PERIOD
 from quorumkit.util.reporting import LogFunction
 
 APP_VERSION: Final = 1
@@ -124,13 +126,15 @@ class Application:
         take: Callable[[bytes], bool] = lambda data: False,
         request_transactions: Callable[[], Awaitable[None]] | None = None,
         has_signed: Callable[[bytes], bool] = lambda block: False,
+        idling: Idling | None = None,
         now: Callable[[], Instant] = instant,
     ) -> None:
         """Creates the application. `execution` must have started. `members` returns the CometBFT ids of the nodes that
         may connect. `on_metrics` receives the metrics after each height and proposal. `take` receives mempool entries
         that are no wake-ups, and returns whether to forward them to other nodes (see `mempool.py`).
         `request_transactions` asks the other nodes for their transactions. `has_signed` returns whether this
-        validator's last vote was for the block with that hash."""
+        validator's last vote was for the block with that hash. Without `idling`, there is no period for empty
+        blocks."""
         self._execution = execution
         self._rules = rules
         self._fee_recipient = fee_recipient
@@ -143,6 +147,7 @@ class Application:
         self._request_transactions = request_transactions
         self._last_block_was_busy = False
         self._has_signed = has_signed
+        self._idling = idling
         self._now = now
         self.figures = BridgeMetrics()
         self._clock = NetworkClock()
@@ -256,9 +261,11 @@ class Application:
         longest = build_lead(1 << 30, rules.period)
         await self._until(due - longest)
         # Few transactions arrive during the wait, compared to those in the pool.
-        at_once = rules.empty_blocks or self._lag.catches_up
-        pending = await (self._execution.pending() if at_once else self._wait_for_transactions())
-        if not pending and not rules.empty_blocks:
+        # After a failed proposal the height gets a block, as validators of earlier releases accept nothing else.
+        needs_block = rules.empty_blocks and (self._proposals > 0 or not self._may_have_no_block(height))
+        at_once = needs_block or self._lag.catches_up
+        pending = await (self._execution.pending() if at_once else self._wait_for_transactions(due))
+        if not pending and not needs_block:
             return None
         lead = build_lead(pending, rules.period)
         await self._until(due - lead)
@@ -275,11 +282,18 @@ class Application:
         await self._until(due)
         return replace(payload, mark=release_mark(due, self._now(), rules.period))
 
-    async def _wait_for_transactions(self) -> int:
-        """Returns the number of pending transactions, for a network that creates blocks on demand. Without
-        transactions, waits until one period has passed since the last height. Otherwise a malicious validator could
-        trigger heights as fast as possible, with wake-ups (`mempool.py`)."""
+    def _may_have_no_block(self, height: int) -> bool:
+        if not self._rules.empty_blocks:
+            return True
+        return self._idling is not None and self._idling.may_sleep(self._execution.head, height)
+
+    async def _wait_for_transactions(self, due: float) -> int:
+        """Returns the number of pending transactions, at a height that needs no block. Without transactions, waits
+        until the block would be `due`; with blocks on demand, until one period has passed since the last height.
+        Otherwise a malicious validator could trigger heights as fast as possible, with wake-ups (`mempool.py`)."""
         earliest_end = self._decided_at.steady + self._rules.period if self._decided_at else -math.inf
+        if self._rules.empty_blocks:
+            earliest_end = due
         while not (pending := await self._execution.pending()) and (left := earliest_end - self._now().steady) > 0:  # noqa: ASYNC110
             await asyncio.sleep(min(left, _PENDING_POLL))
         return pending
@@ -305,7 +319,7 @@ class Application:
 
     async def _find_problem(self, request: RequestProcessProposal, now: Instant) -> str | None:
         try:
-            payload = read_proposal(request.txs, may_be_none=not self._rules.empty_blocks)
+            payload = read_proposal(request.txs, may_be_none=self._may_have_no_block(request.height))
         except ValueError as error:
             return str(error)
         if payload is None:
@@ -359,19 +373,28 @@ class Application:
             await self._execution.commit(decided.payload, decided.height)
             self.figures.blocks += 1
             self.snapshots.note(self._execution.head)
+        if self._idling is not None:
+            await self._tell_idling(self._idling, decided)
         self._set_height(decided.height)
         self._on_metrics(self.figures)
         retain = await self._execution.retain_height(_KEPT_WHEN_PRUNED) if self._pruned else 0
         return ResponseCommit(retain_height=retain)
+
+    async def _tell_idling(self, idling: Idling, decided: _Decided) -> None:
+        if decided.payload is None:
+            now = self._now()
+            idling.on_sleep(self._execution.head, clock_offset=self._clock.at(now) - now.wall)
+        else:
+            await idling.on_block(decided.payload, took_part=self._proposals > 0)
+        self.figures.empty_block_period = idling.period if self._rules.empty_blocks else None
 
     # --- mempool and peers
 
     async def check_tx(self, request: RequestCheckTx) -> ResponseCheckTx:
         """Decides on entries of CometBFT's mempool. It accepts wake-ups until their height is done, and transactions
         for other nodes until the next height is done (see `mempool.py`)."""
-        is_accepted_wake_up = not self._rules.empty_blocks and is_wake_up(request.tx, height=self.figures.height)
         is_new = request.type == RequestCheckTx.Type.NEW
-        taken = is_accepted_wake_up or (is_new and self._take(request.tx))
+        taken = is_wake_up(request.tx, height=self.figures.height) or (is_new and self._take(request.tx))
         return ResponseCheckTx(code=0 if taken else REFUSED)
 
     async def query(self, request: RequestQuery) -> ResponseQuery:
@@ -607,6 +630,7 @@ class BridgeMetrics:
     seconds."""
     rejected: int = 0
     rejected_because: str | None = None
+    empty_block_period: int | None = None
 
     def as_mapping(self) -> dict[str, Any]:
         """Returns the metrics with their published names."""
@@ -618,6 +642,7 @@ class BridgeMetrics:
             "clock_ahead_seconds": self.clock_ahead,
             "rejected_proposals_total": self.rejected,
             "rejected_because": self.rejected_because,
+            IDLE_PERIOD: self.empty_block_period,
         }
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -12,6 +13,7 @@ import pytest
 from quorumkit.engines.bft.bridge import abci_pb2 as abci
 from quorumkit.engines.bft.bridge.application import Application, Rules
 from quorumkit.engines.bft.bridge.engine_api import BEACON_ROOT, ExecutionError, Head, Payload, beacon_root, prev_randao
+from quorumkit.engines.bft.bridge.idling import Idling
 from quorumkit.engines.bft.bridge.mempool import BUSY_BLOCK, wake_up
 from quorumkit.engines.bft.bridge.proposal import Instant, decode_proposal, encode_proposal
 from support.bft_payloads import payload
@@ -93,7 +95,13 @@ class Clock:
 
 class Node:
     def __init__(
-        self, geth: Geth | None = None, *, empty_blocks: bool = True, pruned: bool = True, period: float = 1
+        self,
+        geth: Geth | None = None,
+        *,
+        empty_blocks: bool = True,
+        pruned: bool = True,
+        period: float = 1,
+        idling: Idling | None = None,
     ) -> None:
         self.geth, self.clock, self.messages = geth or Geth(), Clock(), list[str]()
         self.app = Application(
@@ -105,6 +113,7 @@ class Node:
             log=lambda level, text: self.messages.append(f"{level} {text}"),
             request_transactions=self._request_transactions,
             has_signed=lambda block: block == b"signed",
+            idling=idling,
             now=self.clock,
         )
 
@@ -309,6 +318,43 @@ async def test_on_demand_a_block_without_transactions_is_refused() -> None:
     assert await node.accepts(1, encode_proposal(node.geth.block(1, START, transactions=1)))
 
 
+async def idle_node(directory: Path, monkeypatch: pytest.MonkeyPatch) -> Node:
+    """Returns a node with a period for empty blocks, after its first block."""
+    node = Node(idling=Idling(directory, chain_id=1337, period=1, configured=60))
+    monkeypatch.setattr(asyncio, "sleep", node.clock.sleep)
+    assert not await node.accepts(1)
+    await node.decided(1, *await node.prepared(1))
+    return node
+
+
+async def test_idle_chain_sleeps_after_each_block(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    node = await idle_node(tmp_path, monkeypatch)
+    assert await node.prepared(2) == []
+    assert await node.accepts(2)
+    await node.decided(2)
+    assert node.app.figures.as_mapping()["empty_block_period_seconds"] == 60
+    last_votes = node.time()
+    monkeypatch.setattr(node, "time", lambda: last_votes)
+    node.clock.time += 59
+    (data,) = await node.prepared(3)  # after a wake-up
+    assert decode_proposal(data).timestamp == pytest.approx(node.clock.time, abs=2)
+    assert not await node.accepts(3)
+    assert await node.accepts(3, data)
+
+
+async def test_idle_chain_gives_a_transaction_the_next_block(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    node = await idle_node(tmp_path, monkeypatch)
+    node.geth.pool, began = 1, node.clock.time
+    assert len(await node.prepared(2)) == 1
+    assert node.clock.time - began < 1.1
+
+
+async def test_height_gets_a_block_if_others_refuse_to_sleep(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    node = await idle_node(tmp_path, monkeypatch)
+    assert await node.accepts(2)  # but the round fails
+    assert len(await node.prepared(2)) == 1
+
+
 async def test_empty_heights_are_rate_limited() -> None:
     node = Node(empty_blocks=False)
     await node.decided(1)
@@ -326,7 +372,7 @@ async def test_empty_heights_are_rate_limited() -> None:
         assert len(await preparing) == 1
 
 
-async def test_wake_ups_are_accepted_only_on_demand_and_for_open_heights() -> None:
+async def test_wake_ups_are_accepted_only_for_open_heights() -> None:
     node = Node(empty_blocks=False)
 
     async def taken(data: bytes) -> bool:
@@ -337,7 +383,7 @@ async def test_wake_ups_are_accepted_only_on_demand_and_for_open_heights() -> No
     await node.decided(1)
     await node.decided(2)
     assert not await taken(wake_up(0))
-    assert (await Node().app.check_tx(abci.RequestCheckTx(tx=wake_up(0)))).code != 0
+    assert (await Node().app.check_tx(abci.RequestCheckTx(tx=wake_up(0)))).code == 0
 
 
 async def test_only_members_may_connect() -> None:
