@@ -20,6 +20,7 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 
 	"quorumkit.invalid/rpc/internal/geth"
+	"quorumkit.invalid/rpc/internal/idle"
 	"quorumkit.invalid/rpc/internal/logindex"
 	"quorumkit.invalid/rpc/internal/methods"
 	"quorumkit.invalid/rpc/internal/overload"
@@ -46,6 +47,7 @@ type options struct {
 	pool          overload.Limits
 	privateState  private.Settings
 	rulesContract common.Address
+	idleFile      string
 	access        accessOptions
 }
 
@@ -57,6 +59,7 @@ func parseFlags(args []string) (o options) {
 	f.StringVar(&o.socket, "socket", "", "the socket to serve, for the console and other programs of the node's owner")
 	f.StringVar(&o.modules, "modules", "", "the API modules of that socket, separated by commas")
 	f.StringVar(&o.openOnce, "open-once", "", "serve HTTP and WebSocket only once this file exists")
+	f.StringVar(&o.idleFile, "idle-file", "", "the file that exists while the chain makes no blocks; calls then run at the present time")
 	f.BoolVar(&o.freeGas, "free-gas", false, "accept a gas price of 0")
 	f.BoolVar(&o.graphQL, "graphql", false, "serve geth's GraphQL too")
 	f.IntVar(&o.batch.MaxRequests, "rpc.batch-request-limit", 1000, "maximum number of requests in a batch")
@@ -102,6 +105,10 @@ func run(ctx context.Context, o options) error {
 		client.Signer = geth.NewClient(o.signer)
 	}
 	table := methods.NewTable(client, o.freeGas)
+	if clock := idle.Clock(o.idleFile); clock != "" {
+		clock.Register(table, client)
+		o.privateState.IdleTime = clock.Now
+	}
 	var api *privateapi.API // set before the port opens, if the network has private transactions
 	tableAt := func(path string) *methods.Table { return privateapi.TableAt(path, table, api) }
 	config := server.Config{Settings: settings, Table: tableAt, Batch: o.batch, MaxBodySize: o.maxBodyMiB << 20}

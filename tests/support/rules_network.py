@@ -117,9 +117,10 @@ class RulesNetwork:
 
     async def _peer_heights(self, directory, record):
         return {
-            url: Height(self.evm.number, 1, has_amsterdam=peer.name not in self.earlier_release)
+            url: Height(self.evm.number, 1, has_amsterdam=is_current, can_idle=is_current)
             for peer, url in zip(record.peers, light_urls(record), strict=True)
             if peer.name not in self.stopped
+            for is_current in [peer.name not in self.earlier_release]
         }
 
 

@@ -4,11 +4,13 @@ groups:
   - name: quorumkit
     rules:
       - alert: QuorumkitNoBlocks
-        # Both times are from the node's clock.
+        # Both times are from the node's clock. The period for empty blocks is added if the network has one.
         expr: |
           min by (network) (
             quorumkit_clock_seconds - on (instance, network) group_right () quorumkit_block_seen_timestamp_seconds
-          ) > 5 * max by (network) (quorumkit_block_period_seconds)
+          ) > 5 * max by (network) (quorumkit_block_period_seconds) + (
+            max by (network) (quorumkit_empty_block_period_seconds) or 0 * max by (network) (quorumkit_block_period_seconds)
+          )
         for: 30s
         labels: {severity: critical}
         annotations:

@@ -22,6 +22,8 @@ type Settings struct {
 
 	// RulesContract is the public contract with the roles of accounts, or zero. It must be the same on all nodes.
 	RulesContract common.Address
+	// IdleTime returns the present time while the chain makes no blocks. It may be nil.
+	IdleTime func() (seconds uint64, ok bool)
 }
 
 // Transaction is a private transaction, as sealed in its payload.
@@ -44,6 +46,8 @@ type Transaction struct {
 	Mandatory  []string // parties that cannot be removed from the contracts that the transaction creates
 
 	Raw bool // the payload is bare data, so only Data is set; see Executor.Payload
+
+	AtBlockTime bool // a call that names its block runs at that block's time, even while the chain makes no blocks
 }
 
 // Result is the result of a call that changes nothing.

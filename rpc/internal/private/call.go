@@ -68,6 +68,14 @@ func (x *Executor) simulate(ctx context.Context, state *privateState, t *Transac
 		return nil, nil, err
 	}
 	machine.tracer = tracer
+	if x.settings.IdleTime != nil && !t.AtBlockTime {
+		// A fork begins only with a block.
+		if now, ok := x.settings.IdleTime(); ok && machine.config.LatestFork(now) == machine.config.LatestFork(machine.header.Time) {
+			present := *machine.header
+			present.Time = now
+			machine.header = &present
+		}
+	}
 	limited := *t
 	limited.Gas = min(t.Gas, maxGas(machine.rules()))
 	return machine.run(ctx, state, &limited, common.Hash{}, 0)

@@ -204,6 +204,10 @@ func (api *API) callAt(ctx context.Context, args *txArgs, block *rpc.BlockNumber
 		return nil, 0, err
 	}
 	call := args.Transaction
+	if block != nil {
+		tag, _ := block.Number()
+		call.AtBlockTime = tag != rpc.LatestBlockNumber && tag != rpc.PendingBlockNumber
+	}
 	// A private contract runs with its own parties. Other code sees the contracts of the transaction's parties.
 	if args.parties != nil && (args.To == nil || !api.isPrivate(*args.To)) {
 		if err := api.resolveNames(ctx, args.parties); err != nil {

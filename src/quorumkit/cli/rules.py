@@ -10,12 +10,28 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from quorumkit.cli.options import ListByDefault, WholeRange, directory_option, json_option, through_option
+from quorumkit.cli.options import (
+    ListByDefault,
+    WholeDuration,
+    WholeRange,
+    directory_option,
+    json_option,
+    through_option,
+)
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line
 from quorumkit.cli.permissions import open_voters
 from quorumkit.errors import UsageError
 from quorumkit.model.directory import NetworkDirectory
-from quorumkit.model.rules import AMSTERDAM, GAS_LIMIT, GAS_LIMITS, LAST_TIME, RulesState, format_time
+from quorumkit.model.rules import (
+    AMSTERDAM,
+    EMPTY_BLOCK_PERIOD,
+    EMPTY_BLOCK_PERIODS,
+    GAS_LIMIT,
+    GAS_LIMITS,
+    LAST_TIME,
+    RulesState,
+    format_time,
+)
 
 if TYPE_CHECKING:
     from quorumkit.operations.rules_votes import Voters
@@ -40,7 +56,7 @@ class _Time(click.ParamType):  # type: ignore[type-arg]
 
 @click.group(cls=ListByDefault)
 def rules() -> None:
-    """Show the fork and the gas limit, and change them by vote.
+    """Show the fork, the gas limit and the period for empty blocks, and change them by vote.
 
     \b
     quorumkit rules
@@ -67,9 +83,12 @@ def list_(through: Path | None, directory: NetworkDirectory, as_json: bool) -> N
         return
     print_line(_describe_fork(state))
     print_line(_describe_gas_limit(state))
+    if state.empty_block_period:
+        print_line(_describe_empty_blocks(state))
     for subject, names in (
         *((f"{AMSTERDAM} at {format_time(vote['time'])}", vote["voters"]) for vote in shown["fork_votes"]),
         *((f"a gas limit of {vote['gas_limit']:,}", vote["voters"]) for vote in shown["votes"]),
+        *((f"empty blocks every {vote['seconds']} s", vote["voters"]) for vote in shown["empty_block_votes"]),
     ):
         print_line(f"open vote for {subject}: {len(names)} of {state.needed} needed ({', '.join(names)})")
 
@@ -82,6 +101,11 @@ def list_(through: Path | None, directory: NetworkDirectory, as_json: bool) -> N
     help="When the fork begins: 2030-01-31T18:00Z, or seconds since 1970.  [default: once the nodes have restarted]",
 )
 @click.option("--gas-limit", type=WholeRange(1, GAS_LIMITS[-1]), metavar="GAS", help="Gas of a block.")
+@click.option(
+    "--empty-block-period",
+    type=WholeDuration("s", WholeRange(0, EMPTY_BLOCK_PERIODS[-1])),
+    help="Time between blocks while there are no transactions, such as 60s; 0 for a block in every period.",
+)
 @through_option
 @directory_option
 @json_option
@@ -90,12 +114,14 @@ def set_(
     fork: str | None,
     at: int | None,
     gas_limit: int | None,
+    empty_block_period: int | None,
     through: Path | None,
     directory: NetworkDirectory,
     as_json: bool,
 ) -> None:
-    """Vote for the next fork, or for another gas limit. More than half of the validators must vote for the same.
+    """Vote for the next fork, another gas limit, or a period for empty blocks.
 
+    More than half of the validators must vote for the same.
     For a fork, the nodes restart one after the other; another vote can move its time until it has begun. The gas limit
     moves by up to 1/1024 with each block, so twice or half the limit takes about 710 blocks. If the votes of other
     operators' validators are needed, the exit code is 3; they run the same command.
@@ -104,21 +130,29 @@ def set_(
     quorumkit rules set --fork amsterdam
     quorumkit rules set --fork amsterdam --at 2030-01-31T18:00Z
     quorumkit rules set --gas-limit 2000000000
+    quorumkit rules set --empty-block-period 60s
     """
-    from quorumkit.operations.rules import set_fork, set_gas_limit
+    from quorumkit.operations.rules import set_empty_block_period, set_fork, set_gas_limit
 
-    if (fork is None) == (gas_limit is None):
-        raise UsageError("name either --fork or --gas-limit", hint="each change has its own vote")
+    if [fork, gas_limit, empty_block_period].count(None) != 2:
+        raise UsageError(
+            "name either --fork or --gas-limit or --empty-block-period", hint="each change has its own vote"
+        )
     if at is not None and fork is None:
-        raise UsageError("--at is the time of a fork", hint="the gas limit begins to move as soon as its vote passes")
+        raise UsageError("--at is the time of a fork", hint="other changes begin as soon as their vote passes")
     voters = open_voters(directory, through)
     with ProgressLine(quiet=as_json) as progress:
-        change = set_fork(voters, at, progress) if gas_limit is None else set_gas_limit(voters, gas_limit, progress)
+        if gas_limit is not None:
+            change, describe = set_gas_limit(voters, gas_limit, progress), _describe_gas_limit
+        elif empty_block_period is not None:
+            change, describe = set_empty_block_period(voters, empty_block_period, progress), _describe_empty_blocks
+        else:
+            change, describe = set_fork(voters, at, progress), _describe_fork
         outcome = asyncio.run(change)
     if as_json:
         print_json({"passed": outcome.passed, "voted": outcome.voted, **_as_json(voters, outcome.state)})
     elif outcome.passed:
-        print_done((_describe_fork if fork else _describe_gas_limit)(outcome.state))
+        print_done(describe(outcome.state))
     else:
         print_line(
             f"{', '.join(outcome.voted)} voted; the change needs the votes of {outcome.state.needed} validators, "
@@ -142,9 +176,13 @@ def _describe_gas_limit(state: RulesState) -> str:
     return f"{text}, and {target:,} by vote after about {blocks_until(state.gas_limit, target):,} more blocks"
 
 
+def _describe_empty_blocks(state: RulesState) -> str:
+    return f"empty blocks: every {state.empty_block_period or state.period:g} s"
+
+
 def _as_json(voters: Voters, state: RulesState) -> dict[str, Any]:
     nodes = {account: name for name, account in voters.accounts.items()}
-    votes: dict[str, dict[int, list[str]]] = {GAS_LIMIT: {}, AMSTERDAM: {}}
+    votes: dict[str, dict[int, list[str]]] = {GAS_LIMIT: {}, AMSTERDAM: {}, EMPTY_BLOCK_PERIOD: {}}
     for vote in state.votes:
         is_void = vote.name == AMSTERDAM and (state.fork == AMSTERDAM or vote.value <= state.time)
         if vote.name in votes and not is_void:
@@ -157,5 +195,7 @@ def _as_json(voters: Voters, state: RulesState) -> dict[str, Any]:
         "gas_limit": state.gas_limit,
         "voted_gas_limit": state.voted_gas_limit,
         "votes": [{"gas_limit": value, "voters": names} for value, names in votes[GAS_LIMIT].items()],
+        "empty_block_period": state.empty_block_period,
+        "empty_block_votes": [{"seconds": each, "voters": names} for each, names in votes[EMPTY_BLOCK_PERIOD].items()],
         "needed": state.needed,
     }

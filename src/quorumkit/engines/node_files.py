@@ -66,6 +66,7 @@ def record_of(network: Network, node: Node) -> NodeRecord:
             quorum=consensus.quorum(spec.nodes.validators),
             blocks_on_demand=consensus.blocks_on_demand(spec.consensus),
             raft_block_time=spec.consensus.raft_block_time if "raft_block_time" in consensus.spec_fields else None,
+            empty_block_period=spec.consensus.empty_block_period,
         ),
         tm=_transaction_manager(network, node),
         node=node,

@@ -77,6 +77,14 @@ class ConsensusRecord(StrictModel):
     error."""
     raft_block_time: int | None = None
     """Milliseconds; Raft only."""
+    empty_block_period: int = 0
+    """Seconds between blocks without transactions, as in the spec."""
+
+    @model_serializer(mode="wrap")
+    def _omit_empty(self, rest: SerializerFunctionWrapHandler) -> dict[str, Any]:
+        """Omits `empty_block_period` if it is not set, for the same reason as `PeerRecord`."""
+        fields: dict[str, Any] = rest(self)
+        return {name: value for name, value in fields.items() if value or name != "empty_block_period"}
 
 
 class TmRecord(StrictModel):

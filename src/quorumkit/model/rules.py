@@ -14,6 +14,11 @@ GAS_LIMIT = "gasLimit"
 GAS_LIMITS = range(30_000_000, 2**63)
 """Its valid values. Nodes ignore others, as with less gas a block may have no room for the next vote."""
 
+EMPTY_BLOCK_PERIOD = "emptyBlockPeriod"
+"""The parameter with the seconds between blocks without transactions. It replaces `consensus.empty_block_period`."""
+EMPTY_BLOCK_PERIODS = range(1, 3601)
+"""Its valid values; nodes ignore others. With a value up to `consensus.period`, every period has a block."""
+
 OSAKA = "osaka"
 AMSTERDAM = "amsterdam"
 """The fork after Osaka, and the parameter with its time in seconds since 1970."""
@@ -28,6 +33,13 @@ LAST_TIME = 253_402_300_799
 def format_time(seconds: int) -> str:
     """Returns a time in ISO 8601, or as a number if it is too late for that."""
     return str(seconds) if seconds > LAST_TIME else f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%dT%H:%M:%SZ}"
+
+
+def empty_block_period(*, voted: int, configured: int, period: float) -> int | None:
+    """Returns the seconds between empty blocks, given the parameter and the spec's values; None if every period has a
+    block."""
+    seconds = voted if voted in EMPTY_BLOCK_PERIODS else configured
+    return seconds if seconds > period else None
 
 
 @dataclass(frozen=True)
@@ -76,6 +88,16 @@ class RulesState:
     """Seconds between blocks."""
     client_fork_time: int | None = None
     """The time of Amsterdam that this node's client runs with."""
+    blocks_on_demand: bool = False
+    configured_empty_block_period: int = 0
+    """`consensus.empty_block_period` of this node's spec."""
+
+    @property
+    def empty_block_period(self) -> int | None:
+        """Seconds between blocks without transactions; None if every period has a block, or none is empty."""
+        voted, configured = self.parameters.get(EMPTY_BLOCK_PERIOD, 0), self.configured_empty_block_period
+        seconds = empty_block_period(voted=voted, configured=configured, period=self.period)
+        return None if self.blocks_on_demand else seconds
 
     @property
     def fork_time(self) -> int | None:

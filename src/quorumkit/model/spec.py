@@ -265,6 +265,13 @@ class NetworkSpec(Part):
             raise ValueError(
                 "consensus.period: 0 needs kind bft, empty_blocks: false, and another runtime than kubernetes"
             )
+        if self.consensus.empty_block_period and (self.consensus.kind != "bft" or on_demand):
+            raise ValueError("consensus.empty_block_period: needs kind bft, and empty_blocks: true")
+        if 0 < self.consensus.empty_block_period < self.consensus.period:
+            raise ValueError(
+                f"consensus.empty_block_period: {self.consensus.empty_block_period} is less than period, "
+                f"{self.consensus.period}"
+            )
         return self
 
     @model_validator(mode="after")

@@ -10,7 +10,15 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 
 from quorumkit.errors import NodeError, QuorumkitError, UsageError, WaitTimeoutError
-from quorumkit.model.rules import AMSTERDAM, GAS_LIMIT, GAS_LIMITS, RESTART_TURN, RulesState, format_time
+from quorumkit.model.rules import (
+    AMSTERDAM,
+    EMPTY_BLOCK_PERIOD,
+    GAS_LIMIT,
+    GAS_LIMITS,
+    RESTART_TURN,
+    RulesState,
+    format_time,
+)
 from quorumkit.operations.rules_votes import Outcome, Voters, newest
 from quorumkit.util.reporting import Progress
 
@@ -40,6 +48,21 @@ async def set_gas_limit(voters: Voters, limit: int, progress: Progress) -> Outco
     progress("asking the nodes")
     await voters.require_feature(GAS_LIMIT)
     return await voters.set_parameter(GAS_LIMIT, limit, progress)
+
+
+async def set_empty_block_period(voters: Voters, seconds: int, progress: Progress) -> Outcome:
+    """Votes for the time between blocks without transactions; 0 for a block in every period.
+
+    Raises:
+        UsageError: the network makes blocks on demand.
+        NodeError: a node does not answer, or runs a release without this rule; or see `Voters.vote`.
+    """
+    progress("asking the nodes")
+    if (await voters.require_feature(EMPTY_BLOCK_PERIOD)).blocks_on_demand:
+        raise UsageError(
+            "--empty-block-period: this network makes no empty blocks", hint="it has consensus.empty_blocks: false"
+        )
+    return await voters.set_parameter(EMPTY_BLOCK_PERIOD, max(seconds, 1), progress)  # 0 means that there was no vote
 
 
 def blocks_until(limit: int, target: int) -> int:

@@ -21,6 +21,7 @@ def run(monkeypatch, tmp_path):
         monkeypatch.setattr(rules, "open_voters", lambda *_: network.voters(*nodes))
         return CliRunner().invoke(rules.rules, arguments)
 
+    run.network = network
     return run
 
 
@@ -39,6 +40,21 @@ def test_votes_on_the_gas_limit_are_shown(run):
     assert run("set", "--gas-limit", "2000000000", nodes=["node2"]).exit_code == 3
     assert "open vote for a gas limit of 2,000,000,000: 1 of 2 needed (node2)" in run("list").stdout
     assert "2,000,000,000 by vote after about 711 more blocks" in run("set", "--gas-limit", "2000000000").output
+
+
+def test_period_for_empty_blocks_is_refused_while_a_peer_runs_an_earlier_release(run):
+    run.network.earlier_release.add("node1")
+    refusal = run("set", "--empty-block-period", "1m", nodes=["node2"]).exception
+    assert "node1: the release lacks the period for empty blocks" in refusal.message
+
+
+def test_period_for_empty_blocks_is_set_and_switched_off(run):
+    assert run("set", "--empty-block-period", "1m", nodes=["node2"]).exit_code == 3
+    assert "open vote for empty blocks every 60 s: 1 of 2 needed (node2)" in run("list").stdout
+    assert json.loads(run("set", "--empty-block-period", "60", "--json").stdout)["empty_block_period"] == 60
+    assert "empty blocks: every 60 s" in run("list").stdout
+    assert "empty blocks: every 1 s" in run("set", "--empty-block-period", "0").output
+    assert run("set", "--empty-block-period", "2h").exit_code == 2
 
 
 @pytest.mark.parametrize("time", ["2030-01-31T18:00", "tomorrow", "0", "1896112800000", "-5", ""])

@@ -5,7 +5,7 @@ from __future__ import annotations
 from quorumkit.engines.base import NetworkContract
 from quorumkit.engines.bft import rules_contract, validator_contract
 from quorumkit.ethereum.abi import Decoded, Value
-from quorumkit.model.rules import AMSTERDAM, GAS_LIMIT, PERMISSIONS, format_time
+from quorumkit.model.rules import AMSTERDAM, EMPTY_BLOCK_PERIOD, GAS_LIMIT, PERMISSIONS, format_time
 
 
 def network_contracts(chain_id: int) -> list[NetworkContract]:
@@ -72,6 +72,8 @@ def _change_of_rules(word: str, value: int) -> str:
         return f"{'enforce' if value else 'stop enforcing'} the roles of accounts"
     if name == AMSTERDAM:
         return f"begin {AMSTERDAM} at {format_time(value)}"
+    if name == EMPTY_BLOCK_PERIOD:
+        return f"set the period for empty blocks to {value:,} s"
     return f"set {'the gas limit' if name == GAS_LIMIT else name} to {value:,}"
 
 

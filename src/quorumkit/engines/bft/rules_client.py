@@ -20,9 +20,18 @@ from quorumkit.errors import NodeError, RpcError, WaitTimeoutError
 from quorumkit.ethereum.accounts import TRANSFER_GAS
 from quorumkit.ethereum.rpc import Client, Rpc, expecting, found_at_head
 from quorumkit.model.node_record import NodeRecord
-from quorumkit.model.rules import AMSTERDAM, GAS_LIMIT, OSAKA, ForkSupport, RulesState, RuleVote, format_time
+from quorumkit.model.rules import (
+    AMSTERDAM,
+    EMPTY_BLOCK_PERIOD,
+    GAS_LIMIT,
+    OSAKA,
+    ForkSupport,
+    RulesState,
+    RuleVote,
+    format_time,
+)
 
-FEATURES = ("permissions", GAS_LIMIT)
+FEATURES = ("permissions", GAS_LIMIT, EMPTY_BLOCK_PERIOD)
 """The rules that this release enforces with any client."""
 
 _PAGE_SIZE = 1000  # accounts in one call
@@ -47,6 +56,8 @@ async def read_rules(rpc: Rpc, record: NodeRecord) -> RulesState:
         features=[*FEATURES, *([AMSTERDAM] if has_amsterdam(record.engine.version) else [])],
         period=record.consensus.period,
         client_fork_time=None if fork_time == NEVER else fork_time,
+        blocks_on_demand=record.consensus.blocks_on_demand,
+        configured_empty_block_period=record.consensus.empty_block_period,
     )
 
 
@@ -116,6 +127,8 @@ async def change_rules(rpc: Rpc, directory: Path, record: NodeRecord, action: st
     elif action == "vote":
         if arguments[0] == AMSTERDAM:
             await _check_fork_order(rpc, arguments[1])
+        if arguments[0] == EMPTY_BLOCK_PERIOD and arguments[1] > record.consensus.period:
+            await _check_peers_can_idle(directory, record)
         data, accounts = call("vote", rules_contract.encode_name(arguments[0]), arguments[1]), 1
     elif action == "voteToEnable":
         data, accounts = call(action, *arguments), sum(map(len, arguments))
@@ -148,6 +161,16 @@ async def _check_fork_order(rpc: Rpc, time: int) -> None:
     for fork, earlier in (await fork_times(rpc)).items():
         if fork != AMSTERDAM and earlier > time:
             raise NodeError(f"amsterdam cannot begin before {fork}, which the genesis sets to {format_time(earlier)}")
+
+
+async def _check_peers_can_idle(directory: Path, record: NodeRecord) -> None:
+    """Refuses a period for empty blocks while a peer runs an earlier release, which would report a stalled chain."""
+    earlier = {url for url, answer in (await peer_heights(directory, record)).items() if not answer.can_idle}
+    if names := [peer.name for peer in record.peers if f"http://{endpoint_of(peer, LIGHT_PORT)}" in earlier]:
+        raise NodeError(
+            f"{', '.join(names)}: the release lacks the period for empty blocks",
+            hint="run this release on all nodes (quorumkit up --restart), and repeat the command",
+        )
 
 
 async def _deploy(rpc: Rpc, directory: Path, record: NodeRecord) -> int:

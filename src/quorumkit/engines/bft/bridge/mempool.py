@@ -245,7 +245,7 @@ def _is_transaction(raw: Any) -> bool:
     return isinstance(raw, str) and len(raw) > 2
 
 
-# Wakes CometBFT if blocks are created on demand (`consensus.empty_blocks: false`).
+# Wakes CometBFT if blocks are created on demand (`consensus.empty_blocks: false`), or the chain sleeps (`idling.py`).
 #
 # CometBFT then decides a height only if its mempool is not empty. As transactions are only in geth's pool, the node
 # puts a wake-up into CometBFT's mempool while there are any: a height, so that every node creates the same bytes. A

@@ -26,6 +26,7 @@ from quorumkit.engines.bft.bridge.application import (
 from quorumkit.engines.bft.bridge.engine_api import NewStartError
 from quorumkit.engines.bft.bridge.execution import Execution
 from quorumkit.engines.bft.bridge.fork_schedule import ForkSchedule, PeerTimes, no_peer_times
+from quorumkit.engines.bft.bridge.idling import Idling
 from quorumkit.engines.bft.bridge.mempool import Mempool, Relay, WakeUp, first_transaction
 from quorumkit.engines.bft.bridge.permissions import Permissions
 from quorumkit.engines.bft.bridge.pool_sweeper import PoolSweeper
@@ -80,6 +81,8 @@ class BridgeSettings:
     has_amsterdam: bool = True
     """Whether geth can follow that fork."""
     peer_fork_times: PeerTimes = no_peer_times
+    empty_block_period: int = 0
+    """Seconds between blocks without transactions, unless the validators have voted for another time."""
 
 
 async def run_bridge(
@@ -126,10 +129,14 @@ async def run_bridge(
     )
     mempool = Mempool(directory / RPC_SOCKET)
     relay = Relay(directory / GETH_IPC, mempool.put, now=lambda: instant().steady)
+    idling = Idling(
+        directory, chain_id=settings.chain_id, period=settings.period, configured=settings.empty_block_period
+    )
+    transaction = partial(first_transaction, directory / GETH_IPC, execution.pending)
     wake_up = WakeUp(
-        pending=execution.pending,
+        pending=partial(idling.wanted, execution.pending) if settings.empty_blocks else execution.pending,
         ring=mempool.put,
-        transaction=lambda: first_transaction(directory / GETH_IPC, execution.pending),
+        transaction=partial(idling.wait, transaction) if settings.empty_blocks else transaction,
     )
 
     def on_metrics(figures: BridgeMetrics) -> None:
@@ -155,6 +162,7 @@ async def run_bridge(
                 publish(
                     "waits_for", f"geth is importing the blocks up to height {last.height} again, from CometBFT's store"
                 )
+            await idling.read_vote(head.hash)
             answers = application(
                 execution,
                 rules,
@@ -166,13 +174,14 @@ async def run_bridge(
                 take=relay.take,
                 request_transactions=relay.request,
                 has_signed=partial(has_signed, directory),
+                idling=idling,
             )
             if (block := await execution.provable()) is not None:
                 answers.snapshots.note(block)
             server = Server(answers.handlers, log=log)
             await server.listen(directory / ABCI_SOCKET)
             ready()
-            other_tasks = [] if settings.empty_blocks else [wake_up.run()]
+            other_tasks = [wake_up.run()]
             if uses_state_sync(directory):
                 other_tasks.append(state_sync_begins(answers.snapshots, directory))
                 other_tasks.append(forks.follow_peers(execution.newest, until=answers.snapshots.is_applied))
@@ -236,5 +245,6 @@ async def serve(context: TaskContext, listeners: list[Callable[[bytes], None]]) 
         newer=newer_blocks(context.directory, record),
         has_amsterdam=has_amsterdam(record.engine.version),
         peer_fork_times=peer_fork_times,
+        empty_block_period=record.consensus.empty_block_period,
     )
     await run_bridge(settings, listeners, log=context.log, ready=context.ready, publish=context.publish)
