@@ -17,23 +17,38 @@ import (
 // reloadInterval is how often the files of API keys and of the certificate are checked for changes.
 const reloadInterval = time.Second
 
-// accessOptions are the flags for authentication and TLS.
+// accessOptions are the flags for authentication, TLS and reverse proxies.
 type accessOptions struct {
-	keyFile, issuer, audience, keySetURL, tlsCert, tlsKey string
+	keyFile, tlsCert, tlsKey string
+	provider                 auth.Provider
+	pathPrefixes             []string
 }
 
 func (o *accessOptions) define(f *flag.FlagSet) {
 	f.StringVar(&o.keyFile, "api-keys", "", "the file of API keys; requires a key or token of every client")
-	f.StringVar(&o.issuer, "jwt-issuer", "", "the issuer of accepted tokens")
-	f.StringVar(&o.audience, "jwt-audience", "", "the audience of accepted tokens")
-	f.StringVar(&o.keySetURL, "jwks-url", "", "the URL of the issuer's keys")
+	f.StringVar(&o.provider.Issuer, "jwt-issuer", "", "the issuer of accepted tokens")
+	f.StringVar(&o.provider.Audience, "jwt-audience", "", "the audience of accepted tokens")
+	f.StringVar(&o.provider.AudienceClaim, "jwt-audience-claim", "aud", "the claim with a token's audience")
+	f.Func("jwt-scope-claim", "a claim with a token's scopes; can be repeated", appendTo(&o.provider.ScopeClaims))
+	f.StringVar(&o.provider.ScopePrefix, "jwt-scope-prefix", "", "the text before the name of a right in a scope")
+	f.StringVar(&o.provider.KeySetURL, "jwks-url", "", "the URL of the issuer's keys")
+	f.StringVar(&o.provider.CAFile, "jwks-ca", "", "the PEM file of the authorities for that URL, in place of the system's")
+	f.Func("path-prefix", "a path that a reverse proxy puts before the port's own; can be repeated", appendTo(&o.pathPrefixes))
 	f.StringVar(&o.tlsCert, "tls-cert", "", "the PEM file of the certificate chain; requires TLS of every client")
 	f.StringVar(&o.tlsKey, "tls-key", "", "the PEM file of the certificate's private key")
+}
+
+func appendTo(list *[]string) func(string) error {
+	return func(value string) error {
+		*list = append(*list, value)
+		return nil
+	}
 }
 
 // setUpAccess configures authentication and TLS, and reloads their files until ctx is done. It adds the methods for the owner's
 // socket to the table.
 func setUpAccess(ctx context.Context, o accessOptions, config *server.Config, table *methods.Table) (err error) {
+	config.PathPrefixes = o.pathPrefixes
 	if o.keyFile == "" && o.tlsCert == "" {
 		return nil
 	}
@@ -52,14 +67,18 @@ func setUpAccess(ctx context.Context, o accessOptions, config *server.Config, ta
 			return func(context.Context) (any, error) { return true, keys.Reload() }, nil
 		}})
 	}
-	if o.issuer != "" {
-		config.Auth.Tokens = auth.NewTokenVerifier(o.issuer, o.audience, o.keySetURL)
+	if o.provider.Issuer != "" {
+		config.Auth.Tokens = auth.NewTokenVerifier(o.provider)
+		go config.Auth.Tokens.Run(ctx)
 	}
 	if o.tlsCert != "" {
 		if config.Certificate, err = server.LoadCertificate(o.tlsCert, o.tlsKey); err != nil {
 			return err
 		}
 		reloads = append(reloads, config.Certificate.Reload)
+		table.Add("quorumkit_certificate", methods.Method{Route: func(req *jsonrpc.Request) (methods.Handler, error) {
+			return methods.Constant(config.Certificate.Status())(req)
+		}})
 	}
 	reloadAll := func() {
 		for _, reload := range reloads {

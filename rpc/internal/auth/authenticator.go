@@ -1,9 +1,11 @@
 package auth
 
 import (
+	"cmp"
 	"crypto/subtle"
 	"errors"
 	"net/http"
+	"slices"
 	"strings"
 )
 
@@ -28,22 +30,30 @@ type Authenticator struct {
 
 // IsOperator reports whether a request has the operator's key.
 func (a *Authenticator) IsOperator(r *http.Request) bool {
-	return a != nil && a.isOperatorKey(credential(r))
+	return a != nil && slices.ContainsFunc(credentials(r), a.isOperatorKey)
 }
 
 func (a *Authenticator) isOperatorKey(secret string) bool {
-	return secret != "" && subtle.ConstantTimeCompare([]byte(secret), []byte(a.OperatorKey)) == 1
+	return subtle.ConstantTimeCompare([]byte(secret), []byte(a.OperatorKey)) == 1
 }
 
-// Authenticate returns the key of a request. Its errors never quote the credential.
-func (a *Authenticator) Authenticate(r *http.Request) (*Key, error) {
+// Authenticate returns the key of a request's first valid credential: a reverse proxy may pass its own Authorization header on,
+// next to the client's key in the URL. Its errors never quote a credential.
+func (a *Authenticator) Authenticate(r *http.Request) (key *Key, err error) {
 	if a == nil || a.Keys == nil {
 		return nil, nil
 	}
-	secret := credential(r)
+	err = errNoKey
+	for _, secret := range credentials(r) {
+		if key, err = a.keyOf(secret); err == nil {
+			break
+		}
+	}
+	return key, err
+}
+
+func (a *Authenticator) keyOf(secret string) (*Key, error) {
 	switch {
-	case secret == "":
-		return nil, errNoKey
 	case a.isOperatorKey(secret):
 		return nil, nil
 	case a.Tokens != nil && strings.Count(secret, ".") == 2:
@@ -55,19 +65,16 @@ func (a *Authenticator) Authenticate(r *http.Request) (*Key, error) {
 	return nil, errUnknownKey
 }
 
-// credential returns the key or token in a request.
-func credential(r *http.Request) string {
+// credentials returns the keys or tokens in a request's header and URL, in this order. None of them is empty.
+func credentials(r *http.Request) []string {
+	var inHeader, inURL string
 	if scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " "); strings.EqualFold(scheme, "Bearer") {
-		return strings.TrimSpace(token)
+		inHeader = strings.TrimSpace(token)
+	} else if user, password, ok := r.BasicAuth(); ok {
+		inHeader = cmp.Or(password, user) // as in http://KEY@host
 	}
-	if user, password, ok := r.BasicAuth(); ok {
-		if password == "" {
-			return user // as in http://KEY@host
-		}
-		return password
+	if r.URL.RawQuery != "" {
+		inURL = r.URL.Query().Get(QueryParameter)
 	}
-	if r.URL.RawQuery == "" {
-		return ""
-	}
-	return r.URL.Query().Get(QueryParameter)
+	return slices.DeleteFunc([]string{inHeader, inURL}, func(secret string) bool { return secret == "" })
 }

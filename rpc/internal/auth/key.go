@@ -3,7 +3,9 @@ package auth
 
 import (
 	"context"
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -28,15 +30,25 @@ var allRights = []Right{Read, Send, Sign, Private, Debug}
 type Key struct {
 	Name string
 
-	rights  []Right
-	limiter *rate.Limiter   // nil without a rate limit
-	valid   context.Context // done when the key is removed; nil for a token
-	expires time.Time       // zero for an API key
+	rights   []Right
+	limiter  *rate.Limiter   // nil without a rate limit
+	valid    context.Context // done when the key is removed, or the key that signed the token is withdrawn
+	expires  time.Time       // zero for an API key
+	provider *Provider       // nil for an API key
 }
 
 // Has reports whether the key has a right.
 func (k *Key) Has(right Right) bool {
 	return k == nil || slices.Contains(k.rights, right)
+}
+
+// Lacks returns the sentence for a client whose key lacks a right. For a token, it names the missing scope.
+func (k *Key) Lacks(right Right) string {
+	sentence := fmt.Sprintf("the key %s lacks the right %q", k.Name, right)
+	if p := k.provider; p != nil {
+		sentence += fmt.Sprintf(": its token needs %s%s in the claim %s", p.ScopePrefix, right, strings.Join(p.ScopeClaims, " or "))
+	}
+	return sentence
 }
 
 // Allow counts a request, and reports whether it is within the key's rate limit.
@@ -52,8 +64,8 @@ func (k *Key) WhileValid() (context.Context, context.CancelFunc) {
 	switch {
 	case k == nil:
 		return context.WithCancel(context.Background())
-	case k.valid == nil:
-		return context.WithDeadline(NewContext(context.Background(), k), k.expires)
+	case !k.expires.IsZero():
+		return context.WithDeadline(NewContext(k.valid, k), k.expires)
 	}
 	return context.WithCancel(NewContext(k.valid, k))
 }

@@ -1,15 +1,12 @@
 package auth
 
 import (
+	"context"
 	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common/lru"
@@ -18,17 +15,8 @@ import (
 )
 
 const (
-	// scopePrefix comes before the name of a right in a token's scopes.
-	scopePrefix = "quorumkit:"
-
 	maxTokenSize    = 16 << 10
-	maxKeySetSize   = 1 << 20
 	maxCachedTokens = 1024
-	fetchTimeout    = 5 * time.Second
-	// minFetchInterval keeps tokens with unknown key IDs from flooding the identity provider.
-	minFetchInterval = 10 * time.Second
-	// maxKeySetAge is how long the provider's keys, and the tokens that they signed, are trusted before they are checked again.
-	maxKeySetAge = 5 * time.Minute
 )
 
 // algorithms are asymmetric, so that the provider's public key cannot serve as a shared secret.
@@ -36,27 +24,50 @@ var algorithms = []jose.SignatureAlgorithm{
 	jose.RS256, jose.RS384, jose.RS512, jose.PS256, jose.PS384, jose.PS512, jose.ES256, jose.ES384, jose.ES512, jose.EdDSA,
 }
 
-// A TokenVerifier checks JWTs against the key set (JWKS) of an identity provider.
+// A Provider describes an identity provider and its tokens. The name of a claim can be a path, such as realm_access.roles.
+type Provider struct {
+	Issuer    string
+	KeySetURL string
+	CAFile    string // the authorities that KeySetURL's certificate must come from; empty for those of the system
+
+	Audience      string
+	AudienceClaim string
+	ScopeClaims   []string
+	ScopePrefix   string // comes before the name of a right in a scope
+}
+
+// A TokenVerifier checks the JWTs of an identity provider.
 type TokenVerifier struct {
-	issuer, audience, keySetURL string
-	verified                    *lru.Cache[[sha256.Size]byte, verifiedToken]
-
-	mu        sync.Mutex
-	keySet    jose.JSONWebKeySet
-	fetchedAt time.Time // of the last attempt
-	fetchErr  error
+	provider Provider
+	keySet   keySet
+	verified *lru.Cache[[sha256.Size]byte, *Key]
+	now      func() time.Time
 }
 
-type verifiedToken struct {
-	key *Key
-	at  time.Time
-}
-
-// NewTokenVerifier returns a verifier for tokens with this issuer and audience.
-func NewTokenVerifier(issuer, audience, keySetURL string) *TokenVerifier {
+// NewTokenVerifier returns a verifier. It fetches the provider's keys for the first token.
+func NewTokenVerifier(provider Provider) *TokenVerifier {
 	return &TokenVerifier{
-		issuer: issuer, audience: audience, keySetURL: keySetURL,
-		verified: lru.NewCache[[sha256.Size]byte, verifiedToken](maxCachedTokens),
+		provider: provider, keySet: keySet{url: provider.KeySetURL, caFile: provider.CAFile},
+		verified: lru.NewCache[[sha256.Size]byte, *Key](maxCachedTokens), now: time.Now,
+	}
+}
+
+// Run keeps the provider's keys up to date until ctx is done. The tokens of a withdrawn key are then refused, and their
+// WebSockets close.
+func (v *TokenVerifier) Run(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(minFetchInterval):
+			v.refreshIfDue()
+		}
+	}
+}
+
+func (v *TokenVerifier) refreshIfDue() {
+	if now := v.now(); v.keySet.isDue(now) {
+		v.keySet.refresh(now) // logs its errors
 	}
 }
 
@@ -64,15 +75,15 @@ func (v *TokenVerifier) verify(text string) (*Key, error) {
 	if len(text) > maxTokenSize {
 		return nil, fmt.Errorf("the token has more than %d bytes", maxTokenSize)
 	}
-	hash, now := sha256.Sum256([]byte(text)), time.Now()
-	if cached, ok := v.verified.Get(hash); ok && now.Before(cached.key.expires) && now.Sub(cached.at) < maxKeySetAge {
-		return cached.key, nil
+	hash, now := sha256.Sum256([]byte(text)), v.now()
+	if key, ok := v.verified.Get(hash); ok && now.Before(key.expires) && key.valid.Err() == nil {
+		return key, nil
 	}
 	key, err := v.parse(text, now)
 	if err != nil {
 		return nil, fmt.Errorf("the token is not accepted: %w", err)
 	}
-	v.verified.Add(hash, verifiedToken{key, now})
+	v.verified.Add(hash, key)
 	return key, nil
 }
 
@@ -81,83 +92,77 @@ func (v *TokenVerifier) parse(text string, now time.Time) (*Key, error) {
 	if err != nil {
 		return nil, errors.New("it is no JWT with an RSA, ECDSA or EdDSA signature")
 	}
-	publicKey, err := v.signingKey(token.Headers[0].KeyID, now)
-	if err != nil {
-		return nil, err
+	signer, err := v.signerOf(token)
+	if err != nil { // the provider may have a new key
+		if v.keySet.refresh(now) != nil {
+			return nil, fmt.Errorf("%w, and the provider's keys cannot be fetched: see the node's log", err)
+		}
+		if signer, err = v.signerOf(token); err != nil {
+			return nil, err
+		}
 	}
-	var claims jwt.Claims
-	var scopes struct { // providers use either name, with a list or with words
-		Scope any `json:"scope"`
-		Scp   any `json:"scp"`
+	var standard jwt.Claims
+	var claims map[string]any
+	if token.UnsafeClaimsWithoutVerification(&standard, &claims) != nil { // signerOf has verified them
+		return nil, errors.New("its claims are invalid")
 	}
-	if token.Claims(publicKey, &claims, &scopes) != nil {
-		return nil, errors.New("its signature or its claims are invalid")
-	}
+	p := &v.provider
 	switch {
-	case claims.Issuer != v.issuer:
-		return nil, fmt.Errorf("its issuer (iss) must be %s", v.issuer)
-	case !claims.Audience.Contains(v.audience):
-		return nil, fmt.Errorf("its audience (aud) must be %s", v.audience)
-	case claims.Expiry == nil || !now.Before(claims.Expiry.Time()):
+	case standard.Issuer != p.Issuer:
+		return nil, fmt.Errorf("its issuer (iss) must be %s", p.Issuer)
+	case !slices.Contains(texts(claims, p.AudienceClaim), p.Audience):
+		return nil, fmt.Errorf("its audience (%s) must be %s", p.AudienceClaim, p.Audience)
+	case standard.Expiry == nil || !now.Before(standard.Expiry.Time()):
 		return nil, errors.New("it has expired, or has no expiry (exp)")
-	case claims.Validate(jwt.Expected{Time: now}) != nil:
+	case standard.Validate(jwt.Expected{Time: now}) != nil:
 		return nil, errors.New("it is not valid yet")
 	}
-	key := &Key{Name: "jwt:" + claims.Subject, expires: claims.Expiry.Time()}
-	granted := append(words(scopes.Scope), words(scopes.Scp)...)
+	var scopes []string
+	for _, name := range p.ScopeClaims {
+		scopes = append(scopes, strings.Fields(strings.Join(texts(claims, name), " "))...)
+	}
+	key := &Key{Name: "jwt:" + standard.Subject, valid: signer.valid, expires: standard.Expiry.Time(), provider: p}
 	for _, right := range allRights {
-		if slices.Contains(granted, scopePrefix+string(right)) {
+		if slices.Contains(scopes, p.ScopePrefix+string(right)) {
 			key.rights = append(key.rights, right)
 		}
 	}
 	return key, nil
 }
 
-// words returns the items of a list, or the words of a string.
-func words(claim any) (found []string) {
-	switch claim := claim.(type) {
+// signerOf returns the known key that has signed a token.
+func (v *TokenVerifier) signerOf(token *jwt.JSONWebToken) (*signingKey, error) {
+	candidates := v.keySet.candidates(token.Headers[0])
+	for _, key := range candidates {
+		if token.Claims(key.Key) == nil {
+			return key, nil
+		}
+	}
+	if len(candidates) == 0 {
+		return nil, errors.New("the identity provider has no signing key with its key ID (kid) and algorithm")
+	}
+	return nil, errors.New("its signature is invalid")
+}
+
+// texts returns the text of a claim, or the texts in its list. A dot in the path separates nested claims, or is part of a name,
+// as in https://bank.example/roles.
+func texts(claims map[string]any, path string) (found []string) {
+	switch claim := claims[path].(type) {
 	case string:
-		return strings.Fields(claim)
+		return []string{claim}
 	case []any:
 		for _, item := range claim {
-			if word, ok := item.(string); ok {
-				found = append(found, word)
+			if text, ok := item.(string); ok {
+				found = append(found, text)
 			}
+		}
+		return found
+	}
+	for name, claim := range claims {
+		inner, isObject := claim.(map[string]any)
+		if rest, ok := strings.CutPrefix(path, name+"."); ok && isObject {
+			found = append(found, texts(inner, rest)...)
 		}
 	}
 	return found
-}
-
-// signingKey returns the provider's key with that ID. While the provider does not answer, its last keys stay in use.
-func (v *TokenVerifier) signingKey(id string, now time.Time) (jose.JSONWebKey, error) {
-	v.mu.Lock()
-	defer v.mu.Unlock()
-	if age := now.Sub(v.fetchedAt); age > maxKeySetAge || age > minFetchInterval && len(v.keySet.Key(id)) == 0 {
-		v.fetchedAt = now
-		var keySet jose.JSONWebKeySet
-		if v.fetchErr = fetchJSON(v.keySetURL, &keySet); v.fetchErr == nil {
-			v.keySet = keySet
-		} else {
-			fmt.Printf("WARN the identity provider's keys cannot be fetched: %v\n", v.fetchErr)
-		}
-	}
-	if keys := v.keySet.Key(id); len(keys) > 0 {
-		return keys[0], nil
-	}
-	if v.fetchErr != nil {
-		return jose.JSONWebKey{}, errors.New("the identity provider's keys cannot be fetched: see the node's log")
-	}
-	return jose.JSONWebKey{}, errors.New("the identity provider has no key with its key ID (kid)")
-}
-
-func fetchJSON(url string, value any) error {
-	response, err := (&http.Client{Timeout: fetchTimeout}).Get(url)
-	if err != nil {
-		return err
-	}
-	defer response.Body.Close()
-	if response.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s: %s", url, response.Status)
-	}
-	return json.NewDecoder(io.LimitReader(response.Body, maxKeySetSize)).Decode(value)
 }

@@ -78,7 +78,8 @@ func TestWaysToSendKey(t *testing.T) {
 	}{
 		{"", "Bearer reader", 200}, {"", "bearer  reader", 200}, {"", basic("app:reader"), 200}, {"", basic("reader:"), 200},
 		{"?key=reader", "", 200}, {"", "Bearer operator", 200},
-		{"", "", 401}, {"", "Bearer s3cret", 401}, {"?key=", "", 401}, {"", basic(":"), 401},
+		{"?key=reader", basic("proxy:s3cret"), 200}, {"?key=reader", "Bearer s3cret", 200}, {"?key=s3cret", "Bearer reader", 200},
+		{"?key=s3cret", basic("proxy:s3cret"), 401}, {"", "", 401}, {"", "Bearer s3cret", 401}, {"?key=", "", 401}, {"", basic(":"), 401},
 	} {
 		response, text := rpctest.Post(t, url+tc.query, readRequest, "Authorization", tc.header)
 		if response.StatusCode != tc.status || strings.Contains(text, "s3cret") {
@@ -87,6 +88,29 @@ func TestWaysToSendKey(t *testing.T) {
 	}
 	if _, response, err := websocket.DefaultDialer.Dial("ws"+strings.TrimPrefix(url, "http"), nil); err == nil || response.StatusCode != 401 {
 		t.Error("a WebSocket without a key:", err)
+	}
+}
+
+func TestPathPrefixes(t *testing.T) {
+	var paths []string
+	config := newKeyedNode(t).config
+	table := config.Table("/")
+	config.PathPrefixes = []string{"/rpc", "/rpc/v1"}
+	config.Table = func(path string) *methods.Table {
+		paths = append(paths, path)
+		return table
+	}
+	url := rpctest.Serve(t, config).URL
+	for path, expected := range map[string]string{
+		"": "/", "/rpc": "/", "/rpc/": "/", "/rpc/v1": "/", "/rpc/private/node2": "/private/node2", "/rpcs": "/rpcs",
+		"/rpc/privat/node2": "/privat/node2",
+	} {
+		if rpctest.Post(t, url+path+"?key=party", readRequest); paths[len(paths)-1] != expected {
+			t.Error(path, paths[len(paths)-1])
+		}
+	}
+	if text := rpctest.Dial(t, url+"/rpc?key=reader").Send(readRequest); !strings.Contains(text, `"result"`) {
+		t.Error(text)
 	}
 }
 
@@ -177,7 +201,10 @@ func TestTokensOfIdentityProvider(t *testing.T) {
 	}))
 	defer provider.Close()
 	n := newKeyedNode(t)
-	n.config.Auth.Tokens = auth.NewTokenVerifier("https://id.example", "bank/node1", provider.URL)
+	n.config.Auth.Tokens = auth.NewTokenVerifier(auth.Provider{
+		Issuer: "https://id.example", KeySetURL: provider.URL, Audience: "bank/node1", AudienceClaim: "aud",
+		ScopeClaims: []string{"scope", "scp"}, ScopePrefix: "quorumkit:",
+	})
 	url := rpctest.Serve(t, n.config).URL
 
 	token := func(algorithm jose.SignatureAlgorithm, key any, keyID string, changes map[string]any) string {
@@ -194,17 +221,17 @@ func TestTokensOfIdentityProvider(t *testing.T) {
 		return token(jose.ES256, providerKey, "1", map[string]any{name: value})
 	}
 	for expected, text := range map[string]string{
-		`"result"`:                 with("sub", "app"),
-		`"eth_blockNumber"`:        token(jose.ES256, providerKey, "1", map[string]any{"scope": nil, "scp": []string{"quorumkit:read"}}),
-		`lacks the right \"read\"`: with("scope", "read quorumkit:send"),
-		"issuer":                   with("iss", "https://other.example"),
-		"audience":                 with("aud", "bank/node2"),
-		"has expired":              with("exp", time.Now().Add(-time.Second).Unix()),
-		"no expiry":                with("exp", nil),
-		"not valid yet":            with("nbf", time.Now().Add(30*time.Minute).Unix()),
-		"signature or its claims":  token(jose.ES256, otherKey, "1", nil),
-		"key ID":                   token(jose.ES256, otherKey, "2", nil),
-		"no JWT":                   token(jose.HS256, make([]byte, 32), "1", nil),
+		`"result"`:          with("sub", "app"),
+		`"eth_blockNumber"`: token(jose.ES256, providerKey, "1", map[string]any{"scope": nil, "scp": []string{"quorumkit:read"}}),
+		"needs quorumkit:read in the claim scope or scp": with("scope", "read quorumkit:send"),
+		"issuer":               with("iss", "https://other.example"),
+		"audience":             with("aud", "bank/node2"),
+		"has expired":          with("exp", time.Now().Add(-time.Second).Unix()),
+		"no expiry":            with("exp", nil),
+		"not valid yet":        with("nbf", time.Now().Add(30*time.Minute).Unix()),
+		"signature is invalid": token(jose.ES256, otherKey, "1", nil),
+		"key ID":               token(jose.ES256, otherKey, "2", nil),
+		"no JWT":               token(jose.HS256, make([]byte, 32), "1", nil),
 	} {
 		if _, got := rpctest.Post(t, url, readRequest, "Authorization", "Bearer "+text); !strings.Contains(got, expected) {
 			t.Errorf("%s: %s", expected, got)
@@ -266,5 +293,9 @@ func TestTLS(t *testing.T) {
 	os.WriteFile(keyFile, []byte("half a file"), 0o600)
 	if err := n.config.Certificate.Reload(); err == nil || !works(second, "https://", "reader") {
 		t.Error("a damaged file must keep the last certificate:", err)
+	}
+	status := n.config.Certificate.Status()
+	if left := time.Until(time.Unix(status.Expires, 0)); left < 50*time.Minute || left > time.Hour || !strings.Contains(status.Problem, keyFile) {
+		t.Error("the status must describe the certificate in use, and the damaged file:", status)
 	}
 }

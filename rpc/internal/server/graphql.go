@@ -39,7 +39,8 @@ const mutationSchema = `
 
 // EnableGraphQL serves geth's GraphQL. It must be called before [Server.Open].
 //
-// geth serves GraphQL only over HTTP, so it is told to open a port on loopback, without any module that sends transactions.
+// geth serves GraphQL only on a TCP port, which can require no secret (graphql/service.go, node/rpcstack.go). So it is told to
+// open one on loopback. Every program on the machine can query and send signed transactions there; SECURITY.md lists the port.
 func (s *Server) EnableGraphQL(ctx context.Context, client *geth.Client) error {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -53,6 +54,9 @@ func (s *Server) EnableGraphQL(ctx context.Context, client *geth.Client) error {
 	}
 	if err != nil {
 		return fmt.Errorf("GraphQL: %w", err)
+	}
+	if s.config.Auth != nil && s.config.Auth.Keys != nil {
+		fmt.Printf("WARN geth serves GraphQL at %s without an API key, to every program on this machine\n", address)
 	}
 	s.graphQL = newGraphQLProxy(&url.URL{Scheme: "http", Host: address.String()}, func(key *auth.Key) *methods.Table {
 		table, _ := s.tableFor(key, "/")

@@ -2,6 +2,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"net"
 	"net/http"
@@ -26,6 +27,9 @@ type Config struct {
 	Settings
 	// Table returns the methods that are served at a URL's path, or nil for an unknown path.
 	Table func(path string) *methods.Table
+	// PathPrefixes are paths such as /rpc, below which the server answers too. Other unknown paths are refused, as a mistyped
+	// private URL must not publish a transaction.
+	PathPrefixes []string
 	// Auth authenticates clients. If it is nil, every client may do everything.
 	Auth *auth.Authenticator
 	// Certificate is nil if the port has no TLS.
@@ -76,6 +80,7 @@ func (s *Server) Start(listener net.Listener) *http.Server {
 }
 
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	r.URL.Path, r.URL.RawPath = s.withoutPrefix(r.URL.Path), ""
 	switch {
 	case !s.isOpen.Load():
 		w.Header().Set("Retry-After", "1")
@@ -87,6 +92,17 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	default:
 		s.http.ServeHTTP(w, r)
 	}
+}
+
+// withoutPrefix returns a path without the longest of the path prefixes that it has.
+func (s *Server) withoutPrefix(path string) string {
+	shortest := path
+	for _, prefix := range s.config.PathPrefixes {
+		if rest, ok := strings.CutPrefix(path, prefix); ok && (rest == "" || rest[0] == '/') && len(rest) < len(shortest) {
+			shortest = rest
+		}
+	}
+	return cmp.Or(shortest, "/")
 }
 
 // endpoint is what one kind of client may use.
@@ -107,7 +123,7 @@ func (s *Server) endpointFor(w http.ResponseWriter, r *http.Request, modules []s
 	if err != nil {
 		writeError(w, http.StatusForbidden, err)
 	} else if table == nil {
-		http.Error(w, "not found", http.StatusNotFound)
+		http.Error(w, "not found: JSON-RPC is at /, and below the paths in rpc.path_prefixes", http.StatusNotFound)
 	}
 	return endpoint{table, modules, s.config.Batch, key}, table != nil
 }

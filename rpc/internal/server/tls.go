@@ -2,56 +2,14 @@ package server
 
 import (
 	"bufio"
-	"bytes"
 	"crypto/tls"
-	"fmt"
 	"net"
-	"os"
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
 // tlsHandshakeRecord is the first byte of a TLS connection.
 const tlsHandshakeRecord = 0x16
-
-// A Certificate is a TLS certificate and its key, read from files.
-type Certificate struct {
-	certFile, keyFile string
-	current           atomic.Pointer[tls.Certificate]
-	content           []byte // of both files, as last read
-}
-
-// LoadCertificate reads a certificate chain and its private key from PEM files.
-func LoadCertificate(certFile, keyFile string) (*Certificate, error) {
-	c := &Certificate{certFile: certFile, keyFile: keyFile}
-	return c, c.Reload()
-}
-
-// Reload reads the files if they have changed. After an error, which is returned once for each content of the files, the
-// previous certificate stays in use. Reload must not be called concurrently.
-func (c *Certificate) Reload() error {
-	cert, err := os.ReadFile(c.certFile)
-	var key []byte
-	if err == nil {
-		key, err = os.ReadFile(c.keyFile)
-	}
-	content := bytes.Join([][]byte{cert, key}, []byte{0})
-	if bytes.Equal(content, c.content) {
-		return nil
-	}
-	c.content = content
-	var pair tls.Certificate
-	if err == nil {
-		byteOrderMark := []byte("\uFEFF")
-		pair, err = tls.X509KeyPair(bytes.TrimPrefix(cert, byteOrderMark), bytes.TrimPrefix(key, byteOrderMark))
-	}
-	if err != nil {
-		return fmt.Errorf("the TLS certificate %s with the key %s: %w", c.certFile, c.keyFile, err)
-	}
-	c.current.Store(&pair)
-	return nil
-}
 
 // tlsListener accepts both TLS and plain connections. Quorumkit's own commands use plain connections, because they reach a node
 // by addresses that its certificate does not name.
