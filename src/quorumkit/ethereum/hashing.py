@@ -212,14 +212,15 @@ def state_root(alloc: Mapping[str, Mapping[str, Any]]) -> bytes:
     return _root({keccak256(_bytes(address, 20)): encode_account(account) for address, account in alloc.items()})
 
 
+def storage_root(storage: Mapping[str, str]) -> bytes:
+    """The root of an account's storage, which is given as in a genesis."""
+    words = {_bytes(slot, 32): _bytes(value).lstrip(b"\0") for slot, value in storage.items()}
+    return _root({keccak256(slot): rlp_encode(value) for slot, value in words.items() if value})
+
+
 def encode_account(account: Mapping[str, Any]) -> bytes:
     """Encodes an account for the state trie. It has `storage` as in a genesis, or `storage_root` as in an export."""
-    storage = {
-        keccak256(_bytes(slot, 32)): rlp_encode(_bytes(value).lstrip(b"\0"))
-        for slot, value in (account.get("storage") or {}).items()
-        if _bytes(value).strip(b"\0")
-    }
-    root = _bytes(account["storage_root"]) if "storage_root" in account else _root(storage)
+    root = _bytes(account["storage_root"]) if "storage_root" in account else storage_root(account.get("storage") or {})
     code = _code_hash(account.get("code") or "")
     return rlp_encode([_number(account.get("nonce", 0)), _number(account["balance"]), root, code])
 

@@ -6,9 +6,11 @@ That file is an exported state (`operations/state.py`) that is too large for `ge
 
 from __future__ import annotations
 
+import codecs
 from collections.abc import Collection, Iterator, Mapping
+from itertools import islice
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, TextIO
 
 import orjson
 
@@ -18,18 +20,38 @@ STATE_NAME = "genesis.state"
 DIGEST_FIELD = "stateSha256"
 """The field of `genesis.json` with the file's digest."""
 
+_MAX_HEADER = 4096
+
+
+def _open(state: Path) -> TextIO:
+    """Opens an export as editors and shells save it: with any line ends, in UTF-8, or in UTF-16 with a byte-order
+    mark."""
+    with state.open("rb") as file:
+        is_utf16 = file.read(2) in (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
+    return state.open(encoding="utf-16" if is_utf16 else "utf-8-sig", errors="replace")
+
+
+def first_line(state: Path) -> str:
+    """Returns the start of the first line that is not blank: an export's header."""
+    with _open(state) as file:
+        return file.read(_MAX_HEADER).lstrip().partition("\n")[0]
+
+
+def numbered_lines(state: Path) -> Iterator[tuple[int, str]]:
+    """Yields the lines after an export's header that are not blank, with their numbers."""
+    with _open(state) as file:
+        lines = ((number, line) for number, line in enumerate(file, 1) if not line.isspace())
+        yield from islice(lines, 1, None)
+
 
 def rows_in(state: Path) -> Iterator[dict[str, Any]]:
     """Yields the accounts and slots of an export that was checked before."""
-    with state.open("rb") as file:
-        file.readline()
-        yield from map(orjson.loads, file)
+    return (orjson.loads(line) for _, line in numbered_lines(state))
 
 
 def accounts_in(state: Path) -> Iterator[dict[str, Any]]:
     """Like `rows_in`, without the slots."""
-    with state.open("rb") as file:
-        yield from (orjson.loads(line) for line in file if b'"account"' in line)
+    return (orjson.loads(line) for _, line in numbered_lines(state) if '"account"' in line)
 
 
 def write_whole_genesis(genesis: Mapping[str, Any], state: Path, built_in: Collection[str], to: BinaryIO) -> None:

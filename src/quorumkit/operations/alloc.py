@@ -12,10 +12,11 @@ from typing import Any
 from quorumkit.errors import CorruptFileError, SpecError
 from quorumkit.model.directory import NetworkDirectory, locked
 from quorumkit.model.engine import EngineProfile
-from quorumkit.model.genesis_state import DIGEST_FIELD, STATE_NAME, accounts_in
+from quorumkit.model.genesis_state import DIGEST_FIELD, STATE_NAME, accounts_in, first_line
 from quorumkit.model.spec_file import parse_alloc
 from quorumkit.model.spec_sections import AccountSpec
 from quorumkit.model.values import load_json
+from quorumkit.operations import geth_dump
 from quorumkit.operations.state import FORMAT, is_private, lacking_preimages, name_of, read_rows
 from quorumkit.util.files import PUBLIC_MODE, new_file
 from quorumkit.util.reporting import Progress
@@ -27,28 +28,38 @@ _FIELDS = ("balance", "nonce", "code", "storage", "constructor")
 
 def alloc_in(path: Path) -> Mapping[str, AccountSpec]:
     """Reads accounts from a JSON file: a genesis with `alloc`, Besu's configuration with `genesis.alloc`, Nethermind's
-    with `accounts`, or only the accounts.
+    with `accounts`, a state that geth dumped, or only the accounts.
 
     As in geth and Besu, field names and addresses may be in any letter case, and unknown fields of an account, such as
     `comment` and `privateKey`, are ignored.
 
     Raises:
         CorruptFileError: the file is not JSON.
-        SpecError: the file has no accounts, or an account is invalid.
+        SpecError: the file has no accounts, an account is invalid, or a dump is incomplete.
     """
+    text = read_text(path, max_size=MAX_DATA_SIZE)
     try:
-        value = load_json(read_text(path, max_size=MAX_DATA_SIZE))
+        value = load_json(text)
     except (ValueError, RecursionError) as error:
-        raise CorruptFileError(f"{path}: not a valid list of accounts ({error})") from None
+        if (value := geth_dump.from_lines(text)) is None:
+            raise CorruptFileError(f"{path}: not a valid list of accounts ({error})") from None
+    if isinstance(value, Mapping) and "jsonrpc" in value:  # the whole response of debug_dumpBlock
+        value = value.get("result")
     if isinstance(value, Mapping) and DIGEST_FIELD in value:
         raise SpecError(f"{path}: most of its accounts are in {STATE_NAME}", hint=f"give {path.with_name(STATE_NAME)}")
     accounts = _accounts(value)
     if not isinstance(accounts, Mapping):
         raise SpecError(f"{path}: no accounts found", hint="expected a genesis with `alloc`, or accounts by address")
+    is_dump = "root" in value and value.get("accounts") is accounts
+    if is_dump:
+        geth_dump.check_addresses(value, path)
     alloc = {_address(address): _account(fields) for address, fields in accounts.items()}
     if len(alloc) < len(accounts):
         raise SpecError(f"{path}: an account appears twice, in different spellings")
-    return parse_alloc(alloc, source=str(path))
+    parsed = parse_alloc(alloc, source=str(path))
+    if is_dump:
+        geth_dump.check_complete(value, parsed, path)
+    return parsed
 
 
 def without_own(alloc: Mapping[str, AccountSpec], profile: EngineProfile) -> dict[str, AccountSpec]:
@@ -69,8 +80,7 @@ def is_export(path: Path) -> bool:
     """Whether the file is an exported state. Does not read from a pipe, as that would use up its content."""
     if not path.is_file():
         return False
-    with path.open("rb") as file:
-        return f'"{FORMAT}"'.encode() in file.readline(100)
+    return f'"{FORMAT}"' in first_line(path)[:100]
 
 
 def check_export(path: Path, profile: EngineProfile, progress: Progress) -> None:
@@ -128,7 +138,7 @@ def _accounts(value: Any) -> Any:
             return fields[name]
     if "genesis" in fields:
         return _accounts(fields["genesis"])
-    return None if "config" in fields else value
+    return None if "config" in fields or "root" in fields else value
 
 
 def _address(text: str) -> str:

@@ -28,6 +28,7 @@ from quorumkit.ethereum.hashing import EMPTY_ROOT, TrieRoot, encode_account, kec
 from quorumkit.ethereum.rpc import expecting, quantity
 from quorumkit.model.directory import not_running
 from quorumkit.model.engine import all_engine_profiles
+from quorumkit.model.genesis_state import first_line, numbered_lines
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.files import file_exists_error, new_file
 from quorumkit.util.reporting import Progress
@@ -87,12 +88,27 @@ class Row(NamedTuple):
 
 
 def read_header(path: Path) -> StateHeader:
-    """Raises:
-    CorruptFileError: it is no export of a state.
-    NewerFormatError: of a newer format.
+    """Reads the block that an export belongs to.
+
+    Raises:
+        CorruptFileError: it is no export of a state.
+        NewerFormatError: it has a newer format.
     """
-    with path.open("rb") as file:
-        return _header(file, path)
+    try:
+        fields = json.loads(first_line(path))
+        if fields["format"] != FORMAT:
+            raise ValueError
+        if fields["version"] > VERSION:
+            raise NewerFormatError(
+                f"{path}: written by a newer version of Quorumkit", hint="use that version, or a newer one"
+            )
+        return StateHeader(
+            int(fields["chain_id"]), int(fields["block"]), str(fields["block_hash"]), str(fields["state_root"])
+        )
+    except (ValueError, TypeError, LookupError, OverflowError, RecursionError):
+        raise CorruptFileError(
+            f"{path}: not the state of a network", hint="`quorumkit export state` writes one"
+        ) from None
 
 
 def read_rows(path: Path) -> Iterator[Row]:
@@ -103,14 +119,13 @@ def read_rows(path: Path) -> Iterator[Row]:
         IncompleteStateError: they do not have the state root that the file names.
         CorruptFileError, NewerFormatError: it is no export of a state.
     """
-    with path.open("rb") as file:
-        proof = _Proof(_header(file, path), path)
-        for number, line in enumerate(file, 2):
-            try:
-                yield proof.take(orjson.loads(line))
-            except (ValueError, TypeError, LookupError, AttributeError, OverflowError, RecursionError) as error:
-                raise CorruptFileError(f"{path}, line {number}: neither an account nor a slot ({error})") from None
-        proof.finish()
+    proof = _Proof(read_header(path), path)
+    for number, line in numbered_lines(path):
+        try:
+            yield proof.take(orjson.loads(line))
+        except (ValueError, TypeError, LookupError, AttributeError, OverflowError, RecursionError) as error:
+            raise CorruptFileError(f"{path}, line {number}: neither an account nor a slot ({error})") from None
+    proof.finish()
 
 
 class _Proof:
@@ -192,26 +207,7 @@ def lacking_preimages(rows: Iterable[Mapping[str, Any]]) -> list[str]:
 
 def is_private(path: Path) -> bool:
     """Whether an export has a node's private state."""
-    with path.open("rb") as file:
-        return b'"private"' in file.readline(4096)
-
-
-def _header(file: BinaryIO, path: Path) -> StateHeader:
-    try:
-        fields = json.loads(file.readline(4096))
-        if fields["format"] != FORMAT:
-            raise ValueError
-        if fields["version"] > VERSION:
-            raise NewerFormatError(
-                f"{path}: written by a newer version of Quorumkit", hint="use that version, or a newer one"
-            )
-        return StateHeader(
-            int(fields["chain_id"]), int(fields["block"]), str(fields["block_hash"]), str(fields["state_root"])
-        )
-    except (ValueError, TypeError, LookupError, RecursionError):
-        raise CorruptFileError(
-            f"{path}: not the state of a network", hint="`quorumkit export state` writes one"
-        ) from None
+    return '"private"' in first_line(path)
 
 
 def _hash(digest: str, preimage: str | None, length: int) -> bytes:

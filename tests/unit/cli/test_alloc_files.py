@@ -11,9 +11,12 @@ import pytest
 from quorumkit.cli.main import run
 from quorumkit.engines.bft.validator_contract import ADDRESS
 from quorumkit.errors import CorruptFileError, SpecError
+from quorumkit.model.genesis_state import accounts_in, rows_in
 from quorumkit.model.spec_file import read_spec
 from quorumkit.model.spec_sections import AccountSpec
-from quorumkit.operations.alloc import alloc_in
+from quorumkit.operations.alloc import alloc_in, is_export
+from quorumkit.operations.state import read_rows
+from support.states import Account, address, hash_of, state_root, write_export
 
 RICH = "fe3B557E8fB62b89F4916B721be55cEb828dBd73"
 CONTRACT = "0x0000000000000000000000000000000000008888"
@@ -78,6 +81,76 @@ def test_accounts_and_balances_in_every_spelling(tmp_path: Path, address: str, b
 def test_file_without_accounts_is_reported(tmp_path: Path, value: Any, problem: str) -> None:
     with pytest.raises(SpecError, match=problem):
         found(tmp_path / "alloc.json", value)
+
+
+STATE = {address(1): Account(balance=10**21), address(2): Account(nonce=1, code=b"\x60\x00", storage={0: 7, 16: 256})}
+
+
+def geth_dump() -> dict[str, Any]:
+    """Returns `STATE` as `geth dump --iterative=false` prints it."""
+    accounts = {
+        who: {
+            **{"balance": str(one.balance), "nonce": one.nonce, "address": who, "key": hash_of(who)},
+            **{"root": f"0x{one.storage_root.hex()}", "codeHash": hash_of(f"0x{one.code.hex()}")},
+            **({"code": f"0x{one.code.hex()}"} if one.code else {}),
+            "storage": {f"0x{slot:064x}": f"{value:04x}" for slot, value in one.storage.items()},
+        }
+        for who, one in STATE.items()
+    }
+    return {"root": state_root(STATE).removeprefix("0x"), "accounts": accounts}
+
+
+def as_lines(dump: dict[str, Any]) -> str:
+    return "".join(json.dumps(line) + "\n" for line in [{"root": f"0x{dump['root']}"}, *dump["accounts"].values()])
+
+
+DUMP_FORMS = pytest.mark.parametrize(
+    "form", [dict, as_lines, lambda dump: {"jsonrpc": "2.0", "id": 1, "result": dump}], ids=["object", "lines", "rpc"]
+)
+
+
+@DUMP_FORMS
+def test_whole_dump_of_geth_is_read(tmp_path: Path, form: Any) -> None:
+    assert found(tmp_path / "dump.json", form(geth_dump())) == {
+        address(1): AccountSpec(balance=10**21),
+        address(2): AccountSpec(nonce=1, code="0x6000", storage={"0x0": 7, "0x10": 256}),
+    }
+
+
+@DUMP_FORMS
+@pytest.mark.parametrize(
+    ("leave_out", "problem"),
+    [
+        (lambda accounts: accounts[address(2)].pop("code"), f"the code of {address(2)} is missing"),
+        (lambda accounts: accounts[address(2)].pop("storage"), f"the storage of {address(2)} is not all there"),
+        (lambda accounts: accounts[address(2)]["storage"].popitem(), "the storage of .* is not all there"),
+        (lambda accounts: accounts.pop(address(1)), "accounts are missing"),
+        (lambda accounts: accounts.clear(), "accounts are missing|no accounts found"),
+        (lambda accounts: accounts.update({"pre(0x12)": {"key": "0x12"}}), "addresses of 1 of its accounts"),
+    ],
+)
+def test_incomplete_dump_is_refused(tmp_path: Path, form: Any, leave_out: Any, problem: str) -> None:
+    dump = geth_dump()
+    leave_out(dump["accounts"])
+    with pytest.raises(SpecError, match=problem):
+        found(tmp_path / "dump.json", form(dump))
+
+
+def test_dump_without_its_root_may_be_changed(tmp_path: Path) -> None:
+    accounts = geth_dump()["accounts"]
+    del accounts[address(2)]["code"]
+    assert found(tmp_path / "dump.json", {"accounts": accounts})[address(2)].code == "0x"
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r", " \n\t\n"])
+def test_export_reads_the_same_however_it_was_saved(tmp_path: Path, encoding: str, line_end: str) -> None:
+    clean, saved = tmp_path / "clean.state", tmp_path / "saved.state"
+    write_export(clean, STATE)
+    saved.write_bytes(f"\n{clean.read_text()}\n\n".replace("\n", line_end).encode(encoding))
+    assert is_export(saved)
+    for read in (read_rows, rows_in, accounts_in):
+        assert list(read(saved)) == list(read(clean)) != []
 
 
 def test_invalid_json_is_reported(tmp_path: Path) -> None:
