@@ -37,14 +37,10 @@ def find_keystore(folder: Path, selected: str | None, password: Path, *, hint: s
     broken: list[Path] = []
     keystores: dict[str, dict[str, Any]] = {}
     for path in _files(folder):
-        try:
-            keystore = json.loads(path.read_bytes())
-            address = str(keystore["address"]).lower().removeprefix("0x")
-            if len(address) != 40 or len(bytes.fromhex(address)) != 20 or "crypto" not in keystore:
-                raise ValueError("incomplete")
-        except (ValueError, KeyError, TypeError, RecursionError):
+        if (found := _read(path)) is None:
             broken.append(path)
             continue
+        address, keystore = found
         accounts.setdefault(address, []).append(path)
         keystores[address] = keystore
     account = _own(keystores, password) if selected is None else selected.lower().removeprefix("0x")
@@ -63,6 +59,22 @@ def find_keystore(folder: Path, selected: str | None, password: Path, *, hint: s
     if broken:
         raise CorruptFileError(f"{broken[0]}: not a keystore (Web3 Secret Storage v3)", hint=hint)
     raise CorruptFileError(f"{folder}: the account's keystore is missing", hint=hint)
+
+
+def has_keystore(folder: Path) -> bool:
+    """Whether a directory contains a valid keystore."""
+    return any(map(_read, _files(folder)))
+
+
+def _read(path: Path) -> tuple[str, dict[str, Any]] | None:
+    """Returns the account and the content of a keystore; None if the file is none."""
+    try:
+        keystore = json.loads(path.read_bytes())
+        address = str(keystore["address"]).lower().removeprefix("0x")
+        is_complete = len(address) == 40 and len(bytes.fromhex(address)) == 20 and "crypto" in keystore
+    except (ValueError, KeyError, TypeError, RecursionError):
+        return None
+    return (address, keystore) if is_complete else None
 
 
 def _files(folder: Path) -> list[Path]:

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import secrets
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
@@ -15,7 +16,7 @@ from pydantic import Field
 
 from quorumkit.errors import CorruptFileError, NodeError
 from quorumkit.ethereum.hashing import address_of, checksum_address
-from quorumkit.ethereum.keystores import decrypt_key, encrypt_key, find_account, find_keystore
+from quorumkit.ethereum.keystores import decrypt_key, encrypt_key, find_account, find_keystore, has_keystore
 from quorumkit.util.files import SECRET_MODE, private_directory, write_atomic, write_new
 
 if TYPE_CHECKING:
@@ -43,26 +44,63 @@ def write_secrets(directory: Path, secrets: NodeSecrets, *, staged: bool = False
     paths = [directory / path for path in (NODEKEY, PASSWORD, *secrets.further)]
     if any(path.exists() for path in paths) or any((directory / KEYSTORE).glob("*")):
         raise FileExistsError(f"{directory} already contains keys")
-    private_directory(directory)
-    private_directory(directory / "data")
-    private_directory(directory / NODEKEY.parent)
-    private_directory(directory / KEYSTORE)
-    stamp = datetime.now(UTC).strftime("%Y-%m-%dT%H-%M-%S.%f000Z")
-    address = secrets.keystore["address"]
-    contents = {
-        PASSWORD: secrets.password.encode() + b"\n",
-        KEYSTORE / f"UTC--{stamp}--{address}": json.dumps(secrets.keystore).encode(),
-    }
-    if secrets.tm_key is not None:
-        private_directory(directory / TM_KEY.parent)
-        contents |= _tm_key_files(secrets.tm_key)
-    for path, content in secrets.further.items():
-        for folder in [*reversed(path.parents)][1:]:
-            private_directory(directory / folder)
-        contents[path] = content
-    contents[NODEKEY] = secrets.nodekey.hex().encode()
-    write = write_new if staged else write_atomic
-    for path, content in contents.items():
+    files = {_keystore_path(secrets): json.dumps(secrets.keystore).encode(), **_other_files(secrets)}
+    _write_files(directory, files, write_new if staged else write_atomic)
+
+
+def complete_secrets(directory: Path, *, transaction_manager: bool, further: ExtraKeys | None) -> PublicIdentity:
+    """Generates the keys that a node lacks before its first start, and returns its identity. Keeps every file that is
+    there, from the user or from an interrupted call: a keystore is the node's account if `password` decrypts it.
+
+    Raises:
+        CorruptFileError: a key that is there is invalid, or the password decrypts none of the keystores.
+    """
+    password = _given_password(directory)
+    secrets = generate_secrets(further=further, password=password)
+    files = {path: content for path, content in _other_files(secrets).items() if not os.path.lexists(directory / path)}
+    if password is not None and has_keystore(directory / KEYSTORE):
+        _check_given_account(directory)
+    else:  # before the password: one without its keystore would look like a mistake of the user
+        files = {_keystore_path(secrets): json.dumps(secrets.keystore).encode(), **files}
+    if transaction_manager:
+        add_tm_key(private_directory(directory))
+    _write_files(directory, files, write_atomic)
+    return load_identity(directory, further)
+
+
+def _given_password(directory: Path) -> str | None:
+    try:
+        return (directory / PASSWORD).read_bytes().strip().decode()
+    except FileNotFoundError:
+        return None
+    except UnicodeDecodeError:
+        raise CorruptFileError(f"{directory / PASSWORD}: not UTF-8 text", hint="save it as UTF-8") from None
+
+
+def _check_given_account(directory: Path) -> None:
+    try:
+        load_account_key(directory, f"0x{_read_address(directory)}")
+    except (CorruptFileError, NodeError) as error:
+        hint = f"put the keystore's password into `{PASSWORD}`; or move that file away, and the node gets a new account"
+        raise CorruptFileError(error.message, hint=hint) from None
+
+
+def _keystore_path(secrets: NodeSecrets) -> Path:
+    return KEYSTORE / f"UTC--{datetime.now(UTC):%Y-%m-%dT%H-%M-%S.%f000Z}--{secrets.keystore['address']}"
+
+
+def _other_files(secrets: NodeSecrets) -> dict[Path, bytes]:
+    """Returns a node's secret files except its keystore. The nodekey is the last, as it shows that all are there."""
+    tm_key = _tm_key_files(secrets.tm_key) if secrets.tm_key else {}
+    password = secrets.password.encode() + b"\n"
+    return {PASSWORD: password, **tm_key, **secrets.further, NODEKEY: secrets.nodekey.hex().encode()}
+
+
+def _write_files(directory: Path, files: Mapping[Path, bytes], write: Callable[..., None]) -> None:
+    """Writes secret files in their order, in private directories."""
+    for folder in sorted({folder for path in files for folder in path.parents}):
+        private_directory(directory / folder)
+    for path, content in files.items():
         write(directory / path, content, mode=SECRET_MODE)
 
 
@@ -74,15 +112,22 @@ def _tm_key_files(pair: KeyPair) -> dict[Path, bytes]:
 
 
 def add_tm_key(directory: Path) -> None:
-    """Generates a TM key for an existing node that never had one, in a network that gets private transactions later.
-    Keeps the key of an earlier call."""
-    from quorumkit.model.tm_keys import generate_key_pair
+    """Generates a TM key for a node that has none. Keeps a key from the user or from an earlier call, and adds its
+    public half if that is missing.
 
-    # The public key is written last: without it, an earlier call was killed, and nobody knows the key.
-    if not (directory / TM_PUBLIC_KEY).exists():
-        private_directory(directory / TM_KEY.parent)
-        for path, content in _tm_key_files(generate_key_pair()).items():
-            write_atomic(directory / path, content, mode=SECRET_MODE)
+    Raises:
+        CorruptFileError: the private key that is there cannot be read.
+    """
+    from quorumkit.model.tm_keys import TmKeyError, generate_key_pair, pair_of_private_key
+
+    if (directory / TM_PUBLIC_KEY).exists():
+        return
+    try:
+        pair = pair_of_private_key(directory / TM_KEY) if (directory / TM_KEY).exists() else generate_key_pair()
+    except TmKeyError as error:
+        raise CorruptFileError(error.message, hint="move it away, and the node gets a new key") from None
+    files = {path: content for path, content in _tm_key_files(pair).items() if not (directory / path).exists()}
+    _write_files(directory, files, write_atomic)
 
 
 def load_identity(directory: Path, further: ExtraKeys | None = None) -> PublicIdentity:
@@ -261,8 +306,10 @@ class NodeSecrets:
     """Files of the client's extra keys, by path below the node's directory."""
 
 
-def generate_secrets(*, transaction_manager: bool = False, further: ExtraKeys | None = None) -> NodeSecrets:
-    """Generates new keys from the operating system's randomness. Thread-safe."""
+def generate_secrets(
+    *, transaction_manager: bool = False, further: ExtraKeys | None = None, password: str | None = None
+) -> NodeSecrets:
+    """Generates new keys from the operating system's randomness, and a password unless one is given. Thread-safe."""
     import coincurve
 
     tm_key = None
@@ -273,7 +320,7 @@ def generate_secrets(*, transaction_manager: bool = False, further: ExtraKeys | 
 
     nodekey = coincurve.PrivateKey()
     account = coincurve.PrivateKey()
-    password = secrets.token_urlsafe(32)
+    password = secrets.token_urlsafe(32) if password is None else password
     made = further.make() if further else None
     address = address_of(account.public_key.format(compressed=False)[1:]).hex()
     return NodeSecrets(

@@ -148,19 +148,25 @@ def load_public_key(path: Path) -> bytes:
 def load_key_pair(public_path: Path, private_path: Path, password: bytes | None = None) -> KeyPair:
     """Reads a key pair from two files. Raises TmKeyError naming the file if a file is unusable, or if the keys do not
     match."""
-    from nacl.bindings import crypto_scalarmult_base
-
     public = load_public_key(public_path)
-    try:
-        private = decode_private_key(_read(private_path), password)
-    except TmKeyError as error:
-        raise _about(private_path, error) from error
-    if crypto_scalarmult_base(private) != public:
+    pair = pair_of_private_key(private_path, password)
+    if pair.public != public:
         raise TmKeyError(
             f"{private_path}: not the private key of {public_path}",
             hint="publickeys and privatekeys in tm.conf must be in the same order",
         )
-    return KeyPair(public, private)
+    return pair
+
+
+def pair_of_private_key(path: Path, password: bytes | None = None) -> KeyPair:
+    """Reads a private key, and derives its public key. Raises TmKeyError naming the file."""
+    from nacl.bindings import crypto_scalarmult_base
+
+    try:
+        private = decode_private_key(_read(path), password)
+    except TmKeyError as error:
+        raise _about(path, error) from error
+    return KeyPair(crypto_scalarmult_base(private), private)
 
 
 def _unlock(data: Mapping[str, Any], password: bytes | None) -> bytes:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import uuid
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -12,7 +13,7 @@ from pathlib import Path
 
 from quorumkit.errors import CorruptFileError, UsageError
 from quorumkit.ethereum.accounts import AccountKey
-from quorumkit.ethereum.hashing import checksum_address
+from quorumkit.ethereum.hashing import checksum_address, keccak256
 from quorumkit.ethereum.keystores import STANDARD_SCRYPT_N, encrypt_key, opens
 from quorumkit.ethereum.mnemonics import WELL_KNOWN, checked_mnemonic, derivation_path, derived_keys, new_mnemonic
 from quorumkit.ethereum.rpc import quantity
@@ -31,20 +32,30 @@ def export_keystores(
     accounts: Sequence[DeveloperAccount], folder: Path, password: str, progress: Progress
 ) -> dict[str, Path]:
     """Writes a keystore (Web3 Secret Storage v3) for each account, with geth's file names. Keeps keystores that already
-    have this password, and encrypts others again. Returns the files by address."""
+    have this password, and encrypts its own earlier ones again. Returns the files by address.
+
+    Raises:
+        UsageError: another program has written an account's keystore, with another password.
+    """
     private_directory(folder)
     remove_leftovers(folder)
     written = {}
     for number, account in enumerate(accounts, start=1):
         digits = account.address.removeprefix("0x").lower()
         present = next(folder.glob(f"UTC--*--{digits}"), None)
+        # The ID marks the keystores that this function wrote.
+        own_id = str(uuid.UUID(bytes=keccak256(f"quorumkit {digits}".encode())[:16], version=4))
         if present is None or not _is_opened(present, password):
+            if present is not None and own_id.encode() not in present.read_bytes():
+                raise UsageError(
+                    f"{present} already exists, with another password", hint="name another directory, or move it away"
+                )
             if present is None:
                 stamp = datetime.now(UTC).strftime("%Y-%m-%dT%H-%M-%S.%f000Z")
                 present = folder / f"UTC--{stamp}--{digits}"
             # Standard scrypt cost, as a user's password may be guessable.
             keystore = encrypt_key(account.key.secret, password, address=digits, scrypt_n=STANDARD_SCRYPT_N)
-            write_atomic(present, json.dumps(keystore).encode(), mode=SECRET_MODE)
+            write_atomic(present, json.dumps(keystore | {"id": own_id}).encode(), mode=SECRET_MODE)
         written[account.address] = present
         progress("encrypting keys", number, len(accounts))
     return written

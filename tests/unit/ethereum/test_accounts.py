@@ -239,6 +239,14 @@ def test_keystores_are_written_once(
     assert json.loads(capsys.readouterr().out) == {"files": {ANVILS_FIRST: f"keys/{keystore.name}"}}
     assert keystore.read_bytes() == written
 
+    password.write_text("another")
+    assert run(export) == 0
+    assert decrypt_key(json.loads(keystore.read_bytes()), b"another") == bytes.fromhex(ANVILS_KEY[2:])
+    of_a_wallet = json.dumps(json.loads(written) | {"id": "3198bc9c-6672-4ab3-9995-4942343ae5b6"})
+    keystore.write_text(of_a_wallet)
+    assert run(export) == 2
+    assert keystore.read_text() == of_a_wallet
+
 
 def test_init_accepts_the_mnemonic_from_every_source(
     tmp_path: Path, capsys: Capture, monkeypatch: pytest.MonkeyPatch
