@@ -125,11 +125,11 @@ def test_commands_take_the_key_for_a_url_from_the_environment(network):
 
 @pytest.mark.skipif(not shutil.which("openssl"), reason="no openssl on PATH")
 def test_tls_is_switched_on_for_a_running_network(network):
-    def new_certificate(number):
+    def new_certificate(number, days=30):
         folder = network.node(number) / "tls"
         folder.mkdir(exist_ok=True)
         command = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=node"
-        command += " -addext subjectAltName=IP:127.0.0.1 -keyout tls.key -out tls.crt"
+        command += f" -days {days} -addext subjectAltName=IP:127.0.0.1 -keyout tls.key -out tls.crt"
         subprocess.run(command.split(), cwd=folder, check=True, capture_output=True)
         return ssl.create_default_context(cafile=folder / "tls.crt")
 
@@ -150,5 +150,10 @@ def test_tls_is_switched_on_for_a_running_network(network):
     assert "requires TLS" in post(plain, "eth_blockNumber")["error"]["message"]
     network.run("load", "--burst", "5")
 
-    second = new_certificate(1)
+    assert "certificate" not in network.run("status").out
+
+    second = new_certificate(1, days=13)
     eventually(lambda: answers(second), "the new certificate")
+    warning = "the certificate of its JSON-RPC expires on"
+    eventually(lambda: f"node1: {warning}" in network.run("status").out, "the warning")
+    assert warning in (network.path / ".state/logs/node1.log").read_text()

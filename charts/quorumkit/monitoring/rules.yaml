@@ -127,8 +127,10 @@ groups:
           description: That of {{ $labels.instance }}, against Prometheus' own. Have both follow NTP.
 
       - alert: QuorumkitCertificateEnds
-        expr: quorumkit_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
+        expr: |
+          (quorumkit_certificate_expiry_timestamp_seconds or quorumkit_rpc_certificate_expiry_timestamp_seconds)
+            - time() < 14 * 24 * 3600
         labels: {severity: warning}
         annotations:
           summary: 'a certificate of {{ $labels.node }} of {{ $labels.network }} ends in {{ $value | humanizeDuration }}'
-          description: Put the new one in its place and restart the node, before the others refuse it.
+          description: Put the new one in its place before others refuse it. That of the exchange needs a restart.

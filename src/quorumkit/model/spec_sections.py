@@ -20,7 +20,7 @@ from pydantic import (
 from quorumkit.ethereum.contracts import NAMES, predeploys
 from quorumkit.ethereum.hashing import checksum_address
 from quorumkit.model.engine import EngineProfile, engine_profile, kinds
-from quorumkit.model.rpc_access import JwtSpec, TlsSpec
+from quorumkit.model.rpc_access import MAX_LOGS, JwtSpec, PathPrefix, TlsSpec
 from quorumkit.model.values import (
     OneOf,
     Part,
@@ -132,6 +132,12 @@ class RpcSpec(StrictModel):
     """Additional host names of JSON-RPC, such as a reverse proxy's `rpc.example`. Requests with any other host name are
     refused, which stops web pages that point their own name at this machine (DNS rebinding). IP addresses and
     `localhost` always work."""
+    path_prefixes: tuple[PathPrefix, ...] = Field(default=(), strict=False)
+    """Paths below which JSON-RPC answers too, such as `/rpc` behind a reverse proxy that passes its path on. Only with
+    geth."""
+    max_logs: Annotated[int, BeforeValidator(parse_integer)] = Field(default=MAX_LOGS, ge=1, le=10**9)
+    """The number of logs that `eth_getLogs` returns for a range of blocks, and their size at 2 KiB each. A query for
+    more gets an error that suggests a smaller range; a query for one block is always answered. Only with geth."""
     developer: bool = False
     """Whether developer tools on this machine work without further settings: WebSocket is served, and web pages that
     this machine serves may call JSON-RPC. Only with runtime `process` and generated keys, where new networks have it by
@@ -181,9 +187,11 @@ def arguments_problem(engine: EngineSpec, profile: EngineProfile) -> str | None:
 
 
 def access_problem(rpc: RpcSpec, profile: EngineProfile) -> str | None:
-    """The first error in the settings for API keys and TLS; None if there is none."""
-    if rpc.is_protected and profile.ipc == profile.client_ipc:  # the client serves JSON-RPC itself
-        return f"rpc.{'api_keys' if rpc.api_keys else 'tls'}: not with {profile.kind}; use engine.kind geth"
+    """The first error in the settings of the JSON-RPC server; None if there is none."""
+    if profile.ipc == profile.client_ipc:  # the client serves JSON-RPC itself
+        for field in ("api_keys", "tls", "path_prefixes", "max_logs"):
+            if getattr(rpc, field) != RpcSpec.model_fields[field].default:
+                return f"rpc.{field}: not with {profile.kind}; use engine.kind geth"
     if rpc.jwt and not rpc.api_keys:
         return "rpc.jwt: needs `api_keys: true`, which makes the nodes require a key or token"
     return None

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from quorumkit.engines.base import Binary, Engine
 from quorumkit.engines.geth_common.engine import FORKS, POOL_FLAGS, PRICE_HISTORY, GethEngine, alloc_of, dialled_first
-from quorumkit.engines.geth_common.json_rpc import NO_PORTS, json_rpc_server
+from quorumkit.engines.geth_common.json_rpc import NO_PORTS, json_rpc_server, json_rpc_tasks
 from quorumkit.model.engine import GenesisContent
 
 if TYPE_CHECKING:
@@ -99,7 +99,7 @@ class CliqueEngine(GethEngine):
             *POOL_FLAGS,
             *(*NO_PORTS, "--rpc.enabledeprecatedpersonal", *record.engine.flags),
         ]
-        return [self._client(command), json_rpc_server(binary, record, self)]
+        return [self._client(command), json_rpc_server(binary, record, self), *json_rpc_tasks(record)]
 
     def _flags(self, record: NodeRecord) -> list[str]:
         """Returns the flags for geth and all its forks."""
@@ -107,6 +107,9 @@ class CliqueEngine(GethEngine):
             *("--config", "geth.toml", "--datadir", "data", "--ipcpath", str(self.client_ipc)),
             *("--networkid", str(record.chain_id), "--nat", "none", "--syncmode", "full"),
             *("--gcmode", "archive" if record.engine.state == "archive" else "full"),
+            # Otherwise a pruned node finds only the transactions of its last 2,350,000 blocks by hash. The client
+            # indexes older blocks again by itself. All versions know this name of the flag.
+            *(("--txlookuplimit", "0") if record.engine.state == "pruned" else ()),
             # The account must be unlocked to seal and to send transactions; `open_account` does so over the unix
             # socket. Over HTTP it can then only pay for transactions.
             "--allow-insecure-unlock",

@@ -15,7 +15,7 @@ from quorumkit.engines.transaction_managers import TM_SOCKET
 from quorumkit.model.api_keys import API_KEYS_NAME
 
 if TYPE_CHECKING:
-    from quorumkit.engines.process_spec import ProcessSpec
+    from quorumkit.engines.process_spec import ProcessSpec, TaskSpec
     from quorumkit.model.network import Node
     from quorumkit.model.node_record import NodeRecord, TmRecord
     from quorumkit.model.rpc_access import AccessRecord
@@ -104,6 +104,8 @@ def json_rpc_server(
             *(("--free-gas",) if record.free_gas else ()),
             *(_private_flags(record.tm) if record.tm else ()),
             *(_access_flags(record.access) if record.access else ()),
+            *(f"--path-prefix={path}" for path in record.server.path_prefixes),
+            f"--max-logs={record.server.max_logs}",
             *filter(_RPC_SERVER_FLAGS.fullmatch, record.engine.client_arguments),
         ),
         ready=LogReadinessProbe(lambda line: line.startswith("INFO ready")),
@@ -116,11 +118,24 @@ def json_rpc_server(
     )
 
 
+def json_rpc_tasks(record: NodeRecord) -> list[TaskSpec]:
+    """Returns the tasks that accompany the JSON-RPC server."""
+    if record.access is None or record.access.tls is None:
+        return []
+    from quorumkit.engines.geth_common.certificate import watch_certificate
+    from quorumkit.engines.process_spec import TaskSpec
+
+    return [TaskSpec(name="certificate", run=watch_certificate, title="watch of the certificate", after=("rpc",))]
+
+
 def _access_flags(access: AccessRecord) -> list[str]:
     """Returns the flags for API keys, tokens and TLS."""
     flags = [f"--api-keys={API_KEYS_NAME}"] if access.api_keys else []
     if jwt := access.jwt:
         flags += [f"--jwt-issuer={jwt.issuer}", f"--jwt-audience={jwt.audience}", f"--jwks-url={jwt.jwks_url}"]
+        flags += [f"--jwt-audience-claim={jwt.audience_claim}", f"--jwt-scope-prefix={jwt.scope_prefix}"]
+        flags += [f"--jwt-scope-claim={claim}" for claim in jwt.scope_claims]
+        flags += [f"--jwks-ca={jwt.ca}"] if jwt.ca else []
     if tls := access.tls:
         flags += [f"--tls-cert={tls.certificate}", f"--tls-key={tls.key}"]
     return flags
