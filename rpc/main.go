@@ -44,6 +44,7 @@ type options struct {
 	batch         methods.BatchLimits
 	maxBodyMiB    int64
 	rangeLimit    uint64
+	maxLogs       int
 	pool          overload.Limits
 	privateState  private.Settings
 	rulesContract common.Address
@@ -66,6 +67,7 @@ func parseFlags(args []string) (o options) {
 	f.IntVar(&o.batch.MaxResponseSize, "rpc.batch-response-max-size", 25_000_000, "maximum size of a batch's response, in bytes")
 	f.Int64Var(&o.maxBodyMiB, "rpc.http-body-limit", 5, "maximum size of an HTTP request, in MiB")
 	f.Uint64Var(&o.rangeLimit, "rpc.rangelimit", 0, "geth's limit for the blocks of a log query; 0 means no limit")
+	f.IntVar(&o.maxLogs, "max-logs", 0, "maximum number of logs of a query for several blocks; 0 means no limit")
 	f.StringVar(&o.logIndex, "log-index", "", "the directory of an index that replaces geth's log index; all blocks must be final")
 	f.IntVar(&o.pool.Pending, "max-pending", 0, "geth's limit for transactions that can run; 0 forwards all transactions")
 	f.IntVar(&o.pool.Queued, "max-queued", 0, "geth's limit for transactions that wait for an earlier nonce")
@@ -100,7 +102,7 @@ func run(ctx context.Context, o options) error {
 		return err
 	}
 	client := geth.NewClient(o.geth)
-	client.RangeLimit = o.rangeLimit
+	client.RangeLimit, client.MaxLogs = o.rangeLimit, o.maxLogs
 	if o.freeGas && o.signer != "" {
 		client.Signer = geth.NewClient(o.signer)
 	}
@@ -138,9 +140,9 @@ func run(ctx context.Context, o options) error {
 		} else {
 			defer stop()
 			client.LogIndex = index
-			table.IndexFilterLogs()
 		}
 	}
+	table.IndexFilterLogs()
 	modules := splitList(o.modules)
 	if o.privateState.Manager != "" {
 		var stop func()

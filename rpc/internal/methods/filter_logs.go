@@ -31,7 +31,7 @@ type longFilter struct {
 	expires time.Time
 }
 
-// IndexFilterLogs makes eth_getFilterLogs use the log index, as eth_getLogs does.
+// IndexFilterLogs makes eth_getFilterLogs use the log index and the limit for logs, as eth_getLogs does.
 func (t *Table) IndexFilterLogs() {
 	f := &longFilters{geth: t.geth, byID: map[string]longFilter{}}
 	t.Add("eth_newFilter", Method{Amend: f.remember})

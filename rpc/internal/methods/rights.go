@@ -67,7 +67,7 @@ func Authorize(key *auth.Key, right auth.Right) error {
 }
 
 func lacksRight(key *auth.Key, right auth.Right) error {
-	return jsonrpc.Errorf(CodeUnauthorized, "the key %s lacks the right %q; nothing was done", key.Name, right)
+	return jsonrpc.Errorf(CodeUnauthorized, "%s; nothing was done", key.Lacks(right))
 }
 
 // Require returns an error if the key of a request's client lacks a right that the request needs beyond its method's right.

@@ -12,7 +12,14 @@ from quorumkit.cli.output import is_terminal, print_done, print_json, print_line
 from quorumkit.model.consensus import address_to_vote_for, consensus_of
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.network import Network
-from quorumkit.model.node_status import NodeStatus, clock_words, fault_words, names_by_key, private_words
+from quorumkit.model.node_status import (
+    NodeStatus,
+    certificate_words,
+    clock_words,
+    fault_words,
+    names_by_key,
+    private_words,
+)
 from quorumkit.model.spec import NetworkSpec, dashboard_access, dashboard_endpoint, gateway_url
 from quorumkit.model.values import format_ether
 
@@ -93,6 +100,13 @@ def show_started(statuses: Sequence[NodeStatus]) -> None:
         [[s.name, s.role, s.state, _or_dash(s.block), _or_dash(s.peers), s.rpc_url] for s in statuses],
     )
     _show_tm_keys(statuses)
+    _show_certificates(statuses)
+
+
+def _show_certificates(statuses: Sequence[NodeStatus]) -> None:
+    """Prints the warnings about the certificates of JSON-RPC."""
+    for text, names in _by_text((each.name, text) for each in statuses for text in certificate_words(each)).items():
+        print_line(f"{', '.join(names)}: {text}")
 
 
 def _show_tm_keys(statuses: Sequence[NodeStatus]) -> None:
@@ -159,6 +173,7 @@ def show_statuses(spec: NetworkSpec, statuses: Sequence[NodeStatus], *, as_json:
             print_line(f"{status.name}: injected fault: {fault_words(status.faults)} (quorumkit fault heal)")
     for text, names in _by_text((status.name, clock_words(status)) for status in statuses).items():
         print_line(f"{', '.join(names)}: {text}")
+    _show_certificates(statuses)
     keys = names_by_key(statuses)
     for text, names in _by_text((each.name, text) for each in statuses for text in private_words(each, keys)).items():
         print_line(f"{', '.join(names)}: {text}")

@@ -7,7 +7,15 @@ from dataclasses import asdict, dataclass
 from typing import Any, Literal
 
 from quorumkit.model.consensus import consensus_of
-from quorumkit.model.node_status import NodeStatus, State, clock_words, fault_words, names_by_key, private_words
+from quorumkit.model.node_status import (
+    NodeStatus,
+    State,
+    certificate_words,
+    clock_words,
+    fault_words,
+    names_by_key,
+    private_words,
+)
 from quorumkit.operations.nodes import validators_up
 from quorumkit.util.reporting import one_line
 
@@ -124,6 +132,7 @@ def _faults(status: NodeStatus, highest: int, down: int) -> list[str]:
         found.append(f"injected fault: {fault_words(status.faults)}")
     if clock := clock_words(status):
         found.append(clock)
+    found += certificate_words(status)
     waits_for = status.figures.get("waits_for")
     if waits_for and waits_for != status.error:
         found.append(f"waiting for a block: {waits_for}")

@@ -21,7 +21,7 @@ from quorumkit.model.node_record import (
     TmRecord,
     record_bytes,
 )
-from quorumkit.model.rpc_access import AccessRecord
+from quorumkit.model.rpc_access import AccessRecord, ServerRecord
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.util.files import to_json
 
@@ -50,6 +50,7 @@ def record_of(network: Network, node: Node) -> NodeRecord:
         public=spec.is_public(node.ordinal),
         denied=node.ordinal in spec.nodes.denied,
         access=_access(spec, node),
+        server=ServerRecord(path_prefixes=spec.rpc.path_prefixes, max_logs=spec.rpc.max_logs),
         engine=EngineRecord(
             kind=spec.engine.kind,
             version=client.version,
@@ -105,10 +106,8 @@ def _client_path(spec: NetworkSpec) -> str | None:
 
 
 def _access(spec: NetworkSpec, node: Node) -> AccessRecord | None:
-    rpc, jwt = spec.rpc, spec.rpc.jwt
-    if jwt:
-        audience = jwt.audience.replace("{network}", spec.name).replace("{node}", node.name)
-        jwt = jwt.model_copy(update={"audience": audience})
+    rpc = spec.rpc
+    jwt = rpc.jwt.for_node(spec.name, node.name) if rpc.jwt else None
     return AccessRecord(api_keys=rpc.api_keys, jwt=jwt, tls=rpc.tls) if rpc.is_protected else None
 
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass, field, fields, replace
-from datetime import datetime
+from datetime import UTC, datetime
 from typing import Any, Literal
 
 from quorumkit.model.consensus import address_to_vote_for
@@ -186,6 +187,31 @@ def clock_words(status: NodeStatus) -> str | None:
         f"{text} which never goes back: synchronize all machines with NTP. "
         "Until the clock is right, blocks are slightly slower"
     )
+
+
+CERTIFICATE_EXPIRY = "rpc_certificate_expiry_timestamp_seconds"
+"""Figure of a node with TLS: the time at which the certificate that its JSON-RPC serves expires."""
+CERTIFICATE_PROBLEM = "rpc_certificate_problem"
+"""Figure of the same node: the reason why it does not serve the certificate in its files."""
+
+CERTIFICATE_NOTICE = 14 * 24 * 3600
+"""Seconds before the end of a certificate from which a node warns."""
+
+
+def expiry_words(expires: float, *, now: float) -> str | None:
+    """A warning that the certificate of JSON-RPC has expired or soon will; None if there is more time."""
+    if expires - now > CERTIFICATE_NOTICE:
+        return None
+    when = f"{datetime.fromtimestamp(expires, UTC):%Y-%m-%d %H:%M} UTC"
+    what = f"expires on {when}" if expires > now else f"expired on {when}, so clients refuse it"
+    return f"the certificate of its JSON-RPC {what}: replace its files, which needs no restart"
+
+
+def certificate_words(status: NodeStatus) -> list[str]:
+    """Returns warnings about the certificate of a node's JSON-RPC."""
+    expires, problem = status.figures.get(CERTIFICATE_EXPIRY), status.figures.get(CERTIFICATE_PROBLEM)
+    ending = expiry_words(expires, now=time.time()) if isinstance(expires, int) and expires > 0 else None
+    return [text for text in (ending, problem and f"{problem}; the previous certificate stays in use") if text]
 
 
 HALTED = "halted_because"

@@ -39,6 +39,7 @@ BFT_FIGURES = {
     "consensus_step": "propose",
     "empty_block_period_seconds": 60,
     "private_block": 201,
+    "rpc_certificate_expiry_timestamp_seconds": 2_000_000_000,
     "private_catching_up": 0,
     "private_not_compared": 0,
     "stopped_private_contracts": {"0xc0": 150},

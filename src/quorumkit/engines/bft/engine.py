@@ -38,7 +38,7 @@ from quorumkit.engines.geth_common.engine import (
     GethEngine,
     dialled_first,
 )
-from quorumkit.engines.geth_common.json_rpc import NO_PORTS, PRIVATE_STATE, json_rpc_server
+from quorumkit.engines.geth_common.json_rpc import NO_PORTS, PRIVATE_STATE, json_rpc_server, json_rpc_tasks
 from quorumkit.engines.geth_common.log_messages import exit_reason, is_hang_message
 from quorumkit.engines.process_spec import (
     HttpReadinessProbe,
@@ -396,6 +396,7 @@ def node_processes(
             unlink_first=(RPC_SOCKET,),
         ),
         json_rpc_server,
+        *json_rpc_tasks(record),
     ]
 
 
