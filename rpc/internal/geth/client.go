@@ -33,6 +33,8 @@ type Client struct {
 	Signer *Client
 	// RangeLimit is geth's limit for the blocks of a log query, or 0 if geth has no limit.
 	RangeLimit uint64
+	// MaxLogs is the number of logs that a client's query for several blocks may have, or 0 for any number.
+	MaxLogs int
 	// LogIndex replaces geth's own log index, if it is set.
 	LogIndex LogIndex
 	// OnAccepted receives each transaction that geth accepts from SendRawTransaction, if it is set.

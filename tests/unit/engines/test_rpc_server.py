@@ -15,6 +15,7 @@ from quorumkit.engines.bft.bridge.engine_api import BEACON_ROOT
 from quorumkit.engines.bft.cometbft_files import CAUGHT_UP, COMMITTED_FILE, GETH_IPC
 from quorumkit.engines.node_files import record_of
 from quorumkit.engines.process_spec import ProcessSpec, client_of
+from quorumkit.errors import SpecError
 from support.fake_geth import FakeGeth
 from support.samples import planned, spec_of
 from support.waiting import until
@@ -38,6 +39,45 @@ def test_rpc_server_has_the_ports_and_geth_has_none(consensus: str) -> None:
     assert ("--open-once" in given) == ("--signer" in given) == (consensus == "bft")
     assert set(arguments[1:]) <= set(server.argv), "the server gets geth's settings"
     assert server.after == (), "it binds its port at once, before another program does"
+
+
+def command_lines(consensus: str, **fields: Any) -> dict[str, str]:
+    """Returns the command lines of a node's processes, by name."""
+    network = planned(spec_of(1, consensus={"kind": consensus}, **fields))
+    record = record_of(network, network.node(1))
+    parts = engine_of(record).processes(Binary(Path("geth"), "", "", helpers=COMETBFT), record)
+    return {part.name: " ".join(part.argv) for part in parts if isinstance(part, ProcessSpec)}
+
+
+@pytest.mark.parametrize(("consensus", "flag"), [("bft", "--history.transactions 0"), ("clique", "--txlookuplimit 0")])
+def test_geth_gets_the_engine_settings_and_indexes_all_transactions(consensus: str, flag: str) -> None:
+    line = command_lines(consensus, engine={"state": "pruned", "cache": 300, "verbosity": 4})["geth"]
+    assert "--cache 300 --verbosity 4" in line
+    assert flag in line
+
+
+def test_rpc_server_gets_the_providers_claims_with_the_nodes_names() -> None:
+    jwt = {"issuer": "i", "jwks_url": "https://id.example", "scope_claims": ["roles", "access.{node}.roles"]}
+    jwt |= {"scope_prefix": "{network}/", "audience_claim": "client_id", "ca": "ca.crt"}
+    line = command_lines("bft", rpc={"api_keys": True, "jwt": jwt, "path_prefixes": ["/rpc/"], "max_logs": 7})["rpc"]
+    assert {
+        *("--jwt-scope-claim=roles", "--jwt-scope-claim=access.node1.roles", "--jwt-scope-prefix=bank/"),
+        *("--jwt-audience=bank/node1", "--jwt-audience-claim=client_id", "--jwks-ca=ca.crt"),
+        *("--path-prefix=/rpc", "--max-logs=7"),
+    } <= set(line.split())
+
+
+def test_record_without_new_settings_has_only_the_fields_of_earlier_releases() -> None:
+    network = planned(spec_of(1, rpc={"api_keys": True, "jwt": {"issuer": "i", "jwks_url": "https://id.example"}}))
+    written = record_of(network, network.node(1)).model_dump()
+    assert set(written["access"]["jwt"]) == {"issuer", "jwks_url", "audience"}
+    assert "server" not in written
+
+
+@pytest.mark.parametrize("path", ["rpc", "/", "/a b", "/a?b", "/a/../b", "/private/a", "/graphql"])
+def test_path_prefix_is_a_plain_path_of_its_own(path: str) -> None:
+    with pytest.raises(SpecError, match=r"rpc\.path_prefixes"):
+        spec_of(1, rpc={"path_prefixes": [path]})
 
 
 class TaskContext:
