@@ -36,6 +36,25 @@ paths:
         "421": { $ref: "#/components/responses/Refused" }
         "422": { $ref: "#/components/responses/Refused" }
         "429": { $ref: "#/components/responses/Refused" }
+  /v1/join:
+    post:
+      summary: Asks the validator that issued an invitation for the settings, or redeems the invitation
+      description: Sealed like /v1/pull, but with the invitation's secret in place of the join secret.
+      security: [{ joinSecret: [] }]
+      requestBody:
+        required: true
+        content:
+          application/octet-stream:
+            schema: { type: string, format: binary, contentEncoding: sealed JoinRequest }
+      responses:
+        "200":
+          description: A JoinAnswer, sealed.
+          headers:
+            Quorumkit-Answer: { $ref: "#/components/headers/QuorumkitAnswer" }
+          content:
+            application/octet-stream:
+              schema: { type: string, format: binary, contentEncoding: sealed JoinAnswer }
+        4XX: { $ref: "#/components/responses/Refused" }
 components:
   securitySchemes:
     joinSecret:
@@ -67,7 +86,9 @@ components:
         to: { type: integer, minimum: 1, maximum: 2000, description: The ordinal of the receiving node. }
         terms:
           type: object
-          description: The sender's shared settings, to name differences.
+          description: >
+            The sender's shared settings, to name differences. The entry `welcomes` is the digest of its welcomes, and
+            tells that it can read the last three fields of PullAnswer, which earlier releases refuse.
           additionalProperties: { type: [integer, string] }
         stage: { enum: [documents, reports, commitments, members] }
         want: { type: array, items: { type: integer, minimum: 1, maximum: 2000 }, default: [] }
@@ -75,6 +96,7 @@ components:
         wait: { type: number, minimum: 0, maximum: 20, default: 0, description: Seconds. }
         membership: { type: string, default: "", description: Digest of the changes since the genesis was agreed. }
         take_in: { type: boolean, default: false, description: Whether the raft cluster must add the sender's client. }
+        welcome: { $ref: "#/components/schemas/Signed", description: The sender's Welcome; only after `not_invited`. }
     PullAnswer:
       type: object
       additionalProperties: false
@@ -92,17 +114,60 @@ components:
         locked: { type: boolean }
         membership: { type: string }
         taken_in: { type: [string, "null"], description: What the raft cluster returned for the sender's client. }
+        welcomes: { type: array, items: { $ref: "#/components/schemas/Signed" }, description: If the digests differ. }
+        validators:
+          type: object
+          description: The ordinals of the chain's validators by enode key, for a node that has no chain yet.
+          additionalProperties: { type: integer }
+        redeeming: { type: boolean, description: Whether the node is about to give out the next ordinal. }
+    JoinRequest:
+      type: object
+      additionalProperties: false
+      properties:
+        enode_key: { type: [string, "null"], description: The node's key if it has one, to repeat a redemption. }
+        document: { $ref: "#/components/schemas/Signed", description: The node's Document; it redeems the invitation. }
+    JoinAnswer:
+      type: object
+      additionalProperties: false
+      required: [text, signature]
+      properties:
+        text: { type: string, description: JoinDetails as JSON. }
+        signature: { type: string, description: As in Signed, by the invitation's issuer; KIND is `join answer 1`. }
+    JoinDetails:
+      type: object
+      additionalProperties: false
+      required: [name, ordinal, spec]
+      properties:
+        name: { type: string }
+        ordinal: { type: integer }
+        spec: { type: string, description: The shared settings, as YAML. }
+        replaces: { type: boolean, description: Whether the node replaces a lost one. }
+        secret: { type: [string, "null"], description: The join secret in base64; only after the redemption. }
+        lock: { type: [object, "null"], description: The issuer's lock.json; only after the redemption. }
+        members: { type: [object, "null"], description: The issuer's members.json; only after the redemption. }
+    Welcome:
+      description: A validator's statement that a node is a member, and has this name.
+      type: object
+      additionalProperties: false
+      required: [genesis, ordinal, enode_key, by]
+      properties:
+        format: { const: 1 }
+        genesis: { type: string, pattern: "^[0-9a-f]{64}$" }
+        ordinal: { type: integer, minimum: 1, maximum: 2000 }
+        enode_key: { type: string, pattern: "^[0-9a-f]{128}$" }
+        name: { type: string, description: Missing for a node that joined with the join secret. }
+        by: { type: string, pattern: "^[0-9a-f]{128}$", description: The enode key of the signing validator. }
     Signed:
       type: object
       additionalProperties: false
       required: [text, signature]
       properties:
-        text: { type: string, maxLength: 3000, description: Canonical JSON of a Document, Commitment or Admission. }
+        text: { type: string, maxLength: 3000, description: Canonical JSON of one of the signed messages. }
         signature:
           type: string
           description: >
             secp256k1 (DER, hex) over SHA-256 of `quorumkit KIND`, a line feed, and the text; KIND is `document 1`,
-            `commitment 1` or `admission 2`.
+            `commitment 1`, `admission 2` or `welcome 1`.
     Document:
       description: Public identity and addresses of a node.
       type: object
@@ -192,5 +257,8 @@ components:
             - shared_key
             - replaced
             - not_admitted
+            - not_invited
+            - invitation
+            - expelled
         message: { type: string }
         hint: { type: [string, "null"] }

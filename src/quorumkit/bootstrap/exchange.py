@@ -12,18 +12,19 @@ import hashlib
 import json
 import time
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
 
 from quorumkit.bootstrap.agreement import Agreement, Genesis
+from quorumkit.bootstrap.approval import Replacement, replace
 from quorumkit.bootstrap.collect import DocumentCollector
 from quorumkit.bootstrap.http_api import ExchangeClient, ExchangeServer
-from quorumkit.bootstrap.local_node import ErrorReports, LocalNode, LoggedErrors
-from quorumkit.bootstrap.maintain import ClientRunner, MembershipUpdater, NodeFileUpdater
-from quorumkit.bootstrap.membership import UNKNOWN_ADDRESS, ApprovalCount, Membership
+from quorumkit.bootstrap.inviting import Inviter
+from quorumkit.bootstrap.local_node import ErrorReports, LocalNode, LoggedErrors, own_identity
+from quorumkit.bootstrap.maintain import ChainReader, ClientRunner, MembershipUpdater, NodeFileUpdater
+from quorumkit.bootstrap.membership import UNKNOWN_ADDRESS, Membership
 from quorumkit.bootstrap.messages import (
-    Admission,
+    WELCOMES_TERM,
     Commitment,
     PullAnswer,
     PullRequest,
@@ -31,29 +32,17 @@ from quorumkit.bootstrap.messages import (
     VerifiedDocument,
     check,
     digest_of,
-    sign,
 )
+from quorumkit.bootstrap.node_chain import NodeChain
 from quorumkit.bootstrap.settings import ExchangeSettings, Resolver
 from quorumkit.bootstrap.store import ExchangeStore
 from quorumkit.engines.node_files import render_genesis
-from quorumkit.errors import CorruptFileError, NodeError, QuorumkitError
-from quorumkit.model.consensus import consensus_of
+from quorumkit.errors import NodeError, QuorumkitError
 from quorumkit.model.drift import drift_of
 from quorumkit.model.network import Network, NodeEndpoints, node_name, plan
 from quorumkit.model.node_keys import (
-    KEYSTORE,
-    NODEKEY,
-    PASSWORD,
-    TM_KEY,
-    TM_PUBLIC_KEY,
-    ExtraKeys,
     PublicIdentity,
-    add_tm_key,
-    generate_secrets,
-    load_identity,
-    write_secrets,
 )
-from quorumkit.model.node_record import RECORD_NAME, read_record
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.values import chain_id_too_large
 from quorumkit.node.log import ErrorReporter, restart_on_error
@@ -80,12 +69,13 @@ class Exchange:
         set_waiting: Callable[[str], None],
         files_changed: Callable[[], None],
         client: ClientRunner | None = None,
+        chain: ChainReader | None = None,
         reporter: ErrorReports | None = None,
         clock: Callable[[], float] = time.time,
     ) -> None:
         """`set_waiting` receives a text that says what the node waits for. `files_changed` is called when the node's
         files were written again. `client` runs the node's client; it is None in measurements, which have no client.
-        `reporter` receives unexpected errors.
+        `chain` reads that client's chain. `reporter` receives unexpected errors.
 
         Raises:
             UsageError: a setting is wrong.
@@ -97,14 +87,16 @@ class Exchange:
                 None, [chain_id_too_large(settings.spec.chain_id), *settings.spec.genesis.mistyped_accounts]
             ):
                 log("WARN", problem)
-        settings.names.check(settings.spec.nodes.total)
+        if not settings.names.is_empty or not (locked or settings.ordinal == settings.spec.nodes.total == 1):
+            settings.names.check(settings.spec.nodes.total)  # a sole founder asks nobody, and a member has documents
         self.locked = asyncio.Event()
         self.port: int | None = None
         self._settings = settings
         self._directory = directory
-        self._runner = client
+        self._runner, self._chain = client, chain
         reporter = reporter or LoggedErrors(log)
         keys = read_join_secret(settings.secret)
+        self._secret = settings.secret.read_bytes()
         resolver = Resolver(settings.hosts_file)
         self._server_tls = settings.tls.server() if settings.tls else None
         client_tls = settings.tls.client() if settings.tls else None
@@ -116,6 +108,7 @@ class Exchange:
         self._file_updater = NodeFileUpdater(self._local, resolver, files_changed=files_changed)
         self._collector: DocumentCollector | None = None
         self._updater: MembershipUpdater | None = None
+        self._inviter: Inviter | None = None
 
     async def run(self) -> None:
         """Runs the exchange until it is cancelled. It can be run again.
@@ -138,17 +131,36 @@ class Exchange:
                 local.log("INFO", f"exchange of {local.name} listens on {self._settings.bind.host}:{self.port}")
                 if self._updater is None:
                     self._updater = await self._until_locked()
+                elif not self._updater.is_member:
+                    await self._updater.until_member()
+                self._inviter = self._server.invited = Inviter(local, self._updater, self._secret)
                 await self._updater.run(self.locked)
         finally:
             await self.client.close()
 
-    async def replace(self, name: str) -> Replacement:
+    @property
+    def inviter(self) -> Inviter:
+        """This node's invitations. For this node's operator only.
+
+        Raises:
+            NodeError: the node is no member yet.
+        """
+        if self._inviter is None:
+            raise NodeError(f"{self._local.name} has not agreed on the network with the other nodes yet")
+        return self._inviter
+
+    def open_replacements(self) -> list[dict[str, Any]]:
+        """Returns the replacements that some validators have signed, but not enough."""
+        found = self._updater.membership.admissions.open_replacements() if self._updater else []
+        return [{"name": node_name(ordinal), "enode_key": key, **count.to_json()} for ordinal, key, count in found]
+
+    async def replace(self, name: str, enode_key: str | None = None) -> Replacement:
         """Signs the replacement of a node by the identity that now answers at its name. For this node's operator only.
 
         Raises:
             NodeError: see `replace`.
         """
-        return await replace(self._local, self._updater, name)
+        return await replace(self._local, self._updater, name, enode_key)
 
     def set_peer_access(self, name: str, *, allowed: bool) -> None:
         """Allows or denies another node as a peer of this node, now and after restarts. With this node's own name,
@@ -162,6 +174,8 @@ class Exchange:
         ordinal = next((each for each in range(1, max_ordinal + 1) if node_name(each) == name), None)
         if ordinal is None:
             raise NodeError(f"{name}: not a name of a node in this network, or the nodes have not agreed yet")
+        if allowed and self._updater and ordinal in self._updater.membership.expelled:
+            raise NodeError(f"{name} was expelled by the validators, which cannot be undone")
         self._file_updater.denied = (
             self._file_updater.denied - {ordinal} if allowed else self._file_updater.denied | {ordinal}
         )
@@ -181,8 +195,7 @@ class Exchange:
                 "misdirected", f"{source}: the request is for {node_name(request.to)}, but this is {local.name}"
             )
         if self._updater is not None:
-            if self._updater.membership.offer(verified, source=source, latest=local.latest):
-                self._updater.members_changed(sender)
+            await self._updater.take_sender(verified, request.welcome, source=source)
         elif self._collector is not None:
             self._collector.take_document(verified, source=source, terms=request.terms)
         local.heard.setdefault(sender, asyncio.Event()).set()
@@ -199,12 +212,20 @@ class Exchange:
             if agreement.genesis and request.genesis and request.genesis != agreement.genesis.digest:
                 answer["documents"] = agreement.received.documents_of(agreement.ordinals)
         updater = self._updater
+        newer: dict[str, Any] = {}  # fields that only nodes which know invitations can read
         membership = updater.membership if updater else None
         if updater is not None and membership is not None:
             answer["admissions"] = membership.admissions.signed
             if request.stage == "members" and request.membership != membership.digest:
                 answer["documents"] = membership.documents
                 updater.sync_soon(sender)
+            if WELCOMES_TERM in request.terms:
+                newer["redeeming"] = updater.redeeming
+                if answer["documents"]:
+                    newer["validators"] = membership.admissions.chain_validators or {}
+                if request.terms[WELCOMES_TERM] != membership.welcomes.digest:
+                    newer["welcomes"] = membership.welcomes.signed
+                    updater.sync_soon(sender)
         local.keep_date()
         return PullAnswer(
             sender=local.own.signed,
@@ -215,6 +236,7 @@ class Exchange:
             locked=membership is not None,
             membership=membership.digest if membership else "",
             taken_in=await updater.admit_peer(sender) if request.take_in and updater else None,
+            **newer,
         )
 
     def refused(self, refusal: Refusal, *, source: str) -> None:
@@ -240,6 +262,8 @@ class Exchange:
         for problem in invalid:
             local.log("WARN", problem)
         local.membership = membership
+        joined = local.store.read_joined()
+        replaces = joined is not None and joined.replaces
         local.agreement = Agreement(
             local.own,
             total=settings.spec.nodes.total,
@@ -248,27 +272,31 @@ class Exchange:
             derive=lambda identities: derive_genesis(settings.spec, identities),
             committed=own.genesis if own else None,
             documents=documents,
-            joins=bool(membership and membership.is_replaced(settings.ordinal)),
+            joins=replaces or bool(membership and membership.is_replaced(settings.ordinal)),
         )
         if own:
             local.agreement.commit(check(Commitment, own.signed, source="own commitment"), own.signed)
         self._collector = DocumentCollector(local)
-        self._updater = self._resume(membership) if membership else None
+        self._updater = self._resume(membership, replaces=replaces) if membership else None
 
-    def _resume(self, membership: Membership) -> MembershipUpdater:
-        """Continues with the lock from the disk. No other node is needed for this."""
+    def _resume(self, membership: Membership, *, replaces: bool) -> MembershipUpdater:
+        """Continues with the lock from the disk. No other node is needed for this, unless the node was invited to
+        replace a lost one (`replaces`), and the validators have not approved that yet."""
         local = self._local
         for signed in membership.lock.commitments:
             local.agreement.commit(check(Commitment, signed, source="lock"), signed)
         if local.agreement.genesis is None or local.agreement.genesis.digest != membership.lock.genesis:
             raise other_genesis(self._settings.spec, self._directory, nodes=membership.total)
-        existing = membership.current.get(local.ordinal)
-        if existing is None or not existing.document.same_identity(local.own.document):
+        updater = MembershipUpdater(local, membership, self._file_updater, self._runner, self._chain)
+        if not updater.is_member:
+            if replaces and local.own.document.enode_key not in membership.admissions.retired:
+                return updater
             raise NodeError(
                 f"{local.name}: its keys differ from the identity that the nodes agreed on",
                 hint="restore the keys from a backup, or empty the node's directory and replace it: quorumkit node "
                 "replace",
             )
+        existing = membership.current[local.ordinal]
         if existing.document.addresses == local.own.document.addresses and existing.document.revision <= local.latest:
             local.own = existing
         else:
@@ -279,7 +307,7 @@ class Exchange:
                 local.store.write_members(membership)  # without the invalid entries
             except OSError as error:  # a full disk, for example: the old file is still readable at the next start
                 local.log("WARN", f"{error.filename}: {error.strerror or error}")
-        return MembershipUpdater(local, membership, self._file_updater, self._runner)
+        return updater
 
     async def _until_locked(self) -> MembershipUpdater:
         """Waits for the lock and writes it to the disk."""
@@ -287,7 +315,7 @@ class Exchange:
         assert self._collector is not None
         lock = await self._collector.until_locked()
         membership = Membership(lock, validators=self._settings.spec.nodes.validators)
-        updater = MembershipUpdater(local, membership, self._file_updater, self._runner)
+        updater = MembershipUpdater(local, membership, self._file_updater, self._runner, self._chain)
         if local.agreement.joins:
             # Write the lock only once this node is a member. If it is killed before, it starts from the beginning.
             local.membership = membership
@@ -299,47 +327,6 @@ class Exchange:
         local.log("INFO", f"{local.name} {how}: {local.agreement.total} nodes, genesis {lock.genesis[:16]}…")
         local.notify()
         return updater
-
-
-_LOST_KEY = "restore it from a backup, or empty the node's directory and replace the node: quorumkit node replace"
-
-
-def own_identity(
-    directory: Path, *, locked: bool, transaction_manager: bool = False, further: ExtraKeys | None = None
-) -> PublicIdentity:
-    """Loads the node's identity from its directory. The first start generates it, with a TM key if the node needs one.
-
-    The nodekey is written last. So if it is missing, no other node knows the identity yet, and the files of an
-    interrupted first start are generated again.
-
-    Raises:
-        CorruptFileError: keys are damaged, or missing although the node is locked.
-    """
-    if (directory / NODEKEY).exists():
-        if transaction_manager and (directory / RECORD_NAME).exists() and read_record(directory).tm is None:
-            add_tm_key(directory)  # private transactions were switched on since the last start
-        identity = load_identity(directory, further)
-        if transaction_manager and identity.tm_key is None:
-            raise CorruptFileError(
-                f"{directory / TM_KEY}: the transaction manager's key is missing",
-                hint=_LOST_KEY,
-            )
-        return identity
-    if locked:
-        raise CorruptFileError(
-            f"{directory / NODEKEY}: the nodekey is missing, but the node is a member of an existing network",
-            hint=_LOST_KEY,
-        )
-    (directory / PASSWORD).unlink(missing_ok=True)
-    for leftover in (directory / KEYSTORE).glob("*"):
-        leftover.unlink()
-    # A member that comes from another network puts its transaction manager's key files here before the first start.
-    has_tm_key = transaction_manager and (directory / TM_PUBLIC_KEY).exists()
-    secrets = generate_secrets(transaction_manager=transaction_manager and not has_tm_key, further=further)
-    for path in secrets.further:
-        (directory / path).unlink(missing_ok=True)
-    write_secrets(directory, secrets)
-    return load_identity(directory, further) if has_tm_key else secrets.identity
 
 
 def derive_genesis(spec: NetworkSpec, identities: Sequence[PublicIdentity]) -> Genesis:
@@ -380,132 +367,6 @@ def other_genesis(spec: NetworkSpec, directory: Path, *, nodes: int) -> NodeErro
     return NodeError(fields or "the settings result in another genesis than the network's", hint=_HINT)
 
 
-# `quorumkit node replace`: at its operator's request, a validator signs that a new identity replaces a node.
-#
-# A node never signs because of a message from the exchange. The validators send each other their signatures. When more
-# than half of the current validators have signed the same replacement, each node applies it by itself (`membership`).
-
-
-@dataclass(frozen=True)
-class Replacement:
-    """Progress of the replacement of one node."""
-
-    name: str
-    identity: PublicIdentity
-    """The new identity."""
-    standing: ApprovalCount
-    counts: bool
-    """Whether the signature of the node that ran the command counts, because it is a current validator."""
-    former: tuple[str, ...] = ()
-    """Validator addresses of the node's previous identities, as far as this node knows them."""
-
-    def to_json(self) -> dict[str, Any]:
-        return {
-            "name": self.name,
-            "enode_key": self.identity.enode_key,
-            "account": self.identity.account,
-            "replaced": self.standing.complete,
-            "signed": [node_name(ordinal) for ordinal in self.standing.signed],
-            "missing": [node_name(ordinal) for ordinal in self.standing.missing],
-            "needed": self.standing.needed,
-            "counts": self.counts,
-            "former": list(self.former),
-        }
-
-
-async def replace(local: LocalNode, updater: MembershipUpdater | None, name: str) -> Replacement:
-    """Signs the replacement of a node by the identity that now answers at its name. Signs only if this node is a
-    current validator. Returns the progress of the replacement.
-
-    Raises:
-        NodeError: there is no such node, its identity has not changed, or it does not answer.
-    """
-    members = updater.membership if updater else None
-    ordinal = next((n for n in members.current if node_name(n) == name), None) if members else None
-    if updater is None or members is None or ordinal is None:
-        raise NodeError(f"{name}: not a member of this network", hint="`quorumkit status` lists the members")
-    if ordinal == local.ordinal:
-        raise NodeError(f"{name}: a node cannot replace itself", hint="run the command through another node")
-    verified = await _new_document(local, members, ordinal)
-    new = verified.document
-    # Fetch the other validators' signatures first, so that all sign the same replacement.
-    await updater.sync_all()
-    step = members.admissions.last(ordinal)
-    current = members.current[ordinal].document
-    old = members.holder(ordinal)
-    if old == new.enode_key and step is not None:
-        old = step.old
-    elif old == new.enode_key and current.same_identity(new):
-        raise NodeError(f"{name}: its identity has not changed", hint="there is nothing to replace")
-    if old is None or old == new.enode_key:
-        raise NodeError(
-            f"{name}: its nodekey is unchanged, but its account or another key is not",
-            hint="restore them from a backup; or empty the node's directory, start the node and try again",
-        )
-    address_of = consensus_of(local.settings.spec.consensus.kind).validator_address
-    held = {
-        address_of(one.document.identity).lower()
-        for one in (members.current[ordinal], *members.lock.documents[ordinal - 1 : ordinal])
-    }
-    former = tuple(sorted(held - {address_of(new.identity).lower()}))
-    counts = local.own.document.enode_key in members.admissions.current_validators
-    before = members.approvals(ordinal, old, new.enode_key)
-    if step is not None and old == step.old and before.complete:  # lets an interrupted command finish
-        return Replacement(name, new.identity, before, counts, former)
-    if counts:
-        last = max(members.admissions.revision_of(local.own.document.enode_key, ordinal), step.latest if step else 0)
-        admission = Admission(
-            genesis=members.lock.genesis,
-            ordinal=ordinal,
-            old=old,
-            enode_key=new.enode_key,
-            revision=max(local.now(), last + 1),
-            by=local.own.document.enode_key,
-        )
-        if local.ordinal not in before.signed:
-            members.admit(sign(admission, local.nodekey()), source=name, latest=local.latest)
-    approvals = members.approvals(ordinal, old, new.enode_key)
-    if approvals.complete:
-        with local.refusals_logged(name):  # a refusal must not stop us from storing and sending the signatures
-            members.offer(verified, source=name, latest=local.latest)
-        local.log("WARN", f"{name} was replaced: its identity is now {new.enode_key[:16]}…")
-    else:
-        local.log(
-            "WARN",
-            f"{name}: {len(approvals.signed)} of {approvals.needed} signatures for its replacement by "
-            f"{new.enode_key[:16]}…",
-        )
-    updater.members_changed()
-    return Replacement(name, new.identity, approvals, counts, former)
-
-
-async def _new_document(local: LocalNode, members: Membership, ordinal: int) -> VerifiedDocument:
-    """Returns the document of the node that answers at a member's name, if that node can replace the member.
-
-    Raises:
-        NodeError: no node answers, or the node that answers cannot replace the member.
-    """
-    name = node_name(ordinal)
-    try:
-        answer = await local.pull(ordinal, "documents")
-        verified = local.verified(answer.sender, name)
-    except QuorumkitError as error:
-        raise NodeError(
-            f"{name}: no answer from the new node: {error.message}", hint="start the new node first, then try again"
-        ) from None
-    new = verified.document
-    if new.ordinal != ordinal:
-        raise NodeError(
-            f"{name}: {node_name(new.ordinal)} answers at that name", hint="check the nodes' names and addresses"
-        )
-    if members.has_keys_of_member(new):
-        raise NodeError(
-            f"{name}: has the account or a key of another node",
-            hint="empty its directory, start the node and try again",
-        )
-    return verified
-
-
 # The extension for nodes without shared storage: they agree on the genesis and keep their members in sync.
 
 
@@ -537,6 +398,7 @@ class IdentityExchange:
             set_waiting=node.set_waiting,
             files_changed=node.reload,
             client=node,
+            chain=NodeChain(node),
             reporter=node.reporter,
         )
         self._exchange, self._reporter = exchange, node.reporter
@@ -547,18 +409,28 @@ class IdentityExchange:
         node.certificate = settings.tls.certificate if settings.tls else None
 
     def methods(self, node_of: Callable[[str], Node]) -> Methods:
-        return {"node_replace": self._replace, "node_let_in": self._let_in}
+        exchange = self._exchange
+        return {
+            "node_replace": self._replace,
+            "node_replacements": lambda name=None: exchange.open_replacements(),
+            "node_let_in": self._let_in,
+            "node_invite": lambda name, member, seconds, replaces: exchange.inviter.invite(
+                member, seconds, replaces=replaces
+            ),
+            "node_invitations": lambda name: exchange.inviter.list_all(),
+            "node_revoke": lambda name, which: exchange.inviter.revoke(which),
+        }
 
     async def run(self) -> None:
         await keep_exchanging(self._exchange, self._reporter)
 
-    async def _replace(self, name: str) -> dict[str, Any]:
+    async def _replace(self, name: str, enode_key: str | None = None) -> dict[str, Any]:
         """Signs for the new identity of a node that lost its keys. Returns the progress of the replacement.
 
         Raises:
             NodeError: the exchange refuses.
         """
-        return (await self._exchange.replace(name)).to_json()
+        return (await self._exchange.replace(name, enode_key)).to_json()
 
     def _let_in(self, name: str, allowed: bool) -> None:
         """Allows or denies another node as a peer of this node; see `Exchange.set_peer_access`.

@@ -15,9 +15,21 @@ from typing import Any, Protocol
 import aiohttp
 from aiohttp import web
 from aiohttp.abc import AbstractResolver, ResolveResult
-from pydantic import ValidationError
+from pydantic import BaseModel, ValidationError
 
-from quorumkit.bootstrap.messages import PULL_PATH, ErrorAnswer, PullAnswer, PullRequest, parse
+from quorumkit.bootstrap.messages import (
+    JOIN_PATH,
+    MAX_WAIT,
+    PULL_PATH,
+    ErrorAnswer,
+    JoinAnswer,
+    JoinRequest,
+    Model,
+    PullAnswer,
+    PullRequest,
+    parse,
+    to_wire,
+)
 from quorumkit.bootstrap.settings import ANSWER_TIMEOUT, CONNECT_TIMEOUT, Resolver
 from quorumkit.errors import PortError, QuorumkitError
 from quorumkit.util.addresses import Endpoint
@@ -32,6 +44,7 @@ from quorumkit.util.sealed_http import (
     Nonces,
     Refusal,
     check_ticket,
+    key_id_in,
     open_answer,
     open_request,
     seal_answer,
@@ -90,27 +103,31 @@ class ExchangeClient:
         """
         keys = self._keys_of.pop(to, self._keys)
         try:
-            answer = await self._pull(to, request, keys)
+            answer = await self._post(to, PULL_PATH, request, PullAnswer, keys, wait=request.wait)
         except RefusedError as error:
             if error.code != "wrong_secret" or keys.as_text is None:
                 raise
             keys = keys.as_text
-            answer = await self._pull(to, request, keys)
+            answer = await self._post(to, PULL_PATH, request, PullAnswer, keys, wait=request.wait)
         if keys is not self._keys:
             self._keys_of[to] = keys
         return answer
 
-    async def _pull(self, to: Endpoint, request: PullRequest, keys: JoinKeys) -> PullAnswer:
+    async def join(self, to: Endpoint, request: JoinRequest) -> JoinAnswer:
+        """Sends an invited node's request; this client must have the invitation's keys. Raises the errors of `pull`."""
+        return await self._post(to, JOIN_PATH, request, JoinAnswer, self._keys, wait=MAX_WAIT)
+
+    async def _post(
+        self, to: Endpoint, path: str, request: BaseModel, kind: type[Model], keys: JoinKeys, *, wait: float
+    ) -> Model:
         scheme = "https" if self._tls else "http"
-        header, body, nonce = seal_request(
-            keys, "POST", PULL_PATH, request.model_dump_json().encode(), now=self._clock()
-        )
+        header, body, nonce = seal_request(keys, "POST", path, to_wire(request), now=self._clock())
         headers = {"Authorization": header, "Content-Type": CONTENT_TYPE}
-        timeout = aiohttp.ClientTimeout(total=request.wait + ANSWER_TIMEOUT, sock_connect=CONNECT_TIMEOUT)
+        timeout = aiohttp.ClientTimeout(total=wait + ANSWER_TIMEOUT, sock_connect=CONNECT_TIMEOUT)
         self.requests += 1
         try:
             async with self._connected().post(
-                f"{scheme}://{to}{PULL_PATH}", data=body, headers=headers, timeout=timeout, allow_redirects=False
+                f"{scheme}://{to}{path}", data=body, headers=headers, timeout=timeout, allow_redirects=False
             ) as response:
                 proof = response.headers.get(ANSWER_HEADER)
                 answer = await _bounded(response, str(to))
@@ -133,7 +150,7 @@ class ExchangeClient:
         content = open_answer(keys, status, nonce, proof, answer, source=str(to))
         if status != 200:
             raise _refusal(content, str(to), authentic=True)
-        return parse(PullAnswer, content, source=str(to))
+        return parse(kind, content, source=str(to))
 
     async def close(self) -> None:
         if self._session is not None:
@@ -215,7 +232,7 @@ def _reason(error: Any) -> str:
     return one_line(os.strerror(inner) if inner else str(error) or type(error).__name__, max_length=120).lower()
 
 
-# The exchange's HTTP server: one route, for nodes that know the join secret.
+# The exchange's HTTP server: one route for nodes that know the join secret, and one for invited nodes.
 #
 # The server checks a request's header before it reads the body. So a client without the secret costs only one line of
 # HTTP and one HMAC, and is disconnected. The server has no access to private keys: it sends only signed messages.
@@ -255,6 +272,20 @@ class ExchangeHandler(Protocol):
         ...
 
 
+class JoinHandler(Protocol):
+    """Answers the requests of invited nodes."""
+
+    def keys_of(self, key_id: str | None) -> JoinKeys | None:
+        """Returns the keys of the invitation with this key id, if this node has issued it."""
+        ...
+
+    async def answer(self, key_id: str, request: JoinRequest, *, source: str) -> JoinAnswer:
+        """Raises:
+        Refusal: the request is authentic, but refused.
+        """
+        ...
+
+
 class ExchangeServer:
     """Serves one node's exchange."""
 
@@ -267,6 +298,8 @@ class ExchangeServer:
         self._members = RateLimiter(_MEMBER_RATE, _MEMBER_BURST)
         self._refused = RateLimiter(_MEMBER_RATE, _MEMBER_BURST)
         self._guard: LimitedServer
+        self.invited: JoinHandler | None = None
+        """Set once this node can redeem invitations."""
 
     @contextlib.asynccontextmanager
     async def listening(self, bind: Endpoint, tls: ssl.SSLContext | None = None) -> AsyncIterator[int]:
@@ -300,23 +333,20 @@ class ExchangeServer:
             return _plain(STATUS[refusal.code], refusal.code, refusal.message.removeprefix(f"{source}: "))
 
     async def _accept(self, request: web.BaseRequest, source: str) -> web.Response:
-        if request.path != PULL_PATH:
+        path = request.path
+        if path not in (PULL_PATH, JOIN_PATH):
             return self._refuse_path(404, "not found", request, source)
         if request.method != "POST":
             return self._refuse_path(405, "only POST", request, source)
         header = request.headers.get("Authorization", "")
-        keys = self._keys.for_request(header)
-        ticket = check_ticket(keys, "POST", PULL_PATH, header, now=self._clock(), nonces=self._nonces, source=source)
+        keys = self._keys.for_request(header) if path == PULL_PATH else self._invitation_keys(header, source)
+        ticket = check_ticket(keys, "POST", path, header, now=self._clock(), nonces=self._nonces, source=source)
         self._guard.trust(request.protocol)
         body = await self._body(request, source)
-        content = open_request(keys, "POST", PULL_PATH, ticket, body, source=source)
+        content = open_request(keys, "POST", path, ticket, body, source=source)
         try:
-            pull = parse(PullRequest, content, source=source)
-            # Limit by the proven key: anyone with the secret could put a new text into any other field each time.
-            if not self._members.take(self._handler.identify(pull, source=source), time.monotonic()):
-                raise Refusal("too_many", f"{source}: more requests than a node needs")
-            answer = await self._handler.answer(pull, source=source)
-            status, content = 200, answer.model_dump_json().encode()
+            answer = await (self._pull(content, source) if path == PULL_PATH else self._join(keys, content, source))
+            status, content = 200, to_wire(answer)
         except Refusal as refusal:
             self._handler.refused(refusal, source=source)
             if not self._refused.take(source, time.monotonic()):
@@ -325,6 +355,27 @@ class ExchangeServer:
             status, content = STATUS[refusal.code], json.dumps(problem).encode()
         proof, body = seal_answer(keys, status, ticket.nonce, content)
         return web.Response(status=status, body=body, headers={ANSWER_HEADER: proof, "Content-Type": CONTENT_TYPE})
+
+    async def _pull(self, content: bytes, source: str) -> BaseModel:
+        pull = parse(PullRequest, content, source=source)
+        # Limit by the proven key: anyone with the secret could put a new text into any other field each time.
+        self._limit(self._handler.identify(pull, source=source), source)
+        return await self._handler.answer(pull, source=source)
+
+    async def _join(self, keys: JoinKeys, content: bytes, source: str) -> BaseModel:
+        assert self.invited is not None
+        self._limit(keys.key_id, source)
+        return await self.invited.answer(keys.key_id, parse(JoinRequest, content, source=source), source=source)
+
+    def _limit(self, sender: str, source: str) -> None:
+        if not self._members.take(sender, time.monotonic()):
+            raise Refusal("too_many", f"{source}: more requests than a node needs")
+
+    def _invitation_keys(self, header: str, source: str) -> JoinKeys:
+        keys = self.invited.keys_of(key_id_in(header)) if self.invited else None
+        if keys is None:
+            raise Refusal("invitation", f"{source}: this node does not know the invitation")
+        return keys
 
     async def _body(self, request: web.BaseRequest, source: str) -> bytes:
         length = request.content_length

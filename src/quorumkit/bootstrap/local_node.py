@@ -16,6 +16,7 @@ from quorumkit.bootstrap.membership import Membership
 from quorumkit.bootstrap.messages import (
     AHEAD,
     MAX_NODES,
+    WELCOMES_TERM,
     Document,
     PullAnswer,
     PullRequest,
@@ -31,8 +32,22 @@ from quorumkit.bootstrap.messages import (
 from quorumkit.bootstrap.settings import LOG_REPEATED_INTERVAL, ExchangeSettings, shared_settings
 from quorumkit.bootstrap.store import ExchangeStore
 from quorumkit.engines.transaction_managers import tm_url
+from quorumkit.errors import CorruptFileError
 from quorumkit.model.network import node_name
-from quorumkit.model.node_keys import NODEKEY, PublicIdentity
+from quorumkit.model.node_keys import (
+    KEYSTORE,
+    NODEKEY,
+    PASSWORD,
+    TM_KEY,
+    TM_PUBLIC_KEY,
+    ExtraKeys,
+    PublicIdentity,
+    add_tm_key,
+    generate_secrets,
+    load_identity,
+    write_secrets,
+)
+from quorumkit.model.node_record import RECORD_NAME, read_record
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.reporting import LogFunction, one_line
 from quorumkit.util.sealed_http import Refusal
@@ -123,11 +138,12 @@ class LocalNode:
             UnreachableError, RefusedError, Refusal: see `ExchangeClient.pull`.
         """
         self.keep_date()
-        genesis = self.agreement.genesis
+        genesis, members = self.agreement.genesis, self.membership
+        welcomes = {WELCOMES_TERM: members.welcomes.digest} if members and stage == "members" else {}
         request = PullRequest(
             sender=self.own.signed,
             to=ordinal,
-            terms=self.terms,
+            terms={**self.terms, **welcomes},
             stage=stage,
             want=list(want),
             genesis=genesis.digest if genesis else None,
@@ -135,16 +151,26 @@ class LocalNode:
             membership=membership,
             take_in=take_in,
         )
-        return await self.client.pull(self._endpoint(ordinal), request)
-
-    def _endpoint(self, ordinal: int) -> Endpoint:
-        endpoint = self.settings.names.endpoint(ordinal)
-        if endpoint is None and self.membership and ordinal in self.membership.current:
-            document = self.membership.current[ordinal].document
-            endpoint = Endpoint(document.host, document.exchange_port)
+        endpoint = self.endpoint(ordinal)
         if endpoint is None:
             raise UnreachableError("it is not in the peer list")
-        return endpoint
+        try:
+            return await self.client.pull(endpoint, request)
+        except RefusedError as error:
+            welcome = members.welcomes.signed_of(self.ordinal) if members else None
+            if error.code != "not_invited" or welcome is None:
+                raise
+            return await self.client.pull(endpoint, request.model_copy(update={"welcome": welcome}))
+
+    def endpoint(self, ordinal: int) -> Endpoint | None:
+        """Returns the endpoint of another node's exchange: from the peer list or prefix, or else from its document. An
+        invited node is in no list."""
+        members = self.membership
+        listed = None if members and members.is_invited(ordinal) else self.settings.names.endpoint(ordinal)
+        if listed is None and members and ordinal in members.current:
+            document = members.current[ordinal].document
+            return Endpoint(document.host, document.exchange_port)
+        return listed
 
     def sign_document(self, identity: PublicIdentity) -> None:
         """Signs the node's document."""
@@ -166,38 +192,16 @@ class LocalNode:
                 self.membership.offer(self.own, source=self.name, latest=self.latest)
 
     def _document(self, revision: int) -> VerifiedDocument:
-        settings, identity = self.settings, self._identity
-        assert identity is not None
-        document = Document(
-            ordinal=settings.ordinal,
-            revision=revision,
-            host=settings.host,
-            p2p_port=settings.p2p_port,
-            exchange_port=settings.bind.port,
-            enode_key=identity.enode_key,
-            account=identity.account,
-            tm_key=identity.tm_key,
-            further_keys=dict(identity.further_keys) or None,
-            key_proofs=self._key_proofs(identity),
-            tm_url=tm_url(Endpoint(settings.host, settings.tm_bind.port)) if settings.tm_bind else None,
-            chain_id=settings.spec.chain_id,
-            spec=digest_of(self.terms),
-            **fields_of_ports(settings.ports),
-        )
-        return VerifiedDocument(document, sign(document, self.nodekey()))
-
-    def _key_proofs(self, identity: PublicIdentity) -> dict[str, str] | None:
-        """Returns the proofs for the node's further keys. Returns None if the members agreed on this node's document
-        without proofs, so that nodes with an older version, which do not know proofs, still accept the document."""
-        further = self.settings.spec.engine_profile.further_keys
+        """Leaves out the proofs of further keys if the members agreed on this node's document without them, so that
+        nodes with an older version, which do not know proofs, still accept the document."""
+        assert self._identity is not None
         known = self.membership.current.get(self.ordinal) if self.membership else None
-        if further is None or (known is not None and known.document.key_proofs is None):
-            return None
-        return dict(further.prove(self.directory, key_message(identity.enode_key)))
+        proofs = known is None or known.document.key_proofs is not None
+        return signed_document(self.settings, self.directory, self._identity, revision=revision, proofs=proofs)
 
     def nodekey(self) -> bytes:
         """Reads the nodekey from the disk for each signature, so that it does not stay in memory."""
-        return bytes.fromhex((self.directory / NODEKEY).read_text(encoding="ascii").strip())
+        return _nodekey(self.directory)
 
     def verified(self, signed: Signed, source: str) -> VerifiedDocument:
         """Verifies a document and returns it. Known documents are not verified again.
@@ -244,6 +248,8 @@ class LocalNode:
         unproven = "" if error.authentic else " (without proof of the join secret)"
         hint = f" ({error.hint})" if error.hint else ""
         self.refusal = f"{name} refuses this node{unproven}: {error.message}{hint}"
+        if error.code == "expelled" and error.authentic:  # the chain cannot tell a node that was away any more
+            self.reporter.note("membership", f"{name} says that the validators have expelled this node")
         self.log_throttled(f"refused by {error.code}", name, self.refusal)
 
     def log_refusal(self, refusal: Refusal, source: str) -> None:
@@ -261,6 +267,75 @@ class LocalNode:
             self._logged.clear()
         self._logged[what, source] = now, 0
         self.log("WARN", text + (f" [repeated {count} times since]" if count else ""))
+
+
+_LOST_KEY = "restore it from a backup, or empty the node's directory and replace the node: quorumkit node replace"
+
+
+def own_identity(
+    directory: Path, *, locked: bool, transaction_manager: bool = False, further: ExtraKeys | None = None
+) -> PublicIdentity:
+    """Loads the node's identity from its directory. The first start generates it, with a TM key if the node needs one.
+
+    The nodekey is written last. So if it is missing, no other node knows the identity yet, and the files of an
+    interrupted first start are generated again.
+
+    Raises:
+        CorruptFileError: keys are damaged, or missing although the node is locked.
+    """
+    if (directory / NODEKEY).exists():
+        if transaction_manager and (directory / RECORD_NAME).exists() and read_record(directory).tm is None:
+            add_tm_key(directory)  # private transactions were switched on since the last start
+        identity = load_identity(directory, further)
+        if transaction_manager and identity.tm_key is None:
+            raise CorruptFileError(
+                f"{directory / TM_KEY}: the transaction manager's key is missing",
+                hint=_LOST_KEY,
+            )
+        return identity
+    if locked:
+        raise CorruptFileError(
+            f"{directory / NODEKEY}: the nodekey is missing, but the node is a member of an existing network",
+            hint=_LOST_KEY,
+        )
+    (directory / PASSWORD).unlink(missing_ok=True)
+    for leftover in (directory / KEYSTORE).glob("*"):
+        leftover.unlink()
+    # A member that comes from another network puts its transaction manager's key files here before the first start.
+    has_tm_key = transaction_manager and (directory / TM_PUBLIC_KEY).exists()
+    secrets = generate_secrets(transaction_manager=transaction_manager and not has_tm_key, further=further)
+    for path in secrets.further:
+        (directory / path).unlink(missing_ok=True)
+    write_secrets(directory, secrets)
+    return load_identity(directory, further) if has_tm_key else secrets.identity
+
+
+def signed_document(
+    settings: ExchangeSettings, directory: Path, identity: PublicIdentity, *, revision: int, proofs: bool = True
+) -> VerifiedDocument:
+    """Signs the document of the node in this directory; with `proofs`, it proves that it owns its further keys."""
+    further = settings.spec.engine_profile.further_keys
+    document = Document(
+        ordinal=settings.ordinal,
+        revision=revision,
+        host=settings.host,
+        p2p_port=settings.p2p_port,
+        exchange_port=settings.bind.port,
+        enode_key=identity.enode_key,
+        account=identity.account,
+        tm_key=identity.tm_key,
+        further_keys=dict(identity.further_keys) or None,
+        key_proofs=dict(further.prove(directory, key_message(identity.enode_key))) if further and proofs else None,
+        tm_url=tm_url(Endpoint(settings.host, settings.tm_bind.port)) if settings.tm_bind else None,
+        chain_id=settings.spec.chain_id,
+        spec=digest_of(shared_settings(settings.spec)),
+        **fields_of_ports(settings.ports),
+    )
+    return VerifiedDocument(document, sign(document, _nodekey(directory)))
+
+
+def _nodekey(directory: Path) -> bytes:
+    return bytes.fromhex((directory / NODEKEY).read_text(encoding="ascii").strip())
 
 
 # Unexpected errors in handling one peer: they are logged with their traceback, and the node program continues.

@@ -14,15 +14,18 @@ from collections.abc import Callable, Collection
 from typing import Protocol
 
 from quorumkit.bootstrap.collect import blocks
+from quorumkit.bootstrap.confirming import confirm_members
 from quorumkit.bootstrap.http_api import RefusedError, UnreachableError
 from quorumkit.bootstrap.local_node import LocalNode, report_errors
 from quorumkit.bootstrap.membership import UNKNOWN_ADDRESS, Membership, joined_peer_ordinals
-from quorumkit.bootstrap.messages import PullAnswer
+from quorumkit.bootstrap.messages import PullAnswer, Signed, VerifiedDocument
 from quorumkit.bootstrap.settings import (
     ABSENT_AFTER,
+    EXPULSION_INTERVAL,
     FIRST_RESOLVE_INTERVAL,
     LATE_LOOKUP_TIMEOUT,
     RESOLVE_INTERVAL,
+    SYNC_ALL_TIMEOUT,
     SYNC_INTERVAL,
     SYNC_PAUSE,
     Resolver,
@@ -33,7 +36,7 @@ from quorumkit.engines.base import engine_of
 from quorumkit.engines.node_files import keeping, render_genesis, render_node
 from quorumkit.errors import QuorumkitError, UsageError
 from quorumkit.model.consensus import consensus_of
-from quorumkit.model.network import Network, NodeEndpoints, node_name, peer_ordinals
+from quorumkit.model.network import Network, NodeEndpoints, node_name
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.files import write_if_changed
 from quorumkit.util.sealed_http import Refusal
@@ -61,13 +64,33 @@ class ClientRunner(Protocol):
         ...
 
 
+class ChainReader(Protocol):
+    """Tells what the validators have decided on the chain."""
+
+    async def validators(self) -> tuple[int, Collection[str]] | None:
+        """Returns the client's latest block and the validators' addresses at it, in lower case; None if unknown."""
+        ...
+
+    def expelled(self) -> Collection[int]:
+        """Returns the ordinals of the expelled nodes, as far as the client knows them now."""
+        ...
+
+
 class MembershipUpdater:
     """Keeps one node's members in sync with the other nodes after the lock."""
 
     def __init__(
-        self, local: LocalNode, membership: Membership, file_updater: NodeFileUpdater, runner: ClientRunner | None
+        self,
+        local: LocalNode,
+        membership: Membership,
+        file_updater: NodeFileUpdater,
+        runner: ClientRunner | None,
+        chain: ChainReader | None = None,
     ) -> None:
         self.membership = membership
+        self.redeeming = False
+        """Whether this node is about to give the next ordinal to an invited node."""
+        self._chain = chain
         self._local = local
         self._file_updater = file_updater
         self._runner = runner
@@ -78,6 +101,9 @@ class MembershipUpdater:
         """Runs until cancelled. Sets `locked` when the files that the client needs for its start are written."""
         membership, local = self.membership, self._local
         self._file_updater.own_key = local.own.document.enode_key
+        membership.needs_welcome = local.settings.spec.admission == "invitation"
+        if confirm_members(local, membership):
+            local.store.write_members(membership)
         await self._file_updater.write_files(membership, first=not locked.is_set())
         locked.set()
         if membership.changed:
@@ -87,6 +113,55 @@ class MembershipUpdater:
             group.create_task(self._file_updater.run(membership))
             group.create_task(self._sync())
             group.create_task(self._keep_admitted())
+            group.create_task(self._follow_expulsions())
+
+    @property
+    def is_member(self) -> bool:
+        """Whether this node has its ordinal. False while it waits to replace a lost node."""
+        existing = self.membership.current.get(self._local.ordinal)
+        return existing is not None and existing.document.same_identity(self._local.own.document)
+
+    async def read_validators(self) -> None:
+        """Takes the present validators from the chain. Call it before any signature is counted or given."""
+        membership = self.membership
+        found = await self._chain.validators() if self._chain else None
+        addresses: Collection[str] = ()
+        if found is not None and found[0] >= membership.block:  # a client that catches up reports former validators
+            membership.block, addresses = found
+        changed = self._use_validators(addresses)
+        if confirm_members(self._local, membership) or changed:
+            self.members_changed()
+
+    def _use_validators(self, addresses: Collection[str]) -> bool:
+        """Counts the members with these addresses as the validators, or the same ones as before if there are none.
+        Expelled members never count. Returns whether anything changed."""
+        membership, admissions = self.membership, self.membership.admissions
+        address_of = consensus_of(self._local.settings.spec.consensus.kind).validator_address
+        on_chain = {
+            verified.document.enode_key: ordinal
+            for ordinal, verified in membership.current.items()
+            if addresses and address_of(verified.document.identity).lower() in addresses
+        }
+        validators = {
+            key: ordinal
+            for key, ordinal in (on_chain or admissions.current_validators).items()
+            if ordinal not in membership.expelled and key not in admissions.retired
+        }
+        if validators == admissions.current_validators:
+            return False
+        admissions.use_validators(validators)
+        return True
+
+    async def _follow_expulsions(self) -> None:
+        """Shuts out the nodes that the validators expel, now and after restarts."""
+        membership = self.membership
+        while self._chain is not None:
+            if new := set(self._chain.expelled()) - membership.expelled:
+                membership.expelled |= new
+                self._use_validators(())
+                self._local.log("WARN", f"the validators have expelled {format_nodes(sorted(new))}")
+                self.members_changed()
+            await asyncio.sleep(EXPULSION_INTERVAL)
 
     async def until_member(self) -> None:
         """Waits until a joining node is admitted. The node gets the current members from another node, which gets this
@@ -111,6 +186,22 @@ class MembershipUpdater:
                 f"waiting for the other nodes to admit this node{f'; {local.refusal}' if local.refusal else ''}"
             )
             await asyncio.sleep(back_off.next())
+
+    async def take_sender(self, verified: VerifiedDocument, welcome: Signed | None, *, source: str) -> None:
+        """Takes the document that another node sent with its request, and its welcome if it sent that too.
+
+        Raises:
+            Refusal: expelled; and see `Membership.welcome` and `Membership.offer`.
+        """
+        membership, ordinal = self.membership, verified.document.ordinal
+        if ordinal in membership.expelled:
+            raise Refusal("expelled", f"{source}: the validators have expelled this node")
+        if welcome is not None:
+            await self.read_validators()
+            if membership.welcome(welcome, source=source):
+                self.members_changed(ordinal)
+        if membership.offer(verified, source=source, latest=self._local.latest):
+            self.members_changed(ordinal)
 
     async def admit_peer(self, ordinal: int) -> str | None:
         """Adds another node to the member list through this node's client. Returns the text that the other node's
@@ -152,7 +243,7 @@ class MembershipUpdater:
         """Stores the members, and starts the update of the node's files, its peers and the other nodes."""
         local, membership = self._local, self.membership
         local.store.write_members(membership)
-        if membership.holder(local.ordinal) not in (None, local.own.document.enode_key):
+        if local.own.document.enode_key in membership.admissions.retired:
             text = "the validators replaced this node by another identity"
             local.reporter.note("membership", text)
             local.log_throttled("replaced", local.name, f"{text}: the other nodes refuse it from now on")
@@ -161,7 +252,9 @@ class MembershipUpdater:
             others = joined_peer_ordinals(local.ordinal, membership.total)
         else:
             others = [block.sources[0] for block in blocks(local.ordinal, membership.total)]
-        self._unsynced |= {ordinal for ordinal in others if ordinal != source}
+        if source is None:  # invited nodes are not in the ring, so the node with the news tells them itself
+            others += filter(membership.is_invited, membership.current)
+        self._unsynced |= set(others) - {source, local.ordinal} - membership.expelled
         local.notify()
 
     def sync_soon(self, ordinal: int) -> None:
@@ -188,30 +281,36 @@ class MembershipUpdater:
             if not await wait_for_event(change, SYNC_INTERVAL * random.uniform(0.7, 1.3)):  # noqa: S311
                 self._unsynced |= set(self._others_at_random()[:1])
 
-    async def _try_to_sync(self, ordinal: int) -> None:
+    async def _try_to_sync(self, ordinal: int) -> PullAnswer | None:
         local, name = self._local, node_name(ordinal)
         with report_errors(local.reporter, f"the exchange with {name}"):
             try:
-                await self.sync_with(ordinal)
+                return await self.sync_with(ordinal)
             except UnreachableError:
                 pass
             except RefusedError as error:
                 local.note_refused(ordinal, error)
             except Refusal as refusal:
                 local.log_refusal(refusal, name)
+        return None
 
-    async def sync_all(self, concurrency: int = 16) -> None:
-        """Syncs with all nodes of the genesis that answer: together they know all signatures."""
-        semaphore = asyncio.Semaphore(concurrency)
+    async def sync_all(self, concurrency: int = 16) -> list[PullAnswer]:
+        """Syncs with all established nodes that answer within `SYNC_ALL_TIMEOUT`: together they know all signatures.
+        Returns their answers."""
+        semaphore, answers = asyncio.Semaphore(concurrency), []
 
         async def one(ordinal: int) -> None:
             async with semaphore:
-                await self._try_to_sync(ordinal)
+                if answer := await self._try_to_sync(ordinal):
+                    answers.append(answer)
 
-        genesis = [ordinal for ordinal in self._others_at_random() if ordinal <= self.membership.total]
-        await asyncio.gather(*(one(ordinal) for ordinal in genesis))
+        await self.read_validators()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(SYNC_ALL_TIMEOUT):
+                await asyncio.gather(*map(one, filter(self._is_established, self._others_at_random())))
+        return answers
 
-    async def sync_with(self, ordinal: int) -> None:
+    async def sync_with(self, ordinal: int) -> PullAnswer:
         """Fetches the members from another node and merges them into this node's.
 
         Raises:
@@ -219,14 +318,24 @@ class MembershipUpdater:
         """
         local, membership = self._local, self.membership
         self._synced[ordinal] = time.monotonic()
-        if self._merge(node_name(ordinal), await local.pull(ordinal, "members", membership=membership.digest)):
+        answer = await local.pull(ordinal, "members", membership=membership.digest)
+        if self.is_member:
+            await self.read_validators()
+        elif answer.validators:  # a joining node has no chain yet; it has trusted these nodes for the genesis too
+            membership.admissions.use_validators(answer.validators)
+        if self._merge(node_name(ordinal), answer):
+            confirm_members(local, membership)
             self.members_changed(ordinal)
+        return answer
 
     def _merge(self, name: str, answer: PullAnswer) -> bool:
         """Merges each part of an answer on its own, so that a refused part does not affect the others. Returns whether
         anything changed."""
         local, membership, latest = self._local, self.membership, self._local.latest
         changed = False
+        for signed in answer.welcomes:
+            with local.refusals_logged(name):
+                changed |= membership.welcome(signed, source=name)
         for signed in answer.admissions:
             with local.refusals_logged(name):
                 changed |= membership.admit(signed, source=name, latest=latest)
@@ -244,11 +353,17 @@ class MembershipUpdater:
         return changed
 
     def _others_at_random(self) -> list[int]:
-        """Returns the other nodes in random order, nodes of the genesis first. Nodes that joined later report their
+        """Returns the other nodes that are not expelled in random order, established nodes first. The rest report their
         changes themselves, and anyone with the join secret could add a hundred of them that answer slowly."""
-        others = [ordinal for ordinal in self.membership.current if ordinal != self._local.ordinal]
+        others = [*self.membership.current.keys() - self.membership.expelled - {self._local.ordinal}]
         random.shuffle(others)
-        return sorted(others, key=lambda ordinal: ordinal > self.membership.total)
+        return sorted(others, key=self._is_established, reverse=True)
+
+    def _is_established(self, ordinal: int) -> bool:
+        """Whether a node is in the genesis, was invited, or is a validator."""
+        membership = self.membership
+        is_validator = ordinal in membership.admissions.current_validators.values()
+        return ordinal <= membership.total or membership.is_invited(ordinal) or is_validator
 
 
 # Updates a node's files when its peers' addresses change, and notifies the supervisor of changes.
@@ -347,11 +462,9 @@ class NodeFileUpdater:
         Nodes of the genesis always stay peers."""
         absent = set()
         if self._engine.looks_up_host_names(self._settings.spec.consensus.kind):  # then no lookup was made yet
-            await asyncio.gather(
-                *(self._look_up(self._host(membership, ordinal), separately=True) for ordinal in joined_later)
-            )
+            await asyncio.gather(*(self._look_up(self._host(ordinal), separately=True) for ordinal in joined_later))
         for ordinal in joined_later:
-            host = self._host(membership, ordinal)
+            host = self._host(ordinal)
             if ordinal == self._settings.ordinal or not self._resolver.is_missing(host):
                 self._missing_since.pop(ordinal, None)
                 continue
@@ -366,7 +479,7 @@ class NodeFileUpdater:
 
     async def _addresses_of(self, membership: Membership, ordinal: int) -> list[str]:
         """Returns a node's addresses for the client's files, or its name if the client resolves names itself."""
-        host = self._host(membership, ordinal)
+        host = self._host(ordinal)
         with report_errors(self._local.reporter, f"the address of {host}"):
             if self._engine.looks_up_host_names(self._settings.spec.consensus.kind):
                 return self._resolver.from_file(host) or [host]
@@ -392,23 +505,14 @@ class NodeFileUpdater:
         }
 
     def _peers(self, membership: Membership) -> list[int]:
-        own, total = self._settings.ordinal, membership.total
-        full_mesh = consensus_of(self._settings.spec.consensus.kind).full_mesh
-        if own > total:
-            return [own, *joined_peer_ordinals(own, total, full_mesh=full_mesh)]
-        joined_later = [
-            n for n in membership.current if n > total and own in joined_peer_ordinals(n, total, full_mesh=full_mesh)
-        ]
-        return [own, *peer_ordinals(own, total, full_mesh=full_mesh), *joined_later]
+        own, full_mesh = self._settings.ordinal, consensus_of(self._settings.spec.consensus.kind).full_mesh
+        return [own, *membership.peers_of(own, full_mesh=full_mesh)]
 
-    def _host(self, membership: Membership, ordinal: int) -> str:
-        endpoint = self._settings.names.endpoint(ordinal)
+    def _host(self, ordinal: int) -> str:
         if ordinal == self._settings.ordinal:
             return self._settings.host
-        if endpoint is not None:
-            return endpoint.host
-        verified = membership.current.get(ordinal)  # None if the node has lost its ordinal in the meantime
-        return verified.document.host if verified else UNKNOWN_ADDRESS
+        endpoint = self._local.endpoint(ordinal)  # None if the node has lost its ordinal in the meantime
+        return endpoint.host if endpoint else UNKNOWN_ADDRESS
 
     def _write(self, membership: Membership) -> None:
         """Writes the node's files if their input has changed."""
@@ -416,7 +520,8 @@ class NodeFileUpdater:
         if self.own_key is not None and (own is None or own.document.enode_key != self.own_key):
             return  # this node was replaced: its client must not run with the new node's identity
         addresses, managers = sorted(self._addresses.items()), self._managers(membership).items()
-        basis = (membership.digest, tuple(addresses), tuple(managers), self.denied)
+        denied = self.denied | membership.expelled
+        basis = (membership.digest, tuple(addresses), tuple(managers), denied, membership.welcomes.digest)
         if basis == self._rendered_from:
             return
         network = self.network(membership)
@@ -447,6 +552,6 @@ class NodeFileUpdater:
             tm=managers.get(own),
             tm_bind=settings.tm_bind,
         )
-        nodes = settings.spec.nodes.model_copy(update={"denied": tuple(sorted(self.denied))})
+        nodes = settings.spec.nodes.model_copy(update={"denied": tuple(sorted(self.denied | membership.expelled))})
         spec = settings.spec.model_copy(update={"nodes": nodes})
         return membership.network(spec, own, endpoints, self._addresses, managers)

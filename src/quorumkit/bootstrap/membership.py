@@ -2,15 +2,15 @@
 
 The documents of the lock determine the genesis and never change. The current documents are stored separately, by
 ordinal. They differ from the lock if a node moved to another address, if the validators replaced a lost identity by a
-new one (`Replacements`), or if an observer joined later. All nodes reach the same result, in whatever order the
+new one (`replacements`), or if a node joined later. All nodes reach the same result, in whatever order the
 documents arrive: of two documents of one identity, the later is valid.
 """
 
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, replace
 
 from quorumkit.bootstrap.messages import (
     MAX_NODES,
@@ -18,9 +18,12 @@ from quorumkit.bootstrap.messages import (
     Document,
     Signed,
     VerifiedDocument,
+    Welcome,
     check,
     verify_document,
 )
+from quorumkit.bootstrap.replacements import ApprovalCount, Replacements
+from quorumkit.bootstrap.welcomes import Welcomes
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.network import FULL_MESH, Network, Node, NodeEndpoints, node_name, peer_ordinals, plan
 from quorumkit.model.spec import NetworkSpec
@@ -31,7 +34,7 @@ UNKNOWN_ADDRESS = "0.0.0.0"  # noqa: S104
 """Placeholder for the address of a node that is no peer of this node: permissions need only its key."""
 
 JOINED_LATER = 100
-"""Maximum number of nodes that join after the first N, or N if N is larger. Anyone with the join secret can join."""
+"""Maximum number of nodes that join after the first N, or N if N is larger."""
 
 
 @dataclass(frozen=True)
@@ -54,6 +57,13 @@ class Membership:
         self.admissions = Replacements(
             lock.genesis, {verified.document.ordinal: verified.document.enode_key for verified in voting}
         )
+        self.welcomes = Welcomes()
+        self.needs_welcome = False
+        """Whether a new node needs a welcome (`admission: invitation`)."""
+        self.expelled: set[int] = set()
+        """Ordinals that the validators have expelled. Their documents stay, so that nobody else gets the ordinals."""
+        self.block = 0
+        """The block at which the chain's validators were last read."""
 
     @property
     def total(self) -> int:
@@ -78,7 +88,75 @@ class Membership:
     @property
     def changed(self) -> bool:
         """Whether the members differ from the locked set."""
-        return self.digest != Membership(self.lock).digest
+        return bool(self.welcomes.signed) or self.digest != Membership(self.lock).digest
+
+    @property
+    def next_ordinal(self) -> int:
+        """The ordinal for the next invited node."""
+        return max({*self.current, *self._established}) + 1
+
+    def is_invited(self, ordinal: int) -> bool:
+        """Whether a node joined with an invitation."""
+        return ordinal > self.total and ordinal in self.welcomes.names
+
+    def is_validator(self, enode_key: str) -> bool:
+        return enode_key in self.admissions.current_validators
+
+    def peers_of(self, own: int, *, full_mesh: bool = False) -> list[int]:
+        """The ordinals of a node's peers, without expelled nodes: see `member_peers`."""
+        peers = member_peers(own, self.total, self.current, {*filter(self.is_invited, self.current)}, full_mesh)
+        return [ordinal for ordinal in peers if ordinal not in self.expelled]
+
+    def welcome(self, signed: Signed, *, source: str, trusted: bool = False) -> bool:
+        """Takes a welcome. Returns whether it is new. It must be signed by a current validator, unless it is `trusted`:
+        read from this node's disk, or sent by the validator that invited this node.
+
+        Raises:
+            Refusal: format, signature; not_invited: no validator signed it, or it is for another network; too_many;
+                ordinal_taken: another member has the ordinal or the name.
+        """
+        if self.welcomes.knows(signed):
+            return False
+        welcome = check(Welcome, signed, source=source, signers=None if trusted else self.admissions.current_validators)
+        name = node_name(welcome.ordinal)
+        if welcome.genesis != self.lock.genesis:
+            raise Refusal("not_invited", f"{source}: {name}'s welcome is for another network")
+        self._check_ordinal(welcome.ordinal, source)
+        former = [step.old for step in self.admissions.steps if step.ordinal == welcome.ordinal]
+        holder = self.holder(welcome.ordinal)
+        if holder is not None and welcome.enode_key not in (holder, *former):
+            raise Refusal("ordinal_taken", f"{source}: a welcome gives {name} to another node than the one that has it")
+        return self.welcomes.take(welcome, signed, source=source)
+
+    def add_invited(self, welcome: Signed, verified: VerifiedDocument, *, source: str, latest: int) -> None:
+        """Adds a node with the welcome that this node has signed for it. Changes nothing if either is refused.
+
+        Raises:
+            Refusal: see `welcome` and `offer`.
+        """
+        is_new = self.welcome(welcome, source=source)
+        try:
+            self.offer(verified, source=source, latest=latest)
+        except Refusal:
+            if is_new:
+                self.welcomes.drop(verified.document.ordinal)
+            raise
+
+    def _check_ordinal(self, ordinal: int, source: str) -> None:
+        if ordinal > self.max_ordinal:
+            raise Refusal(
+                "too_many",
+                f"{source}: {node_name(ordinal)} is above node{self.max_ordinal}, the last possible node of this "
+                "network",
+            )
+
+    def _check_welcomed(self, document: Document, source: str) -> None:
+        """Checks the first document of an ordinal."""
+        name, welcome = node_name(document.ordinal), self.welcomes.of(document.ordinal)
+        if welcome is None and self.needs_welcome:
+            raise Refusal("not_invited", f"{source}: {name} has no invitation, which this network requires")
+        if welcome is not None and welcome.enode_key != document.enode_key:
+            raise Refusal("identity_changed", f"{source}: {name} has another identity than the one that was invited")
 
     def offer(self, verified: VerifiedDocument, *, source: str, latest: int | None = None) -> bool:
         """Adds or updates a member's document. Returns whether anything changed.
@@ -89,7 +167,8 @@ class Membership:
         Raises:
             Refusal: identity_changed: the ordinal belongs to another identity, and the new one was not admitted;
                 replaced: the identity was replaced by another; chain_id or spec: the document belongs to another
-                network; clock: the revision is too late; too_many: the ordinal is above `max_ordinal`.
+                network; clock: the revision is too late; too_many: the ordinal is above `max_ordinal`; not_invited:
+                the node needs a welcome.
         """
         document = verified.document
         ours = self.lock.documents[0].document
@@ -102,10 +181,7 @@ class Membership:
             raise Refusal("spec", f"{source}: {name}'s document has other optional fields than those of this network")
         if document.enode_key in self.admissions.retired:
             raise Refusal("replaced", f"{source}: the node with the key {document.enode_key[:16]}… was replaced")
-        if document.ordinal > self.max_ordinal:
-            raise Refusal(
-                "too_many", f"{source}: {name} is above node{self.max_ordinal}, the last possible node of this network"
-            )
+        self._check_ordinal(document.ordinal, source)
         check_revision(document.revision, latest, source)
         existing = self.current.get(document.ordinal)
         is_new_key = existing is not None and existing.document.tm_key is None and document.tm_key is not None
@@ -137,6 +213,8 @@ class Membership:
                     f"{source}: {name} has another identity ({document.enode_key[:16]}…) than the one that the "
                     f"nodes agreed on ({(step.new if step else held)[:16]}…)",
                 )
+        else:
+            self._check_welcomed(document, source)
         for ordinal in sharing:
             # The other node arrived first with a key that the new node has proven or was admitted with.
             del self.current[ordinal]
@@ -151,11 +229,7 @@ class Membership:
                 `Replacements.take`.
         """
         admission = check(Admission, signed, source=source, signers=self.admissions.validators)
-        if admission.ordinal > self.max_ordinal:
-            raise Refusal(
-                "too_many",
-                f"{source}: {node_name(admission.ordinal)} is above node{self.max_ordinal}, the last possible node",
-            )
+        self._check_ordinal(admission.ordinal, source)
         check_revision(admission.revision, latest, source)
         return self.admissions.take(
             admission,
@@ -202,7 +276,7 @@ class Membership:
     @property
     def _established(self) -> set[int]:
         """Ordinals that nobody gets by arriving first: those in the lock, and those that the validators assigned."""
-        return {*range(1, self.total + 1), *(step.ordinal for step in self.admissions.steps)}
+        return {*range(1, self.total + 1), *(step.ordinal for step in self.admissions.steps), *self.welcomes.ordinals}
 
     def _others(self, ordinal: int) -> set[str]:
         """The enode keys of all members except the one with this ordinal."""
@@ -262,18 +336,24 @@ class Membership:
             for ordinal in sorted(self.current)
             if ordinal > self.total
         )
-        return ExtendedNetwork(spec, nodes, planned.genesis, planned.genesis_validators, joined_later)
+        invited = frozenset(filter(self.is_invited, self.current))
+        aliases = {node_name(ordinal): name for ordinal, name in self.welcomes.names.items()}
+        return ExtendedNetwork(
+            spec, nodes, planned.genesis, planned.genesis_validators, joined_later, invited, aliases=aliases
+        )
 
 
 @dataclass(frozen=True)
 class ExtendedNetwork(Network):
-    """A network with the observers that joined after the genesis."""
+    """A network with the nodes that joined after the genesis."""
 
     joined_later: tuple[Node, ...] = ()
+    invited: frozenset[int] = frozenset()
+    """Ordinals of those that joined with an invitation."""
 
     @property
-    def members(self) -> tuple[Node, ...]:
-        return self._allowed([*self.nodes, *self.joined_later])
+    def all_nodes(self) -> tuple[Node, ...]:
+        return (*self.nodes, *self.joined_later)
 
     def node(self, ordinal: int) -> Node:
         if ordinal <= len(self.nodes):
@@ -281,25 +361,28 @@ class ExtendedNetwork(Network):
         return next(node for node in self.joined_later if node.ordinal == ordinal)
 
     def peers_of(self, node: Node) -> tuple[Node, ...]:
-        """Observers that joined later peer with nodes of the genesis, not with each other; peering is mutual. A denied
-        node is not replaced by another peer, because each node has its own list of denied nodes."""
+        """See `member_peers`. A denied node is not replaced by another peer, because each node has its own list of
+        denied nodes. A node that joined later is a peer only while its address is known."""
         if node.ordinal in self.spec.nodes.denied:
             return ()
-        total = len(self.nodes)
-        full_mesh = consensus_of(self.spec.consensus.kind).full_mesh
-        if node.ordinal > total:
-            return self._allowed([self.node(n) for n in joined_peer_ordinals(node.ordinal, total, full_mesh=full_mesh)])
-        joined_later = [
-            other
-            for other in self.joined_later
-            if node.ordinal in joined_peer_ordinals(other.ordinal, total, full_mesh=full_mesh)
-            and other.endpoints.p2p.host != UNKNOWN_ADDRESS
-        ]
-        first = [self.node(ordinal) for ordinal in peer_ordinals(node.ordinal, total, full_mesh=full_mesh)]
-        return self._allowed([*first, *joined_later])
+        total, full_mesh = len(self.nodes), consensus_of(self.spec.consensus.kind).full_mesh
+        ordinals = member_peers(node.ordinal, total, [each.ordinal for each in self.all_nodes], self.invited, full_mesh)
+        peers = (self.node(ordinal) for ordinal in ordinals if ordinal not in self.spec.nodes.denied)
+        return tuple(peer for peer in peers if peer.ordinal <= total or peer.endpoints.p2p.host != UNKNOWN_ADDRESS)
 
-    def _allowed(self, nodes: Sequence[Node]) -> tuple[Node, ...]:
-        return tuple(node for node in nodes if node.ordinal not in self.spec.nodes.denied)
+
+def member_peers(
+    own: int, total: int, members: Collection[int], invited: Collection[int], full_mesh: bool
+) -> list[int]:
+    """The ordinals of a node's peers, in a network with `total` nodes in its genesis; peering is mutual. Nodes that
+    joined later peer with nodes of the genesis. Those that were `invited` also peer with each other, because they may
+    become validators, and the founder may leave."""
+    later = [ordinal for ordinal in sorted(members) if ordinal > total and ordinal != own]
+    if own <= total:
+        hosted = [each for each in later if own in joined_peer_ordinals(each, total, full_mesh=full_mesh)]
+        return [*peer_ordinals(own, total, full_mesh=full_mesh), *hosted]
+    others = [each for each in later if each in invited and own in invited]
+    return [*joined_peer_ordinals(own, total, full_mesh=full_mesh), *others]
 
 
 def joined_peer_ordinals(ordinal: int, total: int, *, full_mesh: bool = False) -> list[int]:
@@ -333,201 +416,3 @@ def lock_from(genesis: str, documents: list[Signed], commitments: list[Signed], 
     if [each.document.ordinal for each in verified] != list(range(1, len(verified) + 1)):
         raise Refusal("format", f"{source}: its ordinals are not 1 to {len(verified)}")
     return AgreedGenesis(genesis, tuple(verified), tuple(commitments))
-
-
-# Replacement of members: the validators' signatures, and the replacements that took effect. Pure.
-#
-# Only signatures of current validators count. A validator is current if it is in the lock and was not replaced.
-# Signatures of observers, of nodes that joined later and of replaced nodes do not count. A replacement takes effect
-# when more than half of the current validators have signed it; a validator that is to be replaced is included in their
-# number. The replacement is then recorded as a step, and the old key is refused for ever.
-#
-# For each ordinal, only a validator's latest signature is valid. So two identities cannot both have a majority for one
-# ordinal, unless a later signature has not arrived yet. If two such replacements meet, the ordinal goes to the identity
-# that more than half of the current validators signed later.
-#
-# Steps are checked and sent in the order in which they took effect, each against the validators at that time. So a node
-# that was offline for many steps, or joins later, reaches the same result as the others. A step that took effect is not
-# checked again: a replaced key cannot sign, or backdate, anything that a node accepts afterwards.
-
-
-@dataclass
-class Step:
-    """One replacement that took effect."""
-
-    ordinal: int
-    old: str
-    new: str
-    signatures: dict[str, Signed] = field(default_factory=dict)
-    """By the signer's enode key."""
-    latest: int = 0
-    """The latest revision among the signatures that made the replacement take effect."""
-    by_operator: bool = False
-    """Whether this node's operator asked for the replacement under the rules of the first admission format, which did
-    not require a majority of the validators."""
-
-    def is_of(self, admission: Admission) -> bool:
-        return (self.ordinal, self.old, self.new) == (admission.ordinal, admission.old, admission.enode_key)
-
-
-@dataclass(frozen=True)
-class ApprovalCount:
-    """Progress of a replacement: signatures given, missing and needed."""
-
-    signed: tuple[int, ...]
-    """Ordinals of the current validators that signed the replacement."""
-    missing: tuple[int, ...]
-    """Ordinals of the current validators that did not sign."""
-    needed: int
-    """Number of signatures needed."""
-
-    @property
-    def complete(self) -> bool:
-        return len(self.signed) >= self.needed
-
-
-class Replacements:
-    """All signatures for replacements, and the replacements that took effect (steps)."""
-
-    def __init__(self, genesis: str, validators: Mapping[int, str]) -> None:
-        """`validators` are the enode keys of the lock's validators, by ordinal."""
-        self.steps: list[Step] = []
-        self.retired: set[str] = set()
-        """Enode keys that were replaced."""
-        self._genesis = genesis
-        self._validators = dict(validators)
-        self._pending: dict[tuple[str, int], tuple[Admission, Signed]] = {}
-        """Signatures for replacements that have not taken effect, by signer and ordinal."""
-
-    @property
-    def validators(self) -> Collection[str]:
-        """The enode keys of all validators in the lock, including replaced ones."""
-        return self._validators.values()
-
-    @property
-    def current_validators(self) -> dict[str, int]:
-        """The ordinals of the current validators, by enode key."""
-        return self._validators_before(len(self.steps))
-
-    def last(self, ordinal: int) -> Step | None:
-        """The replacement that gave an ordinal its current identity."""
-        return next((step for step in reversed(self.steps) if step.ordinal == ordinal), None)
-
-    @property
-    def signed(self) -> list[Signed]:
-        """The signed texts to send to other nodes, in the order in which they must be processed."""
-        done = [signed for step in self.steps for _, signed in sorted(step.signatures.items())]
-        return [*done, *self.pending]
-
-    @property
-    def pending(self) -> list[Signed]:
-        """The signatures for replacements that have not taken effect yet."""
-        return [signed for _, (_, signed) in sorted(self._pending.items())]
-
-    @property
-    def digest_parts(self) -> list[str]:
-        """The input of the digest. It is equal on two nodes with the same result, even if they received signatures of
-        different validators."""
-        now = {step.ordinal: step.new for step in self.steps}
-        parts = [f"{ordinal} {key}" for ordinal, key in sorted(now.items())]
-        for index, step in enumerate(self.steps):
-            if step.by_operator and not self._approvals(step, index).complete:
-                parts += [signed.text for _, signed in sorted(step.signatures.items())]
-        return [*parts, *(signed.text for signed in self.pending)]
-
-    def revision_of(self, by: str, ordinal: int) -> int:
-        """The revision of this validator's pending signature for an ordinal; 0 if there is none."""
-        held = self._pending.get((by, ordinal))
-        return held[0].revision if held else 0
-
-    def approvals(self, ordinal: int, old: str, new: str) -> ApprovalCount:
-        """Counts the signatures for replacing `old` with `new`, and lists the validators that have yet to sign."""
-        for index, step in enumerate(self.steps):
-            if (step.ordinal, step.old, step.new) == (ordinal, old, new):
-                return self._approvals(step, index)
-        signers = {
-            by
-            for (by, at), (each, _) in self._pending.items()
-            if at == ordinal and (each.old, each.enode_key) == (old, new)
-        }
-        return _counted(self.current_validators, signers)
-
-    def take(
-        self, admission: Admission, signed: Signed, *, existing: str | None, others: Collection[str], source: str
-    ) -> bool:
-        """Takes one validator's verified signature. Returns whether anything changed. `existing` is the enode key of
-        the ordinal's current holder, if any, and `others` are the enode keys of all other members.
-
-        Raises:
-            Refusal: not_admitted: the signer is no current validator, or the ordinal does not belong to the node that
-                the admission names; replaced or identity_changed: the new identity may not have the ordinal.
-        """
-        name = node_name(admission.ordinal)
-        if admission.genesis != self._genesis:
-            raise Refusal("not_admitted", f"{source}: the replacement of {name} is for another network")
-        for step in self.steps:
-            if step.is_of(admission):
-                # The replacement took effect already: a further signature only helps to convince other nodes.
-                if admission.by in step.signatures or admission.by not in self.current_validators:
-                    return False
-                step.signatures[admission.by] = signed
-                return True
-        if admission.by not in self.current_validators:
-            raise Refusal("not_admitted", f"{source}: the replacement of {name} is not signed by a current validator")
-        if admission.enode_key in self.retired:
-            raise Refusal("replaced", f"{source}: {name} cannot get the identity of a node that was replaced")
-        if admission.enode_key in others:
-            raise Refusal("identity_changed", f"{source}: {name} cannot get the identity of another node")
-        last = self.last(admission.ordinal)
-        contested = last is not None and not last.by_operator and last.old == admission.old
-        if not contested and existing not in (None, admission.old):
-            raise Refusal(
-                "not_admitted", f"{source}: the replacement of {name} names an old identity that {name} does not have"
-            )
-        if contested and last is not None and admission.revision <= last.latest:
-            return False
-        held = self._pending.get((admission.by, admission.ordinal))
-        if held is not None and (admission.revision, signed.text) <= (held[0].revision, held[1].text):
-            return False
-        self._pending[admission.by, admission.ordinal] = admission, signed
-        if self.approvals(admission.ordinal, admission.old, admission.enode_key).complete:
-            self._apply(admission)
-        return True
-
-    def add_operator_replacement(self, ordinal: int, old: str, new: str) -> None:
-        """Adds a replacement made under the rules of the first admission format, read from this node's own disk."""
-        self.steps.append(Step(ordinal, old, new, by_operator=True))
-        self.retired.add(old)
-
-    def _apply(self, admission: Admission) -> None:
-        agreeing = {
-            by: (each, signed)
-            for (by, at), (each, signed) in self._pending.items()
-            if at == admission.ordinal and (each.old, each.enode_key) == (admission.old, admission.enode_key)
-        }
-        last = self.last(admission.ordinal)
-        if last is not None:
-            self.retired.add(last.new)
-        self.retired.add(admission.old)
-        signatures = {by: signed for by, (_, signed) in agreeing.items()}
-        latest = max(each.revision for each, _ in agreeing.values())
-        self.steps.append(Step(admission.ordinal, admission.old, admission.enode_key, signatures, latest))
-        # All other signatures for that ordinal, and all signatures by the replaced node, are void.
-        self._pending = {
-            key: value
-            for key, value in self._pending.items()
-            if key[1] != admission.ordinal and key[0] in self.current_validators
-        }
-
-    def _validators_before(self, before: int) -> dict[str, int]:
-        replaced = {step.ordinal for step in self.steps[:before]}
-        return {key: ordinal for ordinal, key in self._validators.items() if ordinal not in replaced}
-
-    def _approvals(self, step: Step, index: int) -> ApprovalCount:
-        return _counted(self._validators_before(index), step.signatures.keys())
-
-
-def _counted(current_validators: Mapping[str, int], signers: Collection[str]) -> ApprovalCount:
-    signed = sorted(ordinal for key, ordinal in current_validators.items() if key in signers)
-    missing = sorted(ordinal for key, ordinal in current_validators.items() if key not in signers)
-    return ApprovalCount(tuple(signed), tuple(missing), len(current_validators) // 2 + 1)

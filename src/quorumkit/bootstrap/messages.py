@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import hashlib
 import json
-import re
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -17,10 +16,11 @@ from typing import Annotated, Any, ClassVar, Literal, TypeVar
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, ValidationError
 
+from quorumkit.model.membership_spec import Host, MemberName, checked_host
 from quorumkit.model.node_keys import PublicIdentity
 from quorumkit.model.tm_keys import TmKeyError, format_public_key, parse_public_key
 from quorumkit.model.values import StrictModel
-from quorumkit.util.addresses import Endpoint, HttpUrl, is_literal_address, normalise_url
+from quorumkit.util.addresses import Endpoint, HttpUrl, normalise_url
 from quorumkit.util.reporting import one_line
 from quorumkit.util.sealed_http import Refusal
 
@@ -31,14 +31,6 @@ MAX_NODES = 2000
 
 LATEST_REVISION = 4_102_444_800_000
 """The year 2100, in milliseconds since 1970: the highest value that a correct clock can give."""
-
-_HOST = re.compile(r"[0-9A-Za-z]([-0-9A-Za-z_.]{0,251}[0-9A-Za-z])?|[0-9A-Fa-f:.]{2,45}")
-
-
-def _host(value: str) -> str:
-    if not _HOST.fullmatch(value) or ".." in value or (":" in value and not is_literal_address(value)):
-        raise ValueError("not a host name or address")
-    return value
 
 
 def checked_tm_key(value: str) -> str:
@@ -55,7 +47,7 @@ def checked_tm_key(value: str) -> str:
 
 def checked_tm_url(value: str) -> str:
     url = normalise_url(value)
-    _host(HttpUrl.parse(url).endpoint.host)
+    checked_host(HttpUrl.parse(url).endpoint.host)
     return url
 
 
@@ -64,7 +56,6 @@ Revision = Annotated[int, Field(ge=1, le=LATEST_REVISION)]
 Port = Annotated[int, Field(ge=1, le=65535)]
 Digest = Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
 EnodeKey = Annotated[str, Field(pattern=r"^[0-9a-f]{128}$")]
-Host = Annotated[str, AfterValidator(_host)]
 
 PORT_FIELDS = {"raft": "raft_port"}
 """Ports with their own field in a document, by port name. These fields are older than named ports."""
@@ -92,6 +83,11 @@ MAX_WAIT = 20.0
 """Maximum time, in seconds, that a node may delay an answer until it has the requested messages."""
 
 PULL_PATH = "/v1/pull"
+JOIN_PATH = "/v1/join"
+
+WELCOMES_TERM = "welcomes"
+"""Entry of a request's `terms` with the digest of the sender's welcomes. It also tells that the sender can read the
+fields that came with invitations. Earlier releases refuse unknown fields, but accept unknown terms."""
 
 AHEAD = 60_000
 """Maximum time, in milliseconds, that a revision may be ahead of the reader's clock."""
@@ -245,6 +241,22 @@ class LegacyAdmission(_Admitting):
     format: Literal[1] = 1
 
 
+class Welcome(_Part):
+    """A validator's statement that a node is a member, and has this name. See `welcomes`."""
+
+    SIGNED_AS: ClassVar[str] = "welcome 1"
+
+    format: Literal[1] = 1
+    genesis: Digest
+    """Genesis of the network that the welcome is for."""
+    ordinal: Ordinal
+    enode_key: EnodeKey
+    name: MemberName | None = None
+    """None for a node that joined with the join secret, before the network switched to invitations."""
+    by: EnodeKey
+    """Enode key of the signer."""
+
+
 class Signed(_Part):
     """A text and the signature over it."""
 
@@ -252,8 +264,8 @@ class Signed(_Part):
     signature: str = Field(max_length=150, pattern=r"^[0-9a-f]+$")
 
 
-SignedPart = Document | Commitment | Admission | LegacyAdmission
-Part = TypeVar("Part", Document, Commitment, Admission, LegacyAdmission)
+SignedPart = Document | Commitment | Admission | LegacyAdmission | Welcome
+Part = TypeVar("Part", Document, Commitment, Admission, LegacyAdmission, Welcome)
 
 
 @dataclass(frozen=True)
@@ -306,6 +318,8 @@ class PullRequest(_Part):
     """Digest of the members that the sender knows; empty before the lock."""
     take_in: bool = False
     """Whether the sender's client can only start after a member's client has added it to the member list."""
+    welcome: Signed | None = None
+    """The sender's own welcome. It is sent only after the refusal `not_invited`."""
 
 
 class PullAnswer(_Part):
@@ -321,6 +335,46 @@ class PullAnswer(_Part):
     membership: str = Field(default="", max_length=64)
     taken_in: str | None = Field(default=None, max_length=100)
     """Text that the requesting node's client needs to start, if this node's client has added it to the member list."""
+    welcomes: list[Signed] = Field(default=[], max_length=MAX_NODES)
+    """All welcomes, if the request had another digest of them. This field and the next ones need `WELCOMES_TERM`."""
+    validators: dict[EnodeKey, Ordinal] = Field(default={}, max_length=MAX_NODES)
+    """The present validators, for a joining node, which cannot read them from the chain yet."""
+    redeeming: bool = False
+    """Whether this node is about to give the next ordinal to an invited node."""
+
+
+class JoinRequest(_Part):
+    """An invited node's request to the validator that invited it, sealed with the invitation's secret."""
+
+    enode_key: EnodeKey | None = None
+    """The node's key, if it has one already: an invitation that this key has used stays valid for it."""
+    document: Signed | None = None
+    """The node's document, which redeems the invitation. Without it, the node only asks for its settings."""
+
+
+class JoinDetails(_Part):
+    """The settings of an invited node and, once it has redeemed its invitation, all that it needs to start."""
+
+    name: MemberName
+    ordinal: Ordinal
+    spec: str
+    """The settings that all members share, as YAML."""
+    replaces: bool = False
+    """Whether the node takes the place of a lost node, which the validators must still approve."""
+    secret: str | None = None
+    """The content of the join secret's file, in base64."""
+    lock: dict[str, Any] | None = None
+    members: dict[str, Any] | None = None
+    """Content of the validator's `lock.json` and `members.json`."""
+
+
+class JoinAnswer(_Part):
+    """`JoinDetails` as JSON, signed by the validator's nodekey, which the invitation names."""
+
+    SIGNED_AS: ClassVar[str] = "join answer 1"
+
+    text: str
+    signature: str = Field(max_length=150, pattern=r"^[0-9a-f]+$")
 
 
 class ErrorAnswer(BaseModel):
@@ -331,6 +385,12 @@ class ErrorAnswer(BaseModel):
     error: str = Field(max_length=40)
     message: str = Field(max_length=2000)
     hint: str | None = Field(default=None, max_length=2000)
+
+
+def to_wire(message: BaseModel) -> bytes:
+    """Returns a request or an answer as JSON, without the unused fields that earlier releases would refuse."""
+    newer = ("welcome", "welcomes", "validators", "redeeming")
+    return message.model_dump_json(exclude={name for name in newer if not getattr(message, name, None)}).encode()
 
 
 def canonical(value: Any) -> str:
@@ -357,11 +417,27 @@ def digest_of(terms: Terms) -> str:
 
 def sign(part: SignedPart, nodekey: bytes) -> Signed:
     """Signs the canonical text of a message (secp256k1, DER)."""
-    import coincurve
-
     # Leave out empty fields, so that older versions, which do not know some of them, accept the document.
     text = canonical(part.model_dump(exclude_none=True))
-    return Signed(text=text, signature=coincurve.PrivateKey(nodekey).sign(_message(type(part), text)).hex())
+    return Signed(text=text, signature=signature_of(type(part), text, nodekey))
+
+
+def signature_of(kind: type[_Part], text: str, nodekey: bytes) -> str:
+    """Signs the text of a message of that kind."""
+    import coincurve
+
+    return coincurve.PrivateKey(nodekey).sign(_message(kind, text)).hex()
+
+
+def is_signed_by(enode_key: str, kind: type[_Part], signed: Signed | JoinAnswer) -> bool:
+    """Whether the text has a valid signature of that key, as a message of that kind."""
+    import coincurve
+
+    try:
+        key = coincurve.PublicKey(b"\x04" + bytes.fromhex(enode_key))
+        return key.verify(bytes.fromhex(signed.signature), _message(kind, signed.text))
+    except ValueError:  # not a point on the curve, or not a signature
+        return False
 
 
 def verify_document(signed: Signed, *, source: str) -> VerifiedDocument:
@@ -375,34 +451,28 @@ def verify_document(signed: Signed, *, source: str) -> VerifiedDocument:
 
 def check(kind: type[Part], signed: Signed, *, source: str, signers: Collection[str] | None = None) -> Part:
     """Parses a signed message of the given kind and verifies its signature. `source` says where it came from. If
-    `signers` is given, admissions by anyone else are refused before the signature is verified, which keeps a flood of
+    `signers` is given, messages of anyone else are refused before the signature is verified, which keeps a flood of
     them cheap.
 
     Raises:
-        Refusal: format, signature, or not_admitted.
+        Refusal: format, signature, not_admitted, or not_invited.
     """
-    import coincurve
-
     what = kind.SIGNED_AS.partition(" ")[0]
     try:
         part = kind.model_validate_json(signed.text)
     except ValidationError as error:
         raise Refusal("format", f"{source}: not a {what}: {_first(error)}") from None
-    key = part.by if isinstance(part, Admission | LegacyAdmission) else part.enode_key
+    key = part.by if isinstance(part, Admission | LegacyAdmission | Welcome) else part.enode_key
     if signers is not None and key not in signers:
+        if isinstance(part, Welcome):
+            raise Refusal("not_invited", f"{source}: node{part.ordinal}'s welcome is not signed by a validator")
         raise Refusal("not_admitted", f"{source}: the replacement of node{part.ordinal} is not signed by a validator")
-    try:
-        is_valid = coincurve.PublicKey(b"\x04" + bytes.fromhex(key)).verify(
-            bytes.fromhex(signed.signature), _message(kind, signed.text)
-        )
-    except ValueError:  # not a point on the curve, or not a signature
-        is_valid = False
-    if not is_valid:
+    if not is_signed_by(key, kind, signed):
         raise Refusal("signature", f"{source}: node{part.ordinal}'s {what} is not signed by its key")
     return part
 
 
-def _message(kind: type[SignedPart], text: str) -> bytes:
+def _message(kind: type[_Part], text: str) -> bytes:
     return f"quorumkit {kind.SIGNED_AS}\n{text}".encode()
 
 
@@ -424,4 +494,4 @@ def parse(kind: type[Model], content: bytes, *, source: str) -> Model:
         raise Refusal("format", f"{source}: not a message that this version knows: {_first(error)}") from None
 
 
-Model = TypeVar("Model", PullRequest, PullAnswer, ErrorAnswer)
+Model = TypeVar("Model", bound=BaseModel)

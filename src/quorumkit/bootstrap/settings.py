@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 import hashlib
 import re
 import socket
@@ -12,18 +13,32 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from quorumkit.bootstrap.messages import canonical
 from quorumkit.engines.base import installer_of
-from quorumkit.errors import EngineError, UsageError
+from quorumkit.errors import EngineError, SpecError, UsageError
+from quorumkit.model.large_alloc import load_spec_text
 from quorumkit.model.network import node_name
 from quorumkit.model.node_record import made_with
 from quorumkit.model.spec import NetworkSpec
-from quorumkit.model.spec_file import changed_spec, parse_spec, read_spec, with_fields
+from quorumkit.model.spec_file import (
+    MadeWith,
+    changed_spec,
+    load_spec,
+    parse_spec,
+    read_spec,
+    set_fields,
+    spec_to_yaml,
+    with_fields,
+)
+from quorumkit.model.spec_input import expand
 from quorumkit.util.addresses import Endpoint, is_literal_address
 from quorumkit.util.tasks import Backoff
 from quorumkit.util.text import UnreadableTextError, read_text
+
+if TYPE_CHECKING:
+    from quorumkit.bootstrap.store import Joined
 
 _SEPARATE_THREADS = 4
 _NO_SUCH_NAME = {socket.EAI_NONAME, getattr(socket, "EAI_NODATA", socket.EAI_NONAME)}
@@ -73,6 +88,10 @@ class Names:
             hint="set --ordinal (QUORUMKIT_ORDINAL), or --node-name (QUORUMKIT_NODE_NAME) to the name that the other "
             "nodes use",
         )
+
+    @property
+    def is_empty(self) -> bool:
+        return not self.hosts and self.prefix is None
 
     def check(self, total: int) -> None:
         """Raises:
@@ -193,6 +212,66 @@ def shared_settings(spec: NetworkSpec) -> dict[str, int | str]:
     }
 
 
+SHARED_FIELDS = (
+    "name",
+    "chain_id",
+    "admission",
+    "nodes.validators",
+    "nodes.observers",
+    "consensus",
+    "engine.kind",
+    "genesis",
+    "transaction_manager.kind",
+    "transaction_manager.always_for",
+)
+"""The fields of the spec that an invited node gets from the network. All other fields are the member's own."""
+
+_SECTIONS = ("member", "nodes", "engine", "transaction_manager", "rpc")
+"""The sections in which `member_spec` sets fields."""
+
+
+def shared_fields(value: Any) -> dict[str, Any]:
+    """Returns those of `SHARED_FIELDS` that a spec's mapping has, by dotted path."""
+    found = {}
+    for path in SHARED_FIELDS:
+        part = value
+        for name in path.split("."):
+            part = part.get(name) if isinstance(part, Mapping) else None
+        if part is not None:
+            found[path] = part
+    return found
+
+
+def shared_spec(spec: NetworkSpec) -> str:
+    """Returns a spec with only the shared fields as YAML, for an invited node."""
+    written = load_spec_text(spec_to_yaml(spec).decode())
+    value = with_fields({"identities": "exchanged", "member": {}}, shared_fields(written))
+    return spec_to_yaml(parse_spec(value)).decode()
+
+
+def member_spec(
+    joined: Joined, own: Any, fields: Mapping[str, Any], *, source: str, made: MadeWith | None = None
+) -> NetworkSpec:
+    """Returns the spec of an invited node: the network's shared fields, and the other fields of the mapping `own` and
+    of `fields` (by dotted path). The validator that sent the shared fields cannot set any other, such as a program to
+    run.
+
+    Raises:
+        SpecError: the result is not valid.
+    """
+    if not isinstance(own, dict):
+        raise SpecError(f"{source}: must be a mapping of fields, such as `rpc: {{api_keys: true}}`")
+    value = expand(copy.deepcopy(own))
+    if wrong := [name for name in _SECTIONS if not isinstance(value.get(name) or {}, dict)]:
+        raise SpecError(f"{source}: {wrong[0]}: must be a mapping of fields")
+    set_fields(value, dict.fromkeys(SHARED_FIELDS))
+    shared = shared_fields(load_spec_text(joined.spec))
+    if "transaction_manager.kind" not in shared:
+        value.pop("transaction_manager", None)
+    member = {"identities": "exchanged", "member.name": joined.name, "member.ordinal": joined.ordinal}
+    return parse_spec(with_fields(value, {**fields, **shared, **member}), source=source, made_with=made)
+
+
 def _further_terms(spec: NetworkSpec) -> dict[str, int | str]:
     """Returns the less common settings, only if they are not at their defaults. So networks that are older than these
     settings keep working."""
@@ -241,8 +320,15 @@ that is being replaced has no name for a moment."""
 
 SYNC_INTERVAL = 30.0
 """Interval between routine syncs of the members with another node. Changes are sent at once."""
+SYNC_ALL_TIMEOUT = 6.0
+"""Time that a node waits for the other nodes' members before it signs a replacement or a welcome."""
 SYNC_PAUSE = 1.0
 """Minimum pause between two syncs with the same node, if that node reports different members."""
+
+EXPULSION_INTERVAL = 0.5
+"""Interval at which the exchange looks for expelled nodes in the node's status."""
+CHAIN_TIMEOUT = 3.0
+"""Timeout for reading the validators from the node's client."""
 
 
 def new_backoff() -> Backoff:
@@ -262,19 +348,24 @@ _SPEC_FIELDS = {
     "period": "consensus.period",
     "free_gas": "genesis.free_gas",
     "network_name": "name",
+    "admission": "admission",
 }
 """Field of the spec that each option sets."""
 
 
-def settings_of(options: Mapping[str, Any], directory: Path, *, binary: Path | None = None) -> ExchangeSettings:
+def settings_of(
+    options: Mapping[str, Any], directory: Path, *, binary: Path | None = None, joined: Joined | None = None
+) -> ExchangeSettings:
     """Creates the exchange's settings from command-line options. `options` maps option names, with _ for -, to values;
     a value is None if the option was not given. `directory` is the node's directory, and `binary` its client.
+    `joined` is what the node got for its invitation, if the spec does not have that already.
 
     Raises:
         UsageError: an option is missing or wrong.
     """
     bind = parse_endpoint(options["exchange_bind"])
     p2p_bind, rpc_bind = parse_endpoint(options["p2p_bind"]), parse_endpoint(options["rpc_bind"])
+    spec = _with_version_of(binary, _spec(options, directory, joined).model_copy(update={"identities": "exchanged"}))
     names = Names(
         bind.port,
         parse_peers(options["peers"] or "", bind.port),
@@ -282,16 +373,20 @@ def settings_of(options: Mapping[str, Any], directory: Path, *, binary: Path | N
         options["peer_suffix"],
         options["first_index"],
     )
-    if not names.hosts and names.prefix is None:
+    if joined is not None:
+        names = Names(bind.port)  # an invited node finds the others by their documents
+    if names.is_empty and spec.member is None:
         raise UsageError(
             "--exchange: the nodes' names are missing",
             hint="set --peers (QUORUMKIT_PEERS) or --peer-prefix (QUORUMKIT_PEER_PREFIX)",
         )
     if options["join_secret_file"] is None:
         raise UsageError("--exchange: no join secret", hint="set --join-secret-file (QUORUMKIT_JOIN_SECRET_FILE)")
-    ordinal = options["ordinal"] or names.ordinal(options["node_name"] or socket.gethostname())
-    host = options["host"] or _host(names, ordinal)
-    spec = _with_version_of(binary, _spec(options, directory).model_copy(update={"identities": "exchanged"}))
+    if spec.member is not None:
+        ordinal = spec.member.ordinal
+    else:
+        ordinal = options["ordinal"] or names.ordinal(options["node_name"] or socket.gethostname())
+    host = options["host"] or (spec.member and spec.member.host) or _host(names, ordinal)
     local = rpc_bind.is_loopback
     settings = ExchangeSettings(
         spec=spec,
@@ -316,14 +411,17 @@ def settings_of(options: Mapping[str, Any], directory: Path, *, binary: Path | N
         ports={name: options[f"{name}_port"] for name in spec.engine_profile.ports(spec.consensus.kind)},
         tm_bind=_literal(parse_endpoint(options["tm_bind"])) if spec.transaction_manager else None,
         hosts_file=options["hosts_file"],
-        tls=_tls(options),
+        tls=tls_of(options),
     )
-    return settings.as_agreed(options["agreed_nodes"]) if options["agreed_nodes"] else settings
+    return settings.as_agreed(options["agreed_nodes"]) if options["agreed_nodes"] and not joined else settings
 
 
-def _spec(options: Mapping[str, Any], directory: Path) -> NetworkSpec:
+def _spec(options: Mapping[str, Any], directory: Path, joined: Joined | None) -> NetworkSpec:
     """Returns the network's spec. A node of an existing network keeps the defaults that the network was made with."""
     made = partial(made_with, directory)
+    if joined is not None:
+        own = load_spec(options["spec"]) if options["spec"] else {}
+        return member_spec(joined, own, {}, source=str(options["spec"] or "the network's settings"), made=made)
     fields = {path: options[option] for option, path in _SPEC_FIELDS.items() if options[option] is not None}
     if options["spec"] is not None:
         if fields:
@@ -332,7 +430,9 @@ def _spec(options: Mapping[str, Any], directory: Path) -> NetworkSpec:
                 hint="write the values into the spec file, or omit --spec",
             )
         return read_spec(options["spec"], made)
-    return parse_spec(with_fields({"name": "quorum"}, fields), source="the options", made_with=made)
+    return parse_spec(
+        with_fields({"name": "quorum", "identities": "exchanged"}, fields), source="the options", made_with=made
+    )
 
 
 def _with_version_of(binary: Path | None, spec: NetworkSpec) -> NetworkSpec:
@@ -355,7 +455,7 @@ def _host(names: Names, ordinal: int) -> str:
     endpoint = names.endpoint(ordinal)
     if endpoint is None:
         raise UsageError(
-            f"ordinal {ordinal} is not in the peer list",
+            "this node's host is missing" if names.is_empty else f"ordinal {ordinal} is not in the peer list",
             hint="set --host (QUORUMKIT_HOST) to the name or address at which the other nodes reach this node",
         )
     return endpoint.host
@@ -367,7 +467,8 @@ def _literal(bind: Endpoint) -> Endpoint:
     return bind
 
 
-def _tls(options: Mapping[str, Any]) -> TlsFiles | None:
+def tls_of(options: Mapping[str, Any]) -> TlsFiles | None:
+    """Returns the files that the options name for the exchange's TLS."""
     files = [options[name] for name in ("tls_cert", "tls_key", "tls_ca")]
     if not any(files):
         return None

@@ -1,7 +1,7 @@
 """Reads and writes the exchange's files in NODE_DIR/exchange.
 
-Each file is replaced atomically, and is on the disk before its content is sent to other nodes. The files contain no
-secrets, but are private all the same: mode 0600 in a 0700 directory.
+Each file is replaced atomically, and is on the disk before its content is sent to other nodes. All have mode 0600, in
+a 0700 directory. Only the invitations and an invited node's copy of the join secret are secrets.
 """
 
 from __future__ import annotations
@@ -9,12 +9,20 @@ from __future__ import annotations
 import contextlib
 import json
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any
 
+from quorumkit.bootstrap.invitations import IssuedInvitation
 from quorumkit.bootstrap.membership import AgreedGenesis, Membership, check_revision, lock_from
-from quorumkit.bootstrap.messages import LegacyAdmission, Signed, VerifiedDocument, check, verify_document
+from quorumkit.bootstrap.messages import (
+    Document,
+    LegacyAdmission,
+    Signed,
+    VerifiedDocument,
+    check,
+    verify_document,
+)
 from quorumkit.errors import CorruptFileError, QuorumkitError
 from quorumkit.model.network import node_name
 from quorumkit.util.files import SECRET_MODE, private_directory, write_atomic
@@ -26,6 +34,9 @@ FORMAT = 1
 MEMBERS_FORMAT = 2
 _SOLE_MEMBERS_FORMAT = 1
 """Format of old member lists, in which one member's signature was enough for an admission."""
+
+MALFORMED = (Refusal, KeyError, TypeError, AttributeError, ValueError)
+"""The errors that wrong content of a file causes."""
 
 _RESTORE = "restore it from a backup; or empty the node's directory and replace the node: quorumkit node replace"
 
@@ -39,6 +50,18 @@ class OwnCommitment:
     documents: tuple[VerifiedDocument, ...]
 
 
+@dataclass(frozen=True)
+class Joined:
+    """The settings that a node got for its invitation."""
+
+    name: str
+    ordinal: int
+    spec: str
+    """The settings that all members share, as YAML."""
+    replaces: bool
+    """Whether the node takes the place of a lost node."""
+
+
 class ExchangeStore:
     """Reads and writes the exchange's files of one node."""
 
@@ -49,6 +72,9 @@ class ExchangeStore:
         self.members_path = self._folder / "members.json"
         self._addresses_path = self._folder / "addresses.json"
         self._denied_path = self._folder / "denied.json"
+        self._invitations_path = self._folder / "invitations.json"
+        self._joined_path = self._folder / "joined.json"
+        self.secret_path = self._folder / "join-secret"
 
     def write_commitment(self, own: OwnCommitment) -> None:
         self._write(
@@ -74,14 +100,7 @@ class ExchangeStore:
             return OwnCommitment(str(value["genesis"]), Signed(**value["commitment"]), documents)
 
     def write_lock(self, lock: AgreedGenesis) -> None:
-        self._write(
-            self.lock_path,
-            {
-                "genesis": lock.genesis,
-                "documents": [verified.signed.model_dump() for verified in lock.documents],
-                "commitments": [signed.model_dump() for signed in lock.commitments],
-            },
-        )
+        self._write(self.lock_path, lock_json(lock))
 
     def read_lock(self) -> AgreedGenesis | None:
         """Returns the lock; None before there is one.
@@ -93,12 +112,7 @@ class ExchangeStore:
         if value is None:
             return None
         with self._reading(self.lock_path):
-            return lock_from(
-                str(value["genesis"]),
-                [Signed(**each) for each in value["documents"]],
-                [Signed(**each) for each in value["commitments"]],
-                source=self.lock_path.name,
-            )
+            return lock_in(value, source=self.lock_path.name)
 
     def locked_nodes(self) -> int | None:
         """Returns the number of nodes in the lock; None if there is no readable lock."""
@@ -117,43 +131,67 @@ class ExchangeStore:
         Raises:
             CorruptFileError: the file is damaged.
         """
-        value = self._read(self.members_path, "member list", formats=(MEMBERS_FORMAT, _SOLE_MEMBERS_FORMAT))
+        value = self._read_members_file()
         if value is None:
             return []
-        dropped: list[str] = []
         with self._reading(self.members_path):
-            taking = _Taking(membership, self.members_path.name, dropped)
-            documents = [Signed(**each) for each in value["documents"]]
-            if value["format"] == _SOLE_MEMBERS_FORMAT:
-                taking.sole_admissions([Signed(**each) for each in value["admissions"]], documents, latest)
-            else:
-                for step in value["steps"]:
-                    taking.step(step)
-                for each in value["pending"]:
-                    taking.signature(Signed(**each))
-            for signed in documents:
-                taking.document(signed)
-        return dropped
+            return add_members(membership, value, source=self.members_path.name, latest=latest)
 
     def write_members(self, membership: Membership) -> None:
-        self._write(
-            self.members_path,
-            {
-                "format": MEMBERS_FORMAT,
-                "steps": [
-                    {
-                        "ordinal": step.ordinal,
-                        "old": step.old,
-                        "new": step.new,
-                        "own_word": step.by_operator,
-                        "signatures": [signed.model_dump() for _, signed in sorted(step.signatures.items())],
-                    }
-                    for step in membership.admissions.steps
-                ],
-                "pending": [signed.model_dump() for signed in membership.admissions.pending],
-                "documents": [signed.model_dump() for signed in membership.documents],
-            },
-        )
+        self._write(self.members_path, members_json(membership))
+
+    def read_documents(self) -> list[Document]:
+        """Returns the members' current documents, for commands; none before the lock. The node has checked their
+        signatures before it stored them.
+
+        Raises:
+            CorruptFileError: a file is damaged.
+        """
+        members = self._read_members_file()
+        value = members or self._read(self.lock_path, "lock") or {"documents": []}
+        with self._reading(self.members_path if members else self.lock_path):
+            return [Document.model_validate_json(signed["text"]) for signed in value["documents"]]
+
+    def read_expelled(self) -> frozenset[int]:
+        """Returns the ordinals of the expelled nodes, for commands. Raises the errors of `read_documents`."""
+        with self._reading(self.members_path):
+            return frozenset(map(int, (self._read_members_file() or {}).get("expelled", ())))
+
+    def _read_members_file(self) -> dict[str, Any] | None:
+        return self._read(self.members_path, "member list", formats=(MEMBERS_FORMAT, _SOLE_MEMBERS_FORMAT))
+
+    def write_invitations(self, invitations: list[IssuedInvitation]) -> None:
+        self._write(self._invitations_path, {"invitations": [asdict(each) for each in invitations]})
+
+    def read_invitations(self) -> list[IssuedInvitation]:
+        """Returns the invitations that this node has issued.
+
+        Raises:
+            CorruptFileError: the file is damaged.
+        """
+        try:
+            value = self._read(self._invitations_path, "list of invitations") or {"invitations": []}
+            with self._reading(self._invitations_path):
+                return [IssuedInvitation(**each) for each in value["invitations"]]
+        except CorruptFileError as error:
+            raise CorruptFileError(f"{error.message}; delete the file, which voids the open invitations") from None
+
+    def write_joined(self, joined: Joined, secret: bytes) -> None:
+        private_directory(self._folder)
+        write_atomic(self.secret_path, secret, mode=SECRET_MODE)
+        self._write(self._joined_path, asdict(joined))
+
+    def read_joined(self) -> Joined | None:
+        """Returns the settings that this node got for its invitation; None if it has redeemed none.
+
+        Raises:
+            CorruptFileError: the file is damaged.
+        """
+        value = self._read(self._joined_path, "record of the invitation")
+        if value is None:
+            return None
+        with self._reading(self._joined_path):
+            return Joined(str(value["name"]), int(value["ordinal"]), str(value["spec"]), bool(value["replaces"]))
 
     def write_addresses(self, addresses: dict[int, str]) -> None:
         content = {"addresses": {str(key): value for key, value in addresses.items()}}
@@ -204,8 +242,75 @@ class ExchangeStore:
     def _reading(self, path: Path) -> Iterator[None]:
         try:
             yield
-        except (Refusal, KeyError, TypeError, AttributeError, ValueError) as error:
+        except MALFORMED as error:
             raise CorruptFileError(f"{path}: damaged ({error})", hint=_RESTORE) from None
+
+
+# The content of `lock.json` and `members.json`, which an invited node also gets from the validator that invited it.
+
+
+def lock_json(lock: AgreedGenesis) -> dict[str, Any]:
+    return {
+        "genesis": lock.genesis,
+        "documents": [verified.signed.model_dump() for verified in lock.documents],
+        "commitments": [signed.model_dump() for signed in lock.commitments],
+    }
+
+
+def lock_in(value: dict[str, Any], *, source: str) -> AgreedGenesis:
+    """Reads the result of `lock_json`. Raises the errors of `MALFORMED` for other content."""
+    documents, commitments = ([Signed(**each) for each in value[part]] for part in ("documents", "commitments"))
+    return lock_from(str(value["genesis"]), documents, commitments, source=source)
+
+
+def members_json(membership: Membership) -> dict[str, Any]:
+    """Earlier releases ignore the fields that they do not know, so the format's number is still the same."""
+    admissions = membership.admissions
+    return {
+        "format": MEMBERS_FORMAT,
+        "steps": [
+            {
+                "ordinal": step.ordinal,
+                "old": step.old,
+                "new": step.new,
+                "own_word": step.by_operator,
+                "signatures": [signed.model_dump() for _, signed in sorted(step.signatures.items())],
+                "validators": step.validators,
+            }
+            for step in admissions.steps
+        ],
+        "pending": [signed.model_dump() for signed in admissions.pending],
+        "documents": [signed.model_dump() for signed in membership.documents],
+        "welcomes": [signed.model_dump() for signed in membership.welcomes.signed],
+        "validators": admissions.chain_validators,
+        "block": membership.block,
+        "expelled": sorted(membership.expelled),
+    }
+
+
+def add_members(membership: Membership, value: dict[str, Any], *, source: str, latest: int) -> list[str]:
+    """Adds the result of `members_json` to `membership`; see `ExchangeStore.read_members`. Raises the errors of
+    `MALFORMED` for other content."""
+    dropped: list[str] = []
+    taking = _Taking(membership, source, dropped)
+    documents = [Signed(**each) for each in value["documents"]]
+    for each in value.get("welcomes", ()):
+        taking.welcome(Signed(**each))
+    if value["format"] == _SOLE_MEMBERS_FORMAT:
+        taking.sole_admissions([Signed(**each) for each in value["admissions"]], documents, latest)
+    else:
+        taking.steps(value["steps"], _validators_in(value))
+        for each in value["pending"]:
+            taking.signature(Signed(**each))
+    for signed in documents:
+        taking.document(signed)
+    membership.block = int(value.get("block", 0))
+    membership.expelled = {int(ordinal) for ordinal in value.get("expelled", ())}
+    return dropped
+
+
+def _validators_in(value: dict[str, Any]) -> dict[str, int] | None:
+    return {str(key): int(ordinal) for key, ordinal in (value.get("validators") or {}).items()} or None
 
 
 class _Taking:
@@ -216,14 +321,33 @@ class _Taking:
         self._source = source
         self._dropped = dropped
 
-    def step(self, value: dict[str, Any]) -> None:
+    def welcome(self, signed: Signed) -> None:
+        with self._dropping("a welcome"):
+            self._membership.welcome(signed, source=self._source, trusted=True)
+
+    def steps(self, values: list[dict[str, Any]], validators: dict[str, int] | None) -> None:
+        """Checks each step against the validators of its time. Then adds the signatures that the present `validators`
+        gave later."""
+        for value in values:
+            self._membership.admissions.use_validators(_validators_in(value))
+            self._step(value)
+        self._membership.admissions.use_validators(validators)
+        for value in values if validators else ():
+            for each in value["signatures"]:
+                with contextlib.suppress(Refusal):  # of a former validator, or reported already
+                    self._membership.admit(Signed(**each), source=self._source)
+
+    def _step(self, value: dict[str, Any]) -> None:
         ordinal, old, new = int(value["ordinal"]), str(value["old"]), str(value["new"])
         if value["own_word"]:
             self._add_operator_replacement(ordinal, old, new)
+        before = len(self._dropped)
         for each in value["signatures"]:
             self.signature(Signed(**each))
         last = self._membership.admissions.last(ordinal)
-        if last is None or (last.old, last.new) != (old, new):
+        if last is not None and (last.old, last.new) == (old, new):
+            del self._dropped[before:]  # signatures of nodes that became validators later
+        else:
             self._drop(f"{node_name(ordinal)}'s replacement", "not enough current validators signed it")
 
     def signature(self, signed: Signed) -> None:

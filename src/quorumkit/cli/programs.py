@@ -17,6 +17,7 @@ from quorumkit.cli.options import (
     WholeDuration,
     WholeRange,
 )
+from quorumkit.cli.output import warn
 from quorumkit.errors import UsageError
 from quorumkit.model.engine import named_ports
 
@@ -38,6 +39,12 @@ def exchange_options(command: Callable[..., Any]) -> Callable[..., Any]:
     options: list[tuple[str, dict[str, Any], str]] = [
         ("--exchange", {"is_flag": True}, "Agree on the genesis over HTTP: the nodes share only a secret."),
         ("--join-secret-file", {"type": _file()}, "File with the join secret, which is the same on all nodes."),
+        (
+            "--invitation-file",
+            {"type": _file()},
+            "Instead of the join secret and the other nodes' names: a file with an invitation. Needs --host. Only the "
+            "first start reads it; --spec then gives only the node's own settings.",
+        ),
         ("--peers", {"metavar": "LIST"}, "All nodes in order, including this one: HOST[:PORT],HOST[:PORT],…"),
         (
             "--peer-prefix",
@@ -75,6 +82,11 @@ def exchange_options(command: Callable[..., Any]) -> Callable[..., Any]:
         ("--free-gas", {"is_flag": True, "default": None}, "Make gas free."),
         ("--period", {"type": WholeDuration("s"), "metavar": "SECONDS"}, "Seconds between blocks.  [default: 1]"),
         ("--network-name", {"metavar": "NAME"}, "Name of the network.  [default: quorum]"),
+        (
+            "--admission",
+            {"type": click.Choice(["secret", "invitation"])},
+            "What a new node needs before this node accepts it.  [default: secret]",
+        ),
         (
             "--exchange-bind",
             {"metavar": "HOST:PORT", "default": f"0.0.0.0:{EXCHANGE_PORT}", "show_default": True},
@@ -196,13 +208,18 @@ def run_(
     extensions: list[Extension] = [FaultInjection()]
     if owner := read_owner(state):
         extensions.append(OwnerWatch(owner))
-    if exchange:
+    if exchange or given["invitation_file"]:
         from quorumkit.bootstrap.exchange import IdentityExchange
+        from quorumkit.bootstrap.joining import invited_settings
         from quorumkit.bootstrap.settings import settings_of
 
         if len(nodes) != 1:
             raise UsageError("--exchange runs one node", hint="start one node program for each node")
-        extensions.append(IdentityExchange(settings_of(given, nodes[0], binary=engine_binary)))
+        if given["invitation_file"]:
+            settings = invited_settings(given, nodes[0], binary=engine_binary, log=warn)
+        else:
+            settings = settings_of(given, nodes[0], binary=engine_binary)
+        extensions.append(IdentityExchange(settings))
 
     try:
         run(

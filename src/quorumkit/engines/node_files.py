@@ -119,8 +119,7 @@ def _transaction_manager(network: Network, node: Node) -> TmRecord | None:
     manager, endpoint, key = network.spec.transaction_manager, node.endpoints.tm, node.identity.tm_key
     if manager is None or endpoint is None or key is None:
         return None
-    nodes = {each.name: each for each in (*network.nodes, *network.members)}  # a denied node is not left out
-    always = [each.identity.tm_key for each in nodes.values() if each.name in manager.always_for]
+    always = [each.identity.tm_key for each in network.all_nodes if each.name in manager.always_for]
     return TmRecord(
         kind=manager.kind,
         apart=network.spec.manager_apart,

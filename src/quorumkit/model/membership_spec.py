@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ipaddress
 import re
 from typing import Annotated
 
@@ -34,6 +35,18 @@ def checked_host(value: str) -> str:
     return value
 
 
+def _reachable(value: str) -> str:
+    if is_literal_address(value) and ipaddress.ip_address(value).is_unspecified:
+        raise ValueError(f"other members cannot connect to {value}; give this machine's address or name")
+    return value
+
+
+def _literal(value: str) -> str:
+    if not is_literal_address(value):
+        raise ValueError(f"{value!r} is not an IP address")
+    return value
+
+
 MemberName = Annotated[str, AfterValidator(checked_member_name)]
 Host = Annotated[str, AfterValidator(checked_host)]
 
@@ -46,5 +59,9 @@ class MemberSpec(Part):
     """The member's name, which works wherever `node2` does. It cannot change once the other members know it."""
     ordinal: int = Field(default=1, ge=1, le=2000)
     """The number of the member's node. The network assigns it when the member joins."""
-    host: Host | None = None
-    """The host name or IP address at which the other members reach this node."""
+    host: Annotated[str, AfterValidator(checked_host), AfterValidator(_reachable)] | None = None
+    """The host name or IP address at which the other members reach this node. The node listens for them on this
+    address if the machine has it, and otherwise on all addresses."""
+    rpc_address: Annotated[str, AfterValidator(_literal)] | None = None
+    """The IP address on which JSON-RPC listens; `0.0.0.0` for all. Any other address than loopback needs
+    `rpc.api_keys`. Default: loopback."""

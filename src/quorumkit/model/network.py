@@ -87,10 +87,15 @@ class Network:
         return self.nodes[_index(self.nodes, ordinal)]
 
     @property
+    def all_nodes(self) -> tuple[Node, ...]:
+        """All nodes by ordinal, including denied nodes and those that joined after the genesis."""
+        return self.nodes
+
+    @property
     def members(self) -> tuple[Node, ...]:
         """The nodes from which the others accept connections, by ordinal."""
         denied = self.spec.nodes.denied
-        return tuple(node for node in self.nodes if node.ordinal not in denied) if denied else self.nodes
+        return tuple(node for node in self.all_nodes if node.ordinal not in denied) if denied else self.all_nodes
 
     def peers_of(self, node: Node) -> tuple[Node, ...]:
         """The static peers of a node, by ordinal. Peering is mutual: if A is a peer of B, B is a peer of A."""

@@ -70,11 +70,15 @@ class NetworkSpec(Part):
     """`generated`: one command creates all keys. `exchanged`: each node creates its own keys, and the nodes share only
     a join secret."""
     member: MemberSpec | None = None
-    """Only for an organisation that runs one node of a shared network. See docs/how-to/several-organisations.md."""
+    """Only for an organisation that runs one node of a shared network (docs/how-to/several-organisations.md). All
+    members share `name`, `chain_id`, `nodes` (the nodes of the first block), `consensus`, `genesis`, `engine.kind`,
+    and `kind` and `always_for` of `transaction_manager`; a new member gets these and `admission` from the validator
+    that invited it. All other fields are each member's own, and `ports` are those of its one node."""
     admission: Literal["secret", "invitation"] = "secret"
     """What a new node needs before this node accepts it, with exchanged identities. `secret`: the join secret is
     enough. `invitation`: a validator must have invited it (`quorumkit members invite`); nodes that are members already
-    stay. Networks that are founded with `--member` have `invitation`."""
+    stay. With generated identities nobody can join anyway. Networks that are founded with `--member` have
+    `invitation`."""
     chain_id: int = Field(default=1337, ge=1, le=MAX_CHAIN_ID)
     """Part of every signature, so that a transaction is not valid on another chain (EIP-155). At most 2^53 - 1 in a new
     network, as JavaScript tools know no larger integer."""
@@ -102,14 +106,27 @@ class NetworkSpec(Part):
 
     @model_validator(mode="before")
     @classmethod
-    def _set_pod_identities(cls, value: Any) -> Any:
-        return {"identities": "exchanged", **value} if _on_kubernetes(value) else value
+    def _set_own_identities(cls, value: Any) -> Any:
+        is_member = isinstance(value, dict) and value.get("member") is not None
+        return {"identities": "exchanged", **value} if _on_kubernetes(value) or is_member else value
 
     @model_validator(mode="after")
     def _check_membership(self) -> NetworkSpec:
-        if self.identities != "exchanged" and (self.member or self.admission != "secret"):
-            field = "member" if self.member else "admission"
-            raise ValueError(f"{field}: only with `identities: exchanged`, where each node creates its own keys")
+        if self.identities != "exchanged" and self.member:
+            raise ValueError("member: only with `identities: exchanged`, where each node creates its own keys")
+        if self.member is None:
+            return self
+        address = self.member.rpc_address
+        if address and not Endpoint(address, 1).is_loopback and not self.rpc.api_keys:
+            raise ValueError(
+                f"member.rpc_address: everybody who reaches {address} could use the node's account; set rpc.api_keys"
+            )
+        for field in ("monitoring", "gateway", "dashboard") if self.runtime == "compose" else ():
+            if getattr(self, field):
+                raise ValueError(
+                    f"{field}: not for a single member; set ports.health for your own Prometheus, or run "
+                    "`quorumkit dashboard`"
+                )
         return self
 
     @model_validator(mode="after")
@@ -305,14 +322,13 @@ class NetworkSpec(Part):
             field: endpoint.port for field, endpoint in endpoints.items() if endpoint
         }
         each = [field for field in PortsSpec.model_fields if field not in ("health", *endpoints)]
+        total = 1 if self.member else self.nodes.total
         for field in each:
             base = getattr(self.ports, field)
-            if base is not None and base + self.nodes.total - 1 > 65535:
-                raise ValueError(f"ports.{field}: {self.nodes.total} ports starting at {base} exceed 65535")
+            if base is not None and base + total - 1 > 65535:
+                raise ValueError(f"ports.{field}: {total} ports starting at {base} exceed 65535")
         blocks = {
-            field: range(base, base + self.nodes.total)
-            for field in each
-            if (base := getattr(self.ports, field)) is not None
+            field: range(base, base + total) for field in each if (base := getattr(self.ports, field)) is not None
         } | {field: range(port, port + 1) for field, port in single.items() if port is not None}
         for (first, block), (other, other_block) in itertools.combinations(blocks.items(), 2):
             if block.start < other_block.stop and other_block.start < block.stop:
@@ -419,7 +435,8 @@ def _manager_problem(spec: NetworkSpec, manager: TransactionManagerSpec, support
     # A removed node may stay in auto_approve, where it has no effect.
     known = {"always_for": spec.nodes.ordinals, "auto_approve": (*spec.nodes.ordinals, *spec.nodes.removed)}
     for field, ordinals in known.items():
-        if unknown := [name for name in getattr(manager, field) if int(name[4:]) not in ordinals]:
+        unknown = [name for name in getattr(manager, field) if int(name[4:]) not in ordinals]
+        if unknown and spec.member is None:  # a member's spec does not list the nodes that joined later
             return f"transaction_manager.{field}: there is no {unknown[0]}"
     if state in spec.engine_profile.states and state not in support.states:
         return (

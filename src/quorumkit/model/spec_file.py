@@ -94,7 +94,7 @@ def set_fields(value: MutableMapping[str, Any], fields: Mapping[str, Any]) -> No
 
 def read_spec(path: Path, made_with: MadeWith | None = None) -> NetworkSpec:
     """Reads a spec from a YAML file (YAML 1.2, no repeated keys). `made_with`: see `parse_spec`."""
-    return parse_spec(_load(path), source=str(path), made_with=made_with)
+    return parse_spec(load_spec(path), source=str(path), made_with=made_with)
 
 
 def empty_manager_problem(path: Path) -> str | None:
@@ -135,7 +135,8 @@ def _field(value: Any, path: str) -> Any:
     return value
 
 
-def _load(path: Path) -> Any:
+def load_spec(path: Path) -> Any:
+    """Reads a spec file's YAML without validating it."""
     from ruamel.yaml.error import YAMLError
 
     text = ""

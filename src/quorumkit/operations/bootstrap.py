@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 
 from quorumkit.engines.base import engine_of
 from quorumkit.engines.node_files import check_state_scheme, record_of, render_genesis
@@ -17,7 +17,7 @@ from quorumkit.model.directory import NetworkDirectory, ensure_network_id, ensur
 from quorumkit.model.drift import check_drift
 from quorumkit.model.network import Network, NodeEndpoints, node_name, node_names, plan
 from quorumkit.model.node_keys import PublicIdentity
-from quorumkit.model.node_record import RECORD_NAME, read_record
+from quorumkit.model.node_record import RECORD_NAME, NodeRecord, read_record
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.platforms.identities import has_node_records, matches_records
@@ -119,9 +119,12 @@ async def _agreed(network: OpenNetwork, progress: Progress, timeout: float) -> l
 
 
 async def _record(network: OpenNetwork, statuses: Sequence[NodeStatus]) -> None:
-    """Records the network, unless its nodes are processes, which write their records here themselves."""
-    if network.spec.runtime == "process":
-        network.plan = network.directory.load()
+    """Records the network, unless its nodes are processes or a member's, which write their records here themselves."""
+    directory = network.directory
+    if network.spec.runtime == "process" or network.spec.member:
+        network.plan = directory.load()
+        if network.spec.member:  # it shows that the network exists, even if the node's directory gets lost
+            write_if_changed(directory.genesis, (directory.node(statuses[0].name) / GENESIS_NAME).read_bytes())
     else:
         endpoints = await asyncio.to_thread(network.platform.endpoints, [])
         network.plan = await asyncio.to_thread(record_network, network.directory, network.spec, statuses, endpoints)
@@ -189,8 +192,10 @@ def check_spec(directory: NetworkDirectory, spec: NetworkSpec) -> None:
 
     Raises:
         GenesisMismatchError: the spec differs; the message names the fields.
+        NodeError: a node is new or has lost its files, and would not get into the network.
     """
     nodes = [directory.node(name) for name in node_names(spec)]
+    _check_can_enter(directory, spec)
     present = [path for path in [directory.genesis, *(node / GENESIS_NAME for node in nodes)] if path.exists()]
     if not present or not has_node_records(directory):
         return
@@ -202,21 +207,54 @@ def check_spec(directory: NetworkDirectory, spec: NetworkSpec) -> None:
         )
     check_state_scheme(engine_of(spec), spec.engine.state, nodes)
     genesis = read_json(present[0], what="genesis", hint="restore it from a backup, or copy it from a node")
-    check_drift(spec, genesis, validators=_genesis_validators(directory, spec))
+    check_drift(spec, genesis, validators=None if spec.member else _genesis_validators(directory, spec))
+
+
+def _check_can_enter(directory: NetworkDirectory, spec: NetworkSpec) -> None:
+    """Refuses to start a node that only an invitation could bring into the network. A founder that has lost its files
+    would even found another network."""
+    if member := spec.member:
+        from quorumkit.bootstrap.store import ExchangeStore  # `status` starts faster without it
+
+        node = directory.node(node_name(member.ordinal))
+        is_founding = member.ordinal == spec.nodes.total == 1 and not directory.genesis.exists()
+        if not is_founding and not ExchangeStore(node).lock_path.exists():
+            raise NodeError(
+                f"{node}: the node's files are missing",
+                hint="if `quorumkit join` was interrupted, run it again. Otherwise restore a backup, or join with an "
+                f"invitation from `quorumkit members invite {member.name or node.name} --replace`",
+            )
+    elif spec.admission == "invitation" and spec.identities == "exchanged":
+        known = _recorded_names(_records(directory))
+        if known and (new := [name for name in node_names(spec) if name not in known]):
+            raise NodeError(
+                f"{new[0]}: with `admission: invitation`, the nodes accept no new node without an invitation",
+                hint="use `quorumkit members invite` and `quorumkit join`",
+            )
+
+
+def _records(directory: NetworkDirectory) -> dict[str, NodeRecord]:
+    """Returns the readable records of the directory's nodes, by name."""
+    records = {}
+    for path in directory.nodes.glob("node*"):
+        with contextlib.suppress(CorruptFileError, NewerFormatError):
+            records[path.name] = read_record(path)
+    return records
+
+
+def _recorded_names(records: Mapping[str, NodeRecord]) -> set[str]:
+    """Returns the names of these nodes and of their peers."""
+    return {peer.name for record in records.values() for peer in record.peers} | set(records)
 
 
 def _genesis_validators(directory: NetworkDirectory, spec: NetworkSpec) -> int | None:
     """Counts the validators of the genesis by the nodes' records. A node that lost its disk has no record, and reports
     itself as an observer after its replacement, so the spec's role counts for such nodes. The nodes check the genesis
     themselves."""
-    records = {}
-    for path in directory.nodes.glob("node*"):
-        with contextlib.suppress(CorruptFileError, NewerFormatError):
-            records[path.name] = read_record(path)
-    named = {peer.name for record in records.values() for peer in record.peers} | set(records)
+    records = _records(directory)
     validators = {name for name, record in records.items() if record.role == "validator"}
     first = {node_name(ordinal) for ordinal in range(1, spec.nodes.validators + 1)}
-    return len(validators | (first & named)) or None
+    return len(validators | (first & _recorded_names(records))) or None
 
 
 def reported_identity(status: NodeStatus) -> PublicIdentity:

@@ -50,6 +50,7 @@ def requested_spec(
             parse_spec(with_fields(spec.model_dump(exclude_unset=True), manager), source="the options given")
         return spec
     name = {"name": name_from(directory.path)}
+    fields = _for_founder(fields)
     if alloc := fields.get("genesis.alloc"):
         without = parse_spec(with_fields({**name}, {**fields, "genesis.alloc": None}), source="the options given")
         fields = {**fields, "genesis.alloc": without_own(alloc, without.engine_profile)}
@@ -61,6 +62,42 @@ def requested_spec(
     # Check programs before creating files, and store them for later commands.
     if spec.transaction_manager is not None and spec.transaction_manager.binary is not None:
         manager_of(spec.transaction_manager.kind).find(override=Path(spec.transaction_manager.binary))
+    return with_binary(spec, binary)
+
+
+def _for_founder(fields: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Adds the settings of a network that one member founds, if the fields name a member.
+
+    Raises:
+        UsageError: the other fields do not fit that.
+    """
+    name, host = fields.get("member.name"), fields.get("member.host")
+    if name is None and host is None:
+        return fields
+    if name is None or host is None:
+        raise UsageError(
+            "--member and --host are needed together",
+            hint="give your organisation's name, and the address at which the other members will reach this machine",
+        )
+    if fields.get("nodes.validators") not in (None, 1) or fields.get("nodes.observers"):
+        raise UsageError(
+            "--member: a member founds the network with its own node alone",
+            hint="use -n 1, and then bring in the others with `quorumkit members invite`",
+        )
+    if fields.get("runtime") == "kubernetes":
+        raise UsageError(
+            "--member: only with runtime process or compose",
+            hint="found the network on a server; a release of the chart can then join it with an invitation",
+        )
+    return {**fields, "nodes.validators": 1, "admission": "invitation"}
+
+
+def with_binary(spec: NetworkSpec, binary: Path | None) -> NetworkSpec:
+    """Checks a client binary, and returns the spec with it.
+
+    Raises:
+        EngineError: the program cannot be used.
+    """
     if binary is None:
         return spec
     binary = _absolute(binary)

@@ -70,8 +70,7 @@ class JoinKeys:
 
     def for_request(self, header: str) -> JoinKeys:
         """The keys with which a request was made, judged by its header: these keys, or those of `as_text`."""
-        match = _HEADER.fullmatch(header)
-        return self.as_text if self.as_text and match and match["key"] == self.as_text.key_id else self
+        return self.as_text if self.as_text and key_id_in(header) == self.as_text.key_id else self
 
     @classmethod
     def derive(cls, secret: bytes) -> JoinKeys:
@@ -85,6 +84,12 @@ class JoinKeys:
             key(b"answer mac"),
             key(b"answer box"),
         )
+
+
+def key_id_in(header: str) -> str | None:
+    """Returns the id of the secret that a request claims to be made with."""
+    match = _HEADER.fullmatch(header)
+    return match["key"] if match else None
 
 
 def read_join_secret(path: Path) -> JoinKeys:
@@ -270,6 +275,9 @@ Code = Literal[
     "shared_key",
     "replaced",
     "not_admitted",
+    "not_invited",
+    "invitation",
+    "expelled",
 ]
 
 STATUS: dict[Code, int] = {
@@ -291,6 +299,9 @@ STATUS: dict[Code, int] = {
     "shared_key": 409,
     "replaced": 403,
     "not_admitted": 403,
+    "not_invited": 403,
+    "invitation": 403,
+    "expelled": 403,
 }
 """HTTP status of each code (RFC 9110)."""
 
@@ -313,6 +324,9 @@ HINTS: dict[Code, str] = {
     "shared_key": "stop the copied node, empty its directory and start it again",
     "replaced": "another identity has permanently replaced it: stop it, or start it with new keys and admit these",
     "not_admitted": "more than half of the current validators must sign it: quorumkit node replace NAME on their nodes",
+    "not_invited": "a validator must invite it with `quorumkit members invite NAME`; then use `quorumkit join`",
+    "invitation": "ask a validator for a new invitation: quorumkit members invite NAME",
+    "expelled": "the validators' decision is final: stop that node",
 }
 
 

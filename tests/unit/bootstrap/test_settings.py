@@ -32,6 +32,7 @@ DEFAULTS: dict[str, Any] = {
     "free_gas": None,
     "period": None,
     "network_name": None,
+    "admission": None,
     "exchange_bind": "0.0.0.0:9443",
     "p2p_bind": "0.0.0.0:30303",
     "p2p_port": None,

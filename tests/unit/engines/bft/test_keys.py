@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from quorumkit.bootstrap.exchange import own_identity
+from quorumkit.bootstrap.local_node import own_identity
 from quorumkit.engines.bft.cometbft_files import (
     KEYS,
     NODE_KEY,
