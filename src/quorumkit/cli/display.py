@@ -237,3 +237,12 @@ def show_next_step(directory: NetworkDirectory, spec: NetworkSpec) -> None:
 
 def _or_dash(value: Any) -> str:
     return "-" if value is None else str(value)
+
+
+def show_member(directory: NetworkDirectory, spec: NetworkSpec) -> None:
+    """Prints what the other members must reach, if the directory is a member's."""
+    if spec.member and spec.member.host:
+        from quorumkit.platforms.member_ports import member_ports
+
+        ports = member_ports(spec, directory.node(f"node{spec.member.ordinal}")).for_members
+        print_line(f"the other members must reach {spec.member.host} at the ports {', '.join(map(str, ports))}")

@@ -34,6 +34,7 @@ _COMMANDS = {
         "checks:check",
         "Check that a network is consistent: one chain, no lost transactions, all nodes connected.",
     ),
+    "join": ("invitations:join", "Join a network of other organisations with an invitation."),
     "status": ("network:status", "Show every node: state, role, block, peers, RPC URL, process id."),
     "dashboard": (
         "access:dashboard",
@@ -105,7 +106,7 @@ _SYNONYMS = {
     **dict.fromkeys(("ps", "ls", "list", "info", "nodes"), "status"),
     **{name: f"node {name}" for name in ("restart", "add", "replace")},
     **{name: f"fault {name}" for name in ("kill", "pause", "partition", "heal")},
-    **{name: f"members {name}" for name in ("allow", "deny")},
+    **{name: f"members {name}" for name in ("allow", "deny", "invite")},
     "attach": "console",
     "build": "image build",
     "explorer": "dashboard",

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from quorumkit.cli.invitations import invitations, invite, revoke
 from quorumkit.cli.options import ListByDefault, Seconds, directory_option, dry_run_option, json_option
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table, warn
 from quorumkit.ethereum.hashing import checksum_address
@@ -27,6 +28,11 @@ def members() -> None:
     quorumkit members list
     quorumkit members deny node5
     """
+
+
+members.add_command(invite)
+members.add_command(invitations)
+members.add_command(revoke)
 
 
 @members.command("list")

@@ -14,6 +14,7 @@ from quorumkit.cli.display import (
     network_json,
     show_accounts,
     show_beside,
+    show_member,
     show_next_step,
     show_nodes,
     show_started,
@@ -366,6 +367,7 @@ def up(
             print_line(line)
         show_started(started.statuses)
         show_beside(spec)
+        show_member(directory, spec)
         show_accounts(directory, spec)
         print_line(f"connect your tools: quorumkit connect{directory.as_argument}")
         if verification:

@@ -269,6 +269,18 @@ def spec_options(command: Callable[..., Any]) -> Callable[..., Any]:
                 help="Each node creates its own keys; the nodes agree on the genesis over HTTP.",
             ),
             click.option(
+                "--member",
+                "member__name",
+                metavar="NAME",
+                help="Found a network that other organisations join by invitation; NAME is yours. Needs --host.",
+            ),
+            click.option(
+                "--host",
+                "member__host",
+                metavar="HOST",
+                help="With --member: the address or host name at which the other members reach this machine.",
+            ),
+            click.option(
                 "--engine",
                 "engine__kind",
                 type=ENGINE,

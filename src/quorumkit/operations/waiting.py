@@ -37,7 +37,8 @@ async def wait_until_complete(
 ) -> list[NodeStatus]:
     """Waits until every node is connected to all its peers and has a new block. Sets `answering` earlier, when all
     clients answer. `timeout` is in seconds; by default, it is `startup_timeout`, counted from the last progress of a
-    node that fetches blocks or a state, for at most `MAX_FETCHING`.
+    node that fetches blocks or a state, for at most `MAX_FETCHING`. A single member's node need not have all its
+    peers, as their operators may have stopped them.
 
     Raises:
         NodeError: a node cannot run, or blocks cannot continue; the message says why.
@@ -56,7 +57,7 @@ async def wait_until_complete(
                 if timeout is None and progressing - fetched:
                     fetched |= progressing
                     end.reschedule(min(clock() + limit, began + MAX_FETCHING))
-                ready = sum(_is_complete(status) for status in statuses)
+                ready = sum(_is_complete(status) or (status.ready and not network.controls_all) for status in statuses)
                 if answering and all(status.block is not None or status.state == "removed" for status in statuses):
                     answering.set()
                 progress(*_stage(statuses), total)

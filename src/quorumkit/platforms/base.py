@@ -207,6 +207,7 @@ class Platform(Protocol):
 _PLATFORMS = {
     "process": "quorumkit.platforms.processes:ProcessPlatform",
     "compose": "quorumkit.platforms.compose.platform:ComposePlatform",
+    "compose member": "quorumkit.platforms.compose.member:MemberComposePlatform",
     "kubernetes": "quorumkit.platforms.kubernetes.platform:KubernetesPlatform",
     "node": "quorumkit.platforms.single_node:SingleNodePlatform",
 }
@@ -219,7 +220,9 @@ def open_platform(
 ) -> Platform:
     """Returns the platform that the spec selects. `binary` is a client binary to use in place of the spec's client,
     `tm_binary` a transaction manager binary."""
-    kind = "node" if isinstance(directory, NodeDirectory) else spec.runtime
+    kind: str = "node" if isinstance(directory, NodeDirectory) else spec.runtime
+    if kind == "compose" and spec.member:
+        kind = "compose member"
     module, _, name = _PLATFORMS[kind].partition(":")
     programs = {"binary": binary, "tm_binary": tm_binary}
     if kind == "kubernetes":  # the image has the programs

@@ -24,7 +24,7 @@ _APART = "+"
 """Suffix for the second block of ports: for nodes that did not fit after the first block."""
 
 
-_claims: ContextVar[dict[int, socket.socket] | None] = ContextVar("claims", default=None)
+_claims: ContextVar[dict[int | str, socket.socket] | None] = ContextVar("claims", default=None)
 """Claims of this process by port, inside `claimed_ports`."""
 _CLAIM = "\0quorumkit-port-{}"
 
@@ -37,7 +37,10 @@ def claimed_ports() -> Iterator[None]:
     A claim is an abstract unix socket (unix(7)): all processes with the same ports see it, and the kernel removes it at
     the process's end.
     """
-    claims: dict[int, socket.socket] = {}
+    if _claims.get() is not None:  # an outer block keeps them
+        yield
+        return
+    claims: dict[int | str, socket.socket] = {}
     token = _claims.set(claims)
     try:
         yield
@@ -47,7 +50,7 @@ def claimed_ports() -> Iterator[None]:
             claim.close()
 
 
-def _claim(port: int) -> socket.socket | None:
+def _claim(port: int | str) -> socket.socket | None:
     """Claims a port. Returns None if another process has claimed it."""
     claim = socket.socket(socket.AF_UNIX)
     try:
@@ -60,7 +63,7 @@ def _claim(port: int) -> socket.socket | None:
     return claim
 
 
-def _claim_all(ports: Iterable[int]) -> bool:
+def _claim_all(ports: Iterable[int | str]) -> bool:
     """Claims ports inside `claimed_ports`; does nothing elsewhere. Returns False if another process has claimed one."""
     claims = _claims.get()
     if claims is None:
@@ -84,13 +87,32 @@ def _is_claimed(port: int) -> bool:
 
 def port_is_free(port: int) -> bool:
     """Returns whether a server could listen on the port now, and no other network is about to."""
-    with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind((LOOPBACK, port))
-        except OSError:
-            return False
-    return port in (_claims.get() or {}) or not _is_claimed(port)
+    return can_listen(LOOPBACK, port) and (port in (_claims.get() or {}) or not _is_claimed(port))
+
+
+def first_free_port(host: str, first: int, *, without: Collection[int]) -> int:
+    """Returns the first port from `first` on that a server could listen on at this address, and claims it.
+
+    Raises:
+        PortError: no port is free.
+    """
+    for port in range(first, first + 1000):
+        # A claim by number stands for loopback, which a server on all addresses uses too.
+        claim = port if Endpoint(host, port).from_here.host == LOOPBACK else f"{host}-{port}"
+        if port not in without and can_listen(host, port) and _claim_all([claim]):
+            return port
+    raise PortError(f"{host}: no free port from {first} on", hint=f"set the ports in {SPEC_NAME}")
+
+
+def can_listen(host: str, port: int) -> bool:
+    """Returns whether a server could listen at this literal address and port now."""
+    try:
+        with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            probe.bind((host, port))
+    except OSError:
+        return False
+    return True
 
 
 def choose_each(

@@ -14,6 +14,7 @@ from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from quorumkit.engines.base import Binary, engine_of, installer_of
 from quorumkit.engines.node_files import client_of
@@ -50,6 +51,9 @@ from quorumkit.platforms.storage import Inventory
 from quorumkit.util.addresses import LOOPBACK, Endpoint
 from quorumkit.util.files import private_directory, read_json, to_json, write_atomic, write_if_changed
 from quorumkit.util.reporting import Progress
+
+if TYPE_CHECKING:
+    from quorumkit.platforms.member_ports import MemberPorts
 
 
 class ProcessPlatform:
@@ -117,6 +121,8 @@ class ProcessPlatform:
 
     def endpoints(self, present: Sequence[NodeEndpoints | None]) -> list[NodeEndpoints]:
         spec = self._spec
+        if spec.member:
+            return [self._member_ports().endpoints]
         runs = self._programs.any_runs()
         # `start` ends orphaned clients, so their ports count as free.
         is_free = not runs and not self._programs.any_orphan()
@@ -160,6 +166,11 @@ class ProcessPlatform:
             )
             for index in range(total)
         ]
+
+    def _member_ports(self) -> MemberPorts:
+        from quorumkit.platforms.member_ports import member_ports  # `status` starts faster without it
+
+        return member_ports(self._spec, self._directory.node(node_names(self._spec)[0]))
 
     def needs_first_format(self) -> bool:
         """Keeps the records in the format that a running node program can read."""
@@ -298,34 +309,42 @@ class ProcessPlatform:
     def _own_arguments(self) -> Callable[[str, Path | None], list[str]]:
         """Chooses the ports. Returns a function that returns a node program's arguments, for a node's name and its
         client binary."""
-        from quorumkit.bootstrap.store import ExchangeStore  # `status` starts faster without it
-
-        names = [*self._programs]
-        endpoints = self.endpoints([self._endpoints_on_disk(name) for name in names])
-        exchange_ports = self._choose_exchange_ports()
         secret = ensure_join_secret(self._directory.path)
-        agreed = next(
-            (nodes for name in names if (nodes := ExchangeStore(self._directory.node(name)).locked_nodes())), 0
+        places = (
+            {name: self._member_ports().arguments for name in self._programs} if self._spec.member else self._places()
         )
-        """Number of nodes that agreed on the genesis; 0 before that."""
+        health = (self._spec.member and self._spec.ports.health) or 0
 
         def arguments(name: str, binary: Path | None) -> list[str]:
-            index = names.index(name)
-            own = endpoints[index]
             return [
-                *("--logs", str(self._logs_of(name).absolute()), "--health", f"{LOOPBACK}:0", "--exchange"),
-                *("--spec", str(self._directory.spec.absolute()), "--ordinal", str(index + 1)),
-                *("--peers", ",".join(f"{LOOPBACK}:{port}" for port in exchange_ports)),
-                *("--join-secret-file", str(secret.absolute())),
-                *("--exchange-bind", f"{LOOPBACK}:{exchange_ports[index]}", "--p2p-bind", str(own.p2p_bind)),
-                *("--rpc-bind", str(own.rpc_bind)),
-                *(word for kind, port in own.ports.items() for word in (f"--{kind}-port", str(port))),
-                *(["--tm-bind", str(own.tm_bind)] if own.tm_bind else []),
-                *(["--agreed-nodes", str(agreed)] if agreed and index >= agreed else []),
+                *("--logs", str(self._logs_of(name).absolute()), "--health", f"{LOOPBACK}:{health}", "--exchange"),
+                *("--spec", str(self._directory.spec.absolute()), "--join-secret-file", str(secret.absolute())),
+                *places[name],
                 *([_BINARY, str(binary.absolute())] if binary else []),
             ]
 
         return arguments
+
+    def _places(self) -> dict[str, list[str]]:
+        """Returns the arguments with each node's ordinal, ports and peers, in a directory that has all nodes."""
+        from quorumkit.bootstrap.store import ExchangeStore  # `status` starts faster without these
+        from quorumkit.platforms.member_ports import MemberPorts
+
+        names = [*self._programs]
+        endpoints = self.endpoints([self._endpoints_on_disk(name) for name in names])
+        exchanges = [Endpoint(LOOPBACK, port) for port in self._choose_exchange_ports()]
+        agreed = next(
+            (nodes for name in names if (nodes := ExchangeStore(self._directory.node(name)).locked_nodes())), 0
+        )
+        """Number of nodes that agreed on the genesis; 0 before that."""
+        return {
+            name: [
+                *("--ordinal", str(index + 1), "--peers", ",".join(map(str, exchanges))),
+                *MemberPorts(exchanges[index], endpoints[index]).arguments,
+                *(["--agreed-nodes", str(agreed)] if agreed and index >= agreed else []),
+            ]
+            for index, name in enumerate(names)
+        }
 
     def _choose_exchange_ports(self) -> list[int]:
         """Chooses a port for each node's key exchange. Keeps the ports from before if possible, so that peers find each

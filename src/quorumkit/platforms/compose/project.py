@@ -22,7 +22,7 @@ from quorumkit.model.node_status import FAILED_AFTER
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import SPEC_NAME
 from quorumkit.platforms.base import LOCK_POLL, Unit
-from quorumkit.platforms.compose.render import AGREED_FIELD
+from quorumkit.platforms.compose.render import AGREED_FIELD, project_name
 from quorumkit.platforms.image import engine_version
 from quorumkit.platforms.subnets import Subnet, choose_subnet, clash, host_subnets, room
 from quorumkit.util.commands import compose_command, docker, refusal, run, running, start
@@ -39,7 +39,7 @@ class Project:
 
     def __init__(self, directory: NetworkDirectory, spec: NetworkSpec) -> None:
         self.directory = directory.path
-        self.name = spec.name
+        self.name = project_name(spec)
         self._file = directory.compose
 
     def command(self) -> list[str]:

@@ -140,6 +140,33 @@ def render_exchanged_compose(
     return _files(spec, project, names)
 
 
+def render_member_compose(
+    spec: NetworkSpec, name: str, ports: Sequence[str], *, image: str, user: str, secret: str
+) -> dict[str, bytes]:
+    """Returns the Compose project for a member's one node `name`; `ports` are the options of `node run` that set its
+    ports. The container uses the machine's network, so the node has the same addresses as it would have as a process,
+    and JSON-RPC can stay on loopback."""
+    shared, health = _shared(spec, image, user), spec.ports.health
+    if health:
+        shared["healthcheck"]["test"][-1] = f"http://127.0.0.1:{health}/readyz"
+    else:
+        del shared["healthcheck"]
+    files = ["--spec", "/run/secrets/spec", "--join-secret-file", "/run/secrets/join-secret"]
+    service = {
+        "network_mode": "host",
+        "command": [*map(_quoted, ["/node", "--exchange", *files, "--health", f"127.0.0.1:{health or 0}", *ports])],
+        "volumes": [f"./nodes/{name}:/node", *_state_mount(spec)],
+        "secrets": ["join-secret", "spec"],
+    }
+    secrets = {"join-secret": {"file": f"./{secret}"}, "spec": {"file": f"./{SPEC_NAME}"}}
+    return _files(spec, {"x-node": shared, "services": {name: service}, "secrets": secrets}, [name])
+
+
+def project_name(spec: NetworkSpec) -> str:
+    """Returns the name of the Compose project. Several members of one network may share a machine."""
+    return f"{spec.name}-node{spec.member.ordinal}" if spec.member else spec.name
+
+
 def _own_image(images: Mapping[str, str] | None, name: str) -> dict[str, Any]:
     return {"image": images[name]} if images and name in images else {}
 
@@ -284,7 +311,7 @@ def _files(spec: NetworkSpec, project: Mapping[str, Any], names: Sequence[str]) 
         head += "# The image is built on this machine, once: quorumkit image build --dir .\n"
     return {
         "compose.yaml": (head + text.getvalue()).encode(),
-        ".env": f"COMPOSE_PROJECT_NAME={spec.name}\n".encode(),
+        ".env": f"COMPOSE_PROJECT_NAME={project_name(spec)}\n".encode(),
         **(monitoring_files(names) if spec.monitoring else {}),
         **({CONFIG: _gateway_config(spec, names)} if spec.gateway else {}),
     }

@@ -1,0 +1,55 @@
+"""Runs a member's one node with Docker Compose."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+
+from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.network import Network, NodeEndpoints
+from quorumkit.model.node_record import ClientBuild
+from quorumkit.model.spec import NetworkSpec
+from quorumkit.platforms.compose.platform import ComposePlatform
+from quorumkit.platforms.compose.project import Container
+from quorumkit.platforms.compose.render import chown_tree, container_user, render_member_compose, write_project
+from quorumkit.platforms.identities import ensure_join_secret
+from quorumkit.platforms.member_ports import member_ports
+from quorumkit.util.files import private_directory
+from quorumkit.util.reporting import Progress
+
+
+class MemberComposePlatform(ComposePlatform):
+    """The node creates its own keys and writes its own files, but in a mapped directory and not on a volume: the member
+    has only this node, so its commands and backups may read them. See `Platform`."""
+
+    def __init__(self, directory: NetworkDirectory, spec: NetworkSpec, *, binary: Path | None = None) -> None:
+        super().__init__(directory, spec, binary=binary)
+        self._exchanged = False
+        self.terms = replace(self.terms, node_path=None)  # a missing record is normal before the first start
+        self._node = directory.node(self._names[0])
+
+    def endpoints(self, present: Sequence[NodeEndpoints | None]) -> list[NodeEndpoints]:
+        return [member_ports(self._spec, self._node).endpoints]
+
+    def needs_first_format(self) -> bool:
+        return False
+
+    def _write(self, network: Network | None, images: Mapping[str, str]) -> None:
+        name, secret = self._names[0], ensure_join_secret(self._directory.path)
+        uid, gid = container_user(secret)
+        private_directory(self._directory.nodes)
+        private_directory(self._node)
+        if os.geteuid() == 0:
+            os.chown(secret, uid, gid)
+            chown_tree(self._node, uid, gid)
+        ports, image = member_ports(self._spec, self._node).arguments, images.get(name, self._image)
+        files = render_member_compose(self._spec, name, ports, image=image, user=f"{uid}:{gid}", secret=secret.name)
+        write_project(self._directory.path, files, (uid, gid))
+
+    def _write_build(self, names: Sequence[str], build: ClientBuild, images: Mapping[str, str]) -> None:
+        self._write(None, images)
+
+    async def _prepare_network(self, before: Mapping[str, Container], progress: Progress) -> None:
+        """Does nothing, as the container has no network of its own."""

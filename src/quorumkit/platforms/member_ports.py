@@ -1,0 +1,83 @@
+"""Addresses and ports of a member's one node, which listens on the machine's own addresses on every platform."""
+
+from __future__ import annotations
+
+import contextlib
+from dataclasses import dataclass
+from pathlib import Path
+
+from quorumkit.bootstrap.store import ExchangeStore
+from quorumkit.errors import CorruptFileError, SpecError
+from quorumkit.model.network import NodeEndpoints
+from quorumkit.model.node_record import read_record
+from quorumkit.model.spec import NetworkSpec
+from quorumkit.platforms.ports import EXCHANGE_PORT, P2P_PORT, RPC_PORT, TM_PORT, can_listen, first_free_port
+from quorumkit.util.addresses import LOOPBACK, Endpoint, is_literal_address
+
+
+@dataclass(frozen=True)
+class MemberPorts:
+    """Where a member's node listens."""
+
+    exchange: Endpoint
+    endpoints: NodeEndpoints
+
+    @property
+    def for_members(self) -> list[int]:
+        """The ports that the other members must reach."""
+        return sorted({self.exchange.port, *self.endpoints.peer_ports})
+
+    @property
+    def arguments(self) -> list[str]:
+        """The options of `quorumkit node run`."""
+        own = self.endpoints
+        return [
+            *("--exchange-bind", str(self.exchange), "--p2p-bind", str(own.p2p_bind), "--rpc-bind", str(own.rpc_bind)),
+            *(word for kind, port in own.ports.items() for word in (f"--{kind}-port", str(port))),
+            *(["--tm-bind", str(own.tm_bind)] if own.tm_bind else []),
+        ]
+
+
+def member_ports(spec: NetworkSpec, node: Path) -> MemberPorts:
+    """Returns the ports of the member's node in the directory `node`. Each is the spec's, or else the one that the node
+    had before, as firewalls depend on it. A new node gets the usual port, or the next free one.
+
+    Raises:
+        SpecError: the spec has no `member.host`.
+        PortError: no port is free.
+    """
+    member = spec.member
+    if member is None or member.host is None:
+        raise SpecError("member.host: missing", hint="set it to the address at which the other members reach this node")
+    host = member.host
+    is_here = is_literal_address(host) and can_listen(host, 0)
+    bind = host if is_here else "::" if ":" in host else "0.0.0.0"  # noqa: S104 - behind a name or a NAT
+    rpc_bind = member.rpc_address or (bind if Endpoint(bind, 1).is_loopback else LOOPBACK)
+    named = {name: port.number for name, port in spec.engine_profile.ports(spec.consensus.kind).items()}
+    usual = {"exchange": EXCHANGE_PORT, "p2p": P2P_PORT, "rpc": RPC_PORT, **named}
+    usual |= {"tm": TM_PORT} if spec.transaction_manager else {}
+    ports = _ports_before(node, member.ordinal) | spec.ports.model_dump(exclude_none=True)
+    for kind in usual:
+        if kind not in ports:
+            ports[kind] = first_free_port(rpc_bind if kind == "rpc" else bind, usual[kind], without=ports.values())
+    rpc = Endpoint(rpc_bind, ports["rpc"])
+    endpoints = NodeEndpoints(
+        p2p=Endpoint(host, ports["p2p"]),
+        p2p_bind=Endpoint(bind, ports["p2p"]),
+        rpc_bind=rpc,
+        rpc_url=f"http://{rpc if rpc.is_loopback else Endpoint(host, rpc.port)}",
+        ports={name: ports[name] for name in named},
+        tm=Endpoint(host, ports["tm"]) if "tm" in usual else None,
+        tm_bind=Endpoint(bind, ports["tm"]) if "tm" in usual else None,
+    )
+    return MemberPorts(Endpoint(bind, ports["exchange"]), endpoints)
+
+
+def _ports_before(node: Path, ordinal: int) -> dict[str, int]:
+    ports: dict[str, int] = {}
+    with contextlib.suppress(CorruptFileError):  # the node reports that itself
+        for own in (each for each in ExchangeStore(node).read_documents() if each.ordinal == ordinal):
+            ports = {"exchange": own.exchange_port, "p2p": own.p2p_port, **own.ports}
+            ports |= {"tm": own.tm.port} if own.tm else {}
+        ports["rpc"] = read_record(node).endpoints.rpc_bind.port
+    return ports
