@@ -3,6 +3,10 @@
 // A private transaction is an ordinary public one, the marker, whose data is the hash of a payload. Only the parties'
 // transaction managers have the payload. Each party runs it on go-ethereum's EVM, in the order of the chain, with the private
 // state of this package over the public state of the node's geth.
+//
+// A [Node] has one part for each subject. The [Executor] runs blocks and writes the ledger, which all others only read. The
+// agreement compares digests with the other parties. The [Reader] answers questions, the [Sender] checks and seals this
+// node's transactions, and [Changes] plans changes of parties and hands contracts over.
 package private
 
 import (
@@ -13,7 +17,7 @@ import (
 // MarkerAddress is the recipient of all markers, the same as GoQuorum's.
 var MarkerAddress = common.HexToAddress("0x7a")
 
-// Settings configures an executor.
+// Settings configures a Node.
 type Settings struct {
 	Geth    string   // socket of the node's geth
 	Manager string   // socket of the node's transaction manager
@@ -45,7 +49,7 @@ type Transaction struct {
 	Message    bool     // To is an account: the data is delivered, and nothing runs
 	Mandatory  []string // parties that cannot be removed from the contracts that the transaction creates
 
-	Raw bool // the payload is bare data, so only Data is set; see Executor.Payload
+	Raw bool // the payload is bare data, so only Data is set; see Reader.Payload
 
 	AtBlockTime bool // a call that names its block runs at that block's time, even while the chain makes no blocks
 }
@@ -70,7 +74,7 @@ type Receipt struct {
 	Status      uint64
 	GasUsed     uint64
 	Logs        []*types.Log
-	Reason      string // why the transaction failed; parties appear as keys, see Executor.WithNames
+	Reason      string // why the transaction failed; parties appear as keys, see tm.Client.WithNames
 	Revert      []byte // data that the contract reverted with
 	Signed      []byte `rlp:"optional"` // Transaction.Signed, if it used its nonce
 }

@@ -21,7 +21,7 @@ func (x *Executor) applyChange(ctx context.Context, found *results, address comm
 	if err != nil {
 		return err
 	}
-	identity, err := x.manager.identity(ctx)
+	identity, err := x.manager.Identity(ctx)
 	if err != nil {
 		return err
 	}

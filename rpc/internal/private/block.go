@@ -11,9 +11,9 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/rlp"
 	"github.com/ethereum/go-ethereum/rpc"
-)
 
-const hashBytes = 64 // of a payload
+	"quorumkit.invalid/rpc/internal/tm"
+)
 
 // block is a block of the chain with the private transactions that this node has payloads for.
 type block struct {
@@ -62,13 +62,13 @@ func (c candidate) name() []byte {
 }
 
 // fetch reads blocks from geth, and their payloads from the transaction manager.
-func (x *Executor) fetch(ctx context.Context, numbers []uint64) ([]*block, error) {
+func (c *chain) fetch(ctx context.Context, numbers []uint64) ([]*block, error) {
 	raw := make([]hexutil.Bytes, len(numbers))
 	batch := make([]rpc.BatchElem, len(numbers))
 	for i, number := range numbers {
 		batch[i] = rpc.BatchElem{Method: "debug_getRawBlock", Args: []any{hexutil.Uint64(number)}, Result: &raw[i]}
 	}
-	if err := callAll(ctx, x.geth, batch); err != nil {
+	if err := callAll(ctx, c.geth, batch); err != nil {
 		return nil, err
 	}
 	blocks := make([]*block, len(numbers))
@@ -83,7 +83,7 @@ func (x *Executor) fetch(ctx context.Context, numbers []uint64) ([]*block, error
 		}
 		blocks[i] = &block{header: whole.Header(), hash: whole.Hash(), size: len(raw[i]), aliases: map[common.Hash]common.Hash{}}
 		for index, tx := range whole.Transactions() {
-			if len(tx.Data()) != hashBytes {
+			if len(tx.Data()) != tm.HashBytes {
 				continue
 			}
 			candidates = append(candidates, candidate{blocks[i], index, tx})
@@ -92,11 +92,11 @@ func (x *Executor) fetch(ctx context.Context, numbers []uint64) ([]*block, error
 			}
 		}
 	}
-	return blocks, x.addPayloads(ctx, candidates)
+	return blocks, c.addPayloads(ctx, candidates)
 }
 
 // addPayloads adds the candidates' payloads to their blocks.
-func (x *Executor) addPayloads(ctx context.Context, candidates []candidate) error {
+func (c *chain) addPayloads(ctx context.Context, candidates []candidate) error {
 	if len(candidates) == 0 {
 		return nil
 	}
@@ -104,11 +104,11 @@ func (x *Executor) addPayloads(ctx context.Context, candidates []candidate) erro
 	for i, each := range candidates {
 		names[i] = each.name()
 	}
-	payloads, err := x.manager.payloads(ctx, names)
+	payloads, err := c.manager.Payloads(ctx, names)
 	if err != nil {
 		return err
 	}
-	signer := types.LatestSigner(x.config)
+	signer := types.LatestSigner(c.ChainConfig())
 	for i, each := range candidates {
 		if payloads[i] == nil {
 			each.block.missing = append(each.block.missing, each.tx.Data())
@@ -134,7 +134,7 @@ func (x *Executor) addPayloads(ctx context.Context, candidates []candidate) erro
 
 // transaction returns the private transaction that a public one stands for, or nil if the payload does not belong to it, as
 // with a copy of another account's marker. All parties decide this alike.
-func (c candidate) transaction(sender common.Address, found *sealed) *Transaction {
+func (c candidate) transaction(sender common.Address, found *tm.Sealed) *Transaction {
 	var t *Transaction
 	if c.isMarker() {
 		t = decode(found.Payload)

@@ -10,6 +10,8 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/core/vm"
+
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 func adding(party string, contracts ...common.Address) ChangeRequest {
@@ -26,15 +28,15 @@ func replacing(party, successor string, contracts ...common.Address) ChangeReque
 
 func hasLeft(m *fakeManager) { m.hasLeft = true }
 
-func (n *network) nodes(parties ...string) map[string]*Executor {
-	nodes := map[string]*Executor{}
+func (n *network) nodes(parties ...string) map[string]*Node {
+	nodes := map[string]*Node{}
 	for _, party := range parties {
 		nodes[party] = n.running(party)
 	}
 	return nodes
 }
 
-func (n *network) propose(x *Executor, request ChangeRequest) (common.Address, *Plan) {
+func (n *network) propose(x *Node, request ChangeRequest) (common.Address, *Plan) {
 	n.Helper()
 	plan, err := x.PlanChange(n.Context(), request)
 	if err != nil {
@@ -44,7 +46,7 @@ func (n *network) propose(x *Executor, request ChangeRequest) (common.Address, *
 	return address, plan
 }
 
-func (n *network) changeAt(x *Executor, address common.Address) PartyChange {
+func (n *network) changeAt(x *Node, address common.Address) PartyChange {
 	n.Helper()
 	changes, err := x.PartyChanges()
 	if err != nil {
@@ -59,7 +61,7 @@ func (n *network) changeAt(x *Executor, address common.Address) PartyChange {
 }
 
 // change has a party propose a change and all other voters approve it, and waits until it is done on all of them.
-func (n *network) change(nodes map[string]*Executor, proposer string, request ChangeRequest) {
+func (n *network) change(nodes map[string]*Node, proposer string, request ChangeRequest) {
 	n.Helper()
 	all := slices.Collect(maps.Values(nodes))
 	address, plan := n.propose(nodes[proposer], request)
@@ -74,7 +76,7 @@ func (n *network) change(nodes map[string]*Executor, proposer string, request Ch
 	}
 }
 
-func (n *network) wantContract(x *Executor, address common.Address, state string, parties ...string) {
+func (n *network) wantContract(x *Node, address common.Address, state string, parties ...string) {
 	n.Helper()
 	contracts, err := x.Contracts(n.Context())
 	i := slices.IndexFunc(contracts, func(c ContractInfo) bool { return c.Address == address })
@@ -337,7 +339,7 @@ func TestHandoverEndsWhenSilentWitnessLeaves(t *testing.T) {
 	n.edit("B", func(m *fakeManager) { m.withheld = []string{"A", "C"} })
 	n.commit(a, b, c)
 	n.until("A has sent the state", func() bool {
-		found, err := c.manager.payloads(t.Context(), [][]byte{nameOf("A", (&handover{address: address}).label(0))})
+		found, err := c.Manager.Payloads(t.Context(), [][]byte{tm.NameOf("A", (&handover{address: address}).label(0))})
 		return err == nil && found[0] != nil
 	})
 	n.commit(c)
@@ -364,7 +366,7 @@ func TestHandoverOfVersion1SurvivesItsProposer(t *testing.T) {
 
 func TestCallAtOldPrivateURLNamesTheNewOne(t *testing.T) {
 	n, a, b, c, contract := contractOfAAndB(t, latestVersion)
-	nodes := map[string]*Executor{"A": a, "B": b, "C": c}
+	nodes := map[string]*Node{"A": a, "B": b, "C": c}
 	call := func() error {
 		_, err := a.Seal(t.Context(), &Transaction{To: &contract, GroupChain: true}, "", []string{"B"})
 		return err

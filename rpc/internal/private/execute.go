@@ -3,6 +3,8 @@ package private
 import (
 	"context"
 	"errors"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -27,6 +29,7 @@ func (x *Executor) runBlock(ctx context.Context, b *block, isLatest bool) error 
 		x.setHead(to, b.header)
 		x.publish(Block{Number: to.Number, Hash: to.Hash}) // subscribers also wait for its public logs
 		x.lock.Unlock()
+		x.agreement.blockRan(nil)
 		return x.saveHead()
 	}
 	found := newResults(newState(x.store.db, b.number()-1))
@@ -34,7 +37,7 @@ func (x *Executor) runBlock(ctx context.Context, b *block, isLatest bool) error 
 	for alias, hash := range b.aliases {
 		found.state.setAlias(alias, hash)
 	}
-	machine := x.newMachine(ctx, x.config, b.header)
+	machine := x.chain.newMachine(ctx, x.chain.ChainConfig(), b.header)
 	for _, t := range b.private {
 		receipt, err := machine.transaction(ctx, found, t)
 		if err != nil {
@@ -51,18 +54,27 @@ func (x *Executor) runBlock(ctx context.Context, b *block, isLatest bool) error 
 	if err != nil {
 		return err
 	}
+	changed := slices.Collect(maps.Keys(digests))
+	if err := x.moveTo(to, b, found, changed); err != nil {
+		return err
+	}
+	x.agreement.blockRan(changed)
+	if len(found.approved) > 0 {
+		x.onApproved()
+	}
+	return nil
+}
+
+// moveTo makes the committed results of a block visible.
+func (x *Executor) moveTo(to head, b *block, found *results, changed []common.Address) error {
 	x.lock.Lock()
 	defer x.lock.Unlock()
-	for contract := range digests {
+	for _, contract := range changed {
 		if found.state.changes[string(key(accountKey, contract[:]))] != nil {
 			if err := x.directory.update(found.state, contract); err != nil {
 				return err
 			}
 		}
-		x.agreement.changed(contract)
-	}
-	if len(found.approved) > 0 {
-		wake(x.handing)
 	}
 	x.setHead(to, b.header)
 	ran := record{Hash: b.hash, Time: b.header.Time, Receipts: found.receipts}

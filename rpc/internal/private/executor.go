@@ -2,16 +2,13 @@ package private
 
 import (
 	"context"
-	"errors"
-	"sync"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/common/hexutil"
-	"github.com/ethereum/go-ethereum/common/lru"
 	"github.com/ethereum/go-ethereum/core/types"
-	"github.com/ethereum/go-ethereum/params"
 	"github.com/ethereum/go-ethereum/rpc"
+
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // firstLog is the index of a block's first private log. Public logs count from 0, so the indexes do not overlap.
@@ -20,97 +17,48 @@ const firstLog = 1 << 20
 // syncedWithin is the number of blocks that may still have to run when a node ends syncing. Requests wait for them.
 const syncedWithin = 20
 
-// maxDecodedBlocks is the number of blocks whose receipts stay in memory.
-const maxDecodedBlocks = 8
-
-// Executor runs private transactions and answers questions about their contracts. It is safe for concurrent use.
+// Executor follows the chain, and runs its private transactions. It is safe for concurrent use.
 type Executor struct {
-	settings Settings
-	geth     *rpc.Client
-	manager  *manager
-	store    *store
-	arrived  *uint64       // cursor of the arrivals; only Run uses this and the next two fields
+	*ledger
+	chain      *chain
+	geth       *rpc.Client
+	manager    *tm.Client
+	agreement  observer
+	onApproved func() // called after a block in which a change of parties got its last approval
+	path       string // of the store
+
+	arrived  *uint64       // cursor of the arrivals; only follow uses this and the next two fields
 	arriving chan arrivals // the answer to the open request for arrivals, if any
 	saved    time.Time     // when the head was last saved
 
-	lock    sync.RWMutex        // guards this group of fields; only Run changes the head and the directory
-	config  *params.ChainConfig // set before the first block runs
-	head    head
-	latest  *types.Header // of the head, if known
-	present uint64        // geth's latest block
-	synced  bool          // see Status.Syncing
-	directory
-	handing     chan struct{} // wakes handOver
-	agreement   *agreement
+	// The ledger's lock guards these fields too.
+	present     uint64 // geth's latest block
+	synced      bool   // see Status.Syncing
 	rerunFrom   uint64 // first block to run again, or 0
 	problem     error
 	moved       chan struct{} // closed when the head moves, or syncing ends
 	subscribers map[chan Block]bool
-
-	callers *lru.Cache[common.Address, bool]      // whether a contract's code can reach other contracts
-	warned  *lru.Cache[common.Address, []Warning] // by proposal
-
-	stagingLock sync.Mutex
-	staged      *store // contracts to import; opened on first use
-
-	decoding sync.Mutex // guards decoded, which readers change
-	decoded  lru.BasicLRU[uint64, map[common.Hash]*Receipt]
 }
 
-// Open opens the store, and connects to geth. The node's transaction manager may still be starting.
-func Open(settings Settings) (*Executor, error) {
-	geth, err := rpc.DialOptions(context.Background(), settings.Geth)
-	if err != nil {
-		return nil, err
-	}
-	store, err := openStore(settings.Store)
-	if err != nil {
-		geth.Close()
-		return nil, err
-	}
-	x := &Executor{
-		settings: settings, geth: geth, manager: newManager(settings.Manager), store: store, agreement: newAgreement(),
-		moved: make(chan struct{}), subscribers: map[chan Block]bool{}, handing: make(chan struct{}, 1),
-		decoded: lru.NewBasicLRU[uint64, map[common.Hash]*Receipt](maxDecodedBlocks),
-		callers: lru.NewCache[common.Address, bool](maxCachedCallers),
-		warned:  lru.NewCache[common.Address, []Warning](maxCachedWarnings),
-	}
-	if _, err = store.load(key(headKey), &x.head); err == nil {
-		x.directory, err = store.directory()
-	}
-	if err != nil {
-		return nil, errors.Join(err, x.Close())
-	}
-	return x, nil
-}
-
-// Close closes the store. Run must have returned.
-func (x *Executor) Close() error {
-	x.geth.Close()
-	if x.staged != nil {
-		return errors.Join(x.staged.close(), x.store.close())
-	}
-	return x.store.close()
+// observer is the part of the agreement that the executor reports to and asks. The caller must not hold the ledger's lock.
+type observer interface {
+	blockRan(changed []common.Address)
+	undone(after uint64)
+	allStopped() []Stopped
+	recoveryStatus() Recovery
 }
 
 // Status returns the executor's progress and problems.
 func (x *Executor) Status() Status {
+	status := Status{Recovery: x.agreement.recoveryStatus(), Stopped: x.agreement.allStopped()}
 	x.lock.RLock()
 	defer x.lock.RUnlock()
-	status := Status{Block: x.head.Number, Head: x.present, Contracts: len(x.contracts) - len(x.extensions), Stopped: x.stopped(nil)}
-	status.Syncing = !x.synced
-	status.Recovery = x.agreement.recovery.status()
+	status.Block, status.Head, status.Syncing = x.head.Number, x.present, !x.synced
+	status.Contracts = len(x.contracts) - len(x.extensions)
 	if x.problem != nil {
 		status.Problem = x.problem.Error()
 	}
 	return status
-}
-
-// Block returns the last block that has run.
-func (x *Executor) Block() uint64 {
-	x.lock.RLock()
-	defer x.lock.RUnlock()
-	return x.head.Number
 }
 
 // setProblem records why no block runs.
@@ -136,13 +84,13 @@ func (x *Executor) IsCurrent() bool {
 
 // endSyncing is called while the node has the payloads of all members that answer. It ends syncing if the chain has run too.
 func (x *Executor) endSyncing(ctx context.Context) {
-	var latest hexutil.Uint64
-	if !x.IsSyncing() || x.geth.CallContext(ctx, &latest, "eth_blockNumber") != nil {
+	if !x.IsSyncing() {
 		return
 	}
+	latest, err := x.chain.height(ctx)
 	x.lock.Lock()
 	defer x.lock.Unlock()
-	x.synced = x.head.Number+syncedWithin >= uint64(latest)
+	x.synced = err == nil && x.head.Number+syncedWithin >= latest
 	x.wakeWaiters()
 }
 
@@ -196,14 +144,23 @@ func (x *Executor) publish(b Block) {
 
 // setHead moves the head, which ends the problem that held it up. The caller holds the lock.
 func (x *Executor) setHead(to head, latest *types.Header) {
-	x.head, x.latest, x.problem = to, latest, nil
+	x.head, x.problem = to, nil
+	x.chain.latest.Store(latest)
 	x.decoded.Purge() // blocks may have been undone
 	x.wakeWaiters()
-	x.compare()
 }
 
 // rollBack undoes the blocks after the given one.
 func (x *Executor) rollBack(block uint64, isNewChain bool) error {
+	err := x.undo(block, isNewChain)
+	if err == nil {
+		x.agreement.undone(block)
+	}
+	return err
+}
+
+// undo is the part of rollBack that changes the ledger.
+func (x *Executor) undo(block uint64, isNewChain bool) error {
 	x.lock.Lock()
 	defer x.lock.Unlock()
 	var undone []Block
@@ -228,10 +185,6 @@ func (x *Executor) rollBack(block uint64, isNewChain bool) error {
 	for _, each := range undone {
 		x.publish(each)
 	}
-	for contract := range x.contracts {
-		x.agreement.changed(contract)
-	}
-	x.reopen(block)
 	x.synced = x.synced && block+syncedWithin >= x.head.Number
 	x.setHead(to, nil)
 	return nil

@@ -12,6 +12,8 @@ import (
 	"github.com/ethereum/go-ethereum/core/vm"
 	"github.com/ethereum/go-ethereum/core/vm/program"
 	"github.com/ethereum/go-ethereum/crypto"
+
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // box stores the second word of its input in the slot that the first names, with an event that has the slot as its topic. With
@@ -46,7 +48,7 @@ func TestOnlyPartiesHaveContract(t *testing.T) {
 	}
 	set, _ := n.private(b, 1, &contract, append(word(7), word(42)...), "A")
 	block := n.commit(a, b, c)
-	for _, x := range []*Executor{a, b} {
+	for _, x := range []*Node{a, b} {
 		receipt := n.receipt(x, set)
 		if receipt.Status != 1 || len(receipt.Logs) != 1 || receipt.Logs[0].Index != firstLog || receipt.Block != block {
 			t.Errorf("%+v", receipt)
@@ -104,7 +106,7 @@ func TestBlockContextEqualsPublic(t *testing.T) {
 	if receipt := n.receipt(a, call); receipt.Status != 1 {
 		t.Fatalf("%+v", receipt)
 	}
-	seen := newPublic(t.Context(), a.geth, a.head.Hash)
+	seen := newPublic(t.Context(), a.chain.geth, a.head.Hash)
 	for slot := range 400 {
 		at := common.BytesToHash(word(uint64(slot)))
 		expected, err := seen.slot(public, at)
@@ -143,7 +145,7 @@ func TestFailedTransactionsHaveReason(t *testing.T) {
 	} {
 		tx, _ := n.private(a, 0, nil, code, "B")
 		n.commit(a, b)
-		for _, x := range []*Executor{a, b} {
+		for _, x := range []*Node{a, b} {
 			if receipt := n.receipt(x, tx); receipt.Status != 0 || !strings.Contains(receipt.Reason, reason) || receipt.GasUsed == 0 {
 				t.Errorf("%+v", receipt)
 			}
@@ -168,7 +170,7 @@ func TestPrivateGasIsLimitedPerBlock(t *testing.T) {
 	_, endless := n.private(a, 0, nil, creationOf(vm.JUMPDEST, vm.PUSH1, 0, vm.JUMP), "B")
 	_, other := n.private(b, 1, nil, box)
 	n.commit(a, b)
-	most := privateGasFactor * int(a.latest.GasLimit) / 5_000_000 // as much gas as each transaction has here
+	most := privateGasFactor * int(a.latest.Load().GasLimit) / 5_000_000 // as much gas as each transaction has here
 	var loops []common.Hash
 	for range most + 3 {
 		tx, _ := n.private(a, 0, &endless, nil, "B")
@@ -176,7 +178,7 @@ func TestPrivateGasIsLimitedPerBlock(t *testing.T) {
 	}
 	set := n.set(b, 1, other, 1, 2)
 	block := n.commit(a, b)
-	for _, x := range []*Executor{a, b} {
+	for _, x := range []*Node{a, b} {
 		last := n.receipt(x, loops[len(loops)-1])
 		if n.receipt(x, loops[0]).GasUsed == 0 || last.Block != block || last.GasUsed != 0 || !strings.Contains(last.Reason, "used up") {
 			t.Errorf("%+v", last)
@@ -219,7 +221,7 @@ func TestStoredPayloadRuns(t *testing.T) {
 		hash := sha512.Sum512(data)
 		n.Lock()
 		defer n.Unlock()
-		n.managers["A"].payloads[string(hash[:])] = &sealed{Payload: data, Sender: "A"}
+		n.managers["A"].payloads[string(hash[:])] = &tm.Sealed{Payload: data, Sender: "A"}
 		return hash[:]
 	}
 	contract := crypto.CreateAddress(n.account(0), 0)
@@ -228,13 +230,13 @@ func TestStoredPayloadRuns(t *testing.T) {
 		data []byte
 	}{{nil, box}, {&contract, append(word(1), word(9)...)}} {
 		tx := n.sign(0, step.to, store(step.data))
-		if err := a.SealSigned(t.Context(), tx, []string{"B"}); err != nil {
+		if err := a.SealStored(t.Context(), tx, new(Transaction), "", []string{"B"}); err != nil {
 			t.Fatal(err)
 		}
 		n.publish(tx)
 		n.commit(a, b, c)
 	}
-	for _, x := range []*Executor{a, b, c} {
+	for _, x := range []*Node{a, b, c} {
 		if value, err := x.Storage(contract, common.BytesToHash(word(1)), x.Status().Block); value != common.BytesToHash(word(9)) {
 			t.Error(value, err)
 		}
@@ -253,7 +255,7 @@ func TestFactoryChildHasSameParties(t *testing.T) {
 	n.private(a, 0, &factory, nil, "B")
 	n.commit(a, b)
 	made := crypto.CreateAddress2(factory, [32]byte(word(7)), crypto.Keccak256(box))
-	for _, x := range []*Executor{a, b} {
+	for _, x := range []*Node{a, b} {
 		if parties, _ := x.Contract(made); !slices.Equal(parties, []string{"A", "B"}) {
 			t.Fatal(parties)
 		}

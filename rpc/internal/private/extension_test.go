@@ -8,16 +8,18 @@ import (
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
+
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // ask has a party ask to extend a contract, and returns the extension's address.
-func (n *network) ask(x *Executor, account int, contract common.Address, party string, recipient int) common.Address {
+func (n *network) ask(x *Node, account int, contract common.Address, party string, recipient int) common.Address {
 	n.Helper()
 	_, extension := n.private(x, account, nil, ExtensionRequest(contract, party, n.account(recipient)))
 	return extension
 }
 
-func (n *network) vote(x *Executor, account int, extension common.Address, data []byte) common.Hash {
+func (n *network) vote(x *Node, account int, extension common.Address, data []byte) common.Hash {
 	n.Helper()
 	parties, _ := x.Contract(extension)
 	tx, _ := n.private(x, account, &extension, data, parties...)
@@ -25,7 +27,7 @@ func (n *network) vote(x *Executor, account int, extension common.Address, data 
 }
 
 // agree checks that executors have the same state of a contract, and returns its digest.
-func (n *network) agree(contract common.Address, executors ...*Executor) common.Hash {
+func (n *network) agree(contract common.Address, executors ...*Node) common.Hash {
 	n.Helper()
 	expected := n.digests(executors[0])[contract]
 	for _, x := range executors {
@@ -36,7 +38,7 @@ func (n *network) agree(contract common.Address, executors ...*Executor) common.
 	return expected
 }
 
-func (n *network) has(x *Executor, contract common.Address) func() bool {
+func (n *network) has(x *Node, contract common.Address) func() bool {
 	return func() bool {
 		// The contract comes first: all its payloads have arrived by then, and each can have its block run again.
 		_, isPrivate := x.Contract(contract)
@@ -96,7 +98,7 @@ func testExtensionNeedsAllApprovals(t *testing.T, version int) {
 	n.until("C has the contract", n.has(c, contract))
 	n.set(c, 2, contract, 5, 55, "A", "B")
 	n.commit(a, b, c)
-	check := func(c *Executor) {
+	check := func(c *Node) {
 		t.Helper()
 		for slot, value := range map[uint64]uint64{1: 11, 2: 0, 3: 33, 4: 44, 5: 55} {
 			if found := n.value(c, contract, slot); found != common.BytesToHash(word(value)) {
@@ -104,7 +106,7 @@ func testExtensionNeedsAllApprovals(t *testing.T, version int) {
 			}
 		}
 		n.agree(contract, a, b, c)
-		for _, x := range []*Executor{a, b, c} {
+		for _, x := range []*Node{a, b, c} {
 			all, err := x.Extensions()
 			if err != nil || len(all) != 1 || !all[0].HasEnded || len(x.Status().Stopped) > 0 || x.Status().Contracts != 1 {
 				t.Errorf("%+v %v %+v", all, err, x.Status())
@@ -147,7 +149,7 @@ func testDeclinedExtensionChangesNothing(t *testing.T, version int) {
 		n.commit(a, b, c)
 		all, _ := c.Contract(extension)
 		for reason, try := range map[string]struct {
-			x    *Executor
+			x    *Node
 			from int
 			data []byte
 		}{
@@ -164,7 +166,7 @@ func testDeclinedExtensionChangesNothing(t *testing.T, version int) {
 		ended := end(extension)
 		late := n.vote(b, 1, extension, ExtensionVote(true)) // sent before B knows
 		n.commit(a, b, c)
-		for _, x := range []*Executor{a, b, c} {
+		for _, x := range []*Node{a, b, c} {
 			if n.receipt(x, ended).Status != 1 || n.receipt(x, late).Reason != "the extension has ended" {
 				t.Errorf("%+v %+v", n.receipt(x, ended), n.receipt(x, late))
 			}
@@ -203,7 +205,7 @@ func TestConcurrentExtensionsInVersion1(t *testing.T) {
 	n.until("the new party has the contract", n.has(x, contract))
 	n.agree(contract, a, b, x)
 	time.Sleep(50 * time.Millisecond) // for digests of the other request
-	for _, each := range []*Executor{a, b, c, d} {
+	for _, each := range []*Node{a, b, c, d} {
 		if stopped := each.Status().Stopped; len(stopped) > 0 {
 			t.Error(stopped)
 		}
@@ -227,8 +229,8 @@ func testForgedStateIsRejected(t *testing.T, version int) {
 	n.vote(c, 2, extension, ExtensionVote(true))
 	n.commit(a, b, c)
 	n.until("the state has arrived", func() bool {
-		found, err := c.manager.payloads(t.Context(), [][]byte{
-			nameOf("A", (&handover{address: extension}).label(0)), nameOf("B", (&handover{address: extension}).label(0)),
+		found, err := c.Manager.Payloads(t.Context(), [][]byte{
+			tm.NameOf("A", (&handover{address: extension}).label(0)), tm.NameOf("B", (&handover{address: extension}).label(0)),
 		})
 		return err == nil && found[0] != nil && found[1] != nil
 	})

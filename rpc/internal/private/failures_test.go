@@ -6,9 +6,11 @@ import (
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common"
+
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
-func (n *network) value(x *Executor, contract common.Address, slot uint64) common.Hash {
+func (n *network) value(x *Node, contract common.Address, slot uint64) common.Hash {
 	n.Helper()
 	value, err := x.Storage(contract, common.BytesToHash(word(slot)), x.Status().Block)
 	if err != nil {
@@ -17,7 +19,7 @@ func (n *network) value(x *Executor, contract common.Address, slot uint64) commo
 	return value
 }
 
-func (n *network) set(x *Executor, account int, contract common.Address, slot, value uint64, parties ...string) common.Hash {
+func (n *network) set(x *Node, account int, contract common.Address, slot, value uint64, parties ...string) common.Hash {
 	n.Helper()
 	tx, _ := n.private(x, account, &contract, append(word(slot), word(value)...), parties...)
 	return tx
@@ -77,7 +79,7 @@ func TestLatePayloadHealsContract(t *testing.T) {
 	n.commit(a, b)
 	n.set(a, 0, contract, 5, 6, "B")
 	n.commit(a, b)
-	for party, x := range map[string]*Executor{"B": a, "A": b} {
+	for party, x := range map[string]*Node{"B": a, "A": b} {
 		n.until("the contract stops", func() bool { return len(x.Status().Stopped) == 1 })
 		if found := x.Status().Stopped[0]; found.Contract != contract || found.Party != party || found.Block < at {
 			t.Errorf("%+v", found)
@@ -100,7 +102,7 @@ func TestLatePayloadHealsContract(t *testing.T) {
 		}
 	}
 	n.deliver("A", "B")
-	for _, x := range []*Executor{a, b} {
+	for _, x := range []*Node{a, b} {
 		n.until("the contract goes on", func() bool { return len(x.Status().Stopped) == 0 && x.Status().Block == x.Status().Head })
 		if n.value(x, contract, 1) != common.BytesToHash(word(2)) || n.value(x, contract, 5) != common.BytesToHash(word(6)) {
 			t.Error("it lacks a value")
@@ -166,14 +168,14 @@ func TestWithheldContractIsNoticedAmongManyUnknown(t *testing.T) {
 	waitForDigests(2*maxUnknownContracts + 1)
 	n.Lock()
 	for i := range maxUnknownContracts {
-		manager.digests = slices.Insert(manager.digests, 0, digest{Contract: common.Address{byte(i)}, Block: 1 << 60, Party: "C"})
+		manager.digests = slices.Insert(manager.digests, 0, tm.Digest{Contract: common.Address{byte(i)}, Block: 1 << 60, Party: "C"})
 	}
 	manager.failure = "not yet"
 	n.Unlock()
 	b := n.running("B")
 	n.until("B has no room", func() bool {
-		b.lock.RLock()
-		defer b.lock.RUnlock()
+		b.agreement.mu.RLock()
+		defer b.agreement.mu.RUnlock()
 		return len(b.agreement.claims) == 2*maxUnknownContracts
 	})
 	n.Lock()

@@ -5,11 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
-	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/params"
 	"github.com/ethereum/go-ethereum/rpc"
@@ -26,12 +24,8 @@ const (
 // fatal is an error that a retry cannot fix.
 type fatal struct{ error }
 
-// Run follows the chain until ctx ends. It returns only errors that a retry cannot fix.
-func (x *Executor) Run(ctx context.Context) error {
-	var others sync.WaitGroup
-	defer others.Wait() // they use the store, too
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
+// follow runs new blocks until ctx ends, and calls onReady before the first. It returns only errors that a retry cannot fix.
+func (x *Executor) follow(ctx context.Context, onReady func()) error {
 	isReady := false
 	heads, subscription := make(chan *types.Header, 16), (*rpc.ClientSubscription)(nil)
 	for ctx.Err() == nil {
@@ -39,8 +33,7 @@ func (x *Executor) Run(ctx context.Context) error {
 		if !isReady {
 			if err = x.prepare(ctx); err == nil {
 				isReady = true
-				others.Go(func() { x.keepInAgreement(ctx) })
-				others.Go(func() { x.handOver(ctx) })
+				onReady()
 			}
 		}
 		if isReady {
@@ -97,9 +90,7 @@ func (x *Executor) prepare(ctx context.Context) error {
 	if config == nil {
 		return fatal{errors.New("geth does not tell the chain's rules")}
 	}
-	x.lock.Lock()
-	x.config = config
-	x.lock.Unlock()
+	x.chain.config.Store(config)
 	genesis, err := headerAt(ctx, x.geth, 0)
 	if err != nil {
 		return err
@@ -111,13 +102,13 @@ func (x *Executor) prepare(ctx context.Context) error {
 		return err
 	}
 	// This also declares the payload version, which other nodes need before they send.
-	if _, err = x.manager.refresh(ctx, nil); err != nil {
+	if _, err = x.manager.Refresh(ctx, nil); err != nil {
 		return err
 	}
 	// Payloads that arrive from here on are noticed, even if their blocks are read before.
 	if x.arrived, err = x.store.cursor(); err == nil && x.arrived == nil {
 		var now uint64
-		if now, _, err = x.manager.arrivals(ctx, nil); err == nil {
+		if now, _, err = x.manager.Arrivals(ctx, nil); err == nil {
 			x.arrived = &now
 			err = save(x.store.db, key(arrivalKey), now, pebble.Sync)
 		}
@@ -136,19 +127,19 @@ func checkVersion(client string) error {
 
 // advance runs all blocks up to the present one.
 func (x *Executor) advance(ctx context.Context) error {
-	var present hexutil.Uint64
-	if err := x.geth.CallContext(ctx, &present, "eth_blockNumber"); err != nil {
+	present, err := x.chain.height(ctx)
+	if err != nil {
 		return fmt.Errorf("geth: %w", err)
 	}
 	x.lock.Lock()
-	x.present = uint64(present)
+	x.present = present
 	at := x.head
 	x.lock.Unlock()
-	if at.Number > uint64(present) {
-		return x.leaveFork(ctx, uint64(present))
+	if at.Number > present {
+		return x.leaveFork(ctx, present)
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	bundles := x.prefetch(ctx, at, uint64(present))
+	bundles := x.prefetch(ctx, at, present)
 	defer func() {
 		cancel()
 		for range bundles { // until nothing uses the store any more
@@ -160,9 +151,9 @@ func (x *Executor) advance(ctx context.Context) error {
 		}
 		for _, b := range next.blocks {
 			if !x.head.isBefore(b) {
-				return x.leaveFork(ctx, uint64(present))
+				return x.leaveFork(ctx, present)
 			}
-			if err := x.runBlock(ctx, b, b.number() == uint64(present)); err != nil {
+			if err := x.runBlock(ctx, b, b.number() == present); err != nil {
 				return fmt.Errorf("block %d: %w", b.number(), err)
 			}
 		}
@@ -171,10 +162,11 @@ func (x *Executor) advance(ctx context.Context) error {
 		return err
 	}
 	// The skipped blocks have nothing for this node.
-	if at := x.head; at.Number < min(at.Scanned, uint64(present)) {
+	if at := x.head; at.Number < min(at.Scanned, present) {
 		x.lock.Lock()
-		x.setHead(head{Number: min(at.Scanned, uint64(present)), Scanned: at.Scanned}, nil)
+		x.setHead(head{Number: min(at.Scanned, present), Scanned: at.Scanned}, nil)
 		x.lock.Unlock()
+		x.agreement.blockRan(nil)
 	}
 	return nil
 }
@@ -216,7 +208,7 @@ func (x *Executor) prefetch(ctx context.Context, at head, until uint64) <-chan f
 			if len(numbers) == 0 {
 				return
 			}
-			blocks, err := x.fetch(ctx, numbers)
+			blocks, err := x.chain.fetch(ctx, numbers)
 			if !give(fetched{blocks, err}) || err != nil {
 				return
 			}

@@ -11,6 +11,8 @@ import (
 	"github.com/ethereum/go-ethereum/core"
 	"github.com/ethereum/go-ethereum/core/tracing"
 	"github.com/ethereum/go-ethereum/core/vm"
+
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // frames holds what the guard needs to apply version 2's rules for calls and creations.
@@ -183,8 +185,8 @@ func (g *guard) conflict() error {
 	outsiders := without(g.view.tx.Parties, parties...)
 	if len(outsiders) == 0 {
 		return fmt.Errorf("the transaction uses %v, which is private to %s: reading a contract with more parties needs this "+
-			"release of Quorumkit on %s", *g.foreign, joinWithAnd(parties), joinWithAnd(g.view.tx.Parties))
+			"release of Quorumkit on %s", *g.foreign, tm.JoinWithAnd(parties), tm.JoinWithAnd(g.view.tx.Parties))
 	}
 	return fmt.Errorf("the transaction uses %v, which is private to %s: add %s to that contract too",
-		*g.foreign, joinWithAnd(parties), joinWithAnd(outsiders))
+		*g.foreign, tm.JoinWithAnd(parties), tm.JoinWithAnd(outsiders))
 }

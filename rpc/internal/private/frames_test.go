@@ -147,7 +147,7 @@ func TestVersion1KeepsItsRules(t *testing.T) {
 func TestCreate2CollidesWhoeverHasTheChild(t *testing.T) {
 	inBothVersions(t, func(t *testing.T, created int) {
 		n := newNetwork(t, "A", "B", "C")
-		nodes := map[string]*Executor{"A": n.running("A"), "B": n.running("B"), "C": n.running("C")}
+		nodes := map[string]*Node{"A": n.running("A"), "B": n.running("B"), "C": n.running("C")}
 		a, b, c := nodes["A"], nodes["B"], nodes["C"]
 		for _, change := range []func(factory common.Address) ChangeRequest{
 			func(f common.Address) ChangeRequest { return adding("C", childOf(f)) },
@@ -163,7 +163,7 @@ func TestCreate2CollidesWhoeverHasTheChild(t *testing.T) {
 			n.change(nodes, "A", change(contract))
 
 			parties, _ := a.Contract(contract)
-			var executors []*Executor
+			var executors []*Node
 			for _, party := range parties {
 				executors = append(executors, nodes[party])
 			}
@@ -180,7 +180,7 @@ func TestCreate2CollidesWhoeverHasTheChild(t *testing.T) {
 // CREATE3 with a helper that destroys itself, and so can be created again.
 func TestChildOfDestroyedCreatorCollides(t *testing.T) {
 	n := newNetwork(t, "A", "B")
-	nodes := map[string]*Executor{"A": n.running("A"), "B": n.running("B")}
+	nodes := map[string]*Node{"A": n.running("A"), "B": n.running("B")}
 	a, b := nodes["A"], nodes["B"]
 	helper := program.New().Create2(box, 7).Op(vm.POP, vm.CALLER, vm.SELFDESTRUCT).Bytes()
 	_, contract := n.private(a, 0, nil, deploy(program.New().Create2(helper, 1)))

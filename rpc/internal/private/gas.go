@@ -1,8 +1,6 @@
 package private
 
 import (
-	"context"
-
 	"github.com/ethereum/go-ethereum/params"
 )
 
@@ -26,13 +24,4 @@ func (t *Transaction) gasUnder(rules params.Rules) uint64 {
 		return min(t.Gas, maxGas(rules))
 	}
 	return t.Gas
-}
-
-// MaxGas returns the most gas that a new transaction can have, by the rules of the last block that has run.
-func (x *Executor) MaxGas(ctx context.Context) (uint64, error) {
-	machine, err := x.machineAt(ctx, x.Block())
-	if err != nil {
-		return 0, err
-	}
-	return maxGas(machine.rules()), nil
 }

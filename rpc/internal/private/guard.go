@@ -11,6 +11,8 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/params"
 	"github.com/holiman/uint256"
+
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // guard is go-ethereum's state for one private transaction. It refuses changes to accounts that the transaction may only
@@ -75,7 +77,7 @@ type readOnlyError struct {
 
 func (e *readOnlyError) Error() string {
 	return fmt.Sprintf("%v is private to %s: a transaction of only %s can read it, but not change it",
-		e.contract, joinWithAnd(e.parties), joinWithAnd(e.txParties))
+		e.contract, tm.JoinWithAnd(e.parties), tm.JoinWithAnd(e.txParties))
 }
 
 // touch records that an account may have changed.

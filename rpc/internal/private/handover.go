@@ -14,6 +14,8 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/ethereum/go-ethereum/rlp"
+
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 var (
@@ -73,10 +75,10 @@ func (h *handover) witnesses() []string {
 }
 
 // provider returns the witness that sends the state: the proposer if possible.
-func (h *handover) provider(identity *identity) string {
+func (h *handover) provider(identity *tm.Identity) string {
 	witnesses := h.witnesses()
 	for _, party := range slices.Concat([]string{h.Proposer}, witnesses) {
-		if slices.Contains(witnesses, party) && identity.isMember(party) {
+		if slices.Contains(witnesses, party) && identity.IsMember(party) {
 			return party
 		}
 	}
@@ -93,13 +95,13 @@ func (h *handover) combine(digests []common.Hash) common.Hash {
 }
 
 // statements returns the witnesses' statements that have arrived, and the names of all.
-func (h *handover) statements(ctx context.Context, m *manager) (map[string]statement, [][]byte, error) {
+func (h *handover) statements(ctx context.Context, m *tm.Client) (map[string]statement, [][]byte, error) {
 	witnesses := h.witnesses()
 	names := make([][]byte, len(witnesses))
 	for i, witness := range witnesses {
-		names[i] = nameOf(witness, h.label(0))
+		names[i] = tm.NameOf(witness, h.label(0))
 	}
-	payloads, err := m.payloads(ctx, names)
+	payloads, err := m.Payloads(ctx, names)
 	statements := map[string]statement{}
 	for i, payload := range payloads {
 		var stated statement
@@ -111,10 +113,10 @@ func (h *handover) statements(ctx context.Context, m *manager) (map[string]state
 }
 
 // agreed returns the digest if all statements have the same one. Only witnesses that have left the network may be silent.
-func (h *handover) agreed(statements map[string]statement, identity *identity) (digest common.Hash, ok bool) {
+func (h *handover) agreed(statements map[string]statement, identity *tm.Identity) (digest common.Hash, ok bool) {
 	for _, witness := range h.witnesses() {
 		stated, has := statements[witness]
-		if !has && identity.isMember(witness) || has && ok && stated.Digest != digest {
+		if !has && identity.IsMember(witness) || has && ok && stated.Digest != digest {
 			return common.Hash{}, false
 		}
 		if has {
@@ -125,21 +127,21 @@ func (h *handover) agreed(statements map[string]statement, identity *identity) (
 }
 
 // handOver takes part in the handovers of approved changes until ctx ends.
-func (x *Executor) handOver(ctx context.Context) {
-	wake(x.handing)
+func (c *Changes) handOver(ctx context.Context) {
+	wake(c.handing)
 	handovers := map[common.Address]*handover{}
 	var retry <-chan time.Time
 	for {
 		select {
-		case <-x.handing:
+		case <-c.handing:
 		case <-retry:
 		case <-ctx.Done():
 			return
 		}
 		retry = nil
-		x.lock.RLock()
-		proposals := maps.Clone(x.extensions)
-		x.lock.RUnlock()
+		c.lock.RLock()
+		proposals := maps.Clone(c.extensions)
+		c.lock.RUnlock()
 		for address, p := range proposals {
 			if len(p.joining()) == 0 {
 				continue
@@ -148,7 +150,7 @@ func (x *Executor) handOver(ctx context.Context) {
 				handovers[address] = &handover{address: address}
 			}
 			handovers[address].proposal = p
-			if err := x.handOverOne(ctx, handovers[address]); errors.Is(err, errBehind) {
+			if err := c.handOverOne(ctx, handovers[address]); errors.Is(err, errBehind) {
 				retry = time.After(behindRetry)
 			} else if err != nil && retry == nil {
 				retry = time.After(handoverRetry) // a party is down, for instance
@@ -158,18 +160,15 @@ func (x *Executor) handOver(ctx context.Context) {
 }
 
 // handOverOne does this node's part of a handover, unless it has been done.
-func (x *Executor) handOverOne(ctx context.Context, h *handover) error {
-	x.lock.RLock()
-	isBehind := x.isContractBehind(h.address)
-	x.lock.RUnlock()
-	if isBehind { // a statement can become final, so it must not come from a state that lacks payloads
+func (c *Changes) handOverOne(ctx context.Context, h *handover) error {
+	if c.agreement.isBehindWith(h.address) { // a statement can become final, so it must not come from a state that lacks payloads
 		return errBehind
 	}
-	identity, err := x.manager.identity(ctx)
+	identity, err := c.manager.Identity(ctx)
 	if err != nil {
 		return err
 	}
-	state, done := x.latestState()
+	state, done := c.latestState()
 	defer done()
 	outcome, block, err := versionAt(state.from, key(slotKey, h.address[:], outcomeSlot[:]), state.block)
 	if err != nil || common.BytesToHash(outcome) != approved {
@@ -180,7 +179,7 @@ func (x *Executor) handOverOne(ctx context.Context, h *handover) error {
 	if err != nil {
 		return err
 	}
-	statements, _, err := h.statements(ctx, x.manager)
+	statements, _, err := h.statements(ctx, c.manager)
 	if err != nil {
 		return err
 	}
@@ -189,26 +188,26 @@ func (x *Executor) handOverOne(ctx context.Context, h *handover) error {
 		// The handover is final, and this node lacks its state. No payload need arrive for that: a silent witness may have left.
 		if h.rerunFor != agreed && overlaps(identity.Keys, h.after()) {
 			h.rerunFor = agreed
-			x.rerun(block)
+			c.rerun(block)
 		}
 		return nil
 	}
 	if !known || !isWitness {
 		return nil
 	}
-	return x.sendHandover(ctx, h, state, digest, statements, identity)
+	return c.sendHandover(ctx, h, state, digest, statements, identity)
 }
 
 // sendHandover sends this node's statement, and the state if this node provides it, unless the statements show that it has.
-func (x *Executor) sendHandover(
-	ctx context.Context, h *handover, state *privateState, digest common.Hash, statements map[string]statement, identity *identity,
+func (c *Changes) sendHandover(
+	ctx context.Context, h *handover, state *privateState, digest common.Hash, statements map[string]statement, identity *tm.Identity,
 ) (err error) {
 	// Since version 2 all parties keep the handover, so that each can give it to any other that loses it.
 	recipients := h.after()
 	if h.isExtension {
 		recipients = h.joining()
 	}
-	recipients = slices.DeleteFunc(recipients, func(party string) bool { return !identity.isMember(party) })
+	recipients = slices.DeleteFunc(recipients, func(party string) bool { return !identity.IsMember(party) })
 	for _, own := range identity.Keys {
 		to := without(recipients, own)
 		if len(to) == 0 && h.isImport() {
@@ -225,10 +224,10 @@ func (x *Executor) sendHandover(
 			if err != nil {
 				return err
 			}
-			return x.manager.sendLabelled(ctx, text, own, to, h.label(number))
+			return c.manager.SendLabelled(ctx, text, own, to, h.label(number))
 		}
 		if provides {
-			if state, err = x.sourceOf(h, state); err != nil {
+			if state, err = c.sourceOf(h, state); err != nil {
 				return err
 			}
 			err = h.eachPayload(state, func(content any) error {
@@ -247,11 +246,11 @@ func (x *Executor) sendHandover(
 }
 
 // sourceOf returns the state to hand over: that after the handover's block, or the staged one for a new import.
-func (x *Executor) sourceOf(h *handover, state *privateState) (*privateState, error) {
+func (c *Changes) sourceOf(h *handover, state *privateState) (*privateState, error) {
 	if effect, err := state.slot(h.address, effectSlot); err != nil || !h.isImport() || effect == applied {
 		return state, err
 	}
-	staged, _, err := x.staging()
+	staged, _, err := c.staging()
 	return staged, err
 }
 

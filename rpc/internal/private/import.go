@@ -4,13 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/crypto"
+
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // An import brings contracts from another network to their old addresses. Each party stages its own copy of the state. The
@@ -33,22 +34,29 @@ type ImportAccount struct {
 }
 
 // staging returns the store with the staged contracts. It has the layout of the private state, with everything at block 0.
-func (x *Executor) staging() (*privateState, *pebble.DB, error) {
-	x.stagingLock.Lock()
-	defer x.stagingLock.Unlock()
-	if x.staged == nil {
-		opened, err := openStore(filepath.Join(x.settings.Store, "import"))
+func (c *Changes) staging() (*privateState, *pebble.DB, error) {
+	c.stagingLock.Lock()
+	defer c.stagingLock.Unlock()
+	if c.staged == nil {
+		opened, err := openStore(c.stagingPath)
 		if err != nil {
 			return nil, nil, err
 		}
-		x.staged = opened
+		c.staged = opened
 	}
-	return newState(x.staged.db, 0), x.staged.db, nil
+	return newState(c.staged.db, 0), c.staged.db, nil
+}
+
+func (c *Changes) closeStaging() error {
+	if c.staged == nil {
+		return nil
+	}
+	return c.staged.close()
 }
 
 // StageImport stores parts of contracts for an import. Nothing leaves the node.
-func (x *Executor) StageImport(parts []ImportPart) error {
-	state, db, err := x.staging()
+func (c *Changes) StageImport(parts []ImportPart) error {
+	state, db, err := c.staging()
 	if err != nil {
 		return err
 	}
@@ -93,8 +101,8 @@ func discard(batch *pebble.Batch, contract common.Address) {
 }
 
 // DiscardImport deletes everything that was staged.
-func (x *Executor) DiscardImport() error {
-	_, db, err := x.staging()
+func (c *Changes) DiscardImport() error {
+	_, db, err := c.staging()
 	if err != nil {
 		return err
 	}
@@ -102,8 +110,8 @@ func (x *Executor) DiscardImport() error {
 }
 
 // StagedStorageRoot returns the storage root of a staged contract, for comparison with the old network's.
-func (x *Executor) StagedStorageRoot(contract common.Address) (common.Hash, error) {
-	state, _, err := x.staging()
+func (c *Changes) StagedStorageRoot(contract common.Address) (common.Hash, error) {
+	state, _, err := c.staging()
 	if err != nil {
 		return common.Hash{}, err
 	}
@@ -122,8 +130,8 @@ func (s *privateState) stagedAccount(address common.Address) (*account, error) {
 }
 
 // newImport returns the proposal to import staged contracts, which must have the same parties.
-func (x *Executor) newImport(contracts []common.Address) (*proposal, error) {
-	state, _, err := x.staging()
+func (c *Changes) newImport(contracts []common.Address) (*proposal, error) {
+	state, _, err := c.staging()
 	if err != nil {
 		return nil, err
 	}
@@ -150,18 +158,18 @@ func (x *Executor) newImport(contracts []common.Address) (*proposal, error) {
 }
 
 // checkImport refuses to approve an import unless this node has staged the same state and has none of the contracts.
-func (x *Executor) checkImport(ctx context.Context, identity *identity, p *proposal) error {
-	own, err := x.newImport(p.Contracts)
+func (c *Changes) checkImport(ctx context.Context, identity *tm.Identity, p *proposal) error {
+	own, err := c.newImport(p.Contracts)
 	if err != nil {
 		return err
 	}
 	if !slices.Equal(own.Add, p.Add) {
 		return fmt.Errorf("this node has staged %v for %s, and the proposal is for %s",
-			p.Contracts[0], joinWithAnd(own.Add), joinWithAnd(p.Add))
+			p.Contracts[0], tm.JoinWithAnd(own.Add), tm.JoinWithAnd(p.Add))
 	}
 	var differing []string
 	for i, contract := range p.Contracts {
-		if x.isPrivate(contract) {
+		if c.isPrivate(contract) {
 			return fmt.Errorf("this node has %v already", contract)
 		}
 		if own.Imports[i] != p.Imports[i] {
@@ -169,9 +177,9 @@ func (x *Executor) checkImport(ctx context.Context, identity *identity, p *propo
 		}
 	}
 	if len(differing) > 0 {
-		return fmt.Errorf("this node has staged another state of %s than the proposer", joinWithAnd(differing))
+		return fmt.Errorf("this node has staged another state of %s than the proposer", tm.JoinWithAnd(differing))
 	}
-	return x.checkJoining(ctx, identity, p)
+	return c.checkJoining(ctx, identity, p)
 }
 
 // hasAny reports whether the state has one of the contracts.

@@ -7,7 +7,7 @@ import (
 )
 
 // stageBox stages a box in two parts.
-func (n *network) stageBox(x *Executor, contract common.Address, value uint64, parties ...string) {
+func (n *network) stageBox(x *Node, contract common.Address, value uint64, parties ...string) {
 	n.Helper()
 	slot := func(slot, value uint64) map[common.Hash]common.Hash {
 		return map[common.Hash]common.Hash{common.BytesToHash(word(slot)): common.BytesToHash(word(value))}
@@ -30,7 +30,7 @@ func TestImportOpensWhenAllPartiesHaveTheSameState(t *testing.T) {
 	first, second := common.Address{1}, common.Address{2}
 	request := ChangeRequest{Contracts: []common.Address{first, second}, Import: true}
 	n.commit(a, b, c)
-	for _, x := range []*Executor{a, b} {
+	for _, x := range []*Node{a, b} {
 		n.stageBox(x, first, 11, ab...)
 	}
 	n.stageBox(a, second, 22, ab...)

@@ -59,12 +59,12 @@ func orEmpty[T any](list []T) []T {
 }
 
 // Contracts returns this node's private contracts, sorted by address.
-func (x *Executor) Contracts(ctx context.Context) ([]ContractInfo, error) {
-	identity, err := x.manager.refresh(ctx, nil)
+func (c *Changes) Contracts(ctx context.Context) ([]ContractInfo, error) {
+	identity, err := c.manager.Refresh(ctx, nil)
 	if err != nil {
 		return nil, err
 	}
-	changes, err := x.PartyChanges()
+	changes, err := c.PartyChanges()
 	if err != nil {
 		return nil, err
 	}
@@ -76,10 +76,14 @@ func (x *Executor) Contracts(ctx context.Context) ([]ContractInfo, error) {
 			}
 		}
 	}
-	x.lock.RLock()
-	defer x.lock.RUnlock()
-	state, all := newState(x.store.db, x.head.Number), []ContractInfo{}
-	for _, address := range slices.SortedFunc(maps.Keys(x.contracts), common.Address.Cmp) {
+	stopped := map[common.Address]bool{}
+	for _, each := range c.agreement.allStopped() {
+		stopped[each.Contract] = true
+	}
+	c.lock.RLock()
+	defer c.lock.RUnlock()
+	state, all := newState(c.store.db, c.head.Number), []ContractInfo{}
+	for _, address := range slices.SortedFunc(maps.Keys(c.contracts), common.Address.Cmp) {
 		contract, err := state.account(address)
 		if err != nil {
 			return nil, err
@@ -88,13 +92,13 @@ func (x *Executor) Contracts(ctx context.Context) ([]ContractInfo, error) {
 			continue
 		}
 		info := ContractInfo{
-			Address: address, Parties: x.contracts[address], Mandatory: orEmpty(contract.mandatory()),
-			Departed: identity.departed(x.contracts[address]), State: ContractActive, Changes: orEmpty(open[address]),
+			Address: address, Parties: c.contracts[address], Mandatory: orEmpty(contract.mandatory()),
+			Departed: identity.Departed(c.contracts[address]), State: ContractActive, Changes: orEmpty(open[address]),
 		}
 		switch {
-		case x.left[address]:
+		case c.left[address]:
 			info.State = ContractLeft
-		case len(x.stopped(&address)) > 0:
+		case stopped[address]:
 			info.State = ContractStopped
 		case len(info.Departed) > 0:
 			info.State = ContractBlocked
@@ -105,12 +109,12 @@ func (x *Executor) Contracts(ctx context.Context) ([]ContractInfo, error) {
 }
 
 // PartyChanges returns all party changes that this node takes or took part in, sorted by address.
-func (x *Executor) PartyChanges() ([]PartyChange, error) {
-	x.lock.RLock()
-	defer x.lock.RUnlock()
-	state, all := newState(x.store.db, x.head.Number), []PartyChange{}
-	for _, address := range slices.SortedFunc(maps.Keys(x.extensions), common.Address.Cmp) {
-		p := x.extensions[address]
+func (c *Changes) PartyChanges() ([]PartyChange, error) {
+	c.lock.RLock()
+	defer c.lock.RUnlock()
+	state, all := newState(c.store.db, c.head.Number), []PartyChange{}
+	for _, address := range slices.SortedFunc(maps.Keys(c.extensions), common.Address.Cmp) {
+		p := c.extensions[address]
 		missing, err := state.missingVotes(p, address)
 		if err != nil {
 			return nil, err
@@ -118,10 +122,10 @@ func (x *Executor) PartyChanges() ([]PartyChange, error) {
 		change := PartyChange{
 			Address: address, ChangeRequest: p.request(), Parties: orEmpty(p.Before), Proposer: p.Proposer,
 			Approved: without(p.voters(), missing...), Missing: orEmpty(missing), Initiator: p.Initiator, Recipient: p.Recipient,
-			WasAbsent:   overlaps(x.manager.lastIdentity().Keys, p.absent()),
-			HasApproved: !overlaps(x.manager.lastIdentity().Keys, missing),
+			WasAbsent:   overlaps(c.manager.LastIdentity().Keys, p.absent()),
+			HasApproved: !overlaps(c.manager.LastIdentity().Keys, missing),
 		}
-		if change.State, err = x.changeState(state, address); err != nil {
+		if change.State, err = c.changeState(state, address); err != nil {
 			return nil, err
 		}
 		all = append(all, change)
@@ -143,8 +147,8 @@ func (p *proposal) request() ChangeRequest {
 }
 
 // changeState returns the state of a party change. The caller holds the lock.
-func (x *Executor) changeState(state *privateState, address common.Address) (string, error) {
-	p := x.extensions[address]
+func (c *Changes) changeState(state *privateState, address common.Address) (string, error) {
+	p := c.extensions[address]
 	outcome, err := state.slot(address, outcomeSlot)
 	if err != nil {
 		return "", err
@@ -155,15 +159,15 @@ func (x *Executor) changeState(state *privateState, address common.Address) (str
 		return ChangeDeclined, err
 	case effect == void:
 		return ChangeVoid, err
-	case effect == applied, outcome == approved && p.isExtension && x.contracts[p.Contracts[0]] != nil:
+	case effect == applied, outcome == approved && p.isExtension && c.contracts[p.Contracts[0]] != nil:
 		return ChangeDone, err
 	case outcome == approved:
 		return ChangeApproved, err
 	}
 	// A new party may have an old copy of a contract, which says nothing about the present parties.
-	if !overlaps(x.manager.lastIdentity().Keys, p.joining()) {
+	if !overlaps(c.manager.LastIdentity().Keys, p.joining()) {
 		for _, contract := range p.Contracts {
-			if parties, ok := x.contracts[contract]; ok && !slices.Equal(parties, p.Before) {
+			if parties, ok := c.contracts[contract]; ok && !slices.Equal(parties, p.Before) {
 				return ChangeVoid, err
 			}
 		}
@@ -172,28 +176,18 @@ func (x *Executor) changeState(state *privateState, address common.Address) (str
 }
 
 // openProposals returns the proposals that still take votes.
-func (x *Executor) openProposals() (map[common.Address]*proposal, error) {
-	x.lock.RLock()
-	defer x.lock.RUnlock()
-	state, open := newState(x.store.db, x.head.Number), map[common.Address]*proposal{}
-	for address, p := range x.extensions {
-		if change, err := x.changeState(state, address); err != nil {
+func (c *Changes) openProposals() (map[common.Address]*proposal, error) {
+	c.lock.RLock()
+	defer c.lock.RUnlock()
+	state, open := newState(c.store.db, c.head.Number), map[common.Address]*proposal{}
+	for address, p := range c.extensions {
+		if change, err := c.changeState(state, address); err != nil {
 			return nil, err
 		} else if change == ChangeOpen {
 			open[address] = p
 		}
 	}
 	return open, nil
-}
-
-// proposalAt returns the proposal at an address, or nil.
-func (x *Executor) proposalAt(address *common.Address) *proposal {
-	if address == nil {
-		return nil
-	}
-	x.lock.RLock()
-	defer x.lock.RUnlock()
-	return x.extensions[*address]
 }
 
 // Extension is a party change that adds one party to one contract, as GoQuorum's clients see it.
@@ -208,14 +202,14 @@ type Extension struct {
 }
 
 // Extensions returns the party changes that are extensions.
-func (x *Executor) Extensions() ([]Extension, error) {
-	changes, err := x.PartyChanges()
+func (c *Changes) Extensions() ([]Extension, error) {
+	changes, err := c.PartyChanges()
 	var all []Extension
-	for _, c := range changes {
-		if len(c.Contracts) == 1 && len(c.Add) == 1 && len(c.Remove)+len(c.Replace) == 0 && !c.Import {
+	for _, change := range changes {
+		if len(change.Contracts) == 1 && len(change.Add) == 1 && len(change.Remove)+len(change.Replace) == 0 && !change.Import {
 			all = append(all, Extension{
-				Address: c.Address, Contract: c.Contracts[0], Party: c.Add[0], Recipient: c.Recipient, Initiator: c.Initiator,
-				Parties: union(c.Parties, c.Add), HasEnded: c.State != ChangeOpen && c.State != ChangeApproved,
+				Address: change.Address, Contract: change.Contracts[0], Party: change.Add[0], Recipient: change.Recipient, Initiator: change.Initiator,
+				Parties: union(change.Parties, change.Add), HasEnded: change.State != ChangeOpen && change.State != ChangeApproved,
 			})
 		}
 	}

@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
+
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // fakeManager is a transaction manager that gives payloads to the others in the same process.
@@ -22,9 +24,9 @@ type fakeManager struct {
 	network     *network
 	party       string
 	socket      string
-	payloads    map[string]*sealed
+	payloads    map[string]*tm.Sealed
 	arrivals    [][]byte
-	digests     []digest
+	digests     []tm.Digest
 	failure     string // what each request for payloads ends in
 	always      []string
 	withheld    []string            // parties that get nothing from this one
@@ -37,7 +39,7 @@ type fakeManager struct {
 }
 
 func (n *network) manager(party string) *fakeManager {
-	m := &fakeManager{network: n, party: party, socket: filepath.Join(n.TempDir(), "tm.ipc"), payloads: map[string]*sealed{}}
+	m := &fakeManager{network: n, party: party, socket: filepath.Join(n.TempDir(), "tm.ipc"), payloads: map[string]*tm.Sealed{}}
 	listener, err := net.Listen("unix", m.socket)
 	if err != nil {
 		n.Fatal(err)
@@ -76,10 +78,10 @@ func (n *network) manager(party string) *fakeManager {
 }
 
 func (m *fakeManager) parties(*http.Request) (any, error) {
-	var members []Member
+	var members []tm.Member
 	for _, party := range slices.Sorted(maps.Keys(m.network.managers)) {
 		other := m.network.managers[party]
-		members = append(members, Member{
+		members = append(members, tm.Member{
 			Key: party, IsMember: !other.hasLeft, Version: cmp.Or(other.version, latestVersion), Comparison: m.comparisons[party],
 		})
 	}
@@ -100,7 +102,7 @@ func (m *fakeManager) send(request *http.Request) (any, error) {
 		hash := sha512.Sum512(payload)
 		for _, party := range append(sent.To, sent.From) {
 			if party == m.party || !slices.Contains(m.withheld, party) {
-				m.network.managers[party].take(hash[:], &sealed{Payload: payload, Sender: sent.From})
+				m.network.managers[party].take(hash[:], &tm.Sealed{Payload: payload, Sender: sent.From})
 			}
 		}
 		hashes = append(hashes, hash[:])
@@ -119,7 +121,7 @@ func (m *fakeManager) sendSigned(request *http.Request) (any, error) {
 	stored, parties := m.payloads[string(sent.Hash)], partiesOf(append(sent.To, m.party)...)
 	for _, party := range parties {
 		name := append(slices.Clone(sent.Hash), sent.Transaction...)
-		m.network.managers[party].take(name, &sealed{Payload: stored.Payload, Sender: m.party, Parties: parties, Terms: sent.Terms})
+		m.network.managers[party].take(name, &tm.Sealed{Payload: stored.Payload, Sender: m.party, Parties: parties, Terms: sent.Terms})
 	}
 	return map[string]any{}, nil
 }
@@ -142,15 +144,15 @@ func (m *fakeManager) sendLabelled(request *http.Request) (any, error) {
 		sent.Payload = m.forge(sent.Payload)
 	}
 	for _, party := range append(sent.To, sent.From) {
-		name := nameOf(sent.From, common.BytesToHash(sent.Label))
-		m.network.managers[party].take(name, &sealed{Payload: sent.Payload, Sender: sent.From})
+		name := tm.NameOf(sent.From, common.BytesToHash(sent.Label))
+		m.network.managers[party].take(name, &tm.Sealed{Payload: sent.Payload, Sender: sent.From})
 	}
 	return map[string]any{}, nil
 }
 
-func (m *fakeManager) take(hash []byte, payload *sealed) {
+func (m *fakeManager) take(hash []byte, payload *tm.Sealed) {
 	m.payloads[string(hash)] = payload
-	m.arrivals = append(m.arrivals, hash[:hashBytes])
+	m.arrivals = append(m.arrivals, hash[:tm.HashBytes])
 }
 
 func (m *fakeManager) receive(request *http.Request) (any, error) {
@@ -162,7 +164,7 @@ func (m *fakeManager) receive(request *http.Request) (any, error) {
 		return nil, err
 	}
 	m.asked += len(wanted.Keys)
-	found := []*sealed{}
+	found := []*tm.Sealed{}
 	for _, key := range wanted.Keys[:min(7, len(wanted.Keys))] { // as if the rest made the answer too long
 		found = append(found, m.payloads[string(key)])
 	}
@@ -178,14 +180,14 @@ func (m *fakeManager) arrived(request *http.Request) (any, error) {
 }
 
 func (m *fakeManager) postDigests(request *http.Request) (any, error) {
-	var sent struct{ Digests []digest }
+	var sent struct{ Digests []tm.Digest }
 	if err := json.NewDecoder(request.Body).Decode(&sent); err != nil {
 		return nil, err
 	}
 	for _, each := range sent.Digests {
 		for _, party := range each.Parties {
 			if other := m.network.managers[party]; other != m {
-				other.digests = append(other.digests, digest{each.Contract, each.Block, each.Digest, nil, m.party})
+				other.digests = append(other.digests, tm.Digest{Contract: each.Contract, Block: each.Block, Digest: each.Digest, Party: m.party})
 			}
 		}
 	}

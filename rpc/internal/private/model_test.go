@@ -29,7 +29,7 @@ type world struct {
 	model
 	version int
 	public  common.Address // a public box
-	nodes   map[string]*Executor
+	nodes   map[string]*Node
 	sent    map[common.Hash]uint64 // expected status by marker
 }
 
@@ -41,7 +41,7 @@ func newWorld(t *testing.T, version int) *world {
 		seed = given
 	}
 	w := &world{
-		network: newNetwork(t, "A", "B", "C"), Rand: rand.New(rand.NewPCG(seed, 0)), nodes: map[string]*Executor{},
+		network: newNetwork(t, "A", "B", "C"), Rand: rand.New(rand.NewPCG(seed, 0)), nodes: map[string]*Node{},
 		model: model{map[common.Address]map[uint64]uint64{}, map[common.Address][]string{}}, sent: map[common.Hash]uint64{},
 	}
 	w.version = version
@@ -61,7 +61,7 @@ func newWorld(t *testing.T, version int) *world {
 	return w
 }
 
-func (w *world) all() []*Executor { return slices.Collect(maps.Values(w.nodes)) }
+func (w *world) all() []*Node { return slices.Collect(maps.Values(w.nodes)) }
 
 // send sends a transaction that creates a contract. Its creation code does random things before.
 func (w *world) send() {
@@ -132,7 +132,7 @@ func (w *world) boxes(contract common.Address) bool {
 }
 
 // check compares a node with the model.
-func (w *world) check(party string, x *Executor) {
+func (w *world) check(party string, x *Node) {
 	w.Helper()
 	block := x.Status().Block
 	for contract, slots := range w.slots {
@@ -158,7 +158,7 @@ func (w *world) check(party string, x *Executor) {
 }
 
 // digests returns the digests of all contracts of a node, each added up anew, too.
-func (n *network) digests(x *Executor) map[common.Address]common.Hash {
+func (n *network) digests(x *Node) map[common.Address]common.Hash {
 	n.Helper()
 	found := map[common.Address]common.Hash{}
 	x.lock.RLock()
@@ -178,20 +178,16 @@ func (n *network) digests(x *Executor) map[common.Address]common.Hash {
 }
 
 // isComplete tells whether a node has read all that arrived, has run all blocks, and agrees with the others.
-func (n *network) isComplete(x *Executor) bool {
+func (n *network) isComplete(x *Node) bool {
 	cursor, err := x.store.cursor() // before the status: an arrival can undo blocks
 	status := x.Status()
 	if err != nil || cursor == nil || status.Block != status.Head || len(status.Stopped) > 0 {
 		return false
 	}
+	keys := x.Manager.LastIdentity().Keys
 	n.Lock()
 	defer n.Unlock()
-	for _, manager := range n.managers {
-		if manager.socket == x.settings.Manager {
-			return int(*cursor) == len(manager.arrivals)
-		}
-	}
-	return false
+	return len(keys) > 0 && int(*cursor) == len(n.managers[keys[0]].arrivals)
 }
 
 // Some payloads come late, so blocks are undone and run again.

@@ -80,7 +80,7 @@ func newForkingNetwork(t *testing.T, amsterdam *uint64, parties ...string) *netw
 }
 
 // contractOfAAndB starts the parties A, B and C, and has A create a contract with B. C runs the given payload version.
-func contractOfAAndB(t *testing.T, versionOfC int) (n *network, a, b, c *Executor, contract common.Address) {
+func contractOfAAndB(t *testing.T, versionOfC int) (n *network, a, b, c *Node, contract common.Address) {
 	t.Helper()
 	n = newNetwork(t, "A", "B", "C")
 	n.managers["C"].version = versionOfC
@@ -121,7 +121,7 @@ func (n *network) public(i int, to *common.Address, data []byte) *types.Transact
 }
 
 // private seals a transaction at a node and publishes its marker.
-func (n *network) private(x *Executor, i int, to *common.Address, data []byte, parties ...string) (common.Hash, common.Address) {
+func (n *network) private(x *Node, i int, to *common.Address, data []byte, parties ...string) (common.Hash, common.Address) {
 	n.Helper()
 	t := &Transaction{From: n.account(i), Nonce: n.nonces[n.account(i)], To: to, Data: data, Gas: 5_000_000}
 	hash, err := x.Seal(context.Background(), t, "", parties)
@@ -132,15 +132,15 @@ func (n *network) private(x *Executor, i int, to *common.Address, data []byte, p
 }
 
 // force sends a transaction of the given version without the sender's checks.
-func (n *network) force(x *Executor, i int, t Transaction) (common.Hash, common.Address) {
+func (n *network) force(x *Node, i int, t Transaction) (common.Hash, common.Address) {
 	n.Helper()
 	t.From, t.Nonce, t.Gas, t.Version = n.account(i), n.nonces[n.account(i)], 5_000_000, cmp.Or(t.Version, latestVersion)
-	identity, err := x.manager.identity(n.Context())
+	identity, err := x.Manager.Identity(n.Context())
 	if err != nil {
 		n.Fatal(err)
 	}
 	text, _ := t.encode()
-	hash, err := x.manager.send(n.Context(), text, identity.Keys[0], without(t.Parties, identity.Keys[0]))
+	hash, err := x.Manager.Send(n.Context(), text, identity.Keys[0], without(t.Parties, identity.Keys[0]))
 	if err != nil {
 		n.Fatal(err)
 	}
@@ -148,13 +148,13 @@ func (n *network) force(x *Executor, i int, t Transaction) (common.Hash, common.
 }
 
 // edit changes a party's transaction manager, and has the executors notice it.
-func (n *network) edit(party string, change func(*fakeManager), executors ...*Executor) {
+func (n *network) edit(party string, change func(*fakeManager), executors ...*Node) {
 	n.Helper()
 	n.Lock()
 	change(n.managers[party])
 	n.Unlock()
 	for _, x := range executors {
-		if _, err := x.manager.refresh(n.Context(), nil); err != nil {
+		if _, err := x.Manager.Refresh(n.Context(), nil); err != nil {
 			n.Fatal(err)
 		}
 	}
@@ -171,7 +171,7 @@ func (n *network) wantError(err error, texts ...string) {
 }
 
 // wantReceipt checks that all executors have the same receipt, which failed with this reason or succeeded if that is empty.
-func (n *network) wantReceipt(tx common.Hash, reason string, executors ...*Executor) {
+func (n *network) wantReceipt(tx common.Hash, reason string, executors ...*Node) {
 	n.Helper()
 	first := n.receipt(executors[0], tx)
 	if (first.Status == 1) != (reason == "") || !strings.Contains(first.Reason, reason) {
@@ -184,7 +184,7 @@ func (n *network) wantReceipt(tx common.Hash, reason string, executors ...*Execu
 	}
 }
 
-func (n *network) wantValue(contract common.Address, slot, want uint64, executors ...*Executor) {
+func (n *network) wantValue(contract common.Address, slot, want uint64, executors ...*Node) {
 	n.Helper()
 	for _, x := range executors {
 		if got := n.value(x, contract, slot); got != common.BytesToHash(word(want)) {
@@ -194,7 +194,7 @@ func (n *network) wantValue(contract common.Address, slot, want uint64, executor
 }
 
 // node opens the executor of a party.
-func (n *network) node(party, store string) *Executor {
+func (n *network) node(party, store string) *Node {
 	n.Helper()
 	x, err := Open(Settings{Geth: n.geth, Manager: n.managers[party].socket, Store: store})
 	if err != nil {
@@ -204,7 +204,7 @@ func (n *network) node(party, store string) *Executor {
 }
 
 // start has an executor follow the chain until the test ends, or until the function is called.
-func (n *network) start(x *Executor) (stop func()) {
+func (n *network) start(x *Node) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan struct{})
 	go func() {
@@ -224,7 +224,7 @@ func (n *network) start(x *Executor) (stop func()) {
 	return stop
 }
 
-func (n *network) running(party string) *Executor {
+func (n *network) running(party string) *Node {
 	n.Helper()
 	x := n.node(party, n.TempDir())
 	n.start(x)
@@ -232,7 +232,7 @@ func (n *network) running(party string) *Executor {
 }
 
 // commit adds a block, and waits until the executors have run it.
-func (n *network) commit(executors ...*Executor) uint64 {
+func (n *network) commit(executors ...*Node) uint64 {
 	n.Helper()
 	n.chain.Commit()
 	block, err := n.chain.Client().BlockNumber(context.Background())
@@ -245,7 +245,7 @@ func (n *network) commit(executors ...*Executor) uint64 {
 	return block
 }
 
-func (n *network) wait(x *Executor, block uint64) {
+func (n *network) wait(x *Node, block uint64) {
 	n.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
@@ -254,7 +254,7 @@ func (n *network) wait(x *Executor, block uint64) {
 	}
 }
 
-func (n *network) receipt(x *Executor, tx common.Hash) *Receipt {
+func (n *network) receipt(x *Node, tx common.Hash) *Receipt {
 	n.Helper()
 	receipt, err := x.Receipt(tx)
 	if err != nil || receipt == nil {

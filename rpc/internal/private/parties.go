@@ -1,8 +1,6 @@
 package private
 
 import (
-	"errors"
-	"regexp"
 	"slices"
 	"strings"
 
@@ -35,27 +33,3 @@ func isSet(keys []string) bool { return slices.Equal(keys, union(keys)) }
 func isSubset(keys, of []string) bool { return len(without(keys, of...)) == 0 }
 
 func overlaps(a, b []string) bool { return len(without(a, b...)) < len(a) }
-
-// keyPattern matches a transaction manager's key with the quotes or parentheses around it, if any.
-var keyPattern = regexp.MustCompile(`["(]?[A-Za-z0-9+/]{43}=`)
-
-// WithNames rewrites each key in a message as "name (key)". A quoted key stays as it is, as it is meant to be copied.
-func (x *Executor) WithNames(message string) string {
-	return keyPattern.ReplaceAllStringFunc(message, func(key string) string {
-		if key[0] == '"' || key[0] == '(' {
-			return key
-		}
-		return x.Describe(key)
-	})
-}
-
-// withNames applies WithNames to an error.
-func (x *Executor) withNames(err error) error {
-	if err == nil {
-		return nil
-	}
-	if message := x.WithNames(err.Error()); message != err.Error() {
-		return errors.New(message)
-	}
-	return err
-}

@@ -2,10 +2,13 @@ package private
 
 import (
 	"encoding/json"
+	"fmt"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
+
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // Payload versions. The private state is rebuilt by running old payloads again, so the rules of a released version never
@@ -96,7 +99,7 @@ func decode(text []byte) *Transaction {
 }
 
 // decodeStored returns the transaction for a stored payload, or nil if its terms are malformed or have an unknown version.
-func decodeStored(tx *types.Transaction, sender common.Address, found *sealed) *Transaction {
+func decodeStored(tx *types.Transaction, sender common.Address, found *tm.Sealed) *Transaction {
 	t := &Transaction{
 		Version: version1, From: sender, Nonce: tx.Nonce(), To: tx.To(), Data: found.Payload, Gas: tx.Gas(), Parties: found.Parties,
 	}
@@ -110,4 +113,9 @@ func decodeStored(tx *types.Transaction, sender common.Address, found *sealed) *
 	t.Version = agreed.Version
 	t.setOptions(agreed.options)
 	return t
+}
+
+func errOutdated(manager *tm.Client, feature string, parties []string) error {
+	return fmt.Errorf("%s needs this release of Quorumkit on all parties: upgrade %s",
+		feature, tm.JoinWithAnd(manager.LastIdentity().Outdated(parties, latestVersion)))
 }

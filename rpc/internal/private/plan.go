@@ -6,10 +6,35 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
+	"github.com/ethereum/go-ethereum/common/lru"
+	"github.com/ethereum/go-ethereum/rpc"
+
+	"quorumkit.invalid/rpc/internal/tm"
 )
+
+// Changes plans and lists changes of parties, and hands contracts over to their new parties. It is safe for concurrent use.
+// The votes and their effect are part of execution; see vote.go and apply.go.
+type Changes struct {
+	*ledger
+	geth      *rpc.Client
+	manager   *tm.Client
+	agreement interface {
+		checker
+		isBehindWith(contract common.Address) bool
+		allStopped() []Stopped
+	}
+	rerun   func(block uint64)                    // makes the executor run a block again
+	handing chan struct{}                         // wakes handOver
+	warned  *lru.Cache[common.Address, []Warning] // by proposal
+
+	stagingPath string
+	stagingLock sync.Mutex
+	staged      *store // contracts to import; opened on first use
+}
 
 // ChangeRequest describes a change of parties for contracts that have the same parties.
 type ChangeRequest struct {
@@ -29,24 +54,24 @@ type Plan struct {
 }
 
 // PlanChange checks a change of parties and prepares its proposal.
-func (x *Executor) PlanChange(ctx context.Context, request ChangeRequest) (plan *Plan, err error) {
-	defer func() { err = x.withNames(err) }()
-	identity, err := x.manager.refresh(ctx, nil) // a party may have left a moment ago
+func (c *Changes) PlanChange(ctx context.Context, request ChangeRequest) (plan *Plan, err error) {
+	defer func() { err = c.manager.ErrorWithNames(err) }()
+	identity, err := c.manager.Refresh(ctx, nil) // a party may have left a moment ago
 	if err != nil {
 		return nil, err
 	}
-	p, err := x.newProposal(identity, request)
+	p, err := c.newProposal(identity, request)
 	if err != nil {
 		return nil, err
 	}
-	if err := x.checkApproval(ctx, identity, p); err != nil {
+	if err := c.checkApproval(ctx, identity, p); err != nil {
 		return nil, err
 	}
-	if err := x.checkVersions(ctx, p); err != nil {
+	if err := c.checkVersions(ctx, p); err != nil {
 		return nil, err
 	}
 	plan = &Plan{Data: p.encode(), Voters: p.voters()}
-	open, err := x.openProposals()
+	open, err := c.openProposals()
 	if err != nil {
 		return nil, err
 	}
@@ -57,11 +82,11 @@ func (x *Executor) PlanChange(ctx context.Context, request ChangeRequest) (plan 
 			break
 		}
 	}
-	plan.Warnings, err = x.warnings(ctx, p)
+	plan.Warnings, err = c.warnings(ctx, p)
 	return plan, err
 }
 
-func (x *Executor) newProposal(identity *identity, request ChangeRequest) (*proposal, error) {
+func (c *Changes) newProposal(identity *tm.Identity, request ChangeRequest) (*proposal, error) {
 	p := &proposal{
 		Contracts: slices.Compact(slices.SortedFunc(slices.Values(request.Contracts), common.Address.Cmp)),
 		Add:       union(request.Add),
@@ -73,10 +98,10 @@ func (x *Executor) newProposal(identity *identity, request ChangeRequest) (*prop
 		if len(request.Add)+len(request.Remove)+len(request.Replace) > 0 {
 			return nil, errors.New("an import has the parties that were staged")
 		}
-		return x.newImport(p.Contracts)
+		return c.newImport(p.Contracts)
 	}
 	for i, contract := range p.Contracts {
-		parties, err := x.writableParties(contract)
+		parties, err := c.writableParties(contract)
 		if err != nil {
 			return nil, err
 		}
@@ -92,14 +117,14 @@ func (x *Executor) newProposal(identity *identity, request ChangeRequest) (*prop
 		if _, replaced := request.Replace[party]; replaced && slices.Contains(request.Remove, party) {
 			return nil, fmt.Errorf("%s cannot be both removed and replaced", party)
 		}
-		p.Leave = append(p.Leave, departure{party, request.Replace[party], !identity.isMember(party)})
+		p.Leave = append(p.Leave, departure{party, request.Replace[party], !identity.IsMember(party)})
 	}
 	for _, party := range p.joining() {
 		if slices.Contains(p.Before, party) {
 			return nil, fmt.Errorf("%s is a party of %v already", party, p.Contracts[0])
 		}
 	}
-	state, done := x.latestState()
+	state, done := c.latestState()
 	defer done()
 	for _, factory := range p.Contracts {
 		children, err := state.unrecordedChildren(factory, p.names)
@@ -112,36 +137,36 @@ func (x *Executor) newProposal(identity *identity, request ChangeRequest) (*prop
 }
 
 func errOtherParties(a common.Address, ofA []string, b common.Address, ofB []string) error {
-	return fmt.Errorf("%v is private to %s, and %v to %s: change them in separate steps", a, joinWithAnd(ofA), b, joinWithAnd(ofB))
+	return fmt.Errorf("%v is private to %s, and %v to %s: change them in separate steps", a, tm.JoinWithAnd(ofA), b, tm.JoinWithAnd(ofB))
 }
 
-func (x *Executor) checkVersions(ctx context.Context, p *proposal) error {
-	version, err := x.manager.commonVersion(ctx, p.voters())
+func (c *Changes) checkVersions(ctx context.Context, p *proposal) error {
+	version, err := c.manager.CommonVersion(ctx, p.voters(), latestVersion)
 	if err == nil && version < version2 {
-		err = x.errOutdated("this change of parties", p.voters())
+		err = errOutdated(c.manager, "this change of parties", p.voters())
 	}
 	return err
 }
 
 // checkApproval refuses to let this node propose or approve a change that is impossible or that takes a member's say away.
 // Membership is local knowledge, so no rule of execution can depend on it: each voter checks it before it approves.
-func (x *Executor) checkApproval(ctx context.Context, identity *identity, p *proposal) error {
-	if members := without(p.absent(), identity.departed(p.absent())...); len(members) > 0 {
+func (c *Changes) checkApproval(ctx context.Context, identity *tm.Identity, p *proposal) error {
+	if members := without(p.absent(), identity.Departed(p.absent())...); len(members) > 0 {
 		return fmt.Errorf("the proposal removes %s without its approval, but it is a member of the network", members[0])
 	}
-	for _, party := range identity.departed(p.voters()) {
+	for _, party := range identity.Departed(p.voters()) {
 		if slices.Contains(p.Before, party) {
 			return fmt.Errorf("%s cannot approve: remove or replace it in the same change", party)
 		}
 		return fmt.Errorf("%s is not a member of the network", party)
 	}
 	if p.isImport() {
-		return x.checkImport(ctx, identity, p)
+		return c.checkImport(ctx, identity, p)
 	}
 	if !overlaps(identity.Keys, p.Before) {
-		return x.checkJoining(ctx, identity, p)
+		return c.checkJoining(ctx, identity, p)
 	}
-	state, done := x.latestState()
+	state, done := c.latestState()
 	defer done()
 	if refusal, err := state.canApply(p); refusal != nil || err != nil {
 		return errors.Join(refusal, err)
@@ -149,19 +174,19 @@ func (x *Executor) checkApproval(ctx context.Context, identity *identity, p *pro
 	if len(p.Leave) > 0 { // the way out for a contract that is stopped for good
 		return nil
 	}
-	return x.check(p.Contracts...)
+	return c.agreement.check(p.Contracts...)
 }
 
 // checkJoining refuses to let a handover replace a public contract, or a private one whose parties were not all asked.
-func (x *Executor) checkJoining(ctx context.Context, identity *identity, p *proposal) error {
+func (c *Changes) checkJoining(ctx context.Context, identity *tm.Identity, p *proposal) error {
 	for _, contract := range p.Contracts {
-		if parties, err := x.writableParties(contract); err == nil {
-			if unasked := without(parties, p.parties()...); len(identity.departed(unasked)) < len(unasked) {
-				return fmt.Errorf("this node has %v already, with %s", contract, joinWithAnd(unasked))
+		if parties, err := c.writableParties(contract); err == nil {
+			if unasked := without(parties, p.parties()...); len(identity.Departed(unasked)) < len(unasked) {
+				return fmt.Errorf("this node has %v already, with %s", contract, tm.JoinWithAnd(unasked))
 			}
 		}
 		var code hexutil.Bytes
-		if err := x.geth.CallContext(ctx, &code, "eth_getCode", contract, "latest"); err != nil {
+		if err := c.geth.CallContext(ctx, &code, "eth_getCode", contract, "latest"); err != nil {
 			return err
 		}
 		if len(code) > 0 {
@@ -171,101 +196,36 @@ func (x *Executor) checkJoining(ctx context.Context, identity *identity, p *prop
 	return nil
 }
 
-// completeProposal is complete for a transaction that proposes a change.
-func (x *Executor) completeProposal(ctx context.Context, d *draft, p *proposal, from string) (err error) {
-	if d.identity, err = x.manager.refresh(ctx, nil); err != nil {
-		return err
-	}
-	if p.isExtension {
-		if d.Signed != nil || d.isStored { // the data is fixed, so the node cannot complete the request
-			return errors.New("a signed transaction cannot ask for an extension: use quorumExtension_extendContract")
-		}
-		if p, err = x.upgradeExtension(ctx, d.identity, p); err != nil {
-			return err
-		}
-		d.Data = p.encode()
-	} else if err := p.validate(); err != nil {
-		return err
-	} else if err := x.checkVersions(ctx, p); err != nil {
-		return err
-	}
-	if err := x.checkApproval(ctx, d.identity, p); err != nil {
-		return err
-	}
-	return x.completeChange(d, p, from)
-}
-
 // upgradeExtension returns the proposal for an extension, in version 2 if all parties run it.
-func (x *Executor) upgradeExtension(ctx context.Context, identity *identity, extension *proposal) (*proposal, error) {
-	p, err := x.newProposal(identity, ChangeRequest{Contracts: extension.Contracts, Add: extension.Add})
+func (c *Changes) upgradeExtension(ctx context.Context, identity *tm.Identity, extension *proposal) (*proposal, error) {
+	p, err := c.newProposal(identity, ChangeRequest{Contracts: extension.Contracts, Add: extension.Add})
 	if err != nil {
 		return nil, err
 	}
 	p.Recipient = extension.Recipient
 	contract := p.Contracts[0]
-	open, err := x.openProposals()
+	open, err := c.openProposals()
 	if err != nil {
 		return nil, err
 	}
 	for address, other := range open {
-		if other.names(contract) && len(identity.departed(other.voters())) == 0 {
+		if other.names(contract) && len(identity.Departed(other.voters())) == 0 {
 			return nil, errUnderWay(address)
 		}
 	}
-	if version, err := x.manager.commonVersion(ctx, p.voters()); err != nil || version >= version2 {
+	if version, err := c.manager.CommonVersion(ctx, p.voters(), latestVersion); err != nil || version >= version2 {
 		return p, err
 	}
-	state, done := x.latestState()
+	state, done := c.latestState()
 	defer done()
-	needsVersion2 := len(x.Mandatory(contract)) > 0
+	needsVersion2 := len(c.Mandatory(contract)) > 0
 	err = eachAt(state.from, key(childKey, contract[:]), state.block, func(_, _ []byte) error {
 		needsVersion2 = true
 		return nil
 	})
 	if err == nil && needsVersion2 {
-		err = x.errOutdated(fmt.Sprintf("the state of %v", contract), p.voters())
+		err = errOutdated(c.manager, fmt.Sprintf("the state of %v", contract), p.voters())
 	}
 	p.isExtension = true
 	return p, err
-}
-
-// completeVote is complete for a transaction to a proposal. It reaches all the proposal's parties, whichever were named.
-func (x *Executor) completeVote(ctx context.Context, d *draft, p *proposal, from string) (err error) {
-	if d.identity, err = x.manager.refresh(ctx, nil); err != nil {
-		return err
-	}
-	if err := x.completeChange(d, p, from); err != nil {
-		return err
-	}
-	if approves, _ := decodeVote(d.Data); approves {
-		return x.checkApproval(ctx, d.identity, p)
-	}
-	return nil
-}
-
-// completeChange addresses a proposal or a vote, and refuses it if it would do nothing.
-func (x *Executor) completeChange(d *draft, p *proposal, from string) (err error) {
-	d.Parties, d.Version = p.parties(), version2
-	if d.sender, err = d.identity.sender(from, d.Parties); err != nil {
-		return err
-	}
-	d.recipients = without(d.Parties, d.sender)
-	if p.isExtension {
-		if d.Version, d.GroupChain = version1, false; d.Signed != nil {
-			return errors.New("this extension takes no votes that are signed for the private URL")
-		}
-	} else {
-		d.recipients = without(d.recipients, d.identity.departed(d.recipients)...)
-	}
-	trial := privateTransaction{sender: d.sender}
-	if trial.Transaction, err = x.asExecuted(d.Transaction); err != nil {
-		return err
-	}
-	state, done := x.latestState()
-	defer done()
-	receipt := trial.receipt()
-	if _, err := newResults(state).runChange(&trial, receipt); err != nil || receipt.Reason == "" {
-		return err
-	}
-	return errors.New(receipt.Reason)
 }

@@ -11,45 +11,38 @@ const maxCachedCallers = 10_000
 
 // checkReach refuses a transaction that needs a contract with other parties. The sender's node can name that contract,
 // while the receipt may say only what all parties know.
-func (x *Executor) checkReach(ctx context.Context, t Transaction) error {
-	if t.Message || !x.hasOtherGroups(t.Parties) {
+func (s *Sender) checkReach(ctx context.Context, t Transaction) error {
+	if t.Message || !s.hasOtherGroups(t.Parties) {
 		return nil
 	}
-	if mayReach, err := x.mayReachOthers(t.To); err != nil || !mayReach {
+	if mayReach, err := s.mayReachOthers(t.To); err != nil || !mayReach {
 		return err
 	}
-	state, done := x.latestState()
+	state, done := s.latestState()
 	defer done()
-	guard, _, err := x.simulate(ctx, state, &t, nil)
+	guard, _, err := s.chain.simulate(ctx, state, &t, nil)
 	if err != nil {
 		return err
 	}
 	return guard.conflict()
 }
 
-// hasOtherGroups reports whether this node may have a contract with other parties than these.
-func (x *Executor) hasOtherGroups(parties []string) bool {
-	x.lock.RLock()
-	defer x.lock.RUnlock()
-	return len(x.groups) > 1 || len(x.groups) == 1 && x.groups[partiesHash(parties)] == nil
-}
-
 // mayReachOthers reports whether a transaction to a contract, or a creation, can involve a further contract.
-func (x *Executor) mayReachOthers(contract *common.Address) (bool, error) {
+func (s *Sender) mayReachOthers(contract *common.Address) (bool, error) {
 	if contract == nil {
 		return true, nil
 	}
-	if reaches, ok := x.callers.Get(*contract); ok {
+	if reaches, ok := s.callers.Get(*contract); ok {
 		return reaches, nil
 	}
-	state, done := x.latestState()
+	state, done := s.latestState()
 	defer done()
 	_, code, err := state.contractWithCode(*contract)
 	if err != nil {
 		return false, err
 	}
 	reaches := reachesOthers(code)
-	x.callers.Add(*contract, reaches)
+	s.callers.Add(*contract, reaches)
 	return reaches, nil
 }
 

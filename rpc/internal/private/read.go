@@ -12,63 +12,26 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
-	"github.com/ethereum/go-ethereum/params"
 	"github.com/ethereum/go-ethereum/rlp"
 	"github.com/ethereum/go-ethereum/trie"
+
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
-// Contract returns the parties of a private contract that this node has.
-func (x *Executor) Contract(a common.Address) (parties []string, isPrivate bool) {
-	x.lock.RLock()
-	defer x.lock.RUnlock()
-	parties, isPrivate = x.contracts[a]
-	return parties, isPrivate
-}
-
-func (x *Executor) isPrivate(a common.Address) bool {
-	_, isPrivate := x.Contract(a)
-	return isPrivate
-}
-
-// at returns the private state after a block. It is a snapshot, valid until done is called.
-func (x *Executor) at(block uint64) (then *privateState, done func() error, err error) {
-	x.lock.RLock()
-	defer x.lock.RUnlock()
-	if block > x.head.Number {
-		return nil, nil, fmt.Errorf("the private transactions of block %d have not run yet", block)
-	}
-	snapshot := x.store.db.NewSnapshot()
-	return newState(snapshot, block), snapshot.Close, nil
-}
-
-// latestState is like at, for the last block that has run.
-func (x *Executor) latestState() (state *privateState, done func() error) {
-	x.lock.RLock()
-	defer x.lock.RUnlock()
-	snapshot := x.store.db.NewSnapshot()
-	return newState(snapshot, x.head.Number), snapshot.Close
-}
-
-// ChainConfig returns the chain's rules, or nil while the executor is starting.
-func (x *Executor) ChainConfig() *params.ChainConfig {
-	x.lock.RLock()
-	defer x.lock.RUnlock()
-	return x.config
-}
-
-func (x *Executor) chainConfig() (*params.ChainConfig, error) {
-	if config := x.ChainConfig(); config != nil {
-		return config, nil
-	}
-	return nil, errors.New("private transactions are starting")
+// Reader answers questions about private contracts and transactions, and runs calls. It is safe for concurrent use.
+type Reader struct {
+	*ledger
+	chain     *chain
+	manager   *tm.Client
+	agreement checker
 }
 
 // readContract reads from the state after a block, unless the contract is stopped.
-func readContract[T any](x *Executor, a common.Address, block uint64, read func(*privateState) (T, error)) (value T, err error) {
-	if err := x.check(a); err != nil {
+func readContract[T any](r *Reader, a common.Address, block uint64, read func(*privateState) (T, error)) (value T, err error) {
+	if err := r.agreement.check(a); err != nil {
 		return value, err
 	}
-	state, done, err := x.at(block)
+	state, done, err := r.at(block)
 	if err != nil {
 		return value, err
 	}
@@ -77,21 +40,21 @@ func readContract[T any](x *Executor, a common.Address, block uint64, read func(
 }
 
 // Code returns the code of a private contract after a block.
-func (x *Executor) Code(a common.Address, block uint64) ([]byte, error) {
-	return readContract(x, a, block, func(state *privateState) ([]byte, error) {
+func (r *Reader) Code(a common.Address, block uint64) ([]byte, error) {
+	return readContract(r, a, block, func(state *privateState) ([]byte, error) {
 		_, code, err := state.contractWithCode(a)
 		return code, err
 	})
 }
 
 // Storage returns the value of a private contract's slot after a block.
-func (x *Executor) Storage(a common.Address, slot common.Hash, block uint64) (common.Hash, error) {
-	return readContract(x, a, block, func(state *privateState) (common.Hash, error) { return state.slot(a, slot) })
+func (r *Reader) Storage(a common.Address, slot common.Hash, block uint64) (common.Hash, error) {
+	return readContract(r, a, block, func(state *privateState) (common.Hash, error) { return state.slot(a, slot) })
 }
 
 // Nonce returns the nonce of a private contract after a block.
-func (x *Executor) Nonce(a common.Address, block uint64) (uint64, error) {
-	return readContract(x, a, block, func(state *privateState) (uint64, error) {
+func (r *Reader) Nonce(a common.Address, block uint64) (uint64, error) {
+	return readContract(r, a, block, func(state *privateState) (uint64, error) {
 		contract, err := state.account(a)
 		if err != nil || contract == nil {
 			return 0, err
@@ -101,8 +64,8 @@ func (x *Executor) Nonce(a common.Address, block uint64) (uint64, error) {
 }
 
 // StorageRoot returns the root that a private contract's storage trie would have after a block.
-func (x *Executor) StorageRoot(a common.Address, block uint64) (common.Hash, error) {
-	return readContract(x, a, block, func(state *privateState) (common.Hash, error) {
+func (r *Reader) StorageRoot(a common.Address, block uint64) (common.Hash, error) {
+	return readContract(r, a, block, func(state *privateState) (common.Hash, error) {
 		return state.storageRoot(a)
 	})
 }
@@ -122,63 +85,32 @@ func (s *privateState) storageRoot(a common.Address) (common.Hash, error) {
 	return storage.Hash(), err
 }
 
-// Mandatory returns the parties that cannot be removed from a private contract.
-func (x *Executor) Mandatory(a common.Address) []string {
-	state, done := x.latestState()
-	defer done()
-	if contract, err := state.account(a); err == nil && contract != nil {
-		return contract.mandatory()
-	}
-	return nil
-}
-
 // Receipt returns the receipt of a private transaction by the marker's hash, or nil if this node has none. Callers share the
 // receipt, and must not change it.
-func (x *Executor) Receipt(tx common.Hash) (*Receipt, error) {
-	x.lock.RLock()
-	at, err := read(x.store.db, key(markerKey, tx[:]))
+func (r *Reader) Receipt(tx common.Hash) (*Receipt, error) {
+	r.lock.RLock()
+	at, err := read(r.store.db, key(markerKey, tx[:]))
 	var receipts map[common.Hash]*Receipt
 	if err == nil && at != nil {
-		receipts, err = x.receiptsOf(binary.BigEndian.Uint64(at))
+		receipts, err = r.receiptsOf(binary.BigEndian.Uint64(at))
 	}
-	x.lock.RUnlock()
+	r.lock.RUnlock()
 	if err != nil || at == nil {
 		return nil, err
 	}
 	if receipt := receipts[tx]; receipt != nil {
-		return receipt, x.check(receipt.contracts()...)
+		return receipt, r.agreement.check(receipt.contracts()...)
 	}
 	return nil, fmt.Errorf("the private state lacks the receipt of %v", tx)
 }
 
-// receiptsOf returns the receipts of a block by their markers' hashes. The store has them in one value and clients ask for one
-// after the other, so they stay decoded until the head moves. The caller holds the lock for reading.
-func (x *Executor) receiptsOf(block uint64) (map[common.Hash]*Receipt, error) {
-	x.decoding.Lock()
-	defer x.decoding.Unlock()
-	if receipts, isKnown := x.decoded.Get(block); isKnown {
-		return receipts, nil
-	}
-	var found record
-	if _, err := x.store.load(key(blockKey, number(block)), &found); err != nil {
-		return nil, err
-	}
-	found.block(block, false)
-	receipts := make(map[common.Hash]*Receipt, len(found.Receipts))
-	for _, receipt := range found.Receipts {
-		receipts[receipt.Transaction] = receipt
-	}
-	x.decoded.Add(block, receipts)
-	return receipts, nil
-}
-
 // Creation returns the hash of the transaction that created a private contract. It is nil if another contract did so, or if this
 // node got the contract later.
-func (x *Executor) Creation(a common.Address) (*common.Hash, error) {
-	x.lock.RLock()
-	defer x.lock.RUnlock()
+func (r *Reader) Creation(a common.Address) (*common.Hash, error) {
+	r.lock.RLock()
+	defer r.lock.RUnlock()
 	var first uint64
-	err := each(x.store.db, key(accountKey, a[:]), nil, func(versioned, _ []byte) (bool, error) {
+	err := each(r.store.db, key(accountKey, a[:]), nil, func(versioned, _ []byte) (bool, error) {
 		_, first = versionOf(versioned) // the oldest comes last
 		return true, nil
 	})
@@ -186,7 +118,7 @@ func (x *Executor) Creation(a common.Address) (*common.Hash, error) {
 		return nil, err
 	}
 	var found record
-	if _, err := x.store.load(key(blockKey, number(first)), &found); err != nil {
+	if _, err := r.store.load(key(blockKey, number(first)), &found); err != nil {
 		return nil, err
 	}
 	return found.creation(a), nil
@@ -236,18 +168,18 @@ func (r *record) block(number uint64, isRemoved bool) Block {
 }
 
 // Logs returns the private logs of a range of blocks, filtered as by eth_getLogs.
-func (x *Executor) Logs(ctx context.Context, from, to uint64, addresses []common.Address, topics [][]common.Hash) ([]*types.Log, error) {
-	x.lock.RLock()
-	snapshot, last := x.store.db.NewSnapshot(), x.head.Number
-	x.lock.RUnlock()
+func (r *Reader) Logs(ctx context.Context, from, to uint64, addresses []common.Address, topics [][]common.Hash) ([]*types.Log, error) {
+	r.lock.RLock()
+	snapshot, last := r.store.db.NewSnapshot(), r.head.Number
+	r.lock.RUnlock()
 	defer snapshot.Close()
 	if to > last {
 		return nil, fmt.Errorf("the private transactions of block %d have not run yet", to)
 	}
 	// A stopped contract may lack logs here, which fails only the queries that name it. Any member can claim a digest for a
 	// public address, so those do not count.
-	asked := slices.DeleteFunc(slices.Clone(addresses), func(a common.Address) bool { return !x.isPrivate(a) })
-	if err := x.check(asked...); err != nil {
+	asked := slices.DeleteFunc(slices.Clone(addresses), func(a common.Address) bool { return !r.isPrivate(a) })
+	if err := r.agreement.check(asked...); err != nil {
 		return nil, err
 	}
 	var logs []*types.Log
@@ -281,4 +213,39 @@ func Matches(log *types.Log, addresses []common.Address, topics [][]common.Hash)
 		}
 	}
 	return true
+}
+
+// GroupNonce returns the nonce of an account's next signed transaction for these parties, after a block.
+func (r *Reader) GroupNonce(parties []string, account common.Address, block uint64) (uint64, error) {
+	config, err := r.chain.chainConfig()
+	if err != nil {
+		return 0, err
+	}
+	state, done, err := r.at(block)
+	if err != nil {
+		return 0, err
+	}
+	defer done()
+	return state.groupNonce(config.ChainID, union(parties), account)
+}
+
+// Payload returns the transaction with the given payload hash, or nil if this node is not a party.
+func (r *Reader) Payload(ctx context.Context, hash []byte) (*Transaction, error) {
+	found, err := r.manager.Payloads(ctx, [][]byte{hash})
+	if err != nil || found[0] == nil {
+		return nil, err
+	}
+	if t := decode(found[0].Payload); t != nil {
+		return t, nil
+	}
+	return &Transaction{Data: found[0].Payload, Raw: true}, nil
+}
+
+// MaxGas returns the most gas that a new transaction can have, by the rules of the last block that has run.
+func (r *Reader) MaxGas(ctx context.Context) (uint64, error) {
+	machine, err := r.chain.machineAt(ctx, r.Block())
+	if err != nil {
+		return 0, err
+	}
+	return maxGas(machine.rules()), nil
 }

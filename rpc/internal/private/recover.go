@@ -3,21 +3,18 @@ package private
 import (
 	"context"
 	"fmt"
-	"net/http"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/common/hexutil"
+
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 const (
 	recoveryPoll = 50 * time.Millisecond // while the node is behind
 	membersPoll  = time.Second
-
-	// Values of Member.Comparison.
-	comparing        = "comparing"
-	comparisonFailed = "failed"
 )
 
 // recoveryWait is the time for which a request waits for a node that is behind.
@@ -37,9 +34,9 @@ type NotCompared struct {
 }
 
 // recovery follows the comparisons of payloads that the transaction manager makes with all members at its start. The node is
-// current with a member once the comparison is done and the fetched payloads have run. Executor.lock guards the fields.
+// current with a member once the comparison is done and the fetched payloads have run. agreement.mu guards the fields.
 type recovery struct {
-	identity   *identity       // nil until the transaction manager has answered
+	identity   *tm.Identity    // nil until the transaction manager has answered
 	startClock uint64          // the manager's clock in its first answer
 	current    map[string]bool // by key; this node's own keys are current once it has run the chain
 	progressed chan struct{}   // closed when the fields above change
@@ -62,20 +59,20 @@ type milestone struct {
 }
 
 // followComparisons keeps the recovery up to date until ctx ends.
-func (x *Executor) followComparisons(ctx context.Context) {
+func (a *agreement) followComparisons(ctx context.Context) {
 	milestones := map[string]*milestone{}
 	for {
 		pause := membersPoll
-		if identity, err := x.manager.refresh(ctx, nil); err == nil {
-			if x.updateRecovery(identity, x.currentMembers(ctx, identity, milestones)) {
+		if identity, err := a.manager.Refresh(ctx, nil); err == nil {
+			if a.updateRecovery(identity, a.currentMembers(ctx, identity, milestones)) {
 				pause = recoveryPoll
 			} else {
-				x.endSyncing(ctx)
+				a.onCurrent(ctx)
 			}
-			x.compareWithSuspects(ctx)
+			a.compareWithSuspects(ctx)
 		}
 		select {
-		case <-x.agreement.recovery.wake:
+		case <-a.recovery.wake:
 		case <-time.After(pause):
 		case <-ctx.Done():
 			return
@@ -84,15 +81,15 @@ func (x *Executor) followComparisons(ctx context.Context) {
 }
 
 // currentMembers returns the members with which this node is current. It sets a milestone for each finished comparison.
-func (x *Executor) currentMembers(ctx context.Context, identity *identity, milestones map[string]*milestone) map[string]bool {
+func (a *agreement) currentMembers(ctx context.Context, identity *tm.Identity, milestones map[string]*milestone) map[string]bool {
 	var arrived uint64
-	if cursor, err := x.store.cursor(); err == nil && cursor != nil {
+	if cursor, err := a.store.cursor(); err == nil && cursor != nil {
 		arrived = *cursor
 	}
-	var latest *hexutil.Uint64
-	head, current := x.Block(), map[string]bool{}
+	height := sync.OnceValues(func() (uint64, error) { return a.height(ctx) })
+	head, current := a.Block(), map[string]bool{}
 	for _, member := range identity.Members {
-		if !member.IsMember || member.Comparison == comparing || member.Comparison == comparisonFailed {
+		if !member.IsMember || member.Comparison == tm.Comparing || member.Comparison == tm.ComparisonFailed {
 			delete(milestones, member.Key)
 			continue
 		}
@@ -101,8 +98,9 @@ func (x *Executor) currentMembers(ctx context.Context, identity *identity, miles
 			goal = &milestone{cursor: identity.Fetched}
 			milestones[member.Key] = goal
 		}
-		if !goal.hasBlock && arrived >= goal.cursor && (latest != nil || x.geth.CallContext(ctx, &latest, "eth_blockNumber") == nil) {
-			goal.block, goal.hasBlock = uint64(*latest), true
+		if !goal.hasBlock && arrived >= goal.cursor {
+			block, err := height()
+			goal.block, goal.hasBlock = block, err == nil
 		}
 		if goal.hasBlock && head >= goal.block {
 			goal.block, current[member.Key] = 0, true // undoing blocks later does not change this
@@ -112,37 +110,37 @@ func (x *Executor) currentMembers(ctx context.Context, identity *identity, miles
 }
 
 // updateRecovery applies an answer of the transaction manager, and reports whether the node is behind.
-func (x *Executor) updateRecovery(identity *identity, current map[string]bool) bool {
-	x.lock.Lock()
-	defer x.lock.Unlock()
-	r := &x.agreement.recovery
+func (a *agreement) updateRecovery(identity *tm.Identity, current map[string]bool) bool {
+	a.lockAll()
+	defer a.unlockAll()
+	r := &a.recovery
 	if r.identity == nil {
 		r.startClock = identity.Clock
 	} else if !slices.EqualFunc(r.identity.Members, identity.Members, haveSameStanding) {
-		wake(x.handing) // a party that was to hand over a contract may have left
+		a.onMembers() // a party that was to hand over a contract may have left
 	}
 	r.identity, r.current = identity, current
 	close(r.progressed)
 	r.progressed = make(chan struct{})
-	wake(x.agreement.wake) // digests may have been held back
+	wake(a.wake) // digests may have been held back
 	return slices.ContainsFunc(identity.Members, r.isBehind)
 }
 
-func haveSameStanding(a, b Member) bool { return a.Key == b.Key && a.IsMember == b.IsMember }
+func haveSameStanding(a, b tm.Member) bool { return a.Key == b.Key && a.IsMember == b.IsMember }
 
 // compareWithSuspects makes the transaction manager compare payloads with the parties of contracts whose digests differ.
-func (x *Executor) compareWithSuspects(ctx context.Context) {
-	r := &x.agreement.recovery
-	x.lock.Lock()
+func (a *agreement) compareWithSuspects(ctx context.Context) {
+	r := &a.recovery
+	a.lockAll()
 	var parties []string
 	for party := range r.suspects {
 		parties = append(parties, party)
 	}
 	clear(r.suspects)
-	x.lock.Unlock()
-	if parties != nil && x.manager.ask(ctx, http.MethodPost, "/compare", map[string]any{"parties": parties}, nil) != nil {
-		x.lock.Lock()
-		defer x.lock.Unlock()
+	a.unlockAll()
+	if parties != nil && a.manager.Compare(ctx, parties) != nil {
+		a.lockAll()
+		defer a.unlockAll()
 		for _, party := range parties {
 			r.suspects[party] = true
 		}
@@ -158,12 +156,12 @@ func (r *recovery) suspect(parties ...string) {
 }
 
 // isBehind reports whether payloads from a member are being fetched or run.
-func (r *recovery) isBehind(member Member) bool {
-	return member.IsMember && !r.current[member.Key] && member.Comparison != comparisonFailed
+func (r *recovery) isBehind(member tm.Member) bool {
+	return member.IsMember && !r.current[member.Key] && member.Comparison != tm.ComparisonFailed
 }
 
 // isMember reports whether a key is a member's, as far as this node knows.
-func (r *recovery) isMember(key string) bool { return r.identity == nil || r.identity.isMember(key) }
+func (r *recovery) isMember(key string) bool { return r.identity == nil || r.identity.IsMember(key) }
 
 // isCurrentWith reports whether this node has run all payloads of those parties that are members.
 func (r *recovery) isCurrentWith(parties []string) bool {
@@ -172,11 +170,14 @@ func (r *recovery) isCurrentWith(parties []string) bool {
 
 // isCurrent reports whether this node has run the payloads of all members.
 func (r *recovery) isCurrent() bool {
-	return r.identity != nil && !slices.ContainsFunc(r.identity.Members, func(m Member) bool { return m.IsMember && !r.current[m.Key] })
+	return r.identity != nil && !slices.ContainsFunc(r.identity.Members, func(m tm.Member) bool { return m.IsMember && !r.current[m.Key] })
 }
 
-// status returns the recovery for Executor.Status.
-func (r *recovery) status() Recovery {
+// recoveryStatus returns the recovery for Executor.Status.
+func (a *agreement) recoveryStatus() Recovery {
+	a.mu.RLock()
+	defer a.mu.RUnlock()
+	r := &a.recovery
 	status := Recovery{Behind: []string{}, NotCompared: []NotCompared{}}
 	if r.identity == nil {
 		status.NotCompared = append(status.NotCompared, NotCompared{Reason: "the transaction manager has not answered yet"})
@@ -185,7 +186,7 @@ func (r *recovery) status() Recovery {
 	for _, member := range r.identity.Members {
 		if r.isBehind(member) {
 			status.Behind = append(status.Behind, member.Key)
-		} else if member.IsMember && member.Comparison == comparisonFailed {
+		} else if member.IsMember && member.Comparison == tm.ComparisonFailed {
 			status.NotCompared = append(status.NotCompared, NotCompared{member.Key, member.Name, member.Problem})
 		}
 	}
@@ -195,16 +196,16 @@ func (r *recovery) status() Recovery {
 // awaitCurrent waits while payloads for one of these contracts may be on their way. It fails if that takes too long, or if
 // blocks have run again meanwhile, as the caller may have read the old state. A party that does not answer delays nothing; the
 // status names it.
-func (x *Executor) awaitCurrent(contracts ...common.Address) error {
-	r := &x.agreement.recovery
+func (a *agreement) awaitCurrent(contracts ...common.Address) error {
+	r := &a.recovery
 	var timeout <-chan time.Time
 	var rewinds int
 	var waitedFor common.Address
 	for {
-		x.lock.RLock()
-		i := slices.IndexFunc(contracts, x.isContractBehind)
+		a.rLockAll()
+		i := slices.IndexFunc(contracts, a.isContractBehind)
 		progressed, rewindsNow := r.progressed, r.rewinds
-		x.lock.RUnlock()
+		a.rUnlockAll()
 		if i < 0 {
 			if timeout != nil && rewindsNow != rewinds {
 				return fmt.Errorf("this node was behind with the private contract %v, and has just caught up: try again", waitedFor)
@@ -223,10 +224,17 @@ func (x *Executor) awaitCurrent(contracts ...common.Address) error {
 	}
 }
 
-// isContractBehind reports whether payloads from a contract's parties are being fetched or run. The caller holds the lock.
-func (x *Executor) isContractBehind(contract common.Address) bool {
-	r := &x.agreement.recovery
-	return slices.ContainsFunc(x.contracts[contract], func(party string) bool {
-		return !r.current[party] && (r.identity == nil || r.isBehind(r.identity.member(party)))
+// isBehindWith reports whether payloads from a contract's parties are being fetched or run.
+func (a *agreement) isBehindWith(contract common.Address) bool {
+	a.rLockAll()
+	defer a.rUnlockAll()
+	return a.isContractBehind(contract)
+}
+
+// isContractBehind is isBehindWith for a caller that holds the locks.
+func (a *agreement) isContractBehind(contract common.Address) bool {
+	r := &a.recovery
+	return slices.ContainsFunc(a.contracts[contract], func(party string) bool {
+		return !r.current[party] && (r.identity == nil || r.isBehind(r.identity.Member(party)))
 	})
 }

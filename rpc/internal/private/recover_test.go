@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
+
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // setComparison sets the progress that a party's transaction manager reports for its comparison with another party.
@@ -18,7 +20,7 @@ func (n *network) setComparison(party, other, progress string) {
 }
 
 // missedWrite returns A's executor, a contract of A and B, and a write to it that B has not received. B does not run.
-func missedWrite(n *network) (*Executor, common.Address) {
+func missedWrite(n *network) (*Node, common.Address) {
 	a := n.running("A")
 	_, contract := n.private(a, 0, nil, box, "B")
 	n.commit(a)
@@ -34,7 +36,7 @@ func TestNodeThatIsBehindRefusesReadsAndSendsNoDigests(t *testing.T) {
 	defer func(before time.Duration) { recoveryWait = before }(recoveryWait)
 	n := newNetwork(t, "A", "B")
 	a, contract := missedWrite(n)
-	n.setComparison("B", "A", comparing)
+	n.setComparison("B", "A", tm.Comparing)
 	b := n.running("B")
 	n.set(a, 0, contract, 3, 4, "B")
 	n.deliverLatest("A", "B")
@@ -70,7 +72,7 @@ func (n *network) deliverLatest(from, to string) {
 func TestPartyThatHasLeftNeitherStopsAContractNorKeepsTheNodeBehind(t *testing.T) {
 	n := newNetwork(t, "A", "B")
 	_, contract := missedWrite(n)
-	n.setComparison("B", "A", comparisonFailed)
+	n.setComparison("B", "A", tm.ComparisonFailed)
 	b := n.running("B")
 	n.until("B reports A and the difference", func() bool {
 		status := b.Status()

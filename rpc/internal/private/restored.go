@@ -18,7 +18,7 @@ const restoredFile = "restored-at"
 // undoAfterBackup undoes the blocks that a restored network has lost. A backup copies one node after the other, so the
 // private state of most nodes is newer than the backup's chain, which continues with other blocks.
 func (x *Executor) undoAfterBackup(ctx context.Context) error {
-	path := filepath.Join(x.settings.Store, restoredFile)
+	path := filepath.Join(x.path, restoredFile)
 	content, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil

@@ -19,7 +19,7 @@ type arrivals struct {
 	err      error
 }
 
-// rerun makes Run go back and run a block with private transactions again.
+// rerun makes the executor go back and run a block with private transactions again.
 func (x *Executor) rerun(block uint64) {
 	x.lock.Lock()
 	defer x.lock.Unlock()
@@ -53,7 +53,7 @@ func (x *Executor) nextArrivals(ctx context.Context) (next arrivals, ok bool) {
 	if x.arriving == nil {
 		answer, after := make(chan arrivals, 1), *x.arrived
 		go func() {
-			cursor, payloads, err := x.manager.arrivals(ctx, &after)
+			cursor, payloads, err := x.manager.Arrivals(ctx, &after)
 			answer <- arrivals{cursor, payloads, err}
 		}()
 		select {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 
 	"github.com/ethereum/go-ethereum/common"
-	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/crypto"
 )
 
@@ -52,15 +51,15 @@ func (m *machine) checkRole(t *Transaction) (refusal, err error) {
 }
 
 // checkRoleNow applies checkRole at the latest block, before a transaction is sent.
-func (x *Executor) checkRoleNow(ctx context.Context, t *Transaction) error {
-	if x.settings.RulesContract == (common.Address{}) || !t.needsRole() {
+func (c *chain) checkRoleNow(ctx context.Context, t *Transaction) error {
+	if c.rulesContract == (common.Address{}) || !t.needsRole() {
 		return nil
 	}
-	var latest hexutil.Uint64 // of geth: the role may have been granted a moment ago
-	if err := x.geth.CallContext(ctx, &latest, "eth_blockNumber"); err != nil {
+	latest, err := c.height(ctx) // the role may have been granted a moment ago
+	if err != nil {
 		return err
 	}
-	machine, err := x.machineAt(ctx, uint64(latest))
+	machine, err := c.machineAt(ctx, latest)
 	if err != nil {
 		return err
 	}

@@ -11,7 +11,7 @@ func TestRolesApplyToCreationsAndSigners(t *testing.T) {
 	n := newNetwork(t, "A", "B")
 	rules := crypto.CreateAddress(n.account(1), 0)
 	a := n.node("A", t.TempDir())
-	a.settings.RulesContract = rules
+	a.rulesContract = rules
 	n.start(a)
 	set := func(slot common.Hash, value uint64) { n.public(1, &rules, append(slot[:], word(value)...)) }
 	grant := func(account int, roles uint64) {

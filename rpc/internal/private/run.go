@@ -34,13 +34,6 @@ type machine struct {
 	rulesContract common.Address
 }
 
-func (x *Executor) newMachine(ctx context.Context, config *params.ChainConfig, header *types.Header) *machine {
-	return &machine{
-		geth: x.geth, config: config, header: header, public: newPublic(ctx, x.geth, header.Hash()),
-		rulesContract: x.settings.RulesContract,
-	}
-}
-
 func (m *machine) rules() params.Rules { return m.config.Rules(m.header.Number, true, m.header.Time) }
 
 // run runs a transaction on go-ethereum's EVM. It returns an error only if there is no result. The guard has the reason for a
@@ -127,7 +120,7 @@ func (m *machine) try(ctx context.Context, state *guard, hooked bool) (result *c
 }
 
 func (m *machine) context() vm.BlockContext {
-	context := core.NewEVMBlockContext(m.header, chain{config: m.config}, &m.header.Coinbase)
+	context := core.NewEVMBlockContext(m.header, rulesOnly{config: m.config}, &m.header.Coinbase)
 	context.GetHash = m.hashOf
 	context.CanTransfer = func(state vm.StateDB, a common.Address, amount *uint256.Int) bool {
 		return amount.IsZero() || core.CanTransfer(state, a, amount)
@@ -135,13 +128,13 @@ func (m *machine) context() vm.BlockContext {
 	return context
 }
 
-// chain gives go-ethereum the chain's rules. It calls no other method of the interface.
-type chain struct {
+// rulesOnly gives go-ethereum the chain's rules. It calls no other method of the interface.
+type rulesOnly struct {
 	core.ChainContext
 	config *params.ChainConfig
 }
 
-func (c chain) Config() *params.ChainConfig { return c.config }
+func (c rulesOnly) Config() *params.ChainConfig { return c.config }
 
 // hashOf returns the hash of one of the 256 blocks before, for the opcode BLOCKHASH.
 func (m *machine) hashOf(block uint64) common.Hash {

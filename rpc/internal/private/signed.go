@@ -76,12 +76,12 @@ func (t *Transaction) signer(chainID *big.Int) (common.Address, uint64, error) {
 }
 
 // asExecuted returns a copy of a transaction with the sender and nonce that it runs with.
-func (x *Executor) asExecuted(t *Transaction) (Transaction, error) {
+func (c *chain) asExecuted(t *Transaction) (Transaction, error) {
 	executed := *t
 	if t.Signed == nil {
 		return executed, nil
 	}
-	config, err := x.chainConfig()
+	config, err := c.chainConfig()
 	if err == nil {
 		executed.From, executed.Nonce, err = t.signer(config.ChainID)
 	}
@@ -112,27 +112,4 @@ func (s *privateState) admitSigned(t *privateTransaction, chainID *big.Int) (ref
 
 func (s *privateState) setAlias(alias, hash common.Hash) {
 	s.changes[string(key(aliasKey, alias[:]))] = hash[:]
-}
-
-// GroupNonce returns the nonce of an account's next signed transaction for these parties, after a block.
-func (x *Executor) GroupNonce(parties []string, account common.Address, block uint64) (uint64, error) {
-	config, err := x.chainConfig()
-	if err != nil {
-		return 0, err
-	}
-	state, done, err := x.at(block)
-	if err != nil {
-		return 0, err
-	}
-	defer done()
-	return state.groupNonce(config.ChainID, union(parties), account)
-}
-
-// Marker returns the hash under which the chain has a transaction that its signer knows by another hash: a signed
-// transaction that used its nonce, or a transaction that was signed with v 37 or 38.
-func (x *Executor) Marker(alias common.Hash) (common.Hash, bool) {
-	x.lock.RLock()
-	defer x.lock.RUnlock()
-	value, err := readAt(x.store.db, key(aliasKey, alias[:]), x.head.Number)
-	return common.BytesToHash(value), err == nil && len(value) > 0
 }

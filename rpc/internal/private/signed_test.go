@@ -12,6 +12,8 @@ import (
 	"github.com/ethereum/go-ethereum/core/vm"
 	"github.com/ethereum/go-ethereum/core/vm/program"
 	"github.com/ethereum/go-ethereum/crypto"
+
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // signFor signs a transaction with the key of account 3, for the chain id of some parties.
@@ -90,7 +92,7 @@ func TestStoredPayloadHasTermsAndMarkedHash(t *testing.T) {
 	a, b, c := n.running("A"), n.running("B"), n.running("C")
 	n.commit(a)
 	hash := sha512.Sum512(box)
-	n.edit("A", func(m *fakeManager) { m.payloads[string(hash[:])] = &sealed{Payload: box, Sender: "A"} })
+	n.edit("A", func(m *fakeManager) { m.payloads[string(hash[:])] = &tm.Sealed{Payload: box, Sender: "A"} })
 	unsigned := types.LegacyTx{Data: hash[:], Gas: 1e6, GasPrice: big.NewInt(1e12)}
 	tx := types.MustSignNewTx(n.keys[0], types.HomesteadSigner{}, &unsigned)
 	if err := a.SealStored(t.Context(), tx, &Transaction{Mandatory: []string{"B"}}, "", ab); err != nil {
@@ -116,7 +118,7 @@ func TestStorageRootEqualsThatOfPublicContract(t *testing.T) {
 	_, contract := n.private(a, 0, nil, code)
 	block := n.commit(a)
 	var proof struct{ StorageHash common.Hash }
-	if err := a.geth.Call(&proof, "eth_getProof", crypto.CreateAddress(n.account(1), 0), []string{}, "latest"); err != nil {
+	if err := a.chain.geth.Call(&proof, "eth_getProof", crypto.CreateAddress(n.account(1), 0), []string{}, "latest"); err != nil {
 		t.Fatal(err)
 	}
 	if root, err := a.StorageRoot(contract, block); err != nil || root != proof.StorageHash {

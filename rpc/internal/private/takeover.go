@@ -7,13 +7,15 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/ethereum/go-ethereum/rlp"
+
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // takeover is the receiving side of a handover.
 type takeover struct {
 	handover
-	manager  *manager
-	identity *identity
+	manager  *tm.Client
+	identity *tm.Identity
 	awaited  [][]byte // names of the payloads that were asked for; their senders may still send or replace them
 }
 
@@ -52,9 +54,9 @@ func (t *takeover) receive(ctx context.Context, witness string, payloads uint64)
 	received := newState(nil, t.block)
 	after := received.addGroup(t.after())
 	for number := range payloads {
-		name := nameOf(witness, t.label(number+1))
+		name := tm.NameOf(witness, t.label(number+1))
 		t.awaited = append(t.awaited, name)
-		found, err := t.manager.payloads(ctx, [][]byte{name})
+		found, err := t.manager.Payloads(ctx, [][]byte{name})
 		if err != nil || found[0] == nil {
 			return nil, err
 		}

@@ -39,35 +39,35 @@ const maxCachedWarnings = 100
 
 // Warnings returns the warnings for an open proposal, as of the first time that they were asked for. A new party gets none,
 // as it does not have the contracts.
-func (x *Executor) Warnings(ctx context.Context, proposal common.Address) ([]Warning, error) {
-	p := x.proposalAt(&proposal)
+func (c *Changes) Warnings(ctx context.Context, proposal common.Address) ([]Warning, error) {
+	p := c.proposalAt(&proposal)
 	if p == nil {
 		return nil, fmt.Errorf("%v is no party change that this node knows", proposal)
 	}
-	if warnings, ok := x.warned.Get(proposal); ok {
+	if warnings, ok := c.warned.Get(proposal); ok {
 		return warnings, nil
 	}
-	warnings, err := x.warnings(ctx, p)
+	warnings, err := c.warnings(ctx, p)
 	if err == nil {
-		x.warned.Add(proposal, warnings)
+		c.warned.Add(proposal, warnings)
 	}
 	return warnings, err
 }
 
-func (x *Executor) warnings(ctx context.Context, p *proposal) ([]Warning, error) {
+func (c *Changes) warnings(ctx context.Context, p *proposal) ([]Warning, error) {
 	before, candidates := map[common.Address][]string{}, map[addressEnd]common.Address{}
-	x.lock.RLock()
-	for address, parties := range x.contracts {
-		if x.extensions[address] == nil && !x.left[address] {
+	c.lock.RLock()
+	for address, parties := range c.contracts {
+		if c.extensions[address] == nil && !c.left[address] {
 			before[address], candidates[addressEnd(address[4:])] = parties, address
 		}
 	}
-	x.lock.RUnlock()
+	c.lock.RUnlock()
 	after, changed := maps.Clone(before), p.after()
 	for _, address := range p.Contracts {
 		after[address] = changed
 	}
-	state, done := x.latestState()
+	state, done := c.latestState()
 	defer done()
 	warnings := []Warning{}
 	for _, user := range slices.SortedFunc(maps.Keys(before), common.Address.Cmp) {

@@ -10,8 +10,6 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/common/lru"
-	"github.com/ethereum/go-ethereum/core/tracing"
-	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/params"
 
 	"quorumkit.invalid/rpc/internal/auth"
@@ -20,43 +18,6 @@ import (
 	"quorumkit.invalid/rpc/internal/methods"
 	"quorumkit.invalid/rpc/internal/private"
 )
-
-// executor is the part of [private.Executor] that the methods use.
-type executor interface {
-	partyExecutor
-	Status() private.Status
-	Block() uint64
-	IsSyncing() bool
-	IsCurrent() bool
-	Wait(ctx context.Context, block uint64) error
-	Seal(ctx context.Context, t *private.Transaction, from string, to []string) ([]byte, error)
-	DecidesOnParties(t *private.Transaction) bool
-	PartiesOfNew(ctx context.Context, from string, to []string) ([]string, error)
-	SealStored(ctx context.Context, tx *types.Transaction, options *private.Transaction, from string, to []string) error
-	Stored(ctx context.Context, hash []byte) ([]byte, error)
-	ChainConfig() *params.ChainConfig
-	MaxGas(ctx context.Context) (uint64, error)
-	Describe(keys ...string) string
-	Names(keys ...string) []string
-	WithNames(message string) string
-	GroupNonce(parties []string, account common.Address, block uint64) (uint64, error)
-	Marker(alias common.Hash) (common.Hash, bool)
-	Mandatory(a common.Address) []string
-	Nonce(a common.Address, block uint64) (uint64, error)
-	StorageRoot(a common.Address, block uint64) (common.Hash, error)
-	Trace(ctx context.Context, marker common.Hash, tracer *tracing.Hooks) error
-	TraceCall(ctx context.Context, t *private.Transaction, block uint64, tracer *tracing.Hooks) (*private.Result, error)
-	Payload(ctx context.Context, hash []byte) (*private.Transaction, error)
-	Contract(a common.Address) (parties []string, isPrivate bool)
-	Code(a common.Address, block uint64) ([]byte, error)
-	Storage(a common.Address, slot common.Hash, block uint64) (common.Hash, error)
-	Call(ctx context.Context, t *private.Transaction, block uint64) (*private.Result, error)
-	Receipt(tx common.Hash) (*private.Receipt, error)
-	Creation(a common.Address) (*common.Hash, error)
-	Logs(ctx context.Context, from, to uint64, addresses []common.Address, topics [][]common.Hash) ([]*types.Log, error)
-	Blocks(ctx context.Context) <-chan private.Block
-	Extensions() ([]private.Extension, error)
-}
 
 // API holds the state of the private methods.
 type API struct {
@@ -99,7 +60,7 @@ func newAPI(x executor, client *geth.Client) *API {
 
 // Start starts to run private transactions; geth must be up. stop returns once the private state is closed.
 func Start(ctx context.Context, client *geth.Client, settings private.Settings) (api *API, stop func(), err error) {
-	executor, err := private.Open(settings)
+	node, err := private.Open(settings)
 	if err != nil {
 		return nil, nil, fmt.Errorf("private transactions: %w", err)
 	}
@@ -108,14 +69,18 @@ func Start(ctx context.Context, client *geth.Client, settings private.Settings) 
 	go func() {
 		defer close(done)
 		// Public transactions continue without the executor.
-		if err := executor.Run(ctx); err != nil && ctx.Err() == nil {
+		if err := node.Run(ctx); err != nil && ctx.Err() == nil {
 			fmt.Printf("ERROR private transactions stopped: %v\n", err)
 		}
 	}()
-	return newAPI(executor, client), func() {
+	backend := struct {
+		*private.Node
+		manager
+	}{node, node.Manager}
+	return newAPI(backend, client), func() {
 		cancel()
 		<-done
-		executor.Close()
+		node.Close()
 	}, nil
 }
 

@@ -18,19 +18,6 @@ import (
 	"quorumkit.invalid/rpc/internal/private"
 )
 
-// partyExecutor is the part of [private.Executor] that lists and changes parties.
-type partyExecutor interface {
-	Members(ctx context.Context) ([]private.Member, error)
-	KeyOf(ctx context.Context, nameOrKey string) (string, error)
-	Contracts(ctx context.Context) ([]private.ContractInfo, error)
-	PartyChanges() ([]private.PartyChange, error)
-	PlanChange(ctx context.Context, request private.ChangeRequest) (*private.Plan, error)
-	Warnings(ctx context.Context, proposal common.Address) ([]private.Warning, error)
-	StageImport(parts []private.ImportPart) error
-	StagedStorageRoot(contract common.Address) (common.Hash, error)
-	DiscardImport() error
-}
-
 // registerPartyChanges adds the methods that list and change the parties of contracts. A client that can send private
 // transactions can use them.
 func (api *API) registerPartyChanges(table *methods.Table) {

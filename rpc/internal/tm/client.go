@@ -1,9 +1,12 @@
-package private
+// Package tm is the client of the node's transaction manager, which stores payloads and delivers them to their parties. It also
+// knows the network's members, their names and the payload versions that they run.
+package tm
 
 import (
 	"bytes"
 	"context"
 	"crypto/sha3"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -22,9 +25,12 @@ import (
 	"quorumkit.invalid/rpc/internal/combine"
 )
 
+// HashBytes is the length of a payload's hash.
+const HashBytes = 64
+
 const (
 	maxNamesPerRequest  = 1000             // limit of /receivemany
-	managerTimeout      = 60 * time.Second // sending waits for the parties
+	requestTimeout      = 60 * time.Second // sending waits for the parties
 	maxSendBatch        = 100              // limit of /sendmany
 	maxBatchablePayload = 16 << 10         // bytes; a request may have 3 MiB in Base64
 	concurrentSends     = 2                // for the same parties: one request waits for their disks while the next is sent
@@ -32,11 +38,12 @@ const (
 	idleConnTimeout     = 5 * time.Second // the transaction manager closes a connection without a request after 10 s
 )
 
-// manager is a client of the node's transaction manager.
-type manager struct {
-	http   http.Client
-	cached atomic.Pointer[identity]
-	sends  combine.Queue[outgoing, []byte]
+// Client is safe for concurrent use.
+type Client struct {
+	http    http.Client
+	version int // the highest payload version that this node runs
+	cached  atomic.Pointer[Identity]
+	sends   combine.Queue[outgoing, []byte]
 }
 
 // outgoing is a payload on its way to its parties.
@@ -46,30 +53,31 @@ type outgoing struct {
 	to      []string
 }
 
-func newManager(socket string) *manager {
+// NewClient returns a client that declares this payload version to the other members. It connects on first use.
+func NewClient(socket string, version int) *Client {
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "unix", socket)
 	}
 	transport := &http.Transport{DialContext: dial, MaxIdleConnsPerHost: maxIdleConns, IdleConnTimeout: idleConnTimeout}
-	m := &manager{http: http.Client{Transport: transport, Timeout: managerTimeout}}
-	m.sends = combine.Queue[outgoing, []byte]{Send: m.sendAll, MaxInFlight: concurrentSends, MaxSize: maxSendBatch, Timeout: managerTimeout}
+	m := &Client{http: http.Client{Transport: transport, Timeout: requestTimeout}, version: version}
+	m.sends = combine.Queue[outgoing, []byte]{Send: m.sendAll, MaxInFlight: concurrentSends, MaxSize: maxSendBatch, Timeout: requestTimeout}
 	return m
 }
 
-// sealed is a decrypted payload from the transaction manager.
-type sealed struct {
+// Sealed is a decrypted payload from the transaction manager.
+type Sealed struct {
 	Payload []byte   `json:"payload"`
 	Sender  string   `json:"sender"`
 	Parties []string `json:"parties"` // of a signed transaction, whose payload is bare data
-	Terms   []byte   `json:"terms"`   // of a signed transaction; see sendSigned
+	Terms   []byte   `json:"terms"`   // of a signed transaction; see SendSigned
 }
 
-// payloads returns the payloads with these names, in order. An element is nil if this node is not a party, or if the payload has
+// Payloads returns the payloads with these names, in order. An element is nil if this node is not a party, or if the payload has
 // not arrived.
-func (m *manager) payloads(ctx context.Context, names [][]byte) ([]*sealed, error) {
-	all := make([]*sealed, 0, len(names))
+func (m *Client) Payloads(ctx context.Context, names [][]byte) ([]*Sealed, error) {
+	all := make([]*Sealed, 0, len(names))
 	for len(all) < len(names) {
-		var answer struct{ Payloads []*sealed }
+		var answer struct{ Payloads []*Sealed }
 		request := map[string]any{"keys": names[len(all):min(len(all)+maxNamesPerRequest, len(names))]}
 		if err := m.ask(ctx, http.MethodPost, "/receivemany", request, &answer); err != nil {
 			return nil, err
@@ -82,9 +90,9 @@ func (m *manager) payloads(ctx context.Context, names [][]byte) ([]*sealed, erro
 	return all, nil
 }
 
-// send gives a payload to the parties, and returns its hash. Only payloads for the same parties share a request, so a party that
+// Send gives a payload to the parties, and returns its hash. Only payloads for the same parties share a request, so a party that
 // is away delays no others.
-func (m *manager) send(ctx context.Context, payload []byte, from string, to []string) ([]byte, error) {
+func (m *Client) Send(ctx context.Context, payload []byte, from string, to []string) ([]byte, error) {
 	if len(payload) <= maxBatchablePayload {
 		return m.sends.Do(ctx, from+" "+strings.Join(to, " "), outgoing{payload, from, to})
 	}
@@ -96,7 +104,7 @@ func (m *manager) send(ctx context.Context, payload []byte, from string, to []st
 }
 
 // sendAll sends payloads with the same sender and parties.
-func (m *manager) sendAll(ctx context.Context, all []outgoing) ([][]byte, error) {
+func (m *Client) sendAll(ctx context.Context, all []outgoing) ([][]byte, error) {
 	payloads := make([][]byte, len(all))
 	for i := range all {
 		payloads[i] = all[i].payload
@@ -104,43 +112,44 @@ func (m *manager) sendAll(ctx context.Context, all []outgoing) ([][]byte, error)
 	var answer struct{ Keys [][]byte }
 	request := map[string]any{"payloads": payloads, "from": all[0].from, "to": all[0].to}
 	err := m.ask(ctx, http.MethodPost, "/sendmany", request, &answer)
-	isWrong := func(hash []byte) bool { return len(hash) != hashBytes }
+	isWrong := func(hash []byte) bool { return len(hash) != HashBytes }
 	if err == nil && (len(answer.Keys) != len(all) || slices.ContainsFunc(answer.Keys, isWrong)) {
 		err = errors.New("the transaction manager did not answer a hash for each payload")
 	}
 	return answer.Keys, err
 }
 
-// sendSigned gives a stored payload to the parties of a public transaction whose data is the payload's hash. The terms reach
+// SendSigned gives a stored payload to the parties of a public transaction whose data is the payload's hash. The terms reach
 // the parties unchanged; they must be nil if a party runs only payload version 1. The first complete list of parties is final.
-func (m *manager) sendSigned(ctx context.Context, hash []byte, transaction common.Hash, to []string, terms []byte) error {
+func (m *Client) SendSigned(ctx context.Context, hash []byte, transaction common.Hash, to []string, terms []byte) error {
 	request := map[string]any{"hash": hash, "transaction": transaction[:], "to": to, "terms": terms}
 	return m.ask(ctx, http.MethodPost, "/sendsignedtx", request, nil)
 }
 
-// sendLabelled gives a payload to parties that find it by its sender and label. More than one party needs payload version 2.
-func (m *manager) sendLabelled(ctx context.Context, payload []byte, from string, to []string, label common.Hash) error {
+// SendLabelled gives a payload to parties that find it by its sender and label. More than one party needs payload version 2.
+func (m *Client) SendLabelled(ctx context.Context, payload []byte, from string, to []string, label common.Hash) error {
 	request := map[string]any{"payload": payload, "from": from, "to": to, "label": label[:]}
 	return m.ask(ctx, http.MethodPost, "/sendlabelled", request, nil)
 }
 
-// Recipients returns all parties of a payload, sorted and with its sender. It returns nil if this node does not have the
-// payload, or has only stored it for a transaction that is not sent yet.
-func (x *Executor) Recipients(ctx context.Context, hash []byte) ([]string, error) {
-	var answer struct{ Parties []string }
-	err := x.manager.ask(ctx, http.MethodPost, "/recipients", map[string]any{"hash": hash}, &answer)
-	return answer.Parties, err
+// Stored returns the data that a client has given to this node's transaction manager with storeraw. Unlike Payloads, it also
+// finds data that has not been sent to any party. It fails if there is no such data.
+func (m *Client) Stored(ctx context.Context, hash []byte) ([]byte, error) {
+	var answer struct{ Payload []byte }
+	path := "/transaction/" + url.PathEscape(base64.StdEncoding.EncodeToString(hash)) + "?isRaw=true"
+	err := m.ask(ctx, http.MethodGet, path, nil, &answer)
+	return answer.Payload, err
 }
 
-// nameOf returns the name of a labelled payload in /receivemany and /arrivals. The latest payload with that name counts.
-func nameOf(from string, label common.Hash) []byte {
+// NameOf returns the name of a labelled payload in /receivemany and /arrivals. The latest payload with that name counts.
+func NameOf(from string, label common.Hash) []byte {
 	hash := sha3.Sum512(append([]byte(from), label[:]...))
 	return append(hash[:], label[:]...)
 }
 
-// arrivals returns the hashes of the payloads that were stored after a cursor, and the next cursor. Without a cursor it
+// Arrivals returns the hashes of the payloads that were stored after a cursor, and the next cursor. Without a cursor it
 // returns only the present one.
-func (m *manager) arrivals(ctx context.Context, after *uint64) (cursor uint64, hashes [][]byte, err error) {
+func (m *Client) Arrivals(ctx context.Context, after *uint64) (cursor uint64, hashes [][]byte, err error) {
 	path := "/arrivals"
 	if after != nil {
 		path += "?after=" + strconv.FormatUint(*after, 10)
@@ -158,8 +167,8 @@ func (m *manager) arrivals(ctx context.Context, after *uint64) (cursor uint64, h
 	return *answer.Cursor, answer.Keys, nil
 }
 
-// digest is the digest of a contract after a block, as its parties exchange it.
-type digest struct {
+// Digest is the digest of a contract after a block, as its parties exchange it.
+type Digest struct {
 	Contract common.Address `json:"contract"`
 	Block    uint64         `json:"block"`
 	Digest   common.Hash    `json:"digest"`
@@ -167,28 +176,33 @@ type digest struct {
 	Party    string         `json:"party,omitempty"`   // sender
 }
 
-// sendDigests sends digests to their contracts' other parties.
-func (m *manager) sendDigests(ctx context.Context, digests []digest) error {
+// SendDigests sends digests to their contracts' other parties.
+func (m *Client) SendDigests(ctx context.Context, digests []Digest) error {
 	return m.ask(ctx, http.MethodPost, "/digests", map[string]any{"digests": digests}, nil)
 }
 
-// withdrawDigests cancels the digests that were sent before the manager's clock had this value.
-func (m *manager) withdrawDigests(ctx context.Context, before uint64) error {
+// WithdrawDigests cancels the digests that were sent before the manager's clock had this value.
+func (m *Client) WithdrawDigests(ctx context.Context, before uint64) error {
 	return m.ask(ctx, http.MethodPost, "/digests", map[string]any{"withdraw": before}, nil)
 }
 
-// receivedDigests returns the digests from other parties after a cursor. It waits some seconds if there are none.
-func (m *manager) receivedDigests(ctx context.Context, after uint64) (cursor uint64, digests []digest, err error) {
+// Compare makes the transaction manager compare its payloads with those of these members.
+func (m *Client) Compare(ctx context.Context, parties []string) error {
+	return m.ask(ctx, http.MethodPost, "/compare", map[string]any{"parties": parties}, nil)
+}
+
+// ReceivedDigests returns the digests from other parties after a cursor. It waits some seconds if there are none.
+func (m *Client) ReceivedDigests(ctx context.Context, after uint64) (cursor uint64, digests []Digest, err error) {
 	var answer struct {
 		Cursor  uint64
-		Digests []digest
+		Digests []Digest
 	}
 	err = m.ask(ctx, http.MethodGet, "/digests?after="+strconv.FormatUint(after, 10), nil, &answer)
 	return answer.Cursor, answer.Digests, err
 }
 
 // ask sends a request. Any status but 200 is an error, so that a failure is never mistaken for "not a party".
-func (m *manager) ask(ctx context.Context, method, path string, body, into any) error {
+func (m *Client) ask(ctx context.Context, method, path string, body, into any) error {
 	var text []byte
 	if body != nil {
 		text, _ = json.Marshal(body)

@@ -1,0 +1,153 @@
+package private
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/lru"
+
+	"quorumkit.invalid/rpc/internal/tm"
+)
+
+// ledger is the private state up to the last block that has run. Only the Executor changes it.
+type ledger struct {
+	store *store
+
+	lock sync.RWMutex // guards the fields below, and is held while blocks are undone
+	head head
+	directory
+
+	decoding sync.Mutex // guards decoded, which readers change
+	decoded  lru.BasicLRU[uint64, map[common.Hash]*Receipt]
+}
+
+// maxDecodedBlocks is the number of blocks whose receipts stay in memory.
+const maxDecodedBlocks = 8
+
+func openLedger(path string) (*ledger, error) {
+	store, err := openStore(path)
+	if err != nil {
+		return nil, err
+	}
+	l := &ledger{store: store, decoded: lru.NewBasicLRU[uint64, map[common.Hash]*Receipt](maxDecodedBlocks)}
+	if _, err = store.load(key(headKey), &l.head); err == nil {
+		l.directory, err = store.directory()
+	}
+	if err != nil {
+		return nil, errors.Join(err, store.close())
+	}
+	return l, nil
+}
+
+// Block returns the last block that has run.
+func (l *ledger) Block() uint64 {
+	l.lock.RLock()
+	defer l.lock.RUnlock()
+	return l.head.Number
+}
+
+// at returns the private state after a block. It is a snapshot, valid until done is called.
+func (l *ledger) at(block uint64) (then *privateState, done func() error, err error) {
+	l.lock.RLock()
+	defer l.lock.RUnlock()
+	if block > l.head.Number {
+		return nil, nil, fmt.Errorf("the private transactions of block %d have not run yet", block)
+	}
+	snapshot := l.store.db.NewSnapshot()
+	return newState(snapshot, block), snapshot.Close, nil
+}
+
+// latestState is like at, for the last block that has run.
+func (l *ledger) latestState() (state *privateState, done func() error) {
+	l.lock.RLock()
+	defer l.lock.RUnlock()
+	snapshot := l.store.db.NewSnapshot()
+	return newState(snapshot, l.head.Number), snapshot.Close
+}
+
+// Contract returns the parties of a private contract that this node has.
+func (l *ledger) Contract(a common.Address) (parties []string, isPrivate bool) {
+	l.lock.RLock()
+	defer l.lock.RUnlock()
+	parties, isPrivate = l.contracts[a]
+	return parties, isPrivate
+}
+
+func (l *ledger) isPrivate(a common.Address) bool {
+	_, isPrivate := l.Contract(a)
+	return isPrivate
+}
+
+// writableParties returns the parties of a contract that this node is still a party of.
+func (l *ledger) writableParties(contract common.Address) ([]string, error) {
+	l.lock.RLock()
+	defer l.lock.RUnlock()
+	parties, ok := l.contracts[contract]
+	if !ok {
+		return nil, notPrivate(contract)
+	}
+	if l.left[contract] {
+		return nil, fmt.Errorf("this node is no longer a party of %v, which is now private to %s: it can only read the state "+
+			"that it had when it was removed", contract, tm.JoinWithAnd(parties))
+	}
+	return parties, nil
+}
+
+// proposalAt returns the proposal at an address, or nil.
+func (l *ledger) proposalAt(address *common.Address) *proposal {
+	if address == nil {
+		return nil
+	}
+	l.lock.RLock()
+	defer l.lock.RUnlock()
+	return l.extensions[*address]
+}
+
+// hasOtherGroups reports whether this node may have a contract with other parties than these.
+func (l *ledger) hasOtherGroups(parties []string) bool {
+	l.lock.RLock()
+	defer l.lock.RUnlock()
+	return len(l.groups) > 1 || len(l.groups) == 1 && l.groups[partiesHash(parties)] == nil
+}
+
+// Mandatory returns the parties that cannot be removed from a private contract.
+func (l *ledger) Mandatory(a common.Address) []string {
+	state, done := l.latestState()
+	defer done()
+	if contract, err := state.account(a); err == nil && contract != nil {
+		return contract.mandatory()
+	}
+	return nil
+}
+
+// Marker returns the hash under which the chain has a transaction that its signer knows by another hash: a signed
+// transaction that used its nonce, or a transaction that was signed with v 37 or 38.
+func (l *ledger) Marker(alias common.Hash) (common.Hash, bool) {
+	l.lock.RLock()
+	defer l.lock.RUnlock()
+	value, err := readAt(l.store.db, key(aliasKey, alias[:]), l.head.Number)
+	return common.BytesToHash(value), err == nil && len(value) > 0
+}
+
+// receiptsOf returns the receipts of a block by their markers' hashes. The store has them in one value and clients ask for one
+// after the other, so they stay decoded until the head moves. The caller holds the lock for reading.
+func (l *ledger) receiptsOf(block uint64) (map[common.Hash]*Receipt, error) {
+	l.decoding.Lock()
+	defer l.decoding.Unlock()
+	if receipts, isKnown := l.decoded.Get(block); isKnown {
+		return receipts, nil
+	}
+	var found record
+	if _, err := l.store.load(key(blockKey, number(block)), &found); err != nil {
+		return nil, err
+	}
+	found.block(block, false)
+	receipts := make(map[common.Hash]*Receipt, len(found.Receipts))
+	for _, receipt := range found.Receipts {
+		receipts[receipt.Transaction] = receipt
+	}
+	l.decoded.Add(block, receipts)
+	return receipts, nil
+}

@@ -1,0 +1,193 @@
+package tm
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"net/http"
+	"slices"
+	"time"
+)
+
+const (
+	identityTTL = time.Second     // for which the transaction manager's keys and members are cached
+	versionWait = 4 * time.Second // for a party whose executor is starting for the first time
+	versionPoll = 200 * time.Millisecond
+)
+
+// Values of Member.Comparison while the first comparison since the manager's start is not done.
+const (
+	Comparing        = "comparing"
+	ComparisonFailed = "failed"
+)
+
+// Member is a key of the network, present or former.
+type Member struct {
+	Key      string `json:"key"`
+	Name     string `json:"name"`    // of the node; empty if unknown. A key that has left keeps its name
+	IsMember bool   `json:"member"`  // false if the node was removed, replaced or denied
+	IsDenied bool   `json:"denied"`  // the node may be allowed again
+	Version  int    `json:"version"` // highest payload version that the node is known to run; 0 if it has never answered
+
+	Comparison string `json:"comparison"` // progress of the comparison of payloads with this member
+	Problem    string `json:"problem"`    // why the comparison failed
+}
+
+// Identity describes the transaction manager and its network.
+type Identity struct {
+	Keys      []string // its own; the first is the default
+	Always    []string // keys to which it sends every payload
+	AlwaysFor []string // names of the nodes in the spec's always_for; nil if the manager does not know the spec
+	Members   []Member
+	Names     map[string]string `json:"-"` // of the present members, by key
+	Fetched   uint64            // cursor of /arrivals that includes all payloads from comparisons
+	Clock     uint64            // lower than the numbers of all digests that are sent later
+	expires   time.Time
+}
+
+// Identity returns the cached identity, or asks for it.
+func (m *Client) Identity(ctx context.Context) (*Identity, error) {
+	if cached := m.cached.Load(); cached != nil && time.Now().Before(cached.expires) {
+		return cached, nil
+	}
+	return m.Refresh(ctx, nil)
+}
+
+// Refresh asks for the identity, and declares this executor's payload version. The transaction manager first asks the members
+// in `askVersions` for theirs.
+func (m *Client) Refresh(ctx context.Context, askVersions []string) (*Identity, error) {
+	answer := &Identity{Names: map[string]string{}, expires: time.Now().Add(identityTTL)}
+	request := map[string]any{"version": m.version, "ask": askVersions}
+	if err := m.ask(ctx, http.MethodPost, "/parties", request, answer); err != nil {
+		return nil, err
+	}
+	if len(answer.Keys) == 0 {
+		return nil, errors.New("the transaction manager has no key")
+	}
+	for _, member := range answer.Members {
+		if member.IsMember && member.Name != "" {
+			answer.Names[member.Key] = member.Name
+		}
+	}
+	m.cached.Store(answer)
+	return answer, nil
+}
+
+// LastIdentity returns the latest identity without a request. It is empty before the first answer.
+func (m *Client) LastIdentity() *Identity {
+	if cached := m.cached.Load(); cached != nil {
+		return cached
+	}
+	return new(Identity)
+}
+
+// CommonVersion returns the highest payload version up to `wanted` that all these parties run, ignoring parties that are no
+// members. It fails if a party's version is unknown because the party does not answer.
+func (m *Client) CommonVersion(ctx context.Context, parties []string, wanted int) (int, error) {
+	identity, err := m.Identity(ctx)
+	if err != nil {
+		return 0, err
+	}
+	outdated := identity.Outdated(parties, wanted)
+	if len(outdated) == 0 {
+		return wanted, nil
+	}
+	for deadline := time.Now().Add(versionWait); ; {
+		if identity, err = m.Refresh(ctx, outdated); err != nil { // they may have been upgraded
+			return 0, err
+		}
+		unknown := slices.IndexFunc(outdated, func(party string) bool {
+			member := identity.Member(party)
+			return member.IsMember && member.Version == 0
+		})
+		if unknown < 0 {
+			return identity.lastVersion(parties, wanted), nil
+		}
+		if time.Now().After(deadline) {
+			return 0, fmt.Errorf("party %s does not answer: send again when its node is up", identity.Describe(outdated[unknown]))
+		}
+		select {
+		case <-time.After(versionPoll):
+		case <-ctx.Done():
+			return 0, ctx.Err()
+		}
+	}
+}
+
+// Member returns what is known about a key.
+func (i *Identity) Member(key string) Member {
+	for _, member := range i.Members {
+		if member.Key == key {
+			return member
+		}
+	}
+	return Member{Key: key, IsMember: i.Members == nil, Version: math.MaxInt}
+}
+
+// IsMember reports whether a key belongs to a present member.
+func (i *Identity) IsMember(key string) bool { return i.Member(key).IsMember }
+
+// Departed returns the keys that belong to no member of the network.
+func (i *Identity) Departed(keys []string) []string {
+	return slices.DeleteFunc(slices.Clone(keys), i.IsMember)
+}
+
+// Sender returns the key that the node sends with: from if that is set, or else preferably a key among the parties.
+func (i *Identity) Sender(from string, parties []string) (string, error) {
+	if from == "" {
+		index := slices.IndexFunc(i.Keys, func(key string) bool { return slices.Contains(parties, key) })
+		return i.Keys[max(index, 0)], nil
+	}
+	if !slices.Contains(i.Keys, from) {
+		return "", fmt.Errorf("%s is no key of this node's transaction manager", from)
+	}
+	return from, nil
+}
+
+// Outdated returns the parties that are members and not known to run the wanted payload version.
+func (i *Identity) Outdated(parties []string, wanted int) []string {
+	return slices.DeleteFunc(slices.Clone(parties), func(party string) bool {
+		member := i.Member(party)
+		return !member.IsMember || member.Version >= wanted
+	})
+}
+
+// lastVersion is like CommonVersion, without asking. It takes a party that has never answered for an up-to-date one.
+func (i *Identity) lastVersion(parties []string, wanted int) int {
+	version := wanted
+	for _, party := range i.Outdated(parties, wanted) {
+		if known := i.Member(party).Version; known > 0 {
+			version = min(version, known)
+		}
+	}
+	return version
+}
+
+// PartiesOfAll returns the keys that every new contract must have as parties. `fallback` counts if the manager does not know the
+// spec. If such a node is no member, it returns the keys together with an error, and no contract must be created.
+func (i *Identity) PartiesOfAll(fallback []string) (keys []string, err error) {
+	keys = slices.Clone(i.Always)
+	if i.AlwaysFor == nil {
+		return append(keys, fallback...), nil
+	}
+	for _, name := range i.AlwaysFor {
+		key, problem := i.keyOf(name)
+		if key != "" {
+			keys = append(keys, key)
+		}
+		if problem != nil {
+			err = fmt.Errorf("transaction_manager.always_for makes %s a party of every new private contract, but %w", name, problem)
+		}
+	}
+	return keys, err
+}
+
+// Members returns the keys of the network, this node's included, and the keys that have left it.
+func (m *Client) Members(ctx context.Context) ([]Member, error) {
+	identity, err := m.Identity(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return slices.Clone(identity.Members), nil
+}

@@ -1,0 +1,51 @@
+package tm
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+)
+
+var someMembers = &Identity{
+	Always: []string{"archive"},
+	Members: []Member{
+		{Key: "k10", Name: "node10", IsMember: true, Version: 2},
+		{Key: "old2", Name: "node2"},
+		{Key: "k2", Name: "node2", IsMember: true},
+		{Key: "k3", Name: "node3", IsDenied: true},
+	},
+}
+
+func TestKeysAreDescribedAsNodes(t *testing.T) {
+	got := someMembers.Describe("k10", "k3", "old2", "other")
+	if want := "other, node2 (old2, no longer a member), node3 (k3, denied) and node10 (k10)"; got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestAlwaysForFollowsTheMembers(t *testing.T) {
+	for _, test := range []struct {
+		names, keys []string
+		err         string
+	}{
+		{nil, []string{"archive", "flag"}, ""},
+		{[]string{}, []string{"archive"}, ""},
+		{[]string{"node2"}, []string{"archive", "k2"}, ""},
+		{[]string{"node3"}, []string{"archive", "k3"}, "quorumkit members allow node3"},
+		{[]string{"node4"}, []string{"archive"}, "node4 is not a member"},
+	} {
+		identity := *someMembers
+		identity.AlwaysFor = test.names
+		keys, err := identity.PartiesOfAll([]string{"flag"})
+		if !slices.Equal(keys, test.keys) || (err == nil) != (test.err == "") || !strings.Contains(fmt.Sprint(err), test.err) {
+			t.Errorf("%v: got %v, %v", test.names, keys, err)
+		}
+	}
+}
+
+func TestOnlyMembersCanBeOutdated(t *testing.T) {
+	if got := someMembers.Outdated([]string{"k10", "k2", "k3", "old2", "other"}, 2); !slices.Equal(got, []string{"k2"}) {
+		t.Error(got)
+	}
+}
