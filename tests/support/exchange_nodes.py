@@ -29,6 +29,7 @@ class Participant:
     waits_for: str = ""
     clock_off: float = 0.0
     client: Client | None = None
+    chain: Chain | None = None
     exchange: Exchange | None = None
     task: asyncio.Task[None] | None = None
 
@@ -41,6 +42,7 @@ class Participant:
             set_waiting=lambda text: setattr(self, "waits_for", text),
             files_changed=lambda: None,
             client=self.client,
+            chain=self.chain,
             clock=lambda: time.time() + self.clock_off,
         )
         self.task = asyncio.create_task(self.exchange.run())
@@ -134,3 +136,23 @@ class Client:
 
     def admitted(self, admission: str) -> None:
         self.admission = admission
+
+
+@dataclass
+class Chain:
+    """A fake chain, with what its validators have decided."""
+
+    block: int = 0
+    addresses: frozenset[str] = frozenset()
+    expelled_ordinals: frozenset[int] = frozenset()
+
+    def vote_in(self, *validators: Participant) -> None:
+        """Makes these nodes the only validators, from the next block on."""
+        self.block += 1
+        self.addresses = frozenset(each.record.identity.account.lower() for each in validators)
+
+    async def validators(self) -> tuple[int, Collection[str]] | None:
+        return (self.block, self.addresses) if self.addresses else None
+
+    def expelled(self) -> Collection[int]:
+        return self.expelled_ordinals

@@ -16,7 +16,7 @@ from support.waiting import poll
 
 PAGE = ROOT / "docs/tutorial.md"
 _TIMEOUT = 600
-_READS = re.compile(r"\.get\(\)|node status|^curl |permissions --through")
+_READS = re.compile(r"\.get\(\)|node status|^curl |^quorumkit (votes|status|members list)$")
 """Commands that are repeated until their output is right: a reader types more slowly than a block reaches a node."""
 _MORE_VOTES_NEEDED = 3
 
@@ -27,6 +27,8 @@ class Step:
 
     command: str
     lines: list[str] = field(default_factory=list)
+    who: str = ""
+    """The name before the prompt, as in `bank$`. Each name has a folder of its own, in which its commands run."""
 
     def matches(self, output: str) -> bool:
         patterns = (".*".join(re.escape(part.strip()) for part in line.split("…")) for line in self.lines)
@@ -38,9 +40,10 @@ def steps(path: Path, first: str, end: str) -> Iterator[Step]:
     page = path.read_text(encoding="utf-8")
     text = page[page.index(f"\n## {first}\n") : page.index(f"\n## {end}\n")]
     for block in re.findall(r"```console\n(.*?)```", text, re.DOTALL):
-        for entry in re.split(r"(?m)^\$ ", block)[1:]:
+        parts = re.split(r"(?m)^([a-z]*)\$ ", block)
+        for who, entry in zip(parts[1::2], parts[2::2], strict=True):
             command, *lines = entry.splitlines()
-            yield Step(command, lines)
+            yield Step(command, lines, who)
 
 
 def follow(first: str, end: str, folder: Path, replacements: Mapping[str, str], page: Path = PAGE) -> None:
@@ -53,6 +56,9 @@ def follow(first: str, end: str, folder: Path, replacements: Mapping[str, str], 
         command = step.command
         for old, new in replacements.items():
             command = command.replace(old, new)
+        if step.who:
+            (folder / step.who).mkdir(exist_ok=True)
+            command = f"cd {shlex.quote(str(folder / step.who))}; {command}"
         script = f'set -ae; source "$0"; cd "$PWD"; {command}; {{ export -p; declare -f; }} > "$0"'
         done = subprocess.run(
             ["bash", "-c", script, state],

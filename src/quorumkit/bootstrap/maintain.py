@@ -106,7 +106,7 @@ class MembershipUpdater:
             local.store.write_members(membership)
         await self._file_updater.write_files(membership, first=not locked.is_set())
         locked.set()
-        if membership.changed:
+        if membership.changed or membership.needs_welcome:
             # Other nodes may have been offline when the members changed, or this node may have been.
             self.members_changed()
         async with asyncio.TaskGroup() as group:
@@ -321,7 +321,8 @@ class MembershipUpdater:
         answer = await local.pull(ordinal, "members", membership=membership.digest)
         if self.is_member:
             await self.read_validators()
-        elif answer.validators:  # a joining node has no chain yet; it has trusted these nodes for the genesis too
+        elif answer.validators and local.settings.spec.member is None:
+            # A joining node has no chain yet. Without an invitation, it has trusted these nodes for the genesis too.
             membership.admissions.use_validators(answer.validators)
         if self._merge(node_name(ordinal), answer):
             confirm_members(local, membership)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import re
 from collections.abc import Mapping
 from pathlib import Path
@@ -9,15 +10,18 @@ from typing import Any
 
 from quorumkit.engines.base import installer_of
 from quorumkit.engines.transaction_managers import manager_of
-from quorumkit.errors import UsageError
+from quorumkit.errors import SpecError, UsageError
 from quorumkit.ethereum.contracts import USUAL, predeploys
 from quorumkit.model.directory import (
     NetworkDirectory,
 )
 from quorumkit.model.spec import NetworkSpec
-from quorumkit.model.spec_file import parse_spec, with_fields
+from quorumkit.model.spec_file import changed_spec, parse_spec, with_fields
 from quorumkit.operations.alloc import without_own
 from quorumkit.util.reporting import one_line
+
+_EMPTY_BLOCK_PERIOD = 60
+"""Seconds between empty blocks in a network that a member founds."""
 
 
 def requested_spec(
@@ -57,6 +61,9 @@ def requested_spec(
     taken = {account.lower() for account in fields.get("genesis.alloc") or ()}
     usual = {"genesis.predeploys": tuple(name for name in USUAL if predeploys()[name].address.lower() not in taken)}
     spec = parse_spec(with_fields(name, {**usual, **fields, **manager}), source="the options given")
+    if spec.member:  # a shared network lasts for years, and each empty block takes room
+        with contextlib.suppress(SpecError):  # other consensus kinds have no such setting
+            spec = changed_spec(spec, {"consensus.empty_block_period": _EMPTY_BLOCK_PERIOD})
     if spec.is_for_this_machine_alone:  # written to the spec, as networks without it stay without it
         spec = spec.model_copy(update={"rpc": spec.rpc.model_copy(update={"developer": True})})
     # Check programs before creating files, and store them for later commands.

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from quorumkit.bootstrap import collect, maintain, settings
+from quorumkit.bootstrap import collect, inviting, maintain, settings
 from support import ports
 from support.exchange_nodes import TIMEOUT, ExchangeNodes
 
@@ -20,7 +20,14 @@ def short_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shortens the pauses between a node's attempts, which last seconds."""
     monkeypatch.setattr(settings, "MAX_BACKOFF", 0.3)
     monkeypatch.setattr(collect, "ASK_AGAIN_DELAY", 0.2)
-    for name in ("SYNC_PAUSE", "FIRST_RESOLVE_INTERVAL", "RESOLVE_INTERVAL", "LATE_LOOKUP_TIMEOUT"):
+    monkeypatch.setattr(inviting, "_STEP_BACK", 0.2)
+    for name in (
+        "EXPULSION_INTERVAL",
+        "SYNC_PAUSE",
+        "FIRST_RESOLVE_INTERVAL",
+        "RESOLVE_INTERVAL",
+        "LATE_LOOKUP_TIMEOUT",
+    ):
         monkeypatch.setattr(maintain, name, getattr(maintain, name) / 5)
 
 
