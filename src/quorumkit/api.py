@@ -35,7 +35,7 @@ from quorumkit.operations.nodes import change_nodes, validators_up
 from quorumkit.operations.private import PartyChange, add_party, remove_party
 from quorumkit.operations.requested_spec import requested_spec
 from quorumkit.operations.up import start_network as start_nodes
-from quorumkit.operations.waiting import SYNC_TIMEOUT, wait_for_statuses
+from quorumkit.operations.waiting import SYNC_TIMEOUT
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.files import PRIVATE_DIRECTORY_MODE, remove_tree
 from quorumkit.util.reporting import silent
@@ -228,9 +228,7 @@ class Network:
     def _change(self, change: Literal["stop", "start"], name: str) -> None:
         async def work() -> None:
             await change_nodes(change, self._open, [name])
-            if change == "start" and not await wait_for_statuses(
-                self._open, partial(self._follows, name), timeout=SYNC_TIMEOUT
-            ):
+            if change == "start" and not await self._open.until(partial(self._follows, name), timeout=SYNC_TIMEOUT):
                 raise WaitTimeoutError(
                     f"{name}: not in sync with the others after {SYNC_TIMEOUT:g} s",
                     hint=f"see `quorumkit logs {name}{self._directory.as_option}`",

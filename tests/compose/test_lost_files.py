@@ -50,7 +50,7 @@ def wait_for_failure(project: Project, number: int, reason: str) -> Statuses:
 def test_missing_file_is_named_by_its_host_path(file: str, bank: Project) -> None:
     path = bank.node(4) / file
     with gone(path):
-        bank.on_node("node restart", "node4")
+        bank.on_node("node restart", "node4", code=1)
         # geth names its configuration file itself, by the path it was given.
         wait_for_failure(bank, 4, "geth.toml" if file == "geth.toml" else str(path))
         # The node program keeps running and retries, so the container does not restart in a loop.
@@ -60,14 +60,14 @@ def test_missing_file_is_named_by_its_host_path(file: str, bank: Project) -> Non
 
 def test_file_that_cannot_be_read_is_named(bank: Project) -> None:
     with unreadable(bank.node(5) / "data/geth/nodekey"):
-        bank.on_node("node restart", "node5")
+        bank.on_node("node restart", "node5", code=1)
         wait_for_failure(bank, 5, "nodekey: Permission denied")
     bank.until_complete()
 
 
 def test_unreadable_directory_is_reported_from_the_containers_exit(bank: Project) -> None:
     with unreadable(bank.node(5)):
-        bank.on_node("node restart", "node5")
+        bank.on_node("node restart", "node5", code=1)
         wait_for_failure(bank, 5, f"'{bank.node(5)}' is not readable")
     bank.until_complete()
 

@@ -33,13 +33,16 @@ from quorumkit.model.directory import (
 )
 from quorumkit.model.genesis_state import STATE_NAME
 from quorumkit.model.network import Network, node_name
+from quorumkit.model.node_directory import NodeDirectory
 from quorumkit.model.node_record import read_record
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec_file import SPEC_NAME
 from quorumkit.node.prepare import read_genesis
+from quorumkit.operations.nodes import other_validators
 from quorumkit.operations.pins import PINS_NAME
-from quorumkit.operations.waiting import SYNC_TIMEOUT, wait_for_statuses
+from quorumkit.operations.waiting import SYNC_TIMEOUT
 from quorumkit.platforms.identities import JOIN_SECRET
+from quorumkit.platforms.launch import COPIES, read_launch
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.files import PARTIAL, file_exists_error, private_directory, to_json, write_atomic
 from quorumkit.util.reporting import Progress, silent
@@ -124,13 +127,17 @@ def back_up(
             chain_of=source,
             made=made.isoformat(),
             version=__version__,
+            node_directory=isinstance(directory, NodeDirectory),
         )
         copied = _Copied(progress)
         with write_encrypted(path, lock, About(backed_up.network, backed_up.made), lambda: writer.size) as stream:
             writer = Writer(stream, copied.see)
             writer.add(SUMMARY, backed_up.to_bytes())
-            home = Tree(directory.path, follows_links=True)
-            home.add_to(writer, PurePosixPath(), lambda path: str(path) in TOP_LEVEL)
+            if backed_up.node_directory:
+                _add_launch_files(writer, directory.path, NODES / names[0])
+            else:
+                home = Tree(directory.path, follows_links=True)
+                home.add_to(writer, PurePosixPath(), lambda path: str(path) in TOP_LEVEL)
             for name in sorted(names, key=lambda name: name != source):  # payloads must not be older than the chain
                 if stops_all and pauses.made:
                     pauses.wait_for(pauses.made[-1])  # before the next one is stopped
@@ -149,6 +156,15 @@ def back_up(
         late = error.message
     seconds = time.monotonic() - began
     return BackupResult(path, path.stat().st_size, writer.size, seconds, backed_up, pauses.made, stops_blocks, late)
+
+
+def _add_launch_files(writer: Writer, node: Path, place: PurePosixPath) -> None:
+    """Adds the files outside a node's directory that the node is started with, such as the spec and the join secret."""
+    launch = read_launch(node)
+    for option, path in launch.files(node).items() if launch else ():
+        if path != node / COPIES / option:  # a restored node has it among its own files
+            with path.open("rb") as file:
+                writer.add_file(str(place / COPIES / option), file.fileno())
 
 
 class _Copied:
@@ -261,6 +277,8 @@ class BackupSummary(BaseModel):
     """Start time of the backup (ISO 8601, UTC)."""
     version: str
     """Version of Quorumkit."""
+    node_directory: bool = False
+    """Whether it is the backup of a single node's directory, which has no spec."""
 
     def to_bytes(self) -> bytes:
         return to_json(self.model_dump())
@@ -315,14 +333,15 @@ class NodePauses:
             name: status for name, status in self._statuses.items() if status.state != "stopped"
         }
         """Initial statuses of the running nodes."""
+        self._others = asyncio.run(other_validators(network))
         self.made: list[str] = []
         """Nodes that have been stopped so far."""
 
     def makes_blocks(self, without: str | None = None) -> bool:
         """Whether enough validators are in sync for blocks to continue, optionally without one node."""
         validators = [status for status in self._statuses.values() if status.role == "validator"]
-        quorum = consensus_of(self._network.spec.consensus.kind).quorum(len(validators))
-        return len([status for status in validators if status.ready and status.name != without]) >= quorum
+        quorum = consensus_of(self._network.spec.consensus.kind).quorum(len(validators) + self._others.total)
+        return sum(status.ready and status.name != without for status in validators) + self._others.active >= quorum
 
     @contextlib.contextmanager
     def stopped(self, name: str) -> Iterator[None]:
@@ -370,7 +389,7 @@ class NodePauses:
             return any(status.name == name and status.ready for status in statuses)
 
         with contextlib.suppress(NotRunningError):
-            return await wait_for_statuses(self._network, is_back, timeout=SYNC_TIMEOUT)
+            return await self._network.until(is_back, timeout=SYNC_TIMEOUT)
         return False
 
     def _status_of(self, name: str) -> NodeStatus:

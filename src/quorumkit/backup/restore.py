@@ -32,12 +32,14 @@ from quorumkit.model.directory import (
     write_fields,
 )
 from quorumkit.model.network import node_names
+from quorumkit.model.node_directory import NodeDirectory
 from quorumkit.model.node_keys import load_identity
 from quorumkit.model.node_record import RECORD_NAME
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import SPEC_NAME
 from quorumkit.operations.network import full_name
 from quorumkit.platforms.copies import copies_of
+from quorumkit.platforms.launch import read_launch
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.files import (
     PARTIAL,
@@ -99,7 +101,8 @@ def check_backup(path: Path, opening: DecryptionKeys, progress: Progress) -> Che
 def restore_network(
     path: Path, opening: DecryptionKeys, directory: NetworkDirectory, progress: Progress, *, runtime: str | None = None
 ) -> RestoreResult:
-    """Restores a network to a new directory; starts nothing. `runtime` selects another platform for the nodes.
+    """Restores a network, or a member's node, to a new directory; starts nothing.
+    `runtime` selects another platform for the nodes.
 
     Raises:
         UsageError: the directory exists, the backup lacks nodes, or the nodes cannot run on the platform (`relocate`).
@@ -116,9 +119,13 @@ def restore_network(
     with _stage(target) as stage:
         checked = _read(path, opening, progress, "restoring", lambda backed_up: lambda file: stage / file)
         made, names = NetworkDirectory(stage), checked.backed_up.nodes
+        if checked.backed_up.node_directory:
+            made = NodeDirectory(stage / NODES / names[0])
         if not made.exists():
             raise CorruptFileError(f"the backup has no {SPEC_NAME}", hint="take another backup")
         spec = made.read_spec()
+        if spec.member:
+            _check_restorable_alone(spec, names[0])
         if missing := [name for name in node_names(spec) if name not in names]:
             raise UsageError(
                 f"the backup has only {', '.join(names)} of {spec.name}, not {missing[0]}",
@@ -126,12 +133,31 @@ def restore_network(
             )
         _copy_chain_to_nodes(stage, names, progress)
         for name in names:
-            _write_additional_files(stage / NODES / name, spec, alone=False)
-        spec = relocate(made, names, runtime)
+            # The other members went on, and a member's validator has voted since its backup.
+            _write_additional_files(stage / NODES / name, spec, alone=spec.member is not None)
+        if isinstance(made, NodeDirectory):
+            _unpack_node(made.path, stage, runtime)
+        else:
+            spec = relocate(made, names, runtime)
         progress("writing to the disk")
         sync_trees([stage])
-        stage.chmod(0o755)
+        stage.chmod(0o700 if isinstance(made, NodeDirectory) else 0o755)
     return RestoreResult(checked, spec, names, copies_of(directory))
+
+
+def _unpack_node(node: Path, to: Path, runtime: str | None) -> None:
+    """Makes `to` the directory of the single node that was restored below it.
+
+    Raises:
+        UsageError: another platform was requested.
+    """
+    if runtime:
+        raise UsageError("--runtime: this is the backup of a single node's directory", hint="leave --runtime out")
+    if launch := read_launch(node):
+        launch.restored().write(node)
+    for path in [*node.iterdir()]:
+        path.rename(to / path.name)
+    remove_tree(to / NODES)
 
 
 def restore_nodes(
@@ -158,7 +184,7 @@ def restore_nodes(
             chosen = [NODES / name for name in names]
             return lambda file: stage / file if any(file.is_relative_to(each) for each in chosen) else None
 
-        remove_leftovers(directory.nodes)
+        remove_leftovers(private_directory(directory.nodes))
         with tempfile.TemporaryDirectory(dir=directory.nodes, prefix=".restored.", suffix=PARTIAL) as folder:
             stage = Path(folder)
             checked = _read(path, opening, progress, "restoring", begin)
@@ -170,18 +196,21 @@ def restore_nodes(
     return RestoreResult(checked, spec, names, copies_of(directory))
 
 
+def _check_restorable_alone(spec: NetworkSpec, name: str) -> None:
+    if problem := engine_of(spec).backup_rules(spec.consensus.kind).single_restore_problem:
+        raise UsageError(
+            f"{name} cannot be restored alone: {problem}",
+            hint="restore the whole network to a new directory; or replace the node: quorumkit node replace",
+        )
+
+
 def _check_lost(directory: NetworkDirectory, spec: NetworkSpec, names: Sequence[str]) -> None:
     """Checks that nodes can be restored alone.
 
     Raises:
         UsageError: a node is not lost, or cannot be restored alone.
     """
-    backup_rules = engine_of(spec).backup_rules(spec.consensus.kind)
-    if backup_rules.single_restore_problem:
-        raise UsageError(
-            f"{names[0]} cannot be restored alone: {backup_rules.single_restore_problem}",
-            hint="restore the whole network to a new directory; or replace the node: quorumkit node replace",
-        )
+    _check_restorable_alone(spec, names[0])
     if there := [name for name in names if directory.node(name).exists()]:
         raise UsageError(
             f"{directory.node(there[0])} already exists, and is not overwritten",
@@ -195,7 +224,7 @@ def _check_lost(directory: NetworkDirectory, spec: NetworkSpec, names: Sequence[
         )
     left = [name for name in node_names(spec)[: spec.nodes.validators] if directory.node(name).exists()]
     quorum = consensus_of(spec.consensus.kind).quorum(spec.nodes.validators)
-    if backup_rules.shared and len(left) < quorum:
+    if engine_of(spec).backup_rules(spec.consensus.kind).shared and len(left) < quorum and not spec.member:
         raise UsageError(
             f"{len(left)} of {spec.nodes.validators} validators are left, but blocks need {quorum}, and restored "
             "validators do not know what they signed after the backup",
@@ -204,7 +233,10 @@ def _check_lost(directory: NetworkDirectory, spec: NetworkSpec, names: Sequence[
 
 
 def _check_same(backed_up: BackupSummary, directory: NetworkDirectory, path: Path) -> None:
-    if backed_up.genesis != genesis_digest(directory) or backed_up.mark != read_network_id(directory.path):
+    has_nodes = any(directory.nodes.glob("node[0-9]*"))  # a member that lost its node has no genesis to compare
+    if backed_up.mark != read_network_id(directory.path) or (
+        has_nodes and backed_up.genesis != genesis_digest(directory)
+    ):
         raise UsageError(
             f"{path}: a backup of another network ({backed_up.network}) than {directory.path}",
             hint="name that network's directory, or a new directory to restore the whole network",
@@ -327,6 +359,11 @@ def relocate(directory: NetworkDirectory, nodes: Sequence[str], runtime: str | N
     """
     before = spec = directory.read_spec()
     if runtime not in (None, before.runtime):
+        if before.member and runtime == "kubernetes":
+            raise UsageError(
+                "--runtime kubernetes: a member's directory runs its node as a process or with Compose",
+                hint="restore it with another --runtime",
+            )
         if consensus_of(before.consensus.kind).has_fixed_addresses:
             raise UsageError(
                 f"--runtime {runtime}: with {before.consensus.kind} the nodes cannot change their addresses",
@@ -338,7 +375,7 @@ def relocate(directory: NetworkDirectory, nodes: Sequence[str], runtime: str | N
         spec = write_fields(directory, fields)
     if spec.identities != before.identities:
         _check_agree(directory, nodes, spec)
-    on_volumes = spec.identities == "exchanged" and spec.runtime != "process"
+    on_volumes = spec.identities == "exchanged" and spec.runtime != "process" and not spec.member
     if on_volumes:
         # Use a new id, as volumes with the original network's id may still exist.
         (directory.path / NETWORK_ID_NAME).unlink(missing_ok=True)

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from quorumkit.cli.options import WholeRange, directory_argument, json_option, nodes_option
+from quorumkit.cli.options import WholeRange, directory_argument, json_option, nodes_option, refuse_unused
 from quorumkit.cli.output import print_json, print_line, replace_by, run_and_pass_on, run_for_output, warn
 from quorumkit.errors import QuorumkitError, UsageError
 from quorumkit.model.directory import NetworkDirectory
@@ -106,6 +106,8 @@ def dashboard(
     from quorumkit.dashboard.server import serve_dashboard, watching_at, watching_here
 
     by_url = bool(urls or health_urls)
+    if by_url:
+        refuse_unused("with --rpc, which names the nodes", "directory")
     if allow_actions and (by_url or address != LOOPBACK):
         raise UsageError(
             f"--allow-actions: not with {'--rpc' if by_url else '--address'}",
@@ -180,6 +182,8 @@ def connect(
     from quorumkit.operations.network import load_network
 
     network = load_network(directory)
+    if not network.spec.rpc.api_keys:
+        refuse_unused("here, as the network does not require API keys", "api_key")
     parties = None if private_for is None else private_for.replace(",", " ").split()
     way = asyncio.run(how_to_connect(network, name=name, private_for=parties, api_key=api_key and api_key.strip()))
     if as_json:

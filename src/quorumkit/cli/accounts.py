@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from quorumkit.cli.options import Seconds, directory_option, json_option
+from quorumkit.cli.options import Seconds, directory_option, json_option, refuse_unused
 from quorumkit.cli.output import ProgressLine, is_terminal, print_done, print_json, print_line, print_table
 from quorumkit.errors import QuorumkitError, UsageError
 from quorumkit.model.directory import NetworkDirectory
@@ -42,6 +42,7 @@ def accounts(context: click.Context, directory: NetworkDirectory, show_keys: boo
     from quorumkit.operations.developer_accounts import developer_accounts
 
     if context.invoked_subcommand is not None:
+        refuse_unused(f"in front of `{context.invoked_subcommand}`", "show_keys", "as_json")
         context.obj = directory
         return
     spec = directory.read_spec()

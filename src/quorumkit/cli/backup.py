@@ -72,6 +72,10 @@ def decryption_keys(identities: Sequence[Path], passphrase_file: Path | None) ->
     """Returns the keys that decrypt a backup. Asks for a passphrase only when it is needed."""
     from quorumkit.backup.file import DecryptionKeys
 
+    if identities and passphrase_file:
+        raise UsageError(
+            "--identity and --passphrase-file exclude each other", hint="give the one that fits the backup"
+        )
     return DecryptionKeys(lambda: _possible_passphrases(_passphrase(passphrase_file, new=False)), identities)
 
 
@@ -159,10 +163,10 @@ def backup(
     quorumkit backup verify /backups/mynet-20260131T040000Z.backup
     """
     from quorumkit.backup.backup import back_up
-    from quorumkit.operations.network import find_node, load_network
+    from quorumkit.operations.network import load_network
 
     network = load_network(directory)
-    chosen = [find_node(network.plan, name).name for name in names]
+    chosen = network.chosen(names)
     lock = encryption_key(recipients, passphrase_file)
     # On SIGTERM too, such as from a timer or a shutdown, start the node again that was stopped for its copy.
     signal.signal(signal.SIGTERM, _interrupt)

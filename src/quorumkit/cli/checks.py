@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, BinaryIO
 import click
 
 from quorumkit.cli.display import show_verification
-from quorumkit.cli.options import Seconds, directory_argument, json_option
+from quorumkit.cli.options import Seconds, directory_argument, json_option, refuse_unused
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table
 from quorumkit.model.directory import NetworkDirectory, default_directory
 from quorumkit.operations.verify import TIMEOUT
@@ -63,6 +63,7 @@ def check(
     network = load_network(directory)
     checker = Checker(network, hashes)
     if watch:
+        refuse_unused("with --watch, which reports each change at once", "timeout")
         try:
             asyncio.run(_watch(checker, as_json=as_json))
         except KeyboardInterrupt:  # the normal end; the exit code still reports the signal
@@ -93,10 +94,9 @@ def show_checked(name: str, checked: Checked) -> None:
     """Prints the result of a check."""
     if checked.ok:
         found = f"; it contains all {checked.transactions} acknowledged transactions" if checked.transactions else ""
-        print_done(
-            f"{name}: consistent: {len(checked.nodes)} nodes have the same chain up to block {checked.block} "
-            f"({checked.hash}){found}"
-        )
+        count = len(checked.nodes)
+        who = f"{count} nodes have the same chain" if count > 1 else f"{next(iter(checked.nodes))} has the chain"
+        print_done(f"{name}: consistent: {who} up to block {checked.block} ({checked.hash}){found}")
         return
     print_line(f"{name}: BROKEN" if checked.is_broken else f"{name}: some checks failed")
     for line in _lines(checked):
@@ -215,6 +215,7 @@ def verify(
 
     with ProgressLine(quiet=as_json) as progress:
         if urls or health_urls or always_for:
+            refuse_unused("with --rpc, which names the nodes", "directory")
             verification = asyncio.run(verify_urls(urls, health_urls, progress, timeout, always_for=always_for))
         else:
             network = load_network(directory)

@@ -11,6 +11,7 @@ from quorumkit.cli.options import directory_argument, json_option
 from quorumkit.cli.output import print_json
 from quorumkit.errors import UsageError
 from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.spec_file import SPEC_NAME
 from quorumkit.util.files import cache_directory
 
 _RESTARTED_BY = {"compose": "Docker", "kubernetes": "the cluster"}
@@ -46,6 +47,9 @@ def systemd(directory: NetworkDirectory, as_json: bool) -> None:
     """
     import pwd
 
+    from quorumkit.platforms.base import open_platform
+    from quorumkit.platforms.launch import LAUNCH_NAME
+    from quorumkit.platforms.single_node import SingleNodePlatform
     from quorumkit.platforms.systemd import render_unit, unit_name
 
     spec = directory.read_spec()
@@ -54,6 +58,8 @@ def systemd(directory: NetworkDirectory, as_json: bool) -> None:
             f"{directory.path}: {_RESTARTED_BY[spec.runtime]} starts this network after a reboot",
             hint="a unit is needed only with runtime process",
         )
+    platform = open_platform(directory, spec)
+    is_single = isinstance(platform, SingleNodePlatform) and platform.launch()
     owner = directory.path.stat().st_uid
     try:
         user = pwd.getpwuid(owner).pw_name
@@ -63,7 +69,9 @@ def systemd(directory: NetworkDirectory, as_json: bool) -> None:
     if owner == os.geteuid():  # the owner may be unable to use another user's cache
         environment["QUORUMKIT_CACHE"] = str(cache_directory())
     program = [sys.executable, "-P", "-m", "quorumkit"]
-    unit = render_unit(spec.name, directory.path.resolve(), user=user, program=program, environment=environment)
+    starts_from = LAUNCH_NAME if is_single else SPEC_NAME
+    path = directory.path.resolve()
+    unit = render_unit(spec.name, path, user=user, program=program, environment=environment, spec=starts_from)
     if as_json:
         print_json({"name": unit_name(spec.name), "unit": unit})
     else:

@@ -352,6 +352,7 @@ def rehearse(
     from quorumkit.operations.network import load_network
 
     network = load_network(directory)
+    network.require_all("rehearse", "it makes them fail in turn and compares their chains")
     chosen = secrets.randbelow(_SEEDS) if seed is None else seed
     again = f"quorumkit rehearse{directory.as_argument} --seed {chosen}"
     if not as_json:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from quorumkit.cli.options import Seconds, WholeRange, directory_argument, html_option, json_option
+from quorumkit.cli.options import Seconds, WholeRange, directory_argument, html_option, json_option, refuse_unused
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table, warn
 from quorumkit.errors import CorruptFileError, UsageError
 from quorumkit.model.directory import NetworkDirectory
@@ -102,6 +102,8 @@ def load(
     from quorumkit.operations.network import load_network
 
     if compare:
+        sending = ("directory", "rate", "burst", "seconds", "kind", "accounts", "to", "timeout", "html")
+        refuse_unused("with --compare, which sends nothing", *sending)
         _show_comparison(*(_read(path) for path in compare), as_json=as_json)
         return
     requested = _load_from_options(rate, burst, seconds, kind, accounts, to, timeout)

@@ -33,11 +33,13 @@ from quorumkit.cli.options import (
     dry_run_option,
     json_option,
     network_from_options,
+    refuse_unused,
     spec_options,
 )
 from quorumkit.cli.output import ProgressLine, is_terminal, print_done, print_json, print_line, warn
 from quorumkit.errors import UsageError
 from quorumkit.model.directory import NetworkDirectory, with_last_runtime
+from quorumkit.model.node_directory import NodeDirectory
 
 if TYPE_CHECKING:
     from quorumkit.operations.restart import NeededRestart
@@ -105,6 +107,8 @@ def build(
     """
     from quorumkit.operations.image import build_node_image, default_project
 
+    if as_json:
+        refuse_unused("with --json", "quiet")
     if not any([directory, tag, engine, consensus, engine_binary]):
         directory = default_project()
     with ProgressLine(quiet=as_json) as progress:
@@ -254,6 +258,8 @@ def init(directory: NetworkDirectory, as_json: bool, **options: Any) -> None:
     """
     from quorumkit.operations.create import write_before_start
 
+    if isinstance(directory, NodeDirectory):
+        raise UsageError(f"{directory.path}: the directory of a single node", hint="name a new directory as DIR")
     network = network_from_options(directory, options)
     spec = network.spec
     with ProgressLine(quiet=as_json) as progress:

@@ -354,7 +354,7 @@ def node() -> None:
 
 def _command(change: Change, past: str) -> click.Command:
     from quorumkit.operations.network import load_network
-    from quorumkit.operations.nodes import change_nodes
+    from quorumkit.operations.nodes import change_nodes, wait_until_started
 
     @click.command(
         change, help=f"{change.capitalize()} nodes of a running network.\n\n\b\nquorumkit node {change} node3"
@@ -370,11 +370,14 @@ def _command(change: Change, past: str) -> click.Command:
             if not yes and is_terminal(sys.stdin):
                 click.confirm("Continue?", abort=True, err=True)
         chosen = asyncio.run(change_nodes(change, network, names))
+        if change != "stop":
+            with ProgressLine(quiet=as_json) as progress:
+                asyncio.run(wait_until_started(network, chosen, progress))
         if as_json:
             more = {"warning": warning} if warning else {}
             print_json({"network": network.spec.name, "nodes": chosen, "done": past} | more)
         else:
-            print_done(f"{', '.join(chosen)}: {past}")
+            print_done(f"{', '.join(map(network.label, chosen))}: {past}")
 
     if change == "stop":
         command = click.option("--yes", is_flag=True, help="Do not ask for confirmation, even if blocks stop.")(command)
@@ -382,15 +385,14 @@ def _command(change: Change, past: str) -> click.Command:
 
 
 def _why_blocks_stop(network: OpenNetwork, names: Sequence[str]) -> str | None:
-    from quorumkit.operations.network import find_node
-    from quorumkit.operations.nodes import would_stop_blocks
+    from quorumkit.operations.nodes import other_validators, would_stop_blocks
 
-    chosen = [find_node(network.plan, name).name for name in names]
+    chosen = network.chosen(names)
     try:
         statuses = asyncio.run(network.status())
     except QuorumkitError:  # the command itself reports the error
         return None
-    return would_stop_blocks(network.spec.consensus.kind, statuses, chosen)
+    return would_stop_blocks(network.spec.consensus.kind, statuses, chosen, asyncio.run(other_validators(network)))
 
 
 @node.command("call", hidden=True)

@@ -13,12 +13,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
+from click.core import ParameterSource
 
 from quorumkit.cli.output import ProgressLine, is_terminal, warn
 from quorumkit.errors import SpecError, UsageError
 from quorumkit.model.directory import NetworkDirectory, default_directory
 from quorumkit.model.engine import all_engine_profiles, consensus_kinds, engine_profile, kinds
 from quorumkit.model.node_directory import NODE_VARIABLE, NodeDirectory, directory_at
+from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import empty_manager_problem
 from quorumkit.model.values import chain_id_taken, chain_id_too_large, parse_duration, parse_integer, parse_wei
 from quorumkit.util.text import read_path_variable, read_stdin, read_text
@@ -165,6 +167,21 @@ nodes_argument = functools.partial(nodes_option, argument=True)
 def through_option(command: Callable[..., Any]) -> Callable[..., Any]:
     """Marks a command that takes `through`, the path of a single node's directory, from `directory_option`."""
     return command
+
+
+def refuse_unused(why: str, *parameters: str) -> None:
+    """Refuses options of the current command that would have no effect, by their parameters' names; `directory` stands
+    for all ways to name one. Options from the environment pass, as they may be meant for other commands.
+
+    Raises:
+        UsageError: the command line has one of them.
+    """
+    context = click.get_current_context()
+    names = {*parameters, *(("dir_option", "node_directory") if "directory" in parameters else ())}
+    for parameter in context.command.params:
+        if parameter.name in names and context.get_parameter_source(parameter.name) == ParameterSource.COMMANDLINE:
+            shown = max(parameter.opts, key=len) if isinstance(parameter, click.Option) else "DIR"
+            raise UsageError(f"{shown} has no effect {why}", hint=f"leave {shown} out")
 
 
 def _chosen(named: NetworkDirectory | None, node: Path | None) -> NetworkDirectory:
@@ -365,6 +382,8 @@ def network_from_options(directory: NetworkDirectory, given: dict[str, Any]) -> 
     from quorumkit.platforms.nodes import OpenNetwork
     from quorumkit.util.files import sha256_of
 
+    if isinstance(directory, NodeDirectory):
+        directory.read_spec()  # raises if there is no node, as no network is created here
     programs = {name: given.pop(name) for name in ("binary", "tm_binary")}
     accounts = AccountOptions(given.pop("accounts"), given.pop("balance"), _mnemonic(given.pop("mnemonic")))
     fields: dict[str, Any] = {"transaction_manager": {} if given.pop("private") else None}
@@ -376,9 +395,10 @@ def network_from_options(directory: NetworkDirectory, given: dict[str, Any]) -> 
     elif alloc:
         fields["genesis.alloc"] = alloc_in(alloc)
     spec = requested_spec(directory, fields, **programs)
+    _check_programs(spec, programs)
     is_new = not directory.is_made()
     _check_chain_id(spec.chain_id, is_new=is_new)
-    empty_manager = empty_manager_problem(directory.spec) if directory.exists() else None
+    empty_manager = empty_manager_problem(directory.spec) if directory.spec.exists() else None
     for problem in filter(None, [*spec.genesis.mistyped_accounts, empty_manager]):
         if is_new:
             raise SpecError(problem)
@@ -403,6 +423,15 @@ def network_from_options(directory: NetworkDirectory, given: dict[str, Any]) -> 
             check_export(state, spec.engine_profile, progress)
         copy_state(state, directory)
     return OpenNetwork(directory, add_developer_accounts(directory, spec, accounts), **programs)
+
+
+def _check_programs(spec: NetworkSpec, programs: dict[str, Any]) -> None:
+    """Refuses programs of this machine for nodes that run those of a given image."""
+    if programs["binary"] and (spec.runtime == "kubernetes" or (spec.runtime == "compose" and spec.compose.image)):
+        raise UsageError(
+            "--engine-binary: the nodes run in containers of a given image",
+            hint="put the client into an image: quorumkit image build --engine-binary PATH --tag IMAGE",
+        )
 
 
 def _check_chain_id(chain_id: int, *, is_new: bool) -> None:

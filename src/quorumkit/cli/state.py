@@ -11,10 +11,11 @@ from typing import TYPE_CHECKING
 import click
 
 from quorumkit.cli.migrate import parse_address
-from quorumkit.cli.options import WholeRange, directory_argument, json_option
+from quorumkit.cli.options import WholeRange, directory_argument, json_option, refuse_unused
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, warn
 from quorumkit.errors import CorruptFileError, UsageError
 from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.node_directory import directory_at
 from quorumkit.model.values import format_ether
 
 if TYPE_CHECKING:
@@ -77,7 +78,7 @@ def _export(directory: Path, to: Path, progress: ProgressLine) -> Path:
     from quorumkit.operations.network import load_network
     from quorumkit.operations.state import export_state
 
-    network = load_network(NetworkDirectory(directory))
+    network = load_network(directory_at(directory))
     asyncio.run(export_state(network, to, progress))
     return to
 
@@ -181,7 +182,7 @@ def state(
     quorumkit export state mynet --height 1200 --to before.state
     quorumkit export state --url data/geth.ipc --private --tm tm.ipc --height 1200
     """
-    from quorumkit.operations.network import find_node, load_network
+    from quorumkit.operations.network import load_network
     from quorumkit.operations.state import export_state
 
     if (tm or contracts) and not private:
@@ -189,12 +190,13 @@ def state(
     if private and (url is None or form != "state"):
         raise UsageError("--private needs --url, and cannot be written --as alloc")
     if url is not None:
+        refuse_unused("with --url, which names the node", "directory")
         if node:
             raise UsageError("--node: not with --url, which names the node")
         asyncio.run(_export_url(url, to, height, form, private=private, tm=tm, contracts=contracts, as_json=as_json))
         return
     network = load_network(directory)
-    name = find_node(network.plan, node).name if node else None
+    name = network.node(node).name if node else None
     with ProgressLine(quiet=as_json) as progress:
         exported = asyncio.run(export_state(network, to, progress, height=height, node=name, form=form))
     if as_json:

@@ -12,7 +12,6 @@ from quorumkit.faults.fault import Fault
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.network import Network
 from quorumkit.model.node_status import NodeStatus
-from quorumkit.operations.network import find_node
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import Progress
 
@@ -31,7 +30,7 @@ async def put_fault(network: OpenNetwork, fault: Fault, names: Sequence[str]) ->
         UsageError: there is no such node, there are no other nodes, or healing could not undo the fault.
         NotRunningError, RpcError: a node program does not answer, or refuses.
     """
-    chosen = [*dict.fromkeys(find_node(network.plan, name).name for name in names)]
+    chosen = network.chosen(names)
     if fault.ahead > _AHEAD_TOGETHER:
         _check_time_stays(network.plan, await network.status(), chosen)
     if fault.kind == "partition":
@@ -49,7 +48,7 @@ async def heal(network: OpenNetwork, names: Sequence[str] = ()) -> dict[str, lis
         UsageError: there is no such node.
         NotRunningError: no node program runs.
     """
-    chosen = {find_node(network.plan, name).name for name in names}
+    chosen = {network.node(name).name for name in names}
     statuses = {status.name: status for status in await network.status()}
     if any("partition" in statuses[name].faults for name in chosen):
         chosen |= {name for name, status in statuses.items() if "partition" in status.faults}
@@ -100,6 +99,7 @@ def _check_time_stays(network: Network, statuses: Iterable[NodeStatus], chosen: 
 
 
 async def _partition(network: OpenNetwork, fault: Fault, chosen: list[str]) -> None:
+    network.require_all("fault partition", "both sides must drop each other's connections")
     others = [node.name for node in network.plan.nodes if node.name not in chosen]
     if not others:
         raise UsageError(f"{', '.join(chosen)}: these are all nodes", hint="name only the nodes of one side")

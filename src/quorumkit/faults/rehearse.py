@@ -30,7 +30,7 @@ from quorumkit.operations.network import connect_as_user
 from quorumkit.operations.permissions import enforces_roles
 from quorumkit.operations.private_contracts import can_change_parties, list_contracts
 from quorumkit.operations.senders import DEPLOY_GAS, own_account
-from quorumkit.operations.waiting import startup_timeout, wait_for_statuses, wait_until_complete
+from quorumkit.operations.waiting import startup_timeout, wait_until_complete
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.files import private_directory
 from quorumkit.util.reporting import Curve, Progress, chart, page, table
@@ -302,7 +302,7 @@ async def _wait_for_restart(network: OpenNetwork, killed: Mapping[str, Mapping[s
         now = {status.name: status.processes for status in statuses}
         return all(now[name].get(process, pid) != pid for name, pids in killed.items() for process, pid in pids.items())
 
-    await wait_for_statuses(network, are_others, timeout=timeout)
+    await network.until(are_others, timeout=timeout)
 
 
 async def _wait_for_new_blocks(network: OpenNetwork, highest: int, timeout: float) -> None:
@@ -315,7 +315,7 @@ async def _wait_for_new_blocks(network: OpenNetwork, highest: int, timeout: floa
     def have_one(statuses: Sequence[NodeStatus]) -> bool:
         return all((status.block or 0) > highest for status in statuses)
 
-    if not await wait_for_statuses(network, have_one, timeout=timeout):
+    if not await network.until(have_one, timeout=timeout):
         raise WaitTimeoutError(f"no new block after number {highest} on all nodes in {timeout:g} s")
 
 

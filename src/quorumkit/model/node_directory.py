@@ -47,6 +47,9 @@ class NodeDirectory(NetworkDirectory):
     def exists(self) -> bool:
         return (self.path / RECORD_NAME).is_file()
 
+    def is_made(self) -> bool:
+        return self.exists()
+
     def read_spec(self) -> NetworkSpec:
         """Returns the fields of the spec that the node's record has; the others have their defaults.
 

@@ -11,12 +11,11 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Mappi
 from dataclasses import asdict, dataclass, field
 from typing import Any, Literal, get_args
 
-from quorumkit.errors import NotRunningError, RpcError
+from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import Rpc, expecting, quantity
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.directory import not_running
 from quorumkit.model.node_status import NodeStatus, clock_words, names_by_key, private_words
-from quorumkit.operations.network import connected, connects
 from quorumkit.operations.verify import PrivateVerification, always_parties, verify_private
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.files import private_directory, to_json, write_atomic
@@ -130,10 +129,9 @@ class Checker:
         """
         if not await self._network.is_running():
             raise not_running(self._network.directory, self._network.spec.name)
-        checked = Checked(
-            nodes=dict.fromkeys(node.name for node in self._network.plan.members), transactions=self._found
-        )
-        async with connected(connects(self._network)) as (connections, _):
+        checked = Checked(nodes=dict.fromkeys(self._network.own), transactions=self._found)
+        async with self._network.connections() as found:
+            connections = found.answers
             statuses, _ = await asyncio.gather(self._network.status(), self._look_at_blocks(checked, connections))
             if self._awaited and connections:
                 await self._look_for_transactions(checked, connections)
@@ -237,16 +235,12 @@ class Checker:
         if time.monotonic() - self._clocks_at < _CLOCKS_INTERVAL:
             return self._clocks
 
-        async def offset(name: str) -> tuple[float, float] | None:
-            with contextlib.suppress(RpcError, NotRunningError):  # an image of an earlier version does not support this
-                before = time.time()
-                clock = float(await self._network.call(name, "supervisor_clock"))
-                return clock - time.time(), clock - before
-            return None
+        async def offset(name: str) -> tuple[float, float]:
+            before = time.time()
+            clock = float(await self._network.call(name, "supervisor_clock"))
+            return clock - time.time(), clock - before
 
-        names = [node.name for node in self._network.plan.members]
-        offsets = dict(zip(names, await asyncio.gather(*map(offset, names)), strict=True))
-        self._clocks = clocks_apart({name: found for name, found in offsets.items() if found})
+        self._clocks = clocks_apart((await self._network.each(offset)).answers)  # earlier images lack the method
         self._clocks_at = time.monotonic()
         return self._clocks
 

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from quorumkit.errors import NodeError, QuorumkitError
 from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.node_directory import directory_at
 from quorumkit.platforms.copies import copies_among
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.platforms.reservations import open_reservations
@@ -41,7 +42,7 @@ def reserve_start(directory: NetworkDirectory) -> None:
 
 
 async def _is_running(path: Path) -> bool:
-    directory = NetworkDirectory(path)
+    directory = directory_at(path)
     # Ignore a copy whose state is unknown, such as when Docker is not available.
     with contextlib.suppress(QuorumkitError, OSError):
         return await OpenNetwork(directory, directory.read_spec()).is_running()

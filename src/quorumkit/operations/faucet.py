@@ -13,7 +13,7 @@ from quorumkit.ethereum.rpc import Rpc, expecting, found_at_head
 from quorumkit.model.network import Network
 from quorumkit.model.values import format_ether
 from quorumkit.operations.developer_accounts import DeveloperAccount, developer_accounts
-from quorumkit.operations.network import any_client, connected, connects
+from quorumkit.operations.network import any_client
 from quorumkit.operations.senders import PRICE_MARGIN, balance_of, find_payer, when_ready
 from quorumkit.platforms.nodes import OpenNetwork
 
@@ -57,16 +57,16 @@ async def send_ether(network: OpenNetwork, to: str, wei: int, timeout: float = T
         WaitTimeoutError: the transfer was not in a block within `timeout` seconds. It may still be included later.
     """
     name, rpc = await any_client(network)
-    async with rpc, connected(connects(network)) as (nodes, _):
+    async with rpc, network.connections() as found:
         with expecting(name):
             price = int(await rpc.call("eth_gasPrice"), 16) * PRICE_MARGIN
             developers = developer_accounts(network.directory)
             try:
                 async with asyncio.timeout(timeout):
                     sent = (
-                        await _from_a_node(nodes, to, wei, price, idle=True)
+                        await _from_a_node(found.answers, to, wei, price, idle=True)
                         or await _from_a_developer(rpc, network.plan, developers, to, wei, price)
-                        or await _from_a_node(nodes, to, wei, price, idle=False)
+                        or await _from_a_node(found.answers, to, wei, price, idle=False)
                     )
             except TimeoutError:
                 raise WaitTimeoutError(

@@ -10,7 +10,7 @@ from functools import partial
 from quorumkit.errors import NodeError, QuorumkitError, RpcError, UsageError
 from quorumkit.ethereum.rpc import HttpRpc, Rpc
 from quorumkit.model.directory import NetworkDirectory, not_running, with_last_runtime
-from quorumkit.model.network import Network, Node, node_names
+from quorumkit.model.network import Network, Node, node_name, node_names
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.platforms.nodes import OpenNetwork
@@ -141,12 +141,14 @@ def find_node(network: Network, name: str) -> Node:
 
 
 def full_name(spec: NetworkSpec, name: str) -> str:
-    """Returns the full name for `node2` or `2`, even if the node is lost.
+    """Returns the full name of one of the directory's nodes, even if the node is lost.
 
     Raises:
         UsageError: the network has no such node.
     """
     full = f"node{name}" if name.isdecimal() else name
+    if spec.member and name == spec.member.name:
+        full = node_name(spec.member.ordinal)
     if full not in node_names(spec):
         raise no_such_node(spec, name)
     return full

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
+from dataclasses import dataclass
 from typing import Literal
 
+from quorumkit.errors import NodeError, NotRunningError, RpcError, WaitTimeoutError
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.node_status import NodeStatus
-from quorumkit.operations.network import find_node
+from quorumkit.operations.waiting import SYNC_TIMEOUT
+from quorumkit.platforms.handle import Nodes
 from quorumkit.platforms.nodes import OpenNetwork
-from quorumkit.util.reporting import silent
+from quorumkit.util.reporting import Progress, silent
 
 # Stops, starts and restarts single nodes of a running network: `quorumkit node stop`, `start` and `restart`.
 
@@ -24,7 +27,7 @@ async def change_nodes(change: Change, network: OpenNetwork, names: Sequence[str
         UsageError: there is no such node, or the platform does not support the change.
         NotRunningError: the network does not run.
     """
-    chosen = [find_node(network.plan, name).name for name in names]
+    chosen = network.chosen(names)
     match change:
         case "stop":
             await network.platform.stop(chosen, silent)
@@ -35,13 +38,65 @@ async def change_nodes(change: Change, network: OpenNetwork, names: Sequence[str
     return chosen
 
 
-def would_stop_blocks(consensus: str, statuses: Sequence[NodeStatus], without: Collection[str]) -> str | None:
+async def wait_until_started(network: Nodes, names: Sequence[str], progress: Progress) -> None:
+    """Waits until the clients of these nodes answer, which need not be in sync yet.
+
+    Raises:
+        NodeError: a node cannot run, or exits again and again.
+        WaitTimeoutError: a client did not answer in time.
+    """
+    late: list[NodeStatus] = []
+
+    def are_decided(statuses: Sequence[NodeStatus]) -> bool:
+        late[:] = [status for status in statuses if status.name in names and not status.started]
+        progress("starting", len(names) - len(late), len(names))
+        return all(status.state == "failed" for status in late)
+
+    is_decided = await network.until(are_decided, timeout=SYNC_TIMEOUT)
+    if late:
+        problems = "; ".join(f"{network.label(each.name)} did not start: {each.error or each.state}" for each in late)
+        hint = f"see `quorumkit logs {network.label(late[0].name)}{network.option}`"
+        raise (NodeError if is_decided else WaitTimeoutError)(problems, hint=hint)
+
+
+_RECENT_BLOCKS = 5
+
+
+@dataclass(frozen=True)
+class OtherValidators:
+    """The numbers of validators that other operators run."""
+
+    total: int = 0
+    active: int = 0
+    """Those that signed one of the latest blocks."""
+
+
+async def other_validators(network: Nodes) -> OtherValidators:
+    """Asks a member's node about the validators whose statuses a command cannot see. There are none in a directory
+    with all nodes, and none are known while the member's node does not answer."""
+    if network.controls_all:
+        return OtherValidators()
+    node = network.plan.nodes[0]
+    try:
+        count = len((await network.at(node.name).validators()).validators)
+        chain = await network.at(node.name).validators(max(_RECENT_BLOCKS, count))  # some take turns to sign
+    except (NotRunningError, RpcError):
+        return OtherValidators()
+    own = consensus_of(network.spec.consensus.kind).validator_address(node.identity).lower()
+    others = [each for each in chain.validators if each.address.lower() != own]
+    return OtherValidators(len(others), sum(bool(each.signed or each.proposed or not chain.blocks) for each in others))
+
+
+def would_stop_blocks(
+    consensus: str, statuses: Sequence[NodeStatus], without: Collection[str], others: OtherValidators | None = None
+) -> str | None:
     """Returns a warning if stopping these nodes would stop blocks; else None."""
-    validators = sum(status.role == "validator" for status in statuses)
+    others = others or OtherValidators()
+    validators = sum(status.role == "validator" for status in statuses) + others.total
     up = [status.name for status in validators_up(statuses)]
-    left = sum(name not in without for name in up)
+    left = sum(name not in without for name in up) + others.active
     needed = consensus_of(consensus).quorum(validators) if validators else 0
-    if not left < needed <= len(up):
+    if not left < needed <= len(up) + others.active:
         return None
     spare = validators - needed
     return (

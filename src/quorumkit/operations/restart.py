@@ -15,9 +15,11 @@ from quorumkit.model.directory import Edits, NetworkDirectory, edits_of
 from quorumkit.model.node_record import ClientBuild
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
-from quorumkit.operations.waiting import SYNC_TIMEOUT, wait_for_statuses
+from quorumkit.operations.nodes import OtherValidators, other_validators
+from quorumkit.operations.waiting import SYNC_TIMEOUT
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import Progress
+from quorumkit.util.tasks import until
 
 OUTDATED_PROGRAM = "a newer Quorumkit"
 """Restart reason of nodes whose node program is of another build than this code."""
@@ -195,6 +197,9 @@ class Rolling:
         Raises:
             NodeError: too few validators are in sync in time.
         """
+        if not self._network.controls_all:
+            await self._wait_for_other_operators(name)
+            return
         present: list[NodeStatus] = []
 
         def is_spared(statuses: Sequence[NodeStatus]) -> bool:
@@ -214,6 +219,30 @@ class Rolling:
                 hint=f"see `quorumkit logs {away.partition(',')[0]}`; run the same command again to continue",
             )
 
+    async def _wait_for_other_operators(self, name: str) -> None:
+        """Like `_wait_until_expendable`, for a member's node, which sees the others' signatures in the blocks."""
+        (status,) = await self._network.status()
+        if status.role != "validator" or not status.ready:
+            return
+        others = OtherValidators()
+
+        async def is_spared() -> bool:
+            nonlocal others
+            others = await other_validators(self._network)
+            quorum = consensus_of(self._network.spec.consensus.kind).quorum(others.total + 1)
+            self.stood_still = quorum > others.total
+            return others.active >= min(quorum, others.total)
+
+        try:
+            async with asyncio.timeout(self._timeout):
+                await until(is_spared, every=1.0)
+        except TimeoutError:
+            raise NodeError(
+                f"{self._network.label(name)} cannot be restarted now: only {others.active} of the {others.total} "
+                "other validators sign blocks, so blocks would stop",
+                hint=f"see `quorumkit validators{self._network.option}`; run the command again when they are back",
+            ) from None
+
     async def _sync_problem(self, name: str) -> str | None:
         """Waits until the node is in sync. Returns None then, or the problem after the time limit."""
         last: NodeStatus | None = None
@@ -231,5 +260,5 @@ class Rolling:
     async def _wait_for(self, condition: Callable[[Sequence[NodeStatus]], bool]) -> bool:
         """Whether the nodes' statuses meet a condition in time."""
         with contextlib.suppress(NotRunningError):
-            return await wait_for_statuses(self._network, condition, timeout=self._timeout)
+            return await self._network.until(condition, timeout=self._timeout)
         return False

@@ -19,7 +19,8 @@ from typing import Any
 from quorumkit.engines.base import installer_of
 from quorumkit.engines.node_files import client_of
 from quorumkit.errors import CorruptFileError, NodeError, QuorumkitError, UsageError
-from quorumkit.model.directory import NetworkDirectory, locked, write_fields
+from quorumkit.model.directory import NetworkDirectory, locked, not_running, write_fields
+from quorumkit.model.node_directory import NodeDirectory
 from quorumkit.model.node_record import ClientBuild, recorded_build
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import changed_spec
@@ -30,6 +31,7 @@ from quorumkit.operations.pins import check_programs
 from quorumkit.operations.restart import PutBackError, Rolling
 from quorumkit.operations.waiting import SYNC_TIMEOUT
 from quorumkit.platforms.nodes import OpenNetwork
+from quorumkit.platforms.single_node import SingleNodePlatform
 from quorumkit.util.files import SECRET_MODE, private_directory, read_json, to_json, write_atomic
 from quorumkit.util.reporting import Progress
 
@@ -160,6 +162,10 @@ class _Plan:
 def _plan(directory: NetworkDirectory, asked: RequestedClient) -> _Plan:
     network = load_network(directory)
     runs = asyncio.run(network.is_running())
+    if isinstance(network.platform, SingleNodePlatform):
+        network.platform.launch()  # raises if something else runs the node
+        if not runs:  # there is no spec to note the client in
+            raise not_running(directory)
     builds = asyncio.run(network.builds()) if runs else _recorded(network)
     note = _read(directory.state / _STATE_FILE)
     if runs and note and note.node in {node.name for node in network.plan.nodes}:
@@ -194,6 +200,8 @@ def _fields(spec: NetworkSpec, asked: RequestedClient) -> Fields:
     if asked.image:
         fields[_image_field(spec)] = asked.image
     if asked.binary:
+        if asked.image:
+            raise UsageError("--engine-binary and --image both name the client", hint="give one of them")
         if spec.runtime == "kubernetes" or spec.compose.image:
             raise UsageError(
                 "--engine-binary: the nodes run in containers of a given image", hint="name another image with --image"
@@ -313,9 +321,9 @@ def _option_for(plan: _Plan, build: ClientBuild) -> str:
 
 
 def _settle(plan: _Plan) -> None:
-    """Writes the new client to the spec."""
+    """Writes the new client to the spec, if the directory has one."""
     with locked(plan.directory):
-        if plan.directory.read_spec() != plan.spec:
+        if not isinstance(plan.directory, NodeDirectory) and plan.directory.read_spec() != plan.spec:
             write_fields(plan.directory, plan.fields)
 
 

@@ -17,8 +17,9 @@ from quorumkit.ethereum.contracts import storage_contract
 from quorumkit.ethereum.rpc import Rpc, connect_patiently, connect_when_up, expecting, found_at_head
 from quorumkit.model.directory import not_running
 from quorumkit.model.spec import NetworkSpec
-from quorumkit.operations.network import Connect, connected, connects
+from quorumkit.operations.network import Connect
 from quorumkit.operations.senders import DEPLOY_GAS, Sender, choose_sender, first_free, own_account, when_ready
+from quorumkit.platforms.handle import connect_each
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.platforms.remote import HealthClient
 from quorumkit.util.addresses import shown_urls
@@ -78,7 +79,8 @@ async def verify(
     began = time.monotonic()
     result = Verification(reads=dict.fromkeys(nodes))
     first = next(iter(nodes))
-    async with connected(nodes) as (connections, result.errors), contextlib.AsyncExitStack() as stack:
+    async with connect_each(lambda name: nodes[name](), nodes) as found, contextlib.AsyncExitStack() as stack:
+        connections, result.errors = found.answers, found.reasons
         if first not in connections:
             raise RpcError(f"{first}, which is to send the transaction: {result.errors[first]}")
         private: asyncio.Task[PrivateVerification] | None = None
@@ -202,7 +204,7 @@ async def verify_network(
     if not await network.is_running():
         raise not_running(network.directory, network.spec.name)
     directory = network.directory
-    nodes = connects(network)
+    nodes = {node.name: partial(network.connect, node) for node in network.plan.members}
     return await verify(
         {
             name: partial(connect_when_up, connect, timeout=timeout, every=_CONNECT_DELAY)

@@ -13,6 +13,7 @@ from pathlib import Path
 from quorumkit.errors import NodeError, QuorumkitError
 from quorumkit.model.directory import NetworkDirectory, read_network_id
 from quorumkit.model.network import node_name
+from quorumkit.model.node_directory import directory_at
 from quorumkit.model.node_keys import load_identity
 from quorumkit.model.node_record import RECORD_NAME, read_record
 from quorumkit.platforms.reservations import open_reservations
@@ -58,11 +59,11 @@ def _network_keys(path: Path) -> set[str]:
     """Returns keys that identify the network in a directory: its network id, and the keys of its first node if it has
     any."""
     keys = set()
-    directory = NetworkDirectory(path)
+    directory = directory_at(path)
     with contextlib.suppress(QuorumkitError, OSError):
         keys |= {network_id for network_id in [read_network_id(path)] if network_id}
     with contextlib.suppress(QuorumkitError, OSError):
-        first = directory.node(node_name(1))
+        first = min(directory.nodes.glob("node[0-9]*"), default=directory.node(node_name(1)))
         # A restored node that was not started yet has keys and no record.
         identity = read_record(first).identity if (first / RECORD_NAME).exists() else load_identity(first)
         keys |= {identity.enode_key, *identity.further_keys.values()}

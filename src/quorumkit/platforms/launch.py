@@ -23,12 +23,12 @@ COPIES = Path("launch")
 _FLAGS = ("exchange", "free-gas")
 _FILES = ("spec", "join-secret-file", "hosts-file", "tls-cert", "tls-key", "tls-ca", "remote-key-file")
 """Options that name small files which the node needs to start."""
-_PATHS = (*_FILES, "engine-binary", "tm-binary", "logs", "gateway")
+_PATHS = (*_FILES, "invitation-file", "engine-binary", "tm-binary", "logs", "gateway")
 _VALUES = (
     *("peers", "peer-prefix", "peer-suffix", "first-index", "ordinal", "node-name", "host", "network-name"),
     *("nodes", "observers", "agreed-nodes", "engine", "consensus", "chain-id", "period"),
     *("exchange-bind", "p2p-bind", "p2p-port", "tm-bind", "rpc-bind", "rpc-url", "rpc-names"),
-    *("health", "health-names", "remote"),
+    *("health", "health-names", "remote", "admission"),
 )
 
 
@@ -48,7 +48,7 @@ class Launch:
     """The file that the program's standard output was sent to."""
 
     @classmethod
-    def of(cls, process: psutil.Process) -> Launch:
+    def of(cls, process: psutil.Process, node: Path) -> Launch:
         """Reads the options of a running node program from its environment and its command line."""
         environment, line, home = process.environ(), process.cmdline(), Path(process.cwd())
         variables = {option: "QUORUMKIT_" + option.upper().replace("-", "_") for option in variable_options()}
@@ -62,7 +62,7 @@ class Launch:
                 option, has_value, value = word[2:].partition("=")
                 options[option] = "1" if option in _FLAGS else value if has_value else next(words, "")
         options = {
-            option: str(home / value) if option in _PATHS else value
+            option: str(_within(node, home / value)) if option in _PATHS else value
             for option, value in options.items()
             if option not in ("state", "ready-descriptor")  # each start chooses them
         }
@@ -92,15 +92,28 @@ class Launch:
         """Returns the files that the node needs to start, by option."""
         return {option: node / value for option, value in self.options.items() if option in _FILES}
 
+    @property
+    def client(self) -> str | None:
+        """The path of the client; None for the one that Quorumkit installs."""
+        return self.options.get("engine-binary")
+
     def with_client(self, binary: Path | None) -> Launch:
         """Returns these options with another client; None stands for the one that Quorumkit installs."""
         others = {option: value for option, value in self.options.items() if option != "engine-binary"}
         return replace(self, options=others | ({"engine-binary": str(binary.absolute())} if binary else {}))
 
     def restored(self) -> Launch:
-        """Returns these options for a node from a backup, which has its files in `COPIES` and no logs."""
-        options = {option: value for option, value in self.options.items() if option != "logs"}
+        """Returns these options for a node from a backup, which has its files in `COPIES`, and may be on a machine
+        without the old client."""
+        has_client = self.client and Path(self.client).is_file()
+        options = {**(self if has_client else self.with_client(None)).options}
+        options.pop("logs", None)
         return Launch(options | {option: str(COPIES / option) for option in options if option in _FILES})
+
+
+def _within(node: Path, path: Path) -> Path:
+    """Returns a path relative to the node's directory if it is in there, so that the directory can move."""
+    return path.relative_to(node) if path.is_relative_to(node) else path
 
 
 def read_launch(node: Path) -> Launch | None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
+import math
 import os
 import shutil
 import subprocess
@@ -20,7 +21,7 @@ from quorumkit.errors import NodeError, NotRunningError, RpcError
 from quorumkit.ethereum.rpc import IpcRpc
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.node.control import INFO_NAME, SOCKET_NAME, read_info
-from quorumkit.platforms.base import CONTROL_POLL, CONTROL_TIMEOUT
+from quorumkit.platforms.base import CONTROL_POLL, CONTROL_TIMEOUT, PROGRAMS_POLL
 from quorumkit.util.commands import without_secrets
 from quorumkit.util.files import SECRET_MODE, private_directory
 from quorumkit.util.reporting import Progress
@@ -200,11 +201,10 @@ class NodeProgram:
             ):
                 async for nodes in statuses:
                     report(nodes)
-        try:
-            await asyncio.to_thread(process.wait, CONTROL_TIMEOUT)
-        except psutil.TimeoutExpired:
-            process.kill()
-            await asyncio.to_thread(process.wait)
+        if not await asyncio.to_thread(_ends, process, CONTROL_TIMEOUT):
+            with contextlib.suppress(psutil.NoSuchProcess):
+                process.kill()
+            await asyncio.to_thread(_ends, process, math.inf)
         await asyncio.to_thread(self.end_orphans)
         return True
 
@@ -247,6 +247,21 @@ def program_of(node: Path) -> NodeProgram:
     if network.exists() and network.nodes == path.parent and shared.process():
         return shared
     return NodeProgram(path / ".state", [path], network=node)
+
+
+def _ends(process: psutil.Process, timeout: float) -> bool:
+    """Waits until a process has exited, even if its parent, which may be any program, does not collect its status."""
+    import psutil
+
+    deadline = time.monotonic() + timeout
+    while time.monotonic() < deadline:
+        with contextlib.suppress(psutil.TimeoutExpired):
+            process.wait(PROGRAMS_POLL)
+            return True
+        with contextlib.suppress(psutil.NoSuchProcess):
+            if process.status() == psutil.STATUS_ZOMBIE:
+                return True
+    return False
 
 
 def _was_started_by_node_program(process: psutil.Process) -> bool:

@@ -15,7 +15,7 @@ from quorumkit.engines.node_files import client_of
 from quorumkit.errors import NotRunningError, RpcError, UsageError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.network import Network, NodeEndpoints
-from quorumkit.model.node_record import ClientBuild, read_record
+from quorumkit.model.node_record import ClientBuild, read_record, record_build
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.node.control import SOCKET_NAME
 from quorumkit.platforms.base import PROGRAMS_POLL, Command, PlatformTerms, Route, Storage, Unit
@@ -23,6 +23,7 @@ from quorumkit.platforms.launch import Launch, read_launch
 from quorumkit.platforms.node_program import program_of, spawn
 from quorumkit.platforms.storage import Inventory
 from quorumkit.util.reporting import Progress
+from quorumkit.util.tasks import run_in_thread
 
 _IN_CONTAINER = Path("/node")
 """The node's directory in a container or pod."""
@@ -80,15 +81,17 @@ class SingleNodePlatform:
         if self._program.state.parent == self._path and self._path != _IN_CONTAINER:
             with contextlib.suppress(psutil.Error):
                 if process := self._program.process():
-                    Launch.of(process).write(self._path)
+                    Launch.of(process, self._path).write(self._path)
         return read_launch(self._path)
 
     def install(self, progress: Progress | None) -> ClientBuild:
         self.launch()
         requested, installer = self._spec.engine, installer_of(self._spec.engine.kind, self._spec.consensus.kind)
         if progress:
-            found = installer.install(requested.version, override=self._binary, image=None, progress=progress)
-        elif not (there := installer.find(requested.version, override=self._binary, image=None, alone=True)):
+            found = installer.install(
+                requested.version, override=self._binary, image=requested.image, progress=progress
+            )
+        elif not (there := installer.find(requested.version, override=self._binary, image=requested.image, alone=True)):
             raise NotRunningError(f"{requested.kind} {requested.version} is not built yet")
         else:
             found = there
@@ -122,13 +125,14 @@ class SingleNodePlatform:
             return False
         if manager := self.manager():
             raise NotRunningError(f"{self._directory.path}: not running", hint=f"start {manager[0]}")
+        launch = self.launch().with_client(self._binary) if self._binary else self.launch()
+        if launch.client is None:
+            await run_in_thread(self.install, progress)
         progress("starting the node program")
         with self._program.starting_or_stopping():
-            await self._spawn(self.launch())
+            if not self._program.process():
+                await spawn(self._program, launch.arguments(self._path))
         return True
-
-    async def _spawn(self, launch: Launch) -> None:
-        await spawn(self._program, launch.arguments(self._path))
 
     async def stop(self, names: Sequence[str] | None, progress: Progress, *, delete_storage: bool = False) -> bool:
         if names is None and not self.manager():
@@ -146,12 +150,13 @@ class SingleNodePlatform:
             return
         installer = installer_of(self._spec.engine.kind, self._spec.consensus.kind)
         override = Path(build.binary) if build.binary else None
-        found = await asyncio.to_thread(installer.find, build.version, override=override, image=None, alone=True)
+        found = await asyncio.to_thread(installer.find, build.version, override=override, image=build.image, alone=True)
         launch = self.launch().with_client(found.path if found else override)
         with self._program.starting_or_stopping():
             await self._program.end(lambda _: None)
             launch.write(self._path)
-            await self._spawn(launch)
+            record_build(self._path, build)
+            await spawn(self._program, launch.arguments(self._path))
 
     def command(
         self, name: str, arguments: Sequence[str], environment: Mapping[str, str], *, terminal: bool = False

@@ -49,9 +49,16 @@ def unit_name(network: str) -> str:
 
 
 def render_unit(
-    network: str, directory: Path, *, user: str, program: Sequence[str], environment: Mapping[str, str]
+    network: str,
+    directory: Path,
+    *,
+    user: str,
+    program: Sequence[str],
+    environment: Mapping[str, str],
+    spec: str = SPEC_NAME,
 ) -> str:
-    """Returns the unit of the network in `directory`, an absolute path. `program` is the command that runs Quorumkit.
+    """Returns the unit of the network in `directory`, an absolute path. `program` is the command that runs Quorumkit,
+    and `spec` the file in the directory that says what to start.
 
     Raises:
         UsageError: a path has a character that a unit cannot hold.
@@ -64,7 +71,7 @@ def render_unit(
         unit=unit_name(network),
         name=network,
         directory=_quote(str(directory)),
-        spec=_escape(str(directory / SPEC_NAME)),
+        spec=_escape(str(directory / spec)),
         user=_escape(user),
         environment="\n".join(f"Environment={_quote(f'{name}={value}')}" for name, value in environment.items()),
         start=command("up"),

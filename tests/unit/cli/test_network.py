@@ -180,6 +180,15 @@ def test_nodes_are_stopped_started_and_restarted(platform: FakeNetwork, capsys: 
     assert printed(capsys, "node", "start", "2", "-d", "bank") == "node2: started\n"
 
 
+@pytest.mark.parametrize("change", ["start", "restart"])
+def test_node_that_keeps_exiting_is_not_called_started(change: str, platform: FakeNetwork, capsys: Capture) -> None:
+    platform.becomes["node2"], platform.errors["node2"] = "failed", "nodekey: does not match"
+    assert run(["node", change, "1", "2", "-d", "bank"]) == 1
+    out, err = capsys.readouterr()
+    assert out == ""
+    assert "node2 did not start: nodekey: does not match\n  try: see `quorumkit logs node2 -d bank`" in err
+
+
 def test_stop_warns_if_it_halts_the_chain(platform: FakeNetwork, capsys: Capture) -> None:
     running = dict.fromkeys(platform.states, "running")
     platform.put(running)

@@ -263,7 +263,7 @@ async def test_method_missing_in_release_0_1_0_gives_a_hint(
         return result_of({"error": {"code": METHOD_NOT_FOUND, "message": f"no method {method}"}}, method, "node1")
 
     monkeypatch.setattr(program, "call", refuse)
-    with pytest.raises(RpcError, match=r"node1: node_fault: .* 0\.1\.0") as caught:
+    with pytest.raises(RpcError, match=r"node1: .* 0\.1\.0") as caught:
         await network.call("node1", "node_fault", "node1", {})
     assert "quorumkit down, then quorumkit up" in str(caught.value.hint)
 
@@ -278,7 +278,7 @@ async def test_container_of_release_0_1_0_is_named_as_too_old(
     )
     monkeypatch.setattr(platform, "route", lambda _: Route())
     monkeypatch.setattr(platform, "command", lambda *_: Command(["echo", answer], generated.path), raising=False)
-    with pytest.raises(RpcError, match=r"node1: the node's image is older .* node_validators") as caught:
+    with pytest.raises(RpcError, match=r"node1: the node's image is older than this Quorumkit") as caught:
         await call_program(platform, "node1", "node_validators", "node1")
     assert "image build" in str(caught.value.hint)
 
