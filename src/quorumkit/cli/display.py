@@ -11,7 +11,7 @@ import click
 from quorumkit.cli.output import is_terminal, print_done, print_json, print_line, print_table, warn
 from quorumkit.model.consensus import address_to_vote_for, consensus_of
 from quorumkit.model.directory import NetworkDirectory
-from quorumkit.model.network import Network
+from quorumkit.model.network import Network, node_name
 from quorumkit.model.node_status import (
     NodeStatus,
     certificate_words,
@@ -30,10 +30,6 @@ if TYPE_CHECKING:
 def summary(spec: NetworkSpec, statuses: Sequence[NodeStatus] = ()) -> str:
     """Describes a network in one line: nodes, client, consensus and chain id. Counts validators by the nodes' statuses,
     if given: the spec has only the validators of the first block."""
-    count = sum(status.role == "validator" for status in statuses) if statuses else spec.nodes.validators
-    others = len(statuses) - count if statuses else spec.nodes.observers
-    validators = f"{count} validator{'s' if count != 1 else ''}"
-    observers = f", {others} observer{'s' if others != 1 else ''}"
     pace = (
         ""
         if consensus_of(spec.consensus.kind).blocks_on_demand(spec.consensus)
@@ -43,9 +39,24 @@ def summary(spec: NetworkSpec, statuses: Sequence[NodeStatus] = ()) -> str:
     if idle := running[0] if running else spec.consensus.empty_block_period:
         pace += f" ({idle} s when idle)"
     return (
-        f"{spec.name}: {validators}{observers if others else ''}, {spec.engine.kind} "
+        f"{spec.name}: {_nodes_in_words(spec, statuses)}, {spec.engine.kind} "
         f"{spec.engine.version}, {spec.consensus.kind}{pace}, chain id {spec.chain_id}"
     )
+
+
+def _nodes_in_words(spec: NetworkSpec, statuses: Sequence[NodeStatus]) -> str:
+    if spec.member:
+        name = node_name(spec.member.ordinal)
+        alias = spec.member.name or next((status.aliases.get(name) for status in statuses), None)
+        return f"member {alias} ({name})" if alias else f"member {name}"
+    count = sum(status.role == "validator" for status in statuses) if statuses else spec.nodes.validators
+    others = len(statuses) - count if statuses else spec.nodes.observers
+    observers = f", {others} observer{'s' if others != 1 else ''}" if others else ""
+    return f"{count} validator{'s' if count != 1 else ''}{observers}"
+
+
+def _label(status: NodeStatus) -> str:
+    return status.aliases.get(status.name, status.name)
 
 
 def network_json(directory: NetworkDirectory, network: Network) -> dict[str, Any]:
@@ -97,7 +108,7 @@ def show_started(statuses: Sequence[NodeStatus]) -> None:
     """Prints the nodes of a network that has just started."""
     print_table(
         ["NODE", "ROLE", "STATE", "BLOCK", "PEERS", "RPC"],
-        [[s.name, s.role, s.state, _or_dash(s.block), _or_dash(s.peers), s.rpc_url] for s in statuses],
+        [[_label(s), s.role, s.state, _or_dash(s.block), _or_dash(s.peers), s.rpc_url] for s in statuses],
     )
     _show_tm_keys(statuses)
     _show_certificates(statuses)
@@ -111,7 +122,7 @@ def _show_certificates(statuses: Sequence[NodeStatus]) -> None:
 
 def _show_tm_keys(statuses: Sequence[NodeStatus]) -> None:
     """Prints the nodes' TM public keys, if the network has private transactions."""
-    if rows := [[status.name, status.tm_key] for status in statuses if status.tm_key]:
+    if rows := [[_label(status), status.tm_key] for status in statuses if status.tm_key]:
         print_table(["PARTY", "TM PUBLIC KEY"], rows)
 
 
@@ -152,7 +163,7 @@ def show_statuses(spec: NetworkSpec, statuses: Sequence[NodeStatus], *, as_json:
         ["NODE", "STATE", "ROLE", "BLOCK", "PEERS", "RPC", "PID", *(["VALIDATOR ADDRESS"] if votes else [])],
         [
             [
-                s.name,
+                _label(s),
                 s.state,
                 s.role,
                 _or_dash(s.block),

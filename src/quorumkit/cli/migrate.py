@@ -13,6 +13,7 @@ from quorumkit.cli.options import WholeRange, json_option
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table
 from quorumkit.errors import UsageError
 from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.node_directory import directory_at
 from quorumkit.model.values import account_address
 
 if TYPE_CHECKING:
@@ -78,7 +79,9 @@ def migrate(
             if parties:
                 raise UsageError("--parties: only with an export, as a network directory knows all parties")
             options = Options(height, node, versions, left, drop_later, dry_run)
-            report = migrate_network(load_network(NetworkDirectory(old)), NetworkDirectory(new), options, progress)
+            source = load_network(directory_at(old))
+            source.require_all("migrate DIR", "it moves every member's keys; a member migrates its own export")
+            report = migrate_network(source, NetworkDirectory(new), options, progress)
         else:
             if height is not None or node or drop_later:
                 raise UsageError("--height, --node and --drop-later: only with a network directory as OLD")

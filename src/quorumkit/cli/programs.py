@@ -16,6 +16,7 @@ from quorumkit.cli.options import (
     WHOLE_NUMBER,
     WholeDuration,
     WholeRange,
+    refuse_unused,
 )
 from quorumkit.cli.output import warn
 from quorumkit.errors import UsageError
@@ -204,6 +205,12 @@ def run_(
     from quorumkit.node.owner import OwnerWatch, read_owner
     from quorumkit.node.program import Extension, Options, run
 
+    if not (exchange or given["invitation_file"]):
+        refuse_unused("without --exchange", *given)
+    if remote is None:
+        refuse_unused("without --remote", "remote_key_file")
+    if health is None:
+        refuse_unused("without --health", "health_names", "gateway")
     state = state or nodes[0] / ".state"
     extensions: list[Extension] = [FaultInjection()]
     if owner := read_owner(state):

@@ -13,6 +13,7 @@ from quorumkit.errors import NodeError, RpcError, WaitTimeoutError
 from quorumkit.ethereum.client_errors import NOT_READY, is_one_of
 from quorumkit.ethereum.rpc import Rpc
 from quorumkit.migration.contracts import Contract
+from quorumkit.util.tasks import until
 
 MAX_SLOTS = 100_000
 """Slots per change, unless one contract has more. A node holds the state of a change in memory."""
@@ -111,9 +112,7 @@ class Importer:
     async def _poll(self, look: Callable[[], Awaitable[T | None]], what: str) -> T:
         try:
             async with asyncio.timeout(_TIMEOUT):
-                while (found := await look()) is None:  # noqa: ASYNC110
-                    await asyncio.sleep(_POLL_INTERVAL)
-                return found
+                return await until(look, every=_POLL_INTERVAL)
         except TimeoutError:
             raise WaitTimeoutError(
                 f"{self.name}: still waiting for {what} after {_TIMEOUT:g} s",

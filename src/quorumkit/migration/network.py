@@ -28,7 +28,6 @@ from quorumkit.model.directory import NetworkDirectory, locked
 from quorumkit.model.network import Node
 from quorumkit.operations.alloc import copy_state
 from quorumkit.operations.create import write_spec
-from quorumkit.operations.network import find_node
 from quorumkit.operations.state import MissingPreimagesError, StateHeader, export_state, read_header
 from quorumkit.operations.up import start_network
 from quorumkit.operations.waiting import startup_timeout
@@ -100,8 +99,8 @@ def migrate_network(old: OpenNetwork, new: NetworkDirectory, options: Options, p
         NotRunningError, NodeError, RpcError: an old node does not answer, or lacks state.
     """
     _check_old(old, new)
-    use = {address: find_node(old.plan, name).name for address, name in options.use.items()}
-    source = find_node(old.plan, options.node).name if options.node else None
+    use = {address: old.node(name).name for address, name in options.use.items()}
+    source = old.node(options.node).name if options.node else None
     earlier = _earlier_run(new, options.height)
     use, leave = _with_earlier_choices(earlier, use, options.leave, new) if earlier else (use, options.leave)
     with _export_directory(new, dry_run=options.dry_run) as folder:
@@ -123,7 +122,7 @@ def migrate_network(old: OpenNetwork, new: NetworkDirectory, options: Options, p
 
         progress("checking the contracts")
         spec = new.read_spec() if earlier else new_spec(old.spec, new, exported)
-        witness = find_node(old.plan, exported.node)
+        witness = old.node(exported.node)
         report.accounts, report.slots, report.contracts = exported.accounts, exported.slots, plan.results
         report.findings = find_changes(each_contract(public), plan.moving) + plan.findings
         asyncio.run(_check_later_transactions(old, witness, report, options))

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from quorumkit.errors import NodeError, QuorumkitError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.network import node_names
+from quorumkit.model.node_directory import NodeDirectory
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import SPEC_NAME
@@ -65,6 +66,8 @@ def start_network(
         QuorumkitError: see `generate`, `start_exchange` and `Platform.install`.
     """
     directory, spec = network.directory, network.spec
+    if isinstance(directory, NodeDirectory):
+        return _start_single_node(network, progress, timeout, verify=verify)
     had_blocks = _has_blocks(directory, spec)
     before = recorded_urls(directory) if directory.exists() else {}
     if directory.exists():
@@ -106,6 +109,15 @@ def start_network(
         work.close()  # prevents Python's warning if Ctrl-C came before the event loop ran
     changed += outdated_nodes(directory, spec, statuses)
     return StartResult(statuses, verification, changed, changed_urls(before, statuses, spec), restart)
+
+
+def _start_single_node(network: OpenNetwork, progress: Progress, timeout: float | None, *, verify: bool) -> StartResult:
+    """Starts the node in a node's own directory. Its node program writes all its files."""
+    if not asyncio.run(network.is_running()):
+        reserve_start(network.directory)
+    asyncio.run(network.platform.start(None, progress))
+    statuses, restart, verification = asyncio.run(_complete(network, progress, timeout, verify=verify, had_blocks=True))
+    return StartResult(statuses, verification, restart=restart)
 
 
 def _new_keys_note(network: OpenNetwork, name: str) -> str:
