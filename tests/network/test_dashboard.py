@@ -1,31 +1,23 @@
-"""The dashboard in a real browser, on a network of real clients.
-
-    QUORUMKIT_SCREENSHOT=docs/images/dashboard.png pytest tests/network/test_dashboard.py
-
-also takes the pictures that the docs show.
-"""
+"""The dashboard in a real browser, on a network of real clients."""
 
 from __future__ import annotations
 
 import asyncio
 import json
-import os
 import re
 import shutil
 from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 from typing import Any
 
 import aiohttp
 import pytest
-from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import Browser, Page, expect
 
 from quorumkit.engines.base import Binary
 from quorumkit.ethereum.contracts import storage_contract
 from quorumkit.ethereum.rpc import HttpRpc
-from support.browser import Dashboard, checked_page, chromium, new_page, visit
+from support.browser import Dashboard, assert_accessible, checked_page, chromium, new_page, visit
 from support.networks import TIMEOUT, RunningNetwork, brought_up, eventually
 from support.ports import free_ports
 
@@ -166,14 +158,8 @@ def test_gateway_forwards_to_a_ready_node(network: RunningNetwork) -> None:
 
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])
-def test_page_is_accessible(browser: Browser, dashboard: Dashboard, scheme: Any) -> None:
-    """Runs axe-core's automatic checks, which include contrast."""
-    page = new_page(browser, bypass_csp=True, color_scheme=scheme)  # axe is no part of the page
-    visit(page, dashboard.url)
-    expect(page.locator(".newest tbody tr").first).to_be_visible()
-    found = Axe().run(page)
-    assert found.violations_count == 0, found.generate_report()
-    page.context.close()
+def test_page_is_accessible(browser: Browser, dashboard: Dashboard, scheme: str) -> None:
+    assert_accessible(browser, dashboard.url, ".newest tbody tr", scheme)
 
 
 @pytest.mark.parametrize("file", ["live.js", "parts.css"])
@@ -215,16 +201,3 @@ def test_page_reconnects(network: RunningNetwork, browser: Browser, dashboard: D
     expect(page.locator("#connection")).to_have_text("live")
     expect(page.locator("h1")).to_have_text("All 5 nodes are in sync")
     page.context.close()
-
-
-@pytest.mark.skipif("QUORUMKIT_SCREENSHOT" not in os.environ, reason="only where QUORUMKIT_SCREENSHOT names a file")
-def test_take_screenshots(dashboard: Dashboard, page: Page) -> None:
-    page.set_viewport_size({"width": 1280, "height": 800})
-    page.wait_for_timeout(20_000)  # some blocks that were seen as they came
-    path = Path(os.environ["QUORUMKIT_SCREENSHOT"])
-    page.screenshot(path=path)
-    page.set_viewport_size({"width": 1280, "height": 720})
-    visit(page, dashboard.url_with_token)
-    page.get_by_role("link", name="node3", exact=True).first.click()
-    expect(page.get_by_role("button", name="Restart")).to_be_visible()
-    page.screenshot(path=path.with_stem(f"{path.stem}-node"))

@@ -24,7 +24,7 @@ class BranchingChain:
         """By the number of their block."""
         self.receipts: dict[str, dict[str, Any]] = {}
         self.answers: dict[str, Any] = {}
-        """Other responses, by method. An exception is raised."""
+        """Other responses, by method. An exception is raised, and a function is called with the parameters."""
         self.asked: list[tuple[Any, ...]] = []
         self.is_gone = False
         """Whether clients have stopped answering."""
@@ -72,11 +72,14 @@ class FakeClient:
         if method in chain.answers:
             if isinstance(chain.answers[method], Exception):
                 raise chain.answers[method]
-            return chain.answers[method]
+            return chain.answers[method](*params) if callable(chain.answers[method]) else chain.answers[method]
         answer = getattr(self, method, None)
         if answer is None:
             raise refused(f"the method {method} does not exist", -32601)
         return answer(*params)
+
+    def eth_blockNumber(self) -> str:
+        return hex(self.chain.height)
 
     def eth_getBlockByNumber(self, number: str, full: bool) -> Any:
         return self.chain.block(int(number, 16)) if int(number, 16) <= self.chain.height else None

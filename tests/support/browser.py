@@ -1,12 +1,14 @@
 """Chromium and the `dashboard` command, for tests of the dashboard's page."""
 
 import contextlib
+import os
 import re
 import shutil
 import subprocess
 import time
 
 import pytest
+from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import Error, expect, sync_playwright
 
 from support.commands import COMMAND
@@ -94,13 +96,13 @@ def checked_page(browser, url):
 class Dashboard:
     """The running command, which can be killed and started again at the same port."""
 
-    def __init__(self, *arguments):
-        self._arguments = arguments
+    def __init__(self, *arguments, **environment):
+        self._arguments, self._environment = arguments, os.environ | environment
         self.start("0")
 
     def start(self, port):
         command = [*COMMAND, "dashboard", *self._arguments, "--port", port]
-        self._process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
+        self._process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=self._environment)
         match = re.search(r"http://127\.0\.0\.1:(\d+)/", self._process.stdout.readline())
         assert match is not None
         self.url, self.port = match[0], match[1]
@@ -116,3 +118,13 @@ class Dashboard:
 
     def __exit__(self, *_):
         self.kill()
+
+
+def assert_accessible(browser, url, ready, scheme):
+    """Runs axe-core's automatic checks, which include contrast, once the selector `ready` is visible."""
+    page = new_page(browser, bypass_csp=True, color_scheme=scheme)  # axe is no part of the page
+    visit(page, url)
+    expect(page.locator(ready).first).to_be_visible()
+    found = Axe().run(page)
+    assert found.violations_count == 0, found.generate_report()
+    page.context.close()

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator
+import json
+from collections.abc import AsyncIterator, Mapping
+from types import MappingProxyType
+from typing import Any
 
 import pytest
 
-from quorumkit.dashboard import nodes
+from quorumkit.dashboard import changes, view
 from quorumkit.dashboard.live import LiveNetwork
 from quorumkit.dashboard.server import watching_here
 from quorumkit.ethereum.abi import Interfaces
@@ -25,9 +28,15 @@ class ChainPlatform(FakeNetwork):
 
     chain: BranchingChain
     behind: dict[str, int]
+    is_private = False
+    """Whether the nodes have transaction managers. The key of node1 is `key1`."""
+    aliases: Mapping[str, str] = MappingProxyType({})
 
     def _status(self, node: Node) -> NodeStatus:
         status = super()._status(node)
+        status.aliases = dict(self.aliases)
+        if self.is_private:
+            status.tm_key = f"key{node.ordinal}"
         if status.started:
             status.block = self.chain.height - self.behind.get(node.name, 0)
             status.block_hash = hash_of(status.block, self.chain.branches[status.block])
@@ -52,9 +61,17 @@ class Fixture:
         self.interfaces = Interfaces()
         self.token = token
         self.platform.replace_all(monkeypatch)
-        monkeypatch.setattr(nodes, "RETRY_DELAY", 0.01)
-        monkeypatch.setattr(nodes, "STOPPED_RETRY_DELAY", 0.01)
-        monkeypatch.setattr(nodes, "VOTES_INTERVAL", 0.01)
+        monkeypatch.setattr(view, "RETRY_DELAY", 0.01)
+        monkeypatch.setattr(view, "STOPPED_RETRY_DELAY", 0.01)
+        monkeypatch.setattr(changes, "RELOAD_INTERVAL", 0.01)
+
+    def own_chain(self, *names: str) -> BranchingChain:
+        """Returns a chain with the same blocks and its own answers and receipts, which these nodes serve."""
+        chain = BranchingChain()
+        chain.branches, chain.transactions = self.chain.branches, self.chain.transactions
+        chain.answers, chain.receipts = dict(self.chain.answers), dict(self.chain.receipts)
+        self.platform.clients |= dict.fromkeys(names, chain.client)
+        return chain
 
     @contextlib.asynccontextmanager
     async def watching(self) -> AsyncIterator[LiveNetwork]:
@@ -63,3 +80,33 @@ class Fixture:
         async with asyncio.timeout(30), watching.following():
             await until(lambda: watching.blocks.newest is not None)
             yield watching
+
+
+def shown(watching: LiveNetwork) -> dict[str, Any]:
+    """Returns the state that pages receive."""
+    return dict(json.loads(watching.state()))
+
+
+SENDER, CONTRACT = "0x" + "aa" * 20, "0x" + "cc" * 20
+
+
+def transaction(number: int, data: str = "0x", to: str | None = CONTRACT) -> dict[str, Any]:
+    """Returns a transaction of block 3, as in JSON-RPC."""
+    return {
+        "hash": hash_of(number, "d"),
+        "from": SENDER,
+        "to": to,
+        "value": hex(10**18),
+        "input": data,
+        "nonce": "0x1",
+        "gas": hex(50_000),
+        "gasPrice": "0x0",
+        "blockNumber": "0x3",
+        "type": "0x2",
+    }
+
+
+def receipt(number: int, **fields: Any) -> dict[str, Any]:
+    """Returns the receipt of `transaction(number)`."""
+    plain = {"transactionHash": hash_of(number, "d"), "status": "0x1", "gasUsed": hex(30_000), "logs": []}
+    return plain | {"contractAddress": None, "effectiveGasPrice": "0x0"} | fields

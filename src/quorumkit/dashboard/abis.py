@@ -15,6 +15,12 @@ from quorumkit.util.text import UnreadableTextError, read_text
 _MAX_SIZE = 32 * 2**20  # bytes of one file
 _MAX_FILES = 5_000
 
+_PARTY_VOTES = (
+    {"name": "doVote", "inputs": [{"name": "approves", "type": "bool"}, {"name": "uuid", "type": "string"}]},
+    {"name": "finish", "inputs": []},
+)
+"""The calls with which parties vote on a change of parties, and withdraw it. GoQuorum has the same."""
+
 
 def read_interfaces(paths: Sequence[Path]) -> Interfaces:
     """Reads contracts' interfaces from ABI files, from the output of Hardhat, Foundry, Truffle, solc and Vyper, and
@@ -23,7 +29,7 @@ def read_interfaces(paths: Sequence[Path]) -> Interfaces:
     Raises:
         UsageError: a given file is not an ABI or artifact, or a directory has none.
     """
-    abis: list[Sequence[Mapping[str, Any]]] = [*contract_abis()]
+    abis: list[Sequence[Mapping[str, Any]]] = [*contract_abis(), _PARTY_VOTES]
     for path in paths:
         if path.is_dir():
             found = [abi for file in _files(path) for abi in _abis_or_none(file)]

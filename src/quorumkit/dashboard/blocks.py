@@ -9,7 +9,7 @@ from dataclasses import asdict, dataclass, replace
 from typing import Any
 
 from quorumkit.dashboard.clients import Clients
-from quorumkit.dashboard.nodes import Nodes
+from quorumkit.dashboard.view import View
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import expecting, final_block
 from quorumkit.model.consensus import consensus_of
@@ -71,15 +71,17 @@ def block_of(value: Mapping[str, Any], consensus: str, *, seen: float | None = N
 class Blocks:
     """Newest blocks, updated by `follow`."""
 
-    def __init__(self, nodes: Nodes, clients: Clients) -> None:
-        self._nodes = nodes
+    def __init__(self, view: View, clients: Clients) -> None:
+        self._view = view
         self._clients = clients
-        self._changes = nodes.changes
+        self._changes = view.changes
         self._rows: dict[int, tuple[int, Block]] = {}
         """Blocks by number, with the edition in which each was added."""
         self._edition = 0
         self.final: int | None = None
         """Number of the newest final block, if known."""
+        self.error: RpcError | None = None
+        """Why the blocks cannot be read, if that has failed twice in a row: once is usual when a node restarts."""
 
     @property
     def newest(self) -> Block | None:
@@ -91,20 +93,29 @@ class Blocks:
 
     async def follow(self) -> None:
         """Reads new blocks until it is cancelled."""
-        seen = -1
+        seen, failures = -1, 0
         while True:
             await self._changes.after(seen)
             seen = self._changes.count
-            if (head := self._head()) is None or self._has(*head):
-                continue
             try:
-                await self._fetch(*head)
-            except RpcError:
+                if (head := self._head()) is not None and not self._has(*head):
+                    await self._fetch(*head)
+            except RpcError as error:
+                failures += 1
+                self._report(error if failures > 1 and any(status.ready for status in self._view.statuses) else None)
                 await asyncio.sleep(_RETRY_DELAY)
                 seen = -1
+            else:
+                failures = 0
+                self._report(None)
+
+    def _report(self, error: RpcError | None) -> None:
+        before, self.error = self.error, error
+        if str(before) != str(error):
+            self._changes.notify()
 
     def _head(self) -> tuple[int, str | None] | None:
-        heads = [(status.block, status.block_hash) for status in self._nodes.statuses if status.block is not None]
+        heads = [(status.block, status.block_hash) for status in self._view.statuses if status.block is not None]
         return max(heads, key=lambda head: head[0]) if heads else None
 
     def _has(self, number: int, block_hash: str | None) -> bool:
@@ -115,11 +126,12 @@ class Blocks:
         newest = self.newest
         is_live = newest is not None
         first = max(0, number - MAX_BLOCKS + 1, min(max(self._rows, default=-1) + 1, number))
-        found = await asyncio.gather(*(self._ask(hex(each)) for each in range(first, number + 1)))
+        head = await self._ask(hex(number))  # alone, so that a node that refuses is not asked for all the others
+        found = [*await asyncio.gather(*(self._ask(hex(each)) for each in range(first, number))), head]
         seen = time.time() if is_live and len(found) < MAX_BLOCKS // 2 else None
         for value in found:
             if value is not None:
-                self._put(block_of(value, self._nodes.about.consensus, seen=seen))
+                self._put(block_of(value, self._view.about.consensus, seen=seen))
         await self._mend(first)
         self._rows = {each: row for each, row in self._rows.items() if number - MAX_BLOCKS < each <= number}
         self._settle(await self._last_final(number))
@@ -134,7 +146,7 @@ class Blocks:
                 return
             if (value := await self._ask(hex(each - 1))) is None:
                 return
-            self._put(block_of(value, self._nodes.about.consensus, seen=self._rows[each - 1][1].seen))
+            self._put(block_of(value, self._view.about.consensus, seen=self._rows[each - 1][1].seen))
 
     def _put(self, block: Block) -> None:
         self._edition += 1
@@ -156,9 +168,9 @@ class Blocks:
         named = await final_block(self._clients)
         if named is not None:
             return named
-        validators = sum(status.role == "validator" for status in self._nodes.statuses)
-        validators += self._nodes.unseen_validators
-        return max(0, newest - consensus_of(self._nodes.about.consensus).replaceable_blocks(validators))
+        validators = sum(status.role == "validator" for status in self._view.statuses)
+        validators += self._view.unseen_validators
+        return max(0, newest - consensus_of(self._view.about.consensus).replaceable_blocks(validators))
 
 
 def _row_number(row: tuple[int, Block]) -> int:

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from typing import Any, Literal
 
+from quorumkit.errors import RpcError
+from quorumkit.ethereum.rpc import UNAUTHORIZED
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.node_status import (
     NodeStatus,
@@ -26,6 +28,7 @@ request."""
 BEHIND = 3
 """Blocks that a node may be behind without a warning, as blocks do not arrive everywhere at once."""
 
+_SOME_PROBLEM = "All nodes are in sync, but there is a problem"
 _BEGINNING: frozenset[State] = frozenset({"exchanging", "admitting", "starting", "waiting", "syncing"})
 STATE_WORDS: Mapping[State, str] = {
     "stopped": "is stopped",
@@ -48,6 +51,8 @@ class Reason:
 
     text: str
     nodes: tuple[str, ...]
+    link: str | None = None
+    """The page with details, if it is not that of the nodes."""
 
 
 @dataclass(frozen=True)
@@ -60,18 +65,23 @@ class HealthSummary:
     reasons: tuple[Reason, ...] = ()
 
 
-def summarize_health(consensus: str, statuses: Sequence[NodeStatus], unseen: int = 0) -> HealthSummary:
-    """Summarizes the health of a network. `unseen` is the number of its validators that are not among `statuses`."""
+def summarize_health(
+    consensus: str, statuses: Sequence[NodeStatus], unseen: int = 0, labels: Mapping[str, str] | None = None
+) -> HealthSummary:
+    """Summarizes the health of a network. `unseen` is the number of its validators that are not among `statuses`,
+    and `labels` are the names to show for nodes."""
+    labels = labels or {}
     if not unseen and all(status.state == "stopped" for status in statuses):
         return HealthSummary("off", "The network is stopped", "Its chain and keys are kept.")
     highest = max((status.block or 0 for status in statuses), default=0)
     down = sum(not status.started for status in statuses)
     by_text: dict[str, list[str]] = {}
-    names = names_by_key(statuses)
+    names = {key: labels.get(name, name) for key, name in names_by_key(statuses).items()}
     for status in statuses:
         for text in [*_faults(status, highest, down), *private_words(status, names)]:
             by_text.setdefault(one_line(text), []).append(status.name)
     reasons = tuple(Reason(text, tuple(names)) for text, names in by_text.items())
+    statuses = [replace(status, name=labels.get(status.name, status.name)) for status in statuses]  # for the title
     validators = [status for status in statuses if status.role == "validator"]
     if unseen:
         return _summarize_part(statuses, reasons, len(validators), len(validators) + unseen)
@@ -85,6 +95,27 @@ def summarize_health(consensus: str, statuses: Sequence[NodeStatus], unseen: int
         return HealthSummary("fair", "The network is starting", f"{count}.", reasons)
     why = f"{count}, but blocks need {needed}." if len(up) < needed else "Enough validators are up, but do not agree."
     return HealthSummary("bad", "Blocks have stopped", why, reasons)
+
+
+def with_contract_problems(health: HealthSummary, headline: str | None, reasons: Sequence[Reason]) -> HealthSummary:
+    """Adds the private contracts that take no transactions. They get the title unless a node is not in sync."""
+    if headline is None or health.level == "off":
+        return health
+    title = headline if health.level == "good" or health.title == _SOME_PROBLEM else health.title
+    level: Level = "bad" if health.level == "bad" else "fair"
+    return HealthSummary(level, title, health.detail, (*reasons, *health.reasons))
+
+
+def with_unreadable_chain(health: HealthSummary, error: RpcError) -> HealthSummary:
+    """Adds that the nodes' JSON-RPC fails, without which the page has no blocks and no figures."""
+    title, detail = "The dashboard cannot read the chain", "The nodes run, but requests to them fail."
+    if error.code == UNAUTHORIZED:
+        title = "The dashboard needs an API key"
+        detail = "Start it with QUORUMKIT_API_KEY set to a key with the rights read and private, or only read."
+    cause = Reason(one_line(error.message), ())
+    if health.level == "bad":
+        return replace(health, reasons=(Reason(f"{title}: {cause.text}", ()), *health.reasons))
+    return HealthSummary("bad", title, detail, (cause, *health.reasons))
 
 
 def _summarize_part(
@@ -107,7 +138,7 @@ def _summarize_running(statuses: Sequence[NodeStatus], reasons: tuple[Reason, ..
     elif away:
         title = f"{_list([status.name for status in away])} are not in sync"
     elif reasons:
-        title = "All nodes are in sync, but there is a problem"
+        title = _SOME_PROBLEM
     else:
         title = f"All {len(statuses)} nodes are in sync" if len(statuses) > 1 else "The node is in sync"
     return HealthSummary(

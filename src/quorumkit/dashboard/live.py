@@ -15,18 +15,22 @@ from dataclasses import asdict
 from typing import Any, Literal, get_args
 
 from quorumkit.dashboard.blocks import Blocks
+from quorumkit.dashboard.changes import Reloaded
 from quorumkit.dashboard.clients import Clients
-from quorumkit.dashboard.health import HealthSummary, summarize_health
+from quorumkit.dashboard.decoding import network_contracts
+from quorumkit.dashboard.groups import load_groups
+from quorumkit.dashboard.health import HealthSummary, summarize_health, with_contract_problems, with_unreadable_chain
 from quorumkit.dashboard.lookup import Lookup
-from quorumkit.dashboard.nodes import About, LocalNodes, Nodes, Votes
+from quorumkit.dashboard.rules import load_rules, load_votes, rules_summary
+from quorumkit.dashboard.view import DirectoryView, View
 from quorumkit.errors import NodeError
 from quorumkit.ethereum.abi import Interfaces
 from quorumkit.faults.fault import Fault
 from quorumkit.faults.inject import heal, put_fault
 from quorumkit.model.consensus import consensus_of
+from quorumkit.model.members import NO_ACCOUNT, Member
 from quorumkit.model.node_status import NodeStatus, fault_words
 from quorumkit.node.log import ErrorReporter, restart_on_error
-from quorumkit.operations.network import find_node
 from quorumkit.operations.nodes import change_nodes, validators_up, would_stop_blocks
 from quorumkit.operations.validators import WITNESSED, candidate_of, change_validators, load_validators, risk
 from quorumkit.util.reporting import one_line
@@ -52,8 +56,8 @@ _WORDS: Mapping[Action, str] = {
 class Actions:
     """Runs the actions that the page requests."""
 
-    def __init__(self, nodes: LocalNodes, token: str) -> None:
-        self._nodes = nodes
+    def __init__(self, view: DirectoryView, token: str) -> None:
+        self._view = view
         self._token = token.encode()
         self._tasks: set[asyncio.Task[dict[str, str]]] = set()
         self.under_way: dict[str, str] = {}
@@ -71,7 +75,7 @@ class Actions:
             QuorumkitError: the action fails, or another action on the node is running.
         """
         if action not in ("admit", "expel"):
-            name = find_node(self._nodes.network.plan, name).name
+            name = self._view.network.node(name).name
         if name in self.under_way:
             raise NodeError(f"{name}: busy ({self.under_way[name]})")
         self._show_progress(name, _WORDS[action])
@@ -88,7 +92,7 @@ class Actions:
         await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _do(self, action: Action, name: str, *, confirmed: bool) -> dict[str, str]:
-        network, nodes = self._nodes.network, self._nodes
+        network, view = self._view.network, self._view
         try:
             match action:
                 case "admit" | "expel":
@@ -100,9 +104,7 @@ class Actions:
                     await change_nodes("start", network, [name])
                     return {"done": f"{name}: started"}
             # Count nodes with running actions as stopped too.
-            if not confirmed and (
-                reason := would_stop_blocks(nodes.spec.consensus.kind, nodes.statuses, self.under_way)
-            ):
+            if not confirmed and (reason := would_stop_blocks(view.spec.consensus.kind, view.statuses, self.under_way)):
                 return {"confirm": reason}
             if action == "pause":
                 await put_fault(network, Fault("pause", seconds=PAUSE), [name])
@@ -111,10 +113,10 @@ class Actions:
             return {"done": f"{name}: {'stopped' if action == 'stop' else 'restarted'}"}
         finally:
             self.under_way.pop(name, None)
-            self._nodes.changes.notify()
+            self._view.changes.notify()
 
     async def _vote(self, name: str, *, admits: bool, confirmed: bool) -> dict[str, str]:
-        network = self._nodes.network
+        network = self._view.network
         candidate = candidate_of(network.plan, name, admits=admits)
         validator_overview = await load_validators(network, blocks=WITNESSED)
         changes = (candidate.address in validator_overview.chain.addresses) != admits
@@ -129,7 +131,7 @@ class Actions:
 
     def _show_progress(self, name: str, text: str) -> None:
         self.under_way[name] = text
-        self._nodes.changes.notify()
+        self._view.changes.notify()
 
 
 # Follows the nodes and the chain once for all viewers.
@@ -138,39 +140,67 @@ class Actions:
 class LiveNetwork:
     """Current state of one network, kept up to date inside `following`."""
 
-    def __init__(self, nodes: Nodes, interfaces: Interfaces, actions: Actions | None = None) -> None:
+    def __init__(self, view: View, interfaces: Interfaces, actions: Actions | None = None) -> None:
         """`actions` runs actions on nodes; None for a read-only page."""
-        self.changes = nodes.changes
-        self._nodes = nodes
-        self._clients = Clients(self._nodes)
-        self.blocks = Blocks(self._nodes, self._clients)
-        self._votes = Votes(self._nodes)
+        self.changes = view.changes
+        self._view = view
+        self._clients = Clients(self._view)
+        self.blocks = Blocks(self._view, self._clients)
+        self._votes = Reloaded(self.changes, lambda: load_votes(view))
+        self._rules = Reloaded(self.changes, lambda: load_rules(view, self._clients))
+        self._groups = Reloaded(self.changes, lambda: load_groups(view))
         self.actions = actions
-        self.lookup = Lookup(self._nodes, self._clients, self.blocks, interfaces)
+        self.lookup = Lookup(self._view, self._clients, self.blocks, interfaces, groups=self._groups, rules=self._rules)
         self._state = -1, b""
 
     def state(self) -> bytes:
-        """Returns the `snapshot` as JSON, created once for all viewers."""
+        """Returns the state that pages receive at each change as JSON, created once for all viewers."""
         if self._state[0] != self.changes.count:
-            nodes = self._nodes
-            names = addresses_of(nodes.statuses)
-            current = snapshot(
-                nodes.about,
-                nodes.statuses,
-                unseen=nodes.unseen_validators,
-                trouble=nodes.trouble,
-                final=self.blocks.final,
-                names=names,
-                incidents=nodes.incidents.to_json(),
-                votes=self._votes.current,
-                under_way=self.actions.under_way if self.actions else None,
-            )
-            self._state = self.changes.count, json.dumps(current).encode()
+            self._state = self.changes.count, json.dumps(self._snapshot()).encode()
         return self._state[1]
+
+    def _snapshot(self) -> dict[str, Any]:
+        view, rules, groups = self._view, self._rules.current, self._groups.current
+        about, statuses, unseen = view.about, view.statuses, view.unseen_validators
+        validators = unseen + sum(status.role == "validator" for status in statuses)
+        contracts = {address: contract.name for address, (contract, _) in network_contracts(about).items()}
+        is_readable = self.blocks.error is None and any(status.ready for status in statuses)  # else the banner says why
+        return {
+            "network": asdict(about),
+            "wellbeing": asdict(self._health()),
+            "validators": validators,
+            "validators_up": len(validators_up(statuses)),
+            "validators_unseen": unseen,
+            "needed": consensus_of(about.consensus).quorum(validators) if validators else 0,
+            "idle_period": next((status.idle_period for status in statuses if status.idle_period), None),
+            "final": self.blocks.final,
+            "names": view.account_names,
+            "labels": view.labels,
+            "others": [_other(each) for each in view.members if all(each.name != own.name for own in statuses)],
+            "contracts": contracts,
+            "votes": self._votes.current,
+            "rules": rules and rules_summary(rules, contracts),
+            "private": groups and groups.to_json(),
+            "errors": {"rules": self._rules.error, "private": self._groups.error} if is_readable else {},
+            "under_way": self.actions.under_way if self.actions else None,
+            "lately": view.incidents.to_json(),
+            "nodes": [] if view.trouble else [_node(status, statuses) for status in statuses],
+        }
+
+    def _health(self) -> HealthSummary:
+        view, groups = self._view, self._groups.current
+        if view.trouble is not None:
+            return HealthSummary("off", "The status of the network is unknown", one_line(view.trouble))
+        if not view.statuses:
+            return HealthSummary("off", "Checking the nodes", "")
+        health = summarize_health(view.about.consensus, view.statuses, view.unseen_validators, view.labels)
+        if groups is not None:
+            health = with_contract_problems(health, groups.headline(), groups.reasons())
+        return health if self.blocks.error is None else with_unreadable_chain(health, self.blocks.error)
 
     def _note_trouble(self, text: str | None) -> None:
         """Shows an unexpected error to all viewers, before the next try."""
-        self._nodes.trouble = text
+        self._view.trouble = text
         self.changes.notify()
 
     @contextlib.asynccontextmanager
@@ -179,9 +209,11 @@ class LiveNetwork:
         reporter = ErrorReporter(_StandardError(), self._note_trouble)
         try:
             async with background_tasks(
-                restart_on_error(self._nodes.follow, "following the nodes", reporter),
+                restart_on_error(self._view.follow, "following the nodes", reporter),
                 restart_on_error(self.blocks.follow, "following the blocks", reporter),
                 restart_on_error(self._votes.follow, "following the votes", reporter),
+                restart_on_error(self._rules.follow, "following the rules", reporter),
+                restart_on_error(self._groups.follow, "following the private contracts", reporter),
             ):
                 yield
         finally:
@@ -198,53 +230,6 @@ class _StandardError:
 
     def close(self) -> None:
         pass
-
-
-# Builds the state that pages receive at each change, without blocks.
-
-
-def snapshot(
-    about: About,
-    statuses: Sequence[NodeStatus],
-    *,
-    unseen: int = 0,
-    trouble: str | None = None,
-    final: int | None = None,
-    names: Mapping[str, str],
-    incidents: Sequence[Mapping[str, Any]] = (),
-    votes: Mapping[str, Any] | None = None,
-    under_way: Mapping[str, str] | None = None,
-) -> dict[str, Any]:
-    """Returns the network's state for the page. `unseen` is the number of validators that are not in view, `trouble`
-    the error if the nodes' statuses are unknown, `final` the newest final block, `names` the nodes' names by address;
-    `incidents` see `IncidentLog.to_json`, `votes` see `Votes.current`; `under_way` has the current actions, None for a
-    read-only page."""
-    if trouble is not None:
-        health = HealthSummary("off", "The status of the network is unknown", one_line(trouble))
-    elif not statuses:
-        health = HealthSummary("off", "Checking the nodes", "")
-    else:
-        health = summarize_health(about.consensus, statuses, unseen)
-    validators = unseen + sum(status.role == "validator" for status in statuses)
-    return {
-        "network": asdict(about),
-        "wellbeing": {
-            "level": health.level,
-            "title": health.title,
-            "detail": health.detail,
-            "reasons": [{"nodes": reason.nodes, "text": reason.text} for reason in health.reasons],
-        },
-        "validators": validators,
-        "validators_up": len(validators_up(statuses)),
-        "validators_unseen": unseen,
-        "needed": consensus_of(about.consensus).quorum(validators) if validators else 0,
-        "final": final,
-        "names": names,
-        "votes": votes,
-        "under_way": under_way,
-        "lately": incidents,
-        "nodes": [] if trouble else [_node(status, statuses) for status in statuses],
-    }
 
 
 def _node(status: NodeStatus, all_of_them: Sequence[NodeStatus]) -> dict[str, Any]:
@@ -265,6 +250,7 @@ def _node(status: NodeStatus, all_of_them: Sequence[NodeStatus]) -> dict[str, An
         "restarts": status.restarts,
         "pooled": figures.get("pooled_transactions"),
         "rpc_url": status.rpc_url,
+        "api_keys": status.api_keys,
         "account": status.account,
         "enode": status.enode,
         "tm_key": status.tm_key,
@@ -274,9 +260,7 @@ def _node(status: NodeStatus, all_of_them: Sequence[NodeStatus]) -> dict[str, An
     }
 
 
-def addresses_of(statuses: Sequence[NodeStatus]) -> dict[str, str]:
-    """Returns the nodes' names by account and validator address, in lower case."""
-    addresses = [
-        (address, status.name) for status in statuses for address in (status.account, status.validator_address)
-    ]
-    return {address.lower(): name for address, name in addresses if address}
+def _other(member: Member) -> dict[str, Any]:
+    """Returns what is known of a member whose node is not in view."""
+    account = None if member.identity.account == NO_ACCOUNT else member.identity.account
+    return {"name": member.name, "account": account, "tm_key": member.identity.tm_key, "denied": member.denied}

@@ -1,37 +1,49 @@
-"""Looks up blocks, transactions and addresses."""
+"""Looks up blocks, transactions, addresses, events, private groups and roles."""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import re
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import AsyncGenerator, Mapping
+from typing import Any, TypeVar
 
 from quorumkit.dashboard.blocks import Block, Blocks, block_of
+from quorumkit.dashboard.changes import Reloaded
 from quorumkit.dashboard.clients import Clients
-from quorumkit.dashboard.nodes import Nodes
-from quorumkit.dashboard.private import Transaction, private_contract, reveal
+from quorumkit.dashboard.decoding import MAX_DATA_LENGTH, Decoder, network_contracts
+from quorumkit.dashboard.events import History, Position, history
+from quorumkit.dashboard.export import EventTable
+from quorumkit.dashboard.groups import Groups
+from quorumkit.dashboard.private import PrivateReader, Transaction
+from quorumkit.dashboard.transactions import Transactions, number_of
+from quorumkit.dashboard.view import View
 from quorumkit.errors import RpcError, UsageError
-from quorumkit.ethereum.abi import Decoded, Interfaces
+from quorumkit.ethereum.abi import Interfaces
 from quorumkit.ethereum.rpc import expecting
-from quorumkit.model.node_status import names_by_key
+from quorumkit.model.rules import RulesState
 from quorumkit.util.reporting import one_line
 
 PAGE = 100
-"""Maximum transactions of a block, or logs of a transaction, in one response."""
+"""Maximum transactions of a block, contracts of a group, or accounts with roles, in one response."""
 
 NEWEST = 12
 """Number of transactions in the list of the newest."""
 
-_MAX_DATA_LENGTH = 8_192  # characters of data that are shown
 _MAX_BLOCKS, _MAX_TRANSACTIONS = 25, 2_000
 """Limits of the search for an address's transactions in the newest blocks."""
 _MAX_WITH_PRIVATE = 500
 """Replaces `_MAX_TRANSACTIONS` on a network with private transactions, as every node is asked for each of them."""
 
+_MAX_ADDRESS_ROWS = 25
+
+_NO_GROUPS = "this network lists no private contracts"
+
 _HASH = re.compile(r"0x[0-9a-fA-F]{64}")
 _ADDRESS = re.compile(r"(0x)?[0-9a-fA-F]{40}")
 _NUMBER = re.compile(r"#?([0-9][0-9,_ ]{0,24}|0x[0-9a-fA-F]{1,16})")
+
+T = TypeVar("T")
 
 
 class NothingFoundError(UsageError):
@@ -41,11 +53,24 @@ class NothingFoundError(UsageError):
 class Lookup:
     """Finds blocks, transactions and addresses on one chain."""
 
-    def __init__(self, nodes: Nodes, clients: Clients, blocks: Blocks, interfaces: Interfaces) -> None:
-        self._nodes = nodes
+    def __init__(
+        self,
+        view: View,
+        clients: Clients,
+        blocks: Blocks,
+        interfaces: Interfaces,
+        *,
+        groups: Reloaded[Groups],
+        rules: Reloaded[RulesState],
+    ) -> None:
+        self._view = view
         self._clients = clients
         self._blocks = blocks
-        self._interfaces = interfaces
+        self._groups = groups
+        self._rules = rules
+        self._decoder = Decoder(view, interfaces)
+        self._private = PrivateReader(view, clients, groups)
+        self._transactions = Transactions(clients, self._private, self._decoder)
         self._newest: tuple[str | None, list[dict[str, Any]]] = None, []
         """The hash of the newest block with transactions, and the rows of `newest` then."""
         self._finding_newest = asyncio.Lock()
@@ -57,18 +82,14 @@ class Lookup:
             NothingFoundError: there is no such object.
         """
         text = text.strip()
-        if text.lower() in {status.name for status in self._nodes.statuses}:
-            return {"kind": "node", "id": text.lower()}
-        if party := names_by_key(self._nodes.statuses).get(text):
-            return {"kind": "node", "id": party}
+        if node := self._view.node_called(text):
+            return {"kind": "node", "id": node}
         if _HASH.fullmatch(text):
-            transaction, block = await asyncio.gather(
-                self._clients.call("eth_getTransactionByHash", text),
-                self._clients.call("eth_getBlockByHash", text, False),
-            )
-            if transaction or block:
-                return {"kind": "transaction" if transaction else "block", "id": text.lower()}
-            raise NothingFoundError("no block and no transaction has this hash")
+            if await self._clients.call("eth_getBlockByHash", text, False):
+                return {"kind": "block", "id": text.lower()}
+            if await self._transactions.describe(text):
+                return {"kind": "transaction", "id": text.lower()}
+            raise NothingFoundError("no block and no transaction has this hash" + self._unasked())
         if _ADDRESS.fullmatch(text):
             return {"kind": "address", "id": "0x" + text.lower().removeprefix("0x")}
         if match := _NUMBER.fullmatch(text):
@@ -91,45 +112,22 @@ class Lookup:
         with expecting(method):
             page = value["transactions"][first : first + PAGE]
             receipts = await self._receipts(value["hash"]) if page else {}
-            transactions = await self._reveal([Transaction(each, receipts.get(each["hash"])) for each in page])
-            return block_of(value, self._nodes.about.consensus).to_json() | {
-                "extra": one_line(value["extraData"], max_length=_MAX_DATA_LENGTH),
+            transactions = await self._private.reveal([Transaction(each, receipts.get(each["hash"])) for each in page])
+            return block_of(value, self._view.about.consensus).to_json() | {
+                "extra": one_line(value["extraData"], max_length=MAX_DATA_LENGTH),
                 "state_root": value["stateRoot"],
-                "base_fee": _number(value.get("baseFeePerGas")),
+                "base_fee": number_of(value.get("baseFeePerGas")),
                 "first": first,
-                "rows": [self._row(each) for each in transactions],
+                "rows": [self._transactions.row(each) for each in transactions],
             }
 
     async def transaction(self, name: str) -> dict[str, Any]:
-        """Returns a transaction by its hash, with its result, and the reason if it failed."""
+        """Returns a transaction by its hash, as `Transactions.describe` does."""
         if not _HASH.fullmatch(name):
             raise NothingFoundError("not a transaction's hash")
-        value, receipt = await asyncio.gather(
-            self._clients.call("eth_getTransactionByHash", name), self._clients.call("eth_getTransactionReceipt", name)
-        )
-        if value is None:
-            raise NothingFoundError("there is no such transaction; one that was replaced or dropped is gone")
-        with expecting("eth_getTransactionByHash"):
-            (transaction,) = await self._reveal([Transaction(value, receipt)])
-            value, receipt = transaction.fields, transaction.receipt
-            data = str(value["input"])
-            answer = self._row(transaction) | {
-                "block": _number(value.get("blockNumber")),
-                "nonce": _number(value["nonce"]),
-                "gas_limit": _number(value["gas"]),
-                "gas_price": str(_number((receipt or {}).get("effectiveGasPrice") or value.get("gasPrice")) or 0),
-                "type": _number(value.get("type")),
-                "data": _cut(data),
-                "data_size": (len(data) - 2) // 2,
-                "call": _json(self._interfaces.call(data) if value.get("to") else None),
-            }
-        if receipt is not None:
-            with expecting("eth_getTransactionReceipt"):
-                logs = receipt["logs"]
-                answer |= {"logs": [self._log(each) for each in logs[:PAGE]], "log_count": len(logs)}
-                if answer["ok"] is False:
-                    answer["failure"] = await self._failure(transaction, receipt)
-        return answer
+        if (found := await self._transactions.describe(name)) is None:
+            raise NothingFoundError("no node knows this transaction" + self._unasked())
+        return found
 
     async def newest(self) -> dict[str, Any]:
         """Returns the newest transactions, the newest first. Fetches them once per block for all viewers. Those of
@@ -144,7 +142,7 @@ class Lookup:
                 ]
                 found = await asyncio.gather(*(self._transaction_at(block, at) for block, at in places))
                 with expecting("eth_getTransactionByBlockHashAndIndex"):
-                    rows = [self._row_with_block(each) for each in await self._reveal([*filter(None, found)])]
+                    rows = [self._transactions.row(each) for each in await self._private.reveal([*filter(None, found)])]
                 older = [row for row in self._newest[1] if blocks and row["block"] < blocks[0].number]
                 self._newest = newest, [*rows, *older][:NEWEST]
             return {"rows": self._newest[1]}
@@ -158,47 +156,118 @@ class Lookup:
             return Transaction(value, await self._clients.call("eth_getTransactionReceipt", value["hash"]))
 
     async def address(self, name: str) -> dict[str, Any]:
-        """Returns an address's balance, nonce and code size, and its transactions in the newest blocks."""
-        if not re.fullmatch("0x[0-9a-f]{40}", name.lower()):
-            raise NothingFoundError("not an address")
-        balance, nonce, code = await asyncio.gather(
-            self._clients.call("eth_getBalance", name, "latest"),
-            self._clients.call("eth_getTransactionCount", name, "latest"),
-            self._clients.call("eth_getCode", name, "latest"),
-        )
+        """Returns the figures of an account or contract, and its transactions in the newest blocks."""
+        address = _address(name)
+        private, rules, groups = await self._private.contract(address), self._rules.current, self._groups.current
+        balance, nonce, code = ("0x0", "0x0", private.code) if private else await self._public_state(address)
+        group, contract = (groups.by_contract if groups else {}).get(address, (None, None))
+        own_contract, _ = network_contracts(self._view.about).get(address, (None, None))
         filled, searched_from = self._filled()
         found = await asyncio.gather(
             *(self._clients.call("eth_getBlockByNumber", hex(number), True) for number in filled)
         )
-        parties, names = None, names_by_key(self._nodes.statuses)
-        if self._has_private and (private := await private_contract(self._clients, name, names)):
-            parties, code = private
         with expecting("eth_getBlockByNumber"):
             recent = [Transaction(each) for block in filter(None, found) for each in reversed(block["transactions"])]
-            own = [self._row_with_block(each) for each in await self._reveal(recent) if _involves(each, name.lower())]
+            own = [each for each in await self._private.reveal(recent) if _involves(each, address)]
             return {
-                "address": name.lower(),
-                "balance": str(_number(balance)),
-                "nonce": _number(nonce),
-                "code_size": (len(code) - 2) // 2,
-                "parties": parties,
+                "address": address,
+                "name": own_contract and own_contract.name,
+                "balance": str(number_of(balance)),
+                "nonce": number_of(nonce),
+                "private_sent": await self._private.sent_by(address) if code == "0x" else [],
+                "code_size": None if code is None else (len(code) - 2) // 2,
+                "parties": group.parties if group else private and private.parties,
+                "state": contract and contract.state,
+                "group": group and group.to_json(),
+                "roles": rules.roles.get(address, []) if rules and rules.has_permissions else None,
+                "away": self._away(),
                 "searched_from": searched_from,
-                "rows": own[:PAGE],
+                "rows": [self._transactions.row(each) for each in own[:_MAX_ADDRESS_ROWS]],
             }
 
-    @property
-    def _has_private(self) -> bool:
-        """Whether the network has transaction managers, and thus private transactions."""
-        return any(status.tm_key for status in self._nodes.statuses)
+    async def events(self, name: str, before: str = "") -> dict[str, Any]:
+        """Returns a page of a contract's events, the newest first. `before` is `next` of the previous page."""
+        place = re.fullmatch("([0-9]{1,18})-([0-9]{1,9})", before)
+        if before and place is None:
+            raise NothingFoundError("not a place among a contract's events")
+        async with await self._history(_address(name)) as events:
+            found, following = await events.page(Position(int(place[1]), int(place[2])) if place else None)
+            await events.add_times(found)
+        with expecting("eth_getLogs"):
+            rows = [
+                self._decoder.log(event.log)
+                | {
+                    "block": event.position.block,
+                    "time": number_of(event.log["blockTimestamp"]),
+                    "transaction": event.log["transactionHash"],
+                }
+                for event in found
+            ]
+        return {"rows": rows, "head": events.head, "next": following and f"{following.block}-{following.index}"}
 
-    async def _reveal(self, transactions: list[Transaction]) -> list[Transaction]:
-        return await reveal(self._clients, transactions) if self._has_private else transactions
+    async def export(self, name: str) -> AsyncGenerator[bytes]:
+        """Yields the parts of a CSV file with all events of a contract, the oldest first. The first part comes when the
+        nodes have answered once."""
+        address = _address(name)
+        table = EventTable(self._decoder, address)
+        head = table.head()
+        async with await self._history(address) as events, contextlib.aclosing(events.all()) as portions:
+            async for found in portions:
+                await events.add_times(found)
+                with expecting("eth_getLogs"):
+                    part, head = head + await asyncio.to_thread(table.lines, found), b""
+                yield part
+
+    async def group(self, name: str, first: int = 0) -> dict[str, Any]:
+        """Returns a private group, with one page of its contracts from index `first` on."""
+        groups = _loaded(self._groups, _NO_GROUPS)
+        if (group := groups.by_id.get(name)) is None:
+            raise NothingFoundError("no node in view is a party of this group" + self._unasked())
+        rows = [
+            {"address": each.address.lower(), "state": each.state, "nodes": each.nodes}
+            | {"mandatory": groups.names(party.key for party in each.mandatory)}
+            for each in group.contracts[first : first + PAGE]
+        ]
+        return group.to_json() | {"count": len(group.contracts), "first": first, "rows": rows}
+
+    async def groups(self, first: int = 0) -> dict[str, Any]:
+        """Returns one page of the private groups, from index `first` on."""
+        groups = list(_loaded(self._groups, _NO_GROUPS).by_id.values())
+        return {"count": len(groups), "first": first, "rows": [each.to_json() for each in groups[first : first + PAGE]]}
+
+    async def roles(self, first: int = 0) -> dict[str, Any]:
+        """Returns one page of the accounts with roles from index `first` on, the admins first."""
+        rules = _loaded(self._rules, "this network has no account permissions")
+        accounts = sorted(rules.roles, key=lambda account: ("admin" not in rules.roles[account], account))
+        rows = [{"address": account, "roles": rules.roles[account]} for account in accounts[first : first + PAGE]]
+        return {"enforced": rules.has_permissions, "count": len(accounts), "first": first, "rows": rows}
+
+    async def _public_state(self, address: str) -> list[Any]:
+        methods = ("eth_getBalance", "eth_getTransactionCount", "eth_getCode")
+        return await asyncio.gather(*(self._clients.call(method, address, "latest") for method in methods))
+
+    async def _history(self, address: str) -> contextlib.AbstractAsyncContextManager[History]:
+        private = await self._private.contract(address)
+        return history(self._clients, address, private.holders if private else ())
+
+    def _away(self) -> list[str]:
+        """Returns the nodes that cannot be asked for their private transactions and contracts."""
+        return [
+            status.name
+            for status in self._view.statuses
+            if status.tm_key and (not status.started or status.state == "syncing")
+        ]
+
+    def _unasked(self) -> str:
+        """Returns an addition to a message that nothing was found, if some nodes could not be asked."""
+        away = [self._view.labels.get(name, name) for name in self._away()]
+        return f"; it may be private to a node that is down or catching up: {', '.join(away)}" if away else ""
 
     def _filled(self) -> tuple[list[int], int | None]:
         """Returns the newest blocks with transactions, and the lowest block number that was searched."""
         _, blocks = self._blocks.since(0)
         filled: list[int] = []
-        room = _MAX_WITH_PRIVATE if self._has_private else _MAX_TRANSACTIONS
+        room = _MAX_WITH_PRIVATE if self._private.is_used else _MAX_TRANSACTIONS
         for block in reversed(blocks):
             if block.transactions:
                 room -= block.transactions
@@ -217,82 +286,19 @@ class Lookup:
             return {}
         return {each["transactionHash"]: each for each in receipts or []}
 
-    async def _failure(self, transaction: Transaction, receipt: Mapping[str, Any]) -> str:
-        """Returns the reason for which a transaction failed."""
-        custom_error = self._custom_error(str(receipt.get("revertReason") or ""))
-        if reason := receipt.get("reason"):
-            return one_line(reason) + custom_error
-        if _number(receipt["gasUsed"]) == _number(transaction.fields["gas"]):
-            return "it ran out of gas"
-        if transaction.parties is None:
-            return await self._replay(transaction.fields)
-        error = self._interfaces.error(str(receipt.get("revertReason") or "0x"))
-        return f"execution reverted: {one_line(error)}" if error else "its receipt gives no reason" + custom_error
 
-    async def _replay(self, value: Mapping[str, Any]) -> str:
-        """Calls the contract again, on the state before the transaction's block, and returns the reason. If other
-        transactions came first in the block, that is not the state that it ran on."""
-        call = {name: value[name] for name in ("from", "to", "gas", "value") if value.get(name)}
-        before = hex(max(0, int(value["blockNumber"], 16) - 1))
-        try:
-            await self._clients.call("eth_call", call | {"data": value["input"]}, before)
-        except RpcError as error:
-            if error.code is None:
-                raise
-            reason = one_line(error.message.partition(": eth_call: ")[2] or error.message)
-            return reason + self._custom_error(error.data or "")
-        return "it does not fail when called alone: an earlier transaction in the block caused this"
+def _address(name: str) -> str:
+    if not re.fullmatch("0x[0-9a-f]{40}", name.lower()):
+        raise NothingFoundError("not an address")
+    return name.lower()
 
-    def _custom_error(self, data: str) -> str:
-        """Decodes a contract's custom error; the client's message already has Solidity's built-in errors."""
-        if len(data) < len("0x") + 8:
-            return ""
-        error = self._interfaces.error(data)
-        if error is None:
-            return f": error {one_line(data[:10])}, which no ABI given here names"
-        return "" if error.name in ("Error", "Panic") else f": {one_line(error)}"
 
-    def _row_with_block(self, transaction: Transaction) -> dict[str, Any]:
-        return self._row(transaction) | {"block": _number(transaction.fields["blockNumber"])}
-
-    def _row(self, transaction: Transaction) -> dict[str, Any]:
-        value, receipt = transaction.fields, transaction.receipt
-        call = self._interfaces.call(value["input"]) if value.get("to") else None
-        status = (receipt or {}).get("status")
-        return {
-            "hash": value["hash"],
-            "from": value["from"],
-            "to": value.get("to"),
-            "created": (receipt or {}).get("contractAddress"),
-            "value": str(_number(value["value"])),
-            "method": call.name if call else value["input"][:10] if len(value["input"]) >= 10 else None,
-            "ok": None if status is None else int(status, 16) == 1,
-            "gas": _number((receipt or {}).get("gasUsed")),
-            "parties": None if transaction.parties is None else list(transaction.parties),
-        }
-
-    def _log(self, value: Mapping[str, Any]) -> dict[str, Any]:
-        topics: Sequence[str] = [str(topic) for topic in value["topics"][:4]]
-        return {
-            "address": value["address"],
-            "topics": topics,
-            "data": _cut(value["data"]),
-            "event": _json(self._interfaces.event(topics, value["data"])),
-        }
+def _loaded(value: Reloaded[T], otherwise: str) -> T:
+    if value.current is None:
+        raise RpcError(value.error) if value.error else NothingFoundError(otherwise)
+    return value.current
 
 
 def _involves(transaction: Transaction, address: str) -> bool:
     created = (transaction.receipt or {}).get("contractAddress")
-    return address in (transaction.fields["from"], transaction.fields.get("to"), created)
-
-
-def _number(value: Any) -> int | None:
-    return None if value is None else int(value, 16)
-
-
-def _json(decoded: Decoded | None) -> dict[str, Any] | None:
-    return None if decoded is None else decoded.to_json()
-
-
-def _cut(data: str) -> str:
-    return data if len(data) <= _MAX_DATA_LENGTH else data[:_MAX_DATA_LENGTH] + "…"
+    return address in (transaction.fields["from"], transaction.fields.get("to"), created, transaction.carrier)

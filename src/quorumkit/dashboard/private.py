@@ -7,11 +7,17 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
+from quorumkit.dashboard.changes import Reloaded
 from quorumkit.dashboard.clients import Clients
-from quorumkit.ethereum.rpc import Rpc
+from quorumkit.dashboard.groups import Groups
+from quorumkit.dashboard.view import View
+from quorumkit.ethereum.rpc import Client
 
 _PRIVATE_V = (37, 38)
 """`v` of a private transaction's signature (GoQuorum, core/types/transaction.go)."""
+
+_UNPROTECTED_V = (27, 28)
+"""`v` that such a signature has in geth's chain, where public transactions can have it too."""
 
 _MARKER = f"0x{0x7A:040x}"
 """Recipient of the public transactions that stand for private ones on geth."""
@@ -27,62 +33,123 @@ class Transaction:
     fields: Mapping[str, Any]
     receipt: Mapping[str, Any] | None = None
     parties: tuple[str, ...] | None = None
-    """Names of the parties that are in view; None for a public transaction."""
+    """Names of the parties; empty if no party is in view, None for a public transaction."""
+    signed_hash: str | None = None
+    """The hash that the sender's tool got, if the chain has the transaction under another one."""
+    carrier: str | None = None
+    """The node's account that put a user's private transaction into the chain."""
 
 
-def _is_private(fields: Mapping[str, Any]) -> bool:
-    is_marked = int(fields.get("v") or "0x0", 16) in _PRIVATE_V or fields.get("to") == _MARKER
+@dataclass(frozen=True)
+class PrivateContract:
+    """A private contract, as its parties in view report it."""
+
+    parties: Sequence[str]
+    holders: Sequence[str]
+    """The nodes in view that have it."""
+    code: str | None
+    """None if no node serves it now, as when the contract is stopped."""
+
+
+class PrivateReader:
+    """Asks all nodes in view, since any of them may be the only party."""
+
+    def __init__(self, view: View, clients: Clients, groups: Reloaded[Groups]) -> None:
+        self._view = view
+        self._clients = clients
+        self._groups = groups
+
+    @property
+    def is_used(self) -> bool:
+        """Whether the network has transaction managers, and thus private transactions."""
+        return any(status.tm_key for status in self._view.statuses)
+
+    async def chain_hash(self, name: str) -> str:
+        """Returns the hash under which the chain has a transaction. It differs from `name` if the user signed a private
+        transaction, and only its parties know that."""
+        found = await self._clients.ask_each("eth_getPrivateTransactionByHash", name) if self.is_used else {}
+        return next((str(each["hash"]) for each in found.values() if isinstance(each, dict) and "hash" in each), name)
+
+    async def reveal(self, transactions: Sequence[Transaction]) -> list[Transaction]:
+        """Replaces each private transaction with its parties' view of it."""
+        candidates = [each.fields for each in transactions if self.is_used and _may_be_private(each.fields)]
+        if not candidates:
+            return list(transactions)
+
+        async def read_all(client: Client) -> dict[str, Transaction]:
+            return {fields["hash"]: found for fields in candidates if (found := await self._read(client, fields))}
+
+        by_node = await self._clients.on_each(read_all)
+
+        def combine(transaction: Transaction) -> Transaction:
+            fields = transaction.fields
+            if views := {name: found[fields["hash"]] for name, found in by_node.items() if fields["hash"] in found}:
+                view = max(views.values(), key=lambda view: (view.receipt is not None, bool(view.parties)))
+                return replace(view, parties=view.parties or tuple(views))
+            if not _may_be_private(fields) or (_v(fields) in _UNPROTECTED_V and fields.get("to") != _MARKER):
+                return transaction
+            recipient = None if fields.get("to") == _MARKER else fields.get("to")
+            return Transaction({**fields, "to": recipient, "input": "0x"}, parties=())
+
+        return [*map(combine, transactions)]
+
+    async def contract(self, address: str) -> PrivateContract | None:
+        """Returns the private contract at an address; None for other addresses."""
+        if not self.is_used:
+            return None
+        keys, codes = await asyncio.gather(
+            self._clients.ask_each("quorumkit_privateParties", address),
+            self._clients.ask_each("eth_getCode", address, "latest"),
+        )
+        with_code = {name: code for name, code in codes.items() if code and code != "0x"}
+        code = next(iter(with_code.values()), None)
+        if holders := [name for name in keys if keys[name]]:
+            return PrivateContract(self.names(keys[holders[0]]), holders, code)
+        # GoQuorum does not name a contract's parties, but only they have its code.
+        is_private = not keys and 0 < len(with_code) < len(codes)
+        return PrivateContract([*with_code], [*with_code], code) if is_private else None
+
+    async def sent_by(self, account: str) -> list[dict[str, Any]]:
+        """Returns how many transactions an account has signed in each group. Groups count their own nonces, so the
+        chain's nonce of the account does not include these."""
+        answers = await self._clients.ask_each("quorumkit_privateGroups", account) if self.is_used else {}
+        groups = sorted((group for each in answers.values() for group in each or ()), key=lambda group: group["sent"])
+        newest = {group["chainId"]: group for group in groups if group["sent"]}
+        return [{"parties": self.names(each["parties"]), "count": int(each["sent"])} for each in newest.values()]
+
+    def names(self, keys: Sequence[str]) -> list[str]:
+        """Returns the parties with these TM public keys by their names; an unknown party by its key."""
+        groups, known = self._groups.current, self._view.party_names
+        if groups is not None:
+            return groups.names(keys)
+        return [*(name for key, name in known.items() if key in keys), *(key for key in keys if key not in known)]
+
+    async def _read(self, client: Client, fields: Mapping[str, Any]) -> Transaction | None:
+        """Returns a private transaction as one node sees it; None if the node is not a party."""
+        name = fields["hash"]
+        if fields.get("to") != _MARKER and _v(fields) in _PRIVATE_V:  # GoQuorum: only data and result are private
+            data = await client.call("eth_getQuorumPayload", fields["input"])
+            if not data or data == "0x":
+                return None
+            return Transaction({**fields, "input": data}, await client.call("eth_getTransactionReceipt", name))
+        inner = await client.call("eth_getPrivateTransactionByHash", name)
+        if inner is None:
+            return None
+        data = await client.call("eth_getQuorumPayload", fields["input"])
+        receipt = await client.call("eth_getPrivateTransactionReceipt", name) if fields.get("blockNumber") else None
+        return Transaction(
+            {**fields, "from": inner["from"], "to": inner.get("to"), "gas": inner["gas"], "input": data or "0x"},
+            receipt,
+            parties=tuple(self.names(inner.get("parties") or ())),  # earlier releases do not name them
+            signed_hash=inner.get("signedHash"),
+            carrier=fields["from"] if fields["from"].lower() != inner["from"].lower() else None,
+        )
+
+
+def _may_be_private(fields: Mapping[str, Any]) -> bool:
+    is_marked = _v(fields) in (*_PRIVATE_V, *_UNPROTECTED_V) or fields.get("to") == _MARKER
     return is_marked and len(fields["input"]) == _PAYLOAD_HASH_LENGTH
 
 
-async def reveal(clients: Clients, transactions: Sequence[Transaction]) -> list[Transaction]:
-    """Replaces each private transaction with its parties' view of it."""
-    private = [each.fields for each in transactions if _is_private(each.fields)]
-    if not private:
-        return list(transactions)
-
-    async def read_all(rpc: Rpc) -> dict[str, Transaction]:
-        return {fields["hash"]: found for fields in private if (found := await _read(rpc, fields))}
-
-    by_node = await clients.on_each(read_all)
-
-    def combine(fields: Mapping[str, Any]) -> Transaction:
-        views = {name: found[fields["hash"]] for name, found in by_node.items() if fields["hash"] in found}
-        if not views:
-            recipient = None if fields.get("to") == _MARKER else fields.get("to")
-            return Transaction({**fields, "to": recipient, "input": "0x"}, parties=())
-        return replace(max(views.values(), key=lambda view: view.receipt is not None), parties=tuple(views))
-
-    return [combine(each.fields) if _is_private(each.fields) else each for each in transactions]
-
-
-async def _read(rpc: Rpc, fields: Mapping[str, Any]) -> Transaction | None:
-    """Returns a private transaction as one node sees it; None if the node is not a party."""
-    if fields.get("to") != _MARKER:  # signed in GoQuorum's way: only the data and the result are private
-        data = await rpc.call("eth_getQuorumPayload", fields["input"])
-        if not data or data == "0x":
-            return None
-        return Transaction({**fields, "input": data}, await rpc.call("eth_getTransactionReceipt", fields["hash"]))
-    inner = await rpc.call("eth_getPrivateTransactionByHash", fields["hash"])
-    if inner is None:
-        return None
-    data, receipt = await asyncio.gather(
-        rpc.call("eth_getQuorumPayload", fields["input"]), rpc.call("eth_getPrivateTransactionReceipt", fields["hash"])
-    )
-    real = {"from": inner["from"], "to": inner.get("to"), "gas": inner["gas"], "input": data or "0x"}
-    return Transaction({**fields, **real}, receipt)
-
-
-async def private_contract(clients: Clients, address: str, names: Mapping[str, str]) -> tuple[list[str], str] | None:
-    """Returns the parties and the code of a private contract; None for other addresses. `names` are the nodes' names by
-    TM public key; a party that is not in view is given by its key."""
-    keys, codes = await asyncio.gather(
-        clients.ask_each("quorumkit_privateParties", address), clients.ask_each("eth_getCode", address, "latest")
-    )
-    holders = {name: code for name, code in codes.items() if code and code != "0x"}
-    code = next(iter(holders.values()), "0x")
-    if parties := next(filter(None, keys.values()), None):
-        in_view = [name for key, name in names.items() if key in parties]
-        return [*in_view, *(key for key in parties if key not in names)], code
-    # GoQuorum does not name a contract's parties, but only they have its code.
-    return (list(holders), code) if 0 < len(holders) < len(codes) else None
+def _v(fields: Mapping[str, Any]) -> int:
+    return int(fields.get("v") or "0x0", 16)

@@ -3,9 +3,9 @@
 All requests are read-only except `POST /api/do/ACTION/NODE`, which needs --allow-actions and the token in a header, so
 that pages of other sites cannot send it.
 
-`/live` is a stream of server-sent events (HTML standard, 9.2): `state` (see `snapshot`); `blocks`, with new blocks and
-the newest number, above which older blocks are void; `still`, if nothing has changed. A slow viewer gets the latest
-changes once it has read the previous ones; nothing is queued.
+`/live` is a stream of server-sent events (HTML standard, 9.2): `state` (see `LiveNetwork.state`); `blocks`, with new
+blocks and the newest number, above which older blocks are void; `still`, if nothing has changed. A slow viewer gets the
+latest changes once it has read the previous ones; nothing is queued.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ import re
 import signal
 import time
 from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, aclosing
 from dataclasses import dataclass
 from importlib.resources import files
 from typing import TYPE_CHECKING, Any, cast
@@ -27,7 +27,7 @@ from aiohttp import web
 
 from quorumkit.dashboard.live import ACTIONS, Actions, LiveNetwork
 from quorumkit.dashboard.lookup import NothingFoundError
-from quorumkit.dashboard.nodes import LocalNodes, NodesByUrl, local_nodes_at
+from quorumkit.dashboard.view import DirectoryView, UrlView, local_view_at
 from quorumkit.errors import PortError, QuorumkitError, UsageError
 from quorumkit.ethereum.abi import Interfaces
 from quorumkit.model.directory import NetworkDirectory, default_directory
@@ -46,6 +46,9 @@ file fails to load if its connection has been closed."""
 MAX_VIEWERS = 50
 """Maximum number of open streams."""
 
+MAX_EXPORTS = 2
+"""Maximum number of simultaneous exports, each of which keeps a node busy."""
+
 UPDATE_INTERVAL = 0.25
 """Minimum seconds between events of a stream; changes in between are combined."""
 
@@ -63,6 +66,7 @@ class Server:
         self._watching = watching
         self._files = page_files()
         self._viewers = 0
+        self._exports = asyncio.Semaphore(MAX_EXPORTS)
         self.guard = LimitedServer(self._answer, BOUNDS, lambda: names)
 
     async def _answer(self, request: web.BaseRequest) -> web.StreamResponse:
@@ -74,22 +78,29 @@ class Server:
             return web.Response(body=file.content, headers={**HEADERS, "Content-Type": file.type})
         if request.path == "/live":
             return await self._stream(request)
-        if match := re.fullmatch(
-            "/api/(find|block|transaction|address|newest)/([^/]{1,200})", request.raw_path.partition("?")[0]
-        ):
+        if match := re.fullmatch("/api/([a-z]+)/([^/]{1,200})", request.raw_path.partition("?")[0]):
             return await self._look_up(match[1], unquote(match[2]), request)
         return _text(404, "not found")
 
-    async def _look_up(self, kind: str, name: str, request: web.BaseRequest) -> web.Response:
-        first = request.query.get("first", "0")
+    async def _look_up(self, kind: str, name: str, request: web.BaseRequest) -> web.StreamResponse:
+        if kind == "events" and re.fullmatch(r"0x[0-9a-f]{40}\.csv", name.lower()):
+            return await self._export(name.lower().removesuffix(".csv"), request)
+        given = request.query.get("first", "0")
+        first = int(given) if re.fullmatch("[0-9]{1,9}", given) else 0
         lookup = self._watching.lookup
         handlers: dict[str, Callable[[], Awaitable[dict[str, Any]]]] = {
             "find": lambda: lookup.find(name),
-            "block": lambda: lookup.block(name, int(first) if re.fullmatch("[0-9]{1,9}", first) else 0),
+            "block": lambda: lookup.block(name, first),
             "transaction": lambda: lookup.transaction(name),
             "address": lambda: lookup.address(name),
+            "events": lambda: lookup.events(name, request.query.get("before", "")),
+            "group": lambda: lookup.group(name, first),
+            "groups": lambda: lookup.groups(first),
+            "roles": lambda: lookup.roles(first),
             "newest": lookup.newest,  # transactions
         }
+        if kind not in handlers:
+            return _text(404, "not found")
         try:
             answer, status = await handlers[kind](), 200
         except NothingFoundError as error:
@@ -98,6 +109,28 @@ class Server:
         except QuorumkitError as error:
             answer, status = {"error": error.message}, 502
         return _json(answer, status=status)
+
+    async def _export(self, address: str, request: web.BaseRequest) -> web.StreamResponse:
+        """Streams a contract's events as CSV. After a failure half-way it drops the connection, so that the download
+        fails and nobody takes a part of the events for all."""
+        if self._exports.locked():
+            return _text(503, f"{MAX_EXPORTS} exports are running already; try again when one has ended")
+        file = {"Content-Type": "text/csv; charset=utf-8", "Content-Disposition": f"attachment; filename={address}.csv"}
+        response = web.StreamResponse(headers={**_DATA_HEADERS, **file})
+        async with self._exports, aclosing(self._watching.lookup.export(address)) as parts:
+            self.guard.trust(request.protocol)
+            try:
+                async for part in parts:
+                    await response.prepare(request)
+                    if request.method == "HEAD" or request.transport is None:  # None: the viewer has left
+                        break
+                    async with asyncio.timeout(STALLED_AFTER):
+                        await response.write(part)
+            except (QuorumkitError, OSError) as error:
+                if not response.prepared:
+                    return _text(502, str(error))
+                self.guard.drop(request.protocol)
+        return response
 
     async def _act(self, request: web.BaseRequest) -> web.Response:
         actions = self._watching.actions
@@ -121,7 +154,7 @@ class Server:
         try:
             # Streams have their own limit, and must not be closed in favour of newer connections.
             self.guard.trust(request.protocol)
-            response = web.StreamResponse(headers={**HEADERS, "Content-Type": "text/event-stream"})
+            response = web.StreamResponse(headers={**_DATA_HEADERS, "Content-Type": "text/event-stream"})
             await response.prepare(request)
             if request.method == "GET":
                 await self._send_changes(request, response)
@@ -181,7 +214,7 @@ def _is_own(request: web.BaseRequest) -> bool:
 
 
 def _json(answer: Mapping[str, Any], *, status: int = 200) -> web.Response:
-    return web.Response(status=status, text=json.dumps(answer), headers=HEADERS, content_type="application/json")
+    return web.Response(status=status, text=json.dumps(answer), headers=_DATA_HEADERS, content_type="application/json")
 
 
 def _text(status: int, text: str, **headers: str) -> web.Response:
@@ -213,6 +246,9 @@ HEADERS: Mapping[str, str] = {
     "Cache-Control": "no-cache",
 }
 """Headers of every response."""
+
+_DATA_HEADERS: Mapping[str, str] = {**HEADERS, "Cache-Control": "no-store"}
+"""Headers of responses that can have private data, which browsers and proxies must not keep."""
 
 
 @dataclass(frozen=True)
@@ -248,8 +284,8 @@ def watching_here(directory: NetworkDirectory, interfaces: Interfaces, token: st
     Raises:
         QuorumkitError: the directory has no network, or its spec is invalid.
     """
-    nodes = LocalNodes(directory)
-    return LiveNetwork(nodes, interfaces, Actions(nodes, token) if token else None)
+    view = DirectoryView(directory)
+    return LiveNetwork(view, interfaces, Actions(view, token) if token else None)
 
 
 def watching_at(urls: Sequence[str], health_urls: Sequence[str], interfaces: Interfaces) -> LiveNetwork:
@@ -260,9 +296,9 @@ def watching_at(urls: Sequence[str], health_urls: Sequence[str], interfaces: Int
     """
     check_urls(urls, health_urls)
     if health_urls:
-        return LiveNetwork(NodesByUrl(dict(zip(urls, health_urls, strict=True))), interfaces)
-    if nodes := local_nodes_at(urls, NetworkDirectory(default_directory())):
-        return LiveNetwork(nodes, interfaces)
+        return LiveNetwork(UrlView(dict(zip(urls, health_urls, strict=True))), interfaces)
+    if view := local_view_at(urls, NetworkDirectory(default_directory())):
+        return LiveNetwork(view, interfaces)
     raise UsageError(
         "--health: none is given, and these are not the nodes of one of your networks on this machine",
         hint="give each node program's URL, in the order of --rpc: port 9545 in containers and pods, else that of "

@@ -121,6 +121,12 @@ class Interfaces:
                 indexed = ",".join(str(each.indexed) for each in entry.inputs)
                 self._entries.setdefault((entry.kind, entry.digest[:length]), {})[indexed] = entry
 
+    @property
+    def most_event_arguments(self) -> int:
+        """The number of arguments of the event that has the most."""
+        events = (entries for (kind, _), entries in self._entries.items() if kind == "event")
+        return max((len(entry.inputs) for entries in events for entry in entries.values()), default=0)
+
     def call(self, data: str) -> Decoded | None:
         """Decodes a transaction's data as a function call; None if no ABI has the function."""
         return self._by_selector("function", data)

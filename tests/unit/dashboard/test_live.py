@@ -11,8 +11,8 @@ from quorumkit.dashboard import blocks
 from quorumkit.dashboard.live import LiveNetwork
 from quorumkit.errors import RpcError
 from quorumkit.model.directory import NetworkDirectory
-from support.branching_chain import hash_of
-from support.dashboard import Fixture
+from support.branching_chain import hash_of, refused
+from support.dashboard import Fixture, shown
 from support.waiting import until
 
 
@@ -146,3 +146,32 @@ async def test_finality_comes_from_the_chain_or_the_consensus_rules(fixture: Fix
         assert lags[6] is not None
         assert lags[7] == pytest.approx(time.time() - 1_000_007, abs=30)
         assert lags[8] is None
+
+
+@pytest.mark.parametrize(
+    ("error", "title", "remedy"),
+    [
+        (refused("this node requires an API key", 4100), "The dashboard needs an API key", "QUORUMKIT_API_KEY"),
+        (RpcError("node1: connection refused"), "The dashboard cannot read the chain", "connection refused"),
+    ],
+)
+async def test_unreadable_chain_is_an_error_until_it_can_be_read(
+    fixture: Fixture, monkeypatch: pytest.MonkeyPatch, error: RpcError, title: str, remedy: str
+) -> None:
+    monkeypatch.setattr(blocks, "_RETRY_DELAY", 0.01)
+    async with fixture.watching() as watching:
+        fixture.chain.answers["eth_getBlockByNumber"] = error
+        fixture.chain.grow()
+        fixture.platform.notify()
+        await until(lambda: level(watching) == "bad")
+        assert shown(watching)["wellbeing"]["title"] == title
+        assert remedy in json.dumps(shown(watching)["wellbeing"])
+        fixture.chain.answers.clear()
+        await until(lambda: level(watching) == "good")
+
+
+async def test_node_that_refuses_the_key_is_passed_over(fixture: Fixture) -> None:
+    """Each node has its own keys."""
+    fixture.own_chain("node2", "node3", "node4").answers["eth_getBlockByNumber"] = refused("unknown key", 4100)
+    async with fixture.watching() as watching:
+        assert (numbers(watching), level(watching)) == ([0, 1, 2, 3, 4, 5], "good")

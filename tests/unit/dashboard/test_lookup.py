@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-import re
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -18,32 +16,11 @@ from quorumkit.ethereum.abi import Interfaces
 from quorumkit.ethereum.contracts import storage_contract
 from quorumkit.ethereum.hashing import keccak256
 from quorumkit.model.directory import NetworkDirectory
-from support.branching_chain import BranchingChain, hash_of, refused
-from support.dashboard import Fixture
+from support.branching_chain import hash_of, refused
+from support.dashboard import CONTRACT, SENDER, Fixture, receipt, shown, transaction
 from support.waiting import until
 
-SENDER, CONTRACT = "0x" + "aa" * 20, "0x" + "cc" * 20
 STORED = "0x" + "%064x"
-
-
-def transaction(number: int, data: str = "0x", to: str | None = CONTRACT) -> dict[str, Any]:
-    return {
-        "hash": hash_of(number, "d"),
-        "from": SENDER,
-        "to": to,
-        "value": hex(10**18),
-        "input": data,
-        "nonce": "0x1",
-        "gas": hex(50_000),
-        "gasPrice": "0x0",
-        "blockNumber": "0x3",
-        "type": "0x2",
-    }
-
-
-def receipt(number: int, **fields: Any) -> dict[str, Any]:
-    plain = {"transactionHash": hash_of(number, "d"), "status": "0x1", "gasUsed": hex(30_000), "logs": []}
-    return plain | {"contractAddress": None, "effectiveGasPrice": "0x0"} | fields
 
 
 @pytest.fixture
@@ -203,50 +180,34 @@ async def test_address_is_shown_with_its_newest_transactions(fixture: Fixture, m
             await watching.lookup.address("0x12")
 
 
-async def test_private_transaction_is_shown_with_its_parties(fixture: Fixture) -> None:
-    """Each node's own client supplies the data."""
-    fixture.chain.transactions[3] = [transaction(1, "0x" + "ab" * 64) | {"v": "0x26"}]
-    fixture.chain.answers |= {"eth_getBalance": "0x0", "eth_getTransactionCount": "0x1"}
-    of_a_party = BranchingChain()
-    of_a_party.answers = {"eth_getQuorumPayload": storage_contract().set_data(42), "eth_getCode": "0x6001"}
-    of_a_party.receipts[hash_of(1, "d")] = receipt(
-        1, status="0x0", revertReason=f"0x08c379a0{32:064x}{2:064x}{'6e6f':0<64}"
-    )
-    of_another = BranchingChain()
-    of_another.answers = {"eth_getQuorumPayload": "0x", "eth_getCode": "0x"}
-
+async def test_node_is_found_by_its_members_name(fixture: Fixture) -> None:
+    fixture.platform.aliases = {"node2": "insurer", "node9": "auditor"}
     async with fixture.watching() as watching:
-        assert (await watching.lookup.transaction(hash_of(1, "d")))["parties"] is None  # there is no such network
-        for status in watching._nodes.statuses:
-            status.tm_key = "key"
-        fixture.chain.answers["eth_getCode"] = "0x"
-        for name in fixture.platform.states:
-            fixture.platform.clients[name] = (of_a_party if name in ("node2", "node3") else of_another).client
-        found = await watching.lookup.transaction(hash_of(1, "d"))
-        assert (found["parties"], found["call"]["signature"]) == (["node2", "node3"], "set(uint256)")
-        assert re.fullmatch(r"execution reverted: Error\(.*no.*\)", found["failure"])
-        assert (await watching.lookup.address(CONTRACT))["parties"] == ["node2", "node3"]
+        assert await watching.lookup.find("Insurer") == {"kind": "node", "id": "node2"}
+        assert await watching.lookup.find("auditor") == {"kind": "node", "id": "node9"}
+        fixture.platform.put({"node2": "stopped"})
+        await until(lambda: shown(watching)["wellbeing"]["title"] == "insurer is stopped")
 
 
-async def test_private_transaction_on_geth_is_shown_as_its_parties_see_it(fixture: Fixture) -> None:
-    marker = transaction(1, "0x" + "ab" * 64, to=f"0x{0x7A:040x}")
-    fixture.chain.transactions[3] = [marker]
-    of_a_party, of_another = BranchingChain(), BranchingChain()
-    of_a_party.answers = {
-        "eth_getQuorumPayload": storage_contract().set_data(42),
-        "eth_getPrivateTransactionByHash": marker | {"to": CONTRACT},
-        "eth_getPrivateTransactionReceipt": receipt(1, status="0x0", gasUsed="0x7"),
+async def test_transaction_in_one_nodes_pool_is_found_with_the_nonce_that_it_waits_for(fixture: Fixture) -> None:
+    fixture.chain.answers["quorumkit_transactionStatus"] = {"state": "unknown"}
+    fixture.own_chain("node2").answers |= {
+        "eth_getTransactionByHash": transaction(7) | {"blockNumber": None},
+        "quorumkit_transactionStatus": {"state": "waiting", "since": 1000, "waitsForNonce": "0x0"},
     }
-    of_another.answers = dict.fromkeys(of_a_party.answers)
-
     async with fixture.watching() as watching:
-        for status in watching._nodes.statuses:
-            status.tm_key = "key"
-        await watching.lookup.transaction(hash_of(1, "d"))  # connects to a node that knows the blocks
-        for name in fixture.platform.states:
-            fixture.platform.clients[name] = (of_a_party if name in ("node2", "node3") else of_another).client
-        found = await watching.lookup.transaction(hash_of(1, "d"))
-        assert (found["parties"], found["to"], found["gas"], found["ok"]) == (["node2", "node3"], CONTRACT, 7, False)
+        assert (await watching.lookup.find(hash_of(7, "d")))["kind"] == "transaction"
+        status = (await watching.lookup.transaction(hash_of(7, "d")))["status"]
+        assert (status["state"], status["waits_for_nonce"], status["node"]) == ("waiting", 0, "node2")
+
+
+async def test_dropped_transaction_has_the_reason_of_the_node_that_accepted_it(fixture: Fixture) -> None:
+    fixture.chain.answers["quorumkit_transactionStatus"] = {"state": "pending"}
+    dropped = {"state": "dropped", "since": 1000, "reason": "its sender lacks the role send"}
+    fixture.own_chain("node3").answers["quorumkit_transactionStatus"] = dropped
+    async with fixture.watching() as watching:
+        status = (await watching.lookup.transaction(hash_of(7, "d")))["status"]
+        assert (status["state"], status["reason"]) == ("dropped", dropped["reason"])
 
 
 ABI = [

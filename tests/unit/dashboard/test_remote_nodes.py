@@ -11,9 +11,9 @@ from typing import Any
 import pytest
 
 from quorumkit.cli.main import run
-from quorumkit.dashboard import nodes as nodes_at_urls
+from quorumkit.dashboard import view
 from quorumkit.dashboard.live import LiveNetwork
-from quorumkit.dashboard.nodes import NodesByUrl, merge_statuses
+from quorumkit.dashboard.view import UrlView, merge_statuses
 from quorumkit.engines.base import Validator, ValidatorSet, Vote
 from quorumkit.engines.node_files import record_of
 from quorumkit.errors import RpcError, SpecError, UsageError
@@ -53,11 +53,11 @@ def program(status: NodeStatus) -> HealthServer:
 
 
 async def test_network_is_discovered_from_the_node_programs(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(nodes_at_urls, "POLL_INTERVAL", 0.01)
+    monkeypatch.setattr(view, "POLL_INTERVAL", 0.01)
 
     async with asyncio.timeout(30):
         ports = free_ports(4)
-        nodes = NodesByUrl({f"http://127.0.0.1:{port}/rpc": f"http://127.0.0.1:{port}" for port in ports})
+        nodes = UrlView({f"http://127.0.0.1:{port}/rpc": f"http://127.0.0.1:{port}" for port in ports})
         watching = LiveNetwork(nodes, Interfaces())
 
         def shown() -> dict[str, Any]:
@@ -183,11 +183,11 @@ def test_invalid_options_are_refused(options: list[str], expected: str, capsys: 
 
 
 async def test_port_selects_one_of_a_programs_nodes(monkeypatch):
-    monkeypatch.setattr(nodes_at_urls, "POLL_INTERVAL", 0.01)
+    monkeypatch.setattr(view, "POLL_INTERVAL", 0.01)
     statuses = [status_of(number) for number in (1, 2, 3, 4)]
     server = HealthServer(SPEC.name, lambda: statuses)
     health = f"http://127.0.0.1:{await server.listen('127.0.0.1', 0)}"
-    nodes, wrong = NodesByUrl({statuses[2].rpc_url: health}), NodesByUrl({health: health})
+    nodes, wrong = UrlView({statuses[2].rpc_url: health}), UrlView({health: health})
     watching = LiveNetwork(nodes, Interfaces())
     async with contextlib.AsyncExitStack() as stack:
         stack.push_async_callback(server.close)

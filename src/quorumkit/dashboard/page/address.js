@@ -2,27 +2,58 @@
 
 import { el } from "./dom.js";
 import { ask, state } from "./live.js";
-import { facts, heading, load, parties, transactions } from "./details.js";
+import { facts, heading, link, load, nodeLinks, parties, transactions } from "./details.js";
+import { events } from "./events.js";
+import { contractState, groupFacts } from "./groups.js";
 import { bytes, ether, number, short } from "./format.js";
 
+// A user's private transactions have their own nonces in each group. Those of a node's account have the chain's.
+function sent({ nonce, private_sent: groups }, isNode) {
+  const signed = groups.reduce((all, group) => all + group.count, 0);
+  if (!signed) return `${number(nonce)}${isNode && state.nodes.some((node) => node.tm_key) ? ", public and private" : ""}`;
+  return [
+    number(nonce + signed),
+    el("ul", { class: "soft" },
+      el("li", {}, `${number(nonce)} public`),
+      groups.map((group) => el("li", {}, `${number(group.count)} private to `, parties(group.parties)))),
+  ];
+}
+
 export function showAddress(place, id) {
-  return load(place, ask("address", id), (address) => {
-    const name = state && state.names[address.address];
-    const isContract = address.code_size > 0 || address.parties !== null;
+  let leaveEvents = null;
+  const leave = load(place, ask("address", id), (address) => {
+    const node = state.names[address.address];
+    const isPrivate = address.parties !== null;
+    const isContract = isPrivate || address.code_size > 0;
+    let history = null;
+    if (isContract) [history, leaveEvents] = events(address.address, isPrivate);
     return [
-      heading(isContract ? "Contract" : "Account", short(address.address)),
+      heading(isPrivate ? "Private contract" : isContract ? "Contract" : "Account", short(address.address)),
       facts([
         ["Address", el("code", {}, address.address)],
-        ["Node", name ? el("a", { href: `#/node/${encodeURIComponent(name)}` }, name) : null],
-        ["Balance", ether(address.balance)],
-        ["Transactions sent", isContract ? null : number(address.nonce)],
-        ["Code", isContract ? bytes(address.code_size) : null],
+        ["Name", address.name],
+        ["Node", node && nodeLinks([node])],
+        ["State", address.state && contractState(address.state, true)],
         ["Private to", parties(address.parties)],
+        ...(address.group ? groupFacts(address.group) : []),
+        ["Group", address.group && link("group", address.group.id, "all contracts of these parties")],
+        ["Balance", isPrivate ? null : ether(address.balance)],
+        ["Transactions sent", isContract ? null : sent(address, Boolean(node))],
+        ["Roles", isContract || !address.roles ? null : address.roles.join(", ") || "none"],
+        ["Code", address.code_size ? bytes(address.code_size) : null],
       ]),
+      address.away.length > 0 && (isPrivate || !isContract) &&
+        el("p", { class: "note" }, "What is private only to nodes that are down or catching up is missing here: ", nodeLinks(address.away)),
+      history,
       el("h2", {}, "Newest transactions"),
-      address.rows.length
-        ? transactions(address.rows, "Newest transactions", true)
-        : el("p", { class: "soft" }, `None since block ${number(address.searched_from)}. Older blocks are not searched.`),
+      address.rows.length > 0 && transactions(address.rows, "Newest transactions", true),
+      el("p", { class: "note" },
+        `${address.rows.length ? "These are from the blocks" : "There are none"} since block ${number(address.searched_from)}. `,
+        isContract ? "The events above cover the whole chain." : "Nodes keep no list of an account's older transactions."),
     ];
   });
+  return () => {
+    leave();
+    leaveEvents?.();
+  };
 }

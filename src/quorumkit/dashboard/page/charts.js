@@ -1,13 +1,16 @@
 // Charts over the latest blocks: block time, transactions per second, and time until a block is final.
 
 import { el, section, set } from "./dom.js";
-import { blocks, intervals, rates } from "./live.js";
+import { blocks, intervals, rates, state } from "./live.js";
 import { duration, number } from "./format.js";
 
 const SHOWN = 120; // blocks
 const HEIGHT = 132; // px
 
 const colour = (name) => getComputedStyle(document.documentElement).getPropertyValue(name).trim();
+
+// On other chains, a long interval only means that there were no transactions.
+const hasFixedPace = () => state?.network.period !== null && !state?.idle_period;
 
 class Chart {
   #plot = null;
@@ -24,7 +27,7 @@ class Chart {
   // Late blocks have another colour, and their bars are cut off, as the other bars would otherwise be too small to see.
   show(numbers, values, summary) {
     const middle = [...values].sort((one, other) => one - other)[values.length >> 1];
-    const [late, edge] = this.#unit.canBeLate ? [2.2 * middle + 0.5, 5 * middle + 0.5] : [Infinity, Infinity];
+    const [late, edge] = this.#unit.canBeLate?.() ? [2.2 * middle + 0.5, 5 * middle + 0.5] : [Infinity, Infinity];
     this.#values = values;
     this.#data = [
       numbers,
@@ -82,7 +85,7 @@ class Chart {
 
 export function charts() {
   const plots = [
-    new Chart("Seconds between blocks", { least: 2, canBeLate: true, write: (value) => `${value} s`, format: duration }),
+    new Chart("Seconds between blocks", { least: 2, canBeLate: hasFixedPace, write: (value) => `${value} s`, format: duration }),
     new Chart("Transactions per second", {
       least: 4,
       write: (value) => (value % 1 ? "" : number(value)),

@@ -1,22 +1,22 @@
 // Elements that the pages of blocks, transactions, addresses and nodes share.
 
 import { el, table } from "./dom.js";
-import { begun, state } from "./live.js";
+import { ask, begun, label, member, state } from "./live.js";
 import { ether, number, short } from "./format.js";
 
-const link = (kind, id, text) => el("a", { href: `#/${kind}/${encodeURIComponent(id)}`, title: id }, text);
+export const link = (kind, id, text) => el("a", { href: `#/${kind}/${encodeURIComponent(id)}`, title: id }, text);
 
 export const blockLink = (height) => link("block", height, number(height));
 
 export const transactionLink = (hash) => link("transaction", hash, short(hash));
 
 // Links to nodes, separated by commas.
-export const nodeLinks = (names) => names.flatMap((name, at) => (at ? [", ", link("node", name, name)] : [link("node", name, name)]));
+export const nodeLinks = (names) => names.flatMap((name, at) => [at ? ", " : "", link("node", name, label(name))]);
 
-// The parties of a private transaction or contract: nodes, or the keys of nodes that are not in view. Null if it is public.
+// The parties of a private transaction or contract: links to members, or else names or keys. Null if it is public.
 export function parties(names) {
   if (!names) return null;
-  const party = (name) => (state.nodes.some((node) => node.name === name) ? link("node", name, name) : el("code", {}, name));
+  const party = (name) => (member(name) ? nodeLinks([member(name).name]) : el("span", { class: "party" }, name));
   return names.length ? names.flatMap((name, at) => [at ? ", " : "", party(name)]) : "nodes that are stopped or not in view";
 }
 
@@ -25,10 +25,16 @@ export const isHidden = (transaction) => transaction.parties !== null && transac
 
 export const badge = (level, text) => el("span", { class: "state", "data-level": level }, text);
 
-// Link to an address. Shows the node's name if the address belongs to a node.
+// The name of the node or of the network's own contract that has an address.
+export const nameOf = (address) => state && (label(state.names[address.toLowerCase()]) || state.contracts[address.toLowerCase()]);
+
+// A sentence in which addresses are links.
+export const sentence = (text) => text.split(/(0x[0-9a-fA-F]{40}\b)/).map((part, at) => (at % 2 ? addressLink(part) : part));
+
+// Link to an address. Shows its name if it has one.
 export function addressLink(address, isWhole = false) {
   if (!address) return "–";
-  const name = state && state.names[address.toLowerCase()];
+  const name = nameOf(address);
   const text = isWhole ? address : short(address);
   return [link("address", address, name && !isWhole ? name : text), name && isWhole ? ` (${name})` : ""];
 }
@@ -48,10 +54,34 @@ export function load(place, asking, show) {
   Promise.all([asking, begun])
     .then(([value]) => !isLeft && place.replaceChildren(...show(value).filter(Boolean)))
     .catch((error) => {
-      const text = error instanceof TypeError ? "The dashboard does not answer." : error.message;
-      if (!isLeft) place.replaceChildren(el("h1", {}, "Not found"), el("p", { class: "lost", role: "alert" }, text));
+      const title = error.isMissing ? "Not found" : "This page cannot be shown";
+      if (!isLeft) place.replaceChildren(el("h1", {}, title), problem(error));
     });
   return () => (isLeft = true);
+}
+
+export const problem = (error) =>
+  el("p", { class: "lost", role: "alert" }, error instanceof TypeError ? "The dashboard does not answer." : error.message);
+
+const PAGE = 100; // rows per response
+
+// Like `load`, for a response with one page of `rows`, of which there are `total(response)`. Adds buttons to turn pages.
+export function loadPages(place, kind, id, things, total, show) {
+  let leave;
+  function turnTo(first, pressed) {
+    leave?.();
+    leave = load(place, ask(kind, id, `?first=${first}`), (value) => {
+      const [last, all] = [first + value.rows.length, total(value)];
+      const button = (from, text) => el("button", { type: "button", onclick: () => turnTo(from, true) }, text);
+      if (pressed) document.getElementById("main").focus(); // the button that had the focus is replaced
+      return [...show(value), value.rows.length < all && el("p", { class: "turn" },
+        first > 0 && button(Math.max(0, first - PAGE), `Previous ${things}`),
+        last < all && button(last, `Next ${things}`),
+        el("span", { class: "soft" }, `${number(first + 1)} to ${number(last)} of ${number(all)}`))];
+    });
+  }
+  turnTo(0, false);
+  return () => leave();
 }
 
 function recipient(row) {
@@ -61,20 +91,23 @@ function recipient(row) {
 }
 
 // Table of transactions, with their blocks or else the gas used.
-export function transactions(rows, label, hasBlocks = false) {
+export function transactions(rows, title, hasBlocks = false) {
   const line = (row) => el(
     "tr",
     {},
     el("th", { scope: "row" },
-      transactionLink(row.hash), row.parties && [" ", badge("off", "private")], row.ok === false && [" ", badge("bad", "failed")]),
+      transactionLink(row.signed_hash || row.hash),
+      el("div", {},
+        row.parties && badge("off", "private"), row.ok === false && badge("bad", "failed"),
+        row.parties?.length > 0 && [" ", el("small", { class: "to" }, row.parties.map(label).join(", "))])),
     el("td", { class: "number" }, hasBlocks ? blockLink(row.block) : number(row.gas)),
     el("td", {}, addressLink(row.from)),
     el("td", {}, recipient(row)),
-    el("td", {}, row.to && row.method ? el("code", {}, row.method) : ""),
+    el("td", {}, row.meaning ? sentence(row.meaning) : row.to && row.method ? el("code", {}, row.method) : ""),
     el("td", { class: "number" }, row.value === "0" ? "0" : ether(row.value)),
   );
   const columns = [["Transaction"], [hasBlocks ? "Block" : "Gas", "number"], ["From"], ["To"], ["Call"], ["Value", "number"]];
-  return table(label, columns, el("tbody", { class: "transactions" }, rows.map(line)));
+  return table(title, columns, el("tbody", { class: "transactions" }, rows.map(line)));
 }
 
 // A decoded call, event or error, with its arguments.
@@ -83,6 +116,7 @@ export function decoded(item) {
   return el(
     "div",
     { class: "decoded" },
+    item.meaning && el("p", { class: "meaning" }, sentence(item.meaning)),
     el("code", { class: "signature" }, item.signature),
     item.arguments.length > 0 &&
       el("dl", {}, item.arguments.map((each, at) => {

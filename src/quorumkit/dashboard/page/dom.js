@@ -68,3 +68,13 @@ export function table(label, columns, body) {
     el("table", {}, el("thead", {}, el("tr", {}, head)), body),
   );
 }
+
+// Returns a function that fills `place` with `make(value)`, but only if the value has changed, so that the focus stays.
+export function filling(place, make) {
+  let shown;
+  return (value) => {
+    const text = JSON.stringify(value);
+    if (text !== shown) place.replaceChildren(...make(value).flat(Infinity).filter(Boolean));
+    shown = text;
+  };
+}

@@ -31,7 +31,8 @@ export function figures() {
     const waiting = Math.max(0, ...state.nodes.map((node) => (node.pooled ? node.pooled.pending : 0)));
     showAge();
     if (paces.length) {
-      show(1, duration(paces[paces.length >> 1]), `slowest of ${paces.length}: ${duration(paces.at(-1))}`);
+      const about = state.idle_period ? `${duration(state.idle_period)} while idle` : `slowest of ${paces.length}: ${duration(paces.at(-1))}`;
+      show(1, duration(paces[paces.length >> 1]), about);
       const rate = sent / Math.max(seconds, 1);
       show(2, `${rate < 10 ? rate.toFixed(rate ? 1 : 0) : number(Math.round(rate))} /s`, `${number(waiting)} pending`);
     }
@@ -50,7 +51,7 @@ export function figures() {
     const last = blocks.at(-1);
     if (!last) return;
     const seconds = age(last.seen || last.time);
-    const late = state && state.network.period !== null && seconds > 10 + 5 * state.network.period;
+    const late = state && state.network.period !== null && seconds > 10 + 5 * state.network.period + (state.idle_period ?? 0);
     show(0, number(last.number), seconds < 2 ? "now" : `${duration(Math.round(seconds))} ago`, late ? "bad" : "");
   }
 

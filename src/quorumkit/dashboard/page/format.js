@@ -28,7 +28,7 @@ export function bytes(value) {
 
 export const share = (part, all) => (all ? `${((100 * part) / all).toFixed(part && part * 10 < all ? 1 : 0)} %` : "–");
 
-export const short = (hash) => (hash && hash.length > 20 ? `${hash.slice(0, 10)}…${hash.slice(-6)}` : hash || "–");
+export const short = (hash) => (hash && hash.length > 20 ? `${hash.slice(0, 8)}…${hash.slice(-4)}` : hash || "–");
 
 // Formats wei, a string of decimal digits. Uses no floating point, so it is exact.
 export function ether(wei) {

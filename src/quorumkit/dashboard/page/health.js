@@ -1,6 +1,7 @@
 // Summary of the network's health, with reasons.
 
 import { el, Rows, set, write } from "./dom.js";
+import { nodeLinks } from "./details.js";
 import { state } from "./live.js";
 
 const MAX_NAMES = 6; // nodes to list for one reason
@@ -18,11 +19,10 @@ export function health() {
     el("div", { "aria-live": "polite" }, title, detail),
     reasons,
   );
-  const link = (node) => el("a", { href: `#/node/${encodeURIComponent(node)}` }, node);
-  const rows = new Rows(reasons, ({ nodes, text }) => {
-    const links = nodes.slice(0, MAX_NAMES).flatMap((node, at) => (at ? [", ", link(node)] : [link(node)]));
+  const rows = new Rows(reasons, ({ nodes, text, link }) => {
     const others = nodes.length > MAX_NAMES ? ` and ${nodes.length - MAX_NAMES} more` : "";
-    return [el("li", {}, links, others, " ", el("span", {}, text)), () => {}];
+    const words = link ? el("a", { href: link }, text) : el("span", {}, text);
+    return [el("li", {}, nodeLinks(nodes.slice(0, MAX_NAMES)), others, " ", words), () => {}];
   });
 
   function update() {

@@ -2,13 +2,13 @@
 
 import { el, Rows, section, write } from "./dom.js";
 import { nodeLinks } from "./details.js";
-import { state } from "./live.js";
+import { label, state } from "./live.js";
 import { duration, time } from "./format.js";
 
 function row() {
   const [who, what, when] = [el("span", {}), el("span", {}), el("small", {})];
   const update = ({ text, nodes, began, ended }) => {
-    if (who.textContent !== nodes.join(", ")) who.replaceChildren(...nodeLinks(nodes));
+    if (who.textContent !== nodes.map(label).join(", ")) who.replaceChildren(...nodeLinks(nodes));
     write(what, text);
     write(when, `${time(began)}, ${ended === null ? "ongoing" : `for ${duration(ended - began)}`}`);
   };

@@ -95,6 +95,12 @@ export async function ask(kind, name, query = "") {
   const url = `/api/${kind}/${encodeURIComponent(name)}${query}`;
   const answer = await fetch(url).catch(() => fetch(url)); // see reload.js for why a request can be aborted
   const value = await answer.json();
-  if (value.error) throw new Error(value.error);
+  if (value.error) throw Object.assign(new Error(value.error), { isMissing: answer.ok });
   return value;
 }
+
+// The name to show for a node: its member's own name, if it has one.
+export const label = (name) => (state && Object.hasOwn(state.labels, name) ? state.labels[name] : name);
+
+// The node in view, or the other member, that has this name or label.
+export const member = (name) => [...state.nodes, ...state.others].find((each) => each.name === name || label(each.name) === name);

@@ -9,8 +9,13 @@ import { showBlock } from "./block.js";
 import { showTransaction } from "./transaction.js";
 import { showAddress } from "./address.js";
 import { showNode } from "./node.js";
+import { showGroup, showGroups } from "./groups.js";
+import { showRoles } from "./rules.js";
 
-const VIEWS = { block: showBlock, transaction: showTransaction, address: showAddress, node: showNode };
+const VIEWS = {
+  block: showBlock, transaction: showTransaction, address: showAddress, node: showNode,
+  group: showGroup, groups: showGroups, roles: showRoles,
+};
 const main = document.getElementById("main");
 let shown = null;
 
@@ -44,7 +49,8 @@ function title() {
 
 live.addEventListener("state", () => {
   const { network } = state;
-  const pace = network.period === null ? "blocks on demand" : `a block every ${network.period} s`;
+  const idle = state.idle_period ? `, or ${state.idle_period} s while idle` : "";
+  const pace = network.period === null ? "blocks on demand" : `a block every ${network.period} s${idle}`;
   write(document.getElementById("network"), network.name);
   write(document.getElementById("about"), `chain ${network.chain_id} · ${network.engine} · ${network.consensus} · ${pace}`);
   title();
@@ -60,7 +66,7 @@ live.addEventListener("connection", () => {
 
 addEventListener("hashchange", () => {
   takeToken();
-  if (location.hash.startsWith("#/")) route();
+  if (!location.hash || location.hash.startsWith("#/")) route();
 });
 document.querySelector(".skip").addEventListener("click", (event) => {
   event.preventDefault();

@@ -1,13 +1,13 @@
 // Table of the latest blocks, the newest first.
 
 import { el, Rows, section, table, write } from "./dom.js";
-import { blocks, intervals, state } from "./live.js";
+import { blocks, intervals, label, state } from "./live.js";
 import { duration, number, share, short, time } from "./format.js";
 
 const SHOWN = 12;
 const COLUMNS = [["Block"], ["Time"], ["Interval", "number"], ["Proposer"], ["Transactions", "number"], ["Gas", "number"]];
 
-export const who = (address) => (address ? (state && state.names[address]) || short(address) : "–");
+export const who = (address) => (address ? (state && label(state.names[address])) || short(address) : "–");
 
 function row({ hash, number: height }) {
   const cells = COLUMNS.slice(1).map(([, kind]) => el("td", { class: kind }));

@@ -1,7 +1,7 @@
 // Page of a node, updated live.
 
 import { el, Rows, write } from "./dom.js";
-import { live, state } from "./live.js";
+import { label, live, member, state } from "./live.js";
 import { actions } from "./actions.js";
 import { addressLink } from "./details.js";
 import { level, memory } from "./nodes.js";
@@ -12,10 +12,11 @@ const list = (texts) => (texts.length ? el("ul", {}, texts.map((text) => el("li"
 function known(node) {
   const reasons = state.wellbeing.reasons.filter((reason) => reason.nodes.includes(node.name)).map((reason) => reason.text);
   const processes = Object.entries(node.memory || {}).map(([name, taken]) => `${name} ${bytes(taken)}`);
-  const connected = Object.entries(node.connected_to || {}).map(([name, peers]) => `${name}: ${peers.join(", ") || "none"}`);
+  const connected = Object.entries(node.connected_to || {}).map(([name, peers]) => `${name}: ${peers.map(label).join(", ") || "none"}`);
   return [
     ["State", el("span", { class: "state", "data-level": level(node) }, node.state)],
     ["Problems", list(reasons)],
+    ["Node", label(node.name) === node.name ? null : node.name],
     ["Role", node.role],
     ["Block", node.behind > 1 ? `${number(node.block)}, ${count(node.behind, "block")} behind` : number(node.block)],
     ["Peers", `${node.peers ?? "–"} of ${node.expected_peers}`],
@@ -24,11 +25,20 @@ function known(node) {
     ["Memory", processes.length ? `${bytes(memory(node))} (${processes.join(", ")})` : null],
     ["Restarts", node.restarts ? `${number(node.restarts)} after crashes` : null],
     ["JSON-RPC", el("code", {}, node.rpc_url)],
+    ["API keys", node.api_keys === null ? null : node.api_keys ? "required" : "not required"],
     ["Account", node.account ? addressLink(node.account, true) : null],
     ["Key for privateFor", node.tm_key ? el("code", {}, node.tm_key) : null],
     ["Enode", el("code", {}, node.enode)],
-  ].filter(([, value]) => value !== null && value !== undefined);
+  ];
 }
+
+// A member whose node is not in view.
+const other = (node) => [
+  ["State", node.denied ? "denied: the nodes in view refuse its connections" : "not in view"],
+  ["Node", label(node.name) === node.name ? null : node.name],
+  ["Account", node.account ? addressLink(node.account, true) : null],
+  ["Key for privateFor", node.tm_key ? el("code", {}, node.tm_key) : null],
+];
 
 // Replaces only changed values, so that selections and the focus stay.
 function row([what]) {
@@ -47,16 +57,17 @@ export function showNode(place, id) {
   const rows = new Rows(facts, row);
   const [doing, updateActions] = actions(id);
   const commands = `quorumkit logs ${id} -f\nquorumkit console ${id}\nquorumkit node restart ${id}`;
-  place.append(
-    title, lost, facts, doing,
-    el("h2", {}, "On the command line"), el("pre", { tabindex: "0", "aria-label": "Commands" }, commands),
-  );
+  const help = el("div", {}, el("h2", {}, "On the command line"), el("pre", { tabindex: "0", "aria-label": "Commands" }, commands));
+  place.append(title, lost, facts, doing, help);
 
   function update() {
     if (!state) return;
-    const node = state.nodes.find((each) => each.name === id);
+    const node = member(id);
+    help.hidden = !state.nodes.includes(node);
+    write(title, label(id));
     write(lost, node ? "" : "This node does not exist.");
-    rows.show(node ? known(node) : [], ([what]) => what);
+    const pairs = !node ? [] : help.hidden ? other(node) : known(node);
+    rows.show(pairs.filter(([, value]) => value !== null && value !== undefined), ([what]) => what);
     updateActions();
   }
 

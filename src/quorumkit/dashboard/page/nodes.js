@@ -1,7 +1,7 @@
 // Table of all nodes with their state and height.
 
 import { el, Rows, section, set, table, write } from "./dom.js";
-import { state } from "./live.js";
+import { label, state } from "./live.js";
 import { bytes, number, version } from "./format.js";
 
 const COLUMNS = [["Node"], ["State"], ["Block", "number"], ["Peers", "number"], ["Memory", "number"], ["Client"], ["JSON-RPC"]];
@@ -16,7 +16,7 @@ function row({ name }) {
   const [block, peers, taken, client] = [el("span", {}), el("span", {}), el("span", {}), el("span", {})];
   const url = el("code", {});
   const cells = [[status], [block, behind], [peers], [taken], [client], [url]];
-  const named = el("th", { scope: "row" }, el("a", { href: `#/node/${encodeURIComponent(name)}` }, name), role);
+  const named = el("th", { scope: "row" }, el("a", { href: `#/node/${encodeURIComponent(name)}` }, label(name)), role);
   const update = (node) => {
     write(role, node.role);
     write(status, node.state);
@@ -37,5 +37,5 @@ export function nodes() {
   const rows = new Rows(body, row);
   const card = section("Nodes", table("Nodes of the network", COLUMNS, body));
   card.classList.add("nodes");
-  return [card, () => state && rows.show(state.nodes, (node) => node.name)];
+  return [card, () => state && rows.show(state.nodes, (node) => label(node.name))];
 }

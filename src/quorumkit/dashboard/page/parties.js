@@ -2,7 +2,7 @@
 
 import { el, Rows, section } from "./dom.js";
 import { nodeLinks } from "./details.js";
-import { state } from "./live.js";
+import { label, state } from "./live.js";
 
 const row = (node) => [el("div", {}, el("dt", {}, nodeLinks([node.name])), el("dd", {}, el("code", {}, node.tm_key))), () => {}];
 
@@ -12,9 +12,9 @@ export function partyKeys() {
   const card = section("Keys for privateFor", list);
 
   function update() {
-    const nodes = state ? state.nodes.filter((node) => node.tm_key) : [];
+    const nodes = state ? [...state.nodes, ...state.others].filter((node) => node.tm_key) : [];
     card.hidden = nodes.length === 0;
-    rows.show(nodes, (node) => node.name + node.tm_key);
+    rows.show(nodes, (node) => label(node.name) + node.tm_key);
   }
 
   return [card, update];

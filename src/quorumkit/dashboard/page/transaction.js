@@ -1,12 +1,30 @@
 // Page of a transaction: its call, its outcome, and the reason if it failed.
 
 import { el } from "./dom.js";
-import { ask, live } from "./live.js";
-import { addressLink, badge, blockLink, decoded, facts, heading, isHidden, load, parties, raw } from "./details.js";
-import { count, ether, number, share, short } from "./format.js";
+import { ask } from "./live.js";
+import {
+  addressLink, badge, blockLink, decoded, facts, heading, isHidden, load, nodeLinks, parties, problem, raw, transactionLink,
+} from "./details.js";
+import { count, date, ether, number, share, short } from "./format.js";
+
+const PAUSE = 1500; // ms between two requests for a transaction that is in no block
+
+// The state of a transaction that is in no block. Nodes of other engines and earlier releases report none.
+function waiting(status) {
+  if (!status) return badge("fair", "pending");
+  const reason = status.reason ? ` ${status.reason}` : "";
+  if (status.state === "dropped") return [badge("bad", "dropped"), reason];
+  if (status.state !== "waiting") return [badge("fair", "pending"), reason];
+  return [badge("fair", "waiting"), ` The sender's transaction with nonce ${number(status.waits_for_nonce)} must come first.`, reason];
+}
+
+const statusFacts = (status) => [
+  ["Replaced by", status?.replaced_by && transactionLink(status.replaced_by)],
+  ["Accepted", status?.since && [`${date(status.since)} by `, nodeLinks([status.node])]],
+];
 
 function outcome(transaction) {
-  if (transaction.block === null) return badge("fair", "pending");
+  if (transaction.block === null) return waiting(transaction.status);
   if (isHidden(transaction)) return [badge("off", "private"), " Only its parties know the call and its result."];
   if (transaction.ok === null) return null;
   return transaction.ok ? badge("good", "succeeded") : [badge("bad", "failed"), ` ${transaction.failure}`];
@@ -25,52 +43,77 @@ function log(each, at) {
     each.event ? decoded(each.event) : raw(`${topics}\ndata: ${each.data}`));
 }
 
-export function showTransaction(place, id) {
-  let leave = load(place, ask("transaction", id), (transaction) => {
-    isWaiting = transaction.block === null;
-    const { to, created } = transaction;
-    const logs = transaction.logs || [];
-    return [
-      heading("Transaction", short(transaction.hash)),
-      facts([
-        ["Outcome", outcome(transaction)],
-        ["Block", transaction.block === null ? null : blockLink(transaction.block)],
-        ["From", addressLink(transaction.from, true)],
-        ["To", to ? addressLink(to, true) : null],
-        ["Created", created ? [addressLink(created, true), " (contract)"] : null],
-        ["Private to", parties(transaction.parties)],
-        ["Value", ether(transaction.value)],
-        ["Gas", gasUsed(transaction)],
-        ["Gas price", `${number(BigInt(transaction.gas_price))} wei`],
-        ["Nonce", number(transaction.nonce)],
-        ["Hash", el("code", {}, transaction.hash)],
-      ]),
-      transaction.data !== "0x" && el("h2", {}, to ? "Call" : "Creation code"),
-      transaction.call && decoded(transaction.call),
-      transaction.data !== "0x" &&
-        el("details", { open: !transaction.call && transaction.data_size < 500 },
-          el("summary", {}, `Data, ${count(transaction.data_size, "byte")}`), raw(transaction.data)),
-      to && transaction.data !== "0x" && !transaction.call &&
-        el("p", { class: "soft" }, "To decode this call, load the contract's ABI: quorumkit dashboard --abi FILE"),
-      logs.length > 0 && el("h2", {}, count(transaction.log_count, "log")),
-      logs.length > 0 && el("ol", { class: "logs" }, logs.map(log)),
-    ];
-  });
+// A transaction of which only its state is left.
+const gone = ({ hash, status }) => [
+  heading("Transaction", short(hash)),
+  facts([
+    ["Outcome", waiting(status)],
+    ...statusFacts(status),
+    ["From", status.from && addressLink(status.from, true)],
+    ["Hash", el("code", {}, hash)],
+  ]),
+];
 
-  // A pending transaction is queried again after each block.
-  let isWaiting = false;
-  const again = () => {
-    if (!isWaiting) return;
-    isWaiting = false;
-    leave();
-    stop();
-    const next = showTransaction(place, id);
-    leave = next;
-  };
-  const stop = () => live.removeEventListener("blocks", again);
-  live.addEventListener("blocks", again);
+function whole(transaction) {
+  const { to, created, carrier, signed_hash: signed } = transaction;
+  const logs = transaction.logs || [];
+  const isPrivate = transaction.parties !== null;
+  return [
+    heading(isPrivate ? "Private transaction" : "Transaction", short(signed || transaction.hash)),
+    facts([
+      ["Outcome", outcome(transaction)],
+      ...statusFacts(transaction.status),
+      ["Private to", parties(transaction.parties)],
+      ["Block", transaction.block === null ? null : blockLink(transaction.block)],
+      ["From", addressLink(transaction.from, true)],
+      ["Sent through", carrier && addressLink(carrier, true)],
+      ["To", to ? addressLink(to, true) : null],
+      ["Created", created ? [addressLink(created, true), " (contract)"] : null],
+      ["Value", ether(transaction.value)],
+      ["Gas", gasUsed(transaction)],
+      ["Gas price", `${number(BigInt(transaction.gas_price))} wei`],
+      ["Nonce", carrier ? null : number(transaction.nonce)],
+      ["Hash as signed", signed && el("code", {}, signed)],
+      [signed ? "Hash in the chain" : "Hash", el("code", {}, transaction.hash)],
+    ]),
+    transaction.data !== "0x" && el("h2", {}, to ? "Call" : "Creation code"),
+    transaction.call && decoded(transaction.call),
+    transaction.data !== "0x" &&
+      el("details", { open: !transaction.call && transaction.data_size < 500 },
+        el("summary", {}, `Data, ${count(transaction.data_size, "byte")}`), raw(transaction.data)),
+    to && transaction.data !== "0x" && !transaction.call &&
+      el("p", { class: "soft" }, "To decode this call, load the contract's ABI: quorumkit dashboard --abi FILE"),
+    logs.length > 0 && el("h2", {}, count(transaction.log_count, "log")),
+    logs.length > 0 && el("ol", { class: "logs" }, logs.map(log)),
+  ];
+}
+
+export function showTransaction(place, id) {
+  let [shown, timer, isLeft] = [null, 0, false];
+  const view = (transaction) => ("block" in transaction ? whole(transaction) : gone(transaction));
+
+  // Asks again while the transaction can still get into a block, also on a chain that makes none meanwhile.
+  function follow(transaction) {
+    shown = transaction;
+    const isOver = transaction.block ? true : transaction.status?.state === "dropped";
+    if (!isOver) timer = setTimeout(again, PAUSE);
+  }
+
+  async function again() {
+    const found = await ask("transaction", id).catch((error) => (error.isMissing ? error : shown));
+    if (isLeft) return;
+    if (found.isMissing) return place.replaceChildren(el("h1", {}, "Not found"), problem(found));
+    if (JSON.stringify(found) !== JSON.stringify(shown)) place.replaceChildren(...view(found).filter(Boolean));
+    follow(found);
+  }
+
+  const leave = load(place, ask("transaction", id), (transaction) => {
+    follow(transaction);
+    return view(transaction);
+  });
   return () => {
-    stop();
+    isLeft = true;
+    clearTimeout(timer);
     leave();
   };
 }

@@ -1,38 +1,39 @@
-"""Follows the nodes of a network directory, or at given URLs, and their pending votes.
+"""The nodes that the dashboard has in view, and their current statuses.
 
-With URLs, the node programs report their status, and the clients the rest. So the dashboard needs neither Docker nor
-kubectl, and can run as a container or pod next to the nodes.
+A directory's nodes are reached through the handle `Nodes`: all nodes of a network, or one member's own node. Nodes at
+given URLs come without the spec and the keys that the handle needs. Their node programs report the statuses, and their
+clients the rest, so the dashboard can run as a container or pod without Docker or kubectl.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import re
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any
+from urllib.parse import parse_qs, urlsplit
 
+from quorumkit.dashboard.changes import ChangeCounter
 from quorumkit.dashboard.health import IncidentLog
 from quorumkit.engines.base import ValidatorSet
 from quorumkit.errors import NotRunningError, QuorumkitError, RpcError
 from quorumkit.ethereum.rpc import HttpRpc, Rpc
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.directory import NetworkDirectory
-from quorumkit.model.node_status import NodeStatus
+from quorumkit.model.members import NO_ACCOUNT, Member
+from quorumkit.model.node_status import NodeStatus, names_by_key, without_private_details
 from quorumkit.model.spec import NetworkSpec
-from quorumkit.operations.network import find_node, statuses_of, watch_statuses
+from quorumkit.operations.network import statuses_of, watch_statuses
 from quorumkit.operations.validators import ValidatorOverview, load_validators, overview_from
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.platforms.remote import HealthClient, port_of
 from quorumkit.platforms.reservations import read_reservations
 from quorumkit.util.addresses import shown_urls
-
-# Current state of the nodes, independent of how the dashboard reaches them.
-
 
 RETRY_DELAY = 2.0
 """Seconds between checks of a network that does not run."""
@@ -50,8 +51,13 @@ class About:
     period: int | None
     """Seconds between blocks; None if blocks are made only for transactions."""
 
+    @property
+    def kind(self) -> str:
+        """The engine's kind."""
+        return self.engine.partition(" ")[0]
 
-class Nodes(ABC):
+
+class View(ABC):
     """State of a network's nodes, which `follow` keeps up to date."""
 
     def __init__(self) -> None:
@@ -62,6 +68,8 @@ class Nodes(ABC):
         """Error if the nodes' statuses are unknown."""
         self.is_partial = False
         """Whether the network may have nodes that are not in view."""
+        self.members: Sequence[Member] = ()
+        """All members, also those that are not in view; empty if only the statuses are known."""
         self._chain_validators = 0
 
     @property
@@ -89,9 +97,35 @@ class Nodes(ABC):
         """
 
     @property
+    def labels(self) -> dict[str, str]:
+        """The members' own names, such as `insurer`, by the names of their nodes."""
+        reported = {name: alias for status in self.statuses for name, alias in status.aliases.items()}
+        return reported | {member.name: member.alias for member in self.members if member.alias}
+
+    @property
+    def party_names(self) -> dict[str, str]:
+        """The names of all known nodes, by TM public key."""
+        members = {member.identity.tm_key: member.name for member in self.members if member.identity.tm_key}
+        return members | names_by_key(self.statuses)
+
+    @property
+    def account_names(self) -> dict[str, str]:
+        """The names of all known nodes, by account and by validator address, in lower case."""
+        addresses = {member.identity.account: member.name for member in self.members}
+        for status in self.statuses:
+            addresses |= dict.fromkeys((status.account, status.validator_address or ""), status.name)
+        return {address.lower(): name for address, name in addresses.items() if address not in ("", NO_ACCOUNT)}
+
+    @property
     def unseen_validators(self) -> int:
         """Number of the chain's validators that are not in view."""
         return max(0, self._chain_validators - sum(status.role == "validator" for status in self.statuses))
+
+    def node_called(self, text: str) -> str | None:
+        """Returns the name of the node that has this name, member's name or TM public key."""
+        names = {status.name for status in self.statuses} | {member.name for member in self.members}
+        by_label = {label: name for name, label in self.labels.items()}
+        return text.lower() if text.lower() in names else by_label.get(text.lower()) or self.party_names.get(text)
 
     def _take(self, statuses: Sequence[NodeStatus]) -> None:
         # Nodes read the validators from the chain. The node with the highest block has the current number.
@@ -115,7 +149,7 @@ POLL_INTERVAL = 1.0
 _TIMEOUT = 3.0  # seconds
 
 
-class NodesByUrl(Nodes):
+class UrlView(View):
     """Nodes that are reached by URLs."""
 
     def __init__(self, urls: Mapping[str, str]) -> None:
@@ -153,8 +187,7 @@ class NodesByUrl(Nodes):
         }
         if not sets:
             raise RpcError("no node reports the validators")
-        names = {(status.validator_address or status.account).lower(): status.name for status in self._known.values()}
-        return overview_from(self.about.consensus, sets, self.statuses, names)
+        return overview_from(self.about.consensus, sets, self.statuses, self.account_names)
 
     async def follow(self) -> None:
         async with HealthClient(timeout=_TIMEOUT) as programs, asyncio.TaskGroup() as tasks:
@@ -206,27 +239,27 @@ def merge_statuses(nodes: Sequence[tuple[str, NodeStatus | None, bool]]) -> list
     return sorted(statuses, key=lambda status: status.ordinal)
 
 
-# Follows the nodes of a network directory through stops, starts and changes of the spec.
-
-
 STOPPED_RETRY_DELAY = 0.2
 """Seconds until the first check after a network has stopped."""
 
 
-class LocalNodes(Nodes):
-    """Nodes of a network directory, reached through the platform."""
+class DirectoryView(View):
+    """The nodes of a directory, followed through stops, starts and changes of the spec."""
 
-    def __init__(self, directory: NetworkDirectory, only: Collection[str] | None = None) -> None:
-        """Opens the network. With `only`, just the nodes with these names are in view.
+    def __init__(self, directory: NetworkDirectory, only: Mapping[str, str] | None = None) -> None:
+        """Opens the network. With `only`, just these nodes are in view; it has their URLs by name. If the user has
+        given an API key for them, the dashboard shows what that key allows, and not all that their operator may see.
 
         Raises:
             QuorumkitError: the directory has no network, or its spec is invalid.
         """
         super().__init__()
-        self.is_partial = only is not None
         self._only = only
+        self._uses_key = only is not None and _has_key(only.values())
         self.directory = directory
         self.network = OpenNetwork(directory, directory.read_spec())
+        self.is_partial = only is not None or not self.network.controls_all
+        self._members_read = float("-inf")
 
     @property
     def spec(self) -> NetworkSpec:
@@ -245,7 +278,9 @@ class LocalNodes(Nodes):
         )
 
     async def connect(self, name: str) -> Rpc:
-        return await self.network.connect(find_node(self.network.plan, name))
+        if self._only and self._uses_key:
+            return HttpRpc(self._only[name], where=name)
+        return await self.network.connect(self.network.node(name))
 
     async def validator_overview(self) -> ValidatorOverview:
         return await load_validators(self.network)
@@ -273,7 +308,12 @@ class LocalNodes(Nodes):
             await asyncio.sleep(pause)
 
     def _take(self, statuses: Sequence[NodeStatus]) -> None:
-        super()._take([status for status in statuses if self._only is None or status.name in self._only])
+        if time.monotonic() - self._members_read > RETRY_DELAY:  # a member's directory has them in files
+            self._members_read = time.monotonic()
+            with contextlib.suppress(QuorumkitError):  # the nodes have not agreed on a genesis yet
+                self.members = self.network.members
+        statuses = [status for status in statuses if self._only is None or status.name in self._only]
+        super()._take([*map(without_private_details, statuses)] if self._uses_key else statuses)
 
     def _stamp(self) -> object:
         """Returns a value that changes when the spec is written, or when nodes are added or removed."""
@@ -283,10 +323,15 @@ class LocalNodes(Nodes):
             return None
 
 
+def _has_key(urls: Iterable[str]) -> bool:
+    in_url = any("key" in parse_qs(urlsplit(url).query) for url in urls)
+    return in_url or bool(os.environ.get("QUORUMKIT_API_KEY", "").strip())
+
+
 _ON_THIS_MACHINE = re.compile(r"https?://(127\.0\.0\.1|localhost):")
 
 
-def local_nodes_at(urls: Sequence[str], directory: NetworkDirectory) -> LocalNodes | None:
+def local_view_at(urls: Sequence[str], directory: NetworkDirectory) -> DirectoryView | None:
     """Returns the nodes with these JSON-RPC URLs, if they belong to the network in `directory`, or to another network
     of this user on this machine."""
     if all(_ON_THIS_MACHINE.match(url) for url in urls):
@@ -294,81 +339,5 @@ def local_nodes_at(urls: Sequence[str], directory: NetworkDirectory) -> LocalNod
             with contextlib.suppress(QuorumkitError, OSError):
                 names = {port_of(node.endpoints.rpc_url): node.name for node in candidate.load().nodes}
                 if all(port_of(url) in names for url in urls):
-                    return LocalNodes(candidate, only={names[port_of(url)] for url in urls})
+                    return DirectoryView(candidate, only={names[port_of(url)]: url for url in urls})
     return None
-
-
-# Follows pending votes about validators.
-
-
-VOTES_INTERVAL = 3.0
-"""Minimum seconds between requests for votes."""
-
-_SHARE = 50
-"""Pause between requests, as a multiple of their duration, as containers need a slow command for each. Failed requests
-do not count, as they may have waited for a starting node."""
-
-
-class Votes:
-    """Pending votes, updated by `follow`."""
-
-    def __init__(self, nodes: Nodes) -> None:
-        self._nodes = nodes
-        self._changes = nodes.changes
-        self.current: dict[str, Any] | None = None
-        """Result of `summary`; None if no node answers."""
-
-    async def follow(self) -> None:
-        """Updates the votes until it is cancelled."""
-        seen = -1
-        while True:
-            await self._changes.after(seen)
-            seen, began = self._changes.count, time.monotonic()
-            current = await self._look()
-            if current != self.current:
-                self.current = current
-                self._changes.notify()
-            took = time.monotonic() - began if current else 0.0
-            await asyncio.sleep(max(VOTES_INTERVAL, _SHARE * took))
-
-    async def _look(self) -> dict[str, Any] | None:
-        try:
-            return summary(await self._nodes.validator_overview())
-        except QuorumkitError:
-            return None  # the network is stopped or starting
-
-
-def summary(validator_overview: ValidatorOverview) -> dict[str, Any]:
-    """Returns the votes in the page's format."""
-    return {
-        "validators": len(validator_overview.chain.validators),
-        "quorum": validator_overview.quorum,
-        "tolerated": validator_overview.tolerated,
-        "needed": validator_overview.chain.needed,
-        "pending": [
-            {"candidate": candidate, "admits": admits, "voters": voters}
-            for (candidate, admits), voters in validator_overview.pending_votes.items()
-        ],
-    }
-
-
-# Wakes all tasks that wait for changes.
-
-
-class ChangeCounter:
-    """Counts changes, so that a busy task notices later that it missed some. Needs no queues."""
-
-    def __init__(self) -> None:
-        self.count = 0
-        self._came = asyncio.Event()
-
-    def notify(self) -> None:
-        """Counts a change, and wakes waiting tasks."""
-        self.count += 1
-        self._came.set()
-        self._came = asyncio.Event()
-
-    async def after(self, count: int) -> None:
-        """Waits until the count is higher than `count`."""
-        while self.count <= count:
-            await self._came.wait()

@@ -1,0 +1,150 @@
+"""Reads a contract's events over the whole chain, in windows of blocks.
+
+`eth_getLogs` has no pages, but the nodes' log index makes it cheap for blocks without matches. So a window grows while
+it finds few events, and shrinks when it finds many or a node refuses it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from quorumkit.dashboard.clients import Clients
+from quorumkit.errors import RpcError
+from quorumkit.ethereum.rpc import UNAUTHORIZED, Client, expecting, quantity
+
+PAGE = 25
+"""Events in one page."""
+
+PAGE_TIME = 3.0
+"""Seconds after which a page is returned although it is not full, so that the viewer sees progress."""
+
+_FIRST_WINDOW, _MAX_WINDOW = 8, 2**17  # blocks
+_WINDOW_EVENTS = 2_000  # number of events that a window should have at most
+_WINDOW_TIME = 1.0  # seconds that a window should take at most
+
+Log = dict[str, Any]
+"""A log as in JSON-RPC."""
+
+
+@dataclass(frozen=True, order=True)
+class Position:
+    """The place of an event in the history of its contract."""
+
+    block: int
+    index: int
+    """Among the contract's events in that block. Nodes number private logs differently, so `logIndex` would not do."""
+
+
+@dataclass(frozen=True)
+class Event:
+    """A contract's log, and its place."""
+
+    position: Position
+    log: Log
+
+
+@dataclass(frozen=True)
+class Source:
+    """A node to read from, and its newest block. That of a denied party may be old."""
+
+    client: Client
+    head: int
+
+
+class History:
+    """The events of one contract, up to the block `head`. Create it with `history`."""
+
+    def __init__(self, address: str, sources: Sequence[Source]) -> None:
+        self._address = address
+        self._sources = sorted(sources, key=lambda source: -source.head)
+        self.head = self._sources[0].head
+
+    async def page(self, before: Position | None) -> tuple[list[Event], Position | None]:
+        """Returns the newest events before a position, the newest first, and the position for the next page, if any."""
+        found: list[Event] = []
+        deadline = time.monotonic() + PAGE_TIME
+        last = self.head if before is None else min(self.head, before.block - (before.index == 0))
+        async with contextlib.aclosing(self._windows(last, newest_first=True)) as windows:
+            async for first, events in windows:
+                found += [event for event in reversed(events) if before is None or event.position < before]
+                if len(found) > PAGE:
+                    return found[:PAGE], found[PAGE - 1].position
+                if first > 0 and time.monotonic() > deadline:
+                    return found, Position(first, 0)
+        return found, None
+
+    async def all(self) -> AsyncGenerator[list[Event]]:
+        """Yields all events in portions, the oldest first."""
+        async with contextlib.aclosing(self._windows(self.head, newest_first=False)) as windows:
+            async for _, events in windows:
+                yield events
+
+    async def add_times(self, events: Sequence[Event]) -> None:
+        """Sets `blockTimestamp` in the logs of clients that do not report it."""
+        times: dict[str, str] = {}
+        for log in (event.log for event in events if not event.log.get("blockTimestamp")):
+            if (number := log["blockNumber"]) not in times:
+                with expecting("eth_getBlockByNumber"):
+                    block = await self._sources[0].client.call("eth_getBlockByNumber", number, False)
+                    times[number] = block["timestamp"]
+            log["blockTimestamp"] = times[number]
+
+    async def _windows(self, high: int, *, newest_first: bool) -> AsyncGenerator[tuple[int, list[Event]]]:
+        """Yields the first block and the events of each window, until the blocks from 0 to `high` are covered."""
+        low, size = 0, _FIRST_WINDOW
+        while low <= high:
+            first, last = (max(low, high - size + 1), high) if newest_first else (low, min(high, low + size - 1))
+            began = time.monotonic()
+            try:
+                events = await self._read(first, last)
+            except RpcError as error:
+                if first == last or error.code == UNAUTHORIZED:
+                    raise
+                size = max(1, (last - first + 1) // 8)
+                continue
+            load = max(len(events) / _WINDOW_EVENTS, (time.monotonic() - began) / _WINDOW_TIME)
+            size = min(_MAX_WINDOW, size * 4) if load < 1 / 4 else max(1, int(size / load))
+            low, high = (low, first - 1) if newest_first else (last + 1, high)
+            yield first, events
+
+    async def _read(self, first: int, last: int) -> list[Event]:
+        """Returns the events of some blocks. A party has only those of the time in which it was a party, so each
+        transaction's events come from the first source that has any."""
+        query = {"address": self._address, "fromBlock": hex(first)}
+        sources = [source for source in self._sources if source.head >= first]
+        answers = await asyncio.gather(
+            *(each.client.call("eth_getLogs", query | {"toBlock": hex(min(last, each.head))}) for each in sources)
+        )
+        by_transaction: dict[tuple[int, int], list[Log]] = {}
+        with expecting("eth_getLogs"):
+            for logs in answers:
+                own: dict[tuple[int, int], list[Log]] = {}
+                for log in logs:
+                    own.setdefault((int(log["blockNumber"], 16), int(log["transactionIndex"], 16)), []).append(log)
+                by_transaction = own | by_transaction
+        events: list[Event] = []
+        for (block, _), logs in sorted(by_transaction.items()):
+            start = events[-1].position.index + 1 if events and events[-1].position.block == block else 0
+            events += [Event(Position(block, index), log) for index, log in enumerate(logs, start)]
+        return events
+
+
+@contextlib.asynccontextmanager
+async def history(clients: Clients, address: str, holders: Sequence[str]) -> AsyncIterator[History]:
+    """Opens a contract's history. `holders` are the nodes that have a private contract; none for a public one.
+
+    Raises:
+        RpcError: a node does not answer.
+    """
+    async with contextlib.AsyncExitStack() as stack:
+
+        async def source(name: str) -> Source:
+            client = await stack.enter_async_context(clients.alone(name))
+            return Source(client, quantity(await client.call("eth_blockNumber"), "eth_blockNumber", name))
+
+        yield History(address, [await source(name) for name in holders or [await clients.answering()]])
