@@ -13,7 +13,7 @@ import pytest
 from quorumkit.ethereum.contracts import MARK, MARK_SLOT
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.spec_file import parse_spec
-from quorumkit.operations import private
+from quorumkit.operations import private, voting
 from quorumkit.operations.create import generate
 from quorumkit.util.reporting import silent
 from support.fake_platform import FakeNetwork
@@ -32,6 +32,7 @@ class FakeParties:
         monkeypatch.chdir(path)
         monkeypatch.delenv("QUORUMKIT_NODE_DIR", raising=False)
         monkeypatch.setattr(private, "_POLL_INTERVAL", 0.001)
+        monkeypatch.setattr(voting, "_POLL", 0.001)
         monkeypatch.setattr(private, "_RETRY_DELAY", 0.001)
         self.keys = {node.name: str(node.identity.tm_key) for node in self.network.plan.nodes}
         self.members = [_member(key, name) for name, key in self.keys.items()]

@@ -7,24 +7,30 @@ from __future__ import annotations
 
 import asyncio
 import json
+from collections import Counter
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
-from quorumkit.engines.bft import rules_client, rules_contract, validator_contract
-from quorumkit.engines.bft.cometbft_files import VALIDATOR, light_urls
+import pytest
+
+from quorumkit.engines.bft import driver, expulsions, rules_client, rules_contract, validator_contract
+from quorumkit.engines.bft.cometbft_files import VALIDATOR, light_urls, validator_address
 from quorumkit.engines.bft.driver import BftDriver
 from quorumkit.engines.bft.light_client import Height
 from quorumkit.engines.node_files import record_of
-from quorumkit.errors import RpcError
+from quorumkit.errors import NotRunningError, RpcError
 from quorumkit.model.network import plan
 from quorumkit.model.rules import AMSTERDAM
 from quorumkit.model.spec_file import parse_spec
+from quorumkit.node.methods import voting_methods
 from quorumkit.node.rules import rules_methods
-from quorumkit.operations import rules
-from quorumkit.operations.rules_votes import Voters
+from quorumkit.operations import rules, voting
 from support.evm import Evm
+from support.fake_platform import FakeNetwork
 from support.rules import rules_account
 from support.samples import bft_addresses, planned
+from support.voting_chain import operator_of
 
 RULES = rules_contract.address(1337)
 _NOBODY = "0x" + "00" * 20
@@ -33,7 +39,7 @@ _NOBODY = "0x" + "00" * 20
 class RulesNetwork:
     """Tests may change the public attributes at any time."""
 
-    def __init__(self, monkeypatch, validators=4, observers=0):
+    def __init__(self, monkeypatch, validators=4, observers=0, directory=Path()):
         spec = parse_spec({"name": "bank", "nodes": {"validators": validators, "observers": observers}})
         identities = [node.identity for node in planned(spec).nodes]
         self.plan = plan(spec, identities, bft_addresses(spec)([]))
@@ -62,7 +68,23 @@ class RulesNetwork:
         self._statuses = []
         self._outcomes = {}
         """Results of calls since the last transaction, as py-evm is slow."""
-        self._methods = rules_methods(lambda name: SimpleNamespace(record=self.records[name], directory=Path(name)))
+
+        def node_of(name):
+            return SimpleNamespace(record=self.records[name], directory=directory / name)
+
+        self._methods = rules_methods(node_of) | voting_methods(node_of)
+        self.behind = {}
+        """Blocks that nodes lack, as they tell their peers."""
+        self.network = FakeNetwork(self.plan, running=True)
+        self.network.call = self.call
+        self.expulsions = {}
+        """The part of each node's program that carries out expulsions, after `follow_expulsions`."""
+        self.connected = set()
+        """Ids of the peers that every node's CometBFT is connected to."""
+        self.restarted = []
+        self._seats = {}
+        """The answer of the validator contract at each earlier block, if it differs from the next one."""
+        self.network.clients = {name: partial(_Client, self, name) for name in self.records}
 
         async def connect(_, directory, record):
             return _Geth(self, record.name)
@@ -71,18 +93,48 @@ class RulesNetwork:
         monkeypatch.setattr(rules_client, "send_as_node", self._send)
         monkeypatch.setattr(rules_client, "peer_heights", self._peer_heights)
         monkeypatch.setattr(rules, "time", SimpleNamespace(time=lambda: self.now))
-        monkeypatch.setattr(rules, "asyncio", SimpleNamespace(**vars(asyncio) | {"sleep": self._sleep}))
+        monkeypatch.setattr(rules, "until", self._until)
+        monkeypatch.setattr(voting, "_POLL", 0)
+        monkeypatch.setattr(rules_client, "own_height", self._own_height)
+        monkeypatch.setattr(driver, "send_as_node", self._send)
+        monkeypatch.setattr(expulsions, "asyncio", SimpleNamespace(sleep=lambda _: asyncio.sleep(0)))
+        monkeypatch.setattr(driver, "_since", self._since)
+        monkeypatch.setattr(driver, "_who_signed", self._who_signed)
 
     def voters(self, *names):
-        """Returns what a command sees that can reach these nodes; by default all."""
-        return Voters({name: self.accounts[name] for name in names or self.accounts}, self.call)
+        """Returns the handle of the operator of these nodes; by default of all."""
+        self.network.put({name: "stopped" if name in self.stopped else "running" for name in self.records})
+        return operator_of(self.network, *names)
+
+    def follow_expulsions(self):
+        """Lets the nodes carry out expulsions, one step at each block that a command waits for."""
+
+        async def net_info(_):
+            return {"peers": [{"node_info": {"id": each}} for each in self.connected]}
+
+        for name, record in self.records.items():
+            report = SimpleNamespace(
+                publish=self.network.figures.setdefault(name, {}).__setitem__,
+                log=lambda level, text: pytest.fail(text),
+                refuse=lambda _, name=name: self.restarted.append(name),
+            )
+            self.expulsions[name] = expulsions.Expulsions(Path(name), record, report, SimpleNamespace(call=net_info))
+
+    async def let_nodes_act(self):
+        self.new_block()
+        for name in [name for name in self.expulsions if name not in self.stopped]:
+            rpc = _Geth(self, name)
+            vote_out = partial(driver.propose, rpc, Path(name), self.records[name], keys={}, admits=False)
+            await self.expulsions[name].look(rpc, vote_out)
 
     def change(self, name, **fields):
         self.records[name] = self.records[name].model_copy(update=fields)
 
     async def call(self, name, method, *params):
         if name in self.stopped:
-            raise RpcError(f"{name} does not run")
+            raise NotRunningError(f"{name} does not run")
+        if method not in self._methods:
+            raise RpcError(f"{name}: no such method")
         answer = json.loads(json.dumps(await self._methods[method](*json.loads(json.dumps(params)))))
         if method == "node_rules" and name in self.earlier_release:
             answer["features"].remove(AMSTERDAM)
@@ -97,14 +149,31 @@ class RulesNetwork:
         self.now += self.seconds_per_block
         self.evm.number, self.evm.timestamp = self.evm.number + 1, int(self.now)
 
-    async def _sleep(self, seconds):
-        if self.makes_empty_blocks:
-            self.new_block()
-        else:
-            self.now += seconds
-        await asyncio.sleep(0)
+    async def _until(self, look, every):
+        while not (found := await look()):
+            if self.makes_empty_blocks:
+                self.new_block()
+            else:
+                self.now += every
+            await asyncio.sleep(0)
+        return found
+
+    async def _own_height(self, directory):
+        return self.evm.number
+
+    async def _since(self, *_):
+        return {}
+
+    async def _who_signed(self, comet, blocks):
+        keys = [
+            each.identity.further_keys[VALIDATOR] for name, each in self.records.items() if name not in self.stopped
+        ]
+        signed = Counter(dict.fromkeys(map(validator_address, keys), blocks))
+        return signed, signed, blocks
 
     async def _send(self, rpc, directory, record, call):
+        if call["to"] == validator_contract.ADDRESS:
+            self._seats[self.evm.number] = self.evm.read(call["to"], validator_contract.validators_call())
         self.new_block()
         self.sent.append(call)
         self._outcomes.clear()
@@ -117,7 +186,9 @@ class RulesNetwork:
 
     async def _peer_heights(self, directory, record):
         return {
-            url: Height(self.evm.number, 1, has_amsterdam=is_current, can_idle=is_current)
+            url: Height(
+                self.evm.number - self.behind.get(peer.name, 0), 1, has_amsterdam=is_current, can_idle=is_current
+            )
             for peer, url in zip(record.peers, light_urls(record), strict=True)
             if peer.name not in self.stopped
             for is_current in [peer.name not in self.earlier_release]
@@ -157,7 +228,11 @@ class _Geth:
         config = {"chainId": 1337, **network.genesis_forks, **({"amsterdamTime": network.fork_time} if knows else {})}
         return {"protocols": {"eth": {"config": config}}}
 
-    def eth_call(self, call, _):
+    def eth_call(self, call, block):
+        if call["data"] == validator_contract.validators_call() and block.startswith("0x"):
+            for number, seats in self._network._seats.items():
+                if number >= int(block, 16):
+                    return seats
         if call["to"] == RULES and not self._network.is_deployed:
             return "0x"
         arguments, known = (call.get("from", _NOBODY), call["to"], call["data"]), self._network._outcomes
@@ -185,3 +260,13 @@ class _Geth:
 
     def eth_getTransactionReceipt(self, sent):
         return {"status": hex(self._network._statuses[int(sent, 16)]), "blockNumber": self.eth_blockNumber()}
+
+
+class _Client(_Geth):
+    """A node's JSON-RPC as commands see it. A block comes whenever a command waits for one."""
+
+    async def heads(self):
+        while True:
+            await self._network.let_nodes_act()
+            yield self._network.evm.number
+            await asyncio.sleep(0)

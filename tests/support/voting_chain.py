@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 from collections.abc import AsyncGenerator, Callable
+from dataclasses import replace
 from typing import Any, Self, cast
 
 from quorumkit.engines.base import Validator, ValidatorSet, Vote
@@ -11,6 +13,22 @@ from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import Rpc
 from quorumkit.model.consensus import consensus_of
 from support.fake_platform import FakeNetwork
+
+
+def operator_of(network: FakeNetwork, *names: str) -> FakeNetwork:
+    """Returns the same network as the operator of only these nodes sees it; without names, the network itself."""
+    if not names:
+        return network
+    seen = copy.copy(network)
+    seen.others = [
+        replace(member, own=False, alias=network.plan.aliases.get(member.name))
+        for member in network.members
+        if member.name not in names
+    ]
+    own = tuple(node for node in network.plan.nodes if node.name in names)
+    seen.plan = replace(network.plan, nodes=own)
+    seen.platform = seen
+    return seen
 
 
 class Chain:

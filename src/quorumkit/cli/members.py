@@ -9,18 +9,20 @@ from typing import TYPE_CHECKING
 import click
 
 from quorumkit.cli.invitations import invitations, invite, revoke
-from quorumkit.cli.options import ListByDefault, Seconds, directory_option, dry_run_option, json_option
+from quorumkit.cli.options import ListByDefault, Seconds, directory_option, dry_run_option, json_option, nodes_option
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table, warn
+from quorumkit.cli.votes import asks, confirm_final, end_if_open, report_parties, yes_option
 from quorumkit.ethereum.hashing import checksum_address
 from quorumkit.model.directory import NetworkDirectory
 
 if TYPE_CHECKING:
     from quorumkit.operations.validators import ValidatorOverview
+    from quorumkit.platforms.nodes import OpenNetwork
 
 
 @click.group()
 def members() -> None:
-    """Show which nodes may connect, and deny or allow them without a restart.
+    """Show the members, deny or allow a node, or expel a member by vote.
 
     A node accepts connections only from members of its network, which it identifies by their keys.
 
@@ -36,43 +38,77 @@ members.add_command(revoke)
 
 
 @members.command("list")
-@directory_option
+@nodes_option
 @json_option
-def list_(directory: NetworkDirectory, as_json: bool) -> None:
-    """Show the members, and which nodes are denied.
+def list_(nodes: OpenNetwork, as_json: bool) -> None:
+    """Show the members, and which nodes are denied or expelled.
 
     \b
     quorumkit members list
     """
-    from quorumkit.operations.network import load_network
+    from quorumkit.operations.peer_access import list_members
 
-    network = load_network(directory)
-    allowed = {node.name for node in network.plan.members}
-    statuses = asyncio.run(network.status())
+    found = asyncio.run(list_members(nodes))
     if as_json:
-        found = [
-            {
-                "name": status.name,
-                "allowed": status.name in allowed,
-                "role": status.role,
-                "peers": status.peers,
-                "enode": status.enode,
-            }
-            for status in statuses
-        ]
-        print_json({"network": network.spec.name, "members": found})
+        print_json({"network": nodes.spec.name, "members": [asdict(each) for each in found]})
         return
+    columns = ["NODE", "MEMBER", "IS", "ROLE", "PEERS", "ENODE"]
     rows = [
         [
-            status.name,
-            "allowed" if status.name in allowed else "denied",
-            status.role,
-            str(status.peers or 0),
-            status.enode,
+            each.name,
+            each.member or "-",
+            "expelled" if each.expelled else "allowed" if each.allowed else "denied",
+            each.role or "-",
+            str(each.peers or 0) if each.own else "-",
+            each.enode or "-",
         ]
-        for status in statuses
+        for each in found
     ]
-    print_table(["NODE", "IS", "ROLE", "PEERS", "ENODE"], rows)
+    if not any(each.member for each in found):
+        columns, *rows = ([row[0], *row[2:]] for row in (columns, *rows))
+    print_table(columns, rows)
+
+
+@members.command()
+@click.argument("name", metavar="MEMBER")
+@nodes_option
+@click.option("--force", is_flag=True, help="Continue even if too few other validators run for blocks.")
+@dry_run_option
+@yes_option
+@json_option
+def expel(name: str, nodes: OpenNetwork, force: bool, dry_run: bool, yes: bool, as_json: bool) -> None:
+    """Vote to expel a member for good. More than half of the validators decide.
+
+    The member stops being a validator, loses its roles, and is refused by every node, also by those that are away or
+    join later. The command then removes it from your private contracts. The exit code is 3 while the votes of other
+    validators or the approvals of other parties are missing; see `quorumkit votes`.
+
+    \b
+    quorumkit members expel node5
+    """
+    from quorumkit.operations import expulsion
+
+    label, notes = nodes.member(name).label, list[str]()
+    is_member = asyncio.run(expulsion.check_expulsion(nodes, name, force=force, notify=notes.append))
+    for note in [] if as_json else notes:
+        warn(note)
+    if dry_run:
+        if as_json:
+            print_json({"member": label, "expelled": not is_member, "effects": notes})
+        else:
+            print_line(f"would vote to expel {label}; there is no way back" if is_member else f"{label}: is expelled")
+        return
+    if is_member and asks(yes=yes, as_json=as_json):
+        confirm_final(f"expel {label}")
+    with ProgressLine(quiet=as_json) as progress:
+        result = asyncio.run(expulsion.expel(nodes, name, progress))
+    if as_json:
+        print_json(result.to_json() | {"effects": notes})
+    elif result.decision.passed:
+        print_done(f"{label}: expelled")
+        if result.keeps_seat and not is_member:
+            warn(expulsion.empty_seat(label))
+    end_if_open([result.decision], as_json=as_json, complete=report_parties(result.parties, as_json=as_json))
 
 
 @members.command()
@@ -84,7 +120,8 @@ def deny(name: str, directory: NetworkDirectory, dry_run: bool, as_json: bool) -
     """Deny a node: the other nodes disconnect it and refuse its connections.
 
     The others are not restarted, and the node stays denied after a restart. A validator must be voted out first.
-    The node's private contracts take no transactions while it is denied.
+    The node's private contracts take no transactions while it is denied. A member that has only its own node denies
+    for that node alone, which restarts; `quorumkit members expel` binds all nodes.
 
     \b
     quorumkit members deny node5
@@ -144,30 +181,28 @@ def validators() -> None:
 
 
 @validators.command("list")
-@directory_option
+@nodes_option
 @json_option
-def list_validators(directory: NetworkDirectory, as_json: bool) -> None:
+def list_validators(nodes: OpenNetwork, as_json: bool) -> None:
     """Show the current validators, how many of the last 100 blocks each proposed and signed, and pending votes.
 
     \b
     quorumkit validators
     quorumkit validators list --json
     """
-    from quorumkit.operations.network import load_network
     from quorumkit.operations.validators import LAST_BLOCKS, load_validators
 
-    network = load_network(directory)
-    validator_overview = asyncio.run(load_validators(network, blocks=LAST_BLOCKS))
+    validator_overview = asyncio.run(load_validators(nodes, blocks=LAST_BLOCKS))
     if as_json:
-        print_json({"network": network.spec.name, **validator_overview.to_json()})
+        print_json({"network": nodes.spec.name, **validator_overview.to_json()})
     else:
-        _show(network.spec.name, validator_overview)
+        _show(nodes.spec.name, validator_overview)
 
 
 def _command(name: str, about: str, *, admits: bool) -> click.Command:
     @click.command(name, help=about)
     @click.argument("names", metavar="NODE...", nargs=-1, required=True)
-    @directory_option
+    @nodes_option
     @click.option("--dry-run", is_flag=True, help="Only show the resulting validators, or why they are refused.")
     @click.option(
         "--force",
@@ -178,49 +213,52 @@ def _command(name: str, about: str, *, admits: bool) -> click.Command:
         "--timeout",
         type=Seconds(min=1),
         metavar="SECONDS",
-        help="How long to wait for each node's votes.  [default: by period and number of nodes]",
+        help="Wait this long for the votes of other operators, and exit with 1 if they do not come.",
     )
     @json_option
     def command(
         names: tuple[str, ...],
-        directory: NetworkDirectory,
+        nodes: OpenNetwork,
         dry_run: bool,
         force: bool,
         timeout: float | None,
         as_json: bool,
     ) -> None:
-        from quorumkit.operations.network import load_network
-        from quorumkit.operations.validators import candidate_of, change_validators, preview_change
+        from quorumkit.operations.validator_votes import change_validators
+        from quorumkit.operations.validators import candidate_of, preview_change
 
-        network = load_network(directory)
-        candidates = [candidate_of(network.plan, name, admits=admits) for name in names]
+        candidates = [candidate_of(nodes, name, admits=admits) for name in names]
         if dry_run:
-            before, after = asyncio.run(preview_change(network, candidates, admits=admits, force=force))
+            before, after = asyncio.run(preview_change(nodes, candidates, admits=admits, force=force))
             if as_json:
-                print_json({"network": network.spec.name, "before": before.to_json(), "after": after.to_json()})
+                print_json({"network": nodes.spec.name, "before": before.to_json(), "after": after.to_json()})
             else:
-                print_line(f"{network.spec.name}: now {_describe(before)}")
-                print_line(f"{network.spec.name}: afterwards {_describe(after)}")
+                print_line(f"{nodes.spec.name}: now {_describe(before)}")
+                print_line(f"{nodes.spec.name}: afterwards {_describe(after)}")
             return
         with ProgressLine(quiet=as_json) as progress:
             changes = asyncio.run(
-                change_validators(network, candidates, progress, admits=admits, force=force, timeout=timeout)
+                change_validators(
+                    nodes, candidates, progress, admits=admits, force=force, wait=bool(timeout), timeout=timeout
+                )
             )
         if as_json:
-            print_json({"network": network.spec.name, "changes": [change.to_json() for change in changes]})
+            print_json({"network": nodes.spec.name, "changes": [change.to_json() for change in changes]})
         else:
             for change in changes:
-                print_done(change.outcome)
+                if not change.open:
+                    print_done(change.outcome)
+        end_if_open([change.open for change in changes if change.open], as_json=as_json)
 
     return command
 
 
 @validators.command()
-@directory_option
+@nodes_option
 @click.option("--dry-run", is_flag=True, help="Only run the checks, and show which validators halt the chain.")
 @click.option("--force", is_flag=True, help="Skip the checks. The chain splits if a silent node has a newer block.")
 @json_option
-def resume(directory: NetworkDirectory, dry_run: bool, force: bool, as_json: bool) -> None:
+def resume(nodes: OpenNetwork, dry_run: bool, force: bool, as_json: bool) -> None:
     """Continue a chain that halts because validators lost the record of their last vote, or were restored.
 
     Such a validator does not vote at a height at which it may have voted before. This command checks that all
@@ -230,16 +268,14 @@ def resume(directory: NetworkDirectory, dry_run: bool, force: bool, as_json: boo
     \b
     quorumkit validators resume
     """
-    from quorumkit.operations.network import load_network
     from quorumkit.operations.resume import resume_validators
 
-    network = load_network(directory)
     with ProgressLine(quiet=as_json) as progress:
-        resumed = asyncio.run(resume_validators(network, progress, force=force, dry_run=dry_run))
+        resumed = asyncio.run(resume_validators(nodes, progress, force=force, dry_run=dry_run))
     if as_json:
-        print_json({"network": network.spec.name, "resumed": [asdict(each) for each in resumed]})
+        print_json({"network": nodes.spec.name, "resumed": [asdict(each) for each in resumed]})
     elif not resumed:
-        print_done(f"{network.spec.name}: no validator here halts the chain, so nothing was changed")
+        print_done(f"{nodes.spec.name}: no validator here halts the chain, so nothing was changed")
     elif dry_run:
         print_line(f"{', '.join(each.node for each in resumed)}: may vote again from height {resumed[0].height} on")
     else:
@@ -255,22 +291,20 @@ def _describe(validator_overview: ValidatorOverview) -> str:
 
 
 def _show(network: str, validator_overview: ValidatorOverview) -> None:
-    from quorumkit.operations.validators import in_order
+    from quorumkit.operations.voting import in_order
 
     chain = validator_overview.chain
     print_line(f"{network}: {_describe(validator_overview)}")
     rows = []
     for validator in sorted(chain.validators, key=lambda each: in_order(validator_overview.name_of(each.address))):
         name = validator_overview.names.get(validator.address)
-        state = (
-            validator_overview.states[name]
-            if name
-            else ("signs" if validator_overview.runs(validator.address) else "silent")
-        )
+        signs = "signs" if validator_overview.runs(validator.address) else "silent"
+        state = validator_overview.states.get(name or "", signs)
         since = "-" if validator.since is None else "the first block" if validator.since == 0 else str(validator.since)
         proposed = str(validator.proposed) if chain.blocks else "-"
         signed = "-" if validator.signed is None else str(validator.signed)
-        rows.append([name or "-", checksum_address(validator.address[2:]), state, since, proposed, signed])
+        label = validator_overview.name_of(validator.address) if name else "-"
+        rows.append([label, checksum_address(validator.address[2:]), state, since, proposed, signed])
     print_table(["NODE", "ADDRESS", "STATE", "SINCE", "PROPOSED", "SIGNED"], rows)
     if chain.blocks:
         print_line(f"proposed and signed: of the last {chain.blocks} blocks")
@@ -283,8 +317,8 @@ validators.add_command(
     _command(
         "add",
         "Vote nodes in as validators, and wait until they validate and blocks continue.\n\n"
-        "Each must be running and in sync. Only as many validators vote as needed; if the vote fails, the votes are "
-        "withdrawn. Refused without --force if blocks might stop.\n\n"
+        "Each must be running and in sync. Only as many validators vote as needed. If the votes of other operators "
+        "are missing, the vote stays open and the exit code is 3. Refused without --force if blocks might stop.\n\n"
         "\b\nquorumkit validators add node5\nquorumkit validators add node5 node6 --dry-run",
         admits=True,
     )
@@ -296,7 +330,8 @@ validators.add_command(
         "remove",
         "Vote validators out, and wait until they are removed and blocks continue.\n\n"
         "Their nodes continue as observers. If a validator's node is gone, give its address. Refused without --force "
-        "if too few of the remaining validators are running, or if none of them could fail afterwards.\n\n"
+        "if too few of the remaining validators are running, or if none of them could fail afterwards. The exit code "
+        "is 3 while the votes of other operators are missing.\n\n"
         "\b\nquorumkit validators remove node5\nquorumkit validators remove 0x5aae…",
         admits=False,
     )

@@ -5,23 +5,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from datetime import datetime
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from quorumkit.cli.options import (
-    ListByDefault,
-    WholeDuration,
-    WholeRange,
-    directory_option,
-    json_option,
-    through_option,
-)
+from quorumkit.cli.options import ListByDefault, WholeDuration, WholeRange, dry_run_option, json_option, nodes_option
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line
-from quorumkit.cli.permissions import open_voters
+from quorumkit.cli.votes import asks, confirm_final, end_if_open, outcome_json, yes_option
 from quorumkit.errors import UsageError
-from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.rules import (
     AMSTERDAM,
     EMPTY_BLOCK_PERIOD,
@@ -30,11 +21,13 @@ from quorumkit.model.rules import (
     GAS_LIMITS,
     LAST_TIME,
     RulesState,
+    describe_vote,
     format_time,
 )
 
 if TYPE_CHECKING:
-    from quorumkit.operations.rules_votes import Voters
+    from quorumkit.platforms.handle import Nodes
+    from quorumkit.platforms.nodes import OpenNetwork
 
 
 class _Time(click.ParamType):  # type: ignore[type-arg]
@@ -66,18 +59,18 @@ def rules() -> None:
 
 
 @rules.command("list")
-@through_option
-@directory_option
+@nodes_option
 @json_option
-def list_(through: Path | None, directory: NetworkDirectory, as_json: bool) -> None:
+def list_(nodes: OpenNetwork, as_json: bool) -> None:
     """Show the fork, the gas limit, and open votes.
 
     \b
     quorumkit rules
     """
-    voters = open_voters(directory, through)
-    state = asyncio.run(voters.state())
-    shown = _as_json(voters, state)
+    from quorumkit.operations.rules_votes import current_rules
+
+    state = asyncio.run(current_rules(nodes))
+    shown = _as_json(nodes, state)
     if as_json:
         print_json(shown)
         return
@@ -106,8 +99,9 @@ def list_(through: Path | None, directory: NetworkDirectory, as_json: bool) -> N
     type=WholeDuration("s", WholeRange(0, EMPTY_BLOCK_PERIODS[-1])),
     help="Time between blocks while there are no transactions, such as 60s; 0 for a block in every period.",
 )
-@through_option
-@directory_option
+@nodes_option
+@dry_run_option
+@yes_option
 @json_option
 def set_(
     *,
@@ -115,16 +109,17 @@ def set_(
     at: int | None,
     gas_limit: int | None,
     empty_block_period: int | None,
-    through: Path | None,
-    directory: NetworkDirectory,
+    nodes: OpenNetwork,
+    dry_run: bool,
+    yes: bool,
     as_json: bool,
 ) -> None:
     """Vote for the next fork, another gas limit, or a period for empty blocks.
 
-    More than half of the validators must vote for the same.
+    More than half of the validators must vote for the same. A fork cannot be undone, so the command asks on a terminal.
     For a fork, the nodes restart one after the other; another vote can move its time until it has begun. The gas limit
     moves by up to 1/1024 with each block, so twice or half the limit takes about 710 blocks. If the votes of other
-    operators' validators are needed, the exit code is 3; they run the same command.
+    operators' validators are needed, the exit code is 3; see `quorumkit votes`.
 
     \b
     quorumkit rules set --fork amsterdam
@@ -132,7 +127,7 @@ def set_(
     quorumkit rules set --gas-limit 2000000000
     quorumkit rules set --empty-block-period 60s
     """
-    from quorumkit.operations.rules import set_empty_block_period, set_fork, set_gas_limit
+    from quorumkit.operations.rules import plan_fork, set_empty_block_period, set_fork, set_gas_limit
 
     if [fork, gas_limit, empty_block_period].count(None) != 2:
         raise UsageError(
@@ -140,26 +135,30 @@ def set_(
         )
     if at is not None and fork is None:
         raise UsageError("--at is the time of a fork", hint="other changes begin as soon as their vote passes")
-    voters = open_voters(directory, through)
+    subject: str | None
     with ProgressLine(quiet=as_json) as progress:
         if gas_limit is not None:
-            change, describe = set_gas_limit(voters, gas_limit, progress), _describe_gas_limit
+            subject, describe = describe_vote(GAS_LIMIT, gas_limit), _describe_gas_limit
+            change = set_gas_limit(nodes, gas_limit, progress, dry_run=dry_run)
         elif empty_block_period is not None:
-            change, describe = set_empty_block_period(voters, empty_block_period, progress), _describe_empty_blocks
+            subject, describe = describe_vote(EMPTY_BLOCK_PERIOD, empty_block_period), _describe_empty_blocks
+            change = set_empty_block_period(nodes, empty_block_period, progress, dry_run=dry_run)
         else:
-            change, describe = set_fork(voters, at, progress), _describe_fork
+            is_asked, describe = not dry_run and asks(yes=yes, as_json=as_json), _describe_fork
+            fork_time = asyncio.run(plan_fork(nodes, at)) if dry_run or is_asked else None
+            subject = describe_vote(AMSTERDAM, fork_time) if fork_time else None
+            if subject and is_asked:
+                confirm_final(subject)
+            change = set_fork(nodes, at, progress, dry_run=dry_run)
         outcome = asyncio.run(change)
     if as_json:
-        print_json({"passed": outcome.passed, "voted": outcome.voted, **_as_json(voters, outcome.state)})
+        result = {"would_vote_to": subject} if dry_run else outcome_json(outcome)
+        print_json(result | _as_json(nodes, outcome.state))
+    elif dry_run and subject:
+        print_line(f"would vote to {subject}{'; there is no way back' if fork else ''}")
     elif outcome.passed:
         print_done(describe(outcome.state))
-    else:
-        print_line(
-            f"{', '.join(outcome.voted)} voted; the change needs the votes of {outcome.state.needed} validators, "
-            "whose operators run the same command"
-        )
-    if not outcome.passed:
-        raise click.exceptions.Exit(3)
+    end_if_open(outcome.decisions, as_json=as_json)
 
 
 def _describe_fork(state: RulesState) -> str:
@@ -180,13 +179,15 @@ def _describe_empty_blocks(state: RulesState) -> str:
     return f"empty blocks: every {state.empty_block_period or state.period:g} s"
 
 
-def _as_json(voters: Voters, state: RulesState) -> dict[str, Any]:
-    nodes = {account: name for name, account in voters.accounts.items()}
+def _as_json(nodes: Nodes, state: RulesState) -> dict[str, Any]:
+    from quorumkit.operations.rules_votes import labels_by_account
+
+    labels = labels_by_account(nodes)
     votes: dict[str, dict[int, list[str]]] = {GAS_LIMIT: {}, AMSTERDAM: {}, EMPTY_BLOCK_PERIOD: {}}
     for vote in state.votes:
         is_void = vote.name == AMSTERDAM and (state.fork == AMSTERDAM or vote.value <= state.time)
-        if vote.name in votes and not is_void:
-            votes[vote.name].setdefault(vote.value, []).append(nodes.get(vote.voter, vote.voter))
+        if vote.name in votes and not is_void and not state.is_in_effect(vote.name, vote.value):
+            votes[vote.name].setdefault(vote.value, []).append(labels.get(vote.voter, vote.voter))
     return {
         "block": state.block,
         "fork": state.fork,

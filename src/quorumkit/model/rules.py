@@ -2,12 +2,23 @@
 
 from __future__ import annotations
 
+import re
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from datetime import UTC, datetime
 from typing import Any
 
+from quorumkit.ethereum.hashing import keccak256
+
 PERMISSIONS = "permissions"
 """The parameter that is 1 while consensus enforces the roles of accounts."""
+
+ADMIN = "admin:"
+"""The start of the name of a vote on an admin. The account follows; the value is 1 to add it, and 0 to remove it."""
+
+EXPELLED = "expelled"
+"""With a node's ordinal after it, the parameter that has the account of that member once it is expelled. Alone, the
+figure in a node's status with the ordinals of the members that the node refuses for that reason."""
 
 GAS_LIMIT = "gasLimit"
 """The parameter with the gas limit that blocks move towards."""
@@ -42,14 +53,53 @@ def empty_block_period(*, voted: int, configured: int, period: float) -> int | N
     return seconds if seconds > period else None
 
 
+def expelled_ordinal(name: str) -> int | None:
+    """Returns the ordinal of the member that a parameter expels; None for other parameters."""
+    match = re.fullmatch(rf"{EXPELLED}([1-9][0-9]*)", name)
+    return int(match[1]) if match else None
+
+
+def expelled_in(parameters: Mapping[str, int]) -> dict[int, str]:
+    """Returns the accounts of the expelled members, by ordinal."""
+    return {
+        ordinal: f"0x{value:040x}"
+        for name, value in parameters.items()
+        if (ordinal := expelled_ordinal(name)) and 0 < value < 2**160
+    }
+
+
+def enabling_value(admins: Sequence[str], accounts: Sequence[str]) -> int:
+    """Returns the value of a vote to enforce roles with these lists: the hash of their ABI encoding."""
+    first, second = ([len(each), *(int(account, 16) for account in each)] for each in (admins, accounts))
+    words = [2 * 32, (2 + len(first)) * 32, *first, *second]
+    return int.from_bytes(keccak256(b"".join(word.to_bytes(32) for word in words)))
+
+
+def describe_vote(name: str, value: int, label: Callable[[str], str] = str) -> str:
+    """Returns the words that continue "a vote to". `label` returns the name to show for an account."""
+    if name == PERMISSIONS:
+        return "enable permissions" if value else "disable permissions"
+    if name.startswith(ADMIN):
+        return f"{'add' if value else 'remove'} the admin {label(name.removeprefix(ADMIN))}"
+    if expelled_ordinal(name) and value:
+        return f"expel {label(f'0x{value:040x}')}"
+    if name == AMSTERDAM:
+        return f"move to {AMSTERDAM} at {format_time(value)}"
+    if name == EMPTY_BLOCK_PERIOD:
+        return f"make empty blocks every {value:,} s" if value > 1 else "make a block in every period"
+    return f"set {'the gas limit' if name == GAS_LIMIT else name} to {value:,}"
+
+
 @dataclass(frozen=True)
 class ForkSupport:
-    """Whether a node's release and client can follow the next fork."""
+    """Whether a node's release and client can follow the next fork, and how far its chain is."""
 
     node: str
     validator: str | None
     """The node's account, if the node is a validator."""
     has_fork: bool
+    behind: int | None = None
+    """Number of blocks that the node lacks, compared with the node that reports it. Earlier releases omit it."""
 
 
 @dataclass(frozen=True)
@@ -120,6 +170,31 @@ class RulesState:
     def has_permissions(self) -> bool:
         """Whether consensus enforces the roles."""
         return bool(self.parameters.get(PERMISSIONS))
+
+    @property
+    def admins(self) -> list[str]:
+        return [account for account, roles in self.roles.items() if "admin" in roles]
+
+    @property
+    def expelled(self) -> dict[int, str]:
+        """The accounts of the expelled members, by ordinal."""
+        return expelled_in(self.parameters)
+
+    def value_of(self, name: str) -> int:
+        """Returns the present value of a parameter, or of the name of a vote on an admin."""
+        return int(name.removeprefix(ADMIN) in self.admins) if name.startswith(ADMIN) else self.parameters.get(name, 0)
+
+    def is_in_effect(self, name: str, value: int) -> bool:
+        """Returns whether a vote would change nothing."""
+        return self.value_of(name) == (min(value, 1) if name == PERMISSIONS else value)
+
+    def heir_of(self, leaving: Collection[str], preferred: Sequence[str] = ()) -> str | None:
+        """Returns the validator that must become an admin before these accounts lose their roles; None if another admin
+        remains, or there is none. Without `preferred`, every node finds the same."""
+        if not self.admins or {*self.admins} - {*leaving}:
+            return None
+        staying = {*self.validators} - {*leaving}
+        return next((account for account in preferred if account in staying), min(staying, default=None))
 
     def to_json(self) -> dict[str, Any]:
         return asdict(self)

@@ -7,6 +7,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequen
 from typing import TYPE_CHECKING, Any
 
 from quorumkit.engines.base import VoteResumer, driver_of
+from quorumkit.node.declined import change_declined
 from quorumkit.node.node import Node
 from quorumkit.node.prepare import genesis_of
 
@@ -86,7 +87,12 @@ def voting_methods(node_of: Callable[[str], Node]) -> dict[str, Callable[..., Aw
         """See `Node.dismissed`."""
         node_of(name).dismissed()
 
+    async def declined(name: str, add: Sequence[str] = (), remove: Sequence[str] = ()) -> list[str]:
+        """See `change_declined`."""
+        return change_declined(node_of(name).directory, add, remove)
+
     return {
+        "node_declined": declined,
         "node_validators": validators,
         "node_propose": propose,
         "node_resume_voting": resume_voting,

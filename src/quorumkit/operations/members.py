@@ -16,7 +16,7 @@ from typing import Any
 from quorumkit.errors import CorruptFileError, NodeError, QuorumkitError, UsageError
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.directory import NetworkDirectory, locked, read_genesis_validators, write_nodes
-from quorumkit.model.network import Network, node_name, node_names
+from quorumkit.model.network import node_name, node_names
 from quorumkit.model.node_keys import PublicIdentity
 from quorumkit.model.node_record import RECORD_NAME, read_record
 from quorumkit.model.node_status import NodeStatus
@@ -25,21 +25,25 @@ from quorumkit.model.spec_sections import NodesSpec
 from quorumkit.operations.admission import rejoin_member_list, remove_from_member_list, wait_until_synced
 from quorumkit.operations.bootstrap import check_spec, start_exchange
 from quorumkit.operations.create import check_files, lost_nodes, write_network
-from quorumkit.operations.network import find_node, full_name, no_such_node, running_network
+from quorumkit.operations.network import full_name, no_such_node, running_network
+from quorumkit.operations.permissions import describe_handover, hand_over_roles, roles_of
 from quorumkit.operations.private_contracts import can_change_parties
 from quorumkit.operations.private_members import Notify, PartyUpdates, affected_contracts, ignore, update_parties
+from quorumkit.operations.rules_votes import rules_if_any
+from quorumkit.operations.validator_votes import change_validators
 from quorumkit.operations.validators import (
     WITNESSED,
     Candidate,
     ValidatorOverview,
     candidate_of,
-    change_validators,
     load_validators,
     preview_change,
     replacement_obstacle,
 )
 from quorumkit.operations.verify import always_parties
-from quorumkit.operations.waiting import SYNC_TIMEOUT, wait_for_statuses
+from quorumkit.operations.voting import Decision
+from quorumkit.operations.waiting import SYNC_TIMEOUT
+from quorumkit.platforms.handle import Nodes
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.files import private_directory
 from quorumkit.util.reporting import Progress
@@ -60,6 +64,8 @@ class RemovedNode:
     """Private contracts of which the node was a party."""
     parties: PartyUpdates = field(default_factory=PartyUpdates)
     """Changes of these contracts' parties."""
+    roles_left: str | None = None
+    """What is left to do about the roles of the node's account."""
 
     def to_json(self) -> dict[str, Any]:
         return vars(self) | {"parties": self.parties.to_json()}
@@ -126,7 +132,7 @@ async def remove_node(
     dry_run: bool = False,
     notify: Notify = ignore,
 ) -> RemovedNode:
-    """Removes a node permanently: votes a validator out, stops the node, keeps its directory, and removes it from its
+    """Removes a node permanently: takes its roles, votes it out, stops it, keeps its directory, and removes it from its
     peers' lists and from private contracts. `force` as with votes; `dry_run` only returns the expected result. If the
     nodes created their own keys, only the last observer can be removed, and its storage stays, so that the node can
     return with its identity.
@@ -172,7 +178,7 @@ async def _take_out(
     if directory.node(name).exists() or not lost_nodes(directory, remaining):
         check_change(directory, remaining)
     overview = await load_validators(network)
-    candidate = seated_candidate(network.plan, overview, name)
+    candidate = seated_candidate(network, overview, name)
     if candidate:
         await preview_change(network, [candidate], admits=False, force=force)
     affected = await affected_contracts(network, name)
@@ -184,15 +190,21 @@ async def _take_out(
             "until its parties are changed",
         )
     affected.announce("remove", directory.as_option, notify)
+    account, roles_left = [network.member(name).identity.account.lower()], None
+    if note := await describe_handover(network, name, replaced=False):
+        notify(note)
     if not dry_run:
+        roles_left = await hand_over_roles(network, account, None, progress)  # first, as the node may be the only admin
         if candidate:
-            await change_validators(network, [candidate], progress, admits=False, force=force, stay=False)
+            await change_validators(network, [candidate], progress, admits=False, force=force, wait=True, stay=False)
         _check_removable(directory, directory.read_spec(), name)
         await remove_from_member_list(network, name)
         await _detach(network, name, progress)
         with locked(directory):
             write_nodes(directory, without(directory.read_spec().nodes, ordinal))
-    result = RemovedNode(name, voted_out=candidate is not None, kept=None, contracts=affected.addresses)
+    result = RemovedNode(
+        name, voted_out=candidate is not None, kept=None, contracts=affected.addresses, roles_left=roles_left
+    )
     return result, _stopped(directory, overview)
 
 
@@ -241,7 +253,7 @@ async def apply_nodes(directory: NetworkDirectory, progress: Progress, *, replac
     await asyncio.to_thread(write_network, network, progress, replaced=replaced)
     await network.platform.start(None, progress)
     names = [node.name for node in network.plan.nodes if node.name != replaced]
-    await asyncio.gather(*(network.call(name, "node_reload", [name]) for name in names), return_exceptions=True)
+    await network.each(lambda name: network.call(name, "node_reload", [name]), names)
     return network
 
 
@@ -250,18 +262,15 @@ async def send_peer_access(
 ) -> dict[str, QuorumkitError]:
     """Tells nodes that created their own keys to allow or deny the node `name`. A node that is told about itself knows
     how the others treat it. Returns the errors by node."""
-    answers = await asyncio.gather(
-        *(network.call(each, "node_let_in", name, allowed) for each in names), return_exceptions=True
-    )
-    return {each: answer for each, answer in zip(names, answers, strict=True) if isinstance(answer, QuorumkitError)}
+    return (await network.each(lambda each: network.call(each, "node_let_in", name, allowed), names)).failures
 
 
 async def replace_lost(
     directory: NetworkDirectory, name: str, progress: Progress, *, dry_run: bool = False, notify: Notify = ignore
 ) -> RemovedNode:
     """Gives new keys to a node that lost its own, under its old name. If its old identity is a validator, votes the new
-    one in and then the old one out. The new key takes the old key's place in private contracts. Keeps what remains of
-    the directory. `dry_run` only returns the expected result.
+    one in and then the old one out. The new keys get the old ones' roles and places in private contracts. Keeps
+    what remains of the directory. `dry_run` only returns the expected result.
 
     Raises:
         UsageError: there is no such node, or it cannot be replaced.
@@ -279,12 +288,15 @@ async def replace_lost(
     # From its peers' records, if its own is lost.
     known = [node.identity for node in network.plan.nodes if node.name == name]
     former = {address_of(one).lower() for one in (*_former(directory, spec, name), *known)}
-    old = (former | ({address_of(present).lower()} if present else set())) & seated
+    former |= {address_of(present).lower()} if present else set()
+    old = former & seated
     affected = await affected_contracts(network, name)
     is_running = overview.states[name] == "running"
     # A killed command may have created the new keys already.
-    if present and (old - {address_of(present).lower()} or (is_running and affected.has_former_key)):
-        old.discard(address_of(present).lower())
+    earlier = former - {address_of(present).lower()} if present else former
+    is_unfinished = affected.has_former_key or roles_of(await rules_if_any(network), earlier)
+    if present and (earlier & seated or (is_running and is_unfinished)):
+        former, old = earlier, earlier & seated
         result = RemovedNode(name, bool(old), None, present.account, affected.addresses)
     elif is_running:
         raise NodeError(
@@ -298,6 +310,8 @@ async def replace_lost(
     check_replaceable(after_start(directory, overview), name, old)
     check_change(directory, spec, replaced=name)
     affected.announce("replace", directory.as_option, notify)
+    if note := await describe_handover(network, name, former, replaced=True):
+        notify(note)
     if dry_run:
         return result
     if result.account is None:
@@ -307,8 +321,11 @@ async def replace_lost(
     network = await apply_nodes(directory, progress, replaced=name)
     await _wait_for_started(network, _stopped(directory, overview) - {name})
     await replace_validator(network, name, old, progress)
-    account = find_node(network.plan, name).identity.account
-    return replace(result, account=account, parties=await update_parties(network, name, progress))
+    account = network.member(name).identity.account
+    roles_left = await hand_over_roles(network, former, account.lower(), progress)
+    return replace(
+        result, account=account, roles_left=roles_left, parties=await update_parties(network, name, progress)
+    )
 
 
 def _stopped(directory: NetworkDirectory, overview: ValidatorOverview) -> set[str]:
@@ -330,7 +347,7 @@ async def _wait_for_started(network: OpenNetwork, names: Collection[str]) -> Non
         return all(each.state in ("running", "failed", "removed") for each in statuses if each.name in names)
 
     if names:
-        await wait_for_statuses(network, have_settled, timeout=SYNC_TIMEOUT)
+        await network.until(have_settled, timeout=SYNC_TIMEOUT)
 
 
 def check_not_denied(directory: NetworkDirectory, spec: NetworkSpec, name: str) -> None:
@@ -355,18 +372,25 @@ def check_replaceable(overview: ValidatorOverview, name: str, old: Collection[st
         )
 
 
-async def replace_validator(network: OpenNetwork, name: str, old: Collection[str], progress: Progress) -> None:
-    """Waits until a node with new keys is in sync. If its `old` identities are validators, votes the new one in, and
-    then the old ones out; see `change_validators`."""
-    await wait_until_synced(network, name, progress)
+async def replace_validator(nodes: Nodes, name: str, old: Collection[str], progress: Progress) -> list[Decision]:
+    """Waits until an own node with new keys is in sync. If a node's `old` identities are validators, votes the new one
+    in, and then the old ones out; see `change_validators`. A member does not wait for the votes of others, and gets the
+    decisions that are still open."""
+    if nodes.controls_all:
+        await wait_until_synced(nodes, name, progress)
     if not old:
-        return
-    newcomer = candidate_of(network.plan, name, admits=True)
-    check_replaceable(await load_validators(network, blocks=WITNESSED), name, old)
-    await change_validators(network, [newcomer], progress, admits=True, force=True)
-    lost = [Candidate(f"{name}'s old identity", address) for address in old]
+        return []
+    newcomer = candidate_of(nodes, name, admits=True)
+    check_replaceable(await load_validators(nodes, blocks=WITNESSED), name, old)
+    lost = [Candidate(f"{newcomer.label}'s old identity", address) for address in old]
     # Remove the lost validators even if that lowers fault tolerance, as from four to three: nobody has their keys.
-    await change_validators(network, lost, progress, admits=False, force=True)
+    for candidates, admits in (([newcomer], True), (lost, False)):
+        changes = await change_validators(
+            nodes, candidates, progress, admits=admits, force=True, wait=nodes.controls_all
+        )
+        if waiting := [change.open for change in changes if change.open]:
+            return waiting
+    return []
 
 
 def without(nodes: NodesSpec, ordinal: int) -> NodesSpec:
@@ -379,7 +403,7 @@ def without(nodes: NodesSpec, ordinal: int) -> NodesSpec:
     return NodesSpec(validators=nodes.validators, observers=observers, removed=tuple(sorted(removed)), denied=denied)
 
 
-def seated_candidate(network: Network, validator_overview: ValidatorOverview, name: str) -> Candidate | None:
+def seated_candidate(network: Nodes, validator_overview: ValidatorOverview, name: str) -> Candidate | None:
     """Returns the node as a candidate for removal; None if it is not a validator.
 
     Raises:

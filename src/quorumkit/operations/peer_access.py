@@ -1,4 +1,4 @@
-"""Denies and allows nodes: `quorumkit members deny` and `allow`.
+"""Lists, denies and allows nodes: `quorumkit members list`, `deny` and `allow`.
 
 If one command created all keys, it writes the denied nodes to each node's files. Nodes that created their own keys
 are told one by one, and each follows its own operator.
@@ -7,31 +7,40 @@ are told one by one, and each follows its own operator.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from typing import Any
 
-from quorumkit.errors import NodeError, UsageError
+from quorumkit.errors import NodeError, QuorumkitError, UsageError
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.directory import NetworkDirectory, locked, write_nodes
+from quorumkit.model.members import NO_ACCOUNT, Member
 from quorumkit.model.network import node_names
-from quorumkit.model.node_record import unknown_to_first_release
+from quorumkit.model.node_record import read_record, unknown_to_first_release
 from quorumkit.model.node_status import NodeStatus
+from quorumkit.model.rules import EXPELLED
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.operations.admission import rejoin_member_list, remove_from_member_list, wait_until_synced
 from quorumkit.operations.members import after_start, apply_nodes, check_change, seated_candidate, send_peer_access
-from quorumkit.operations.network import find_node, running_network
+from quorumkit.operations.network import running_network
 from quorumkit.operations.private_members import Notify, affected_contracts, ignore
+from quorumkit.operations.rules_votes import rules_if_any
 from quorumkit.operations.validators import (
     START_VALIDATORS,
     ValidatorOverview,
+    address_of,
     halt_reason,
     load_validators,
 )
 from quorumkit.operations.verify import always_parties
-from quorumkit.operations.waiting import wait_until_status
+from quorumkit.operations.waiting import SYNC_TIMEOUT, wait_until_status
+from quorumkit.platforms.handle import Nodes
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import Progress
+from quorumkit.util.tasks import until
+
+_FILES_TIMEOUT = 30.0  # seconds for a node to write its files again
 
 
 @dataclass(frozen=True)
@@ -51,6 +60,43 @@ class AccessChange:
         return asdict(self)
 
 
+@dataclass(frozen=True)
+class MemberInfo:
+    """A line of `quorumkit members list`."""
+
+    name: str
+    member: str | None
+    own: bool
+    allowed: bool
+    expelled: bool
+    role: str | None
+    """None for another operator's node, if no node here can read the chain."""
+    peers: int | None
+    enode: str | None
+
+
+async def list_members(nodes: Nodes) -> list[MemberInfo]:
+    """Returns all members, with what this operator's nodes know about them."""
+    statuses = {status.name: status for status in await nodes.status()}
+    expelled = {ordinal for status in statuses.values() for ordinal in status.figures.get(EXPELLED) or ()}
+    enodes = {peer.name: str(peer.enode) for peer in nodes.plan.peers_of(nodes.plan.nodes[0])}
+    seats = None
+    if not nodes.controls_all:
+        with contextlib.suppress(QuorumkitError):  # the node is stopped
+            seats = (await load_validators(nodes)).chain.addresses
+
+    def describe(member: Member) -> MemberInfo:
+        is_expelled = member.ordinal in expelled and member.denied
+        known = member.name, member.alias, member.own, not member.denied, is_expelled
+        if status := statuses.get(member.name):
+            return MemberInfo(*known, status.role, status.peers, status.enode)
+        address = address_of(nodes, member)
+        role = None if seats is None or address == NO_ACCOUNT else "validator" if address in seats else "observer"
+        return MemberInfo(*known, role, None, enodes.get(member.name))
+
+    return [*map(describe, nodes.members)]
+
+
 async def set_peer_access(
     directory: NetworkDirectory,
     name: str,
@@ -58,10 +104,12 @@ async def set_peer_access(
     *,
     allowed: bool,
     dry_run: bool = False,
+    expelled: bool = False,
     notify: Notify = ignore,
 ) -> AccessChange:
     """Allows or denies a node's connections to the other nodes. The others keep running, and remember the change after
     a restart; the node itself is restarted, which ends its connections. `dry_run` only returns the expected result.
+    A member changes only what its own node does. `expelled` denies a node even if it still has a validator's seat.
 
     Raises:
         UsageError: there is no such node, it is a validator, or it cannot be denied.
@@ -71,16 +119,21 @@ async def set_peer_access(
     """
     spec = directory.read_spec()
     network = await running_network(directory, spec)
-    name = find_node(network.plan, name).name
+    member = network.member(name)
+    name = member.name
+    if allowed:
+        await _check_not_expelled(network, member)
     if not allowed and await asyncio.to_thread(network.platform.needs_first_format):
         raise unknown_to_first_release(f"{name}: members deny")
     overview = await load_validators(network)
-    is_validator = seated_candidate(network.plan, overview, name) is not None
+    is_validator = not expelled and seated_candidate(network, overview, name) is not None
     if not allowed and is_validator:
         raise UsageError(
-            f"{name} is a validator, and the others would miss its votes",
-            hint=f"vote it out first: quorumkit validators remove {name}{directory.as_option}",
+            f"{member.label} is a validator, and the others would miss its votes",
+            hint=f"vote it out first: quorumkit validators remove {member.label}{directory.as_option}",
         )
+    if not network.controls_all:
+        return await _set_as_member(network, member, allowed=allowed, dry_run=dry_run, notify=notify)
     ordinal = int(name.removeprefix("node"))
     is_written = (ordinal not in spec.nodes.denied) == allowed
     status = next(one for one in await network.status() if one.name == name)
@@ -105,15 +158,54 @@ async def set_peer_access(
     elif not already_applied:
         network = await apply_nodes(directory, progress)
     if not already_applied:
-        progress(f"restarting {name}")
-        if allowed:
-            await rejoin_member_list(network, name)
-        await network.platform.restart([name])
-        if allowed:
-            await wait_until_synced(network, name, progress)
-        else:
-            await wait_until_status(network, name, _is_out, "still connected")
+        await _restart(network, name, progress, allowed=allowed)
     return AccessChange(name, allowed, changed=not already_applied, untold=untold, contracts=contracts)
+
+
+async def _restart(network: OpenNetwork, name: str, progress: Progress, *, allowed: bool) -> None:
+    """Restarts a node that was allowed or denied, and waits for the effect."""
+    progress(f"restarting {name}")
+    if allowed:
+        await rejoin_member_list(network, name)
+    await network.platform.restart([name])
+    if allowed:
+        await wait_until_synced(network, name, progress)
+    else:
+        await wait_until_status(network, name, _is_out, "still connected")
+
+
+async def _check_not_expelled(nodes: Nodes, member: Member) -> None:
+    rules = await rules_if_any(nodes)
+    if rules and member.identity.account.lower() in rules.expelled.values():
+        raise UsageError(f"{member.label} was expelled, which is final", hint="it can join again with new keys")
+
+
+async def _set_as_member(
+    network: OpenNetwork, member: Member, *, allowed: bool, dry_run: bool, notify: Notify
+) -> AccessChange:
+    """Has a member's own node allow or deny another operator's node. A denial restarts the own node, as consensus
+    checks a peer only when it connects."""
+    if member.own:
+        raise UsageError(
+            f"{member.label} is the node in this directory, and only the other members can refuse it",
+            hint=f"to leave the network, stop it: quorumkit down{network.directory.as_argument}",
+        )
+    contracts = () if allowed else await _announce_denial(network, member.name, notify)
+    changed, own = member.denied == allowed, network.plan.nodes[0].name
+
+    async def has_new_peers() -> bool:
+        return all(peer.name != member.name for peer in read_record(network.directory.node(own)).peers)
+
+    if not dry_run:
+        for error in (await send_peer_access(network, [own], member.name, allowed=allowed)).values():
+            raise error
+        if changed and not allowed:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(_FILES_TIMEOUT):
+                    await until(has_new_peers)
+            await network.call(own, "node_restart", [own])
+            await network.until(lambda statuses: statuses[0].started, timeout=SYNC_TIMEOUT)
+    return AccessChange(member.label, allowed, changed, contracts=contracts)
 
 
 async def _announce_denial(network: OpenNetwork, name: str, notify: Notify) -> tuple[str, ...]:

@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
-from typing import Any, TypeVar
+from typing import Any
 
 from quorumkit.errors import NodeError, RpcError, UsageError, WaitTimeoutError
 from quorumkit.ethereum.accounts import FUNDING_GAS
@@ -23,6 +23,7 @@ from quorumkit.operations.private_contracts import (
     Overview,
     Party,
     PrivateNodes,
+    Proposal,
     keys_after,
     listed,
     load_overview,
@@ -38,15 +39,15 @@ from quorumkit.operations.senders import (
     wait_for_balance,
     when_ready,
 )
+from quorumkit.operations.voting import Motion, Tally, decide, short
 from quorumkit.platforms.nodes import OpenNetwork
-from quorumkit.util.reporting import Progress
+from quorumkit.util.reporting import Progress, silent
+from quorumkit.util.tasks import until
 
 TIMEOUT = 180.0
 """Seconds that the changes of one command may take."""
 _RETRY_DELAY = 0.5  # seconds
 _POLL_INTERVAL = 0.1  # seconds; a new party gets the state between two blocks, without a notification
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -238,7 +239,7 @@ async def change_parties(
         addresses = {contract.address for contract in contracts}
         for proposal in overview.pending:
             if proposal.state == "approved" and addresses & {*proposal.contracts}:
-                await _Approvals(nodes, proposal.address).wait_for_effect(proposal.after)
+                await PartyMotion(nodes, proposal.address, proposal.after).wait_for_effect()
     return changes
 
 
@@ -323,7 +324,7 @@ async def _propose_and_approve(nodes: PrivateNodes, step: Step) -> PartyChange:
         with expecting(step.proposer):
             address, transaction = with_checksum(answer["address"]), answer["transaction"]
         await _wait_for_success(nodes, step.proposer, transaction)
-        missing = await _Approvals(nodes, address).approve(step.voters)
+        missing = await PartyMotion(nodes, address, step.voters).approve_all()
     except NodeError:
         # Another command, or the transaction of a killed one, may have just made the same change.
         contracts = (await load_overview(nodes)).contracts
@@ -352,52 +353,79 @@ async def vote(
         )
     if proposal.state != "open" and approves != (proposal.state in ("approved", "done")):
         raise _ended(address, proposal.state)
-    voters = [party for party in {*proposal.before, *proposal.after} if party.membership == "member"]
     missing = tuple(party for party in proposal.missing if approves and party.key not in nodes.keys.values())
     change = PartyChange(proposal.contracts, proposal.before, proposal.after, missing, address)
     if dry_run or proposal.state not in ("open", "approved"):
         return change
     progress("voting")
     async with _time_limit(nodes):
-        await _fund(nodes, voters)
+        motion = PartyMotion.of(nodes, proposal)
         if approves:
-            return replace(change, missing=await _Approvals(nodes, address).approve(voters))
-        await _Approvals(nodes, address).decline(voters)
+            await _fund(nodes, [*{*proposal.before, *proposal.after}])
+            return replace(change, missing=await motion.approve_all())
+        await motion.decline(await motion.tally())
     return change
 
 
-class _Approvals:
-    """Casts the votes of the connected nodes on one change."""
+class PartyMotion(Motion):
+    """A proposed change of parties, which all parties that are members must approve."""
 
-    def __init__(self, nodes: PrivateNodes, address: str) -> None:
-        self._nodes = nodes
-        self._address = address
+    kind = "parties"
+    patience = TIMEOUT  # a node that has voted is never asked again
 
-    async def approve(self, voters: Sequence[Party]) -> tuple[Party, ...]:
-        """Returns the voters whose approvals are still missing; if there are none, the change is in effect."""
-        names = _connected(self._nodes, voters)
-        await _all(self._vote(name, approves=True) for name in names)
-        own = {self._nodes.keys[name] for name in names}
-        change = await self._wait(names[0], lambda change: change["state"] != "open" or not own & {*change["missing"]})
-        if change["state"] == "open":
-            return tuple(party for party in voters if party.key in change["missing"])
-        await self.wait_for_effect(voters)
-        return ()
+    def __init__(self, nodes: PrivateNodes, address: str, voters: Iterable[Party], subject: str = "") -> None:
+        own = {key: name for name, key in nodes.keys.items()}
+        self._voters = {own.get(party.key) or party.name or party.key: party for party in voters}
+        super().__init__(f"parties-{short(address)}", subject or "change the parties", self._party_label)
+        self._nodes, self._address = nodes, address
+        self._own = _connected(nodes, self._voters.values())
 
-    async def decline(self, voters: Sequence[Party]) -> None:
-        await self._vote(_connected(self._nodes, voters)[0], approves=False)
+    def _party_label(self, name: str) -> str:
+        return str(self._voters[name])
 
-    async def wait_for_effect(self, voters: Sequence[Party]) -> None:
-        """Waits until an approved change is done on all connected voters."""
-        for name in _connected(self._nodes, voters):
-            change = await self._wait(name, lambda change: change["state"] not in ("open", "approved"))
-            if change["state"] != "done":
-                raise _ended(self._address, change["state"])
+    @classmethod
+    def of(cls, nodes: PrivateNodes, proposal: Proposal) -> PartyMotion:
+        """Returns the motion of a change that a party has proposed."""
+        parties = dict.fromkeys([*proposal.before, *proposal.after])
+        voters = [party for party in parties if party.membership == "member"]
+        contracts = proposal.contracts[0] if len(proposal.contracts) == 1 else f"{len(proposal.contracts)} contracts"
+        subject = f"change the parties of {contracts} from {listed(proposal.before)} to {listed(proposal.after)}"
+        return cls(nodes, proposal.address, [*voters, *proposal.missing], subject)
 
-    async def _vote(self, name: str, *, approves: bool) -> None:
+    async def tally(self) -> Tally:
+        change = await self._wait(self._own[0], lambda _: True)
+        return self.tally_at(change["state"], change["missing"] or ())
+
+    def tally_at(self, state: str, missing: Collection[str]) -> Tally:
+        """Counts the votes on a change in that state, which lacks the approvals of these keys."""
+        if state in ("declined", "void"):
+            raise _ended(self._address, state)
+        approved = [name for name, party in self._voters.items() if party.key not in missing]
+        return Tally([*self._voters], approved, len(self._voters), self._own, passed=state != "open")
+
+    async def approve(self, name: str, *, approves: bool = True) -> None:
         if (await self._wait(name, lambda _: True))["state"] == "open":
             transaction = await _call(self._nodes, name, "quorumkit_votePartyChange", self._address, approves)
             await _wait_for_success(self._nodes, name, transaction)
+
+    async def decline(self, tally: Tally) -> None:
+        await _fund(self._nodes, [self._voters[tally.own[0]]])
+        await self.approve(tally.own[0], approves=False)
+
+    async def approve_all(self) -> tuple[Party, ...]:
+        """Approves for all connected voters. Returns the voters whose approvals are still missing; if there are none,
+        the change is in effect."""
+        decision = await decide(self, silent)
+        if decision.passed:
+            await self.wait_for_effect()
+        return tuple(party for party in self._voters.values() if str(party) in decision.missing)
+
+    async def wait_for_effect(self) -> None:
+        """Waits until an approved change is done on all connected voters."""
+        for name in self._own:
+            change = await self._wait(name, lambda change: change["state"] not in ("open", "approved"))
+            if change["state"] != "done":
+                raise _ended(self._address, change["state"])
 
     async def _wait(self, name: str, condition: Callable[[dict[str, Any]], bool]) -> dict[str, Any]:
         """Returns the change once the node knows it, and it meets the condition."""
@@ -409,7 +437,7 @@ class _Approvals:
                     (c for c in changes if c["address"].lower() == self._address.lower() and condition(c)), None
                 )
 
-        return await poll(look)
+        return await until(look, every=_POLL_INTERVAL)
 
 
 def _ended(address: str, state: str) -> NodeError:
@@ -437,7 +465,10 @@ async def _call(nodes: PrivateNodes, name: str, method: str, *params: Any) -> An
 async def _wait_for_success(nodes: PrivateNodes, name: str, transaction: str | None) -> None:
     """Waits until a node has run a transaction that it sent, if there is one."""
     if transaction is not None:
-        receipt = await poll(lambda: when_ready(nodes.connections[name].call("eth_getTransactionReceipt", transaction)))
+        rpc = nodes.connections[name]
+        receipt = await until(
+            lambda: when_ready(rpc.call("eth_getTransactionReceipt", transaction)), every=_POLL_INTERVAL
+        )
         if receipt.get("status") != "0x1":
             raise NodeError(f"{name}: the transaction {transaction} failed: {receipt.get('reason')}")
 
@@ -458,13 +489,6 @@ async def _fund(nodes: PrivateNodes, voters: Sequence[Party]) -> None:
                 raise NodeError(f"{name} has no ether to pay for its vote", hint=f"send ether to its account {account}")
             await payer.send(to=account, data="0x", gas=FUNDING_GAS, value=needed)
             await wait_for_balance(rpc, account, needed)
-
-
-async def poll(look: Callable[[], Awaitable[T | None]]) -> T:
-    """Returns the first result of `look` that is true. The caller must set a time limit."""
-    while not (found := await look()):  # noqa: ASYNC110
-        await asyncio.sleep(_POLL_INTERVAL)
-    return found
 
 
 async def _all(work: Iterable[Awaitable[None]]) -> None:

@@ -10,7 +10,7 @@ from typing import Any, Literal
 
 from quorumkit.errors import NodeError, QuorumkitError, RpcError
 from quorumkit.ethereum.rpc import Rpc
-from quorumkit.operations.private import PartyChange, Request, Step, carry_out, plan_changes, poll
+from quorumkit.operations.private import PartyChange, Request, Step, carry_out, plan_changes
 from quorumkit.operations.private_contracts import (
     Contract,
     Overview,
@@ -24,6 +24,7 @@ from quorumkit.operations.private_contracts import (
 )
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import Progress
+from quorumkit.util.tasks import until
 
 _NAMED = 10  # contracts that a message lists
 _MEMBERS_TIMEOUT = 60.0
@@ -135,12 +136,12 @@ class PartyUpdates:
         return {"complete": self.complete, "changes": changes, "failures": self.failures}
 
 
-async def update_parties(network: OpenNetwork, name: str, progress: Progress) -> PartyUpdates:
-    """Takes the former keys of a node out of all contracts. If the node is still in the network, its new key gets their
-    places. A contract that cannot be changed does not stop the others. Safe to repeat."""
+async def update_parties(network: OpenNetwork, name: str, progress: Progress, *, gone: bool = False) -> PartyUpdates:
+    """Takes the former keys of a node out of all contracts. If the node is still in the network, and not `gone`, its
+    new key gets their places. A contract that cannot be changed does not stop the others. Safe to repeat."""
     if not can_change_parties(network.spec):
         return PartyUpdates()
-    successor = next((node.identity.tm_key for node in network.plan.members if node.name == name), None)
+    successor = next((each.identity.tm_key for each in network.members if each.name == name and not gone), None)
     steps: list[Step] = []
     failures: list[str] = []
     try:
@@ -177,4 +178,4 @@ async def _wait_for_members(rpc: Rpc, name: str, key: str | None) -> None:
 
     with contextlib.suppress(RpcError, TimeoutError):
         async with asyncio.timeout(_MEMBERS_TIMEOUT):
-            await poll(is_known)
+            await until(is_known)

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 
 from quorumkit.errors import NodeError, RpcError, WaitTimeoutError
 from quorumkit.model.node_status import HALTED, NodeStatus
-from quorumkit.operations.waiting import SYNC_TIMEOUT, wait_for_statuses
-from quorumkit.platforms.nodes import OpenNetwork
+from quorumkit.operations.waiting import SYNC_TIMEOUT
+from quorumkit.platforms.handle import Nodes
 from quorumkit.util.reporting import Progress
 
 _SETTLE_TIMEOUT = 30.0  # seconds for nodes that are starting to report whether they can vote
@@ -24,7 +24,7 @@ class Resumed:
 
 
 async def resume_validators(
-    network: OpenNetwork, progress: Progress, *, force: bool = False, dry_run: bool = False
+    nodes: Nodes, progress: Progress, *, force: bool = False, dry_run: bool = False
 ) -> list[Resumed]:
     """Lets as many validators vote again as the chain needs, one after the other, and restarts them. Returns once no
     node here halts the chain; an empty list if none did. `force` skips the checks. With `dry_run`, only runs the
@@ -36,12 +36,12 @@ async def resume_validators(
         NotRunningError: the network does not run.
     """
     progress("waiting for the nodes")
-    await wait_for_statuses(network, _have_started, timeout=_SETTLE_TIMEOUT)
+    await nodes.until(_have_started, timeout=_SETTLE_TIMEOUT)
     resumed = []
-    for name in [status.name for status in await network.status() if status.figures.get(HALTED)]:
+    for name in [status.name for status in await nodes.status() if status.figures.get(HALTED)]:
         progress(f"{name}: checking that all validators answer and none is ahead")
         try:
-            height = await network.call(name, "node_resume_voting", name, force, dry_run)
+            height = await nodes.at(name).resume_voting(force=force, dry_run=dry_run)
         except RpcError as error:
             raise NodeError(
                 error.message,
@@ -52,7 +52,7 @@ async def resume_validators(
     if resumed and not dry_run:
         progress("waiting for blocks")
         names = {each.node for each in resumed}
-        if not await wait_for_statuses(network, lambda statuses: _continue(statuses, names), timeout=SYNC_TIMEOUT):
+        if not await nodes.until(lambda statuses: _continue(statuses, names), timeout=SYNC_TIMEOUT):
             raise WaitTimeoutError(
                 f"{', '.join(sorted(names))} may vote again, but blocks have not continued after {SYNC_TIMEOUT:g} s",
                 hint="see `quorumkit status`; if other operators run validators, they may have to run this command too",

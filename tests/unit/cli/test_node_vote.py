@@ -11,8 +11,9 @@ import pytest
 from quorumkit.cli.main import run
 from quorumkit.engines.base import Validator, ValidatorSet
 from quorumkit.engines.node_files import record_of
+from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_record import RECORD_NAME
-from quorumkit.platforms.node_program import NodeProgram
+from quorumkit.platforms.nodes import OpenNetwork
 from support.samples import planned, spec_of
 
 Capture = pytest.CaptureFixture[str]
@@ -25,8 +26,8 @@ def cast(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[tuple[Any, ...
     """The votes that the node program in QUORUMKIT_NODE_DIR was asked to cast."""
     found: list[tuple[Any, ...]] = []
 
-    async def call(self: NodeProgram, method: str, *params: Any) -> Any:
-        assert self.state == tmp_path / ".state"
+    async def call(self: OpenNetwork, name: str, method: str, *params: Any) -> Any:
+        assert self.directory.path == tmp_path
         if method == "node_validators":
             return ValidatorSet(7, (Validator(INSIDE),), (), needed=3).to_json()
         assert method == "node_propose"
@@ -35,7 +36,7 @@ def cast(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[tuple[Any, ...
 
     network = planned(spec_of(3))
     (tmp_path / RECORD_NAME).write_text(record_of(network, network.nodes[1]).model_dump_json())
-    monkeypatch.setattr(NodeProgram, "call", call)
+    monkeypatch.setattr(OpenNetwork, "call", call)
     monkeypatch.setenv("QUORUMKIT_NODE_DIR", str(tmp_path))
     return found
 
@@ -75,7 +76,9 @@ def test_invalid_vote_is_refused(arguments: list[str], why: str, cast: list[tupl
     assert cast == []
 
 
-def test_without_a_directory_it_asks_who_votes(monkeypatch: pytest.MonkeyPatch, capsys: Capture) -> None:
+def test_in_a_network_directory_it_asks_who_votes(
+    generated: NetworkDirectory, monkeypatch: pytest.MonkeyPatch, capsys: Capture
+) -> None:
     monkeypatch.delenv("QUORUMKIT_NODE_DIR", raising=False)
-    assert run(["node", "vote", "add", OUTSIDE]) == 2
+    assert run(["node", "vote", "add", OUTSIDE, "-d", str(generated.path)]) == 2
     assert "which node votes?" in capsys.readouterr().err

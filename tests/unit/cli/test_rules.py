@@ -7,7 +7,7 @@ import json
 import pytest
 from click.testing import CliRunner
 
-from quorumkit.cli import rules
+from quorumkit.cli import rules, votes
 from quorumkit.errors import UsageError
 from support.rules_network import RulesNetwork
 
@@ -17,9 +17,9 @@ def run(monkeypatch, tmp_path):
     network = RulesNetwork(monkeypatch, validators=2)
     monkeypatch.chdir(tmp_path)
 
-    def run(*arguments, nodes=()):
-        monkeypatch.setattr(rules, "open_voters", lambda *_: network.voters(*nodes))
-        return CliRunner().invoke(rules.rules, arguments)
+    def run(*arguments, nodes=(), answer=None):
+        monkeypatch.setattr("quorumkit.operations.network.load_network", lambda _: network.voters(*nodes))
+        return CliRunner().invoke(rules.rules, arguments, input=answer)
 
     run.network = network
     return run
@@ -55,6 +55,20 @@ def test_period_for_empty_blocks_is_set_and_switched_off(run):
     assert "empty blocks: every 60 s" in run("list").stdout
     assert "empty blocks: every 1 s" in run("set", "--empty-block-period", "0").output
     assert run("set", "--empty-block-period", "2h").exit_code == 2
+
+
+def test_fork_has_a_dry_run_and_asks_on_a_terminal(run, monkeypatch):
+    fork = ("set", "--fork", "amsterdam", "--at", "2030-01-31T18:00Z")
+    assert (
+        run(*fork, "--dry-run").stdout
+        == "would vote to move to amsterdam at 2030-01-31T18:00:00Z; there is no way back\n"
+    )
+    assert "would vote to set the gas limit to 50,000,000" in run("set", "--gas-limit", "50000000", "--dry-run").stdout
+    monkeypatch.setattr(votes, "is_terminal", lambda _: True)
+    refused = run(*fork, answer="n\n")
+    assert (refused.exit_code, "There is no way back" in refused.output, run.network.sent) == (1, True, [])
+    assert run(*fork, answer="y\n", nodes=["node1"]).exit_code == 3
+    assert run(*fork, "--yes").exit_code == 0
 
 
 @pytest.mark.parametrize("time", ["2030-01-31T18:00", "tomorrow", "0", "1896112800000", "-5", ""])

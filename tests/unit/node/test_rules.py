@@ -87,8 +87,8 @@ async def test_failed_and_missing_transactions_are_reported(network, monkeypatch
 async def test_node_reports_the_fork_support_of_its_peers(network):
     network.earlier_release = {"node1"}
     assert await network.call("node2", "node_fork_support", "node2") == [
-        {"node": "node2", "validator": None, "has_fork": True},
-        {"node": "node1", "validator": network.accounts["node1"], "has_fork": False},
+        {"node": "node2", "validator": None, "has_fork": True, "behind": None},
+        {"node": "node1", "validator": network.accounts["node1"], "has_fork": False, "behind": 0},
     ]
 
 

@@ -147,7 +147,6 @@ def test_dry_run_reports_and_changes_nothing(
         f"its remaining files would be kept in {kept / 'node3'}"
     )
     assert json.loads(output_of("replace", "node3", "--json"))["voted_out"] is True
-    assert "leave --through out" in output_of("replace", "node3", "--through", "nodes/node1", code=2)
     assert (sorted(directory.path.rglob("*")), directory.spec.read_bytes()) == (before, spec)
     assert {call if isinstance(call, str) else call[1] for call in platform.calls} <= {"node_validators"}
 

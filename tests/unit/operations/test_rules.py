@@ -33,7 +33,7 @@ async def test_exactly_a_majority_votes_and_only_once(network):
     assert (outcome.state.voted_gas_limit, outcome.state.votes) == (2 * 10**9, [])
     sent = len(network.sent)
     again = await set_gas_limit(network.voters(), 2 * 10**9, silent)
-    assert (again.passed, again.voted, len(network.sent)) == (True, (), sent)
+    assert (again.passed, again.voted, len(network.sent)) == (True, [], sent)
 
 
 async def test_gas_limit_is_refused_out_of_range_or_without_all_nodes(network):
@@ -49,7 +49,7 @@ async def test_gas_limit_is_refused_out_of_range_or_without_all_nodes(network):
 
 
 async def test_observer_alone_cannot_vote(network):
-    with pytest.raises(NodeError, match="no running validator"):
+    with pytest.raises(NodeError, match="no running node here has a vote on whether to set the gas limit"):
         await set_gas_limit(network.voters("node5"), 10**8, silent)
 
 
@@ -60,7 +60,7 @@ async def test_fork_without_a_time_has_begun_when_the_command_ends(network, make
     assert (outcome.passed, outcome.state.fork, outcome.state.fork_time) == (True, "amsterdam", None)
     assert 5 * 8 < network.fork_time - began <= network.now - began < 60
     sent = len(network.sent)
-    assert (await set_fork(network.voters(), int(network.now) + DAY, silent)).voted == ()
+    assert (await set_fork(network.voters(), int(network.now) + DAY, silent)).voted == []
     assert len(network.sent) == sent
 
 
@@ -75,7 +75,7 @@ async def test_time_of_the_fork_can_move_until_it_has_begun(network):
     for at in (int(network.now) + DAY, int(network.now) + 2 * DAY):
         outcome = await set_fork(network.voters(), at, silent)
         assert (outcome.state.fork, outcome.state.fork_time, outcome.state.client_fork_time) == ("osaka", at, at)
-    assert (await set_fork(network.voters(), at, silent)).voted == ()
+    assert (await set_fork(network.voters(), at, silent)).voted == []
     assert (await set_fork(network.voters(), None, silent)).state.fork == "amsterdam"
 
 
@@ -83,7 +83,7 @@ async def test_repeated_command_waits_for_the_near_time_that_is_decided(network)
     at = int(network.now) + 40
     await set_fork(network.voters(), at, silent)
     outcome = await set_fork(network.voters(), None, silent)
-    assert (outcome.voted, outcome.state.fork, network.fork_time) == ((), "amsterdam", at)
+    assert (outcome.voted, outcome.state.fork, network.fork_time) == ([], "amsterdam", at)
 
 
 async def test_operators_vote_one_after_the_other(network):
@@ -93,7 +93,7 @@ async def test_operators_vote_one_after_the_other(network):
     assert not (await set_fork(network.voters("node1", "node2"), at, silent)).passed
     second = await set_fork(network.voters("node3"), None, silent)  # joins the open vote
     assert (second.passed, second.state.fork_time) == (True, at)
-    assert (await set_fork(network.voters("node4"), None, silent)).voted == ()
+    assert (await set_fork(network.voters("node4"), None, silent)).voted == []
 
 
 @pytest.mark.parametrize(

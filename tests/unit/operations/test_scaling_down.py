@@ -14,7 +14,7 @@ from quorumkit.ethereum.rpc import Rpc
 from quorumkit.model.network import Node
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.node.remote_control import Remote, remote_control
-from quorumkit.operations.validators import vote_out_last_nodes
+from quorumkit.operations.scaling_down import vote_out_last_nodes
 from quorumkit.platforms import remote
 from quorumkit.platforms.remote import RemoteNodes
 from quorumkit.util.addresses import Endpoint

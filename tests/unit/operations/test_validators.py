@@ -14,14 +14,12 @@ from quorumkit.errors import NodeError, NotRunningError, RpcError, UsageError, W
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.members import NO_ACCOUNT
 from quorumkit.model.network import Network
-from quorumkit.operations import validators as vote
+from quorumkit.operations import validator_votes as vote
 from quorumkit.operations.members import replace_validator
+from quorumkit.operations.validator_votes import Change, change_validators
 from quorumkit.operations.validators import (
     Candidate,
-    Change,
-    ask_any,
     candidate_of,
-    change_validators,
     load_validators,
     preview_change,
 )
@@ -37,10 +35,8 @@ def network_of(validators: int, observers: int = 2, **fields: Any) -> tuple[Netw
     return network, platform, Chain(platform, validators)
 
 
-async def changed(
-    network: Network, platform: FakeNetwork, *names: str, admits: bool = True, **options: Any
-) -> list[Change]:
-    candidates = [candidate_of(network, name, admits=admits) for name in names]
+async def changed(platform: FakeNetwork, *names: str, admits: bool = True, **options: Any) -> list[Change]:
+    candidates = [candidate_of(platform, name, admits=admits) for name in names]
 
     async with asyncio.timeout(20):
         return await change_validators(platform, candidates, silent, admits=admits, **options)
@@ -51,8 +47,8 @@ def voters(platform: FakeNetwork) -> list[str]:
 
 
 async def test_changes_use_the_needed_votes_and_run_in_turn() -> None:
-    network, platform, chain = network_of(4)
-    first, second = await changed(network, platform, "node5", "6", "node5")
+    _network, platform, chain = network_of(4)
+    first, second = await changed(platform, "node5", "6", "node5")
     assert (first.node, first.validates, first.changed, first.voters) == (
         "node5",
         True,
@@ -64,73 +60,72 @@ async def test_changes_use_the_needed_votes_and_run_in_turn() -> None:
     assert chain.names == [f"node{n}" for n in range(1, 7)]
     assert voters(platform) == ["node1", "node2", "node3"] * 2
 
-    (again,) = await changed(network, platform, "node6")
+    (again,) = await changed(platform, "node6")
     assert not again.changed
     assert len(voters(platform)) == 6  # nobody voted again
 
-    await changed(network, platform, "node6", "node1", admits=False)
+    await changed(platform, "node6", "node1", admits=False)
     assert chain.names == ["node2", "node3", "node4", "node5"]
     assert chain.votes == {}
 
 
 async def test_departing_validator_votes_last_and_failed_voter_is_replaced() -> None:
-    network, platform, chain = network_of(5)
+    _network, platform, chain = network_of(5)
     chain.refuses = {"node2": "it cannot"}
-    (change,) = await changed(network, platform, "node1", admits=False)
+    (change,) = await changed(platform, "node1", admits=False)
     assert change.voters == ("node3", "node4", "node5")
     assert voters(platform) == ["node2", "node3", "node4", "node5"]
     chain.refuses = dict.fromkeys(["node2", "node3", "node4"], "its rules allow it not")
-    with pytest.raises(NodeError, match=r"node1: a change needs 3 votes, but only 1 of 4 .* can vote: its rules allow"):
-        await changed(network, platform, "node1")
+    with pytest.raises(NodeError, match="its rules allow it not"):
+        await changed(platform, "node1")
     chain.next_block()
     assert chain.votes == {}
 
 
 async def test_unmined_votes_are_replaced(monkeypatch: pytest.MonkeyPatch) -> None:
-    network, platform, chain = network_of(4)
+    _network, platform, chain = network_of(4)
     monkeypatch.setattr(vote, "_VOTE_TIMEOUT", 0.0)
     monkeypatch.setattr(vote, "_PERIODS_WITHIN", 0.0)
     chain.deaf = {"node1"}
-    (change,) = await changed(network, platform, "node5")
+    (change,) = await changed(platform, "node5")
     assert "node4" in change.voters
 
 
 async def test_change_that_waits_behind_another_one_gets_one_more_vote() -> None:
-    network, platform, chain = network_of(4)
+    _network, platform, chain = network_of(4)
     chain.passes_over = 1
-    await changed(network, platform, "node5")
+    await changed(platform, "node5")
     assert chain.names[-1] == "node5"
     assert len(voters(platform)) == 4
 
 
 async def test_change_that_would_halt_or_weaken_the_network_is_refused() -> None:
-    network, platform, chain = network_of(3, consensus={"kind": "clique"})
+    _network, platform, chain = network_of(3, consensus={"kind": "clique"})
     with pytest.raises(NodeError, match="node3 is not removed: with 2 validators none may fail; now 1 may"):
-        await changed(network, platform, "node3", admits=False)
+        await changed(platform, "node3", admits=False)
     platform.put({"node5": "stopped"})
     with pytest.raises(NodeError, match="node5 is not added: node5 is stopped, and a stopped validator"):
-        await changed(network, platform, "node4", "node5")
+        await changed(platform, "node4", "node5")
     platform.put({"node3": "stopped"})
     with pytest.raises(NodeError, match="then 1 of 2 validators would be running, but blocks need 2"):
-        await changed(network, platform, "node2", admits=False)
+        await changed(platform, "node2", admits=False)
     assert voters(platform) == []
-    await changed(network, platform, "node3", admits=False, force=True)
+    await changed(platform, "node3", admits=False, force=True)
     with pytest.raises(NodeError, match="node1 is the last validator"):
-        await changed(network, platform, "node2", "node1", admits=False, force=True)
+        await changed(platform, "node2", "node1", admits=False, force=True)
     assert chain.names == ["node1", "node2"]
 
 
-async def test_votes_are_withdrawn_on_timeout_or_interrupt() -> None:
-    network, platform, chain = network_of(4)
+async def test_votes_stay_open_at_a_timeout_and_are_withdrawn_at_an_interrupt() -> None:
+    _network, platform, chain = network_of(4)
     chain.validators.append("0x" + "f" * 40)  # another operator's validator, which does not vote
     chain.validators.append("0x" + "e" * 40)
     chain.deaf = {"node4"}
-    with pytest.raises(
-        WaitTimeoutError, match=r"node5: not voted in after 0.3 s; a change needs 4 votes, and 4 were cast"
-    ):
-        await changed(network, platform, "node5", timeout=0.3)
+    with pytest.raises(WaitTimeoutError, match=r"node5: not voted in after 0.3 s; a change needs 4 votes, and has 3"):
+        await changed(platform, "node5", wait=True, timeout=0.3)
     chain.next_block()
-    assert chain.votes == {}
+    assert len(chain.votes) == 3
+    chain.votes = {}
 
     messages: list[str] = []
     task = asyncio.current_task()
@@ -139,7 +134,7 @@ async def test_votes_are_withdrawn_on_timeout_or_interrupt() -> None:
     with pytest.raises(asyncio.CancelledError):
         await change_validators(
             platform,
-            [candidate_of(network, "node5", admits=True)],
+            [candidate_of(platform, "node5", admits=True)],
             lambda text, *count: messages.append(text),
             admits=True,
         )
@@ -150,7 +145,7 @@ async def test_votes_are_withdrawn_on_timeout_or_interrupt() -> None:
 
 
 async def test_change_decided_by_another_command_is_not_a_failure() -> None:
-    network, platform, chain = network_of(4)
+    _network, platform, chain = network_of(4)
 
     def is_decided(name: str, *rest: object) -> None:
         chain.validators.append(chain.of["node5"])
@@ -161,49 +156,49 @@ async def test_change_decided_by_another_command_is_not_a_failure() -> None:
         raise RpcError("it is so already")
 
     platform.answers["node_propose"] = is_decided
-    (change,) = await changed(network, platform, "node5")
+    (change,) = await changed(platform, "node5")
     assert change.outcome == f"node5: validator as of block {change.block}"
 
 
 async def test_killed_change_is_finished_by_repeating_and_undone_by_the_opposite() -> None:
-    network, platform, chain = network_of(4)
+    _network, platform, chain = network_of(4)
     address = chain.of["node5"]
     chain.votes = {(chain.of[name], address): True for name in ("node1", "node2")}
-    (change,) = await changed(network, platform, "node5")
+    (change,) = await changed(platform, "node5")
     assert change.voters == ("node3",)
 
     chain.votes = {(chain.of["node1"], chain.of["node6"]): True}
-    (change,) = await changed(network, platform, "node6", admits=False)
+    (change,) = await changed(platform, "node6", admits=False)
     assert not change.changed
     chain.next_block()
     assert chain.votes == {}
 
 
 async def test_halt_after_a_change_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
-    network, platform, chain = network_of(4)
+    _network, platform, chain = network_of(4)
     monkeypatch.setattr(vote, "_NEXT_BLOCKS_TIMEOUT", -4.9)
-    chain.ends_at = 9
+    chain.ends_at = 8
     with pytest.raises(
-        WaitTimeoutError, match=r"node5: voted in at block 9, but fewer than 3 blocks followed in 0.1 s"
+        WaitTimeoutError, match=r"node5: voted in at block 8, but fewer than 3 blocks followed in 0.1 s"
     ):
-        await changed(network, platform, "node5")
+        await changed(platform, "node5")
 
 
 async def test_validator_without_a_node_is_named_by_address() -> None:
     network, platform, chain = network_of(5)
     lost = "0x" + "ab" * 20
     chain.validators.append(lost)
-    (change,) = await changed(network, platform, lost.upper().replace("X", "x"), admits=False)
+    (change,) = await changed(platform, lost.upper().replace("X", "x"), admits=False)
     assert (change.node.lower(), change.changed) == (lost, True)
     assert lost not in chain.validators
     with pytest.raises(UsageError, match="not a node of bank"):
-        candidate_of(network, lost, admits=True)
-    assert candidate_of(network, chain.of["node2"], admits=True).name == "node2"
+        candidate_of(platform, lost, admits=True)
+    assert candidate_of(platform, chain.of["node2"], admits=True).name == "node2"
     nodes = network.spec.nodes.model_copy(update={"denied": (2,)})
     without = replace(network, spec=network.spec.model_copy(update={"nodes": nodes}))
     with pytest.raises(UsageError, match="node2 is denied"):
-        candidate_of(without, "node2", admits=True)
-    assert candidate_of(without, "node2", admits=False).name == "node2"
+        candidate_of(FakeNetwork(without), "node2", admits=True)
+    assert candidate_of(FakeNetwork(without), "node2", admits=False).name == "node2"
 
 
 def test_validator_without_a_record_is_named_by_address() -> None:
@@ -211,14 +206,14 @@ def test_validator_without_a_record_is_named_by_address() -> None:
     lost = replace(network.nodes[2], identity=replace(network.nodes[2].identity, account=NO_ACCOUNT))
     network = replace(network, nodes=(*network.nodes[:2], lost, *network.nodes[3:]))
     with pytest.raises(UsageError, match="node3: its record is lost"):
-        candidate_of(network, "3", admits=False)
+        candidate_of(FakeNetwork(network), "3", admits=False)
 
 
 async def test_syncing_candidate_must_be_waited_for() -> None:
-    network, platform, _ = network_of(4)
+    _network, platform, _ = network_of(4)
     platform.put({"node5": "syncing"})
     with pytest.raises(NodeError, match="node5 is syncing") as refused:
-        await changed(network, platform, "node5")
+        await changed(platform, "node5")
     assert "try again when `quorumkit status` shows it running" in str(refused.value.hint)
 
 
@@ -230,8 +225,6 @@ async def test_any_reachable_node_is_queried() -> None:
     platform.answers["node_validators"] = lambda name, *rest: {"a": 1}
     with pytest.raises(RpcError, match="unexpected answer"):
         await load_validators(platform)
-    with pytest.raises(RpcError, match="no running node to ask"):
-        await ask_any(platform, [])
     platform.put(dict.fromkeys(platform.states, "stopped"))
     with pytest.raises(NotRunningError):
         await preview_change(platform, [Candidate("node5", "0x")], admits=True)
@@ -292,8 +285,8 @@ async def test_lost_identity_is_voted_out_although_four_become_three() -> None:
 
 @pytest.mark.parametrize("force", [False, True])
 async def test_bft_refuses_to_remove_one_of_four_validators_before_any_vote(force: bool) -> None:
-    network, platform, _ = network_of(5, consensus={"kind": "bft"})
+    _network, platform, _ = network_of(5, consensus={"kind": "bft"})
     with pytest.raises(NodeError, match=r"node4 is not removed: .* so bft keeps at least 4") as refused:
-        await changed(network, platform, "node5", "node4", admits=False, force=force)
+        await changed(platform, "node5", "node4", admits=False, force=force)
     assert "--force" not in str(refused.value.hint)
     assert voters(platform) == []

@@ -11,7 +11,8 @@ from typing import Any
 
 from quorumkit.engines.bft import rules_contract, validator_contract
 from quorumkit.engines.bft.bridge.engine_api import SLOT, fork_times, max_gas_for_free
-from quorumkit.engines.bft.cometbft_files import LIGHT_PORT, VALIDATOR, endpoint_of
+from quorumkit.engines.bft.cometbft import CometRpc
+from quorumkit.engines.bft.cometbft_files import LIGHT_PORT, RPC_SOCKET, VALIDATOR, endpoint_of
 from quorumkit.engines.bft.fork_time import NEVER, has_amsterdam
 from quorumkit.engines.bft.light_client import peer_heights
 from quorumkit.engines.bft.own_transactions import send_as_node
@@ -23,6 +24,7 @@ from quorumkit.model.node_record import NodeRecord
 from quorumkit.model.rules import (
     AMSTERDAM,
     EMPTY_BLOCK_PERIOD,
+    EXPELLED,
     GAS_LIMIT,
     OSAKA,
     ForkSupport,
@@ -31,7 +33,7 @@ from quorumkit.model.rules import (
     format_time,
 )
 
-FEATURES = ("permissions", GAS_LIMIT, EMPTY_BLOCK_PERIOD)
+FEATURES = ("permissions", GAS_LIMIT, EMPTY_BLOCK_PERIOD, EXPELLED)
 """The rules that this release enforces with any client."""
 
 _PAGE_SIZE = 1000  # accounts in one call
@@ -82,9 +84,7 @@ async def chain_rules(rpc: Client, chain_id: int) -> RulesState:
             account="",
             features=[],
             validators=[seat.account.lower() for seat in validator_contract.read_validators(seats)],
-            parameters={
-                rules_contract.decode_name(name): int.from_bytes(value) for name, value in read_rows(parameters, 2)
-            },
+            parameters=read_parameters(parameters),
             roles=roles,
             fork=AMSTERDAM if SLOT in header else OSAKA,
             gas_limit=int(header["gasLimit"], 16),
@@ -96,6 +96,11 @@ async def chain_rules(rpc: Client, chain_id: int) -> RulesState:
         )
 
 
+def read_parameters(result: str) -> dict[str, int]:
+    """Decodes the result of the contract's function `parameters`."""
+    return {rules_contract.decode_name(name): int.from_bytes(value) for name, value in read_rows(result, 2)}
+
+
 async def fork_support(rpc: Rpc, directory: Path, record: NodeRecord) -> list[ForkSupport]:
     """See `RulesKeeper.fork_support`. Asks the peers at their port for joining nodes, so it covers the nodes of other
     operators too."""
@@ -105,15 +110,26 @@ async def fork_support(rpc: Rpc, directory: Path, record: NodeRecord) -> list[Fo
     with expecting("the contract of validators"):
         accounts = {seat.key.hex(): seat.account.lower() for seat in validator_contract.read_validators(seats)}
     own = accounts.get(record.identity.further_keys[VALIDATOR])
+    height = await own_height(directory)  # first, so that a peer cannot seem behind only because it answered earlier
     answers = await peer_heights(directory, record)
     return [
         ForkSupport(record.name, own, has_amsterdam(record.engine.version)),
         *(
-            ForkSupport(peer.name, accounts.get(peer.further_keys.get(VALIDATOR, "")), answer.has_amsterdam)
+            ForkSupport(
+                peer.name,
+                accounts.get(peer.further_keys.get(VALIDATOR, "")),
+                answer.has_amsterdam,
+                max(0, height - answer.latest),
+            )
             for peer in record.peers
             if (answer := answers.get(f"http://{endpoint_of(peer, LIGHT_PORT)}"))
         ),
     ]
+
+
+async def own_height(directory: Path) -> int:
+    """Returns the height of the node's consensus."""
+    return (await CometRpc(directory / RPC_SOCKET).status()).height
 
 
 async def change_rules(rpc: Rpc, directory: Path, record: NodeRecord, action: str, arguments: Sequence[Any]) -> int:
@@ -125,7 +141,7 @@ async def change_rules(rpc: Rpc, directory: Path, record: NodeRecord, action: st
     if action == "touch":
         data, accounts = call("adminCount"), 0
     elif action == "vote":
-        if arguments[0] == AMSTERDAM:
+        if arguments[0] == AMSTERDAM and arguments[1]:
             await _check_fork_order(rpc, arguments[1])
         if arguments[0] == EMPTY_BLOCK_PERIOD and arguments[1] > record.consensus.period:
             await _check_peers_can_idle(directory, record)

@@ -1,0 +1,180 @@
+"""Commands: votes. Also the output of all commands that vote."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import sys
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from quorumkit.cli.options import ListByDefault, json_option, nodes_option
+from quorumkit.cli.output import ProgressLine, is_terminal, print_done, print_json, print_line, warn
+from quorumkit.cli.private import INCOMPLETE, show_changes
+from quorumkit.errors import QuorumkitError
+
+if TYPE_CHECKING:
+    from quorumkit.operations.private_members import PartyUpdates
+    from quorumkit.operations.rules_votes import Outcome
+    from quorumkit.operations.voting import Decision
+    from quorumkit.platforms.nodes import OpenNetwork
+
+_STATUS_TIMEOUT = 3.0  # seconds that `status` waits for the decisions
+
+yes_option = click.option("--yes", is_flag=True, help="Do not ask before a change that cannot be undone.")
+
+
+@click.group(cls=ListByDefault)
+def votes() -> None:
+    """Show the open decisions, and approve or decline them.
+
+    A decision opens when an operator runs a command that needs the votes of others, such as `validators add`.
+
+    \b
+    quorumkit votes
+    quorumkit votes approve add-node5
+    """
+
+
+@votes.command("list")
+@nodes_option
+@json_option
+def list_(nodes: OpenNetwork, as_json: bool) -> None:
+    """Show the open decisions on validators, rules, members and parties, and which of them wait for you.
+
+    \b
+    quorumkit votes
+    """
+    from quorumkit.operations.decisions import list_decisions
+
+    decisions = asyncio.run(list_decisions(nodes))
+    if as_json:
+        print_json({"network": nodes.spec.name, "decisions": [decision.to_json() for decision in decisions]})
+        return
+    for decision in decisions:
+        print_line(f"{decision.id}: {decision.subject}{' (cannot be undone)' if decision.final else ''}")
+        print_line(f"  {_count(decision)}")
+        if decision.waits_for:
+            print_line(f"  waits for you: quorumkit votes approve {decision.id}{nodes.option}")
+    if not decisions:
+        print_line("no open decisions")
+
+
+@votes.command()
+@click.argument("name", metavar="ID")
+@nodes_option
+@click.option("--force", is_flag=True, help="Continue even if blocks may stop, or fewer nodes may fail afterwards.")
+@yes_option
+@json_option
+def approve(name: str, nodes: OpenNetwork, force: bool, yes: bool, as_json: bool) -> None:
+    """Vote for an open decision, with the same checks as the command that proposed it.
+
+    The exit code is 3 while further votes are missing.
+
+    \b
+    quorumkit votes approve add-node5
+    """
+    from quorumkit.operations.decisions import answer
+    from quorumkit.operations.private_members import ignore
+
+    notify, confirm = ignore if as_json else warn, confirm_final if asks(yes=yes, as_json=as_json) else ignore
+    with ProgressLine(quiet=as_json) as progress:
+        result = asyncio.run(answer(nodes, name, progress, approves=True, force=force, notify=notify, confirm=confirm))
+    if as_json:
+        print_json(result.decision.to_json() | {"further": [each.to_json() for each in result.further]})
+    elif result.decision.passed:
+        print_done(f"passed: {result.decision.subject}")
+    end_if_open([result.decision, *result.further], as_json=as_json)
+
+
+@votes.command()
+@click.argument("name", metavar="ID")
+@nodes_option
+@json_option
+def decline(name: str, nodes: OpenNetwork, as_json: bool) -> None:
+    """Vote against an open decision, or withdraw your vote for it. It then no longer waits for you.
+
+    One party ends a change of parties. A decision of the validators can still pass without you.
+
+    \b
+    quorumkit votes decline add-node5
+    """
+    from quorumkit.operations.decisions import answer
+    from quorumkit.operations.private_members import ignore
+
+    with ProgressLine(quiet=as_json) as progress:
+        decision = asyncio.run(
+            answer(nodes, name, progress, approves=False, notify=ignore if as_json else warn)
+        ).decision
+    if as_json:
+        print_json(decision.to_json())
+    else:
+        print_done(
+            f"declined: {decision.subject}; {_count(decision) if decision.approved else 'the decision is closed'}"
+        )
+
+
+def _count(decision: Decision) -> str:
+    """Describes the votes so far."""
+    parts = [f"{len(decision.approved)} of {decision.needed} votes"]
+    for words, names in (("for", decision.approved), ("against", decision.declined), ("no answer", decision.missing)):
+        parts += [f"{words}: {', '.join(names)}"] if names else []
+    return "; ".join(parts)
+
+
+def end_if_open(decisions: Sequence[Decision], *, as_json: bool, complete: bool = True) -> None:
+    """Says who must still vote, and how, and ends the command with the exit code for an open decision if there is one,
+    or if other work is not `complete`."""
+    waiting = [decision for decision in decisions if not decision.passed]
+    for decision in [] if as_json else waiting:
+        print_line(f"open vote to {decision.subject}: {_count(decision)}")
+        who = "you run" if decision.waits_for and decision.missing == decision.waits_for else "their operators run"
+        print_line(f"  {who}: quorumkit votes approve {decision.id}")
+    if waiting or not complete:
+        raise click.exceptions.Exit(INCOMPLETE)
+
+
+def outcome_json(outcome: Outcome) -> dict[str, Any]:
+    """Returns the fields about the votes for the `--json` of a command that changes rules."""
+    waiting = [decision.to_json() for decision in outcome.decisions if not decision.passed]
+    return {"passed": outcome.passed, "voted": outcome.voted, "open": waiting}
+
+
+def report_parties(updates: PartyUpdates, *, as_json: bool) -> bool:
+    """Shows the changes of private contracts. Returns whether no contract has the node's old key any more."""
+    if not as_json:
+        show_changes(updates.changes)
+        for failure in updates.failures:
+            warn(f"private contracts may still have the old key: {failure}")
+        if updates.failures:
+            print_line("see `quorumkit private list`; the same command continues")
+    return updates.complete
+
+
+def asks(*, yes: bool = False, as_json: bool = False) -> bool:
+    """Returns whether a command should ask the user. Scripts are never asked."""
+    return not yes and not as_json and is_terminal(sys.stdin)
+
+
+def confirm_final(subject: str) -> None:
+    """Asks before a vote that cannot be undone, and ends the command unless the user agrees."""
+    click.confirm(f"Vote to {subject}? There is no way back once the vote has passed", abort=True, err=True)
+
+
+async def waiting_decisions(nodes: OpenNetwork, running: str) -> list[Decision]:
+    """Returns the decisions that wait for this operator, for `status`, which must stay quick and must not fail. The
+    owner of all nodes casts all votes at once, so there it first asks only the node `running` whether the chain has any
+    votes, and not even that through containers, where each call takes long."""
+    with contextlib.suppress(QuorumkitError, TimeoutError):
+        async with asyncio.timeout(_STATUS_TIMEOUT):
+            if not nodes.controls_all or (nodes.spec.runtime == "process" and await _has_votes(nodes, running)):
+                from quorumkit.operations.decisions import list_decisions
+
+                return [decision for decision in await list_decisions(nodes) if decision.waits_for]
+    return []
+
+
+async def _has_votes(nodes: OpenNetwork, name: str) -> bool:
+    return bool((await nodes.at(name).validators()).votes or (await nodes.at(name).rules()).votes)
