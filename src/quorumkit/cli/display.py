@@ -25,6 +25,7 @@ from quorumkit.model.values import format_ether
 
 if TYPE_CHECKING:
     from quorumkit.operations.verify import Verification
+    from quorumkit.operations.voting import Decision
 
 
 def summary(spec: NetworkSpec, statuses: Sequence[NodeStatus] = ()) -> str:
@@ -149,10 +150,19 @@ def show_accounts(directory: NetworkDirectory, spec: NetworkSpec) -> None:
             )
 
 
-def show_statuses(spec: NetworkSpec, statuses: Sequence[NodeStatus], *, as_json: bool, watched: bool = False) -> None:
-    """Prints the nodes' statuses; as JSON on one line if more statuses will follow (`watched`)."""
+def show_statuses(
+    spec: NetworkSpec,
+    statuses: Sequence[NodeStatus],
+    *,
+    as_json: bool,
+    watched: bool = False,
+    waiting: Sequence[Decision] = (),
+) -> None:
+    """Prints the nodes' statuses; as JSON on one line if more statuses will follow (`watched`). `waiting` are the
+    decisions that wait for this operator."""
     if as_json:
-        print_json(statuses_json(spec, statuses), one_line=watched)
+        decisions = {"decisions": [decision.to_json() for decision in waiting]} if waiting else {}
+        print_json(statuses_json(spec, statuses) | decisions, one_line=watched)
         return
     if watched and is_terminal(sys.stdout):
         click.clear()
@@ -190,6 +200,8 @@ def show_statuses(spec: NetworkSpec, statuses: Sequence[NodeStatus], *, as_json:
         print_line(f"{', '.join(names)}: {text}")
     for text, names in _overdue_blocks(statuses).items():
         print_line(f"{', '.join(names)}: {text}")
+    for decision in waiting:
+        print_line(f"a decision waits for you: {decision.subject} (see `quorumkit votes`)")
 
 
 def _overdue_blocks(statuses: Sequence[NodeStatus]) -> dict[str, list[str]]:

@@ -54,6 +54,7 @@ _COMMANDS = {
     "exec": ("access:exec_", "Run a command where a node runs: in its directory or container."),
     "node": ("nodes:node", "Stop, start or restart one node; add, remove and replace nodes; run the node program."),
     "validators": ("members:validators", "Show the validators, and vote nodes in and out."),
+    "votes": ("votes:votes", "Show the open decisions, and approve or decline them."),
     "members": (
         "members:members",
         "Show which nodes may connect, and deny or allow them without a restart.",
@@ -115,7 +116,7 @@ _SYNONYMS = {
     "shell": "exec",
     "update": "upgrade",
     "version": "--version",
-    "vote": "validators",
+    "vote": "votes",
 }
 """Commands by the names that other tools have for them, and subcommands by their own names."""
 

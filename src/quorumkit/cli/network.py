@@ -37,6 +37,7 @@ from quorumkit.cli.options import (
     spec_options,
 )
 from quorumkit.cli.output import ProgressLine, is_terminal, print_done, print_json, print_line, warn
+from quorumkit.cli.votes import waiting_decisions
 from quorumkit.errors import UsageError
 from quorumkit.model.directory import NetworkDirectory, with_last_runtime
 from quorumkit.model.node_directory import NodeDirectory
@@ -310,7 +311,10 @@ def status(directory: NetworkDirectory, as_json: bool, watch: bool) -> None:
         except KeyboardInterrupt:  # the normal end; the exit code still reports the signal
             raise click.exceptions.Exit(128 + signal.SIGINT) from None
     else:
-        show_statuses(network.spec, asyncio.run(statuses_of(network)), as_json=as_json)
+        statuses = asyncio.run(statuses_of(network))
+        running = next((each.name for each in statuses if each.ready), None)
+        waiting = asyncio.run(waiting_decisions(network, running)) if running else []
+        show_statuses(network.spec, statuses, as_json=as_json, waiting=waiting)
 
 
 # `quorumkit up`.

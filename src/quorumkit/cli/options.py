@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import inspect
 import ipaddress
 import math
 import os
@@ -126,8 +125,6 @@ def directory_option(command: Callable[..., Any], *, argument: bool = False) -> 
         if first and named and first.path.absolute() != named.path.absolute():
             raise UsageError(f"two network directories: {first.path} and {named.path}", hint="name one")
         directory = _with_private_secrets(_chosen(first or named, node_directory))
-        if "through" in inspect.signature(command).parameters:
-            others["through"] = directory.path if isinstance(directory, NodeDirectory) else None
         return command(directory=directory, **others)
 
     about = "The same as DIR." if argument else "The directory of a network, of a member, or of a node."
@@ -162,11 +159,6 @@ def nodes_option(command: Callable[..., Any], *, argument: bool = False) -> Call
 
 
 nodes_argument = functools.partial(nodes_option, argument=True)
-
-
-def through_option(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Marks a command that takes `through`, the path of a single node's directory, from `directory_option`."""
-    return command
 
 
 def refuse_unused(why: str, *parameters: str) -> None:

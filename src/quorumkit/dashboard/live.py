@@ -32,7 +32,8 @@ from quorumkit.model.members import NO_ACCOUNT, Member
 from quorumkit.model.node_status import NodeStatus, fault_words
 from quorumkit.node.log import ErrorReporter, restart_on_error
 from quorumkit.operations.nodes import change_nodes, validators_up, would_stop_blocks
-from quorumkit.operations.validators import WITNESSED, candidate_of, change_validators, load_validators, risk
+from quorumkit.operations.validator_votes import change_validators
+from quorumkit.operations.validators import WITNESSED, candidate_of, load_validators, risk
 from quorumkit.util.reporting import one_line
 from quorumkit.util.tasks import background_tasks
 
@@ -117,7 +118,7 @@ class Actions:
 
     async def _vote(self, name: str, *, admits: bool, confirmed: bool) -> dict[str, str]:
         network = self._view.network
-        candidate = candidate_of(network.plan, name, admits=admits)
+        candidate = candidate_of(network, name, admits=admits)
         validator_overview = await load_validators(network, blocks=WITNESSED)
         changes = (candidate.address in validator_overview.chain.addresses) != admits
         if changes and not confirmed and (reason := risk(validator_overview, candidate, admits=admits)):

@@ -26,6 +26,7 @@ from quorumkit.engines.bft.bridge.engine_api import BEACON_ROOT, SLOT, Geth, Pay
 from quorumkit.engines.bft.bridge.permissions import read_roles
 from quorumkit.engines.bft.cometbft import CometRpc, PeerDialer, Progress
 from quorumkit.engines.bft.cometbft_files import GETH_IPC, RPC_SOCKET, VALIDATOR, peer_names_of, validator_address
+from quorumkit.engines.bft.expulsions import Expulsions
 from quorumkit.engines.bft.halts import resume_voting, voting_pause
 from quorumkit.engines.bft.light_client import FLAG_COMMIT
 from quorumkit.engines.bft.network_contracts import network_contracts
@@ -155,6 +156,7 @@ class BftMonitor:
             on_connected=connections.of(COMETBFT, lambda: peer_names_of(self._record)),
         )
         self._progress = Progress(comet, record, report, partial(voting_pause, directory))
+        self._expulsions = Expulsions(directory, record, report, comet)
         self._json_rpc = directory / record.engine_profile.ipc
         self._heads = _Heads(report, self._progress)
         self._has_run = False
@@ -164,11 +166,13 @@ class BftMonitor:
         self._peering.update_record(record)
         self._dialing.update_record(record)
         self._progress.update_record(record)
+        self._expulsions.update_record(record)
 
     async def run(self, rpc: Rpc) -> None:
         ipc = cast("IpcRpc", rpc)
         may_have_peers = asyncio.Event()
         may_have_peers.set()
+        vote_out = partial(propose, ipc, self._directory, self._record, keys={}, admits=False)
         tasks = [
             asyncio.create_task(work)
             for work in (
@@ -178,6 +182,7 @@ class BftMonitor:
                 self._dialing.maintain(),
                 self._progress.follow(ipc),
                 self._publish_pool_size(ipc),
+                self._expulsions.follow(ipc, vote_out),
             )
         ]
         if self._record.free_gas:
