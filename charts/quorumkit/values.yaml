@@ -120,6 +120,19 @@ joinSecret:
   # -- Key in the Secret.
   key: join-secret
 
+member:
+  # -- For a release that is one organisation's node in a network with invitations: the host name or IP address at which
+  # the other members reach it. It must lead to the Service `POD-peer`, which `consortium.service` configures. Needs
+  # `replicaCount: 1`.
+  host: ""
+  # -- Name of the member that founds a new network, such as `bank`. An invited member's name is in its invitation.
+  name: ""
+  invitation:
+    # -- Secret with the invitation of `quorumkit members invite`, to join a network. Only the first start reads it.
+    existingSecret: ""
+    # -- Key in the Secret.
+    key: invitation
+
 consortium:
   # -- For a network in several clusters: the host name or IP address of every node of every organisation, from node1
   # on. Empty means that this release is the whole network.
@@ -138,6 +151,9 @@ consortium:
     annotationsByPod: {}
     # -- With LoadBalancer: allowed addresses, as CIDRs. Empty means all.
     loadBalancerSourceRanges: []
+    # -- With `loadBalancerSourceRanges` and several nodes: the addresses of this cluster's pods, as CIDRs. They are
+    # allowed too, as the release's own nodes also reach each other through these Services.
+    podRanges: []
     # -- With LoadBalancer: its class. Empty means the cluster's default.
     loadBalancerClass: ""
 
@@ -168,7 +184,7 @@ updateStrategy:
   # -- `OnDelete`: a pod is updated when you delete it, so you control the pace. `RollingUpdate`: Kubernetes updates the
   # pods one by one, the last pod first.
   type: OnDelete
-  # -- With `RollingUpdate`, only pods with this index or a higher one are updated.
+  # -- With `RollingUpdate`, only the pods whose names end in this number or a higher one are updated.
   partition: 0
 # -- Seconds that a pod must be in sync before the next one is updated.
 minReadySeconds: 10
@@ -331,6 +347,9 @@ rpc:
   # -- Additional host names for which JSON-RPC accepts requests. Those of the Services and the Ingress are always
   # accepted.
   hostNames: []
+  # -- Additional paths below which JSON-RPC answers, such as `/rpc` behind your own reverse proxy. Those of the Ingress
+  # always work. Only with geth.
+  pathPrefixes: []
   # -- Require an API key or a token for every request. Only with geth.
   apiKeys: false
   jwt:
@@ -338,8 +357,17 @@ rpc:
     issuer: ""
     # -- URL of the provider's public keys.
     jwksUrl: ""
-    # -- The claim `aud` that a node requires. Empty means `{network}/{node}`, with the names of both.
+    # -- Certificates of the authority that signed that URL's certificate, as PEM text (`--set-file`). Empty means the
+    # public authorities.
+    ca: ""
+    # -- The audience that a node requires. Empty means `{network}/{node}`, with the names of both.
     audience: ""
+    # -- The claim with the audience. Empty means `aud`.
+    audienceClaim: ""
+    # -- The claims with the scopes, such as `roles` or `realm_access.roles`. Empty means `scope` and `scp`.
+    scopeClaims: []
+    # -- The text before the name of a right in a scope. `null` means `quorumkit:`.
+    scopePrefix: null
     # -- Addresses of the provider: a list of NetworkPolicy peers. Empty lets the pods reach the URL's port anywhere.
     to: []
   tls:

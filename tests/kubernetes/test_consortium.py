@@ -35,6 +35,27 @@ def test_release_has_only_its_own_pods() -> None:
     assert urls == [f"--rpc=http://mynet-{index}.mynet-peers:8545" for index in (2, 3)]
 
 
+@pytest.mark.parametrize(("partition", "updated"), [(0, [2, 3, 4]), (2, [2, 3, 4]), (4, [4]), (5, [])])
+def test_partition_is_the_number_in_a_pods_name(partition: int, updated: list[int]) -> None:
+    strategy = {"updateStrategy": {"type": "RollingUpdate", "partition": partition}}
+    pods = rendered(part(3, 3) | strategy)["StatefulSet", "mynet"]["spec"]
+    assert [2, 3, 4][pods["updateStrategy"]["rollingUpdate"]["partition"] :] == updated
+
+
+def test_source_ranges_must_admit_the_releases_own_pods() -> None:
+    def limited(count: int, **service: Any) -> dict[str, Any]:
+        values = part(1, count)
+        values["consortium"]["service"] = {"loadBalancerSourceRanges": ["192.0.2.0/24"], **service}
+        return values
+
+    def ranges(values: dict[str, Any]) -> Any:
+        return rendered(values)["Service", "mynet-0-peer"]["spec"]["loadBalancerSourceRanges"]
+
+    assert "set consortium.service.podRanges" in refused(limited(2))
+    assert ranges(limited(2, podRanges=["10.244.0.0/16"])) == ["192.0.2.0/24", "10.244.0.0/16"]
+    assert ranges(limited(1)) == ["192.0.2.0/24"]
+
+
 def test_other_organisations_reach_only_the_peer_ports() -> None:
     documents = rendered(part(1, 2))
     ports = {port["port"] for port in documents["Service", "mynet-0-peer"]["spec"]["ports"]}

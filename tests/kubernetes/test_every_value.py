@@ -15,13 +15,12 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from ruamel.yaml import YAML
 
 from quorumkit.ethereum.hashing import checksum_address
 from quorumkit.model.engine import all_engine_profiles
 from quorumkit.model.spec_sections import SAFE_MODULES, AccountSpec
 from support.cluster import CHART, template
-from support.rendered_chart import by_name, refused, rendered, run, spec_in
+from support.rendered_chart import by_name, defaults, refused, rendered, run, spec_in
 
 FIRST = Path(__file__).parent / "first-values.yaml"
 """All values of the first chart."""
@@ -30,10 +29,6 @@ EARLIER = Path(__file__).parents[1] / "data/earlier"
 
 ON_CLIQUE = {"consensus": {"kind": "clique"}}
 """Values of `network` for settings that depend on the consensus kind."""
-
-
-def defaults() -> dict[str, Any]:
-    return dict(YAML(typ="safe", pure=True).load((CHART / "values.yaml").read_text(encoding="utf-8")))
 
 
 def paths(value: Any, path: str = "") -> Iterator[str]:
@@ -318,6 +313,17 @@ def test_ingress_hosts_are_accepted_by_json_rpc() -> None:
     [container] = documents["StatefulSet", "mynet"]["spec"]["template"]["spec"]["containers"]
     names = next(each["value"] for each in container["env"] if each["name"] == "QUORUMKIT_RPC_NAMES").split(",")
     assert set(paths) <= set(names)
+    assert spec_in(documents).rpc.path_prefixes == ("/x", "/y"), "the Ingress passes its paths on"
+
+
+def test_identity_providers_claims_and_authority_reach_the_nodes() -> None:
+    pem = "-----BEGIN CERTIFICATE-----\nAA==\n-----END CERTIFICATE-----\n"
+    jwt = {"issuer": "i", "jwksUrl": "https://id.example", "ca": pem, "scopeClaims": ["roles"], "scopePrefix": ""}
+    documents = rendered({"rpc": {"apiKeys": True, "jwt": jwt}})
+    found = spec_in(documents).rpc.jwt
+    assert found is not None
+    assert (found.scope_claims, found.scope_prefix) == (("roles",), "")
+    assert documents["ConfigMap", "mynet-spec"]["data"][str(found.ca).removeprefix("/etc/quorumkit/")] == pem
 
 
 @pytest.mark.parametrize(

@@ -15,6 +15,10 @@ from quorumkit.model.values import load_yaml
 from support.cluster import CHART
 
 
+def defaults() -> dict[str, Any]:
+    return dict(YAML(typ="safe", pure=True).load((CHART / "values.yaml").read_text(encoding="utf-8")))
+
+
 def run(values: dict[str, Any], chart: Path = CHART, *more: str) -> subprocess.CompletedProcess[str]:
     words = ["helm", "template", "mynet", str(chart), "--kube-version", "1.34.0", "--values=-", *more]
     return subprocess.run(words, input=json.dumps(values), capture_output=True, text=True, check=False, timeout=120)

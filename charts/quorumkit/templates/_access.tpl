@@ -29,15 +29,23 @@
 {{- if .Values.rpc.apiKeys }}
 api_keys: true
 {{- end }}
-{{- if or $jwt.issuer $jwt.jwksUrl $jwt.audience }}
+{{- if compact (values (omit $jwt "to")) }}
 {{- if not (and .Values.rpc.apiKeys $jwt.issuer $jwt.jwksUrl) -}}
-{{- fail "rpc.jwt: needs issuer, jwksUrl and rpc.apiKeys=true" -}}
+{{- fail "rpc.jwt: needs rpc.jwt.issuer, rpc.jwt.jwksUrl and rpc.apiKeys=true" -}}
 {{- end }}
 jwt:
   issuer: {{ toJson $jwt.issuer }}
   jwks_url: {{ toJson $jwt.jwksUrl }}
-  {{- with $jwt.audience }}
-  audience: {{ toJson . }}
+  {{- range $field, $value := dict "audience" $jwt.audience "audience_claim" $jwt.audienceClaim "scope_claims" $jwt.scopeClaims }}
+  {{- with $value }}
+  {{ $field }}: {{ toJson . }}
+  {{- end }}
+  {{- end }}
+  {{- if kindIs "string" $jwt.scopePrefix }}
+  scope_prefix: {{ toJson $jwt.scopePrefix }}
+  {{- end }}
+  {{- if $jwt.ca }}
+  ca: /etc/quorumkit/jwks-ca.crt
   {{- end }}
 {{- end }}
 {{- if include "quorumkit.tlsSecret" . }}

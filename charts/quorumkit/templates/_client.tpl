@@ -33,7 +33,27 @@
 {{- if or (has $module $modules.http) (and $ws.enabled (has $module $modules.ws)) }}{{ $consented = append $consented $module }}{{ end -}}
 {{- end -}}
 {{- with $consented }}{{ $_ := set $spec "dangerous_modules" . }}{{ end -}}
+{{- with include "quorumkit.pathPrefixes" . | fromYamlArray }}{{ $_ := set $spec "path_prefixes" . }}{{ end -}}
 {{- with $spec }}{{ toYaml . }}{{ end -}}
+{{- end -}}
+
+{{/* Paths below which JSON-RPC answers too, as a list: `rpc.pathPrefixes`, and the plain paths of the Ingress, which
+     passes them on. GoQuorum serves JSON-RPC itself, so its Ingress must rewrite the path. */}}
+{{- define "quorumkit.pathPrefixes" -}}
+{{- $paths := .Values.rpc.pathPrefixes | default list -}}
+{{- if eq .Values.network.engine.kind "geth" -}}
+{{- range include "quorumkit.ingressHosts" . | fromYamlArray -}}
+{{- range .paths -}}
+{{- $path := trimSuffix "/" .path -}}
+{{- if and (regexMatch "^(/[A-Za-z0-9_~-][A-Za-z0-9._~-]*)+$" $path) (not (regexMatch "^/(private|graphql)(/|$)" $path)) -}}
+{{- $paths = append $paths $path -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- else if $paths -}}
+{{- fail (printf "rpc.pathPrefixes: not with %s; use network.engine.kind geth" .Values.network.engine.kind) -}}
+{{- end -}}
+{{- with uniq $paths }}{{ toYaml . }}{{ end -}}
 {{- end -}}
 
 {{/* Additional flags of the client, as a list. The node program rejects flags that it sets itself; the chart rejects

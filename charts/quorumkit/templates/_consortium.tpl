@@ -1,5 +1,8 @@
 {{/* "true" if this release has only a part of the network's nodes. */}}
-{{- define "quorumkit.isPart" -}}{{ if (.Values.consortium | default dict).hosts }}true{{ end }}{{- end -}}
+{{- define "quorumkit.isPart" -}}{{ if or (include "quorumkit.hosts" .) (include "quorumkit.isMember" .) }}true{{ end }}{{- end -}}
+
+{{/* Hosts of all nodes in a network whose releases agree on them beforehand, separated by commas; otherwise empty. */}}
+{{- define "quorumkit.hosts" -}}{{ join "," ((.Values.consortium | default dict).hosts | default list) }}{{- end -}}
 
 {{/* Index of the release's first pod. A pod's index is its node's number less one, in every release. */}}
 {{- define "quorumkit.firstIndex" -}}{{ sub ((.Values.consortium | default dict).firstNode | default 1) 1 }}{{- end -}}
@@ -19,7 +22,7 @@
 {{- if and $set (ne $was $first) -}}
 {{- fail (printf "consortium.firstNode: this release was installed with %d, and its nodes cannot get other numbers" (add1 $was)) -}}
 {{- end -}}
-{{- if include "quorumkit.isPart" . -}}
+{{- if include "quorumkit.hosts" . -}}
 {{- $hosts := len .Values.consortium.hosts -}}
 {{- if .Values.network.id -}}
 {{- fail "consortium.hosts: not with a network directory, whose commands need all nodes in one cluster; install the chart with Helm" -}}

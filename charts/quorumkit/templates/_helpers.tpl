@@ -88,14 +88,15 @@ true
 {{- end -}}
 {{- end -}}
 
-{{/* Ports that only the network's own pods may reach, by name. */}}
+{{/* Ports that only the network's own pods may reach, by name. An invited node learns from the network whether it has a
+     transaction manager. */}}
 {{- define "quorumkit.peerPorts" -}}
 p2p: 30303
 exchange: 9546
 {{- range $name, $port := (include "quorumkit.engine" . | fromJson).ports }}
 {{ $name }}: {{ $port }}
 {{- end }}
-{{- if include "quorumkit.hasManager" . }}
+{{- if or (include "quorumkit.hasManager" .) (include "quorumkit.invitation" .) }}
 tm: 9001
 {{- end }}
 {{- end -}}
@@ -232,7 +233,10 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- $fields := dict "name: " "network.name" "chain_id: " "network.chainId" "  node_balance: " "network.genesis.nodeBalance" "  gas_limit: " "network.genesis.gasLimit" -}}
 {{- $kind := include "quorumkit.consensus" . -}}
 {{- if ne $kind "raft" -}}
-{{- $fields = merge $fields (dict "  period: " "network.consensus.period" "  epoch: " "network.consensus.epoch") -}}
+{{- $fields = merge $fields (dict "  period: " "network.consensus.period") -}}
+{{- end -}}
+{{- if not (has $kind (list "raft" "bft")) -}}
+{{- $fields = merge $fields (dict "  epoch: " "network.consensus.epoch") -}}
 {{- end -}}
 {{- if has $kind (list "qbft" "ibft") -}}
 {{- $fields = merge $fields (dict "  request_timeout: " "network.consensus.requestTimeout") -}}
@@ -279,7 +283,7 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{/* "true" if a hook votes to remove the validators among the pods to delete. With raft, the members themselves decide
      who votes, and releases of earlier charts have no keys for the hook. */}}
 {{- define "quorumkit.votesOut" -}}
-{{- if and (include "quorumkit.shrinksFrom" .) (not .Values.force.scaleDown) (ne (include "quorumkit.consensus" .) "raft") -}}
+{{- if and (include "quorumkit.shrinksFrom" .) (not .Values.force.scaleDown) (not (include "quorumkit.isMember" .)) (ne (include "quorumkit.consensus" .) "raft") -}}
 {{- if lookup "v1" "Secret" .Release.Namespace (include "quorumkit.operatorSecret" .) }}true{{ end -}}
 {{- end -}}
 {{- end -}}
@@ -302,9 +306,8 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- $replicas := int .Values.replicaCount -}}
 {{- $validators := int (include "quorumkit.validators" .) -}}
 {{- $quorum := int (include "quorumkit.quorum" .) -}}
-{{- $isNew := not (or (include "quorumkit.present" . | fromJson) (lookup "v1" "PersistentVolumeClaim" .Release.Namespace (include "quorumkit.firstClaim" .))) -}}
 {{- if or .Values.force.scaleDown (include "quorumkit.isPart" .) -}}
-{{- else if and $isNew (lt $replicas $validators) -}}
+{{- else if and (include "quorumkit.isNew" .) (lt $replicas $validators) -}}
 {{- fail (printf "replicaCount: a new network of %d validators needs all of them, not only %d nodes" $validators $replicas) -}}
 {{- else if and (include "quorumkit.shrinksFrom" .) (lt $replicas $quorum) (not (include "quorumkit.votesOut" .)) -}}
 {{- fail (printf "replicaCount: blocks need %d of the %d validators, so %d nodes would stop the chain: vote validators out first, or set force.scaleDown=true" $quorum $validators $replicas) -}}

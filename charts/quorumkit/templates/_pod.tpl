@@ -96,13 +96,19 @@ securityContext:
 {{- end -}}
 {{- $env := list (dict "name" "POD_NAME" "valueFrom" (dict "fieldRef" (dict "fieldPath" "metadata.name"))) -}}
 {{- $names := list (list "QUORUMKIT_PEER_PREFIX" (printf "%s-" $name)) (list "QUORUMKIT_PEER_SUFFIX" (printf ".%s" $peers)) -}}
-{{- if include "quorumkit.isPart" . -}}
-{{- $names = list (list "QUORUMKIT_PEERS" (join "," .Values.consortium.hosts)) -}}
+{{- if include "quorumkit.isMember" . -}}
+{{- $names = list -}}
+{{- else if include "quorumkit.hosts" . -}}
+{{- $names = list (list "QUORUMKIT_PEERS" (include "quorumkit.hosts" .)) -}}
+{{- end -}}
+{{- $admission := list "QUORUMKIT_JOIN_SECRET_FILE" "/etc/quorumkit-join/secret" -}}
+{{- if include "quorumkit.invitation" . -}}
+{{- $admission = list "QUORUMKIT_INVITATION_FILE" "/etc/quorumkit-join/invitation" -}}
 {{- end -}}
 {{- range concat (list
   (list "QUORUMKIT_NODE_NAME" "$(POD_NAME)")
   (list "QUORUMKIT_SPEC" "/etc/quorumkit/quorumkit.yaml")
-  (list "QUORUMKIT_JOIN_SECRET_FILE" "/etc/quorumkit-join/secret")
+  $admission
 ) $names (list
   (list "QUORUMKIT_FIRST_INDEX" "0")
   (list "QUORUMKIT_EXCHANGE_BIND" "0.0.0.0:9546")

@@ -29,6 +29,7 @@ genesis.alloc: network.genesis.alloc
 genesis.accounts: network.genesis.alloc
 genesis.predeploys: network.genesis.predeploys
 rpc.host_names: rpc.hostNames
+rpc.path_prefixes: rpc.pathPrefixes
 rpc.dangerous_modules: rpc.dangerousModules
 rpc.api_keys: rpc.apiKeys
 rpc.jwt: rpc.jwt
@@ -40,6 +41,7 @@ rpc.ws.modules: rpc.ws.modules
 rpc.ws.origins: rpc.ws.origins
 monitoring: serviceMonitor, prometheusRule and dashboard
 dashboard: dashboardPod.enabled
+member: member
 {{- end -}}
 
 {{/* Fails if the value `spec` has a field that the chart sets. The chart derives ports, labels and checks from its own
@@ -176,7 +178,7 @@ genesis:
 {{- with merge (include "quorumkit.rpc" . | fromYaml) (include "quorumkit.access" . | fromYaml) ($more.rpc | default dict) }}
 rpc: {{ toJson . }}
 {{- end }}
-{{- with include "quorumkit.fields" (omit $more "consensus" "engine" "transaction_manager" "genesis" "rpc") }}
+{{- with include "quorumkit.fields" (merge (omit $more "consensus" "engine" "transaction_manager" "genesis" "rpc") (include "quorumkit.memberSpec" . | fromYaml)) }}
 {{ . }}
 {{- end }}
 {{- end -}}

@@ -7,3 +7,6 @@ metadata:
 data:
   quorumkit.yaml: |
     {{- include "quorumkit.spec" . | nindent 4 }}
+  {{- with (.Values.rpc.jwt | default dict).ca }}
+  jwks-ca.crt: {{ toJson . }}
+  {{- end }}

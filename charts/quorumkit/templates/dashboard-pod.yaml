@@ -36,7 +36,7 @@ spec:
             - --address=0.0.0.0
             - --port=4545
             {{- $service := printf "%s.%s" $name .Release.Namespace }}
-            - {{ printf "--names=%s" (join "," (concat (list $name $service (printf "%s.svc" $service) (printf "%s.svc.cluster.local" $service)) ($pod.hostNames | default list))) }}
+            - {{ printf "--names=%s" (join "," (concat (list $name $service (printf "%s.svc" $service) (printf "%s.svc.%s" $service .Values.clusterDomain)) ($pod.hostNames | default list))) }}
             {{- range include "quorumkit.pods" . | fromYamlArray }}
             {{- $node := printf "http://%s.%s" . (include "quorumkit.peersService" $) }}
             - --rpc={{ $node }}:8545

@@ -25,7 +25,7 @@ spec:
   {{- end }}
   {{- with $service.loadBalancerSourceRanges }}
   loadBalancerSourceRanges:
-    {{- toYaml . | nindent 4 }}
+    {{- concat . ($service.podRanges | default list) | uniq | toYaml | nindent 4 }}
   {{- end }}
   {{- end }}
   selector:

@@ -1,5 +1,6 @@
 {{- $pods := int (include "quorumkit.ownValidators" .) -}}
-{{- if and .Values.podDisruptionBudget.enabled $pods -}}
+{{- /* A member's release does not know the other validators, and a budget for its one pod would block every drain. */ -}}
+{{- if and .Values.podDisruptionBudget.enabled $pods (not (include "quorumkit.isMember" .)) -}}
 {{- $budget := .Values.podDisruptionBudget -}}
 {{- $least := not (kindIs "invalid" $budget.minAvailable) -}}
 {{- $most := not (kindIs "invalid" $budget.maxUnavailable) -}}

@@ -1,4 +1,4 @@
-{{- if not .Values.joinSecret.existingSecret -}}
+{{- if not (or .Values.joinSecret.existingSecret (include "quorumkit.invitation" .)) -}}
 {{- $name := include "quorumkit.joinSecret" . -}}
 {{- $present := lookup "v1" "Secret" .Release.Namespace $name -}}
 apiVersion: v1

@@ -1,7 +1,9 @@
+{{- include "quorumkit.checkMember" . -}}
 {{- include "quorumkit.checkConsortium" . -}}
 {{- include "quorumkit.checkScale" . -}}
 {{- include "quorumkit.checkGenesis" . -}}
 {{- include "quorumkit.checkClaims" . -}}
+{{- include "quorumkit.checkMistakes" . -}}
 {{- $name := include "quorumkit.name" . -}}
 {{- $peers := include "quorumkit.peersService" . -}}
 apiVersion: apps/v1
@@ -31,7 +33,8 @@ spec:
     type: {{ .Values.updateStrategy.type }}
     {{- if eq .Values.updateStrategy.type "RollingUpdate" }}
     rollingUpdate:
-      partition: {{ int .Values.updateStrategy.partition }}
+      {{- /* Kubernetes counts from the first pod of the release, not from 0 (kubernetes/kubernetes#128529). */}}
+      partition: {{ sub .Values.updateStrategy.partition (include "quorumkit.firstIndex" .) | max 0 }}
     {{- end }}
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: {{ .Values.persistence.whenDeleted }}
@@ -66,7 +69,7 @@ spec:
         - name: node
           image: {{ include "quorumkit.image" . | quote }}
           imagePullPolicy: {{ include "quorumkit.pullPolicy" . }}
-          {{- if include "quorumkit.isPart" . }}
+          {{- if include "quorumkit.hosts" . }}
           # The node's number is one more than the number in the pod's name. Kubernetes turns $$ into $.
           command: [sh, -c, 'exec quorumkit node run "$$@" --ordinal "$$(($${POD_NAME##*-} + 1))"', sh]
           {{- end }}
@@ -156,11 +159,21 @@ spec:
             name: {{ $name }}-spec
         - name: join
           secret:
+            {{- if include "quorumkit.invitation" . }}
+            secretName: {{ include "quorumkit.invitation" . | quote }}
+            # Only the first start reads the invitation.
+            optional: true
+            defaultMode: 0440
+            items:
+              - key: {{ .Values.member.invitation.key | default "invitation" | quote }}
+                path: invitation
+            {{- else }}
             secretName: {{ include "quorumkit.joinSecret" . | quote }}
             defaultMode: 0440
             items:
               - key: {{ .Values.joinSecret.key | quote }}
                 path: secret
+            {{- end }}
         - name: operator
           secret:
             secretName: {{ include "quorumkit.operatorSecret" . | quote }}

@@ -1,0 +1,98 @@
+"""Releases that are one member each: one founds a network, and another joins it with an invitation."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import pytest
+
+from support.cluster import CHART, Release, command, eventually
+from support.rendered_chart import refused, rendered, spec_in
+
+FOUNDER = {"replicaCount": 1, "member": {"name": "bank", "host": "bank.example"}}
+INVITED = {"replicaCount": 1, "member": {"host": "insurer.example", "invitation": {"existingSecret": "invitation"}}}
+
+
+def test_founder_has_a_name_and_admits_only_invited_nodes() -> None:
+    documents = rendered(FOUNDER)
+    spec = spec_in(documents)
+    assert spec.member is not None
+    assert (spec.member.name, spec.member.host, spec.admission) == ("bank", "bank.example", "invitation")
+    assert spec.nodes.validators == 1
+    assert ("Service", "mynet-0-peer") in documents
+    assert ("PodDisruptionBudget", "mynet-validators") not in documents
+
+
+def test_invited_release_needs_no_join_secret_and_opens_all_peer_ports() -> None:
+    documents = rendered(INVITED)
+    pod = documents["StatefulSet", "mynet"]["spec"]["template"]["spec"]
+    variables = {each["name"] for each in pod["containers"][0]["env"]}
+    assert "QUORUMKIT_INVITATION_FILE" in variables
+    assert not variables & {"QUORUMKIT_JOIN_SECRET_FILE", "QUORUMKIT_PEERS", "QUORUMKIT_PEER_PREFIX"}
+    assert ("Secret", "mynet-join") not in documents
+    [secret] = [volume["secret"] for volume in pod["volumes"] if volume["name"] == "join"]
+    assert (secret["secretName"], secret["optional"]) == ("invitation", True)
+    ports = {port["port"] for port in documents["Service", "mynet-0-peer"]["spec"]["ports"]}
+    assert ports == {30303, 9546, 26656, 26657, 9001}
+
+
+@pytest.mark.parametrize(
+    ("values", "message"),
+    [
+        (FOUNDER | {"replicaCount": 2}, "a member has one node"),
+        (FOUNDER | {"member": {"name": "bank"}}, "member.host: needed"),
+        (FOUNDER | {"member": {"host": "bank.example"}}, "set member.name to found a network"),
+        (FOUNDER | {"member": {"host": "bank.example", "name": "node2"}}, "/member/name"),
+        (FOUNDER | {"consortium": {"hosts": ["bank.example"]}}, "not with consortium.hosts"),
+        (INVITED | {"member": INVITED["member"] | {"name": "bank"}}, "the invitation has the member's name"),
+        (INVITED | {"network": {"chainId": 7}}, "an invited node gets this from the network"),
+    ],
+)
+def test_contradicting_values_are_refused(values: dict[str, Any], message: str) -> None:
+    assert message in refused(values)
+
+
+class Member(Release):
+    """A release whose host is the name of its Service `POD-peer`."""
+
+    def start(self, tag: str, member: dict[str, Any], **more: Any) -> None:
+        values = {"replicaCount": 1, "image": {"tag": tag}, "consortium": {"service": {"type": "ClusterIP"}}, **more}
+        values["member"] = {"host": f"{self.name}-0-peer.{self.namespace}.svc", **member}
+        command("helm", "install", "-n", self.namespace, self.name, CHART, "--values=-", input=json.dumps(values))
+
+    def running(self, *, peers: int) -> dict[str, Any]:
+        def status() -> Any:
+            return (node := self.node(0)) and (node["state"], node["peers"]) == ("running", peers) and node
+
+        return dict(eventually(status, f"{self.name} runs with {peers} peers"))
+
+
+@pytest.fixture
+def members(new_namespace: Callable[[], str]) -> Iterator[list[Member]]:
+    made = [Member(new_namespace(), name) for name in ("bank", "insurer")]
+    yield made
+    for member in made:
+        member.abandon()
+
+
+def test_release_joins_with_an_invitation_and_restarts_without_it(default_tag: str, members: list[Member]) -> None:
+    bank, insurer = members
+    bank.start(default_tag, {"name": "bank"}, network={"name": "ledger", "chainId": 4711, "privateTransactions": True})
+    bank.running(peers=0)
+    printed = bank.kubectl("exec", "bank-0", "--", "quorumkit", "members", "invite", "insurer", "--json")
+    invitation = json.loads(printed)["invitation"]
+    insurer.kubectl("create", "secret", "generic", "invitation", "--from-file=invitation=/dev/stdin", input=invitation)
+
+    insurer.start(default_tag, {"invitation": {"existingSecret": "invitation"}})
+
+    node = insurer.running(peers=1)
+    assert (node["name"], node["network"], node["chain_id"]) == ("node2", "ledger", 4711)
+    assert node["tm_key"]
+    assert re.search(r"\binsurer\b", bank.kubectl("exec", "bank-0", "--", "quorumkit", "members"))
+
+    insurer.kubectl("delete", "secret", "invitation")
+    insurer.delete_pods(0)
+    assert insurer.running(peers=1)["enode"] == node["enode"]
