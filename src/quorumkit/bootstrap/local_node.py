@@ -35,17 +35,13 @@ from quorumkit.engines.transaction_managers import tm_url
 from quorumkit.errors import CorruptFileError
 from quorumkit.model.network import node_name
 from quorumkit.model.node_keys import (
-    KEYSTORE,
     NODEKEY,
-    PASSWORD,
     TM_KEY,
-    TM_PUBLIC_KEY,
     ExtraKeys,
     PublicIdentity,
     add_tm_key,
-    generate_secrets,
+    complete_secrets,
     load_identity,
-    write_secrets,
 )
 from quorumkit.model.node_record import RECORD_NAME, read_record
 from quorumkit.util.addresses import Endpoint
@@ -275,10 +271,9 @@ _LOST_KEY = "restore it from a backup, or empty the node's directory and replace
 def own_identity(
     directory: Path, *, locked: bool, transaction_manager: bool = False, further: ExtraKeys | None = None
 ) -> PublicIdentity:
-    """Loads the node's identity from its directory. The first start generates it, with a TM key if the node needs one.
+    """Loads the node's identity from its directory. The first start generates the keys that are not there yet.
 
-    The nodekey is written last. So if it is missing, no other node knows the identity yet, and the files of an
-    interrupted first start are generated again.
+    The nodekey is written last. So if it is missing, no other node knows the identity yet.
 
     Raises:
         CorruptFileError: keys are damaged, or missing although the node is locked.
@@ -298,16 +293,7 @@ def own_identity(
             f"{directory / NODEKEY}: the nodekey is missing, but the node is a member of an existing network",
             hint=_LOST_KEY,
         )
-    (directory / PASSWORD).unlink(missing_ok=True)
-    for leftover in (directory / KEYSTORE).glob("*"):
-        leftover.unlink()
-    # A member that comes from another network puts its transaction manager's key files here before the first start.
-    has_tm_key = transaction_manager and (directory / TM_PUBLIC_KEY).exists()
-    secrets = generate_secrets(transaction_manager=transaction_manager and not has_tm_key, further=further)
-    for path in secrets.further:
-        (directory / path).unlink(missing_ok=True)
-    write_secrets(directory, secrets)
-    return load_identity(directory, further) if has_tm_key else secrets.identity
+    return complete_secrets(directory, transaction_manager=transaction_manager, further=further)
 
 
 def signed_document(

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import ipaddress
 import math
 import os
 import sys
@@ -368,6 +367,7 @@ def spec_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 def network_from_options(directory: NetworkDirectory, given: dict[str, Any]) -> OpenNetwork:
     """Opens the network that the values of `spec_options` describe. Writes only the mnemonic and `genesis.state`."""
+    from quorumkit.model.spec_warnings import cautions, ignored_fields
     from quorumkit.operations.alloc import alloc_in, check_export, copy_state, is_export
     from quorumkit.operations.developer_accounts import AccountOptions, add_developer_accounts
     from quorumkit.operations.requested_spec import requested_spec
@@ -391,25 +391,12 @@ def network_from_options(directory: NetworkDirectory, given: dict[str, Any]) -> 
     is_new = not directory.is_made()
     _check_chain_id(spec.chain_id, is_new=is_new)
     empty_manager = empty_manager_problem(directory.spec) if directory.spec.exists() else None
-    for problem in filter(None, [*spec.genesis.mistyped_accounts, empty_manager]):
+    for problem in filter(None, [*spec.genesis.mistyped_accounts, *ignored_fields(spec), empty_manager]):
         if is_new:
             raise SpecError(problem)
         warn(problem)
-    if spec.rpc.public and not spec.rpc.api_keys and not ipaddress.ip_address(spec.rpc.address).is_loopback:
-        warn(
-            f"the observers' JSON-RPC listens on {spec.rpc.address} without authentication; to require keys, "
-            "set rpc.api_keys"
-        )
-    if spec.rpc.developer and not spec.serves_developer and spec.rpc.ws.enabled is None:
-        warn(
-            "rpc.developer works only with runtime process and generated keys; for WebSocket set rpc.ws.enabled, and "
-            "for web pages rpc.http.origins"
-        )
-    for name in () if spec.rpc.api_keys else spec.public_parties:
-        warn(
-            f"{name} is public (rpc.public) and a party of every private contract, so all its callers can read "
-            "them; name a validator in transaction_manager.always_for"
-        )
+    for caution in cautions(spec):
+        warn(caution)
     if state:
         with ProgressLine(quiet=not is_terminal(sys.stderr)) as progress:
             check_export(state, spec.engine_profile, progress)

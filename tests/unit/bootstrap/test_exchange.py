@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import json
 import shutil
 import socket
@@ -360,16 +359,15 @@ async def test_secrets_appear_in_no_log_or_message(exchange_nodes) -> None:
             assert (one.directory / "password").read_text().strip() not in text
 
 
-async def test_interrupted_key_generation_is_repeated(exchange_nodes) -> None:
+async def test_first_start_keeps_the_files_that_are_there(exchange_nodes) -> None:
     async with exchange_nodes() as nodes:
         one = nodes.participants[0]
         (one.directory / "data/keystore").mkdir(parents=True)
         (one.directory / "password").write_text("half")
         (one.directory / "data/keystore/UTC--half").write_text("{")
         await form(nodes)
-        assert len(list((one.directory / "data/keystore").iterdir())) == 1
-        with contextlib.suppress(FileNotFoundError):
-            assert (one.directory / "password").read_text() != "half"
+        assert (one.directory / "data/keystore/UTC--half").read_text() == "{"
+        assert (one.directory / "password").read_text() == "half"
 
 
 def tls_files(ca: Path, name: str, address: str = "127.0.0.1") -> TlsFiles:

@@ -6,9 +6,12 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from pydantic.alias_generators import to_camel
+
 from quorumkit.errors import SpecError
 from quorumkit.ethereum.contracts import predeploys
 from quorumkit.model.network import NodeEndpoints
+from quorumkit.model.rpc_access import JwtSpec
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.platforms.ports import NODE_CONTAINER, RPC_PORT, container_endpoints
 
@@ -42,7 +45,8 @@ _NOT_PASSED_THROUGH: dict[str, Any] = {
         "predeploys",
     },
     "rpc": {
-        **dict.fromkeys(["host_names", "dangerous_modules", "developer", "address", "api_keys", "jwt", "tls"], True),
+        **dict.fromkeys(["host_names", "path_prefixes", "dangerous_modules", "developer", "address"], True),
+        **dict.fromkeys(["api_keys", "jwt", "tls"], True),
         "http": {"modules", "origins"},
         "ws": {"enabled", "modules", "origins"},
     },
@@ -57,7 +61,7 @@ def chart_values(spec: NetworkSpec, *, image: str, network_id: str) -> dict[str,
     Observers are the pods after the first `validators`.
 
     Raises:
-        SpecError: only one of the spec and its `kubernetes.values` switches TLS on.
+        SpecError: only one of the spec and its `kubernetes.values` switches TLS on, or the spec names a CA's file.
     """
     kubernetes, jwt = spec.kubernetes, spec.rpc.jwt
     values: dict[str, Any] = {
@@ -109,9 +113,10 @@ def chart_values(spec: NetworkSpec, *, image: str, network_id: str) -> dict[str,
                 "origins": list(spec.rpc.ws.origins or ()),
             },
             "hostNames": list(spec.rpc.host_names),
+            "pathPrefixes": list(spec.rpc.path_prefixes),
             "dangerousModules": list(spec.rpc.dangerous_modules),
             "apiKeys": spec.rpc.api_keys,
-            "jwt": {"issuer": jwt.issuer, "jwksUrl": jwt.jwks_url, "audience": jwt.audience} if jwt else {},
+            "jwt": _jwt(jwt) if jwt else {},
         },
         **({part: {"enabled": True} for part in _MONITORING} if spec.monitoring else {}),
         **({"dashboardPod": {"enabled": True}} if spec.dashboard else {}),
@@ -128,6 +133,16 @@ def chart_values(spec: NetworkSpec, *, image: str, network_id: str) -> dict[str,
             hint="set both `rpc: {tls: true}` and `kubernetes: {values: {rpc: {tls: {existingSecret: NAME}}}}`",
         )
     return values
+
+
+def _jwt(jwt: JwtSpec) -> dict[str, Any]:
+    """Returns the values for the identity provider. Leaves out defaults, which an older image may not know."""
+    if jwt.ca:
+        raise SpecError(
+            "rpc.jwt.ca: with runtime kubernetes, the pods do not have this file",
+            hint="put its text into `kubernetes: {values: {rpc: {jwt: {ca: TEXT}}}}`",
+        )
+    return {to_camel(field): value for field, value in jwt.model_dump(mode="json").items()}
 
 
 def _without_empty(fields: Mapping[str, Any]) -> dict[str, Any]:

@@ -107,10 +107,10 @@ def test_nothing_is_overwritten(tmp_path: Path, path: Path) -> None:
     assert [path for path in tmp_path.rglob("*") if path.is_file()] == [tmp_path / path]
 
 
-def test_interrupted_key_generation_starts_over(tmp_path: Path, identity: PublicIdentity) -> None:
+def test_interrupted_key_generation_continues(tmp_path: Path, identity: PublicIdentity) -> None:
     (tmp_path / NODEKEY).unlink()
     again = own_identity(tmp_path, locked=False, further=KEYS)
-    assert set(again.further_keys.values()).isdisjoint(identity.further_keys.values())
+    assert (again.account, again.further_keys) == (identity.account, identity.further_keys)
     assert load_identity(tmp_path, KEYS) == again
 
 
