@@ -91,7 +91,7 @@ def test_release_joins_with_an_invitation_and_restarts_without_it(default_tag: s
     node = insurer.running(peers=1)
     assert (node["name"], node["network"], node["chain_id"]) == ("node2", "ledger", 4711)
     assert node["tm_key"]
-    assert re.search(r"\binsurer\b", bank.kubectl("exec", "bank-0", "--", "quorumkit", "members"))
+    assert re.search(r"\binsurer\b", bank.kubectl("exec", "bank-0", "--", "quorumkit", "members", "list"))
 
     insurer.kubectl("delete", "secret", "invitation")
     insurer.delete_pods(0)
