@@ -16,7 +16,7 @@ import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from itertools import dropwhile, takewhile
+from itertools import takewhile
 from typing import Any, Literal
 
 from quorumkit.errors import NodeError, NotRunningError, RpcError
@@ -45,6 +45,10 @@ _TAKEN = ("already known", "known transaction", "nonce too low")
 _LATER = ("pool is full", "underpriced", "in-flight transaction limit", "insufficient funds", "does not answer")
 """Errors after which a client may accept the transaction later: its pool is full (then also `underpriced`, as all pay
 the same), it does not have the block that funded the account yet, or it restarts."""
+_GAP = "wait for an earlier nonce"
+"""Error for a transaction that cannot run, once the pool has no room for more of those. An account sends in order, so
+one of its earlier transactions is missing."""
+_GAP_TIMEOUT = 5.0  # seconds; a node returns lost transactions to its pool sooner
 _NODE_AWAY = "the private contract's node could not be reached"
 _ANSWER = 30.0  # seconds; time limit of a request
 _LOOK = 0.05  # seconds between measurements of the sender's delay
@@ -79,6 +83,8 @@ class _Connection:
         self.more = asyncio.Event()
         self._refused: dict[int, SentTransaction] = {}
         """First transaction that was refused for good, by account: later transactions cannot be included."""
+        self._gaps: dict[int, tuple[int, float]] = {}
+        """Nonce that a node refuses because of a gap before it, and since when, by account."""
 
     def refuse(self, transaction: SentTransaction, reason: str) -> None:
         """Records that a node has refused a transaction for good."""
@@ -86,10 +92,17 @@ class _Connection:
         self._refused.setdefault(transaction.account, transaction)
 
     def abandon(self, batch: list[SentTransaction]) -> None:
-        """Ends the retries of a batch. A transaction that was never sent leaves a gap in its account's nonces."""
-        for one in dropwhile(lambda one: one.raw, batch):
+        """Ends the retries of transactions. Each leaves a gap in its account's nonces, so the account sends no more."""
+        for one in batch:
             self.refuse(one, one.refused or "not sent, as an earlier payload was refused")
         self.unblocked(batch)
+
+    def is_blocked(self, transaction: SentTransaction, now: float) -> bool:
+        """Notes that a node lacks an earlier transaction of the account. Returns whether that has lasted too long."""
+        nonce, since = self._gaps.get(transaction.account, (-1, now))
+        if nonce != transaction.nonce:
+            self._gaps[transaction.account] = transaction.nonce, (since := now)
+        return now - since > _GAP_TIMEOUT
 
     def unblocked(self, batch: list[SentTransaction]) -> list[SentTransaction]:
         """Returns the transactions that can still be included, and gives the others their reason."""
@@ -234,6 +247,8 @@ class Sending:
             text = answer.message.partition(f"{method}: ")[2] if isinstance(answer, RpcError) else ""
             if not text or any(word in text for word in _TAKEN):
                 one.accepted, one.raw, one.private = now, "", None
+            elif one.account not in waits and _GAP in text and connection.is_blocked(one, now):
+                connection.refuse(one, text)
             elif one.account in waits or any(word in text for word in _LATER):
                 one.refused = text
                 waits.add(one.account)

@@ -215,6 +215,25 @@ def test_refused_payload_blocks_only_the_later_calls_of_its_account(monkeypatch:
     assert all("a party is away" in reason for reason in report.lost)
 
 
+@pytest.mark.parametrize(
+    ("refusal", "timeout"),
+    [("txpool is full of transactions that wait for an earlier nonce", 600), ("pool is full", 0.5)],
+)
+def test_blocked_account_is_given_up_once(
+    network: Network, monkeypatch: pytest.MonkeyPatch, refusal: str, timeout: float
+) -> None:
+    monkeypatch.setattr("quorumkit.loadtest.send._GAP_TIMEOUT", 0.1)
+    monkeypatch.setattr("quorumkit.loadtest.send._BATCH", 1)
+    chain, asked = FakeChain(), []
+
+    def refuse() -> None:
+        chain.judge = lambda node, number: asked.append(number) or refusal
+
+    report = run_load(network, chain, Load(rate=None, burst=50, accounts=1, timeout=timeout), before=refuse).report
+    assert {reason.startswith("blocked"): count for reason, count in report.lost.items()} == {False: 1, True: 49}
+    assert len(asked) < 10
+
+
 def test_manager_that_refuses_payloads_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(*_: Any, **__: Any) -> str:
         raise ValueError("the key is not known")
