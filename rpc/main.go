@@ -23,7 +23,7 @@ import (
 	"quorumkit.invalid/rpc/internal/idle"
 	"quorumkit.invalid/rpc/internal/logindex"
 	"quorumkit.invalid/rpc/internal/methods"
-	"quorumkit.invalid/rpc/internal/overload"
+	"quorumkit.invalid/rpc/internal/outbox"
 	"quorumkit.invalid/rpc/internal/permissions"
 	"quorumkit.invalid/rpc/internal/private"
 	"quorumkit.invalid/rpc/internal/privateapi"
@@ -45,7 +45,7 @@ type options struct {
 	maxBodyMiB    int64
 	rangeLimit    uint64
 	maxLogs       int
-	pool          overload.Limits
+	outbox        outbox.Settings
 	privateState  private.Settings
 	rulesContract common.Address
 	idleFile      string
@@ -69,8 +69,12 @@ func parseFlags(args []string) (o options) {
 	f.Uint64Var(&o.rangeLimit, "rpc.rangelimit", 0, "geth's limit for the blocks of a log query; 0 means no limit")
 	f.IntVar(&o.maxLogs, "max-logs", 0, "maximum number of logs of a query for several blocks; 0 means no limit")
 	f.StringVar(&o.logIndex, "log-index", "", "the directory of an index that replaces geth's log index; all blocks must be final")
-	f.IntVar(&o.pool.Pending, "max-pending", 0, "geth's limit for transactions that can run; 0 forwards all transactions")
-	f.IntVar(&o.pool.Queued, "max-queued", 0, "geth's limit for transactions that wait for an earlier nonce")
+	f.IntVar(&o.outbox.Pool.Pending, "max-pending", 0, "geth's limit for transactions that can run; 0 forwards all transactions")
+	f.IntVar(&o.outbox.Pool.Queued, "max-queued", 0, "geth's limit for transactions that wait for an earlier nonce")
+	f.StringVar(&o.outbox.Directory, "outbox", "data/transactions", "the directory of the transactions that are in no block yet")
+	f.DurationVar(&o.outbox.Lifetime, "txpool.lifetime", outbox.DefaultLifetime, "how long a transaction waits for an earlier nonce")
+	f.DurationVar(&o.outbox.SyncTimeout, "rpc.txsync.defaulttimeout", 20*time.Second, "how long eth_sendRawTransactionSync waits")
+	f.DurationVar(&o.outbox.MaxSyncTimeout, "rpc.txsync.maxtimeout", time.Minute, "the longest wait that a client may ask for")
 	f.TextVar(&o.rulesContract, "rules-contract", common.Address{}, "the contract with the roles of accounts, if the chain can have it")
 	f.BoolVar(&o.allowUnprotected, "rpc.allow-unprotected-txs", false, "publish transactions without a chain ID")
 	f.StringVar(&o.privateState.Manager, "tm", "", "the socket of the node's transaction manager; enables private transactions")
@@ -81,7 +85,7 @@ func parseFlags(args []string) (o options) {
 	o.access.define(f)
 	f.Parse(args)
 	o.privateState.Geth, o.privateState.Always = o.geth, splitList(o.alwaysFor)
-	o.privateState.RulesContract = o.rulesContract
+	o.privateState.RulesContract, o.outbox.FreeGas = o.rulesContract, o.freeGas
 	return o
 }
 
@@ -143,10 +147,20 @@ func run(ctx context.Context, o options) error {
 		}
 	}
 	table.IndexFilterLogs()
-	modules := splitList(o.modules)
+	if o.rulesContract != (common.Address{}) {
+		o.outbox.Roles = permissions.Start(ctx, client, o.rulesContract)
+		o.outbox.Roles.Register(table)
+	}
+	box, err := outbox.Open(client, o.outbox)
+	if err != nil {
+		return err
+	}
+	isCaughtUp := func() bool { return o.openOnce == "" || exists(o.openOnce) }
+	defer box.Start(ctx, isCaughtUp)()
+	box.Register(table)
 	if o.privateState.Manager != "" {
 		var stop func()
-		if api, stop, err = privateapi.Start(ctx, client, o.privateState); err != nil {
+		if api, stop, err = privateapi.Start(ctx, client, box, o.privateState); err != nil {
 			return err
 		}
 		defer stop()
@@ -160,27 +174,18 @@ func run(ctx context.Context, o options) error {
 			defer api.StartAutoApproval(ctx)()
 		}
 	}
-	if o.privateState.Manager != "" || config.Auth != nil {
-		modules = append(modules, "quorumkit")
-	}
-	if o.pool.Pending > 0 {
-		overload.NewGuard(client, o.pool, o.freeGas).Register(table)
-	}
-	if o.rulesContract != (common.Address{}) {
-		permissions.Start(ctx, client, o.rulesContract).Register(table)
-	}
 	socket, err := server.ListenUnix(o.socket)
 	if err != nil {
 		return err
 	}
 	defer socket.Close()
-	go server.ServeSocket(socket, table, modules)
+	go server.ServeSocket(socket, table, append(splitList(o.modules), "quorumkit"))
 	if o.graphQL {
 		if err := port.EnableGraphQL(ctx, client); err != nil {
 			return err
 		}
 	}
-	if waitUntil(ctx, func() bool { return o.openOnce == "" || exists(o.openOnce) }) {
+	if waitUntil(ctx, isCaughtUp) {
 		port.Open()
 		fmt.Printf("INFO ready at http://%s\n", listener.Addr())
 		<-ctx.Done()

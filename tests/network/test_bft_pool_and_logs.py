@@ -107,5 +107,5 @@ def test_transaction_that_geth_evicted_never_runs(new_network):
     gapped = send(2)
     eventually(lambda: network.ask(1, "eth_getTransactionByHash", gapped) is None, "eviction", pause=0.5)
     wait_for_receipt(network, send(1))
-    eventually(lambda: "dropped transactions that could not run" in network.last_words(), "expiry", pause=0.5)
+    eventually(lambda: "for a transaction with an earlier nonce" in network.last_words(), "expiry", pause=0.5)
     assert network.ask(1, "eth_getTransactionByHash", gapped) is None

@@ -6,25 +6,66 @@ import (
 	"encoding/json"
 	"maps"
 	"math/big"
+	"slices"
 	"strings"
-	"time"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
+
+	"quorumkit.invalid/rpc/internal/jsonrpc"
 )
 
-const (
-	// ResendTimeout is how long a transaction of a new account waits for the account's previous transaction.
-	ResendTimeout = 15 * time.Second
+// signing limits the requests to the signer, which accepts few connections.
+var signing = make(chan struct{}, 4)
 
-	resendInterval = 200 * time.Millisecond
-	maxRetrying    = 1000 // transactions that wait at once
-)
+// IsInFlightLimit recognizes geth's refusal of a second pending transaction from an account that is not in the state yet
+// (core/txpool/legacypool/legacypool.go, checkDelegationLimit).
+func IsInFlightLimit(err error) bool {
+	return saysOneOf(err, "in-flight transaction limit reached", "gapped-nonce tx from delegated")
+}
 
-// IsInFlightLimit reports whether text contains geth's refusal of a second pending transaction from an account that is not in
-// the state yet (core/txpool/legacypool/legacypool.go, checkDelegationLimit).
-func IsInFlightLimit(text string) bool {
-	return strings.Contains(text, "in-flight transaction limit reached") || strings.Contains(text, "gapped-nonce tx from delegated")
+// IsNonceTaken recognizes geth's errors for a used nonce (core/txpool/errors.go and core/error.go).
+func IsNonceTaken(err error) bool {
+	return saysOneOf(err, "nonce too low", "replacement transaction underpriced", "already known")
+}
+
+// IsPoolFull recognizes geth's errors for a full pool (core/txpool/legacypool/legacypool.go, add).
+func IsPoolFull(err error) bool {
+	return saysOneOf(err, "transaction underpriced", "txpool is full", "future transaction tries to replace pending")
+}
+
+func saysOneOf(err error, texts ...string) bool {
+	return err != nil && slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(err.Error(), text) })
+}
+
+// NonceAt returns an account's public nonce at a block such as "latest" or "pending".
+func (c *Client) NonceAt(ctx context.Context, account common.Address, block string) (uint64, error) {
+	var nonce hexutil.Uint64
+	err := c.Call(ctx, &nonce, "eth_getTransactionCount", account, block)
+	return uint64(nonce), err
+}
+
+// CallEach calls a short method once for each value, in order and in few messages. A value is the first parameter, before more.
+func CallEach[Result, Value any](ctx context.Context, c *Client, method string, values []Value, more ...any) ([]Result, []error) {
+	results, errs := make([]Result, len(values)), make([]error, len(values))
+	if len(values) == 1 { // it can share a message with those of other callers
+		errs[0] = c.Call(ctx, &results[0], method, append([]any{values[0]}, more...)...)
+		return results, errs
+	}
+	for first := 0; first < len(values); first += MaxBatchSize {
+		reqs := make([]*jsonrpc.Request, min(MaxBatchSize, len(values)-first))
+		for i := range reqs {
+			reqs[i], _ = jsonrpc.NewRequest(method, append([]any{values[first+i]}, more...)...)
+		}
+		responses, err := c.Batch(ctx, reqs)
+		for i := range reqs {
+			if errs[first+i] = err; err == nil {
+				errs[first+i] = jsonrpc.DecodeResult(responses[i], &results[first+i])
+			}
+		}
+	}
+	return results, errs
 }
 
 // Sender recovers the sender of a public transaction, which is signed for its own chain ID or for none.
@@ -35,45 +76,6 @@ func Sender(tx *types.Transaction) (common.Address, error) {
 	return types.Sender(types.HomesteadSigner{}, tx)
 }
 
-// SendRawTransaction sends a signed transaction and returns its hash. geth takes one transaction at a time from an account that
-// is new to the chain, so a further transaction waits here until the first is in a block.
-func (c *Client) SendRawTransaction(ctx context.Context, raw string) (json.RawMessage, error) {
-	return c.SendRawTransactionUntil(ctx, raw, time.Now().Add(ResendTimeout))
-}
-
-// SendRawTransactionUntil is like [Client.SendRawTransaction], and stops waiting at the deadline.
-func (c *Client) SendRawTransactionUntil(ctx context.Context, raw string, deadline time.Time) (hash json.RawMessage, err error) {
-	send := func() (retry bool) {
-		err = c.Call(ctx, &hash, "eth_sendRawTransaction", raw)
-		if err == nil && c.OnAccepted != nil {
-			c.OnAccepted(raw)
-		}
-		return err != nil && IsInFlightLimit(err.Error())
-	}
-	if !send() {
-		return hash, err
-	}
-	select {
-	case c.retrying <- struct{}{}:
-		defer func() { <-c.retrying }()
-	default:
-		return nil, err
-	}
-	expired := time.After(time.Until(deadline))
-	for {
-		select {
-		case <-time.After(resendInterval):
-			if !send() {
-				return hash, err
-			}
-		case <-expired:
-			return nil, err
-		case <-ctx.Done():
-			return nil, err
-		}
-	}
-}
-
 // SignTransaction signs a transaction with the node's account.
 func (c *Client) SignTransaction(ctx context.Context, tx map[string]json.RawMessage) (signed json.RawMessage, err error) {
 	if !c.NeedsSigner(tx) {
@@ -82,6 +84,8 @@ func (c *Client) SignTransaction(ctx context.Context, tx map[string]json.RawMess
 	}
 	tx = maps.Clone(tx)
 	delete(tx, "type") // follows from the other fields; geth ignores it
+	signing <- struct{}{}
+	defer func() { <-signing }()
 	err = c.Signer.Call(ctx, &signed, "account_signTransaction", tx)
 	return signed, err
 }

@@ -10,8 +10,7 @@ import (
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 )
 
-// gracePeriod is how long a batch waits beyond its deadline for short requests that geth has received already. The client then
-// learns exactly which of its transactions were sent.
+// gracePeriod is how long a batch waits beyond its deadline for short requests that geth has received already.
 const gracePeriod = 5 * time.Second
 
 // maxCallsTogether is the number of eth_call requests that share a message to geth. A message costs more than a usual call,
@@ -66,7 +65,7 @@ func firstCall(reqs []*jsonrpc.Request) *jsonrpc.Request {
 }
 
 // runBatch runs the requests group by group. A group is a run of requests without handlers, a run of one concurrent method, or
-// a single request. The size of a group bounds how far a response can exceed maxSize.
+// a single request. The size of a group bounds how far a response can exceed maxSize; hashes are too short to matter.
 func (t *Table) runBatch(ctx context.Context, reqs []*jsonrpc.Request, modules []string, maxSize int) []batchItem {
 	items := make([]batchItem, len(reqs))
 	first, size := 0, 0
@@ -79,7 +78,7 @@ func (t *Table) runBatch(ctx context.Context, reqs []*jsonrpc.Request, modules [
 	for i, req := range reqs {
 		head := &items[first]
 		if head.handler != nil && (req.Method != head.req.Method || !t.methods[req.Method].Concurrent) ||
-			i-first == geth.MaxBatchSize {
+			i-first >= geth.MaxBatchSize && !(t.sends(req) && req.Method == reqs[i-1].Method) {
 			finishGroup(i)
 		}
 		item := &items[i]
@@ -117,7 +116,7 @@ func (t *Table) runGroup(ctx context.Context, items []batchItem) {
 		case item.handler != nil && ctx.Err() != nil: // its handler may not have run, so geth must not get the request
 			item.response = item.req.Response(nil, jsonrpc.ErrTimeout)
 		default:
-			if !canJoin(message, item.req) {
+			if !t.canJoin(message, item.req) {
 				t.forwardTogether(ctx, message)
 				message = nil
 			}
@@ -127,30 +126,39 @@ func (t *Table) runGroup(ctx context.Context, items []batchItem) {
 	t.forwardTogether(ctx, message)
 }
 
-// canJoin reports whether a request may be added to a message. A message has short requests, a few calls, or one other request.
-func canJoin(message []*batchItem, req *jsonrpc.Request) bool {
+// canJoin reports whether a request may be added to a message. A message has the transactions of one method, short requests, a
+// few calls, or one other request.
+func (t *Table) canJoin(message []*batchItem, req *jsonrpc.Request) bool {
 	if len(message) == 0 {
 		return true
 	}
-	if first := message[0].req; first.Method != "eth_call" {
+	if first := message[0].req; t.sends(first) || t.sends(req) {
+		return first.Method == req.Method
+	} else if first.Method != "eth_call" {
 		return geth.IsBatchable(first) && geth.IsBatchable(req)
 	}
 	return req.Method == "eth_call" && len(message) < maxCallsTogether
 }
 
-// forwardTogether sends requests to geth in one message, unless ctx is done.
+// forwardTogether sends requests to geth in one message, or to their method's sender, unless ctx is done.
 func (t *Table) forwardTogether(ctx context.Context, items []*batchItem) {
 	if len(items) == 0 {
-		return
-	}
-	isShort := geth.IsBatchable(items[0].req)
-	if len(items) == 1 && !isShort {
-		items[0].response, items[0].forwarded = t.forward(ctx, items[0].req), true
 		return
 	}
 	reqs := make([]*jsonrpc.Request, len(items))
 	for i, item := range items {
 		reqs[i] = item.req
+	}
+	if t.sends(reqs[0]) {
+		for i, response := range t.send(ctx, reqs) {
+			items[i].response = response
+		}
+		return
+	}
+	isShort := geth.IsBatchable(reqs[0])
+	if len(items) == 1 && !isShort {
+		items[0].response, items[0].forwarded = t.forward(ctx, reqs[0]), true
+		return
 	}
 	var responses [][]byte
 	err := ctx.Err()

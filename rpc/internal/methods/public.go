@@ -4,8 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"strings"
-	"time"
 
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/types"
@@ -15,19 +13,17 @@ import (
 	"quorumkit.invalid/rpc/internal/subscription"
 )
 
-// NewTable returns the table of a network without private transactions. freeGas is set if the chain's gas price is 0.
+// NewTable returns a table with the public methods, except those that send, which the outbox adds.
+// freeGas is set if the chain's gas price is 0.
 func NewTable(client *geth.Client, freeGas bool) *Table {
 	t := &Table{geth: client, methods: map[string]entry{}}
 	t.addGethRights()
 	for name, method := range map[string]Method{
-		"admin_startHTTP":            {Route: refuseToOpenPort},
-		"admin_startRPC":             {Route: refuseToOpenPort},
-		"admin_startWS":              {Route: refuseToOpenPort},
-		"eth_getLogs":                {Route: t.getLogs},
-		"eth_sendRawTransaction":     {Route: refuseBlobs, Amend: t.resendForNewAccount},
-		"eth_sendRawTransactionSync": {Route: refuseBlobs},
-		"eth_sendTransaction":        {Route: t.sendWithFreeNonce},
-		"eth_signTransaction":        {Route: t.signTransaction},
+		"admin_startHTTP":     {Route: refuseToOpenPort},
+		"admin_startRPC":      {Route: refuseToOpenPort},
+		"admin_startWS":       {Route: refuseToOpenPort},
+		"eth_getLogs":         {Route: t.getLogs},
+		"eth_signTransaction": {Route: t.signTransaction},
 	} {
 		t.Add(name, method)
 	}
@@ -42,39 +38,6 @@ func NewTable(client *geth.Client, freeGas bool) *Table {
 func refuseToOpenPort(req *jsonrpc.Request) (Handler, error) {
 	return nil, jsonrpc.Errorf(jsonrpc.CodeMethodNotFound, "%s: this would open a port of geth's own, which publishes private "+
 		"transactions; name API modules in rpc.http and rpc.ws of quorumkit.yaml", req.Method)
-}
-
-// refuseBlobs refuses a blob transaction, for which geth would return a hash and then drop it.
-func refuseBlobs(req *jsonrpc.Request) (Handler, error) {
-	if raw := req.FirstParam().Str; len(raw) > 4 && strings.EqualFold(raw[:4], "0x03") {
-		return nil, errors.New("this chain has no blob transactions (EIP-4844); nothing was sent")
-	}
-	return nil, nil
-}
-
-// resendForNewAccount sends a transaction again if geth refused it only because its account is new. The transactions of a batch
-// share one time limit.
-func (t *Table) resendForNewAccount(ctx context.Context, req *jsonrpc.Request, response []byte, start time.Time) []byte {
-	if !geth.IsInFlightLimit(string(response)) || jsonrpc.DecodeResult(response, new(json.RawMessage)) == nil {
-		return response
-	}
-	return req.Response(t.geth.SendRawTransactionUntil(ctx, req.FirstParam().Str, start.Add(geth.ResendTimeout)))
-}
-
-// sendWithFreeNonce sends a transaction whose nonce geth chooses, and sends it again if geth chose a used nonce.
-func (t *Table) sendWithFreeNonce(req *jsonrpc.Request) (Handler, error) {
-	var tx struct{ From, Nonce *json.RawMessage }
-	if req.IsNotification() || req.DecodeParams(&tx) != nil || tx.From == nil || tx.Nonce != nil {
-		return nil, nil
-	}
-	return func(ctx context.Context) (_ any, err error) {
-		var result json.RawMessage
-		geth.WaitForPool(ctx, func() bool {
-			err = jsonrpc.DecodeResult(t.amend(ctx, req, t.forward(ctx, req), time.Now()), &result)
-			return !geth.IsNonceTaken(err)
-		})
-		return result, err
-	}, nil
 }
 
 // signTransaction signs a transaction that pays nothing, which geth would refuse.

@@ -31,9 +31,15 @@ var ErrPass = errors.New("the request is passed on")
 // the method's next route, or to geth, and may change the parameters first. It must not block.
 type Route func(*jsonrpc.Request) (Handler, error)
 
+// A Sender answers requests of one method that send transactions. It sends them in order, and returns a response for each.
+type Sender func(context.Context, []*jsonrpc.Request) [][]byte
+
 // A Method is an entry of a [Table].
 type Method struct {
 	Route Route
+	// Sends is set if the method sends a transaction. It gets the requests that no route answers, which thus never reach geth
+	// unchecked; see the package outbox.
+	Sends Sender
 	// Amend returns the response that the client gets in place of geth's. start is when the client's message arrived.
 	Amend func(ctx context.Context, req *jsonrpc.Request, response []byte, start time.Time) []byte
 	// Concurrent is set if requests do not affect each other, so that neighbours in a batch can run concurrently.
@@ -105,6 +111,9 @@ func (t *Table) Add(name string, m Method) {
 	if m.Module != "" {
 		e.Module = m.Module
 	}
+	if m.Sends != nil {
+		e.Sends = m.Sends
+	}
 	if m.Right != "" {
 		e.Right, e.needsPrivate = m.Right, m.Private
 	}
@@ -119,7 +128,9 @@ func (t *Table) Answer(ctx context.Context, req *jsonrpc.Request, modules []stri
 	start := time.Now()
 	handler, err := t.resolve(ctx, req, modules)
 	response := run(ctx, req, handler, err)
-	if response == nil {
+	if response == nil && t.sends(req) {
+		response = t.send(ctx, []*jsonrpc.Request{req})[0]
+	} else if response == nil {
 		response = t.amend(ctx, req, t.forward(ctx, req), start)
 	}
 	t.logWrite(auth.FromContext(ctx), req, response)
@@ -158,7 +169,7 @@ func (t *Table) resolve(ctx context.Context, req *jsonrpc.Request, modules []str
 	if module != "rpc" && !slices.Contains(modules, module) {
 		return nil, jsonrpc.Errorf(jsonrpc.CodeMethodNotFound, "the method %s does not exist/is not available", req.Method)
 	}
-	if len(e.routes) > 0 {
+	if len(e.routes) > 0 || e.Sends != nil {
 		if err := checkParamCount(req); err != nil {
 			return nil, err
 		}
@@ -212,10 +223,8 @@ func run(ctx context.Context, req *jsonrpc.Request, handler Handler, err error) 
 		return nil
 	}
 	defer func() {
-		// As in geth, a panic in one request must not end the program.
 		if reason := recover(); reason != nil {
-			fmt.Printf("ERROR %s crashed: %v\n%s\n", req.Method, reason, debug.Stack())
-			response = req.Response(nil, jsonrpc.Errorf(jsonrpc.CodeInternal, "method handler crashed"))
+			response = crashed(req, reason)
 		}
 	}()
 	result, err := handler(ctx)
@@ -223,6 +232,26 @@ func run(ctx context.Context, req *jsonrpc.Request, handler Handler, err error) 
 		return nil
 	}
 	return req.Response(result, err)
+}
+
+// crashed reports a panic, and returns the response. As in geth, a panic in one request must not end the program.
+func crashed(req *jsonrpc.Request, reason any) []byte {
+	fmt.Printf("ERROR %s crashed: %v\n%s\n", req.Method, reason, debug.Stack())
+	return req.Response(nil, jsonrpc.Errorf(jsonrpc.CodeInternal, "method handler crashed"))
+}
+
+func (t *Table) sends(req *jsonrpc.Request) bool { return t.methods[req.Method].Sends != nil }
+
+// send returns the responses to requests of one method that sends.
+func (t *Table) send(ctx context.Context, reqs []*jsonrpc.Request) (responses [][]byte) {
+	defer func() {
+		if reason := recover(); reason != nil {
+			for _, req := range reqs {
+				responses = append(responses, crashed(req, reason))
+			}
+		}
+	}()
+	return t.methods[reqs[0].Method].Sends(ctx, reqs)
 }
 
 // forward returns geth's response, or the error that prevented it.

@@ -91,20 +91,11 @@ func TestZeroPricesAreOmitted(t *testing.T) {
 		`[]`:                                                       `[]`,
 		`[5]`:                                                      `[5]`,
 	} {
-		for method, expected := range map[string]string{"eth_sendTransaction": expected, "eth_call": params} {
+		for method, expected := range map[string]string{"eth_fillTransaction": expected, "eth_call": params} {
 			_, sent := route(t, `{"jsonrpc":"2.0","id":1,"method":"`+method+`","params":`+params+`}`)
 			if got := gjson.Get(sent, "params").Raw; got != expected {
 				t.Errorf("%s: %s became %s", method, params, got)
 			}
-		}
-	}
-}
-
-func TestBlobTransactionsAreRefused(t *testing.T) {
-	for params, refused := range map[string]bool{`[ "0x03f8"]`: true, `["0X03F8"]`: true, `["0x02f8"]`: false, `[3]`: false, `null`: false} {
-		response, _ := route(t, `{"jsonrpc":"2.0","id":7,"method":"eth_sendRawTransaction","params":`+params+`}`)
-		if strings.Contains(response, "no blob transactions") != refused {
-			t.Errorf("%s: %s", params, response)
 		}
 	}
 }

@@ -1,10 +1,11 @@
-// Package permissions refuses transactions that consensus would keep out of blocks, because their sender lacks a role.
+// Package permissions finds the transactions that consensus would keep out of blocks, because their sender lacks a role.
 //
 // The rule is that of consensus, in src/quorumkit/engines/bft/bridge/permissions.py.
 package permissions
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -82,101 +83,84 @@ func (c *Checker) forget() {
 	c.known.Store(&knownRoles{roles: lru.NewCache[common.Address, Roles](maxCached)})
 }
 
-// Register adds the check to the methods that send transactions, and the method quorumkit_accountRoles.
+// Register adds the method quorumkit_accountRoles.
 func (c *Checker) Register(table *methods.Table) {
-	for _, name := range []string{"eth_sendRawTransaction", "eth_sendRawTransactionSync"} {
-		table.Add(name, methods.Method{Route: c.route(decodeSigned)})
-	}
-	table.Add("eth_sendTransaction", methods.Method{Route: c.route(decodeUnsigned)})
 	table.Add("quorumkit_accountRoles", methods.Method{Route: c.accountRoles, Right: auth.Read, Module: "eth"})
 }
 
-// A need is a set of roles of which an account must have one.
-type need struct {
+// A Call has the fields that decide, with the sender, on a transaction's permission.
+type Call struct {
+	To          *common.Address
+	SetsCode    bool
+	Authorities []common.Address
+}
+
+// CallOf returns those fields of a transaction.
+func CallOf(tx *types.Transaction) Call {
+	return Call{tx.To(), tx.Type() == types.SetCodeTxType, tx.SetCodeAuthorities()}
+}
+
+// A Need is a set of roles of which an account must have one. As an error, it says that the account has none of them.
+type Need struct {
 	account common.Address
 	anyOf   Roles
 }
 
-// transaction has the fields that decide on a transaction's permission.
-type transaction struct {
-	From        common.Address
-	To          *common.Address
-	setsCode    bool
-	authorities []common.Address
+func (n *Need) Error() string { return n.describe("") }
+
+// Refusal returns the error for the client that has sent the transaction.
+func (n *Need) Refusal() error {
+	return jsonrpc.Errorf(codeRejected, "%s", n.describe("; nothing was sent"))
 }
 
-func decodeUnsigned(req *jsonrpc.Request) (tx transaction, err error) {
-	err = req.DecodeParams(&tx)
-	return tx, err
-}
-
-func decodeSigned(req *jsonrpc.Request) (tx transaction, err error) {
-	var raw hexutil.Bytes
-	var signed types.Transaction
-	if err = req.DecodeParams(&raw); err == nil {
-		err = signed.UnmarshalBinary(raw)
-	}
-	if err != nil {
-		return tx, err
-	}
-	tx.To, tx.setsCode, tx.authorities = signed.To(), signed.Type() == types.SetCodeTxType, signed.SetCodeAuthorities()
-	tx.From, err = geth.Sender(&signed)
-	return tx, err
-}
-
-func (c *Checker) needs(tx transaction) []need {
-	switch {
-	case tx.To == nil || tx.setsCode || slices.Contains(factories, *tx.To):
-		needs := []need{{tx.From, Deploy}}
-		for _, authority := range tx.authorities {
-			needs = append(needs, need{authority, Send | Deploy})
-		}
-		return needs
-	case *tx.To == c.contract:
-		return []need{{tx.From, Send | Deploy | Admin | Validator}}
-	case *tx.To == validatorContract:
-		return []need{{tx.From, Send | Deploy | Validator}}
-	}
-	return []need{{tx.From, Send | Deploy}}
-}
-
-// route passes a transaction on at once if it is known to be allowed. It refuses only after it has asked geth.
-func (c *Checker) route(decode func(*jsonrpc.Request) (transaction, error)) methods.Route {
-	return func(req *jsonrpc.Request) (methods.Handler, error) {
-		known := c.known.Load()
-		if known.isOff.Load() {
-			return nil, nil
-		}
-		tx, err := decode(req)
-		if err != nil {
-			return nil, nil // a later route, or geth, reports what is wrong
-		}
-		open := slices.DeleteFunc(c.needs(tx), func(n need) bool {
-			roles, _ := known.roles.Get(n.account)
-			return roles&n.anyOf != 0
-		})
-		if len(open) == 0 {
-			return nil, nil
-		}
-		return func(ctx context.Context) (any, error) {
-			for _, n := range open {
-				roles, enforced, err := c.read(ctx, n.account)
-				if err == nil && enforced && roles&n.anyOf == 0 {
-					return nil, refusal(n)
-				}
-			}
-			return nil, methods.ErrPass // also after an error, because consensus decides
-		}, nil
-	}
-}
-
-func refusal(n need) error {
+func (n *Need) describe(effect string) string {
 	role, action := "send", "send transactions"
 	if n.anyOf == Deploy {
 		role, action = "deploy", "deploy code"
 	}
-	return jsonrpc.Errorf(codeRejected, "%v may not %s on this network; nothing was sent: an admin can run "+
-		"\"quorumkit permissions grant %[1]v --role %[3]s\"", n.account, action, role)
+	return fmt.Sprintf("%v may not %s on this network%s: an admin can run \"quorumkit permissions grant %[1]v --role %[4]s\"",
+		n.account, action, effect, role)
+}
+
+func (c *Checker) needs(from common.Address, call Call) []Need {
+	switch {
+	case call.To == nil || call.SetsCode || slices.Contains(factories, *call.To):
+		needs := []Need{{from, Deploy}}
+		for _, authority := range call.Authorities {
+			needs = append(needs, Need{authority, Send | Deploy})
+		}
+		return needs
+	case *call.To == c.contract:
+		return []Need{{from, Send | Deploy | Admin | Validator}}
+	case *call.To == validatorContract:
+		return []Need{{from, Send | Deploy | Validator}}
+	}
+	return []Need{{from, Send | Deploy}}
+}
+
+// AreEnforced reports whether the chain may enforce roles. The nil *Checker is that of a chain without roles.
+func (c *Checker) AreEnforced() bool { return c != nil && !c.known.Load().isOff.Load() }
+
+// Missing returns the role that a transaction lacks, or nil. It reports one only after it has asked geth, and none if geth does
+// not answer, because consensus decides.
+func (c *Checker) Missing(ctx context.Context, from common.Address, call Call) *Need {
+	if !c.AreEnforced() {
+		return nil
+	}
+	for _, n := range c.needs(from, call) {
+		if roles, _ := c.known.Load().roles.Get(n.account); roles&n.anyOf != 0 {
+			continue
+		}
+		if roles, enforced, _ := c.read(ctx, n.account); enforced && roles&n.anyOf == 0 {
+			return &n
+		}
+	}
+	return nil
+}
+
+// HasNone reports whether an account can send no transaction at all.
+func (c *Checker) HasNone(ctx context.Context, account common.Address) bool {
+	return c.Missing(ctx, account, Call{To: &c.contract}) != nil // any role allows this call
 }
 
 // read asks geth for an account's roles, and remembers them.

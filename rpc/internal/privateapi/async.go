@@ -16,6 +16,7 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 
+	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
 )
@@ -48,7 +49,7 @@ func (api *API) sendAsync(table *methods.Table) methods.Route {
 		}
 		send := func(ctx context.Context) {
 			defer func() { <-api.async }()
-			ctx, cancel := detach(ctx)
+			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), geth.RequestTimeout)
 			defer cancel()
 			var hash common.Hash
 			err := callTable(ctx, table, &hash, "eth_sendTransaction", req.Params, req.PrivateField)

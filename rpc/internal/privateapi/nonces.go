@@ -2,116 +2,53 @@ package privateapi
 
 import (
 	"context"
-	"sync"
+	"time"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/lru"
 
-	"quorumkit.invalid/rpc/internal/geth"
+	"quorumkit.invalid/rpc/internal/jsonrpc"
+	"quorumkit.invalid/rpc/internal/methods"
 )
 
-// maxAttempts is how many nonces are tried for one transaction.
-const maxAttempts = 3
+// Two kinds of client ask a private URL for the nonce of an unknown address at a block number, and need different answers.
+// MetaMask asks for a new account, and needs the group's first nonce. A tool that forks the chain, such as forge script, asks for
+// the address of a contract that it is about to create, and takes any other nonce than 0 for a collision. Such a tool loads a whole
+// account, so it asks for the code at the same time.
 
-// sendInTurn calls send with the account's next nonce.
-//
-// The nonce is part of a payload, which takes a while to reach the parties. So prepare, if it is not nil, is called at once
-// with the expected nonce, and only the calls of send wait for each other.
-func (api *API) sendInTurn(
-	ctx context.Context, account common.Address, prepare func(nonce uint64) error, send func(nonce uint64) (common.Hash, error),
-) (common.Hash, error) {
-	pendingNonce := func() (uint64, error) { return api.geth.NonceAt(ctx, account, "pending") }
-	turn, err := api.nonces.begin(account, pendingNonce)
-	if err != nil {
-		return common.Hash{}, err
-	}
-	defer api.nonces.end(account, turn)
-	if prepare != nil {
-		if err := prepare(turn.nonce); err != nil {
-			return common.Hash{}, err
-		}
-	}
-	turn.wait()
-	for attempt := 1; ; attempt++ {
-		hash, err := send(turn.nonce)
-		if err == nil {
-			turn.nonce++
-		}
-		if attempt == maxAttempts || !geth.IsNonceTaken(err) {
-			return hash, err
-		}
-		// A transaction outside the queue, or one whose turn has ended, took the nonce.
-		var next uint64
-		geth.WaitForPool(ctx, func() bool {
-			next, err = pendingNonce()
-			return err != nil || next > turn.nonce
-		})
-		if err != nil {
-			return common.Hash{}, err
-		}
-		turn.nonce = max(next, turn.nonce+1)
-	}
+// codeWindow is the time before and after a request for a nonce in which a request for the code counts as the same client's.
+var codeWindow = time.Second
+
+// lookups remembers how clients of private URLs have used addresses.
+type lookups struct {
+	codeAsked *lru.Cache[common.Address, time.Time]
+	callers   *lru.Cache[common.Address, struct{}] // a wallet estimates gas before it signs, and may ask for its own code too
 }
 
-// nonceQueues orders the transactions that each account is sending.
-type nonceQueues struct {
-	mu     sync.Mutex
-	queues map[common.Address]*nonceQueue
+func newLookups() lookups {
+	return lookups{lru.NewCache[common.Address, time.Time](cacheSize), lru.NewCache[common.Address, struct{}](cacheSize)}
 }
 
-// A nonceQueue holds the turns of an account that have not ended.
-type nonceQueue struct {
-	last       *turn
-	length     uint64
-	firstNonce uint64
+// noteCode is a route of eth_getCode.
+func (l lookups) noteCode(req *jsonrpc.Request) (methods.Handler, error) {
+	l.codeAsked.Add(common.HexToAddress(req.FirstParam().Str), time.Now())
+	return nil, nil
 }
 
-// A turn is the place of a transaction in its account's queue.
-type turn struct {
-	previous *turn
-	// nonce is the expected nonce at first, the transaction's nonce after wait, and the account's next nonce at the end.
-	nonce uint64
-	done  chan struct{}
+// noteCaller remembers the sender of a call.
+func (l lookups) noteCaller(req *jsonrpc.Request) {
+	l.callers.Add(common.HexToAddress(req.FirstParam().Get("from").Str), struct{}{})
 }
 
-// begin takes the account's next turn. It calls pendingNonce if the queue is empty.
-func (q *nonceQueues) begin(account common.Address, pendingNonce func() (uint64, error)) (*turn, error) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	queue := q.queues[account]
-	if queue == nil {
-		nonce, err := pendingNonce()
-		if err != nil {
-			return nil, err
+// isForked reports whether a tool that forks the chain is loading an address. It waits for the request for the code.
+func (l lookups) isForked(ctx context.Context, address common.Address) bool {
+	for start := time.Now(); !l.callers.Contains(address) && ctx.Err() == nil; time.Sleep(pollInterval / 10) {
+		if asked, _ := l.codeAsked.Get(address); start.Sub(asked) < codeWindow {
+			return true
 		}
-		if q.queues == nil {
-			q.queues = map[common.Address]*nonceQueue{}
+		if time.Since(start) > codeWindow {
+			break
 		}
-		queue = &nonceQueue{firstNonce: nonce}
-		q.queues[account] = queue
 	}
-	queue.last = &turn{previous: queue.last, nonce: queue.firstNonce + queue.length, done: make(chan struct{})}
-	queue.length++
-	return queue.last, nil
-}
-
-// wait returns once the earlier transactions are sent or have failed.
-func (t *turn) wait() {
-	if t.previous != nil {
-		<-t.previous.done
-		t.nonce = t.previous.nonce
-		t.previous = nil // otherwise all turns of a busy account would stay in memory
-	}
-}
-
-// end lets the next transaction proceed.
-func (q *nonceQueues) end(account common.Address, t *turn) {
-	t.wait()
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	close(t.done)
-	queue := q.queues[account]
-	queue.firstNonce = t.nonce
-	if queue.length--; queue.length == 0 {
-		delete(q.queues, account)
-	}
+	return false
 }

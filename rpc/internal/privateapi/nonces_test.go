@@ -1,30 +1,40 @@
 package privateapi
 
 import (
+	"fmt"
 	"testing"
+	"time"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/tidwall/gjson"
+
+	"quorumkit.invalid/rpc/internal/rpctest"
 )
 
-// A payload with a wrong nonce has to be sent again, while all later transactions of the account wait.
-func TestNoncesRecoverAfterMismatch(t *testing.T) {
-	for name, used := range map[string]uint64{"a transaction failed": 0, "a public transaction took a nonce": 2} {
-		var all nonceQueues
-		begin := func() *turn {
-			taken, _ := all.begin(alice, func() (uint64, error) { return 5, nil })
-			return taken
-		}
-		first, second := begin(), begin()
-		first.nonce += used
-		all.end(alice, first)
-		third := begin()
-		second.wait()
-		second.nonce++
-		all.end(alice, second)
-		expected := third.nonce
-		if third.wait(); expected != 6+used || third.nonce != expected {
-			t.Errorf("%s: expected nonce %d, and got %d", name, expected, third.nonce)
-		}
-		if all.end(alice, third); begin().nonce != 5 {
-			t.Errorf("%s: geth was not asked about an idle account", name)
-		}
+func TestNonceByBlockNumberSuitsWalletsAndForkingTools(t *testing.T) {
+	_, _, port := servingPrivate(t)
+	ask := func(method, format string, address common.Address) string {
+		_, text := rpctest.Post(t, port.URL+"/private/node2", rpctest.Request(1, method, fmt.Sprintf(format, address)))
+		return gjson.Get(text, "result").Str
+	}
+	const atBlock = `["%v","0x9"]`
+	wallet, estimating, created := common.Address{1}, common.Address{2}, common.Address{3}
+	first := fmt.Sprintf("%#x", firstNonce)
+
+	codeWindow = 20 * time.Millisecond
+	if got := ask("eth_getTransactionCount", atBlock, wallet); got != first {
+		t.Error("a new account:", got)
+	}
+	codeWindow = time.Minute
+	ask("eth_estimateGas", `[{"from":"%v","data":"0x00"}]`, estimating)
+	ask("eth_getCode", atBlock, estimating)
+	if got := ask("eth_getTransactionCount", atBlock, estimating); got != first {
+		t.Error("a wallet that asks for its own code:", got)
+	}
+	nonce := make(chan string)
+	go func() { nonce <- ask("eth_getTransactionCount", atBlock, created) }()
+	ask("eth_getCode", atBlock, created)
+	if got := <-nonce; got != "0x0" {
+		t.Error("the address of a new contract:", got)
 	}
 }

@@ -19,6 +19,7 @@ import (
 	"quorumkit.invalid/rpc/internal/auth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
+	"quorumkit.invalid/rpc/internal/outbox"
 	"quorumkit.invalid/rpc/internal/private"
 )
 
@@ -52,16 +53,41 @@ type relayed struct {
 }
 
 // get returns an account's signer. For an unknown account it returns nil, unless create is set.
-func (s *signers) get(g *group, account common.Address, create bool) *signer {
+func (s *signers) get(chainID uint64, account common.Address, create bool) *signer {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	key := signerKey{g.chainID.Uint64(), account}
+	key := signerKey{chainID, account}
 	found, _ := s.known.Get(key)
 	if found == nil && create {
 		found = new(signer)
 		s.known.Add(key, found)
 	}
 	return found
+}
+
+// noteAlias remembers the transaction that a user has signed for a marker, until the executor knows it. alias may be nil.
+func (api *API) noteAlias(marker common.Hash, alias *outbox.Alias) {
+	if alias == nil {
+		return
+	}
+	api.aliases.Add(alias.Hash, marker)
+	if alias.ChainID != 0 {
+		s := api.signers.get(alias.ChainID, alias.From, true)
+		if last := s.last.Load(); last == nil || last.nonce <= alias.Nonce || !api.outbox.Has(last.marker) {
+			s.last.Store(&relayed{alias.Nonce, marker})
+		}
+	}
+}
+
+// statusByAlias lets quorumkit_transactionStatus answer for an alias with the state of its marker.
+func (api *API) statusByAlias(req *jsonrpc.Request) (methods.Handler, error) {
+	var alias common.Hash
+	if req.DecodeParams(&alias) == nil {
+		if marker, isAlias := api.chainHash(alias); isAlias {
+			req.Params, _ = json.Marshal([]any{marker})
+		}
+	}
+	return nil, nil
 }
 
 // transactionCount answers eth_getTransactionCount. The node's own accounts keep their public nonces, because they sign markers.
@@ -102,14 +128,12 @@ func (u *privateURL) nonceAt(ctx context.Context, account common.Address, block 
 		return api.Nonce(account, number)
 	}
 	tag, isNumber := block.Number()
-	s := api.signers.get(g, account, isNumber && tag < 0)
+	s := api.signers.get(g.chainID.Uint64(), account, isNumber && tag < 0)
 	if tag == rpc.PendingBlockNumber && isNumber {
 		return api.pendingNonce(ctx, g, account, s)
 	}
 	nonce, err := api.GroupNonce(g.parties, account, number)
-	// A tool that forks the chain at a block, such as forge script, asks for the addresses of its new contracts too. It would
-	// take any other nonce than 0 for a collision.
-	if nonce == g.firstNonce && s == nil && !api.isAccount(ctx, account) {
+	if nonce == g.firstNonce && s == nil && !api.isAccount(ctx, account) && api.lookups.isForked(ctx, account) {
 		return 0, err
 	}
 	return nonce, err
@@ -122,11 +146,11 @@ func (api *API) pendingNonce(ctx context.Context, g *group, account common.Addre
 		if err := api.geth.Call(ctx, &marker, "eth_getTransactionByHash", last.marker); err != nil {
 			return 0, err
 		}
-		if marker != nil && marker.BlockNumber == nil {
+		if marker != nil && marker.BlockNumber == nil || marker == nil && api.outbox.Has(last.marker) {
 			return last.nonce + 1, nil
 		}
 	}
-	// The last marker is in a block, or geth has dropped it.
+	// The last marker is in a block, or was dropped.
 	block, err := api.geth.BlockNumber(ctx)
 	if err != nil {
 		return 0, err
@@ -140,7 +164,7 @@ func (api *API) pendingNonce(ctx context.Context, g *group, account common.Addre
 	return api.GroupNonce(g.parties, account, block)
 }
 
-// sendRaw answers eth_sendRawTransaction.
+// sendRaw answers eth_sendRawTransaction and eth_sendRawTransactionSync.
 func (u *privateURL) sendRaw(req *jsonrpc.Request) (methods.Handler, error) {
 	if req.PrivateField != "" {
 		return nil, refuse("the URL names the parties: leave %s out", req.PrivateField)
@@ -149,81 +173,62 @@ func (u *privateURL) sendRaw(req *jsonrpc.Request) (methods.Handler, error) {
 	if err != nil {
 		return nil, err
 	}
-	return func(ctx context.Context) (any, error) { return tx.Hash(), u.relay(ctx, tx) }, nil
-}
-
-// sendRawSync answers eth_sendRawTransactionSync (EIP-7966), whose second parameter is a timeout in milliseconds.
-func (u *privateURL) sendRawSync(req *jsonrpc.Request) (methods.Handler, error) {
-	const codeNoReceipt = 4
-	send, err := u.sendRaw(req)
-	if err != nil {
-		return nil, err
-	}
-	timeout := creationTimeout
-	var milliseconds uint32
-	if req.DecodeParams(new(json.RawMessage), &milliseconds) == nil && milliseconds > 0 {
-		timeout = min(timeout, time.Duration(milliseconds)*time.Millisecond)
+	send := func(ctx context.Context) (common.Hash, error) { return u.relay(ctx, tx) }
+	if req.Method == "eth_sendRawTransactionSync" {
+		return u.api.outbox.Sync(req, tx.Hash(), u.api.receiptOf, send)
 	}
 	return func(ctx context.Context) (any, error) {
-		hash, err := send(ctx)
-		if err != nil {
-			return nil, err
-		}
-		for deadline := time.Now().Add(timeout); time.Now().Before(deadline); time.Sleep(pollInterval) {
-			if receipt, err := u.api.receiptByHash(ctx, hash.(common.Hash), u.api.mergedReceipt); receipt != nil || err != nil {
-				return receipt, err
-			}
-		}
-		return nil, &jsonrpc.Error{Code: codeNoReceipt, Message: "the transaction was sent, and is in no block yet", Data: hash}
+		_, err := send(ctx)
+		return tx.Hash(), err
 	}, nil
 }
 
-// relay sends a signed transaction as the payload of a marker.
-func (u *privateURL) relay(ctx context.Context, tx *types.Transaction) error {
+// relay sends a signed transaction as the payload of a marker, and returns the marker's hash.
+func (u *privateURL) relay(ctx context.Context, tx *types.Transaction) (marker common.Hash, err error) {
 	api := u.api
 	if !api.FreeGas {
 		if err := methods.Require(ctx, auth.Sign, "at a private URL because the node's account pays for the gas"); err != nil {
-			return err
+			return marker, err
 		}
 	}
 	g, err := api.groupOf(ctx, u.recipients)
 	if err != nil {
-		return err
+		return marker, err
 	}
 	if tx.ChainId().Cmp(g.chainID) != 0 {
-		return g.wrongChain(tx.ChainId())
+		return marker, g.wrongChain(tx.ChainId())
 	}
 	args, err := argsOf(tx)
 	if err != nil {
-		return err
+		return marker, err
 	}
 	args.parties, args.GroupChain = &parties{to: u.recipients}, true
 	nodeAccount, err := api.nodeAccount(ctx)
 	if err != nil {
-		return notSent(err)
+		return marker, notSent(err)
 	}
-	s := api.signers.get(g, args.From, true)
+	s := api.signers.get(g.chainID.Uint64(), args.From, true)
 	if args.From == nodeAccount && tx.Nonce() < g.firstNonce {
 		args.nonce = (*hexutil.Uint64)(&args.Nonce) // the marker's, as transactionCount reports it
 	} else if err := api.lockForNonce(ctx, g, args.From, s, tx); err != nil {
-		return err
+		return marker, err
 	} else {
 		defer s.sending.Unlock()
 	}
 	if err := api.prepare(ctx, args); err != nil {
-		return err
+		return marker, err
 	}
+	user := args.From
 	args.From = nodeAccount
 	args.Signed, _ = tx.MarshalBinary()
-	marker, err := api.sendPrepared(ctx, args)
-	if err != nil {
-		return err
-	}
-	api.aliases.Add(tx.Hash(), marker)
+	alias := &outbox.Alias{Hash: tx.Hash()}
 	if args.nonce == nil {
-		s.last.Store(&relayed{tx.Nonce(), marker})
+		alias.ChainID, alias.From, alias.Nonce = g.chainID.Uint64(), user, tx.Nonce()
 	}
-	return nil
+	if marker, err = api.sendPrepared(ctx, args, alias); err == nil {
+		api.noteAlias(marker, alias)
+	}
+	return marker, err
 }
 
 // lockForNonce locks s.sending once the transaction has the signer's next nonce. It holds no lock if it returns an error.

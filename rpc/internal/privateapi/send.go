@@ -16,6 +16,8 @@ import (
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
+	"quorumkit.invalid/rpc/internal/outbox"
+	"quorumkit.invalid/rpc/internal/permissions"
 	"quorumkit.invalid/rpc/internal/private"
 )
 
@@ -24,7 +26,7 @@ const markerGas = 40_000 // a marker needs at most 23,560
 // sendTransaction answers eth_sendTransaction.
 func (api *API) sendTransaction(req *jsonrpc.Request) (methods.Handler, error) {
 	if req.PrivateField == "" {
-		return api.sendPublic(req)
+		return api.routePublic(targetOf(req))
 	}
 	args, err := decodePrivateTx(req)
 	if err != nil {
@@ -33,46 +35,12 @@ func (api *API) sendTransaction(req *jsonrpc.Request) (methods.Handler, error) {
 	return func(ctx context.Context) (any, error) { return api.sendPrivate(ctx, args) }, nil
 }
 
-// sendPublic checks a public transaction, and gives it a nonce from the same queue as private transactions.
-func (api *API) sendPublic(req *jsonrpc.Request) (methods.Handler, error) {
-	var tx struct {
-		From  *common.Address
-		Nonce *hexutil.Uint64
-	}
-	req.DecodeParams(&tx) // geth says what is wrong with it
-	return func(ctx context.Context) (any, error) {
-		to, data := targetOf(req)
-		if err := api.checkPublicTarget(ctx, to, data); err != nil {
-			return nil, err
-		}
-		if tx.From == nil || tx.Nonce != nil {
-			return nil, methods.ErrPass
-		}
-		ctx, cancel := detach(ctx)
-		defer cancel()
-		return api.sendInTurn(ctx, *tx.From, nil, func(nonce uint64) (hash common.Hash, err error) {
-			withNonce := *req
-			editFirstParam(&withNonce, func(fields map[string]json.RawMessage) {
-				fields["nonce"], _ = json.Marshal(hexutil.Uint64(nonce))
-			})
-			err = callTable(ctx, api.publicTable, &hash, req.Method, withNonce.Params, "")
-			return hash, err
-		})
-	}, nil
-}
-
-// detach returns a context that does not end when the client leaves. Payloads may have reached the parties by then, and other
-// transactions count on the nonce.
-func detach(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.WithoutCancel(ctx), geth.RequestTimeout)
-}
-
 // sendPrivate sends a private transaction from an account that geth signs for.
 func (api *API) sendPrivate(ctx context.Context, args *txArgs) (common.Hash, error) {
 	if err := api.prepare(ctx, args); err != nil {
 		return common.Hash{}, err
 	}
-	return api.sendPrepared(ctx, args)
+	return api.sendPrepared(ctx, args, nil)
 }
 
 // prepare resolves the parties and the target of a transaction, and sets its gas.
@@ -131,37 +99,27 @@ func (api *API) intrinsicGas(to *common.Address, data []byte) uint64 {
 	return gas
 }
 
-// sendPrepared seals a transaction and sends its marker.
-func (api *API) sendPrepared(ctx context.Context, args *txArgs) (common.Hash, error) {
-	ctx, cancel := detach(ctx)
-	defer cancel()
+// sendPrepared sends the marker of a transaction. The outbox has it sealed once the marker has passed all checks.
+func (api *API) sendPrepared(ctx context.Context, args *txArgs, alias *outbox.Alias) (common.Hash, error) {
 	var sealed *private.Transaction
-	var payloadHash []byte
-	seal := func(nonce uint64) (err error) {
-		if sealed == nil || sealed.Nonce != nonce {
-			sealed, payloadHash, err = api.seal(ctx, args, nonce)
-		}
-		return err
+	deliver := func(ctx context.Context, nonce uint64) (payloadHash []byte, err error) {
+		sealed, payloadHash, err = api.seal(ctx, args, nonce)
+		return payloadHash, err
 	}
-	send := func(nonce uint64) (hash common.Hash, err error) {
-		if err := seal(nonce); err != nil {
-			return hash, err
-		}
-		forget := api.creations.add(sealed)
-		if err = api.geth.Call(ctx, &hash, "eth_sendTransaction", api.marker(args, nonce, payloadHash)); err != nil {
-			forget()
-		}
-		return hash, err
+	hash, err := api.outbox.Send(ctx, &outbox.Draft{Fields: api.marker(args, args.nonce, nil), Deliver: deliver, Alias: alias})
+	if err == nil {
+		api.creations.add(sealed)
 	}
-	if args.nonce != nil {
-		return send(uint64(*args.nonce))
-	}
-	return api.sendInTurn(ctx, args.From, seal, send)
+	return hash, err
 }
 
 // seal gives a transaction to the transaction managers of its parties. It returns the transaction as they have it, and the
 // hash of its payload.
 func (api *API) seal(ctx context.Context, args *txArgs, nonce uint64) (*private.Transaction, []byte, error) {
+	// For a client that sends the marker itself, this is the last moment to refuse.
+	if err := api.outbox.CheckRole(ctx, args.From, permissions.Call{To: &private.MarkerAddress}); err != nil {
+		return nil, nil, err
+	}
 	sealed := args.Transaction
 	sealed.Nonce = nonce
 	payloadHash, err := api.Seal(ctx, &sealed, args.from, args.to)
@@ -172,10 +130,12 @@ func (api *API) seal(ctx context.Context, args *txArgs, nonce uint64) (*private.
 }
 
 // marker returns the public transaction for a payload, for geth to complete.
-func (api *API) marker(args *txArgs, nonce uint64, payloadHash []byte) map[string]any {
-	marker := map[string]any{
-		"from": args.From, "to": private.MarkerAddress, "data": hexutil.Bytes(payloadHash), "nonce": hexutil.Uint64(nonce),
-		"gas": hexutil.Uint64(markerGas),
+func (api *API) marker(args *txArgs, nonce *hexutil.Uint64, payloadHash []byte) map[string]json.RawMessage {
+	marker := map[string]json.RawMessage{}
+	for name, value := range map[string]any{
+		"from": args.From, "to": private.MarkerAddress, "data": hexutil.Bytes(payloadHash), "nonce": nonce, "gas": hexutil.Uint64(markerGas),
+	} {
+		marker[name], _ = json.Marshal(value)
 	}
 	for _, name := range []string{"gasPrice", "maxFeePerGas", "maxPriorityFeePerGas", "chainId"} {
 		if value := args.fields[name]; value != nil && !(api.FreeGas && geth.IsZero(value)) {
@@ -209,7 +169,7 @@ func (api *API) fillTransaction(req *jsonrpc.Request) (methods.Handler, error) {
 		}
 		api.creations.add(sealed)
 		var filled json.RawMessage
-		err = api.geth.Call(ctx, &filled, "eth_fillTransaction", api.marker(args, nonce, payloadHash))
+		err = api.geth.Call(ctx, &filled, "eth_fillTransaction", api.marker(args, (*hexutil.Uint64)(&nonce), payloadHash))
 		return filled, err
 	}, nil
 }
@@ -219,5 +179,5 @@ func (api *API) nonceFor(ctx context.Context, args *txArgs) (uint64, error) {
 	if args.nonce != nil {
 		return uint64(*args.nonce), nil
 	}
-	return api.geth.NonceAt(ctx, args.From, "pending")
+	return api.outbox.NextNonce(ctx, args.From)
 }

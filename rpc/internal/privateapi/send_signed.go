@@ -13,6 +13,7 @@ import (
 
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
+	"quorumkit.invalid/rpc/internal/outbox"
 	"quorumkit.invalid/rpc/internal/private"
 )
 
@@ -34,13 +35,13 @@ func (api *API) sendRaw(req *jsonrpc.Request) (methods.Handler, error) {
 	if req.Method == "eth_sendRawTransaction" || !isMarker(tx.To()) {
 		return api.routePublic(tx.To(), tx.Data())
 	}
-	return func(ctx context.Context) (any, error) {
-		var receipt json.RawMessage
-		if err := api.geth.Forward(ctx, &receipt, req); err != nil { // with the client's time limit
-			return nil, err
-		}
-		return api.mergedReceipt(ctx, receipt)
-	}, nil
+	return api.outbox.Sync(req, tx.Hash(), api.receiptOf, func(ctx context.Context) (common.Hash, error) {
+		return api.outbox.Send(ctx, &outbox.Draft{Signed: tx})
+	})
+}
+
+func (api *API) receiptOf(ctx context.Context, hash common.Hash) (any, error) {
+	return api.receiptByHash(ctx, hash, api.mergedReceipt)
 }
 
 func decodeRawTx(req *jsonrpc.Request) (*types.Transaction, error) {
@@ -68,30 +69,34 @@ func (api *API) sendRawPrivate(req *jsonrpc.Request) (methods.Handler, error) {
 		return nil, err
 	}
 	return func(ctx context.Context) (any, error) {
-		forget := func() {}
-		if isMarker(tx.To()) {
-			if err := api.checkFilled(ctx, args); err != nil {
-				return nil, err
-			}
-		} else {
-			if err := api.prepareStored(ctx, args); err != nil {
-				return nil, err
-			}
-			if err := api.SealStored(ctx, tx, &args.Transaction, args.from, args.to); err != nil {
-				return nil, notSent(err)
-			}
-			args.Parties, _ = api.PartiesOfNew(ctx, args.from, args.to)
-			forget = api.creations.add(&args.Transaction)
+		draft := &outbox.Draft{Signed: tx}
+		if !tx.Protected() {
+			draft.Alias = &outbox.Alias{Hash: addToV(tx, privateMark).Hash()}
 		}
-		raw, _ := tx.MarshalBinary()
-		hash, err := api.geth.SendRawTransaction(ctx, hexutil.Encode(raw))
+		var err error
+		if isMarker(tx.To()) {
+			err = api.checkFilled(ctx, args)
+		} else {
+			err = api.prepareStored(ctx, args)
+			draft.Deliver = func(ctx context.Context, _ uint64) ([]byte, error) {
+				if err := api.SealStored(ctx, tx, &args.Transaction, args.from, args.to); err != nil {
+					return nil, notSent(err)
+				}
+				return nil, nil
+			}
+		}
 		if err != nil {
-			forget()
 			return nil, err
 		}
-		if !tx.Protected() {
-			api.aliases.Add(addToV(tx, privateMark).Hash(), tx.Hash())
+		hash, err := api.outbox.Send(ctx, draft)
+		if err != nil {
+			return nil, err
 		}
+		if draft.Deliver != nil {
+			args.Parties, _ = api.PartiesOfNew(ctx, args.from, args.to)
+			api.creations.add(&args.Transaction)
+		}
+		api.noteAlias(hash, draft.Alias)
 		return hash, nil
 	}, nil
 }

@@ -2,7 +2,6 @@ package privateapi
 
 import (
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -11,7 +10,9 @@ import (
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common/hexutil"
+	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
+	"github.com/tidwall/gjson"
 
 	"quorumkit.invalid/rpc/internal/rpctest"
 )
@@ -26,14 +27,13 @@ func TestPrivateTransactionsAreSealedAndMarked(t *testing.T) {
 		!slices.Equal(sealed.Parties, keys[1:]) {
 		t.Error(sealed)
 	}
-	marker := fmt.Sprintf(`[{"data":"%v","from":"%s","gas":"0x9c40","nonce":"0x5","to":"0x000000000000000000000000000000000000007a"}]`,
-		hexutil.Bytes(payloadHash(5)), strings.ToLower(alice.Hex()))
-	if got := fake.ParamsOf("eth_sendTransaction"); len(got) != 1 || got[0] != marker {
+	marker := fmt.Sprintf(`["%s","0x000000000000000000000000000000000000007a","%v","0x9c40","0x5"]`, lower(alice), hexutil.Bytes(payloadHash(5)))
+	if got := fake.ParamsOf("eth_signTransaction"); len(got) != 1 || gjson.Get(got[0], "0.[from,to,input,gas,nonce]").Raw != marker {
 		t.Error(got)
 	}
 
 	rpctest.Call(t, port, "eth_fillTransaction", transaction(privately+`,"nonce":"0x8"`))
-	if got := fake.ParamsOf("eth_fillTransaction"); len(got) != 1 || !strings.Contains(got[0], `"nonce":"0x8"`) || x.sealed[1].Nonce != 8 {
+	if got := fake.ParamsOf("eth_fillTransaction"); len(got) != 2 || !strings.Contains(got[1], `"nonce":"0x8"`) || x.sealed[1].Nonce != 8 {
 		t.Error(got, x.sealed)
 	}
 }
@@ -86,7 +86,7 @@ func TestPrivateDataIsNeverPublished(t *testing.T) {
 			t.Errorf("geth got %s %s", tc.Method, tc.Params)
 		}
 	}
-	if rpctest.Call(t, port, "eth_sendTransaction", transaction(`,"input":null`)); !strings.Contains(fmt.Sprint(fake.ParamsOf("eth_sendTransaction")), secret) {
+	if rpctest.Call(t, port, "eth_sendTransaction", transaction(`,"input":null`)); !strings.Contains(fmt.Sprint(fake.ParamsOf("eth_signTransaction")), secret) {
 		t.Error("a public transaction was not sent")
 	}
 }
@@ -107,20 +107,17 @@ func TestConcurrentTransactionsGetDistinctNonces(t *testing.T) {
 			failed++
 		}
 	}
-	var nonces []string
-	for _, tc := range fake.ParamsOf("eth_sendTransaction") {
-		var markers []struct {
-			Nonce string
-			Data  hexutil.Bytes
-		}
-		json.Unmarshal([]byte(tc), &markers)
-		nonces = append(nonces, markers[0].Nonce)
-		if nonce := hexutil.MustDecodeUint64(markers[0].Nonce); string(payloadHash(nonce)) != string(markers[0].Data) {
-			t.Errorf("nonce %d has another payload", nonce)
+	var nonces []uint64
+	for _, params := range fake.ParamsOf("eth_sendRawTransaction") {
+		var marker types.Transaction
+		marker.UnmarshalBinary(hexutil.MustDecode(gjson.Get(params, "0").Str))
+		nonces = append(nonces, marker.Nonce())
+		if string(payloadHash(marker.Nonce())) != string(marker.Data()) {
+			t.Errorf("nonce %d has another payload", marker.Nonce())
 		}
 	}
 	// The fake geth tells the same nonce whenever it is asked, as nobody waits for the first.
-	if failed != 2 || len(nonces) != 18 || nonces[0] != "0x5" {
+	if failed != 2 || len(nonces) != 18 || nonces[0] != 5 {
 		t.Error(failed, nonces)
 	}
 }
@@ -132,7 +129,7 @@ func TestDefaultPrivateFieldsArePublic(t *testing.T) {
 			t.Errorf("%s: %s", fields, response)
 		}
 	}
-	if sent := fake.ParamsOf("eth_sendTransaction"); len(sent) != 2 || !strings.Contains(sent[1], secret) {
+	if sent := fake.ParamsOf("eth_signTransaction"); len(sent) != 2 || !strings.Contains(sent[1], secret) {
 		t.Error(sent)
 	}
 }
@@ -159,22 +156,17 @@ func TestCallbackHosts(t *testing.T) {
 	}
 }
 
-func TestTakenNonceIsReplacedOnceThePoolHasCountedIt(t *testing.T) {
+func TestPayloadIsSealedAgainIfItsNonceIsTaken(t *testing.T) {
 	fake, x, port := servingPrivate(t)
-	others := fake.Results
-	counts := 0
+	others, isTaken := fake.Results, true
 	fake.Results = func(method, params string) string {
-		if method == "eth_getTransactionCount" && strings.Contains(params, "pending") {
-			if counts++; counts > 4 {
-				return `"result":"0x9"`
-			}
-		}
-		if method == "eth_sendTransaction" && !strings.Contains(params, `"nonce":"0x9"`) {
+		if method == "eth_sendRawTransaction" && isTaken {
+			isTaken = false
 			return `"error":{"code":-32000,"message":"replacement transaction underpriced"}`
 		}
 		return others(method, params)
 	}
-	if response := rpctest.Call(t, port, "eth_sendTransaction", transaction(privately)); !strings.Contains(response, "result") || x.sealed[1].Nonce != 9 {
+	if response := rpctest.Call(t, port, "eth_sendTransaction", transaction(privately)); !strings.Contains(response, "result") || x.sealed[1].Nonce != 6 {
 		t.Error(response, x.sealed)
 	}
 }

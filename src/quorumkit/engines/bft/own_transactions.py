@@ -1,23 +1,28 @@
 """Sends transactions from the node's account without geth's signer.
 
-The signer refuses votes, because it cannot know who asked geth for them.
+The signer refuses votes, because it cannot know who asked geth for them. Like all transactions, they go through the
+node's JSON-RPC server, which checks and stores them.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Mapping
 from pathlib import Path
 
-from quorumkit.errors import RpcError
+from quorumkit.errors import NodeError, RpcError
 from quorumkit.ethereum.accounts import AccountKey, Transaction, sign
-from quorumkit.ethereum.client_errors import NONCE_TAKEN, ONE_AT_A_TIME, is_one_of
-from quorumkit.ethereum.rpc import Rpc, expecting
+from quorumkit.ethereum.client_errors import NONCE_TAKEN, is_one_of
+from quorumkit.ethereum.rpc import IpcRpc, Rpc, expecting
+from quorumkit.ethereum.transaction_status import drop_reason
 from quorumkit.model.node_keys import load_account_key
 from quorumkit.model.node_record import NodeRecord
 
 _SEND_TIMEOUT = 5.0  # seconds
+_ANSWER = 30.0  # seconds; the server holds a transaction back while the pool is full
 _SHORT_DELAY = 0.1  # seconds
+_FEES = ("maxPriorityFeePerGas", "maxFeePerGas")
 
 
 async def send_as_node(
@@ -31,19 +36,29 @@ async def send_as_node(
     deadline = asyncio.get_running_loop().time() + _SEND_TIMEOUT
     while True:
         try:
-            filled = await rpc.call("eth_fillTransaction", call)
-            with expecting("geth: eth_fillTransaction"):
-                nonce, tip, fee_cap = (
-                    int(filled["tx"][name], 16) for name in ("nonce", "maxPriorityFeePerGas", "maxFeePerGas")
-                )
-            if free:
-                tip = fee_cap = 0
-            signed = sign(Transaction(record.chain_id, nonce, gas, to, value, data, tip=tip, fee_cap=fee_cap), key)
-            await rpc.call("eth_sendRawTransaction", signed.raw)
+            async with await _server(directory, record) as server:
+                nonce = await server.call("eth_getTransactionCount", call["from"], "pending")
+                filled = await rpc.call("eth_fillTransaction", call)
+                with expecting("geth: eth_fillTransaction"):
+                    tip, fee_cap = (0 if free else int(filled["tx"][name], 16) for name in _FEES)
+                    transaction = Transaction(
+                        record.chain_id, int(nonce, 16), gas, to, value, data, tip=tip, fee_cap=fee_cap
+                    )
+                return str(await server.call("eth_sendRawTransaction", sign(transaction, key).raw, timeout=_ANSWER))
         except RpcError as error:
-            is_busy = is_one_of(error, NONCE_TAKEN + ONE_AT_A_TIME)
-            if not is_busy or asyncio.get_running_loop().time() >= deadline:
+            is_starting = not (directory / record.engine_profile.ipc).exists()
+            if not (is_starting or is_one_of(error, NONCE_TAKEN)) or asyncio.get_running_loop().time() >= deadline:
                 raise
-        else:
-            return signed.hash
         await asyncio.sleep(_SHORT_DELAY)
+
+
+async def raise_if_dropped(directory: Path, record: NodeRecord, transaction: str) -> None:
+    """Raises a NodeError with the reason if the node has dropped a transaction that it sent."""
+    with contextlib.suppress(RpcError):  # the server is restarting
+        async with await _server(directory, record) as server:
+            if reason := await drop_reason(server, transaction):
+                raise NodeError(f"{record.name}: the transaction {transaction} was dropped: {reason}")
+
+
+async def _server(directory: Path, record: NodeRecord) -> IpcRpc:
+    return await IpcRpc.connect(directory / record.engine_profile.ipc, where=record.name)

@@ -40,7 +40,7 @@ from quorumkit.engines.bft.bridge.engine_api import (
 from quorumkit.engines.bft.bridge.fork_schedule import ForkSchedule
 from quorumkit.engines.bft.bridge.gas_limit import follow_voted_gas_limit
 from quorumkit.engines.bft.bridge.permissions import Permissions
-from quorumkit.engines.bft.bridge.pool_sweeper import raw_of, sort_pool
+from quorumkit.engines.bft.bridge.pool_content import allowed_pending, raw_of
 from quorumkit.engines.bft.bridge.recovery import BlockStore, activate_head, check_geth, first_head, is_ahead, restore
 from quorumkit.engines.bft.cometbft_files import CommittedFile
 from quorumkit.engines.bft.validator_contract import may_have_updates, updates_filter, validator_updates
@@ -94,8 +94,8 @@ class Execution:
         """Time when geth was last told its head."""
         self._valid: tuple[Geth, Payload] | None = None
         """The last payload that geth executed, and the connection on which it did so."""
-        self._unusable: tuple[str, int] | None = None
-        """A block, and the number of pool transactions that led to an empty block after it."""
+        self._unusable: tuple[str, Any] | None = None
+        """A block, and a summary of the pool's transactions that led to an empty block after it."""
         self._orphaned_head: Head | None = None
         """geth's newest block when CometBFT started with an empty database. Up to this block, the node only accepts
         others' decided blocks and proposes none: if all nodes lost CometBFT's database, geth's chain is the only copy
@@ -150,7 +150,9 @@ class Execution:
         if time.monotonic() - self._head_sent_at > _HEARTBEAT:
             await self._query(lambda geth: geth.moves_to(self.head.hash))
             self._head_sent_at = time.monotonic()
-        return 0 if self._unusable == (self.head.hash, count) else count
+        if count and self._unusable and self._unusable[0] == self.head.hash:
+            return 0 if self._unusable[1] == await self._query(_pool_summary) else count
+        return count
 
     async def build(self, *, timestamp: int, height: int, fee_recipient: str, wait: float) -> Payload | None:
         """Builds a block after the committed one, from geth's pool; None if geth builds none.
@@ -189,17 +191,18 @@ class Execution:
             return None
 
         try:
-            payload = await self._query(ask)
+            payload, self._unusable = await self._query(ask), None
+            if _is_empty(payload) and await self._query(Geth.pending) > 0:
+                # A transaction may have come since, so only those that were there before a build count as unusable.
+                before = self.head.hash, await self._query(_pool_summary)
+                payload = await self._query(ask)
+                self._unusable = before if _is_empty(payload) else None
         except RpcError as error:
             self._log("ERROR", f"cannot build a block for height {height}: {error.message}")
             return None
-        if payload is not None:
-            self._unusable = None
-            if not payload.fields["transactions"] and (count := await self._query(Geth.pending)):
-                self._unusable = (self.head.hash, count)
-            if payload.fields["transactions"] and self._geth is not None:
-                await self._wait_for_own_block()
-                self._own_block = asyncio.create_task(self._execute_own(self._geth, payload))
+        if payload is not None and payload.fields["transactions"] and self._geth is not None:
+            await self._wait_for_own_block()
+            self._own_block = asyncio.create_task(self._execute_own(self._geth, payload))
         return payload
 
     async def _execute_own(self, geth: Geth, payload: Payload) -> None:
@@ -340,8 +343,6 @@ class Execution:
         head = await self._query(lambda geth: fetch_state(geth, block_hash, self._newer, timeout=_SNAPSHOT_TIMEOUT))
         self._remembered.commit(head.height, head.hash, base=head.height + 1)
         self._head = head
-        if self._permissions:
-            self._permissions.changes += 1
         if self._forks:
             self._forks.committed(None)
         await self._read_fork_time()
@@ -467,6 +468,15 @@ class Execution:
             raise _permanent_error(error) from None
 
 
+def _is_empty(payload: Payload | None) -> bool:
+    return payload is not None and not payload.fields["transactions"]
+
+
+async def _pool_summary(geth: Geth) -> Any:
+    """Returns the nonces, recipients, gas and prices of the pool's transactions. A replacement changes the price."""
+    return await geth.call("txpool_inspect")
+
+
 def _permanent_error(error: RpcError) -> Exception:
     """Converts an error of geth during a start to an error that stops the node, as geth would refuse again."""
     return error if isinstance(error, GethGoneError) else ExecutionError(error.message)
@@ -556,8 +566,7 @@ async def _without_forbidden(
     which forbidden ones may have displaced."""
     if await permissions.first_problem(geth, parent.hash, envelope["executionPayload"]["transactions"]) is None:
         return envelope
-    pending = [fields for of_sender in (await sort_pool(geth, permissions.rules)).pending for fields in of_sender]
-    return await _built_from([raw_of(fields) for fields in pending], geth, parent, attributes, permissions)
+    return await _built_from(await allowed_pending(geth, permissions.rules), geth, parent, attributes, permissions)
 
 
 async def _without_oversized(

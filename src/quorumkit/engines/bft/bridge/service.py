@@ -29,7 +29,7 @@ from quorumkit.engines.bft.bridge.fork_schedule import ForkSchedule, PeerTimes, 
 from quorumkit.engines.bft.bridge.idling import Idling
 from quorumkit.engines.bft.bridge.mempool import Mempool, Relay, WakeUp, first_transaction
 from quorumkit.engines.bft.bridge.permissions import Permissions
-from quorumkit.engines.bft.bridge.pool_sweeper import PoolSweeper
+from quorumkit.engines.bft.bridge.pool_content import follow_senders
 from quorumkit.engines.bft.bridge.proposal import decode_proposal
 from quorumkit.engines.bft.bridge.recovery import CometBlockStore
 from quorumkit.engines.bft.cometbft_files import (
@@ -41,6 +41,7 @@ from quorumkit.engines.bft.cometbft_files import (
     read_committed,
 )
 from quorumkit.engines.bft.fork_time import has_amsterdam
+from quorumkit.engines.geth_common.engine import GethEngine
 from quorumkit.errors import QuorumkitError
 from quorumkit.util.reporting import LogFunction
 from quorumkit.util.tasks import background_tasks, run_until_first_exit
@@ -87,15 +88,13 @@ class BridgeSettings:
 
 async def run_bridge(
     settings: BridgeSettings,
-    listeners: list[Callable[[bytes], None]],
     *,
     log: LogFunction,
     ready: Callable[[], None],
     publish: Callable[[str, Any], None] = lambda name, value: None,
     application: type[Application] = Application,
 ) -> None:
-    """Serves CometBFT until it is cancelled, and calls `ready` once CometBFT may connect. Adds a function to
-    `listeners` that must receive all events of geth's pool (see `transaction_journal`). Tests pass another
+    """Serves CometBFT until it is cancelled, and calls `ready` once CometBFT may connect. Tests pass another
     `application` that misbehaves.
 
     Raises:
@@ -107,7 +106,6 @@ async def run_bridge(
             f"consensus.period: {settings.period} s; must be at least 1, as block timestamps are whole seconds"
         )
     permissions = Permissions(settings.chain_id)
-    sweeper = PoolSweeper(directory / GETH_IPC, permissions, log)
     forks = ForkSchedule(
         directory,
         chain_id=settings.chain_id,
@@ -128,11 +126,11 @@ async def run_bridge(
         forks=forks,
     )
     mempool = Mempool(directory / RPC_SOCKET)
-    relay = Relay(directory / GETH_IPC, mempool.put, now=lambda: instant().steady)
     idling = Idling(
         directory, chain_id=settings.chain_id, period=settings.period, configured=settings.empty_block_period
     )
     transaction = partial(first_transaction, directory / GETH_IPC, execution.pending)
+    relay = Relay(directory / GethEngine.ipc, put=mempool.put, transaction=transaction, now=lambda: instant().steady)
     wake_up = WakeUp(
         pending=partial(idling.wanted, execution.pending) if settings.empty_blocks else execution.pending,
         ring=mempool.put,
@@ -147,8 +145,7 @@ async def run_bridge(
 
     rules = Rules(settings.period, settings.empty_blocks, settings.free_gas)
     server: Server | None = None
-    listeners += (relay.on_pool_event, sweeper.on_pool_event)
-    async with background_tasks(relay.run(), sweeper.run()):
+    async with background_tasks(relay.run(), follow_senders(directory / GETH_IPC, permissions)):
         try:
             last = read_committed(directory / COMMITTED_FILE)
             head = await execution.start()
@@ -187,8 +184,6 @@ async def run_bridge(
                 other_tasks.append(forks.follow_peers(execution.newest, until=answers.snapshots.is_applied))
             await run_until_first_exit(server.wait(), forks.restart_in_turn(), *other_tasks)
         finally:
-            listeners.remove(relay.on_pool_event)
-            listeners.remove(sweeper.on_pool_event)
             if server is not None:
                 await server.close()
             await execution.close()
@@ -219,8 +214,8 @@ async def state_sync_begins(snapshots: Snapshots, directory: Path, *, timeout: f
 # Starts the bridge as a task of the node program.
 
 
-async def serve(context: TaskContext, listeners: list[Callable[[bytes], None]]) -> None:
-    """Runs the bridge of the node in `context` until it is cancelled. For `listeners` see `run_bridge`.
+async def serve(context: TaskContext) -> None:
+    """Runs the bridge of the node in `context` until it is cancelled.
 
     Raises:
         QuorumkitError: the node cannot continue; its processes must be restarted.
@@ -247,4 +242,4 @@ async def serve(context: TaskContext, listeners: list[Callable[[bytes], None]]) 
         peer_fork_times=peer_fork_times,
         empty_block_period=record.consensus.empty_block_period,
     )
-    await run_bridge(settings, listeners, log=context.log, ready=context.ready, publish=context.publish)
+    await run_bridge(settings, log=context.log, ready=context.ready, publish=context.publish)

@@ -1,0 +1,179 @@
+package outbox
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"time"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
+	"github.com/ethereum/go-ethereum/core/types"
+
+	"quorumkit.invalid/rpc/internal/auth"
+	"quorumkit.invalid/rpc/internal/jsonrpc"
+	"quorumkit.invalid/rpc/internal/methods"
+)
+
+// Register adds the public methods that send transactions, and those that tell what became of them. Routes that are added
+// later see a request first.
+func (o *Outbox) Register(table *methods.Table) {
+	for name, method := range map[string]methods.Method{
+		"eth_sendRawTransaction":     {Sends: o.Sends(signedDraft)},
+		"eth_sendTransaction":        {Sends: o.Sends(unsignedDraft)},
+		"eth_sendRawTransactionSync": {Route: o.sendRawSync},
+		"eth_resend":                 {Route: o.keepFromGeth},
+		"personal_sendTransaction":   {Route: o.keepFromGeth},
+		"eth_getTransactionCount":    {Amend: o.countKept},
+
+		"quorumkit_transactionStatus": {Route: o.transactionStatus, Right: auth.Read, Module: "eth"},
+		"quorumkit_outbox":            {Route: o.summary, Right: auth.Read, Module: "eth"},
+
+		// These are for the node program, on the owner's socket.
+		"quorumkit_transactionsToRelay": {Route: o.transactionsToRelay},
+		"quorumkit_takeRelayed":         {Route: o.takeRelayed},
+	} {
+		table.Add(name, method)
+	}
+}
+
+// Sends returns the field Sends of a method whose request is a draft, and whose result is the hash.
+func (o *Outbox) Sends(decode func(*jsonrpc.Request) (*Draft, error)) methods.Sender {
+	return func(ctx context.Context, reqs []*jsonrpc.Request) [][]byte {
+		responses := make([][]byte, len(reqs))
+		var drafts []*Draft
+		var indexes []int
+		for i, req := range reqs {
+			if d, err := decode(req); err != nil {
+				responses[i] = req.Response(nil, err)
+			} else {
+				drafts, indexes = append(drafts, d), append(indexes, i)
+			}
+		}
+		for i, outcome := range o.SendAll(ctx, drafts) {
+			responses[indexes[i]] = reqs[indexes[i]].Response(outcome.Hash, outcome.Err)
+		}
+		return responses
+	}
+}
+
+func signedDraft(req *jsonrpc.Request) (*Draft, error) {
+	var raw hexutil.Bytes
+	if err := req.DecodeParams(&raw); err != nil {
+		return nil, err
+	}
+	if len(raw) > 0 && raw[0] == types.BlobTxType { // whichever form it has
+		return nil, errBlobs
+	}
+	d := &Draft{Signed: new(types.Transaction)}
+	return d, d.Signed.UnmarshalBinary(raw)
+}
+
+func unsignedDraft(req *jsonrpc.Request) (*Draft, error) {
+	// geth matches the names of fields in any letter case, and a map loses their order. So those that were checked are
+	// written again.
+	var known struct {
+		From, To *common.Address
+		Nonce    *hexutil.Uint64
+	}
+	d := new(Draft)
+	if err := req.DecodeParams(&known); err != nil {
+		return nil, err
+	}
+	if req.DecodeParams(&d.Fields); d.Fields != nil {
+		d.Fields["from"], _ = json.Marshal(known.From)
+		d.Fields["to"], _ = json.Marshal(known.To)
+		d.Fields["nonce"], _ = json.Marshal(known.Nonce)
+	}
+	return d, nil
+}
+
+// keepFromGeth is the route of the methods with which geth signs and sends in one step, by a password or in place of a pending
+// transaction.
+func (o *Outbox) keepFromGeth(req *jsonrpc.Request) (methods.Handler, error) {
+	return func(ctx context.Context) (any, error) {
+		p, arrived := parcel{tx: new(types.Transaction), outcome: new(Outcome)}, time.Now()
+		if err := o.checkSpace(len(req.Params) / 2); err != nil {
+			return nil, err
+		}
+		if err := o.geth.Forward(ctx, &p.outcome.Hash, req); err != nil {
+			return nil, err
+		}
+		var raw hexutil.Bytes
+		if o.geth.Call(ctx, &raw, "eth_getRawTransactionByHash", p.outcome.Hash) != nil || p.tx.UnmarshalBinary(raw) != nil {
+			return nil, fmt.Errorf("geth accepted the transaction %v, but does not return it: send it again", p.outcome.Hash)
+		}
+		o.keep([]parcel{p}, []hexutil.Bytes{raw}, arrived)
+		return p.outcome.Hash, p.outcome.Err
+	}, nil
+}
+
+// countKept amends eth_getTransactionCount, so that a client does not take the nonce of a transaction that geth lacks for a moment.
+func (o *Outbox) countKept(_ context.Context, req *jsonrpc.Request, response []byte, _ time.Time) []byte {
+	var account common.Address
+	var block string
+	var nonce hexutil.Uint64
+	if req.DecodeParams(&account, &block) != nil || block != "pending" || jsonrpc.DecodeResult(response, &nonce) != nil {
+		return response
+	}
+	return req.Response(hexutil.Uint64(o.skipKept(account, uint64(nonce))), nil)
+}
+
+func (o *Outbox) sendRawSync(req *jsonrpc.Request) (methods.Handler, error) {
+	d, err := signedDraft(req)
+	if err != nil {
+		return nil, err
+	}
+	return o.Sync(req, d.Signed.Hash(), o.receipt, func(ctx context.Context) (common.Hash, error) { return o.Send(ctx, d) })
+}
+
+func (o *Outbox) receipt(ctx context.Context, hash common.Hash) (any, error) {
+	var receipt json.RawMessage
+	if err := o.geth.Call(ctx, &receipt, "eth_getTransactionReceipt", hash); err != nil || string(receipt) == "null" {
+		return nil, err
+	}
+	return receipt, nil
+}
+
+// Sync returns a handler for eth_sendRawTransactionSync (EIP-7966), whose second parameter is a timeout in milliseconds. hash is
+// the one that the client knows, and send returns the one in the chain. receipt returns nil until there is one.
+func (o *Outbox) Sync(
+	req *jsonrpc.Request, hash common.Hash, receipt func(context.Context, common.Hash) (any, error),
+	send func(context.Context) (common.Hash, error),
+) (methods.Handler, error) {
+	const codeNoReceipt = 4
+	var milliseconds uint32
+	if err := req.DecodeParams(new(json.RawMessage), &milliseconds); err != nil {
+		return nil, err
+	}
+	timeout := o.SyncTimeout
+	if milliseconds > 0 {
+		timeout = min(o.MaxSyncTimeout, time.Duration(milliseconds)*time.Millisecond)
+	}
+	return func(ctx context.Context) (any, error) {
+		inChain, err := send(ctx)
+		if err != nil {
+			return nil, err
+		}
+		for expired := time.After(timeout); ; {
+			o.mu.Lock()
+			nextBlock := o.chain.next
+			dropped, _ := o.dropped.Peek(inChain)
+			o.mu.Unlock()
+			if found, err := receipt(ctx, hash); found != nil && err == nil { // geth may still be indexing
+				return found, nil
+			} else if dropped.Dropped != "" {
+				return nil, &jsonrpc.Error{Code: jsonrpc.CodeServer, Message: "the transaction was dropped: " + dropped.Dropped, Data: hash}
+			}
+			select {
+			case <-nextBlock:
+			case <-time.After(reviewInterval):
+			case <-ctx.Done():
+				return nil, ctx.Err()
+			case <-expired:
+				message := fmt.Sprintf("The transaction was added to the transaction pool but wasn't processed in %v", timeout) // geth's text
+				return nil, &jsonrpc.Error{Code: codeNoReceipt, Message: message, Data: hash}
+			}
+		}
+	}, nil
+}

@@ -1,0 +1,280 @@
+// Package outbox is the one way by which transactions get into geth's pool, and the one part that sends them again.
+//
+// geth returns a hash before it applies the limits of its pool, keeps the pool only in memory, and never gives up a transaction
+// that no block can take. So the outbox checks each transaction, stores it before the client gets the hash, and keeps it until it
+// is in a block or has been dropped with a reason. It also keeps copies of the peers' transactions, so that these survive the
+// loss of the node that accepted them.
+package outbox
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
+	"github.com/ethereum/go-ethereum/common/lru"
+	"github.com/ethereum/go-ethereum/core/types"
+
+	"quorumkit.invalid/rpc/internal/geth"
+	"quorumkit.invalid/rpc/internal/overload"
+	"quorumkit.invalid/rpc/internal/permissions"
+)
+
+// DefaultLifetime is geth's default for [Settings.Lifetime].
+const DefaultLifetime = 3 * time.Hour
+
+const (
+	maxEntries = 50_000 // copies get half of them
+	maxReasons = 10_000 // dropped transactions that are remembered
+
+	// Only large transactions count against the limits in bytes, so that they cannot keep small ones out.
+	largeSize    = 8 << 10
+	maxBytes     = 96 << 20
+	maxCopyBytes = 32 << 20
+)
+
+// Settings configure an outbox.
+type Settings struct {
+	Directory string
+	FreeGas   bool
+	Pool      overload.Limits
+	Roles     *permissions.Checker // nil if the chain has no roles
+	// Lifetime is how long geth keeps a transaction that waits for an earlier nonce.
+	Lifetime time.Duration
+	// SyncTimeout and MaxSyncTimeout are the default and the longest wait of eth_sendRawTransactionSync.
+	SyncTimeout, MaxSyncTimeout time.Duration
+}
+
+// An Alias is the transaction that a user has signed, if the chain has it under another hash.
+type Alias struct {
+	Hash    common.Hash    `json:"hash"`
+	ChainID uint64         `json:"chainId,omitempty"` // of a private URL, whose nonces are counted separately
+	From    common.Address `json:"from,omitzero"`
+	Nonce   uint64         `json:"nonce,omitempty"`
+}
+
+// A record is the stored part of an entry, or the reason why a transaction was dropped. Times are seconds since 1970.
+type record struct {
+	Hash common.Hash `json:"hash"`
+	// From is zero until geth reports the sender, which saves recovering it from the signature.
+	From  common.Address `json:"from,omitzero"`
+	Nonce uint64         `json:"nonce"`
+	// A copy has Fields, as geth reported them, in place of Raw: most copies are never decoded.
+	Raw          hexutil.Bytes   `json:"raw,omitempty"`
+	Fields       json.RawMessage `json:"fields,omitempty"`
+	Accepted     int64           `json:"accepted,omitempty"` // 0 for a copy
+	WaitingSince int64           `json:"waitingSince,omitempty"`
+	Alias        *Alias          `json:"alias,omitempty"`
+	Dropped      string          `json:"dropped,omitempty"`
+	ReplacedBy   *common.Hash    `json:"replacedBy,omitempty"`
+}
+
+func (r *record) size() int { return len(r.Raw) + len(r.Fields) }
+
+func (r *record) hasSender() bool { return r.From != common.Address{} }
+
+func (r *record) decode() (*types.Transaction, error) {
+	tx := new(types.Transaction)
+	if r.Raw != nil {
+		return tx, tx.UnmarshalBinary(r.Raw)
+	}
+	return tx, tx.UnmarshalJSON(r.Fields)
+}
+
+// encode returns the transaction as geth takes it, or nil if the record lacks it.
+func (r *record) encode() hexutil.Bytes {
+	if r.Raw == nil {
+		if tx, err := r.decode(); err == nil {
+			raw, _ := tx.MarshalBinary()
+			return raw
+		}
+	}
+	return r.Raw
+}
+
+// An entry is a transaction that is in no block yet.
+type entry struct {
+	record
+	call    permissions.Call
+	arrived time.Time
+
+	offeredAt  time.Time // when it was last looked for in geth's pool
+	refusal    string    // geth's answer when it got the transaction again, if it did not take it
+	refusedAt  time.Time // since when that answer is one that waiting does not change
+	examineAt  time.Time // when to ask whether a block can take it
+	relayAt    time.Time // zero until it can run
+	relayPause time.Duration
+}
+
+type slot struct {
+	from  common.Address
+	nonce uint64
+}
+
+// An Outbox sends transactions and keeps them. It is safe for concurrent use.
+type Outbox struct {
+	Settings
+	geth     *geth.Client
+	room     *overload.Guard
+	turns    nonceQueues
+	accounts sync.Map // the accounts that geth signs for
+	chain    chain
+
+	newAccountWaits atomic.Int32
+
+	mu            sync.Mutex
+	file          file
+	entries       map[common.Hash]*entry
+	slots         map[slot]*entry // the entries with a known sender
+	bytes         int
+	dropped       lru.BasicLRU[common.Hash, record] // of the transactions that this node accepted
+	relayAllUntil time.Time
+}
+
+// Open reads the stored transactions. Call [Outbox.Start] to keep them moving.
+func Open(client *geth.Client, settings Settings) (*Outbox, error) {
+	if settings.Lifetime <= 0 { // as in geth
+		settings.Lifetime = DefaultLifetime
+	}
+	o := &Outbox{
+		Settings: settings, geth: client, room: overload.NewGuard(client, settings.Pool, settings.FreeGas),
+		entries: map[common.Hash]*entry{}, slots: map[slot]*entry{}, dropped: lru.NewBasicLRU[common.Hash, record](maxReasons),
+	}
+	o.chain.next = make(chan struct{})
+	if err := o.load(); err != nil {
+		return nil, fmt.Errorf("pending transactions: %w", err)
+	}
+	return o, nil
+}
+
+// Has reports whether a transaction is still on its way into a block.
+func (o *Outbox) Has(hash common.Hash) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.entries[hash] != nil
+}
+
+// Aliases returns the aliases of the kept and of the dropped transactions, by their hashes in the chain.
+func (o *Outbox) Aliases() map[common.Hash]Alias {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	aliases := map[common.Hash]Alias{}
+	for r := range o.records {
+		if r.Alias != nil {
+			aliases[r.Hash] = *r.Alias
+		}
+	}
+	return aliases
+}
+
+// NextNonce returns the nonce of an account's next transaction. Unlike geth's pending nonce, it counts the transactions that
+// geth has not promoted yet, or has lost and will get again.
+func (o *Outbox) NextNonce(ctx context.Context, account common.Address) (uint64, error) {
+	nonce, err := o.geth.NonceAt(ctx, account, "pending")
+	return o.skipKept(account, nonce), err
+}
+
+func (o *Outbox) skipKept(account common.Address, nonce uint64) uint64 {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for ; ; nonce++ {
+		if e := o.slots[slot{account, nonce}]; e == nil || !e.refusedAt.IsZero() || o.hasExpired(e) {
+			return nonce
+		}
+	}
+}
+
+func (o *Outbox) hasExpired(e *entry) bool {
+	return e.WaitingSince != 0 && time.Since(time.Unix(e.WaitingSince, 0)) > o.Lifetime
+}
+
+// checkSpace returns an error if a further transaction cannot be stored.
+func (o *Outbox) checkSpace(size int) error {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.file.err != nil {
+		return fmt.Errorf("the node cannot store transactions: %w; nothing was sent", o.file.err)
+	}
+	if len(o.entries) >= maxEntries || size > largeSize && o.bytes > maxBytes {
+		return overload.ErrFull
+	}
+	return nil
+}
+
+// update changes an entry, unless it is gone.
+func (o *Outbox) update(hash common.Hash, change func(*entry)) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if e := o.entries[hash]; e != nil {
+		change(e)
+	}
+}
+
+// The caller of the following methods holds o.mu.
+
+// put adds an entry, in place of any with the same hash.
+func (o *Outbox) put(e *entry) {
+	if known := o.entries[e.Hash]; known != nil {
+		o.remove(known)
+	}
+	o.dropped.Remove(e.Hash)
+	o.entries[e.Hash], o.bytes = e, o.bytes+e.size()
+	o.file.append(&e.record)
+	if e.hasSender() {
+		o.setSender(e, e.From)
+	}
+}
+
+// setSender notes an entry's sender. Of two transactions with one nonce the later one stays, as geth accepted it last.
+func (o *Outbox) setSender(e *entry, from common.Address) {
+	e.From = from
+	key := slot{from, e.Nonce}
+	if rival := o.slots[key]; rival != nil && rival != e {
+		if rival.arrived.After(e.arrived) {
+			e, rival = rival, e
+		}
+		rival.ReplacedBy = &e.Hash
+		o.drop(rival, fmt.Sprintf("it was replaced by %v, which has the same nonce", e.Hash))
+	}
+	o.slots[key] = e
+}
+
+func (o *Outbox) remove(e *entry) {
+	delete(o.entries, e.Hash)
+	if key := (slot{e.From, e.Nonce}); o.slots[key] == e {
+		delete(o.slots, key)
+	}
+	o.bytes -= e.size()
+}
+
+// drop gives a transaction up for good.
+func (o *Outbox) drop(e *entry, reason string) {
+	o.remove(e)
+	r := e.record
+	r.Raw, r.Fields, r.WaitingSince, r.Dropped = nil, nil, 0, reason
+	o.file.append(&r)
+	if r.Accepted != 0 {
+		o.dropped.Add(r.Hash, r)
+		if r.ReplacedBy == nil {
+			fmt.Printf("INFO dropped the transaction %v of %v: %s\n", r.Hash, r.From, reason)
+		}
+	}
+}
+
+// records yields all that is worth storing.
+func (o *Outbox) records(yield func(*record) bool) {
+	for _, hash := range o.dropped.Keys() {
+		if r, _ := o.dropped.Peek(hash); !yield(&r) {
+			return
+		}
+	}
+	for _, e := range o.entries {
+		if !yield(&e.record) {
+			return
+		}
+	}
+}

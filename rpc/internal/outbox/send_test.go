@@ -1,0 +1,143 @@
+package outbox
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/crypto"
+	"github.com/tidwall/gjson"
+
+	"quorumkit.invalid/rpc/internal/geth"
+	"quorumkit.invalid/rpc/internal/methods"
+	"quorumkit.invalid/rpc/internal/permissions"
+	"quorumkit.invalid/rpc/internal/rpctest"
+)
+
+// withFakeGeth returns an outbox whose geth signs for alice, and has the nonce 5 for every account. results comes first.
+func withFakeGeth(t *testing.T, results func(method, params string) string) (*Outbox, *rpctest.FakeGeth, *methods.Table) {
+	fake := rpctest.StartGeth(t)
+	fake.Results = func(method, params string) string {
+		if result := results(method, params); result != "" {
+			return result
+		}
+		switch method {
+		case "eth_accounts":
+			return fmt.Sprintf(`"result":["%v"]`, alice)
+		case "eth_getTransactionCount":
+			return `"result":"0x5"`
+		case "eth_fillTransaction", "eth_signTransaction":
+			return rpctest.Completed(params)
+		case "eth_sendRawTransaction":
+			return fmt.Sprintf(`"result":"%v"`, crypto.Keccak256Hash(common.FromHex(gjson.Get(params, "0").Str)))
+		}
+		return ""
+	}
+	client := geth.NewClient(fake.Path)
+	o, err := Open(client, Settings{Directory: t.TempDir()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	table := methods.NewTable(client, true)
+	o.Register(table)
+	return o, fake, table
+}
+
+func refusal(message string) string {
+	return fmt.Sprintf(`"error":{"code":-32000,"message":%q}`, message)
+}
+
+func TestNewAccountWaitsForItsPreviousTransaction(t *testing.T) {
+	refusals := []string{"in-flight transaction limit reached for delegated accounts", "", "gapped-nonce tx from delegated accounts"}
+	_, fake, table := withFakeGeth(t, func(method, _ string) string {
+		if method != "eth_sendRawTransaction" || len(refusals) == 0 {
+			return ""
+		}
+		message := refusals[0]
+		if refusals = refusals[1:]; message == "" {
+			return ""
+		}
+		return refusal(message)
+	})
+	send := func(nonce uint64) string {
+		return rpctest.Request(int(nonce), "eth_sendRawTransaction", fmt.Sprintf(`["%v"]`, rawOf(transfer(bobKey, nonce))))
+	}
+	_, text := rpctest.Post(t, rpctest.Serve(t, rpctest.Config(table)).URL, "["+send(1)+","+send(0)+"]")
+	if len(gjson.Get(text, "#.result").Array()) != 2 || len(fake.ParamsOf("eth_sendRawTransaction")) != 4 {
+		t.Error(text, fake.Methods())
+	}
+}
+
+func TestNodeTakesTheNextFreeNonce(t *testing.T) {
+	isTaken := false
+	_, fake, table := withFakeGeth(t, func(method, _ string) string {
+		if method == "eth_sendRawTransaction" && isTaken {
+			isTaken = false
+			return refusal("replacement transaction underpriced")
+		}
+		return ""
+	})
+	port := rpctest.Serve(t, rpctest.Config(table))
+	send := func(fields, expected string) {
+		t.Helper()
+		if got := rpctest.Call(t, port, "eth_sendTransaction", fmt.Sprintf(`[{"From":"%v"%s}]`, alice, fields)); !strings.Contains(got, expected) {
+			t.Error(got)
+		}
+	}
+	send("", "result")
+	send(`,"gasPrice":"0x0"`, "result") // geth has not counted the first yet
+	isTaken = true
+	send("", "result")
+	isTaken = true
+	send(`,"nonce":"0x5"`, "underpriced")
+	send(fmt.Sprintf(`,"from":"%v"`, bob), "unknown account")
+	var nonces string
+	for _, params := range fake.ParamsOf("eth_signTransaction") {
+		nonces += gjson.Get(params, "0.nonce").Str[2:]
+	}
+	if nonces != "56785" || strings.Contains(fmt.Sprint(fake.ParamsOf("eth_fillTransaction")), "gasPrice") {
+		t.Error(nonces, fake.ParamsOf("eth_fillTransaction"))
+	}
+}
+
+func TestPayloadIsNotDeliveredForARefusedTransaction(t *testing.T) {
+	roles := "00"
+	o, _, _ := withFakeGeth(t, func(method, _ string) string {
+		return map[string]string{"eth_call": `"result":"0x` + strings.Repeat("00", 64) + roles + `"`, "eth_getBalance": `"result":"0x0"`}[method]
+	})
+	o.Roles = permissions.Start(t.Context(), o.geth, common.Address{1})
+	refuses := func(d Draft, expected string) {
+		t.Helper()
+		d.Deliver = func(context.Context, uint64) ([]byte, error) {
+			t.Error("delivered in spite of:", expected)
+			return nil, nil
+		}
+		if _, err := o.Send(t.Context(), &d); err == nil || !strings.Contains(err.Error(), expected) {
+			t.Error(expected, err)
+		}
+	}
+	from, _ := json.Marshal(alice)
+	refuses(Draft{Fields: map[string]json.RawMessage{"from": from, "to": from}}, "may not send")
+	refuses(Draft{Signed: transfer(aliceKey, 5)}, "may not send")
+	roles = "01"
+	refuses(Draft{Signed: transfer(aliceKey, 4)}, "nonce too low")
+	refuses(Draft{Signed: transfer(aliceKey, 5)}, "insufficient funds")
+}
+
+func TestBlobTransactionsAreRefused(t *testing.T) {
+	_, fake, table := withFakeGeth(t, func(string, string) string { return "" })
+	port := rpctest.Serve(t, rpctest.Config(table))
+	for params, isBlob := range map[string]bool{`[ "0x03f8"]`: true, `["0X03F8"]`: true, `["0x02f8"]`: false, `[3]`: false, `null`: false} {
+		for _, method := range []string{"eth_sendRawTransaction", "eth_sendRawTransactionSync"} {
+			if response := rpctest.Call(t, port, method, params); strings.Contains(response, "no blob transactions") != isBlob {
+				t.Errorf("%s: %s", params, response)
+			}
+		}
+	}
+	if fake.Methods() != "" {
+		t.Error("geth got", fake.Methods())
+	}
+}

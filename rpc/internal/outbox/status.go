@@ -1,0 +1,124 @@
+package outbox
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
+
+	"quorumkit.invalid/rpc/internal/jsonrpc"
+	"quorumkit.invalid/rpc/internal/methods"
+)
+
+const (
+	defaultStuckAfter = 60 // seconds
+	maxStuckListed    = 20
+)
+
+// status is the result of quorumkit_transactionStatus.
+type status struct {
+	Hash          common.Hash     `json:"hash"`
+	State         string          `json:"state"` // pending, waiting, included, dropped or unknown
+	From          common.Address  `json:"from,omitzero"`
+	Nonce         *hexutil.Uint64 `json:"nonce,omitempty"`
+	Since         int64           `json:"since,omitempty"`
+	WaitsForNonce *hexutil.Uint64 `json:"waitsForNonce,omitempty"`
+	BlockNumber   *hexutil.Uint64 `json:"blockNumber,omitempty"`
+	Reason        string          `json:"reason,omitempty"`
+	ReplacedBy    *common.Hash    `json:"replacedBy,omitempty"`
+}
+
+func (o *Outbox) transactionStatus(req *jsonrpc.Request) (methods.Handler, error) {
+	var hash *common.Hash
+	if err := req.DecodeParams(&hash); err != nil || hash == nil {
+		return nil, cmp.Or(err, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "the argument is the hash of a transaction"))
+	}
+	return func(ctx context.Context) (any, error) { return o.status(ctx, *hash) }, nil
+}
+
+// status returns the state of a transaction. The chain has the last word: another node may have put a transaction into a block
+// after this node had dropped it.
+func (o *Outbox) status(ctx context.Context, hash common.Hash) (*status, error) {
+	// The outbox is read first, as a transaction leaves it only after its block.
+	var e entry
+	o.mu.Lock()
+	if kept := o.entries[hash]; kept != nil {
+		e = *kept
+	} else {
+		e.record, _ = o.dropped.Peek(hash)
+	}
+	o.mu.Unlock()
+	var inGeth *struct {
+		From        common.Address
+		Nonce       hexutil.Uint64
+		BlockNumber *hexutil.Uint64
+		GasPrice    *hexutil.Big // the fee cap, while it is in no block
+	}
+	isKnown := e.Hash == hash
+	if err := o.geth.Call(ctx, &inGeth, "eth_getTransactionByHash", hash); err != nil && !isKnown {
+		return nil, err
+	}
+	if inGeth != nil {
+		e.From, e.Nonce = inGeth.From, uint64(inGeth.Nonce)
+	} else if !isKnown {
+		return &status{Hash: hash, State: "unknown"}, nil
+	} else if !e.hasSender() {
+		o.identify(time.Now())
+		o.update(hash, func(kept *entry) { e.From = kept.From })
+	}
+	s := &status{Hash: hash, State: "pending", From: e.From, Nonce: (*hexutil.Uint64)(&e.Nonce), Since: e.Accepted}
+	if inGeth != nil && inGeth.BlockNumber != nil {
+		s.State, s.BlockNumber = "included", inGeth.BlockNumber
+		return s, nil
+	}
+	if e.Dropped != "" {
+		s.State, s.Reason, s.ReplacedBy = "dropped", e.Dropped, e.ReplacedBy
+		return s, nil
+	}
+	if baseFee := o.head(ctx).BaseFeePerGas; e.refusal != "" {
+		s.Reason = "geth does not accept it at present: " + e.refusal
+	} else if inGeth != nil && inGeth.GasPrice != nil && baseFee != nil && inGeth.GasPrice.ToInt().Cmp(baseFee.ToInt()) < 0 {
+		s.Reason = fmt.Sprintf("it offers %v wei for gas, less than the base fee of %v", inGeth.GasPrice.ToInt(), baseFee.ToInt())
+	}
+	next, err := o.NextNonce(ctx, e.From)
+	if e.Nonce > next {
+		s.State, s.WaitsForNonce = "waiting", (*hexutil.Uint64)(&next)
+	}
+	return s, err
+}
+
+// summary answers quorumkit_outbox. It counts the transactions that this node has accepted, and lists each account's first one
+// that is older than the argument, in seconds.
+func (o *Outbox) summary(req *jsonrpc.Request) (methods.Handler, error) {
+	var stuckAfter float64 = defaultStuckAfter
+	if err := req.DecodeParams(&stuckAfter); err != nil {
+		return nil, err
+	}
+	return func(ctx context.Context) (any, error) {
+		own := o.snapshot(func(e *entry) bool { return e.Accepted != 0 })
+		first := map[common.Address]entry{}
+		for _, e := range own {
+			known, isKnown := first[e.From]
+			if e.hasSender() && time.Since(time.Unix(e.Accepted, 0)).Seconds() > stuckAfter && (!isKnown || e.Nonce < known.Nonce) {
+				first[e.From] = e
+			}
+		}
+		oldest := slices.SortedFunc(maps.Values(first), func(a, b entry) int { return cmp.Compare(a.Accepted, b.Accepted) })
+		stuck := []*status{}
+		for _, e := range oldest[:min(len(oldest), maxStuckListed)] {
+			s, err := o.status(ctx, e.Hash)
+			if err != nil {
+				return nil, err
+			}
+			if s.State == "pending" || s.State == "waiting" {
+				stuck = append(stuck, s)
+			}
+		}
+		return map[string]any{"count": len(own), "stuck": stuck}, nil
+	}, nil
+}
