@@ -37,13 +37,10 @@ type Client struct {
 	MaxLogs int
 	// LogIndex replaces geth's own log index, if it is set.
 	LogIndex LogIndex
-	// OnAccepted receives each transaction that geth accepts from SendRawTransaction, if it is set.
-	OnAccepted func(raw string)
 
-	path     string
-	idle     chan *conn
-	retrying chan struct{} // holds one value for each transaction that waits in SendRawTransaction
-	batcher  combine.Queue[*jsonrpc.Request, []byte]
+	path    string
+	idle    chan *conn
+	batcher combine.Queue[*jsonrpc.Request, []byte]
 }
 
 // conn is a connection to geth, which writes each message as one line.
@@ -54,7 +51,7 @@ type conn struct {
 
 // NewClient returns a client of the socket at path. It does not connect yet.
 func NewClient(path string) *Client {
-	c := &Client{path: path, idle: make(chan *conn, maxIdleConns), retrying: make(chan struct{}, maxRetrying)}
+	c := &Client{path: path, idle: make(chan *conn, maxIdleConns)}
 	c.batcher = combine.Queue[*jsonrpc.Request, []byte]{
 		Send: c.Batch, MaxInFlight: runtime.GOMAXPROCS(0), MaxSize: MaxBatchSize, Timeout: RequestTimeout,
 	}

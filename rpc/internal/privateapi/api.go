@@ -16,6 +16,7 @@ import (
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
+	"quorumkit.invalid/rpc/internal/outbox"
 	"quorumkit.invalid/rpc/internal/private"
 )
 
@@ -30,36 +31,44 @@ type API struct {
 	CallbackHosts []string
 
 	executor
-	geth        *geth.Client
-	publicTable *methods.Table // the methods as they were before Register
-	nonces      nonceQueues
-	filters     logFilters
-	public      *lru.Cache[common.Address, struct{}] // addresses with public code
-	creations   creations
-	aliases     *lru.Cache[common.Hash, common.Hash] // see chainHash
-	signers     signers
-	reverts     revertReasons
-	async       chan struct{} // has an element for each asynchronous transaction under way
+	geth      *geth.Client
+	outbox    *outbox.Outbox
+	filters   logFilters
+	public    *lru.Cache[common.Address, struct{}] // addresses with public code
+	creations creations
+	aliases   *lru.Cache[common.Hash, common.Hash] // see chainHash
+	signers   signers
+	lookups   lookups
+	reverts   revertReasons
+	async     chan struct{} // has an element for each asynchronous transaction under way
 }
 
 // cacheSize is how many contracts, transactions and signers are remembered.
 const cacheSize = 10_000
 
-func newAPI(x executor, client *geth.Client) *API {
-	return &API{
+func newAPI(x executor, client *geth.Client, box *outbox.Outbox) *API {
+	api := &API{
+		outbox:    box,
 		executor:  x,
 		geth:      client,
 		public:    lru.NewCache[common.Address, struct{}](cacheSize),
 		creations: creations{lru.NewCache[common.Address, creation](cacheSize)},
 		aliases:   lru.NewCache[common.Hash, common.Hash](cacheSize),
 		signers:   signers{known: lru.NewBasicLRU[signerKey, *signer](cacheSize)},
+		lookups:   newLookups(),
 		reverts:   revertReasons{blocks: lru.NewBasicLRU[common.Hash, func() map[common.Hash]hexutil.Bytes](maxTracedBlocks)},
 		async:     make(chan struct{}, maxAsync),
 	}
+	for marker, alias := range box.Aliases() {
+		api.noteAlias(marker, &alias)
+	}
+	return api
 }
 
 // Start starts to run private transactions; geth must be up. stop returns once the private state is closed.
-func Start(ctx context.Context, client *geth.Client, settings private.Settings) (api *API, stop func(), err error) {
+func Start(
+	ctx context.Context, client *geth.Client, box *outbox.Outbox, settings private.Settings,
+) (api *API, stop func(), err error) {
 	node, err := private.Open(settings)
 	if err != nil {
 		return nil, nil, fmt.Errorf("private transactions: %w", err)
@@ -77,7 +86,7 @@ func Start(ctx context.Context, client *geth.Client, settings private.Settings) 
 		*private.Node
 		manager
 	}{node, node.Manager}
-	return newAPI(backend, client), func() {
+	return newAPI(backend, client, box), func() {
 		cancel()
 		<-done
 		node.Close()
@@ -86,7 +95,6 @@ func Start(ctx context.Context, client *geth.Client, settings private.Settings) 
 
 // Register adds the private methods to a table.
 func (api *API) Register(table *methods.Table) {
-	api.publicTable = table.Clone()
 	table.Add("eth_storageRoot", methods.Method{Route: api.publicStorageRoot})
 	for name, method := range map[string]methods.Method{
 		"eth_sendTransaction":           {Route: api.sendTransaction},
@@ -121,6 +129,7 @@ func (api *API) Register(table *methods.Table) {
 		"eth_getPrivateTransactionByHash":  {Right: auth.Read, Route: api.privateTransaction},
 		"eth_getQuorumPayload":             {Right: auth.Read, Route: api.quorumPayload},
 		"eth_getTransactionByHash":         {Amend: api.findByAlias},
+		"quorumkit_transactionStatus":      {Route: api.statusByAlias},
 
 		"eth_getLogs":          {Route: api.getLogs},
 		"eth_newFilter":        {Route: api.newFilter},

@@ -21,6 +21,7 @@ import (
 
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/methods"
+	"quorumkit.invalid/rpc/internal/outbox"
 	"quorumkit.invalid/rpc/internal/private"
 	"quorumkit.invalid/rpc/internal/rpctest"
 	"quorumkit.invalid/rpc/internal/server"
@@ -222,7 +223,9 @@ func servingPrivate(t *testing.T) (*rpctest.FakeGeth, *fakeExecutor, *httptest.S
 				return `"result":"0x0"`
 			}
 			return `"result":"0x5"`
-		case "eth_sendTransaction", "eth_sendRawTransaction":
+		case "eth_fillTransaction", "eth_signTransaction":
+			return rpctest.Completed(params)
+		case "eth_sendRawTransaction":
 			return fmt.Sprintf(`"result":"%v"`, markerTx)
 		}
 		return ""
@@ -240,7 +243,12 @@ func serve(t *testing.T, fake *rpctest.FakeGeth, x executor) *httptest.Server {
 func configFor(t *testing.T, fake *rpctest.FakeGeth, x executor) server.Config {
 	client := geth.NewClient(fake.Path)
 	table := methods.NewTable(client, true)
-	api := newAPI(x, client)
+	box, err := outbox.Open(client, outbox.Settings{Directory: t.TempDir()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	box.Register(table)
+	api := newAPI(x, client, box)
 	api.FreeGas = true
 	api.Register(table)
 	config := rpctest.Config(table)
@@ -317,16 +325,16 @@ func TestBatchKeepsTransactionOrder(t *testing.T) {
 	fake, _, port := servingPrivate(t)
 	var batch []string
 	for i := range 20 {
-		more := fmt.Sprintf(`,"nonce":"0x%x"`, i)
+		more := fmt.Sprintf(`,"nonce":"0x%x"`, 5+i)
 		if i%5 > 1 {
 			more += privately
 		}
 		batch = append(batch, rpctest.Request(i, "eth_sendTransaction", transaction(more)))
 	}
 	rpctest.Post(t, port.URL, "["+strings.Join(batch, ",")+"]")
-	sent := fake.ParamsOf("eth_sendTransaction")
+	sent := fake.ParamsOf("eth_signTransaction")
 	for i := range batch {
-		if gjson.Get(sent[i], "0.nonce").Str != fmt.Sprintf("0x%x", i) || strings.Contains(sent[i], secret) == (i%5 > 1) {
+		if gjson.Get(sent[i], "0.nonce").Str != fmt.Sprintf("0x%x", 5+i) || strings.Contains(sent[i], secret) == (i%5 > 1) {
 			t.Error(i, sent[i])
 		}
 	}

@@ -76,7 +76,7 @@ func TestNewPrivateContractsAreAwaited(t *testing.T) {
 	for _, tc := range []struct{ method, params, expected string }{
 		{"eth_call", fmt.Sprintf(`[{"to":"%v","data":"0x01"}]`, contract), `"result":"0x2a"`},
 		{"eth_getCode", fmt.Sprintf(`["%v"]`, contract), `"result":"0x60"`},
-		{"eth_sendTransaction", fmt.Sprintf(`[{"to":"%v","data":"0x01"%s}]`, contract, privately), fmt.Sprintf(`"result":"%v"`, markerTx)},
+		{"eth_sendTransaction", transaction(fmt.Sprintf(`,"to":"%v"%s`, contract, privately)), fmt.Sprintf(`"result":"%v"`, markerTx)},
 	} {
 		x.run(8)
 		if response := rpctest.Call(t, port, tc.method, tc.params); response != tc.expected {

@@ -19,7 +19,7 @@ func TestMarkerHasPrivateReceipt(t *testing.T) {
 	others, to := fake.Results, private.MarkerAddress
 	fake.Results = func(method, params string) string {
 		switch method {
-		case "eth_getTransactionReceipt", "eth_sendRawTransactionSync":
+		case "eth_getTransactionReceipt":
 			return fmt.Sprintf(`"result":{"blockNumber":"0x9","to":"%v","status":"0x1","type":"0x2","logs":[]}`, to)
 		case "eth_getTransactionByHash":
 			return fmt.Sprintf(`"result":{"blockNumber":"0x9","to":"%v","input":"%v"}`, to, hexutil.Bytes(payloadHash(5)))
@@ -48,9 +48,6 @@ func TestMarkerHasPrivateReceipt(t *testing.T) {
 				t.Errorf("%s: no %s in %s", method, part, response)
 			}
 		}
-	}
-	if sent := fake.ParamsOf("eth_sendRawTransactionSync"); !strings.HasSuffix(sent[0], ",1234]") {
-		t.Error("geth did not get the time limit:", sent)
 	}
 
 	rpctest.Call(t, port, "eth_sendTransaction", transaction(privately))

@@ -30,21 +30,19 @@ type creation struct {
 	parties      []string
 }
 
-// add remembers the contract that a sealed transaction creates, if any. forget undoes that.
-func (c creations) add(t *private.Transaction) (forget func()) {
+// add remembers the contract that a sealed transaction creates, if any.
+func (c creations) add(t *private.Transaction) {
 	if t.To != nil {
-		return func() {}
+		return
 	}
 	sender, nonce := t.From, t.Nonce
 	if tx, signer := signedIn(t); tx != nil {
 		sender, nonce = signer, tx.Nonce()
 	}
 	address := crypto.CreateAddress(sender, nonce)
-	if c.Contains(address) {
-		return func() {} // the earlier transaction with this nonce may be on its way
+	if !c.Contains(address) { // an earlier transaction with this nonce may be on its way
+		c.Add(address, creation{t.From, t.Parties})
 	}
-	c.Add(address, creation{t.From, t.Parties})
-	return func() { c.Remove(address) }
 }
 
 // resolveTarget checks the recipient of a private transaction. It makes a transaction to an account a message, and waits for

@@ -62,12 +62,13 @@ func (u *privateURL) register(table *methods.Table) {
 		"eth_chainId":                {Route: u.chainID(func(id *big.Int) any { return (*hexutil.Big)(id) })},
 		"net_version":                {Route: u.chainID(func(id *big.Int) any { return id.String() })},
 		"eth_getTransactionCount":    {Route: u.transactionCount},
+		"eth_getCode":                {Route: u.api.lookups.noteCode},
 		"eth_getTransactionByHash":   {Amend: u.api.showPrivateCall},
 		"eth_call":                   {Route: u.read(u.api.callResult)},
 		"eth_estimateGas":            {Route: u.read(u.api.gasEstimate)},
 		"eth_sendTransaction":        {Route: u.sendTransaction},
 		"eth_sendRawTransaction":     {Route: u.sendRaw},
-		"eth_sendRawTransactionSync": {Route: u.sendRawSync},
+		"eth_sendRawTransactionSync": {Route: u.sendRaw},
 		"eth_sendTransactionAsync":   {Route: u.api.sendAsync(table)},
 		"personal_sendTransaction":   {Route: withoutPassword(table, "eth_sendTransaction")},
 	}
@@ -135,6 +136,7 @@ func (u *privateURL) chainID(format func(*big.Int) any) methods.Route {
 func (u *privateURL) read(answer callFunc) methods.Route {
 	return func(req *jsonrpc.Request) (methods.Handler, error) {
 		removeChainID(req)
+		u.api.lookups.noteCaller(req)
 		return u.api.routeCall(req, u.recipients, answer)
 	}
 }

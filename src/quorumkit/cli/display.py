@@ -19,6 +19,7 @@ from quorumkit.model.node_status import (
     fault_words,
     names_by_key,
     private_words,
+    stuck_words,
 )
 from quorumkit.model.spec import NetworkSpec, dashboard_access, dashboard_endpoint, gateway_url
 from quorumkit.model.values import format_ether
@@ -198,6 +199,9 @@ def show_statuses(
     keys = names_by_key(statuses)
     for text, names in _by_text((each.name, text) for each in statuses for text in private_words(each, keys)).items():
         print_line(f"{', '.join(names)}: {text}")
+    for status in statuses:
+        for text in stuck_words(status):
+            print_line(f"{status.name}: {text}")
     for text, names in _overdue_blocks(statuses).items():
         print_line(f"{', '.join(names)}: {text}")
     for decision in waiting:

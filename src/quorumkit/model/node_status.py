@@ -230,6 +230,11 @@ NOT_COMPARED = "private_not_compared"
 COMPARISON_PROBLEM = "private_comparison_problem"
 """Figure of the same node: a text with the names of those members and a reason."""
 
+STUCK_ACCOUNTS = "stuck_accounts"
+"""Figure: the number of accounts, up to 20, with a transaction that has waited much longer than a block takes."""
+STUCK_TRANSACTIONS = "stuck_transactions"
+"""Figure of the same node: a text that names the first of these transactions."""
+
 _ANOTHER_PARTY = "another party"
 _ADDRESS_OR_KEY = re.compile(r"0x[0-9a-fA-F]{40,}|[A-Za-z0-9+/]{43}=")
 
@@ -257,6 +262,12 @@ def private_words(status: NodeStatus, names: Mapping[str, str]) -> list[str]:
     return [*found, f"private transactions are {behind} blocks behind"] if behind > PRIVATE_BEHIND else found
 
 
+def stuck_words(status: NodeStatus) -> list[str]:
+    """Returns a warning if the node has accepted transactions that have waited much longer than a block takes."""
+    text = status.figures.get(STUCK_TRANSACTIONS)
+    return [f"transactions are stuck: {text}"] if text else []
+
+
 def without_private_details(status: NodeStatus) -> NodeStatus:
     """Returns the status for the health port, which others can reach: stopped contracts have numbers in place of their
     addresses, and no party is named."""
@@ -264,8 +275,9 @@ def without_private_details(status: NodeStatus) -> NodeStatus:
     if stopped := figures.get(STOPPED_CONTRACTS):
         figures[STOPPED_CONTRACTS] = {f"#{n}": block for n, block in enumerate(stopped.values(), start=1)}
         figures[OTHER_PARTIES] = dict.fromkeys(figures[STOPPED_CONTRACTS], _ANOTHER_PARTY)
-    if problem := figures.get("private_problem"):
-        figures["private_problem"] = _ADDRESS_OR_KEY.sub("(hidden)", problem)
+    for name in ("private_problem", STUCK_TRANSACTIONS):
+        if problem := figures.get(name):
+            figures[name] = _ADDRESS_OR_KEY.sub("(hidden)", problem)
     return replace(status, figures=figures)
 
 

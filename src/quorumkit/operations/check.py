@@ -15,7 +15,7 @@ from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import Rpc, expecting, quantity
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.directory import not_running
-from quorumkit.model.node_status import NodeStatus, clock_words, names_by_key, private_words
+from quorumkit.model.node_status import NodeStatus, clock_words, names_by_key, private_words, stuck_words
 from quorumkit.operations.verify import PrivateVerification, always_parties, verify_private
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.files import private_directory, to_json, write_atomic
@@ -143,6 +143,11 @@ class Checker:
                 Violation("peers", f"{name}: its client does not answer", (name,)) for name in sorted(silent)
             ]
             checked.breaches += clocks_off(statuses)
+            checked.breaches += [
+                Violation("transactions", f"{each.name}: {text}", (each.name,))
+                for each in statuses
+                for text in stuck_words(each)
+            ]
             checked.breaches += private_states_differ(statuses)
             checked.breaches += filter(None, [validators_differ(statuses), await self._look_at_clocks()])
             if checked.ok:

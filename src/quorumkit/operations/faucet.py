@@ -10,11 +10,12 @@ from typing import Any
 from quorumkit.errors import NodeError, RpcError, WaitTimeoutError
 from quorumkit.ethereum.accounts import FUNDING_GAS, Transaction, sign
 from quorumkit.ethereum.rpc import Rpc, expecting, found_at_head
+from quorumkit.ethereum.transaction_status import receipt_or_reason
 from quorumkit.model.network import Network
 from quorumkit.model.values import format_ether
 from quorumkit.operations.developer_accounts import DeveloperAccount, developer_accounts
 from quorumkit.operations.network import any_client
-from quorumkit.operations.senders import PRICE_MARGIN, balance_of, find_payer, when_ready
+from quorumkit.operations.senders import PRICE_MARGIN, balance_of, find_payer
 from quorumkit.platforms.nodes import OpenNetwork
 
 # Ether for an account: `quorumkit faucet`.
@@ -131,7 +132,7 @@ async def _gas(rpc: Rpc, sender: str, to: str, wei: int) -> int:
 
 
 async def _block_of(rpc: Rpc, transaction: str) -> int:
-    receipt = await found_at_head(rpc, lambda _: when_ready(rpc.call("eth_getTransactionReceipt", transaction)))
+    receipt = await found_at_head(rpc, lambda _: receipt_or_reason(rpc, transaction))
     if int(receipt["status"], 16) != 1:
         raise RpcError(f"{transaction} failed: the receiver does not accept ether")
     return int(receipt["blockNumber"], 16)

@@ -16,6 +16,7 @@ from quorumkit.errors import NodeError, RpcError, UsageError, WaitTimeoutError
 from quorumkit.ethereum.accounts import FUNDING_GAS
 from quorumkit.ethereum.client_errors import NONCE_TAKEN, NOT_READY, ONE_AT_A_TIME, is_one_of
 from quorumkit.ethereum.rpc import Rpc, expecting, quantity
+from quorumkit.ethereum.transaction_status import receipt_or_reason
 from quorumkit.model.tm_keys import TmKeyError, format_public_key, parse_public_key
 from quorumkit.model.values import account_address
 from quorumkit.operations.private_contracts import (
@@ -37,7 +38,6 @@ from quorumkit.operations.senders import (
     find_payer,
     own_account,
     wait_for_balance,
-    when_ready,
 )
 from quorumkit.operations.voting import Motion, Tally, decide, short
 from quorumkit.platforms.nodes import OpenNetwork
@@ -466,9 +466,7 @@ async def _wait_for_success(nodes: PrivateNodes, name: str, transaction: str | N
     """Waits until a node has run a transaction that it sent, if there is one."""
     if transaction is not None:
         rpc = nodes.connections[name]
-        receipt = await until(
-            lambda: when_ready(rpc.call("eth_getTransactionReceipt", transaction)), every=_POLL_INTERVAL
-        )
+        receipt = await until(lambda: receipt_or_reason(rpc, transaction), every=_POLL_INTERVAL)
         if receipt.get("status") != "0x1":
             raise NodeError(f"{name}: the transaction {transaction} failed: {receipt.get('reason')}")
 

@@ -15,10 +15,11 @@ from typing import Any
 from quorumkit.errors import QuorumkitError, RpcError, UsageError, WaitTimeoutError
 from quorumkit.ethereum.contracts import storage_contract
 from quorumkit.ethereum.rpc import Rpc, connect_patiently, connect_when_up, expecting, found_at_head
+from quorumkit.ethereum.transaction_status import receipt_or_reason
 from quorumkit.model.directory import not_running
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.operations.network import Connect
-from quorumkit.operations.senders import DEPLOY_GAS, Sender, choose_sender, first_free, own_account, when_ready
+from quorumkit.operations.senders import DEPLOY_GAS, Sender, choose_sender, first_free, own_account
 from quorumkit.platforms.handle import connect_each
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.platforms.remote import HealthClient
@@ -127,7 +128,7 @@ async def _wait_for_receipt(rpc: Rpc, transaction: str, sender: Sender) -> None:
     """Waits until a transaction is in a block."""
 
     async def look(_: int) -> Any:
-        receipt = await _receipt(rpc, transaction)
+        receipt = await receipt_or_reason(rpc, transaction)
         if receipt is None:
             await sender.send_again()
         return receipt
@@ -135,10 +136,6 @@ async def _wait_for_receipt(rpc: Rpc, transaction: str, sender: Sender) -> None:
     receipt = await found_at_head(rpc, look)
     if int(receipt["status"], 16) != 1:
         raise RpcError(f"transaction {transaction} failed in its block")
-
-
-async def _receipt(rpc: Rpc, transaction: str) -> Any:
-    return await when_ready(rpc.call("eth_getTransactionReceipt", transaction))
 
 
 async def _agree(connections: dict[str, Rpc], first: str, transaction: str, result: Verification) -> None:
@@ -149,7 +146,7 @@ async def _agree(connections: dict[str, Rpc], first: str, transaction: str, resu
     """
 
     async def look(_: int) -> bool:
-        receipt = await _receipt(connections[first], transaction)
+        receipt = await receipt_or_reason(connections[first], transaction)
         if receipt is not None:
             result.contract = receipt["contractAddress"]
             result.block, result.block_hash = int(receipt["blockNumber"], 16), receipt["blockHash"]
@@ -330,7 +327,7 @@ async def verify_private(
     looks = itertools.count(1)
 
     async def look(_: int) -> Any:
-        receipt = await _receipt(rpc, hash_)
+        receipt = await receipt_or_reason(rpc, hash_)
         if not receipt and next(looks) == _OVERLOOKED_AFTER:
             # GoQuorum's raft minter can overlook a transaction until another one comes: one that is in a block
             # already and still in the pool hides its account's later ones (raft/minter.go, commitTransactions).

@@ -51,6 +51,7 @@ from quorumkit.engines.geth_common.engine import GethEngine
 from quorumkit.engines.geth_common.heads import follow_heads
 from quorumkit.engines.geth_common.peers import Connections, GethPeers, PeerUpdater, follow_peers
 from quorumkit.engines.geth_common.state import GethState
+from quorumkit.engines.geth_common.stuck_transactions import publish_stuck_transactions
 from quorumkit.errors import NodeError, RpcError
 from quorumkit.ethereum.accounts import TRANSFER_GAS, AccountKey, Transaction, sign
 from quorumkit.ethereum.rpc import Client, IpcRpc, Rpc, expecting, quantity
@@ -183,6 +184,7 @@ class BftMonitor:
                 self._progress.follow(ipc),
                 self._publish_pool_size(ipc),
                 self._expulsions.follow(ipc, vote_out),
+                publish_stuck_transactions(self._directory, self._record, self._report),
             )
         ]
         if self._record.free_gas:

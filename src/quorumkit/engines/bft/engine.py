@@ -316,8 +316,8 @@ def price_suggestions(*, free: bool, min_price: int) -> dict[str, int]:
     return {**PRICE_HISTORY, "Percentile": 60, "MaxPrice": 2**63 - 1, "IgnorePrice": max(1, min_price)}
 
 
-# Processes and tasks of a running node: signer, data for joining nodes, transaction journal, geth, bridge, CometBFT and
-# JSON-RPC server, in this order. Pure.
+# Processes and tasks of a running node: signer, data for joining nodes, geth, bridge, CometBFT and JSON-RPC server, in
+# this order. Pure.
 
 
 COMETBFT = "cometbft"
@@ -355,14 +355,13 @@ def node_processes(
 ) -> list[PartSpec]:
     """Returns the processes and tasks of the node, its client first."""
     signer = [] if record.public else [TaskSpec(name="signer", run=_task(".signer"), title="signer")]
-    listeners: list[Callable[[bytes], None]] = []  # receive the events of geth's pool, through the journal
     return [
         ProcessSpec(
             name=record.engine.kind,
             title="client",
             argv=(str(binary.path), *geth_flags),
             stored_arguments=fork_flags,
-            after=(*(task.name for task in signer), "light", "journal", "caught-up"),
+            after=(*(task.name for task in signer), "light", "caught-up"),
             ready=LogReadinessProbe(lambda line: "IPC endpoint opened" in line),
             liveness=LivenessProbe(GETH_IPC, "eth_blockNumber"),
             exit_reason=exit_reason,
@@ -374,15 +373,7 @@ def node_processes(
         TaskSpec(name="light", run=_task(".sync"), title="data for joining nodes", ready_timeout=60.0),
         # Starts before geth, to read the last committed block before the bridge commits new blocks.
         TaskSpec(name="caught-up", run=_task(".bridge.recovery"), title="search for the last committed block"),
-        # Starts before geth, so that it stops after geth, which confirms transactions until it stops.
-        TaskSpec(name="journal", run=_task(".bridge.transaction_journal", listeners), title="transaction journal"),
-        TaskSpec(
-            name="pool",
-            run=_task(".bridge.transaction_journal", function="store_pool_at_stop"),
-            title="last copy of pending transactions",
-            after=(record.engine.kind,),
-        ),
-        TaskSpec(name="bridge", run=_task(".bridge.service", listeners), title="bridge", after=(record.engine.kind,)),
+        TaskSpec(name="bridge", run=_task(".bridge.service"), title="bridge", after=(record.engine.kind,)),
         ProcessSpec(
             name=COMETBFT,
             title="CometBFT",
@@ -400,12 +391,12 @@ def node_processes(
     ]
 
 
-def _task(module: str, *arguments: Any, function: str = "serve") -> Callable[[TaskContext], Coroutine[Any, Any, None]]:
-    """Returns a coroutine function that runs a function of a module. Imports the module only at run time, as only the
+def _task(module: str) -> Callable[[TaskContext], Coroutine[Any, Any, None]]:
+    """Returns a coroutine function that runs `serve` of a module. Imports the module only at run time, as only the
     node program needs it."""
 
     async def run(context: TaskContext) -> None:
-        await getattr(import_module(module, __package__), function)(context, *arguments)
+        await import_module(module, __package__).serve(context)
 
     return run
 

@@ -15,7 +15,7 @@ from quorumkit.engines.bft.cometbft import CometRpc
 from quorumkit.engines.bft.cometbft_files import LIGHT_PORT, RPC_SOCKET, VALIDATOR, endpoint_of
 from quorumkit.engines.bft.fork_time import NEVER, has_amsterdam
 from quorumkit.engines.bft.light_client import peer_heights
-from quorumkit.engines.bft.own_transactions import send_as_node
+from quorumkit.engines.bft.own_transactions import raise_if_dropped, send_as_node
 from quorumkit.engines.bft.rules_contract import DEPLOYMENT_GAS, DEPLOYMENT_PRICE, ROLES, call, read_rows
 from quorumkit.errors import NodeError, RpcError, WaitTimeoutError
 from quorumkit.ethereum.accounts import TRANSFER_GAS
@@ -169,7 +169,7 @@ async def change_rules(rpc: Rpc, directory: Path, record: NodeRecord, action: st
         if name := error.data and rules_contract.error_name(error.data):
             raise NodeError(f"{record.name}: {_REFUSALS.get(name, f'the rules contract refused: {name}')}") from None
         raise
-    return await _succeeded(rpc, record, await send_as_node(rpc, directory, record, request))
+    return await _succeeded(rpc, directory, record, await send_as_node(rpc, directory, record, request))
 
 
 async def _check_fork_order(rpc: Rpc, time: int) -> None:
@@ -209,7 +209,7 @@ async def _deploy(rpc: Rpc, directory: Path, record: NodeRecord) -> int:
                 hint=f"send that amount to {deployment.sender}, and repeat the command",
             )
         payment = {"from": own, "to": deployment.sender, "value": hex(missing), "gas": hex(20 * TRANSFER_GAS)}
-        await _succeeded(rpc, record, await send_as_node(rpc, directory, record, payment | {"data": "0x"}))
+        await _succeeded(rpc, directory, record, await send_as_node(rpc, directory, record, payment | {"data": "0x"}))
 
     async def deployed(number: int) -> int | None:
         if await rpc.call("eth_getCode", deployment.address, hex(number)) != "0x":
@@ -222,10 +222,11 @@ async def _deploy(rpc: Rpc, directory: Path, record: NodeRecord) -> int:
         return await found_at_head(rpc, deployed)
 
 
-async def _succeeded(rpc: Rpc, record: NodeRecord, transaction: str) -> int:
+async def _succeeded(rpc: Rpc, directory: Path, record: NodeRecord, transaction: str) -> int:
     """Waits for a transaction, and returns the number of its block."""
 
     async def receipt(_: int) -> Any:
+        await raise_if_dropped(directory, record, transaction)
         with contextlib.suppress(RpcError):  # geth is still indexing
             return await rpc.call("eth_getTransactionReceipt", transaction)
 

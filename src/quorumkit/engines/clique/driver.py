@@ -23,6 +23,7 @@ from quorumkit.engines.clique.sealing import Sealing
 from quorumkit.engines.geth_common.heads import follow_heads, report_future_block
 from quorumkit.engines.geth_common.peers import Connections, GethPeers, PeerUpdater, follow_peers
 from quorumkit.engines.geth_common.state import GethState
+from quorumkit.engines.geth_common.stuck_transactions import publish_stuck_transactions
 from quorumkit.errors import EngineError, NodeError, RpcError
 from quorumkit.ethereum.client_errors import WRONG_PASSWORD, is_one_of
 from quorumkit.ethereum.rpc import IpcRpc, Rpc, expecting
@@ -184,6 +185,8 @@ class CliqueMonitor:
             asyncio.create_task(sealing.run()),
             asyncio.create_task(self._peering.maintain(ipc, sealing.may_have_peers)),
         ]
+        if (profile := self._record.engine_profile).ipc != profile.client_ipc:  # GoQuorum serves JSON-RPC itself
+            tasks.append(asyncio.create_task(publish_stuck_transactions(self._directory, self._record, self._report)))
         try:
             # A task ends if an answer took too long. All tasks are then restarted together.
             await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)

@@ -35,7 +35,8 @@ NO_PORTS = ("--http", "--http.addr=", "--ws", "--ws.addr=")
 
 _RPC_SERVER_FLAGS = re.compile(
     r"--((graphql|rpc\.allow-unprotected-txs)(=.*)?"
-    r"|rpc\.(batch-request-limit|batch-response-max-size|http-body-limit|rangelimit)=.*)"
+    r"|rpc\.(batch-request-limit|batch-response-max-size|http-body-limit|rangelimit)=.*"
+    r"|(rpc\.txsync\.(default|max)timeout|txpool\.lifetime)=.*)"
 )
 """Flags of geth that the JSON-RPC server supports."""
 

@@ -84,8 +84,8 @@ class Permissions:
         self._known = _KnownRoles("")
         self._addresses: dict[str, Addresses] = {}
         """Transactions in geth's pool by hash. geth has recovered their senders, which saves doing that again."""
-        self.changes = 0
-        """Number of committed blocks that may have changed roles."""
+        self.are_enforced = False
+        """Whether roles were enforced when transactions were last judged."""
 
     def remember(self, transaction_hash: str, addresses: Addresses) -> None:
         """Notes the accounts of a transaction in geth's pool."""
@@ -96,9 +96,7 @@ class Permissions:
     def committed(self, payload: Payload) -> None:
         """Keeps the known roles for the next block, unless this block has events of the two contracts."""
         bloom = int(payload.fields["logsBloom"], 16)
-        if any(bloom & bits == bits for bits in self._blooms):
-            self.changes += 1
-        elif self._known.block == payload.parent_hash:
+        if self._known.block == payload.parent_hash and not any(bloom & bits == bits for bits in self._blooms):
             self._known.block = payload.hash
 
     async def problems(self, geth: Caller, parent: str, transactions: Sequence[str]) -> list[str | None]:
@@ -111,7 +109,7 @@ class Permissions:
             self._known = _KnownRoles(parent)
         known, block = self._known, {"blockHash": parent}
         if transactions and known.is_enforced is None:
-            known.is_enforced = await read_roles(geth, self.rules, (), block) is not None
+            known.is_enforced = self.are_enforced = await read_roles(geth, self.rules, (), block) is not None
         if not transactions or not known.is_enforced:
             return [None] * len(transactions)
         with expecting("a transaction"):
