@@ -18,6 +18,8 @@ from support.networks import RunningNetwork, begin, brought_up, eventually
 
 pytestmark = pytest.mark.network
 
+ALL_ROLES = ["send", "deploy", "admin"]
+
 
 @pytest.fixture(scope="module")
 def network(bft: Binary, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningNetwork]:
@@ -65,7 +67,7 @@ def test_interrupted_vote_for_an_observer_succeeds_on_retry(network: RunningNetw
 
     voting = begin("validators", "add", "node5", "--dir", network.path)
     assert voting.stderr is not None
-    assert "voting node5 in (0/3)" in voting.stderr.readline()
+    assert "voting to make node5 a validator (0/3)" in voting.stderr.readline()
     voting.send_signal(signal.SIGINT)
     output, errors = voting.communicate()
     assert (voting.returncode, output) == (130, ""), errors
@@ -81,15 +83,20 @@ def test_interrupted_vote_for_an_observer_succeeds_on_retry(network: RunningNetw
 
 def test_nodes_are_added_removed_and_replaced_without_restarts(network: RunningNetwork) -> None:
     before = {name: client.pid for name, client in network.clients().items()}
-    assert network.on_node("node add", "--json").json["added"] == ["node6"]
+    network.on_node("permissions enable --admin node2 --allow node1 --allow node2 --allow node3")
+    assert "quorumkit permissions grant node6 --role deploy" in network.on_node("node add").out
+    assert "as it is the only admin, node1 becomes the admin" in network.on_node("node remove node2 --dry-run").err
     left = network.on_node("node remove node2", "--json").json
-    assert (left["voted_out"], Path(left["kept"]).name) == (True, "node2")
+    assert (left["voted_out"], Path(left["kept"]).name, left["roles_left"]) == (True, "node2", None)
+    network.on_node("permissions grant node3 --role admin")
 
     network.on_node("node stop node3")
     shutil.rmtree(network.node(3))
     replaced = network.on_node("node replace node3", "--json").json
     assert replaced["voted_out"] is True
     assert sorted(names(validator_overview(network))) == ["node1", "node3", "node4", "node5"]
+    accounts = network.on_node("permissions", "--json").json["accounts"]
+    assert {each["node"]: each["roles"] for each in accounts} == dict.fromkeys(("node1", "node3"), ALL_ROLES)
     now = {name: client.pid for name, client in network.clients().items()}
     assert {name: now[name] for name in ("node1", "node4", "node5")} == {
         name: before[name] for name in ("node1", "node4", "node5")
@@ -97,3 +104,17 @@ def test_nodes_are_added_removed_and_replaced_without_restarts(network: RunningN
 
     network.down()
     assert [node["name"] for node in network.up("--verify")] == ["node1", "node3", "node4", "node5", "node6"]
+
+
+@pytest.mark.slow
+def test_one_of_four_validators_is_expelled_and_its_seat_goes_with_a_fifth(bft: Binary, tmp_path: Path) -> None:
+    with brought_up(tmp_path / "bank", "-n", "4", "--observers", "1") as network:
+        network.on_node("permissions enable")
+        assert "seat as a validator stays empty" in network.on_node("members expel node1").err
+        assert "node1" not in [each["node"] for each in network.on_node("permissions", "--json").json["accounts"]]
+        assert "is final" in network.on_node("members allow node1", code=2).err
+        network.on_node("validators add node5")
+        eventually(lambda: "node1" not in names(validator_overview(network)), "the empty seat is gone", pause=0.5)
+        network.down()
+        network.up("--verify")
+        assert [node["peers"] for node in network.status().values()] == [0, 3, 3, 3, 3]
