@@ -79,7 +79,9 @@ def state(page: Page, node: str) -> Any:
 
 def test_page_shows_blocks_and_transactions(network: RunningNetwork, page: Page) -> None:
     expect(page.locator("h1")).to_have_text("All 5 nodes are in sync")
-    expect(page.locator(".votes li")).to_have_text("node5 to become a validator 1 of 3 votes: node1")
+    expect(page.locator(".reasons")).to_have_text("A decision waits for you: make node5 a validator")
+    expect(page.locator(".decisions small")).to_have_text("1 of 3 votes: node1; not answered: node2, node3, node4")
+    expect(page.locator(".decisions code")).to_contain_text("quorumkit votes approve add-node5")
     call = {"from": ask(network, "eth_accounts")[0], "to": network.verify()["contract"], "gas": hex(100_000)}
     sent = ask(network, "eth_sendTransaction", call | {"data": storage_contract().set_data(42)})
     receipt = eventually(lambda: ask(network, "eth_getTransactionReceipt", sent), "the transaction is in a block")

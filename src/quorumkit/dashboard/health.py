@@ -111,7 +111,7 @@ def with_unreadable_chain(health: HealthSummary, error: RpcError) -> HealthSumma
     title, detail = "The dashboard cannot read the chain", "The nodes run, but requests to them fail."
     if error.code == UNAUTHORIZED:
         title = "The dashboard needs an API key"
-        detail = "Start it with QUORUMKIT_API_KEY set to a key with the rights read and private, or only read."
+        detail = "Start it with QUORUMKIT_API_KEY set to a key with the right read. Private contracts need private too."
     cause = Reason(one_line(error.message), ())
     if health.level == "bad":
         return replace(health, reasons=(Reason(f"{title}: {cause.text}", ()), *health.reasons))

@@ -1,19 +1,15 @@
-"""Snapshot of the network for all viewers, and actions on nodes.
-
-Actions need the token, and a confirmation if they would stop blocks.
-"""
+"""Follows the nodes and the chain once for all viewers, and builds the state that pages receive."""
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
-import hmac
 import json
 import sys
-from collections.abc import AsyncIterator, Mapping, Sequence
-from dataclasses import asdict
-from typing import Any, Literal, get_args
+from collections.abc import AsyncIterator, Sequence
+from dataclasses import asdict, replace
+from typing import Any
 
+from quorumkit.dashboard.actions import Actions
 from quorumkit.dashboard.blocks import Blocks
 from quorumkit.dashboard.changes import Reloaded
 from quorumkit.dashboard.clients import Clients
@@ -21,121 +17,17 @@ from quorumkit.dashboard.decoding import network_contracts
 from quorumkit.dashboard.groups import load_groups
 from quorumkit.dashboard.health import HealthSummary, summarize_health, with_contract_problems, with_unreadable_chain
 from quorumkit.dashboard.lookup import Lookup
-from quorumkit.dashboard.rules import load_rules, load_votes, rules_summary
-from quorumkit.dashboard.view import DirectoryView, View
-from quorumkit.errors import NodeError
+from quorumkit.dashboard.rules import load_rules, rules_summary
+from quorumkit.dashboard.view import View
+from quorumkit.dashboard.votes import load_votes, open_decisions, waiting_reasons
 from quorumkit.ethereum.abi import Interfaces
-from quorumkit.faults.fault import Fault
-from quorumkit.faults.inject import heal, put_fault
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.members import NO_ACCOUNT, Member
 from quorumkit.model.node_status import NodeStatus, fault_words
 from quorumkit.node.log import ErrorReporter, restart_on_error
-from quorumkit.operations.nodes import change_nodes, validators_up, would_stop_blocks
-from quorumkit.operations.validator_votes import change_validators
-from quorumkit.operations.validators import WITNESSED, candidate_of, load_validators, risk
+from quorumkit.operations.nodes import validators_up
 from quorumkit.util.reporting import one_line
 from quorumkit.util.tasks import background_tasks
-
-Action = Literal["stop", "start", "restart", "pause", "heal", "admit", "expel"]
-ACTIONS: tuple[Action, ...] = get_args(Action)
-
-PAUSE = 30.0
-"""Duration of a pause in seconds. It ends automatically."""
-
-_WORDS: Mapping[Action, str] = {
-    "stop": "stopping",
-    "start": "starting",
-    "restart": "restarting",
-    "pause": "pausing",
-    "heal": "healing",
-    "admit": "voting it in",
-    "expel": "voting it out",
-}
-
-
-class Actions:
-    """Runs the actions that the page requests."""
-
-    def __init__(self, view: DirectoryView, token: str) -> None:
-        self._view = view
-        self._token = token.encode()
-        self._tasks: set[asyncio.Task[dict[str, str]]] = set()
-        self.under_way: dict[str, str] = {}
-        """Current actions, by node name."""
-
-    def allows(self, token: str) -> bool:
-        """Whether the token is right, compared in constant time."""
-        return hmac.compare_digest(token.encode("utf-8", "replace"), self._token)
-
-    async def do(self, action: Action, name: str, *, confirmed: bool) -> dict[str, str]:
-        """Runs an action. Returns `done` with the result, or `confirm` with a warning if the user must confirm first.
-        Continues if the caller is cancelled; only `close` ends it.
-
-        Raises:
-            QuorumkitError: the action fails, or another action on the node is running.
-        """
-        if action not in ("admit", "expel"):
-            name = self._view.network.node(name).name
-        if name in self.under_way:
-            raise NodeError(f"{name}: busy ({self.under_way[name]})")
-        self._show_progress(name, _WORDS[action])
-        task = asyncio.create_task(self._do(action, name, confirmed=confirmed))
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
-        return await asyncio.shield(task)
-
-    async def close(self) -> None:
-        """Cancels running actions, like Ctrl-C for a command: votes are withdrawn."""
-        tasks = [*self._tasks]
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
-
-    async def _do(self, action: Action, name: str, *, confirmed: bool) -> dict[str, str]:
-        network, view = self._view.network, self._view
-        try:
-            match action:
-                case "admit" | "expel":
-                    return await self._vote(name, admits=action == "admit", confirmed=confirmed)
-                case "heal":
-                    healed = await heal(network, [name])
-                    return {"done": f"{', '.join(healed) or name}: healed"}
-                case "start":
-                    await change_nodes("start", network, [name])
-                    return {"done": f"{name}: started"}
-            # Count nodes with running actions as stopped too.
-            if not confirmed and (reason := would_stop_blocks(view.spec.consensus.kind, view.statuses, self.under_way)):
-                return {"confirm": reason}
-            if action == "pause":
-                await put_fault(network, Fault("pause", seconds=PAUSE), [name])
-                return {"done": f"{name}: paused for {PAUSE:g} s"}
-            await change_nodes(action, network, [name])
-            return {"done": f"{name}: {'stopped' if action == 'stop' else 'restarted'}"}
-        finally:
-            self.under_way.pop(name, None)
-            self._view.changes.notify()
-
-    async def _vote(self, name: str, *, admits: bool, confirmed: bool) -> dict[str, str]:
-        network = self._view.network
-        candidate = candidate_of(network, name, admits=admits)
-        validator_overview = await load_validators(network, blocks=WITNESSED)
-        changes = (candidate.address in validator_overview.chain.addresses) != admits
-        if changes and not confirmed and (reason := risk(validator_overview, candidate, admits=admits)):
-            return {"confirm": f"Careful: {reason}."}
-
-        def progress(text: str, done: int | None = None, total: int | None = None) -> None:
-            self._show_progress(name, text)
-
-        (change,) = await change_validators(network, [candidate], progress, admits=admits, force=confirmed)
-        return {"done": change.outcome}
-
-    def _show_progress(self, name: str, text: str) -> None:
-        self.under_way[name] = text
-        self._view.changes.notify()
-
-
-# Follows the nodes and the chain once for all viewers.
 
 
 class LiveNetwork:
@@ -148,6 +40,7 @@ class LiveNetwork:
         self._clients = Clients(self._view)
         self.blocks = Blocks(self._view, self._clients)
         self._votes = Reloaded(self.changes, lambda: load_votes(view))
+        self._decisions = Reloaded(self.changes, view.decisions)
         self._rules = Reloaded(self.changes, lambda: load_rules(view, self._clients))
         self._groups = Reloaded(self.changes, lambda: load_groups(view))
         self.actions = actions
@@ -180,6 +73,8 @@ class LiveNetwork:
             "others": [_other(each) for each in view.members if all(each.name != own.name for own in statuses)],
             "contracts": contracts,
             "votes": self._votes.current,
+            "decisions": open_decisions(view, self._decisions.current, self._votes.current, rules),
+            "option": view.option,
             "rules": rules and rules_summary(rules, contracts),
             "private": groups and groups.to_json(),
             "errors": {"rules": self._rules.error, "private": self._groups.error} if is_readable else {},
@@ -195,6 +90,7 @@ class LiveNetwork:
         if not view.statuses:
             return HealthSummary("off", "Checking the nodes", "")
         health = summarize_health(view.about.consensus, view.statuses, view.unseen_validators, view.labels)
+        health = replace(health, reasons=(*health.reasons, *waiting_reasons(self._decisions.current)))
         if groups is not None:
             health = with_contract_problems(health, groups.headline(), groups.reasons())
         return health if self.blocks.error is None else with_unreadable_chain(health, self.blocks.error)
@@ -213,6 +109,7 @@ class LiveNetwork:
                 restart_on_error(self._view.follow, "following the nodes", reporter),
                 restart_on_error(self.blocks.follow, "following the blocks", reporter),
                 restart_on_error(self._votes.follow, "following the votes", reporter),
+                restart_on_error(self._decisions.follow, "following the decisions", reporter),
                 restart_on_error(self._rules.follow, "following the rules", reporter),
                 restart_on_error(self._groups.follow, "following the private contracts", reporter),
             ):

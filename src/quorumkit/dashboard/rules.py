@@ -1,4 +1,4 @@
-"""The network's rules and its validators' votes, in the page's format."""
+"""The network's rules, in the page's format."""
 
 from __future__ import annotations
 
@@ -32,23 +32,4 @@ def rules_summary(rules: RulesState, contracts: Iterable[str]) -> dict[str, Any]
         "permissions": rules.has_permissions,
         "accounts_with_roles": len(rules.roles),
         "contracts": [each for each in contracts if rules.deployed or each != rules.address.lower()],
-    }
-
-
-async def load_votes(view: View) -> dict[str, Any]:
-    """Returns the validators' number and their pending votes.
-
-    Raises:
-        QuorumkitError: no node answers.
-    """
-    overview = await view.validator_overview()
-    return {
-        "validators": len(overview.chain.validators),
-        "quorum": overview.quorum,
-        "tolerated": overview.tolerated,
-        "needed": overview.chain.needed,
-        "pending": [
-            {"candidate": candidate, "admits": admits, "voters": voters}
-            for (candidate, admits), voters in overview.pending_votes.items()
-        ],
     }

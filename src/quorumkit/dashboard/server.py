@@ -25,7 +25,8 @@ from urllib.parse import unquote
 
 from aiohttp import web
 
-from quorumkit.dashboard.live import ACTIONS, Actions, LiveNetwork
+from quorumkit.dashboard.actions import ACTIONS, Actions
+from quorumkit.dashboard.live import LiveNetwork
 from quorumkit.dashboard.lookup import NothingFoundError
 from quorumkit.dashboard.view import DirectoryView, UrlView, local_view_at
 from quorumkit.errors import PortError, QuorumkitError, UsageError
@@ -36,7 +37,7 @@ from quorumkit.util.addresses import LOOPBACK, Endpoint
 from quorumkit.util.http_server import LimitedServer, ServerLimits
 
 if TYPE_CHECKING:
-    from quorumkit.dashboard.live import Action
+    from quorumkit.dashboard.actions import Action
 
 
 BOUNDS = ServerLimits(first_request=60.0, resting=75.0, field=8190, connections=128)

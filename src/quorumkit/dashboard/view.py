@@ -28,8 +28,10 @@ from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.members import NO_ACCOUNT, Member
 from quorumkit.model.node_status import NodeStatus, names_by_key, without_private_details
 from quorumkit.model.spec import NetworkSpec
+from quorumkit.operations.decisions import list_decisions
 from quorumkit.operations.network import statuses_of, watch_statuses
 from quorumkit.operations.validators import ValidatorOverview, load_validators, overview_from
+from quorumkit.operations.voting import Decision
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.platforms.remote import HealthClient, port_of
 from quorumkit.platforms.reservations import read_reservations
@@ -95,6 +97,19 @@ class View(ABC):
         Raises:
             QuorumkitError: no node answers.
         """
+
+    async def decisions(self) -> list[Decision] | None:
+        """Loads the open decisions; None unless the dashboard acts as the nodes' operator.
+
+        Raises:
+            QuorumkitError: no node answers.
+        """
+        return None
+
+    @property
+    def option(self) -> str:
+        """See `Nodes.option`."""
+        return ""
 
     @property
     def labels(self) -> dict[str, str]:
@@ -284,6 +299,14 @@ class DirectoryView(View):
 
     async def validator_overview(self) -> ValidatorOverview:
         return await load_validators(self.network)
+
+    async def decisions(self) -> list[Decision] | None:
+        # Changes of parties are private, and could be those of nodes that are not in view.
+        return await list_decisions(self.network) if self._only is None else None
+
+    @property
+    def option(self) -> str:
+        return self.network.option
 
     async def follow(self) -> None:
         """Follows the network, and tries again if it is stopped, changed or broken."""

@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 from aiohttp import ClientSession
 
-from quorumkit.dashboard.live import Action, Actions, LiveNetwork
+from quorumkit.dashboard.actions import Action, Actions
+from quorumkit.dashboard.live import LiveNetwork
 from quorumkit.dashboard.server import Server
 from quorumkit.errors import NodeError
 from quorumkit.model.directory import NetworkDirectory
@@ -152,4 +153,16 @@ async def test_pending_votes_are_shown(fixture: Fixture) -> None:
         fixture.platform.notify()
         await until(lambda: shown(watching) is not None)
         pending = [{"candidate": "node4", "admits": True, "voters": ["node2"]}]
-        assert shown(watching) == {"validators": 3, "quorum": 2, "tolerated": 1, "needed": 2, "pending": pending}
+        figures = {"validators": 3, "nodes": ["node1", "node2", "node3"], "quorum": 2, "tolerated": 1, "needed": 2}
+        assert shown(watching) == figures | {"pending": pending}
+
+
+async def test_decision_that_waits_for_the_operator_is_in_the_banner(fixture: Fixture) -> None:
+    async with fixture.watching() as watching:
+        chain = Chain(fixture.platform, 3)
+        chain.votes[chain.of["node2"], chain.of["node4"]] = True
+        fixture.platform.notify()
+        await until(lambda: json.loads(watching.state())["wellbeing"]["reasons"])
+        state = json.loads(watching.state())
+        assert state["wellbeing"]["reasons"][0]["text"] == "A decision waits for you: make node4 a validator"
+        assert [(each["id"], each["waits_for"]) for each in state["decisions"]] == [("add-node4", ["node1", "node3"])]

@@ -6,9 +6,11 @@ import pytest
 
 from quorumkit.dashboard import decoding, rules
 from quorumkit.dashboard.lookup import NothingFoundError
+from quorumkit.dashboard.view import DirectoryView
+from quorumkit.dashboard.votes import open_decisions
 from quorumkit.engines.base import driver_of
 from quorumkit.engines.bft.rules_contract import address, call, encode_name
-from quorumkit.model.rules import RulesState
+from quorumkit.model.rules import RulesState, RuleVote
 from support.branching_chain import hash_of
 from support.dashboard import SENDER, Fixture, receipt, shown, transaction
 from support.waiting import until
@@ -26,9 +28,10 @@ def contract(generated, monkeypatch):
     """Gives the fake network the contracts and some rules of bft. Returns the rules contract's address."""
     keeper, contract = driver_of("geth", "bft"), address(generated.read_spec().chain_id).lower()
     parameters, roles = {"permissions": 1, "amsterdam": 2000}, {SENDER: ["send"], ADMIN: ["admin"]}
+    votes = [RuleVote(SENDER, "gasLimit", 10**8), RuleVote(ADMIN, "permissions", 1)]
 
     async def chain_rules(client, chain_id):
-        return RulesState(contract, True, 5, "", [], [], parameters, roles, [], "osaka", 10**9, time=1000)
+        return RulesState(contract, True, 5, "", [], [], parameters, roles, votes, "osaka", 10**9, time=1000)
 
     monkeypatch.setattr(keeper, "chain_rules", chain_rules)
     for module in (decoding, rules):
@@ -66,3 +69,13 @@ async def test_network_without_rules_has_no_roles(fixture):
         assert shown(watching)["rules"] is None
         with pytest.raises(NothingFoundError, match="no account permissions"):
             await watching.lookup.roles()
+
+
+async def test_viewer_who_is_no_operator_sees_the_votes_of_the_chain(fixture, contract):
+    view = DirectoryView(fixture.directory, {"node1": "http://127.0.0.1:1"})
+    votes = {"needed": 2, "pending": [{"candidate": "node4", "admits": False, "voters": ["node2"]}]}
+    found = open_decisions(view, await view.decisions(), votes, await rules.load_rules(view, None))
+    assert [(each["subject"], each["approved"]) for each in found] == [
+        ("remove the validator node4", ["node2"]),
+        ("set the gas limit to 100,000,000", [SENDER]),
+    ]

@@ -1,7 +1,7 @@
 // Buttons that act on a node, if the dashboard was started with --allow-actions.
 
 import { el, Rows, write } from "./dom.js";
-import { state } from "./live.js";
+import { label as labelOf, member, state } from "./live.js";
 
 const KEY = "token";
 
@@ -23,17 +23,18 @@ async function request(action, name, isConfirmed) {
   return answer.json();
 }
 
-const hasVotes = () => state.votes !== null;
+const isOwn = (node) => state.nodes.includes(node);
+const validates = (node) => (isOwn(node) ? node.role === "validator" : state.votes.nodes.includes(node.name));
 
 // Action, label, and the condition for showing its button.
 const ACTIONS = [
   ["start", "Start", (node) => node.state === "stopped"],
-  ["stop", "Stop", (node) => node.state !== "stopped"],
-  ["restart", "Restart", (node) => node.state !== "stopped"],
+  ["stop", "Stop", (node) => isOwn(node) && node.state !== "stopped"],
+  ["restart", "Restart", (node) => isOwn(node) && node.state !== "stopped"],
   ["pause", "Pause for 30 s", (node) => node.ready && !node.faults],
   ["heal", "Heal", (node) => node.faults],
-  ["admit", "Vote in as validator", (node) => hasVotes() && node.role !== "validator"],
-  ["expel", "Vote out as validator", (node) => hasVotes() && node.role === "validator"],
+  ["admit", "Vote in as validator", (node) => state.votes !== null && !validates(node)],
+  ["expel", "Vote out as validator", (node) => state.votes !== null && validates(node)],
 ];
 
 // Asks the user to confirm an action. Resolves to the answer; Escape means no.
@@ -80,7 +81,7 @@ export function actions(name) {
     write(outcome, "");
     try {
       let answer = await request(action, name, false);
-      if (answer.confirm && (await confirmed(`${label}: ${name}?`, answer.confirm))) answer = await request(action, name, true);
+      if (answer.confirm && (await confirmed(`${label}: ${labelOf(name)}?`, answer.confirm))) answer = await request(action, name, true);
       write(outcome, answer.error || answer.done || "Nothing was done.");
     } catch {
       write(outcome, "The dashboard does not answer.");
@@ -103,7 +104,7 @@ export function actions(name) {
   });
 
   function update() {
-    const node = state && state.nodes.find((each) => each.name === name);
+    const node = state && member(name);
     element.hidden = !node || !state.under_way;
     if (element.hidden) return;
     const isAllowed = sessionStorage.getItem(KEY) !== null;

@@ -56,8 +56,8 @@ export function showNode(place, id) {
   const facts = el("dl", { class: "facts" });
   const rows = new Rows(facts, row);
   const [doing, updateActions] = actions(id);
-  const commands = `quorumkit logs ${id} -f\nquorumkit console ${id}\nquorumkit node restart ${id}`;
-  const help = el("div", {}, el("h2", {}, "On the command line"), el("pre", { tabindex: "0", "aria-label": "Commands" }, commands));
+  const commands = el("pre", { tabindex: "0", "aria-label": "Commands" });
+  const help = el("div", {}, el("h2", {}, "On the command line"), commands);
   place.append(title, lost, facts, doing, help);
 
   function update() {
@@ -65,6 +65,7 @@ export function showNode(place, id) {
     const node = member(id);
     help.hidden = !state.nodes.includes(node);
     write(title, label(id));
+    write(commands, ["logs -f", "console", "node restart"].map((each) => `quorumkit ${each} ${label(id)}${state.option}`).join("\n"));
     write(lost, node ? "" : "This node does not exist.");
     const pairs = !node ? [] : help.hidden ? other(node) : known(node);
     rows.show(pairs.filter(([, value]) => value !== null && value !== undefined), ([what]) => what);

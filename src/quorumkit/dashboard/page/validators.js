@@ -1,34 +1,38 @@
-// Number of validators that may fail, and pending votes to add or remove validators.
+// Number of validators that may fail, and the open decisions.
 
-import { el, Rows, section, write } from "./dom.js";
+import { el, filling, section, write } from "./dom.js";
+import { sentence } from "./details.js";
 import { state } from "./live.js";
 import { count } from "./format.js";
 
-const isNode = (name) => state.nodes.some((node) => node.name === name);
-
-function row({ candidate, admits }) {
-  const who = isNode(candidate) ? el("a", { href: `#/node/${encodeURIComponent(candidate)}` }, candidate) : el("code", {}, candidate);
-  const votes = el("small", {});
-  const update = ({ voters }) =>
-    write(votes, `${voters.length} of ${count(state.votes.needed, "vote")}: ${voters.join(", ")}`);
-  return [el("li", {}, who, admits ? " to become a validator " : " to be removed ", votes), update];
+function decision({ id, subject, approved, needed, declined = [], missing = [], waits_for: own = [] }) {
+  const tally = [
+    `${approved.length} of ${count(needed, "vote")}${approved.length ? `: ${approved.join(", ")}` : ""}`,
+    declined.length > 0 && `declined: ${declined.join(", ")}`,
+    missing.length > 0 && `not answered: ${missing.join(", ")}`,
+  ];
+  return el("li", {},
+    el("p", { class: "subject" }, sentence(subject[0].toUpperCase() + subject.slice(1))),
+    el("small", {}, tally.filter(Boolean).join("; ")),
+    own.length > 0 && el("p", {},
+      el("span", { class: "state", "data-level": "fair" }, "waits for you"), " ",
+      el("code", {}, `quorumkit votes approve ${id}${state.option}`)));
 }
 
 export function validators() {
   const summary = el("p", { class: "summary" });
-  const none = el("p", { class: "soft" }, "No votes are pending.");
-  const list = el("ul", { class: "votes" });
-  const card = section("Validators", summary, none, list);
+  const place = el("div", {});
+  const card = section("Validators and decisions", summary, place);
   card.classList.add("validators");
-  const rows = new Rows(list, row);
+  const fill = filling(place, (decisions) =>
+    [decisions.length ? el("ul", { class: "decisions" }, decisions.map(decision)) : el("p", { class: "soft" }, "No decision is open.")]);
 
   function update() {
     card.hidden = !state || !state.votes;
     if (card.hidden) return;
-    const { validators: all, quorum, tolerated, pending } = state.votes;
+    const { validators: all, quorum, tolerated } = state.votes;
     write(summary, `${count(all, "validator")}. Blocks need ${quorum}, so ${tolerated || "none"} may fail.`);
-    none.hidden = pending.length > 0;
-    rows.show(pending, ({ candidate, admits }) => `${candidate} ${admits}`);
+    fill(state.decisions);
   }
 
   return [card, update];

@@ -5,7 +5,7 @@ from __future__ import annotations
 from quorumkit.engines.base import NetworkContract
 from quorumkit.engines.bft import rules_contract, validator_contract
 from quorumkit.ethereum.abi import Decoded, Value
-from quorumkit.model.rules import AMSTERDAM, EMPTY_BLOCK_PERIOD, GAS_LIMIT, PERMISSIONS, format_time
+from quorumkit.model.rules import PERMISSIONS, describe_vote
 
 
 def network_contracts(chain_id: int) -> list[NetworkContract]:
@@ -36,7 +36,7 @@ def _about_validators(item: Decoded) -> str | None:
 
 
 def _change_of_validators(account: Value, key: str) -> str:
-    return f"make {account} a validator" if int(key, 16) else f"remove {account} from the validators"
+    return f"make {account} a validator" if int(key, 16) else f"remove the validator {account}"
 
 
 def _about_rules(item: Decoded) -> str | None:
@@ -48,7 +48,7 @@ def _about_rules(item: Decoded) -> str | None:
         case "Changed", [str(name), str(value)]:
             return f"The validators decided to {_change_of_rules(name, int(value))}"
         case "voteToEnable", _:
-            return "A vote to enforce the roles of accounts"
+            return f"A vote to {describe_vote(PERMISSIONS, 1)}"
     return _about_roles(item)
 
 
@@ -64,17 +64,7 @@ def _about_roles(item: Decoded) -> str | None:
 
 
 def _change_of_rules(word: str, value: int) -> str:
-    name = rules_contract.decode_name(bytes.fromhex(word[2:]))
-    if name.startswith("admin:"):
-        account = name.removeprefix("admin:")
-        return f"make {account} an admin" if value else f"remove {account} from the admins"
-    if name == PERMISSIONS:
-        return f"{'enforce' if value else 'stop enforcing'} the roles of accounts"
-    if name == AMSTERDAM:
-        return f"begin {AMSTERDAM} at {format_time(value)}"
-    if name == EMPTY_BLOCK_PERIOD:
-        return f"set the period for empty blocks to {value:,} s"
-    return f"set {'the gas limit' if name == GAS_LIMIT else name} to {value:,}"
+    return describe_vote(rules_contract.decode_name(bytes.fromhex(word[2:])), value)
 
 
 def _roles(bits: str) -> str:
