@@ -29,7 +29,7 @@ func TestPortIsBoundBeforeGethRuns(t *testing.T) {
 		if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		args := append([]string{"--config", config, "--geth", path, "--socket", socket, "--modules", "eth"}, more...)
+		args := append([]string{"--config", config, "--geth", path, "--socket", socket, "--modules", "eth", "--outbox", folder}, more...)
 		stop, cancel := context.WithCancel(context.Background())
 		ended := make(chan error)
 		go func() { ended <- run(stop, parseFlags(args)) }()

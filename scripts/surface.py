@@ -168,7 +168,7 @@ def _in_source(tree: ast.Module, names: Mapping[str, Any]) -> Iterator[str]:
             case ast.Constant(value=str(text)):
                 if re.fullmatch(r"QUORUMKIT_[A-Z_]*[A-Z]", text):
                     yield f"variable {text}"
-                elif re.fullmatch(r"quorumkit_(?!clients$)[a-z_]*[a-z]", text):  # a package, not a metric
+                elif re.fullmatch(r"quorumkit_(?!clients$|outbox$)[a-z_]*[a-z]", text):  # a package, and a method
                     yield f"metric {text}"
             case ast.FunctionDef(name="as_mapping"):
                 yield from (key.replace("json", "figure", 1) for key in _keys(node))

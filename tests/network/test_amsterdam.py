@@ -216,11 +216,11 @@ def test_own_transactions_have_enough_gas_on_a_new_network_with_a_price(new_netw
 
 
 @pytest.mark.slow
-def test_transaction_that_would_end_free_gas_keeps_no_other_out(new_network):
+def test_transaction_that_would_end_free_gas_is_refused(new_network):
     network = new_network()
     create(network, "nodes: {validators: 1}\ngenesis: {fork: amsterdam, gas_limit: 150000000}")
     (client,) = clients_of(network)
-    oversized = client.send(data=LARGEST, gas=hex(110_000_000))
+    with pytest.raises(RpcError, match="a block has room for 75000000"):
+        client.send(data=LARGEST, gas=hex(110_000_000))
     network.verify()
-    assert client("eth_getTransactionReceipt", oversized) is None
     assert client("eth_getBlockByNumber", "latest", False)["baseFeePerGas"] == "0x0"

@@ -188,13 +188,13 @@ def test_on_demand_transaction_is_final_at_once_after_idling(binaries: dict[str,
 
 
 async def test_proposer_without_gossip_makes_no_empty_block_after_a_full_block(
-    binaries: dict[str, Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    bft: Binary, binaries: dict[str, Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(BlockSize, "limit", mempool.BUSY_BLOCK * TRANSFER_GAS)
     monkeypatch.setattr(mempool, "_MAX_SENT", mempool.BUSY_BLOCK)  # so that a full block empties the others' pools
     monkeypatch.setattr(mempool, "_REQUEST_TIMEOUT", 30.0)  # the machine may be busy
-    key = AccountKey.fresh()
-    network = BftNetwork(tmp_path, **binaries, alloc={key.account: {"balance": "0x1"}})
+    key, server = AccountKey.fresh(), bft.helpers["quorumkit-rpc"].path
+    network = BftNetwork(tmp_path, **binaries, server=server, alloc={key.account: {"balance": "0x1"}})
     network.config["mempool"] = {"broadcast": True}
     network.write_files()
     for node in network.nodes:

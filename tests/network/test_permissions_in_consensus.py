@@ -8,7 +8,6 @@ import pytest
 
 from quorumkit.engines.bft import rules_contract, validator_contract
 from quorumkit.engines.bft.bridge.application import Application
-from quorumkit.engines.bft.bridge.pool_sweeper import PoolSweeper
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.accounts import AccountKey, Transaction, sign
 from support.bft_geth import CHAIN_ID
@@ -31,11 +30,7 @@ def transfer(key):
     return sign(Transaction(CHAIN_ID, 0, 21_000, key.address, 0, b"", gas_price=0), key)
 
 
-async def test_validators_refuse_a_block_with_a_forbidden_transaction(bft, tmp_path, monkeypatch):
-    async def keep_pool(self, geth):
-        pass
-
-    monkeypatch.setattr(PoolSweeper, "_sweep", keep_pool)
+async def test_validators_refuse_a_block_with_a_forbidden_transaction(bft, tmp_path):
     allowed_key = AccountKey.fresh()
     alloc = {
         rules_contract.address(CHAIN_ID): rules_account({allowed_key.account: rules_contract.SEND}),

@@ -15,7 +15,6 @@ import os
 import shutil
 import signal
 import subprocess
-from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -24,11 +23,10 @@ from nacl.signing import SigningKey
 
 from quorumkit.engines.bft.bridge.application import Application
 from quorumkit.engines.bft.bridge.service import BridgeSettings, run_bridge
-from quorumkit.engines.bft.bridge.transaction_journal import TransactionKeeper
 from quorumkit.engines.bft.cometbft_files import ABCI_SOCKET, RPC_SOCKET
+from quorumkit.engines.geth_common.engine import GethEngine
 from quorumkit.ethereum.rpc import IpcRpc
 from quorumkit.util.files import private_directory
-from quorumkit.util.tasks import background_tasks
 from quorumkit.util.unix_sockets import short_socket_path
 from support.bft_geth import RealGeth
 from support.ports import free_ports
@@ -61,6 +59,7 @@ class BftNode:
         self.validator_key, self.peer_key = SigningKey.generate(), SigningKey.generate()
         (self.port,) = free_ports(1)
         self._cometbft: subprocess.Popen[bytes] | None = None
+        self._server: subprocess.Popen[bytes] | None = None
         self._bridge: asyncio.Task[None] | None = None
         (self.directory / "cometbft" / "config").mkdir(parents=True)
         (self.directory / "cometbft" / "data").mkdir()
@@ -117,6 +116,7 @@ class BftNode:
 
     async def start(self) -> None:
         self.geth.start()
+        self._start_server()
         await self.geth.answering()
         await self.start_bridge()
         self.start_cometbft()
@@ -131,20 +131,22 @@ class BftNode:
             self._bridge.result()
 
     async def _serve(self, ready: asyncio.Event) -> None:
-        """Runs the bridge and the transaction journal."""
-        listeners: list[Callable[[bytes], None]] = []
-
         def log(level: str, text: str) -> None:
             self.messages.append(f"{level} {text}")
 
-        async with background_tasks(TransactionKeeper(self.directory, log, listeners).run()):
-            await run_bridge(
-                self.settings,
-                listeners,
-                log=log,
-                ready=ready.set,
-                publish=self.figures.__setitem__,
-                application=self.application,
+        await run_bridge(
+            self.settings, log=log, ready=ready.set, publish=self.figures.__setitem__, application=self.application
+        )
+
+    def _start_server(self) -> None:
+        if self.network.server is None or self._server is not None:
+            return
+        (self.directory / GethEngine.ipc).unlink(missing_ok=True)
+        (self.directory / "server.toml").write_text(f'[Node]\nHTTPHost = "127.0.0.1"\nHTTPPort = {free_ports(1)[0]}\n')
+        options = ["--config", "server.toml", "--geth", GethEngine.client_ipc, "--socket", GethEngine.ipc]
+        with (self.directory / "server.log").open("ab") as log:
+            self._server = subprocess.Popen(
+                [self.network.server, *options, "--modules", "eth"], cwd=self.directory, stdout=log, stderr=log
             )
 
     def start_cometbft(self) -> None:
@@ -198,6 +200,10 @@ class BftNode:
         """Kills all parts in reverse order."""
         self.kill_cometbft(how)
         await self.end_bridge()
+        if self._server is not None:
+            self._server.send_signal(how)
+            self._server.wait(60)
+            self._server = None
         self.geth.kill(how)
 
     # --- queries
@@ -206,6 +212,11 @@ class BftNode:
         """Calls geth."""
         async with await IpcRpc.connect(self.geth.ipc) as rpc:
             return await rpc.call(method, *params)
+
+    async def send(self, raw: str) -> str:
+        """Sends a transaction through the JSON-RPC server."""
+        async with await IpcRpc.connect(self.directory / GethEngine.ipc) as rpc:
+            return str(await rpc.call("eth_sendRawTransaction", raw))
 
     async def number(self) -> int:
         return int(await self.call("eth_blockNumber"), 16)
@@ -247,6 +258,7 @@ class BftNetwork:
         *,
         geth: Path,
         cometbft: Path,
+        server: Path | None = None,
         validators: int = 4,
         observers: int = 0,
         period: int = 1,
@@ -257,6 +269,8 @@ class BftNetwork:
     ) -> None:
         self.directory, self.geth, self.cometbft = directory, geth, cometbft
         self.period, self.empty_blocks, self.scheme, self.pruned = period, empty_blocks, scheme, pruned
+        self.server = server
+        """quorumkit-rpc, without which nodes neither store nor relay transactions."""
         self.alloc = alloc or {}
         self.config: dict[str, dict[str, Any]] = {}
         """Overrides for config.toml. Top-level settings are under ''."""

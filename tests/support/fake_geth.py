@@ -126,6 +126,9 @@ class FakeGeth:
     def txpool_status(self) -> dict[str, str]:
         return {"pending": hex(self.pool), "queued": "0x0"}
 
+    def txpool_inspect(self) -> dict[str, Any]:
+        return {"pending": {"0xa": dict.fromkeys(map(str, range(self.pool)), "a transfer")}, "queued": {}}
+
     def debug_setHead(self, number: str) -> None:
         self.head = int(number, 16)
         del self.chain[self.head + 1 :]

@@ -56,6 +56,9 @@ class FakeNode:
     def eth_accounts(self) -> list[str]:
         return list(self.accounts)
 
+    def quorumkit_transactionStatus(self, transaction: str) -> dict[str, str]:
+        return {"state": "pending"}
+
     def quorumkit_accountRoles(self, account: str) -> None:
         """The network has no account permissions."""
 

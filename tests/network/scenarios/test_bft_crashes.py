@@ -132,7 +132,7 @@ class Sender:
         }
         raw = self.account.sign_transaction(transaction).raw_transaction.hex()
         with contextlib.suppress(RpcError):
-            self.acknowledged.append(await node.call("eth_sendRawTransaction", "0x" + raw))
+            self.acknowledged.append(await node.send("0x" + raw))
             self._nonce += 1
 
     async def all_mined(self, node: BftNode) -> bool:
@@ -154,8 +154,8 @@ async def chain_of(node: BftNode, last: int) -> list[tuple[str, int]]:
 
 
 @pytest.fixture(scope="module")
-def binaries(bft: Binary) -> tuple[Path, Path]:
-    return bft.path, bft.helpers["cometbft"].path
+def binaries(bft: Binary) -> tuple[Path, Path, Path]:
+    return bft.path, bft.helpers["cometbft"].path, bft.helpers["quorumkit-rpc"].path
 
 
 ROUNDS = int(os.environ.get("QUORUMKIT_BFT_CRASHES", "4"))
@@ -163,14 +163,14 @@ ROUNDS = int(os.environ.get("QUORUMKIT_BFT_CRASHES", "4"))
 
 
 def test_chain_stays_consistent_when_any_part_is_killed_at_any_call(
-    binaries: tuple[Path, Path], tmp_path: Path
+    binaries: tuple[Path, Path, Path], tmp_path: Path
 ) -> None:
     seed = random.randrange(2**32)
     print("seed", seed)
     chance = random.Random(seed)
 
     async def test() -> None:
-        network = BftNetwork(tmp_path, geth=binaries[0], cometbft=binaries[1])
+        network = BftNetwork(tmp_path, geth=binaries[0], cometbft=binaries[1], server=binaries[2])
         sender = Sender()
         ways = chance.sample(WAYS, len(WAYS))
         async with kept(network) as nodes:
@@ -204,7 +204,6 @@ def test_chain_stays_consistent_when_any_part_is_killed_at_any_call(
                 known = chains[0]
                 heights = [height for _, height in known]
                 assert heights == sorted(set(heights))
-            # geth offers what it acknowledged to its pool again, but only 10 s after its start.
             await until(lambda: sender.all_mined(network.nodes[0]), what="all acknowledged are mined", timeout=90)
             print("starts", [node.starts for node in nodes], "failures", [node.failures for node in nodes])
 

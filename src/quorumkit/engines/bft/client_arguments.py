@@ -2,15 +2,8 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
-from typing import Final
 
-DEFAULT_LIFETIME: Final = 3 * 3600.0
-"""geth's default for `--txpool.lifetime`, in seconds."""
-
-_UNITS = {"ns": 1e-9, "us": 1e-6, "\u00b5s": 1e-6, "\u03bcs": 1e-6, "ms": 1e-3, "s": 1.0, "m": 60.0, "h": 3600.0}
-_DURATION_PART = re.compile(rf"(\d+\.?\d*|\.\d+)({'|'.join(_UNITS)})")
 _FALSE = ("0", "f", "F", "false", "FALSE", "False")  # Go's strconv.ParseBool
 
 
@@ -18,14 +11,6 @@ def _value(arguments: Sequence[str], flag: str) -> str | None:
     """Returns the last value of a flag; an empty text if it has none, and None if the flag is missing."""
     values = [value for name, _, value in (each.partition("=") for each in arguments) if name == f"--{flag}"]
     return values[-1] if values else None
-
-
-def pool_lifetime(arguments: Sequence[str]) -> float:
-    """Returns the seconds after which geth drops transactions that wait for an earlier nonce. The flag's value is a Go
-    duration such as `1h30m`; geth replaces a value that is not positive with its default."""
-    value = _value(arguments, "txpool.lifetime") or ""
-    seconds = sum(float(number) * _UNITS[unit] for number, unit in _DURATION_PART.findall(value))
-    return seconds if seconds and not value.startswith("-") else DEFAULT_LIFETIME
 
 
 def pool_limit(arguments: Sequence[str], name: str, default: int) -> int:

@@ -4,22 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quorumkit.engines.bft.client_arguments import DEFAULT_LIFETIME, pool_lifetime, pool_limit, uses_geth_log_index
-
-
-@pytest.mark.parametrize(
-    ("arguments", "seconds"),
-    [
-        ([], DEFAULT_LIFETIME),
-        (["--txpool.lifetime=10s"], 10),
-        (["--txpool.lifetime=1m", "--txpool.globalqueue=5", "--txpool.lifetime=1h30m"], 5400),
-        (["--txpool.lifetime=1.5m500ms"], 90.5),
-        (["--txpool.lifetime=0"], DEFAULT_LIFETIME),
-        (["--txpool.lifetime=-5s"], DEFAULT_LIFETIME),
-    ],
-)
-def test_lifetime_follows_the_flag_of_geth(arguments, seconds):
-    assert pool_lifetime(arguments) == seconds
+from quorumkit.engines.bft.client_arguments import pool_limit, uses_geth_log_index
 
 
 def test_pool_limit_is_the_users_or_the_default():

@@ -550,14 +550,14 @@ def test_cometbft_that_cannot_write_is_stopped_with_the_reason() -> None:
     assert (comet.is_hang_message(other), comet.exit_reason(other)) == (False, None)
 
 
-def test_transaction_journal_stops_after_the_client() -> None:
-    """Parts are stopped in reverse order."""
+def test_json_rpc_server_stops_before_the_client() -> None:
+    """Parts are stopped in reverse order, so geth accepts no transaction that the server does not store."""
     network = planned(spec_of(1, consensus={"kind": "bft"}))
     binary = Binary(Path("geth"), "", "", helpers={"cometbft": Binary(Path("cometbft"), "", "")})
     parts = in_order(engine_profile("geth", "bft").processes(binary, record_of(network, network.node(1))))
     names = [part.name for part in parts]
-    assert names.index("journal") < names.index("geth") < names.index("bridge") < names.index("cometbft")
-    assert names.index("geth") < names.index("pool") < names.index("rpc"), "the pool is copied once nothing is accepted"
+    assert names.index("geth") < names.index("bridge") < names.index("cometbft")
+    assert names.index("geth") < names.index("rpc")
 
 
 class FakeClient:

@@ -358,6 +358,8 @@ async def test_unincludable_transactions_wake_nobody_until_something_changes(tmp
         node.geth.instead["testing_buildBlockV1"] = empty
         await node.build()
         assert await node.execution.pending() == 0
+        node.geth.instead["txpool_inspect"] = lambda: {"pending": "one of the three was replaced"}
+        assert await node.execution.pending() == 3
         node.geth.pool = 4
         assert await node.execution.pending() == 4
 
