@@ -14,7 +14,7 @@ from quorumkit.model.node_status import NodeStatus
 
 
 async def test_client_is_asked_once_for_each_block_and_may_fail(monkeypatch: pytest.MonkeyPatch) -> None:
-    status, asked = NodeStatus("node1", validator_address="0xaa"), []
+    status, asked = NodeStatus("node1"), []
     node: Any = SimpleNamespace(status=status)
 
     async def validators_by(_: Any) -> dict[str, Any]:
@@ -24,6 +24,7 @@ async def test_client_is_asked_once_for_each_block_and_may_fail(monkeypatch: pyt
         return ValidatorSet(7, (), (), 1).to_json()
 
     monkeypatch.setattr(node_chain, "validators_by", validators_by)
+    monkeypatch.setattr(node_chain, "_MAX_AGE", 600)
     chain = node_chain.NodeChain(node)
     assert (await chain.validators(), chain.expelled()) == (None, ())
     for status.block in (7, 7, 8):
