@@ -16,6 +16,7 @@ from quorumkit.model.node_status import (
     NodeStatus,
     certificate_words,
     clock_words,
+    disk_words,
     fault_words,
     names_by_key,
     private_words,
@@ -171,7 +172,7 @@ def show_statuses(
     print_line(f"{summary(spec, statuses)}: {running} of {len(statuses)} running{'  (Ctrl-C ends)' if watched else ''}")
     votes = any(status.validator_address for status in statuses)  # not used for votes with bft and raft
     print_table(
-        ["NODE", "STATE", "ROLE", "BLOCK", "PEERS", "RPC", "PID", *(["VALIDATOR ADDRESS"] if votes else [])],
+        ["NODE", "STATE", "ROLE", "BLOCK", "PEERS", "RPC", "PID", "DISK", *(["VALIDATOR ADDRESS"] if votes else [])],
         [
             [
                 _label(s),
@@ -181,6 +182,7 @@ def show_statuses(
                 f"{_or_dash(s.peers)}/{s.expected_peers}",
                 s.rpc_url,
                 _or_dash(s.pid),
+                str(s.disk or "-"),
                 *([_or_dash(s.validator_address)] if votes else []),
             ]
             for s in statuses
@@ -193,7 +195,8 @@ def show_statuses(
     for status in statuses:
         if status.faults:
             print_line(f"{status.name}: injected fault: {fault_words(status.faults)} (quorumkit fault heal)")
-    for text, names in _by_text((status.name, clock_words(status)) for status in statuses).items():
+    warnings = ((status.name, words(status)) for status in statuses for words in (clock_words, disk_words))
+    for text, names in _by_text(warnings).items():
         print_line(f"{', '.join(names)}: {text}")
     _show_certificates(statuses)
     keys = names_by_key(statuses)

@@ -13,6 +13,7 @@ from quorumkit.model.consensus import address_to_vote_for
 from quorumkit.model.network import Network, Node, node_name, own_ordinals, role_of
 from quorumkit.model.node_record import ClientBuild, NodeRecord
 from quorumkit.model.spec import NetworkSpec
+from quorumkit.util.amounts import duration_words, size_words
 
 State = Literal[
     "stopped",
@@ -38,8 +39,27 @@ could be read."""
 CHECKPOINT_INTERVAL = 100
 """Blocks between two checkpoints (`NodeStatus.checkpoint`)."""
 
+_DAY = 86_400  # seconds
+
 IDLE_PERIOD = "empty_block_period_seconds"
 """Figure of a node whose chain has a period for empty blocks, by the spec or by vote."""
+
+
+@dataclass(frozen=True)
+class DiskUsage:
+    """Disk space of a node's directory."""
+
+    used_bytes: int
+    free_bytes: int
+    growth_bytes_per_day: int | None
+    """None during the node's first hour."""
+    days_left: float | None
+    """Days until the disk is full; None if no growth is known."""
+
+    def __str__(self) -> str:
+        growth = "" if self.growth_bytes_per_day is None else f", +{size_words(self.growth_bytes_per_day)} a day"
+        left = "" if self.days_left is None else f", {duration_words(self.days_left * _DAY)} left"
+        return size_words(self.used_bytes) + growth + left
 
 
 @dataclass
@@ -76,6 +96,8 @@ class NodeStatus:
     """Pids of all the node's local processes, by name."""
     memory: dict[str, int] = field(default_factory=dict)
     """Memory of each process a few seconds ago (resident set), in bytes, by name."""
+    disk: DiskUsage | None = None
+    """Disk space a few minutes ago; None until the node has started."""
     client: str = ""
     """The client and its version, as in the spec: `geth 1.17.10`."""
     build: ClientBuild | None = None
@@ -162,6 +184,8 @@ class NodeStatus:
         status = cls(**{name: item for name, item in value.items() if name in known})
         if status.checkpoint is not None:  # JSON has no tuples
             status.checkpoint = (status.checkpoint[0], status.checkpoint[1])
+        if isinstance(status.disk, dict):
+            status.disk = DiskUsage(*(status.disk[each.name] for each in fields(DiskUsage)))
         if isinstance(status.build, dict):
             status.build = ClientBuild.from_json(status.build)
         return status
@@ -178,9 +202,7 @@ def clock_words(status: NodeStatus) -> str | None:
     ahead = status.figures.get("clock_ahead_seconds")
     if not isinstance(ahead, int | float) or abs(ahead) < CLOCK_OFF:
         return None
-    seconds = abs(ahead)
-    size, unit = next((each for each in ((3600, "hours"), (60, "minutes")) if seconds >= 2 * each[0]), (1, "seconds"))
-    text = f"its clock is {seconds / size:.0f} {unit} {'ahead of' if ahead > 0 else 'behind'} the chain's time,"
+    text = f"its clock is {duration_words(abs(ahead))} {'ahead of' if ahead > 0 else 'behind'} the chain's time,"
     if ahead > 0:
         return f"{text} which follows the validators' clocks: synchronize all machines with NTP"
     return (
@@ -212,6 +234,56 @@ def certificate_words(status: NodeStatus) -> list[str]:
     expires, problem = status.figures.get(CERTIFICATE_EXPIRY), status.figures.get(CERTIFICATE_PROBLEM)
     ending = expiry_words(expires, now=time.time()) if isinstance(expires, int) and expires > 0 else None
     return [text for text in (ending, problem and f"{problem}; the previous certificate stays in use") if text]
+
+
+DISK_WARNING_DAYS = 14
+"""Days before a disk is full from which a warning appears."""
+
+
+def disk_words(status: NodeStatus) -> str | None:
+    """A warning that the node's disk is full soon; None if it is not."""
+    disk = status.disk
+    if disk is None or disk.days_left is None or disk.days_left >= DISK_WARNING_DAYS:
+        return None
+    left = duration_words(disk.days_left * _DAY)
+    return f"its disk is full in {left} ({size_words(disk.free_bytes)} free): enlarge it, see docs/how-to/disks.md"
+
+
+FETCHED = "fetched"
+"""Figure of a node that catches up: amounts that grow only while it makes progress, by what they count."""
+
+
+class SyncProgress:
+    """Notices whether nodes that are behind still make progress, so that commands wait for as long as they do."""
+
+    def __init__(self) -> None:
+        self._furthest: dict[tuple[str, str], int] = {}
+        self.text: str | None = None
+        """What a node that catches up is doing, with its name; None if no node says so."""
+
+    def has_advanced(self, statuses: Iterable[NodeStatus]) -> bool:
+        """Returns whether one of the nodes is further than at all earlier calls. A node that keeps crashing is not."""
+        advanced, self.text = False, None
+        for status in statuses:
+            for what, amount in _work_done(status).items():
+                if amount > self._furthest.get((status.name, what), -1):
+                    self._furthest[status.name, what], advanced = amount, True
+                if status.error and self.text is None:
+                    self.text = f"{status.name}: {status.error}"
+        return advanced
+
+
+def _work_done(status: NodeStatus) -> dict[str, int]:
+    """Returns the amounts that show a node's progress. New blocks count only while the node is behind the others."""
+    done = dict(status.figures.get(FETCHED) or {})
+    if status.state != "syncing":
+        return done
+    private = status.figures.get("private_block", status.block or 0)
+    if (status.block or 0) - private > PRIVATE_BEHIND:
+        done["private"] = private
+    if status.block is not None and (status.error is None or status.error.startswith("fetching blocks")):
+        done["head"] = status.block
+    return done
 
 
 HALTED = "halted_because"

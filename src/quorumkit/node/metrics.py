@@ -48,6 +48,7 @@ class NodeMetrics(Collector):
         yield from self._figures()
         yield from self._processes()
         yield from self._machine()
+        yield from self._disk_usage()
         yield self._build()
 
     def _nodes(self) -> Iterator[Metric]:
@@ -157,6 +158,19 @@ class NodeMetrics(Collector):
                 for name in self._directories():
                     expiry.add_metric([self._network, name], timestamp)
             yield expiry
+
+    def _disk_usage(self) -> Iterator[Metric]:
+        labels = ["network", "node"]
+        used = GaugeMetricFamily("quorumkit_disk_used_bytes", "Size of the node's directory", labels=labels)
+        left = GaugeMetricFamily(
+            "quorumkit_disk_days_left", "Days until the node's growth fills the disk", labels=labels
+        )
+        for status in self._statuses():
+            if status.disk is not None:
+                used.add_metric([self._network, status.name], status.disk.used_bytes)
+                if status.disk.days_left is not None:
+                    left.add_metric([self._network, status.name], status.disk.days_left)
+        yield from (used, left)
 
     def _build(self) -> Metric:
         """Versions as labels of a gauge that is always 1, as is usual with Prometheus."""

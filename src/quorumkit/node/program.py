@@ -29,6 +29,7 @@ from quorumkit.node.control import (
     Methods,
     write_info,
 )
+from quorumkit.node.disk import follow_disks
 from quorumkit.node.gateway import Gateway
 from quorumkit.node.log import Sinks, format_log_line, restart_on_error
 from quorumkit.node.memory import MemoryUsage, clients_limit
@@ -152,6 +153,9 @@ class Program:
         control = ControlServer(socket, methods, lambda: self._change)
         health = None
         ended = asyncio.create_task(self._end_requested.wait())
+        disks = asyncio.create_task(
+            follow_disks(lambda: [(each.directory, each.status) for each in self._nodes.values()])
+        )
         try:
             await control.listen()
             _notify_parent(self._options.ready_descriptor)
@@ -168,7 +172,7 @@ class Program:
             if self._gateway is not None:
                 await self._gateway.close()
             await asyncio.gather(*(self._nodes[name].stop() for name, task in self._running.items() if not task.done()))
-            tasks = [*self._running.values(), *extensions]
+            tasks = [*self._running.values(), *extensions, disks]
             for task in tasks:
                 task.cancel()
             results = await asyncio.gather(*tasks, return_exceptions=True)

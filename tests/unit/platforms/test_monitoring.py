@@ -18,7 +18,7 @@ from ruamel.yaml import YAML
 from quorumkit.engines.bft.cometbft import MissedProposals, RoundState, Step
 from quorumkit.engines.node_files import record_of
 from quorumkit.errors import SpecError
-from quorumkit.model.node_status import NodeStatus
+from quorumkit.model.node_status import DiskUsage, NodeStatus
 from quorumkit.node.metrics import NodeMetrics, expiry_of
 from quorumkit.node.state import RunningState
 from quorumkit.platforms.addons import SERVICES, prometheus_config, shared_file
@@ -57,7 +57,7 @@ async def running(tmp_path: Path) -> NodeStatus:
     for number in (199, 200, 201):
         state.on_head(number, f"0x{number:064x}".replace("0x00", "0xab"))
     state._restart_stall_timer(record)
-    status.figures = dict(BFT_FIGURES)
+    status.figures, status.disk = dict(BFT_FIGURES), DiskUsage(1000, 9000, 100, 90)
     return status
 
 
@@ -252,11 +252,13 @@ CASES: dict[str, tuple[list[dict[str, str]], list[dict[str, str]]]] = {
     ),
     "QuorumkitDiskFills": (
         [
-            series("quorumkit_disk_free_bytes", "1000-5x70", node="node1"),
+            series("quorumkit_disk_free_bytes", "2000-0.2x70", node="node1"),
             series("quorumkit_disk_size_bytes", "10000x70", node="node1"),
+            series("quorumkit_disk_days_left", "15x70", node="node1"),
         ],
         [
             series("quorumkit_disk_free_bytes", "9000-5x70", node="node1"),
+            series("quorumkit_disk_days_left", "15x70", node="node1"),
             series("quorumkit_disk_size_bytes", "10000x70", node="node1"),
         ],
     ),
