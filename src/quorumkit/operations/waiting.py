@@ -12,17 +12,14 @@ from quorumkit.errors import (
     WaitTimeoutError,
 )
 from quorumkit.ethereum.rpc import connect_patiently
-from quorumkit.model.node_status import HALTED, NodeStatus
+from quorumkit.model.node_status import HALTED, NodeStatus, SyncProgress
 from quorumkit.model.spec import NetworkSpec, gateway_url
 from quorumkit.platforms.handle import Nodes
 from quorumkit.platforms.nodes import OpenNetwork
-from quorumkit.util.reporting import Progress
+from quorumkit.util.reporting import Progress, silent
 
 SYNC_TIMEOUT = 180.0
-"""Seconds that a restarted node may take to be in sync."""
-
-MAX_FETCHING = 3600.0
-"""Seconds for which `up` waits at most for a node that fetches the chain."""
+"""Seconds that a restarted node may take to be in sync, or to make progress towards it."""
 
 _NAMED = 4  # how many late nodes to name
 
@@ -37,7 +34,7 @@ async def wait_until_complete(
 ) -> list[NodeStatus]:
     """Waits until every node is connected to all its peers and has a new block. Sets `answering` earlier, when all
     clients answer. `timeout` is in seconds; by default, it is `startup_timeout`, counted from the last progress of a
-    node that fetches blocks or a state, for at most `MAX_FETCHING`. A single member's node need not have all its
+    node that catches up. A single member's node need not have all its
     peers, as their operators may have stopped them.
 
     Raises:
@@ -47,20 +44,19 @@ async def wait_until_complete(
     statuses: list[NodeStatus] = []
     total = len(network.plan.nodes)
     argument, option = network.directory.as_argument, network.directory.as_option
-    limit, fetched = timeout or startup_timeout(total), set[tuple[str, int | None, str | None]]()
+    limit, syncing = timeout or startup_timeout(total), SyncProgress()
     clock = asyncio.get_running_loop().time
     began = clock()
     try:
         async with asyncio.timeout(limit) as end, contextlib.aclosing(network.watch()) as changes:
             async for statuses in changes:
-                progressing = {(each.name, each.block, each.error) for each in statuses if each.state == "syncing"}
-                if timeout is None and progressing - fetched:
-                    fetched |= progressing
-                    end.reschedule(min(clock() + limit, began + MAX_FETCHING))
+                if syncing.has_advanced(statuses) and timeout is None:
+                    end.reschedule(clock() + limit)
                 ready = sum(_is_complete(status) or (status.ready and not network.controls_all) for status in statuses)
                 if answering and all(status.block is not None or status.state == "removed" for status in statuses):
                     answering.set()
-                progress(*_stage(statuses), total)
+                stage, passed = _stage(statuses)
+                progress(syncing.text or stage, passed, total)
                 failed = [status for status in statuses if status.state == "failed"]
                 if failed:
                     raise NodeError(
@@ -86,23 +82,9 @@ async def wait_until_complete(
     )
 
 
-async def wait_for_statuses(
-    network: Nodes, condition: Callable[[Sequence[NodeStatus]], bool], *, timeout: float
-) -> bool:
-    """Waits until the nodes' statuses meet a condition. Returns False after `timeout` seconds.
-
-    Raises:
-        NotRunningError: the network does not run, or has stopped.
-    """
-    with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(timeout), contextlib.aclosing(network.watch()) as changes:
-            async for statuses in changes:
-                if condition(statuses):
-                    return True
-    return False
-
-
-async def wait_until_status(network: Nodes, name: str, is_so: Callable[[NodeStatus], bool], fallback: str) -> None:
+async def wait_until_status(
+    network: Nodes, name: str, is_so: Callable[[NodeStatus], bool], fallback: str, progress: Progress = silent
+) -> None:
     """Waits until a node's status meets a condition; `fallback` describes the failure, such as "not in sync".
 
     Raises:
@@ -116,7 +98,7 @@ async def wait_until_status(network: Nodes, name: str, is_so: Callable[[NodeStat
         status = next(one for one in statuses if one.name == name)
         return is_so(status)
 
-    if not await wait_for_statuses(network, is_met, timeout=SYNC_TIMEOUT):
+    if not await network.until(is_met, timeout=SYNC_TIMEOUT, progress=progress):
         raise WaitTimeoutError(
             f"{name}: {fallback} after {SYNC_TIMEOUT:g} s{f': {status.line()}' if status else ''}",
             hint=f"see `quorumkit logs {name}`; run the same command again to continue",

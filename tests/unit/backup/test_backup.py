@@ -158,6 +158,18 @@ def test_nodes_with_private_payloads_are_copied_in_turn(
     assert not (copy.node("node2") / "data/private").exists()  # as in a backup of an earlier release
 
 
+def test_single_nodes_start_from_the_public_part_of_a_long_chain(
+    bank: NetworkDirectory, backed_up: Callable[..., BackupResult], keys: tuple[Lock, DecryptionKeys]
+) -> None:
+    CommittedFile(bank.node("node4") / COMMITTED_FILE).commit(5000, "0x" + "0" * 64)
+    (bank.node("node4") / "data/genesis.sha256").write_text("digest")
+    made = backed_up(bank, FakeNetwork(bank.load()))
+    shutil.rmtree(bank.node("node1"))
+    restore_nodes(made.path, keys[1], bank, ["node1"], silent)
+    assert (bank.node("node1") / CHAIN / "CURRENT").read_text() == "one"
+    assert [each.name for each in (bank.node("node1") / "cometbft/data").iterdir()] == [SIGNED.name]
+
+
 def test_observer_is_stopped_rather_than_a_validator(tmp_path: Path, backed_up: Callable[..., BackupResult]) -> None:
     bank = bft_network(tmp_path / "bank", 2, 1)
     platform = FakeNetwork(bank.load(), running=True)

@@ -169,6 +169,7 @@ class Watched:
 
     plan = planned(spec_of(2))
     directory = NetworkDirectory(Path("mynet"))
+    controls_all = True
 
     def __init__(self, *steps: list[NodeStatus]) -> None:
         self._steps = steps

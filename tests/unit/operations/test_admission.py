@@ -14,6 +14,7 @@ from quorumkit.model.network import Network
 from quorumkit.model.node_status import NodeStatus, State
 from quorumkit.operations import admission, waiting
 from quorumkit.operations.admission import admit_newcomers, keep_as_observer, remove_from_member_list
+from quorumkit.platforms.handle import Nodes
 from quorumkit.platforms.nodes import poll
 from quorumkit.util.reporting import silent
 from support.goquorum_samples import network_of
@@ -39,6 +40,8 @@ class Runtime:
 
     def watch(self) -> AsyncGenerator[list[NodeStatus]]:
         return poll(self.status, every=0.001)
+
+    until = Nodes.until
 
     async def call(self, name: str, method: str, *params: Any) -> Any:
         if method == "node_admitted":

@@ -25,9 +25,12 @@ from urllib.parse import quote, urlencode
 import orjson
 
 from quorumkit.engines.base import ClientEvents, ConsensusStatus
+from quorumkit.engines.bft.bridge.engine_api import Geth
+from quorumkit.engines.bft.catch_up import Fetching
 from quorumkit.engines.bft.cometbft_files import PEER, names_of, node_id, peers_of
 from quorumkit.errors import RpcError
-from quorumkit.ethereum.rpc import Rpc, bounded_body, expecting, parse_answer, result_of
+from quorumkit.ethereum.rpc import IpcRpc, bounded_body, expecting, parse_answer, result_of
+from quorumkit.model.node_status import FETCHED
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.reporting import LogFunction
 from quorumkit.util.tasks import Backoff, wait_for_event
@@ -250,19 +253,6 @@ GAIN_TIMEOUT = 4.0
 """Time in which a node that receives old blocks must catch up noticeably, in seconds, in addition to three periods."""
 
 
-def fetching(syncing: Mapping[str, str] | bool) -> str:
-    """Returns a description of what a node fetches that is behind, from geth's response to `eth_syncing`."""
-    has = {name: int(value, 16) for name, value in syncing.items()} if isinstance(syncing, Mapping) else {}
-    accounts, slots = has.get("syncedAccounts", 0), has.get("syncedStorage", 0)
-    if accounts:
-        size = sum(has.get(name, 0) for name in ("syncedAccountBytes", "syncedStorageBytes", "syncedBytecodeBytes"))
-        return f"fetching the state: {accounts:,} accounts and {slots:,} storage slots so far, {size / 1e6:,.0f} MB"
-    current, highest = has.get("currentBlock", 0), has.get("highestBlock", 0)
-    if current < highest:
-        return f"fetching blocks from other nodes: {current:,} of {highest:,}"
-    return "fetching blocks from other nodes"
-
-
 @dataclass(frozen=True)
 class VotingPause:
     """The reason why a validator does not vote at the next height."""
@@ -280,8 +270,16 @@ class Progress:
     """Follows CometBFT from height to height, for one run of the node's processes."""
 
     def __init__(
-        self, comet: CometRpc, record: NodeRecord, report: ClientEvents, find_pause: FindPause | None = None
+        self,
+        comet: CometRpc,
+        record: NodeRecord,
+        report: ClientEvents,
+        find_pause: FindPause | None = None,
+        restarts_soon: Callable[[], bool] = lambda: False,
     ) -> None:
+        """While `restarts_soon` returns True, the node counts as behind."""
+        self._restarts_soon = restarts_soon
+        self._fetching = Fetching()
         self._find_pause = find_pause
         self._comet = comet
         self._record = record
@@ -291,7 +289,7 @@ class Progress:
         self._missed = MissedProposals()
         self._standing: ConsensusStatus | None = None
         self._is_behind = False
-        self._geth: Rpc | None = None
+        self._geth: IpcRpc | None = None
         self._last_height: int | None = None
         self._measured: tuple[float, float] | None = None
         """Time (steady clock) of the last comparison of the newest block's age, and that age."""
@@ -311,7 +309,7 @@ class Progress:
         if self._standing is not None and self._standing.trouble is not None and not self._is_behind:
             self._changes.set()
 
-    async def follow(self, geth: Rpc | None = None) -> None:
+    async def follow(self, geth: IpcRpc | None = None) -> None:
         """Reports the progress. Never returns. `geth` returns the sync progress while the node fetches blocks."""
         self._geth = geth
         while True:
@@ -328,16 +326,18 @@ class Progress:
         state = round_state(await self._comet.call("consensus_state"))
         seconds = self._height.look(state, time.monotonic())
         self._missed.look(state)
-        self._is_behind = status.fetches or self._follows_old_blocks(status, seconds)
+        self._is_behind = status.fetches or self._follows_old_blocks(status, seconds) or self._restarts_soon()
         waits_for = await self._waiting_reason(state, seconds) if not self._is_behind else None
         halted = False
         if self._is_behind:
-            trouble: str | None = fetching(await self._geth.call("eth_syncing") if self._geth else False)
+            has = await Geth(self._geth).fetched() if self._geth else {}
+            trouble: str | None = self._fetching.look(has, height=status.height, now=time.monotonic())
         elif status.power and self._find_pause and (pause := await self._find_pause(self._record, status.height)):
             trouble, halted = pause.text, pause.halts
         else:
             trouble = waits_for if self._is_stalled(seconds) else None
         self._publish(state, seconds, waits_for)
+        self._report.publish(FETCHED, self._fetching.done if self._is_behind else None)
         self._standing = ConsensusStatus(
             status.power > 0, len(state.prevotes), trouble=trouble, fetches=self._is_behind, halted=halted
         )

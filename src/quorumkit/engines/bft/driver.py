@@ -33,6 +33,7 @@ from quorumkit.engines.bft.network_contracts import network_contracts
 from quorumkit.engines.bft.own_transactions import send_as_node
 from quorumkit.engines.bft.rules_client import chain_rules, change_rules, fork_support, read_rules
 from quorumkit.engines.bft.rules_contract import DEPLOY, SEND
+from quorumkit.engines.bft.sync import has_caught_up_with_buffer
 from quorumkit.engines.bft.validator_contract import (
     ADDRESS,
     NO_KEY,
@@ -156,7 +157,9 @@ class BftMonitor:
             log=report.log,
             on_connected=connections.of(COMETBFT, lambda: peer_names_of(self._record)),
         )
-        self._progress = Progress(comet, record, report, partial(voting_pause, directory))
+        self._progress = Progress(
+            comet, record, report, partial(voting_pause, directory), partial(has_caught_up_with_buffer, directory)
+        )
         self._expulsions = Expulsions(directory, record, report, comet)
         self._json_rpc = directory / record.engine_profile.ipc
         self._heads = _Heads(report, self._progress)

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from quorumkit.engines.base import BackupRules, Binary, Engine
 from quorumkit.engines.bft.bridge.block_size import check_time
+from quorumkit.engines.bft.catch_up import buffer_flags
 from quorumkit.engines.bft.client_arguments import pool_limit, uses_geth_log_index
 from quorumkit.engines.bft.cometbft_files import (
     CAUGHT_UP,
@@ -57,6 +58,7 @@ if TYPE_CHECKING:
     from quorumkit.model.network import Network, Node
     from quorumkit.model.node_keys import ExtraKeys
     from quorumkit.model.node_record import NodeRecord
+    from quorumkit.util.tar import Tree
 
 
 _STORE = Path("cometbft/data")
@@ -203,6 +205,16 @@ class BftEngine(GethEngine):
 
         last = read_committed(directory / COMMITTED_FILE)
         return last.height if last else 0
+
+    def copyable_height(self, directory: Path) -> int:
+        from quorumkit.engines.bft.chain_copy import copyable_height
+
+        return copyable_height(directory)
+
+    def copy_chain(self, source: Tree, target: Path, copied: Callable[[int], None], *, move: bool = False) -> None:
+        from quorumkit.engines.bft.chain_copy import copy_chain
+
+        copy_chain(source, target, copied, move=move)
 
     def files_for_restored_node(self, directory: Path, *, alone: bool) -> Mapping[Path, bytes]:
         """Returns the signing state. A node that is restored alone signs nothing before it knows the height of the
@@ -360,7 +372,7 @@ def node_processes(
             name=record.engine.kind,
             title="client",
             argv=(str(binary.path), *geth_flags),
-            stored_arguments=fork_flags,
+            stored_arguments=lambda directory: [*fork_flags(directory), *buffer_flags(directory, record.engine.cache)],
             after=(*(task.name for task in signer), "light", "caught-up"),
             ready=LogReadinessProbe(lambda line: "IPC endpoint opened" in line),
             liveness=LivenessProbe(GETH_IPC, "eth_blockNumber"),

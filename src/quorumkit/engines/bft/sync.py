@@ -33,6 +33,8 @@ from quorumkit.engines.bft.bridge.application import (
     STATE_SYNC_TABLE,
 )
 from quorumkit.engines.bft.bridge.execution import MIN_KEPT_BLOCKS
+from quorumkit.engines.bft.catch_up import CATCHING_UP, MIN_BUFFERED_BLOCKS
+from quorumkit.engines.bft.chain_copy import COPIED_AT
 from quorumkit.engines.bft.cometbft import CometRpc
 from quorumkit.engines.bft.cometbft_files import (
     COMMITTED_FILE,
@@ -44,6 +46,7 @@ from quorumkit.engines.bft.cometbft_files import (
     Powers,
     light_urls,
     named_members,
+    read_committed,
     skips_up_to,
 )
 from quorumkit.engines.bft.fork_time import has_amsterdam, read_fork_time
@@ -75,7 +78,7 @@ from quorumkit.util.files import (
     write_if_changed,
 )
 from quorumkit.util.reporting import LogFunction
-from quorumkit.util.tasks import run_until_first_exit
+from quorumkit.util.tasks import run_until_first_exit, until
 
 if TYPE_CHECKING:
     from quorumkit.engines.process_spec import TaskContext
@@ -240,6 +243,7 @@ async def prepare(directory: Path, record: NodeRecord, log: LogFunction, ask: As
     settings, height = None, height_of(directory)
     if height:  # geth has fetched that state; earlier releases kept the file
         (directory / STATE_SYNC_BEGUN).unlink(missing_ok=True)
+        (directory / COPIED_AT).unlink(missing_ok=True)
     is_needed = needs_state(directory, height)
     if height == 0 or is_needed or was_offline(directory, record.consensus.period):
         settings = await state_sync_of(directory, record, ask, height=height)
@@ -263,7 +267,9 @@ async def prepare(directory: Path, record: NodeRecord, log: LogFunction, ask: As
     elif height == 0 and (directory / NO_STATE_SYNC).exists():
         log("WARN", "state sync found no snapshot: fetching all blocks one by one")
     trusted_at = settings["trust_height"] if settings else 0
-    snap = trusted_at > 0 and height == 0 and not executes_all(record, trusted_at)
+    has_blocks = copy.height if (copy := read_committed(directory / COPIED_AT)) else height
+    snap = trusted_at > 0 and has_blocks == 0 and not executes_all(record, trusted_at)
+    _set_write_buffer(directory, record, 0 if snap else trusted_at - has_blocks)
     if snap and record.engine.state == "history":
         log("WARN", f"there are too many blocks to execute: the states before block {trusted_at} will be missing")
     config, client = directory / CONFIG, directory / "geth.toml"
@@ -272,6 +278,29 @@ async def prepare(directory: Path, record: NodeRecord, log: LogFunction, ask: As
         write_if_changed(client, with_sync_mode(client.read_bytes(), snap=snap))
     except OSError as error:
         log("WARN", f"{error.filename}: {error.strerror}: fetching all blocks one by one")
+
+
+def _set_write_buffer(directory: Path, record: NodeRecord, blocks: int) -> None:
+    """Decides whether geth starts with a write buffer (see `catch_up`), given the number of blocks to execute."""
+    if blocks >= MIN_BUFFERED_BLOCKS and record.engine.state != "archive":
+        (directory / CATCHING_UP).touch()
+    else:
+        (directory / CATCHING_UP).unlink(missing_ok=True)
+
+
+def has_caught_up_with_buffer(directory: Path) -> bool:
+    """Returns whether geth has executed the blocks for which it got a write buffer, and still runs with it."""
+    return (directory / CATCHING_UP).exists() and height_of(directory) > 0
+
+
+async def restart_without_buffer(directory: Path) -> None:
+    """Waits until geth no longer needs its write buffer.
+
+    Raises:
+        RestartNeededError: always, at the end.
+    """
+    await until(lambda: asyncio.sleep(0, has_caught_up_with_buffer(directory)))
+    raise RestartNeededError("geth has caught up, and writes its state with each block from now on")
 
 
 def executes_all(record: NodeRecord, height: int) -> bool:
@@ -340,9 +369,11 @@ async def serve(context: TaskContext) -> None:
         skips_up_to=partial(skips_up_to, context.directory),
         forks=lambda: {AMSTERDAM: read_fork_time(context.directory)} if has_amsterdam(record.engine.version) else {},
     )
-    asking = [] if may_vote else [restart_when_height_is_known(context.directory, record, context.log)]
+    restarts = [] if may_vote else [restart_when_height_is_known(context.directory, record, context.log)]
+    if (context.directory / CATCHING_UP).exists():
+        restarts.append(restart_without_buffer(context.directory))
     await run_until_first_exit(
-        server.serve(bind, ready=context.ready), restart_when_behind(context.directory, context.record), *asking
+        server.serve(bind, ready=context.ready), restart_when_behind(context.directory, context.record), *restarts
     )
 
 

@@ -262,21 +262,6 @@ async def test_syncing_node_is_not_in_sync(tmp_path: Path, comet: FakeComet) -> 
         ]
 
 
-def test_sync_progress_is_reported() -> None:
-    state = {
-        "currentBlock": "0x0",
-        "highestBlock": "0x9",
-        "syncedAccounts": "0x7d0",
-        "syncedStorage": "0x3",
-        "syncedAccountBytes": "0x1e8480",
-        "syncedStorageBytes": "0x0",
-    }
-    assert cometbft.fetching(state) == "fetching the state: 2,000 accounts and 3 storage slots so far, 2 MB"
-    blocks = {"currentBlock": "0x7d0", "highestBlock": "0xbb8"}
-    assert cometbft.fetching(blocks) == "fetching blocks from other nodes: 2,000 of 3,000"
-    assert cometbft.fetching(False) == "fetching blocks from other nodes"
-
-
 async def test_node_replaying_old_blocks_is_not_in_sync(
     tmp_path: Path, comet: FakeComet, monkeypatch: pytest.MonkeyPatch
 ) -> None:

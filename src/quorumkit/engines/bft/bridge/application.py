@@ -703,7 +703,7 @@ async def fetch_state(geth: Geth, block_hash: str, newer: Newer, *, timeout: flo
     while True:
         await geth.moves_to(newest, final=False)
         block = await _in_chain(geth, block_hash)
-        now = ((await geth.head()).number, await geth.fetched())
+        now = ((await geth.head()).number, await geth.fetched() | {"highestBlock": 0})  # that grows without progress
         if now != progress:
             progress, since = now, time.monotonic()
         is_stuck = time.monotonic() - since > timeout

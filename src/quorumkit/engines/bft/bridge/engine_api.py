@@ -222,22 +222,30 @@ class Geth:
     async def pivot(self) -> int:
         """Returns the number of the block whose state geth last began to fetch from its peers; 0 if it never did. geth
         executes no blocks while its head is below (eth/downloader/syncmode.go)."""
+        content = await self._stored("LastPivot")
+        return int.from_bytes(content if content[0] < 0x80 else content[1:]) if content else 0  # RLP
+
+    async def _stored(self, key: str) -> bytes:
+        """Returns an entry of geth's database (core/rawdb/schema.go); empty if there is none."""
         try:
-            value = await self.call("debug_dbGet", "LastPivot")  # core/rawdb/schema.go, lastPivotKey
+            value = await self.call("debug_dbGet", key)
         except GethGoneError:
             raise
         except RpcError:  # not in the database
-            return 0
+            return b""
         with expecting("geth: debug_dbGet"):
-            content = bytes.fromhex(value.removeprefix("0x"))
-            return int.from_bytes(content if content[0] < 0x80 else content[1:])  # RLP
+            return bytes.fromhex(value.removeprefix("0x"))
 
     async def fetched(self) -> dict[str, int]:
         """Returns how much of the blocks and state geth has fetched from its peers, with the names of `eth_syncing`;
-        empty if it is not fetching."""
+        empty if it is not fetching. geth first fetches all headers, from the newest down, which `eth_syncing` does not
+        show: `lowestHeader` is the number of the last one."""
         answer = await self.call("eth_syncing")
         with expecting("geth: eth_syncing"):
-            return {name: int(value, 16) for name, value in (answer or {}).items() if name != "highestBlock"}
+            fetched = {name: int(value, 16) for name, value in (answer or {}).items()}
+            if chains := orjson.loads(await self._stored("SkeletonSyncStatus") or b"{}").get("Subchains"):
+                fetched["lowestHeader"] = chains[0]["Tail"]  # eth/downloader/skeleton.go
+            return fetched
 
     async def syncing(self) -> int | None:
         """Returns the number of the newest block that geth has fetched; None if it is not fetching."""

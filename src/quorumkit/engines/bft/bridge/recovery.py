@@ -13,7 +13,16 @@ from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
-from quorumkit.engines.bft.bridge.engine_api import GETH_RETRY, ExecutionError, Geth, GethGoneError, Head, Payload
+from quorumkit.engines.bft.bridge.engine_api import (
+    GETH_RETRY,
+    ExecutionError,
+    Geth,
+    GethGoneError,
+    Head,
+    NewStartError,
+    Payload,
+)
+from quorumkit.engines.bft.catch_up import CATCHING_UP
 from quorumkit.engines.bft.cometbft import CometSession, comet_session
 from quorumkit.engines.bft.cometbft_files import CAUGHT_UP, COMMITTED_FILE, GETH_IPC, Committed, CommittedFile
 from quorumkit.errors import RpcError
@@ -57,6 +66,24 @@ async def activate_head(geth: Geth) -> Head:
     if not verdict.valid:
         raise ExecutionError(f"geth does not accept its own newest block, number {head.number}, as its head: {verdict}")
     return head
+
+
+async def discard_unexecuted_blocks(directory: Path) -> None:
+    """Deletes the blocks of a geth that was killed while it caught up, before it first wrote its buffer (`catch_up`).
+    With blocks but only the first state, geth would fetch a recent state, and lack the states of all earlier blocks.
+
+    Raises:
+        NewStartError: blocks were deleted. geth chooses how it syncs only when it starts.
+    """
+    if not (directory / CATCHING_UP).exists():
+        return
+    geth = await Geth.connect(directory / GETH_IPC)
+    try:
+        if (await geth.head()).number == 0 and await geth.at(1) is not None:
+            await geth.set_head(0)
+            raise NewStartError("geth lost the state of all blocks that it had fetched: restarting it to execute them")
+    finally:
+        await geth.close()
 
 
 async def move_to_highest(geth: Geth, head: Head, *, highest: int | None = None) -> Head:
