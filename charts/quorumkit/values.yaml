@@ -158,8 +158,9 @@ consortium:
     loadBalancerClass: ""
 
 persistence:
-  # -- Size of each node's volume. Existing volumes keep their size.
-  size: 10Gi
+  # -- Size of each node's volume. Empty means 40Gi, which lasts a year with a block every second; or 10Gi, as in earlier
+  # releases, if the chart is rendered without a cluster. An existing StatefulSet keeps its size.
+  size: ""
   # -- StorageClass of the volumes. Empty means the cluster's default; `-` means none, for existing volumes.
   storageClass: ""
   # -- Access modes of the volumes.

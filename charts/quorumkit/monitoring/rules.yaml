@@ -107,16 +107,17 @@ groups:
           description: '`quorumkit status` shows its last error.'
 
       - alert: QuorumkitDiskFills
-        # Only if the disk is at least three quarters full, as growth in a network's first hours does not predict its
-        # later growth.
+        # A node knows only its own growth. The second condition is for a disk that other programs fill too.
         expr: |
-          predict_linear(quorumkit_disk_free_bytes[3h], 24 * 3600) < 0
-            and quorumkit_disk_free_bytes < 0.25 * quorumkit_disk_size_bytes
+          quorumkit_disk_days_left < 14 or (
+            predict_linear(quorumkit_disk_free_bytes[1d], 14 * 24 * 3600) < 0
+              and quorumkit_disk_free_bytes < 0.25 * quorumkit_disk_size_bytes
+          )
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: 'the disk of {{ $labels.node }} of {{ $labels.network }} is full within a day'
-          description: A client ends itself when little room is left.
+          summary: 'the disk of {{ $labels.node }} of {{ $labels.network }} is full within two weeks'
+          description: A client ends itself when little room is left. Enlarge the disk (docs/how-to/disks.md).
 
       - alert: QuorumkitClockOff
         expr: abs(quorumkit_clock_seconds - timestamp(quorumkit_clock_seconds)) > 5

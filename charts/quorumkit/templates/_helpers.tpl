@@ -192,6 +192,20 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 {{- end -}}
 
+{{/* Size of new claims. A StatefulSet's claim template never changes. Without a cluster, the default must be that of the
+     release that may have created the StatefulSet. The second lookup is for a namespace that Helm has yet to create. */}}
+{{- define "quorumkit.claimsSize" -}}
+{{- $template := first (dig "spec" "volumeClaimTemplates" (list dict) (include "quorumkit.present" . | fromJson)) -}}
+{{- $size := dig "spec" "resources" "requests" "storage" "" $template | default .Values.persistence.size -}}
+{{- if $size -}}
+{{- $size -}}
+{{- else if or (lookup "v1" "ConfigMap" .Release.Namespace "kube-root-ca.crt") (lookup "v1" "Namespace" "" "default") -}}
+40Gi
+{{- else -}}
+10Gi
+{{- end -}}
+{{- end -}}
+
 {{/* Number of validators that blocks need. Clique: a signer may seal one of any floor(N/2)+1 consecutive blocks
      (EIP-225). raft: a majority. QBFT and IBFT: ceil(2N/3). BFT: more than two thirds. */}}
 {{- define "quorumkit.quorum" -}}

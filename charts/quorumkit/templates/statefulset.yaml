@@ -264,5 +264,5 @@ spec:
         {{- end }}
         resources:
           requests:
-            storage: {{ .Values.persistence.size | quote }}
+            storage: {{ include "quorumkit.claimsSize" . | quote }}
   {{- end }}

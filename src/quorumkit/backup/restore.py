@@ -37,6 +37,7 @@ from quorumkit.model.node_keys import load_identity
 from quorumkit.model.node_record import RECORD_NAME
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import SPEC_NAME
+from quorumkit.operations.chain_copies import copy_chain, is_worth_copying
 from quorumkit.operations.network import full_name
 from quorumkit.platforms.copies import copies_of
 from quorumkit.platforms.launch import read_launch
@@ -164,7 +165,7 @@ def restore_nodes(
     path: Path, opening: DecryptionKeys, directory: NetworkDirectory, requested: Sequence[str], progress: Progress
 ) -> RestoreResult:
     """Restores lost nodes to their network's directory; does not start them. The network may be running. If the chain
-    is the same on all nodes, the restored nodes fetch it from the others.
+    is the same on all nodes, the restored nodes get the backup's public chain, and fetch the rest from the others.
 
     Raises:
         NotANetworkError: the directory has no network.
@@ -181,7 +182,7 @@ def restore_nodes(
             _check_same(backed_up, directory, path)
             if missing := [name for name in names if name not in backed_up.nodes]:
                 raise UsageError(f"{path}: does not contain {missing[0]}, only {', '.join(backed_up.nodes)}")
-            chosen = [NODES / name for name in names]
+            chosen = [CHAIN, *(NODES / name for name in names)]
             return lambda file: stage / file if any(file.is_relative_to(each) for each in chosen) else None
 
         remove_leftovers(private_directory(directory.nodes))
@@ -189,6 +190,8 @@ def restore_nodes(
             stage = Path(folder)
             checked = _read(path, opening, progress, "restoring", begin)
             for name in names:
+                if is_worth_copying(spec, stage / CHAIN):
+                    copy_chain(spec, stage / CHAIN, stage / NODES / name, progress, move=name == names[-1])
                 _write_additional_files(stage / NODES / name, spec, alone=True)
             sync_trees([stage])
             for name in names:

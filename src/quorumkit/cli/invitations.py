@@ -126,10 +126,17 @@ def revoke(nodes: OpenNetwork, which: str, as_json: bool) -> None:
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
     help="A spec with further settings of this node, such as `ports` and `rpc`.",
 )
+@click.option(
+    "--chain",
+    type=click.Path(exists=True, file_okay=False, path_type=Path),
+    help="A copy of the public chain to start from, which a member made with `quorumkit export chain`.",
+)
 @click.option("--timeout", type=Seconds(min=1), metavar="SECONDS", help="How long to wait until the node is in sync.")
 @json_option
 def join(
     path: Path,
+    *,
+    chain: Path | None,
     invitation_file: Path,
     engine_binary: Path | None,
     spec: Path | None,
@@ -150,7 +157,7 @@ def join(
     from quorumkit.operations.join import OwnSettings, join_network
 
     invitation, directory = read_invitation(invitation_file), NetworkDirectory(path.expanduser())
-    own = OwnSettings({name.replace("__", "."): value for name, value in fields.items()}, spec, engine_binary)
+    own = OwnSettings({name.replace("__", "."): value for name, value in fields.items()}, spec, engine_binary, chain)
     with ProgressLine(quiet=as_json) as progress:
         joined = join_network(directory, invitation, own, progress, timeout=timeout)
     network, status, name = joined.network.spec, joined.status, invitation.name

@@ -120,7 +120,31 @@ def export() -> None:
 
     \b
     quorumkit export state
+    quorumkit export chain --to ledger-chain
     """
+
+
+@export.command()
+@directory_argument
+@click.option("--to", type=click.Path(path_type=Path), required=True, metavar="DIR", help="The directory to create.")
+@json_option
+def chain(directory: NetworkDirectory, *, to: Path, as_json: bool) -> None:
+    """Copy the public chain to a directory, from which a new member starts with `quorumkit join --chain`.
+
+    The copy has no keys and no private data, and the nodes keep running. Only with bft.
+
+    \b
+    quorumkit export chain --to ledger-chain
+    """
+    from quorumkit.operations.chain_copies import export_chain
+
+    spec = directory.read_spec()
+    with ProgressLine(quiet=as_json) as progress:
+        node = export_chain(directory, spec, to, progress)
+    if as_json:
+        print_json({"network": spec.name, "node": node, "directory": str(to.absolute())})
+    else:
+        print_done(f"{spec.name}: the public chain of {node} is in {to}")
 
 
 @export.command()

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from quorumkit.model.rules import ForkSupport, RulesState
     from quorumkit.model.spec import NetworkSpec
     from quorumkit.util.reporting import Finding, Progress
+    from quorumkit.util.tar import Tree
 
 
 CHAIN_LOST = Path("data/chain-lost")
@@ -268,6 +269,25 @@ class NetworkContract:
     abi: Sequence[Mapping[str, Any]]
     describe: Callable[[Decoded], str | None]
     """Returns the meaning of one of its calls or events in words; None for a call that only reads."""
+
+
+@runtime_checkable
+class ChainCopier(Protocol):
+    """An engine whose new nodes can start from a copy of another node's public chain."""
+
+    def copyable_height(self, directory: Path) -> int:
+        """Returns the height of the chain in a node's directory or in a copy; 0 if there is none to copy."""
+        ...
+
+    def copy_chain(self, source: Tree, target: Path, copied: Callable[[int], None], *, move: bool = False) -> None:
+        """Copies the public chain, without keys and private data. The source's node may run, unless its files are to
+        `move`. `copied` receives the size of each file.
+
+        Raises:
+            NodeError: the source changes too fast, or has a link that is not followed.
+            OSError: a file cannot be read or written.
+        """
+        ...
 
 
 @runtime_checkable

@@ -601,8 +601,8 @@ class KubernetesSpec(Part):
     """The namespace, which is created if it is missing. Default: the context's namespace."""
     image: str | None = Field(default=None, pattern=IMAGE)
     """The node image, as the cluster pulls it. Default: the name that `quorumkit image build` uses."""
-    storage: str = Field(default="10Gi", pattern=r"^[1-9]\d*(\.\d+)?(Ki|Mi|Gi|Ti|k|M|G|T)$")
-    """Size of each node's volume."""
+    storage: str = Field(default="40Gi", pattern=r"^[1-9]\d*(\.\d+)?(Ki|Mi|Gi|Ti|k|M|G|T)$")
+    """Size of each node's volume. Existing volumes keep their size."""
     storage_class: str | None = Field(default=None, min_length=1)
     """The storage class of the volumes. Default: the cluster's."""
     values: dict[str, Any] = Field(default_factory=dict)

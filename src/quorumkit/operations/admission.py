@@ -104,7 +104,7 @@ async def wait_until_synced(network: Nodes, name: str, progress: Progress) -> No
     """
     progress(f"waiting until {name} is in sync")
     async with background_tasks(admit_newcomers(network)):
-        await wait_until_status(network, name, lambda status: status.ready, "not in sync")
+        await wait_until_status(network, name, lambda status: status.ready, "not in sync", progress)
 
 
 def _keeps_list(network: Network) -> bool:

@@ -20,7 +20,6 @@ from quorumkit.model.spec import NetworkSpec, gateway_url
 from quorumkit.operations.api_keys import look_up_key
 from quorumkit.operations.developer_accounts import developer_accounts
 from quorumkit.operations.network import find_node
-from quorumkit.operations.waiting import wait_for_statuses
 from quorumkit.platforms.base import Command, Tunnel
 from quorumkit.platforms.nodes import OpenNetwork
 
@@ -383,8 +382,7 @@ def console_command(network: OpenNetwork, node: Node, *, execute: str | None) ->
     (status,) = [one for one in asyncio.run(network.status()) if one.name == node.name]
     if status.state == "starting":
         asyncio.run(
-            wait_for_statuses(
-                network,
+            network.until(
                 lambda statuses: all(one.name != node.name or one.state != "starting" for one in statuses),
                 timeout=_CLIENT_START_TIMEOUT,
             )

@@ -42,6 +42,7 @@ from quorumkit.model.node_keys import (
 from quorumkit.model.node_record import RECORD_NAME, read_record
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.operations.bootstrap import write_start_files
+from quorumkit.operations.chain_copies import copy_from_neighbours
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.files import (
     private_directory,
@@ -106,6 +107,7 @@ def write_network(
         first_format=platform.needs_first_format(),
     )
     platform.write_files(network.plan)
+    copy_from_neighbours(network.directory, network.spec, progress)
 
 
 def write_before_start(network: OpenNetwork, progress: Progress) -> None:

@@ -23,6 +23,7 @@ from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import changed_spec, load_spec
 from quorumkit.model.spec_input import expand
 from quorumkit.operations.bootstrap import write_start_files
+from quorumkit.operations.chain_copies import check_copy, copy_chain, has_had_chain
 from quorumkit.operations.requested_spec import check_request, with_binary
 from quorumkit.operations.up import start_network
 from quorumkit.platforms.identities import JOIN_SECRET
@@ -48,6 +49,8 @@ class OwnSettings:
     file: Path | None = None
     """A spec file with further fields."""
     binary: Path | None = None
+    chain: Path | None = None
+    """A copy of the public chain to start from."""
 
 
 @dataclass(frozen=True)
@@ -77,6 +80,8 @@ def join_network(
         QuorumkitError: see `redeem` and `start_network`.
     """
     was_there = directory.path.exists()
+    if own.chain:
+        check_copy(own.chain, invitation.genesis)
     try:
         with locked(directory):
             spec = _enter(directory, invitation, own, progress)
@@ -85,6 +90,8 @@ def join_network(
             shutil.rmtree(directory.path, ignore_errors=True)
         raise
     network = OpenNetwork(directory, spec)
+    if own.chain and not has_had_chain(spec, node := directory.node(node_names(spec)[0])):
+        copy_chain(spec, own.chain, node, progress)
     if _awaits_approval(directory.node(node_names(spec)[0]), spec):
         network.platform.install(progress)
         write_start_files(network)

@@ -15,9 +15,10 @@ from quorumkit.ethereum.rpc import Rpc, expecting
 from quorumkit.model.api_keys import ApiKey
 from quorumkit.model.members import Member
 from quorumkit.model.network import Network, Node, node_name
-from quorumkit.model.node_status import NodeStatus
+from quorumkit.model.node_status import NodeStatus, SyncProgress
 from quorumkit.model.rules import ForkSupport, RulesState
 from quorumkit.model.spec import NetworkSpec
+from quorumkit.util.reporting import Progress, silent
 
 T = TypeVar("T")
 
@@ -143,17 +144,25 @@ class Nodes(ABC):
         nodes = {node.name: node for node in self.plan.nodes}
         return connect_each(lambda name: self.connect(nodes[name]), self.own if names is None else names)
 
-    async def until(self, condition: Callable[[Sequence[NodeStatus]], bool], *, timeout: float) -> bool:
-        """Waits until the nodes' statuses meet a condition. Returns False after `timeout` seconds.
+    async def until(
+        self, condition: Callable[[Sequence[NodeStatus]], bool], *, timeout: float, progress: Progress = silent
+    ) -> bool:
+        """Waits until the nodes' statuses meet a condition. Returns False after `timeout` seconds, counted from the
+        last progress of a node that catches up. `progress` is told about such a node.
 
         Raises:
             NotRunningError: the network does not run, or has stopped.
         """
+        syncing = SyncProgress()
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(timeout), contextlib.aclosing(self.watch()) as changes:
+            async with asyncio.timeout(timeout) as end, contextlib.aclosing(self.watch()) as changes:
                 async for statuses in changes:
                     if condition(statuses):
                         return True
+                    if syncing.has_advanced(statuses):
+                        end.reschedule(asyncio.get_running_loop().time() + timeout)
+                        if syncing.text:
+                            progress(syncing.text)
         return False
 
 

@@ -31,7 +31,7 @@ from quorumkit.engines.bft.bridge.mempool import Mempool, Relay, WakeUp, first_t
 from quorumkit.engines.bft.bridge.permissions import Permissions
 from quorumkit.engines.bft.bridge.pool_content import follow_senders
 from quorumkit.engines.bft.bridge.proposal import decode_proposal
-from quorumkit.engines.bft.bridge.recovery import CometBlockStore
+from quorumkit.engines.bft.bridge.recovery import CometBlockStore, discard_unexecuted_blocks
 from quorumkit.engines.bft.cometbft_files import (
     ABCI_SOCKET,
     COMMITTED_FILE,
@@ -143,7 +143,6 @@ async def run_bridge(
         for name, value in figures.as_mapping().items():
             publish(name, value)
 
-    rules = Rules(settings.period, settings.empty_blocks, settings.free_gas)
     server: Server | None = None
     async with background_tasks(relay.run(), follow_senders(directory / GETH_IPC, permissions)):
         try:
@@ -153,6 +152,7 @@ async def run_bridge(
                 (directory / STATE_NEEDED).touch()
                 raise NewStartError("geth was interrupted while it fetched a state: restarting the node to fetch one")
             if uses_state_sync(directory):
+                await discard_unexecuted_blocks(directory)
                 await forks.ask_peers(await execution.newest())
             if last is not None and last.height > head.height + _LONG_REPLAY:
                 # Shown until CometBFT answers, which is after the replay.
@@ -162,7 +162,7 @@ async def run_bridge(
             await idling.read_vote(head.hash)
             answers = application(
                 execution,
-                rules,
+                Rules(settings.period, settings.empty_blocks, settings.free_gas),
                 fee_recipient=settings.fee_recipient,
                 pruned=settings.pruned,
                 members=settings.members,
