@@ -92,7 +92,13 @@ func parseFlags(args []string) (o options) {
 func main() {
 	ctx, cancel := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer cancel()
-	if err := run(ctx, parseFlags(os.Args[1:])); err != nil {
+	var err error
+	if len(os.Args) > 1 && os.Args[1] == "fill" {
+		err = fill(ctx, os.Args[2:])
+	} else {
+		err = run(ctx, parseFlags(os.Args[1:]))
+	}
+	if err != nil {
 		// The node program reads the reason from this line, as it does with geth.
 		fmt.Printf("Fatal: %v\n", err)
 		os.Exit(1)
@@ -173,6 +179,9 @@ func run(ctx context.Context, o options) error {
 		if o.autoApprove {
 			defer api.StartAutoApproval(ctx)()
 		}
+	}
+	if err := guardFillerBlocks(ctx, client, table); err != nil {
+		return err
 	}
 	socket, err := server.ListenUnix(o.socket)
 	if err != nil {

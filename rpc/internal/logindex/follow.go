@@ -8,6 +8,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/core/types"
+
+	"quorumkit.invalid/rpc/internal/filler"
 )
 
 const (
@@ -56,15 +58,30 @@ func (x *Index) catchUp(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if headers[0].ParentHash == x.progress.last {
-			err = x.add(ctx, headers)
-		} else {
+		switch last := filler.Last(headers[0]); {
+		case headers[0].ParentHash != x.progress.last:
 			err = x.clear()
+		case last > x.progress.next:
+			err = x.skipTo(ctx, last)
+		default:
+			err = x.add(ctx, headers)
 		}
 		if err != nil {
 			return err
 		}
 	}
+	return nil
+}
+
+// skipTo lets the index continue with a later block, as the blocks before it have no logs.
+func (x *Index) skipTo(ctx context.Context, block uint64) error {
+	headers, err := x.chain.Headers(ctx, Range{block, block})
+	if err != nil {
+		return err
+	}
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	x.progress = progress{block, headers[0].ParentHash}
 	return nil
 }
 

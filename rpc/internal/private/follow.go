@@ -12,6 +12,8 @@ import (
 	"github.com/ethereum/go-ethereum/params"
 	"github.com/ethereum/go-ethereum/rpc"
 	"github.com/ethereum/go-ethereum/version"
+
+	"quorumkit.invalid/rpc/internal/filler"
 )
 
 const (
@@ -101,6 +103,13 @@ func (x *Executor) prepare(ctx context.Context) error {
 	if err = x.undoAfterBackup(ctx); err != nil {
 		return err
 	}
+	filled, err := filler.LastOf(ctx, x.geth.CallContext)
+	if err != nil {
+		return fmt.Errorf("geth: %w", err)
+	}
+	x.lock.Lock()
+	x.head.Scanned = max(x.head.Scanned, filled) // filler blocks have no transactions
+	x.lock.Unlock()
 	// This also declares the payload version, which other nodes need before they send.
 	if _, err = x.manager.Refresh(ctx, nil); err != nil {
 		return err

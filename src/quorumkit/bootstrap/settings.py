@@ -278,6 +278,8 @@ def _further_terms(spec: NetworkSpec) -> dict[str, int | str]:
     genesis = spec.genesis
     prices = {f"genesis.{name}": str(getattr(genesis, name)) for name in ("base_fee", "gas_price")}
     changed: dict[str, int | str] = {name: value for name, value in prices.items() if value != "0"}
+    if genesis.first_block > 1:
+        changed["genesis.first_block"] = genesis.first_block
     if genesis.fork == "amsterdam":
         changed["genesis.fork"] = genesis.fork
     return changed | ({"genesis.fork_times": canonical(genesis.fork_times)} if genesis.fork_times else {})

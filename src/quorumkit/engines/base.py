@@ -110,6 +110,11 @@ class Engine(EngineProfile, Protocol):
         on their own."""
         ...
 
+    def fill_command(self, binary: Binary, blocks: int) -> list[str]:
+        """Returns the command that adds this many filler blocks after the `setup_commands`, and prints its progress.
+        Only engines with `first_block` in their `genesis_fields` have one."""
+        ...
+
     def processes(self, binary: Binary, record: NodeRecord) -> Sequence[PartSpec]:
         """Returns the processes and tasks of a running node, the client first, without its transaction manager."""
         ...

@@ -20,6 +20,9 @@ STATE_NAME = "genesis.state"
 DIGEST_FIELD = "stateSha256"
 """The field of `genesis.json` with the file's digest."""
 
+FIRST_BLOCK_FIELD = "firstBlock"
+"""The field of `genesis.json` with `genesis.first_block`, if that is not 1. Clients ignore it."""
+
 _MAX_HEADER = 4096
 
 

@@ -484,6 +484,10 @@ class AccountSpec(Part):
         return {name: value for name, value in fields.items() if value not in ("0x0", "0x", {})}
 
 
+MAX_FIRST_BLOCK = 1_000_000_000
+"""The filler blocks before this number take about 300 GB."""
+
+
 class GenesisSpec(Part):
     """The content of the first block, beyond what consensus needs."""
 
@@ -519,6 +523,10 @@ class GenesisSpec(Part):
     """SHA-256 digest of the file `genesis.state` in the network directory: an exported state of any size, whose
     accounts replace those of the other fields. `--alloc` and `quorumkit migrate` set it. Only with bft, and not on
     Kubernetes."""
+    first_block: Annotated[WholeNumber, Field(ge=1, le=MAX_FIRST_BLOCK)] = 1
+    """Number of the first block that the validators make. A network that replaces another one continues its numbers, so
+    that contracts do not see them run backwards. Each node writes the blocks before it as empty filler blocks, which
+    take about 300 bytes each. Only with bft."""
     predeploys: tuple[Annotated[str, OneOf(lambda: NAMES)], ...] = Field(default=(), strict=False)
     """Well-known contracts, at the addresses that tools expect: `multicall3`, `deterministic_deployment_proxy`,
     `safe_singleton_factory`, `erc1820_registry` (see docs/how-to/contracts-and-gas.md). `quorumkit init` and `up` add

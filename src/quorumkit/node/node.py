@@ -258,7 +258,9 @@ class Node:
         record = self.record
         if (members := self._member_list) and (admission := self._admission.read()):
             record = record.with_client_arguments(members.client_arguments(admission))
-        self._preparation = Preparation(self.directory, record, self._log, self.reporter)
+        self._preparation = Preparation(
+            self.directory, record, self._log, self.reporter, on_progress=lambda text: self._set_state("syncing", text)
+        )
         try:
             return await self._preparation.run(override=self._override, tm_override=self._tm_override)
         finally:

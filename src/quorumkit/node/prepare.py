@@ -7,7 +7,7 @@ import contextlib
 import hashlib
 import json
 import os
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -20,7 +20,7 @@ from quorumkit.engines.transaction_managers import manager_of
 from quorumkit.errors import CorruptFileError, EngineError, GenesisMismatchError, NodeError
 from quorumkit.ethereum.hashing import genesis_block_hash
 from quorumkit.ethereum.rpc import Rpc, expecting
-from quorumkit.model.genesis_state import DIGEST_FIELD, STATE_NAME, write_whole_genesis
+from quorumkit.model.genesis_state import DIGEST_FIELD, FIRST_BLOCK_FIELD, STATE_NAME, write_whole_genesis
 from quorumkit.model.node_keys import check_identity
 from quorumkit.model.node_record import ClientBuild, NodeRecord
 from quorumkit.node.log import ErrorReporter, LogSink, format_log_line
@@ -50,7 +50,16 @@ class Prepared:
 class Preparation:
     """Prepares one start of a node."""
 
-    def __init__(self, directory: Path, record: NodeRecord, log: LogSink, reporter: ErrorReporter) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        record: NodeRecord,
+        log: LogSink,
+        reporter: ErrorReporter,
+        *,
+        on_progress: Callable[[str], None] = lambda text: None,
+    ) -> None:
+        self._on_progress = on_progress
         self._directory = directory
         self._record = record
         self._engine = engine_of(record)
@@ -139,6 +148,13 @@ class Preparation:
                     raise NodeError(f"the client rejected {genesis.path.name}: {failure}")
         finally:
             whole.unlink(missing_ok=True)
+        if genesis.first_block > 1:
+            command = self._engine.fill_command(binary, genesis.first_block - 1)
+            failure = await self._run_to_end(command, _ProgressLog(self._log, self._on_progress))
+            if self._is_stopped:
+                return
+            if failure is not None:
+                raise NodeError(f"the filler blocks before block {genesis.first_block} cannot be written: {failure}")
         write_atomic(marker, (genesis.digest + "\n").encode())
 
     def _add_state(self, genesis: Genesis, to: Path) -> None:
@@ -154,18 +170,35 @@ class Preparation:
         with to.open("wb") as file:
             write_whole_genesis(json.loads(genesis.path.read_bytes()), state, self._engine.built_in_contracts(), file)
 
-    async def _run_to_end(self, command: list[str]) -> str | None:
+    async def _run_to_end(self, command: list[str], log: LogSink | None = None) -> str | None:
         """Runs a client command that is expected to end. Returns the error if it failed."""
         spec = ProcessSpec(
             self._record.engine.kind, tuple(command), title="client", exit_reason=self._engine.exit_reason
         )
-        self._command = Process(spec, self._directory, self._log, self._reporter)
+        self._command = Process(spec, self._directory, log or self._log, self._reporter)
         if self._is_stopped:
             self._command.stop(_COMMAND_TIMEOUT)
         try:
             return await self._command.run_to_end()
         finally:
             self._command = None
+
+
+@dataclass(frozen=True)
+class _ProgressLog:
+    """Reports a command's lines of the level INFO as progress, and logs the others."""
+
+    log: LogSink
+    on_progress: Callable[[str], None]
+
+    def line(self, text: str) -> None:
+        if text.startswith("INFO "):
+            self.on_progress(text.removeprefix("INFO "))
+        else:
+            self.log.line(text)
+
+    def close(self) -> None:
+        """Leaves the node's log open."""
 
 
 def companion_parts(record: NodeRecord, directory: Path, *, override: Path | None) -> list[PartSpec]:
@@ -230,6 +263,8 @@ class Genesis:
     """Hash of the first block; None if it cannot be derived from the genesis."""
     state_digest: str | None = None
     """Digest of `genesis.state`, if the first block has its accounts."""
+    first_block: int = 1
+    """Number of the first block after the filler blocks."""
 
 
 def genesis_of(directory: Path) -> Path:
@@ -258,12 +293,12 @@ def read_genesis(directory: Path) -> Genesis:
         raise CorruptFileError(f"{path}: the genesis is missing", hint="run `quorumkit up`") from None
     try:
         fields = json.loads(content)
-        block_hash = genesis_block_hash(fields)
+        block_hash, first_block = genesis_block_hash(fields), int(fields.get(FIRST_BLOCK_FIELD, 1))
     except (ValueError, TypeError, AttributeError, LookupError, RecursionError):
         raise CorruptFileError(
             f"{path}: not a genesis", hint="remove it: the next `quorumkit up` recreates it from the spec"
         ) from None
-    return Genesis(path, hashlib.sha256(content).hexdigest(), block_hash, fields.get(DIGEST_FIELD))
+    return Genesis(path, hashlib.sha256(content).hexdigest(), block_hash, fields.get(DIGEST_FIELD), first_block)
 
 
 def must_create_chain(directory: Path, engine: Engine, record: NodeRecord, genesis: Genesis) -> bool:

@@ -39,7 +39,7 @@ from quorumkit.engines.geth_common.engine import (
     GethEngine,
     dialled_first,
 )
-from quorumkit.engines.geth_common.json_rpc import NO_PORTS, PRIVATE_STATE, json_rpc_server, json_rpc_tasks
+from quorumkit.engines.geth_common.json_rpc import NO_PORTS, PRIVATE_STATE, RPC_SERVER, json_rpc_server, json_rpc_tasks
 from quorumkit.engines.geth_common.log_messages import exit_reason, is_hang_message
 from quorumkit.engines.process_spec import (
     HttpReadinessProbe,
@@ -124,7 +124,7 @@ class BftEngine(GethEngine):
     )
     further_keys: ExtraKeys | None = KEYS
     max_validators: int | None = MAX_VALIDATORS
-    genesis_fields: tuple[str, ...] = ("base_fee", "gas_price", "fork", "fork_times", "state_sha256")
+    genesis_fields: tuple[str, ...] = ("base_fee", "gas_price", "fork", "fork_times", "state_sha256", "first_block")
     timed_forks: tuple[str, ...] = ("bpo1", "bpo2")
     """Amsterdam begins with the first block, or by vote (`bridge/fork_schedule.py`). bpo3 to bpo5 are not supported:
     geth orders them after Amsterdam, whose time is not known in advance."""
@@ -228,6 +228,9 @@ class BftEngine(GethEngine):
 
     def setup_commands(self, binary: Path, record: NodeRecord, genesis: str) -> list[list[str]]:
         return [[str(binary), "init", *_state_flags(record)[:2], _PREIMAGES, "--datadir", "data", genesis]]
+
+    def fill_command(self, binary: Binary, blocks: int) -> list[str]:
+        return [str(binary.helpers[RPC_SERVER].path), "fill", str(self.chain), str(blocks)]
 
     def processes(self, binary: Binary, record: NodeRecord) -> list[PartSpec]:
         from quorumkit.engines.bft import rules_contract  # only nodes need it

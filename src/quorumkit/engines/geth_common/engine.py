@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from quorumkit.engines.base import BackupRules
 from quorumkit.engines.geth_common.json_rpc import rpc_settings
 from quorumkit.engines.geth_common.log_messages import SIGNED_RECENTLY, exit_reason
+from quorumkit.errors import EngineError
 from quorumkit.model.engine import BuiltInContract, GenesisContent, NamedPort, PrivateTransactions
 
 if TYPE_CHECKING:
@@ -183,6 +184,9 @@ class GethEngine:
         with contextlib.suppress(FileNotFoundError):
             if not re.fullmatch(_WHOLE_JWT_SECRET, path.read_bytes()):
                 path.unlink()
+
+    def fill_command(self, binary: Binary, blocks: int) -> list[str]:
+        raise EngineError("genesis.first_block: only bft can continue the block numbers of another chain")
 
     def setup_commands(self, binary: Path, record: NodeRecord, genesis: str) -> list[list[str]]:
         return [[str(binary), "init", "--datadir", "data", genesis]]

@@ -214,7 +214,7 @@ class Application:
     async def init_chain(self, request: RequestInitChain) -> ResponseInitChain:
         """Handles the first start. The validators are those in CometBFT's genesis."""
         head = self._execution.head
-        if head.number:
+        if head.height:  # filler blocks have none
             raise ExecutionError(
                 f"CometBFT starts its chain {request.chain_id}, but geth already has {head.number} blocks",
                 hint="one of the two databases belongs to another network, or only one of them was deleted",

@@ -137,7 +137,8 @@ class Execution:
         """Returns a recent block whose hash joining nodes can already verify, even if no further blocks are created
         (see `application.py`)."""
         number = self.head.number - PROVABLE_AFTER
-        return await self._query(lambda geth: geth.at(number)) if number > 0 else None
+        block = await self._query(lambda geth: geth.at(number)) if number > 0 else None
+        return block if block and block.height else None  # nobody signed a filler block
 
     async def lacks_state(self) -> bool:
         """Returns whether geth was interrupted while it fetched a state. It executes no blocks before it has one."""

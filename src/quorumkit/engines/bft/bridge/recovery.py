@@ -114,10 +114,8 @@ async def first_head(geth: Geth, last: Committed | None, *, nothing_yet: bool, l
     """
     head = await activate_head(geth)
     if nothing_yet:
-        first = await geth.at(0)
-        if first is None:
-            raise ExecutionError("geth has no first block")
-        if head.number:
+        first = await block_at(geth, 0)  # the genesis, or the last filler block
+        if head.height:
             log(
                 "WARN",
                 f"geth has {head.number} blocks, but CometBFT's database is empty: consensus starts at the first block",
