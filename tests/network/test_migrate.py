@@ -110,6 +110,8 @@ def test_clique_network_moves_with_its_accounts(tmp_path, new):
         for method in ("eth_getBalance", "eth_getTransactionCount"):
             assert new.ask(1, method, account, "latest") == old.ask(1, method, account, "latest")
         assert new.ask(1, "eth_accounts") == old.ask(1, "eth_accounts")
+        filler, first = (new.ask(1, "eth_getBlockByNumber", hex(report["block"] + n), False) for n in (0, 1))
+        assert (filler["timestamp"], int(first["timestamp"], 16) > 0) == ("0x0", True)
     assert values(new, contract, [1]) == [2]
     new.run("up", "--verify")
 
@@ -137,8 +139,10 @@ def test_members_import_their_own_exports(tmp_path, new):
     assert member(1, code=1) == {"pair": "moved", "disputed": "waiting"}
     assert values(new, contracts["disputed"]) == [None, None, None]
 
-    second = member(2, "--parties", f"{contracts['child2']}={key(new, 3)}", code=1)
-    assert (second["child"], second["child2"]) == ("moved", "waiting")
+    # Exports of earlier releases do not have the parties of children.
+    parties = [word for child in ("child", "child2") for word in ("--parties", f"{contracts[child]}={key(new, 3)}")]
+    second = member(2, *parties, code=1)
+    assert (second["factory"], second["child"], second["child2"]) == ("moved", "waiting", "waiting")
     third = member(3, "--use", f"{contracts['disputed']}={EXPORTS / 'disputed.state'}", code=0)
     assert third == dict.fromkeys(("disputed", "factory", "factory2", "child", "child2"), "moved")
     assert {*member(1, code=0).values(), *member(2, code=0).values()} == {"moved"}

@@ -59,6 +59,13 @@ class FakeGoQuorum(DebugApi):
         self.private = private
         self.deployments: dict[str, list[str] | None] = {}
         """Parties by contract, deployed in block 1; None if another node sent the deployment."""
+        self.children: dict[str, tuple[str, list[str]]] = {}
+        """This node's calls of factories in block 2: the factory and the parties, by the created child."""
+        self.logs: dict[str, list[dict[str, Any]]] = {}
+        """Logs by transaction, whose hash is the address of the contract that it created."""
+        self.marked: set[str] = set()
+        """Transactions that were sent with a privacy marker."""
+        self.timestamp = 1
         self.later_transactions = 0
         self.block_hash = BLOCK_HASH
 
@@ -71,14 +78,36 @@ class FakeGoQuorum(DebugApi):
         if number >= HEIGHT:
             block = super().eth_getBlockByNumber(hex(number), full)
             if number == HEIGHT:
-                return block | {"hash": self.block_hash, "transactions": []}
+                return block | {"hash": self.block_hash, "timestamp": hex(self.timestamp), "transactions": []}
             return block and block | {"transactions": ["0x1"] * self.later_transactions}
-        private = [{"to": None, "v": "0x25", "hash": each, "input": each} for each in self.deployments]
-        public = {"to": None, "v": "0xa95", "hash": "0x", "input": "0x60"}
-        return {"number": which, "transactions": private if number == 1 else [public]}
+        private = [
+            {"to": address(0x7A), "v": "0xa95", "hash": each} if each in self.marked else self._private(each)
+            for each in {1: self.deployments, 2: self.children}.get(number, ())
+        ]
+        return {"number": which, "transactions": private or [{"to": None, "v": "0xa95", "hash": "0x", "input": "0x60"}]}
+
+    def _private(self, transaction: str) -> dict[str, Any]:
+        to = self.children[transaction][0] if transaction in self.children else None
+        return {"to": to, "v": "0x25", "hash": transaction, "input": transaction}
+
+    def eth_getPrivateTransactionByHash(self, marker: str) -> dict[str, Any]:
+        return self._private(marker)
 
     def eth_getTransactionReceipt(self, transaction: str) -> dict[str, Any]:
-        return {"contractAddress": transaction}
+        return (
+            {"contractAddress": None}
+            if transaction in self.marked
+            else self.eth_getPrivateTransactionReceipt(transaction)
+        )
+
+    def eth_getPrivateTransactionReceipt(self, transaction: str) -> dict[str, Any]:
+        return {"contractAddress": transaction, "logs": self.logs.get(transaction, [])}
+
+    def eth_getCode(self, who: str, block: str) -> str:
+        return f"0x{self.private[who].code.hex()}"
+
+    def debug_traceTransaction(self, transaction: str, options: dict[str, Any]) -> dict[str, Any]:
+        return {"type": "CALL", "calls": [{"type": "CREATE", "to": transaction}]}
 
     def debug_accountRange(self, block: Any, *params: Any) -> dict[str, Any]:
         assert block in (hex(HEIGHT), {"blockHash": BLOCK_HASH})
@@ -108,8 +137,11 @@ class FakeGoQuorum(DebugApi):
 
     def manager(self, path: str) -> tuple[int, str]:
         """Answers as the transaction manager. A payload's hash is the address of its contract."""
+        if path == "/upcheck":
+            return 200, "I'm up!"
         _, _, payload, question = path.split("/")
-        parties = self.deployments["0x" + base64.b64decode(unquote(payload)).hex()]
+        contract = "0x" + base64.b64decode(unquote(payload)).hex()
+        parties = self.children[contract][1] if contract in self.children else self.deployments[contract]
         return 200, json.dumps(parties is not None) if question == "isSender" else ",".join(parties)
 
 
@@ -123,6 +155,8 @@ class FakeImporter:
         self.requests = 0
         """Number of requests that staged something."""
         self.first_state: dict[str, Account] = {}
+        self.members: dict[str, str] = {}
+        """Names by key."""
 
     async def __aenter__(self) -> FakeImporter:
         return self
@@ -149,6 +183,9 @@ class FakeImporter:
 
     def quorumkit_privateContracts(self) -> list[dict[str, Any]]:
         return [{"address": who, "parties": each["add"]} for each in self._own("done") for who in each["contracts"]]
+
+    def quorumkit_privateMembers(self) -> list[dict[str, Any]]:
+        return [{"key": key, "name": name, "member": True} for key, name in self.members.items()]
 
     def quorumkit_partyChanges(self) -> list[dict[str, Any]]:
         """An approved change is done after it was listed once."""
@@ -189,9 +226,14 @@ class FakeImporter:
 
     def _vote(self, proposal: str, approves: bool) -> str:
         (change,) = (each for each in self._own() if each["address"] == proposal)
+        if not approves:
+            change["state"] = "declined"
+            return "0x1"
         if differing := [who for who, proposed in change["imports"].items() if self.staged.get(who) != proposed]:
-            raise RpcError(f"this node has staged another state of {', '.join(differing)} than the proposer")
-        change["missing"] = [key for key in change["missing"] if key != self.key or not approves]
+            error = RpcError(f"this node has staged another state of {', '.join(differing)} than the proposer")
+            error.code = -32000
+            raise error
+        change["missing"] = [key for key in change["missing"] if key != self.key]
         change["state"] = "open" if change["missing"] else "approved"
         return "0x1"
 

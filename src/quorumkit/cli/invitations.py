@@ -11,6 +11,7 @@ import click
 from quorumkit.cli.display import show_member, show_started, statuses_json
 from quorumkit.cli.options import Seconds, json_option, nodes_option
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table
+from quorumkit.cli.own_keys import own_keys_options, pop_own_keys
 from quorumkit.model.directory import NetworkDirectory
 
 if TYPE_CHECKING:
@@ -131,6 +132,13 @@ def revoke(nodes: OpenNetwork, which: str, as_json: bool) -> None:
     type=click.Path(exists=True, file_okay=False, path_type=Path),
     help="A copy of the public chain to start from, which a member made with `quorumkit export chain`.",
 )
+@click.option(
+    "--alloc",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    metavar="FILE",
+    help="The exported state that the network was founded with, if any.",
+)
+@own_keys_options
 @click.option("--timeout", type=Seconds(min=1), metavar="SECONDS", help="How long to wait until the node is in sync.")
 @json_option
 def join(
@@ -140,6 +148,7 @@ def join(
     invitation_file: Path,
     engine_binary: Path | None,
     spec: Path | None,
+    alloc: Path | None,
     timeout: float | None,
     as_json: bool,
     **fields: Any,
@@ -157,7 +166,10 @@ def join(
     from quorumkit.operations.join import OwnSettings, join_network
 
     invitation, directory = read_invitation(invitation_file), NetworkDirectory(path.expanduser())
-    own = OwnSettings({name.replace("__", "."): value for name, value in fields.items()}, spec, engine_binary, chain)
+    keys = pop_own_keys(fields)
+    own = OwnSettings(
+        {name.replace("__", "."): value for name, value in fields.items()}, spec, engine_binary, chain, alloc, keys
+    )
     with ProgressLine(quiet=as_json) as progress:
         joined = join_network(directory, invitation, own, progress, timeout=timeout)
     network, status, name = joined.network.spec, joined.status, invitation.name

@@ -3,23 +3,51 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
-from quorumkit.cli.options import WholeRange, json_option
+from quorumkit.cli.options import Seconds, WholeRange, json_option
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table
 from quorumkit.errors import UsageError
 from quorumkit.model.directory import NetworkDirectory
-from quorumkit.model.node_directory import directory_at
+from quorumkit.model.node_directory import NodeDirectory, directory_at
 from quorumkit.model.values import account_address
 
 if TYPE_CHECKING:
-    from quorumkit.migration.report import ContractResult, Report
+    from quorumkit.migration.report import ContractResult, Finding, Report
+    from quorumkit.migration.times import TimeChoices
 
 _MAX_ROWS = 50
+_TIMEOUT = 3600.0  # seconds
+
+
+def time_options(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Adds the options that `time_choices` reads."""
+    keep = click.option(
+        "--keep-times", multiple=True, metavar="ADDRESS", help="From raft: move this contract's slots as they are."
+    )
+    convert = click.option(
+        "--convert-times",
+        multiple=True,
+        metavar="ADDRESS=SLOT,SLOT",
+        help="From raft: convert these slots of a contract from nanoseconds to seconds. SLOT@OFFSET names eight "
+        "packed bytes, and `all` every whole slot that looks like a time.",
+    )
+    return convert(keep(command))
+
+
+def time_choices(convert: Sequence[str], keep: Sequence[str]) -> TimeChoices:
+    """Parses the values of `time_options`. Raises UsageError."""
+    from quorumkit.migration.times import ALL, Place, TimeChoices
+
+    def places(text: str) -> list[str]:
+        return sorted({ALL if each.strip().lower() == ALL else str(Place.parse(each)) for each in text.split(",")})
+
+    chosen = {address: places(text) for address, text in _by_address("--convert-times", convert).items()}
+    return TimeChoices(chosen, sorted({parse_address(text) for text in keep}))
 
 
 @click.command()
@@ -40,8 +68,22 @@ _MAX_ROWS = 50
 @click.option(
     "--parties",
     multiple=True,
-    metavar="ADDRESS=KEY,KEY",
-    help="With an export as OLD: the TM public keys of a contract's parties.",
+    metavar="ADDRESS=PARTY,PARTY",
+    help="With an export as OLD: a contract's other parties, as members' names or TM public keys.",
+)
+@time_options
+@click.option(
+    "--first-block",
+    type=WholeRange(min=1),
+    metavar="NUMBER",
+    help="Number of the first new block.  [default: the next after the old chain's]",
+)
+@click.option(
+    "--timeout",
+    type=Seconds(min=0),
+    metavar="SECONDS",
+    help="With an export as OLD: how long to wait for the other members.  "
+    "[default: an hour; 0 if NEW is a node's directory]",
 )
 @click.option("--drop-later", is_flag=True, help="Continue although the old network has transactions after the block.")
 @json_option
@@ -55,39 +97,58 @@ def migrate(
     use: Sequence[str],
     leave: Sequence[str],
     parties: Sequence[str],
+    convert_times: Sequence[str],
+    keep_times: Sequence[str],
+    first_block: int | None,
+    timeout: float | None,
     drop_later: bool,
     as_json: bool,
 ) -> None:
     """Move a GoQuorum or Clique network to a new bft network, with its private contracts.
 
     OLD is the directory of a running network, which is only read; NEW is created and started. If each member runs its
-    own node, OLD is a member's file from `export state --private`, and NEW is the directory of its new node. Exits with
-    1 if a contract needs a decision or another member. Can be repeated while the old network runs.
+    own node, OLD is a member's file from `export state --private`, and NEW is its directory of the new network;
+    the command then waits until the other members have run theirs. Exits with 1 if a contract needs a decision, or
+    still waits. Safe to repeat.
 
     \b
     quorumkit migrate old new --dry-run
     quorumkit migrate old new
-    quorumkit migrate ours.state new/nodes/node2
+    quorumkit migrate ours.state ledger
     """
     from quorumkit.migration.member import MemberOptions, import_member
     from quorumkit.migration.network import Options, migrate_network
     from quorumkit.operations.network import load_network
 
     versions, left = _by_address("--use", use), {parse_address(text) for text in leave}
+    times = time_choices(convert_times, keep_times)
     with ProgressLine(quiet=as_json) as progress:
         if old.is_dir():
-            if parties:
-                raise UsageError("--parties: only with an export, as a network directory knows all parties")
-            options = Options(height, node, versions, left, drop_later, dry_run)
+            if parties or timeout is not None:
+                raise UsageError("--parties and --timeout: only with an export, as a network directory has all parties")
+            if not directory_at(old).exists():
+                raise UsageError(
+                    f"{old} is no network directory of Quorumkit",
+                    hint="to move any other GoQuorum network, each member exports its node with "
+                    "`quorumkit export state --url`: see docs/how-to/leave-goquorum.md",
+                )
+            options = Options(height, node, versions, left, drop_later, dry_run, first_block, times)
             source = load_network(directory_at(old))
             source.require_all("migrate DIR", "it moves every member's keys; a member migrates its own export")
             report = migrate_network(source, NetworkDirectory(new), options, progress)
         else:
-            if height is not None or node or drop_later:
-                raise UsageError("--height, --node and --drop-later: only with a network directory as OLD")
+            if height is not None or node or drop_later or first_block:
+                raise UsageError(
+                    "--height, --node, --first-block and --drop-later: only with a network directory as OLD"
+                )
+            directory = directory_at(new)
+            if timeout is None:  # scripts that name a node's directory run the members in turn, and repeat
+                timeout = 0.0 if isinstance(directory, NodeDirectory) else _TIMEOUT
             files = {address: Path(name) for address, name in versions.items()}
-            keys = {address: _keys(text) for address, text in _by_address("--parties", parties).items()}
-            report = import_member(old, new, MemberOptions(files, keys, left, dry_run), progress)
+            keys = {address: text.split(",") for address, text in _by_address("--parties", parties).items()}
+            report = import_member(
+                old, load_network(directory), MemberOptions(files, keys, left, times, dry_run, timeout), progress
+            )
     if as_json:
         print_json(report.to_json())
     else:
@@ -116,13 +177,9 @@ def _by_address(option: str, texts: Sequence[str]) -> dict[str, str]:
     return values
 
 
-def _keys(text: str) -> list[str]:
-    from quorumkit.model.tm_keys import TmKeyError, format_public_key, parse_public_key
-
-    try:
-        return [format_public_key(parse_public_key(key)) for key in text.split(",")]
-    except TmKeyError as error:
-        raise UsageError(f"--parties: {error.message}") from None
+def print_findings(findings: Sequence[Finding]) -> None:
+    for finding in findings:
+        print_line(" ".join(filter(None, ("note:", finding.address, finding.message))))
 
 
 def _print_details(report: Report) -> None:
@@ -131,14 +188,19 @@ def _print_details(report: Report) -> None:
     hidden = {each.address for each in plain[_MAX_ROWS:]}
     shown = [each for each in report.contracts if each.address not in hidden]
     if shown:
-        rows = [[each.address, each.status, ", ".join(each.parties) or "unknown"] for each in shown]
+        parties = [", ".join(report.names.get(party, party) for party in each.parties) for each in shown]
+        rows = [[each.address, each.status, names or "unknown"] for each, names in zip(shown, parties, strict=True)]
         print_table(["PRIVATE CONTRACT", "STATUS", "PARTIES"], rows)
     if hidden:
         print_line(f"and {len(hidden)} more; --json lists all")
     for contract in shown:
         _print_contract(contract)
-    for finding in report.findings:
-        print_line(" ".join(filter(None, ("note:", finding.address, finding.message))))
+    print_findings(report.findings)
+    if report.dry_run and report.filler_bytes:
+        print_line(
+            f"block numbers continue with {report.first_block}: each node first writes filler blocks, which takes "
+            f"about {max(1, report.filler_seconds)} s and {max(1, report.filler_bytes // 10**6)} MB"
+        )
     for problem in report.problems:
         print_line(f"problem: {problem}")
 
@@ -155,6 +217,10 @@ def _print_contract(contract: ContractResult) -> None:
 
 
 def _print_summary(report: Report, new: Path) -> None:
+    from quorumkit.migration.times import undecided_words
+
+    if report.undecided_times:
+        print_line(undecided_words(report.undecided_times))
     counts = Counter(contract.status for contract in report.contracts)
     what = f"{counts['ready'] + counts['moved']} private contract(s) after block {report.block}"
     if report.state_root:

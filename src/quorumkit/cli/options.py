@@ -14,6 +14,7 @@ import click
 from click.core import ParameterSource
 
 from quorumkit.cli.output import ProgressLine, is_terminal, warn
+from quorumkit.cli.own_keys import own_keys_options, pop_own_keys
 from quorumkit.errors import SpecError, UsageError
 from quorumkit.model.directory import NetworkDirectory, default_directory
 from quorumkit.model.engine import all_engine_profiles, consensus_kinds, engine_profile, kinds
@@ -225,6 +226,7 @@ html_option = click.option(
 def spec_options(command: Callable[..., Any]) -> Callable[..., Any]:
     """Adds the options that describe a new network. For an existing network they must match its spec. Options that set
     a field of the spec have its name, with `__` for dots."""
+    command = own_keys_options(command)
     for option in reversed(
         [
             click.option(
@@ -328,6 +330,13 @@ def spec_options(command: Callable[..., Any]) -> Callable[..., Any]:
                 "or another network's genesis.",
             ),
             click.option(
+                "--first-block",
+                "genesis__first_block",
+                type=WHOLE_NUMBER,
+                metavar="NUMBER",
+                help="Number of the first new block.  [default: 1, or the next after an export of GoQuorum]",
+            ),
+            click.option(
                 "--engine-binary",
                 "binary",
                 type=click.Path(path_type=Path),
@@ -366,7 +375,11 @@ def spec_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def network_from_options(directory: NetworkDirectory, given: dict[str, Any]) -> OpenNetwork:
-    """Opens the network that the values of `spec_options` describe. Writes only the mnemonic and `genesis.state`."""
+    """Opens the network that the values of `spec_options` describe. Writes only the mnemonic, `genesis.state`, and
+    the keys that a member brings."""
+    from quorumkit.migration.first_state import default_fields, warnings_about
+    from quorumkit.model.directory import locked
+    from quorumkit.model.network import node_names
     from quorumkit.model.spec_warnings import cautions, ignored_fields
     from quorumkit.operations.alloc import alloc_in, check_export, copy_state, is_export
     from quorumkit.operations.developer_accounts import AccountOptions, add_developer_accounts
@@ -376,6 +389,7 @@ def network_from_options(directory: NetworkDirectory, given: dict[str, Any]) -> 
 
     if isinstance(directory, NodeDirectory):
         directory.read_spec()  # raises if there is no node, as no network is created here
+    own_keys = pop_own_keys(given)
     programs = {name: given.pop(name) for name in ("binary", "tm_binary")}
     accounts = AccountOptions(given.pop("accounts"), given.pop("balance"), _mnemonic(given.pop("mnemonic")))
     fields: dict[str, Any] = {"transaction_manager": {} if given.pop("private") else None}
@@ -384,6 +398,8 @@ def network_from_options(directory: NetworkDirectory, given: dict[str, Any]) -> 
     state = alloc if alloc and is_export(alloc) else None
     if state:
         fields |= {"genesis.alloc": None, "genesis.state_sha256": sha256_of(state)}
+        defaults = {} if directory.exists() else default_fields(state, is_member=fields["member.name"] is not None)
+        fields |= {name: value for name, value in defaults.items() if fields.get(name) is None}
     elif alloc:
         fields["genesis.alloc"] = alloc_in(alloc)
     spec = requested_spec(directory, fields, **programs)
@@ -400,7 +416,14 @@ def network_from_options(directory: NetworkDirectory, given: dict[str, Any]) -> 
     if state:
         with ProgressLine(quiet=not is_terminal(sys.stderr)) as progress:
             check_export(state, spec.engine_profile, progress)
-        copy_state(state, directory)
+        for warning in warnings_about(state, spec) if is_new else ():
+            warn(warning)
+    if own_keys:
+        own_keys.check_fit(spec)
+        own_keys.install(directory.node(node_names(spec)[0]))
+    if state:
+        with locked(directory):
+            copy_state(state, directory)
     return OpenNetwork(directory, add_developer_accounts(directory, spec, accounts), **programs)
 
 

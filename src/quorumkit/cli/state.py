@@ -5,12 +5,13 @@ from __future__ import annotations
 import asyncio
 import tempfile
 from collections.abc import Sequence
+from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
-from quorumkit.cli.migrate import parse_address
+from quorumkit.cli.migrate import parse_address, print_findings, time_choices, time_options
 from quorumkit.cli.options import WholeRange, directory_argument, json_option, refuse_unused
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, warn
 from quorumkit.errors import CorruptFileError, UsageError
@@ -19,6 +20,8 @@ from quorumkit.model.node_directory import directory_at
 from quorumkit.model.values import format_ether
 
 if TYPE_CHECKING:
+    from quorumkit.migration.report import Finding
+    from quorumkit.migration.times import TimeChoices
     from quorumkit.operations.state import AccountDifference, Form
 
 
@@ -177,11 +180,11 @@ def chain(directory: NetworkDirectory, *, to: Path, as_json: bool) -> None:
 )
 @click.option(
     "--tm",
-    type=click.Path(path_type=Path, exists=True, dir_okay=False),
-    metavar="SOCKET",
-    help="With --private: the socket of the node's transaction manager, which knows the parties.",
+    metavar="URL",
+    help="With --private: the socket or HTTP URL of the node's transaction manager, which knows the parties.",
 )
 @click.option("--contract", "contracts", multiple=True, metavar="ADDRESS", help="With --private: only this contract.")
+@time_options
 @json_option
 def state(
     directory: NetworkDirectory,
@@ -192,8 +195,10 @@ def state(
     form: Form,
     url: str | None,
     private: bool,
-    tm: Path | None,
+    tm: str | None,
     contracts: Sequence[str],
+    convert_times: Sequence[str],
+    keep_times: Sequence[str],
     as_json: bool,
 ) -> None:
     """Write balances, nonces, code and storage of all accounts to one file.
@@ -213,11 +218,21 @@ def state(
         raise UsageError("--tm and --contract: only with --private")
     if private and (url is None or form != "state"):
         raise UsageError("--private needs --url, and cannot be written --as alloc")
+    times = time_choices(convert_times, keep_times)
+    if times.decided and (private or url is None):
+        raise UsageError(
+            "--convert-times and --keep-times: only for the public state with --url",
+            hint="give the choices for private contracts to `quorumkit migrate`",
+        )
     if url is not None:
         refuse_unused("with --url, which names the node", "directory")
         if node:
             raise UsageError("--node: not with --url, which names the node")
-        asyncio.run(_export_url(url, to, height, form, private=private, tm=tm, contracts=contracts, as_json=as_json))
+        asyncio.run(
+            _export_url(
+                url, to, height, form, private=private, tm=tm, contracts=contracts, times=times, as_json=as_json
+            )
+        )
         return
     network = load_network(directory)
     name = network.node(node).name if node else None
@@ -239,27 +254,36 @@ async def _export_url(
     form: Form,
     *,
     private: bool,
-    tm: Path | None,
+    tm: str | None,
     contracts: Sequence[str],
+    times: TimeChoices,
     as_json: bool,
 ) -> None:
     """Exports from a GoQuorum node that has no network directory, and prints the result."""
     from quorumkit.migration.export import export_private, export_public
     from quorumkit.migration.old_node import connect, parse_endpoint
+    from quorumkit.migration.times import undecided_words
     from quorumkit.util.addresses import shown_urls
 
     endpoint, only = parse_endpoint(url), {parse_address(text) for text in contracts}
     name = shown_urls([endpoint])[endpoint] if isinstance(endpoint, str) else str(endpoint)
+    manager = parse_endpoint(tm, "tm.ipc") if tm else None
+    findings: list[Finding] = []
     with ProgressLine(quiet=as_json) as progress:
         async with connect(endpoint, name) as node:
             if private:
-                exported = await export_private(node, to, height, progress, manager=tm, only=only)
+                exported = await export_private(node, to, height, progress, manager=manager, only=only)
             else:
-                exported = await export_public(node, to, height, progress, form=form)
+                exported, findings = await export_public(node, to, height, progress, form=form, times=times)
             later = await node.transactions_after(exported.block)
     if as_json:
-        print_json({**exported.to_json(), "later_transactions": later})
+        print_json({**exported.to_json(), "later_transactions": later, "findings": [*map(asdict, findings)]})
         return
+    print_findings(findings)
+    if undecided := sum(bool(finding.slots) for finding in findings):
+        warn(f"no network can begin with this file yet, as {undecided_words(undecided)}")
+    if private and not tm and not contracts:
+        warn("without --tm the file has no parties, so `quorumkit migrate` needs --parties for your contracts")
     if later:
         warn(f"{later} transaction(s) after block {exported.block} are not in the file")
     print_done(

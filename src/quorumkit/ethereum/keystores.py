@@ -36,7 +36,7 @@ def find_keystore(folder: Path, selected: str | None, password: Path, *, hint: s
     accounts: dict[str, list[Path]] = {}
     broken: list[Path] = []
     keystores: dict[str, dict[str, Any]] = {}
-    for path in _files(folder):
+    for path in keystore_files(folder):
         if (found := _read(path)) is None:
             broken.append(path)
             continue
@@ -63,7 +63,7 @@ def find_keystore(folder: Path, selected: str | None, password: Path, *, hint: s
 
 def has_keystore(folder: Path) -> bool:
     """Whether a directory contains a valid keystore."""
-    return any(map(_read, _files(folder)))
+    return any(map(_read, keystore_files(folder)))
 
 
 def _read(path: Path) -> tuple[str, dict[str, Any]] | None:
@@ -77,7 +77,7 @@ def _read(path: Path) -> tuple[str, dict[str, Any]] | None:
     return (address, keystore) if is_complete else None
 
 
-def _files(folder: Path) -> list[Path]:
+def keystore_files(folder: Path) -> list[Path]:
     """The files that geth reads as keystores: no hidden files, editor backups or links (geth: file_cache.go)."""
     if not folder.is_dir():
         return []

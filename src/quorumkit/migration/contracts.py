@@ -2,17 +2,46 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass, fields
 from pathlib import Path
+from typing import Any
 
 import orjson
 
 from quorumkit.errors import CorruptFileError, UsageError
 from quorumkit.ethereum.hashing import EMPTY_ROOT, keccak256
+from quorumkit.migration.bytecode import analyse
+from quorumkit.model.genesis_state import first_line
 from quorumkit.model.tm_keys import TmKeyError, format_public_key, parse_public_key
 from quorumkit.operations.state import StateHeader, is_private, read_header, read_rows
 from quorumkit.util.reporting import Progress
+
+
+@dataclass(frozen=True)
+class Origin:
+    """The further fields in the first line of an export from GoQuorum."""
+
+    goquorum: bool = False
+    """Whether the state is meant to move, so that a new network takes its chain id and continues its numbers."""
+    private: bool = False
+    nanoseconds: bool = False
+    """Whether contracts got their time in nanoseconds, as with raft."""
+    undecided_times: int = 0
+    """Number of public contracts that may still have such times, and on which nobody has decided."""
+
+
+def origin_of(export: Path) -> Origin:
+    """Reads the origin of an export whose header was read before."""
+    header = json.loads(first_line(export))
+    return Origin(**{each.name: header[each.name] for each in fields(Origin) if each.name in header})
+
+
+def first_row(header: StateHeader, origin: Origin) -> bytes:
+    """Returns the first line of an export."""
+    further = {name: value for name, value in asdict(origin).items() if value}
+    return orjson.dumps(json.loads(header.line()) | further) + b"\n"
 
 
 @dataclass(frozen=True)
@@ -38,6 +67,9 @@ class Contract:
         with self.path.open("rb") as file:
             file.seek(self.offset)
             return bytes.fromhex(orjson.loads(file.readline())["code"][2:])
+
+    def opcodes(self) -> frozenset[int]:
+        return analyse(self.code()).opcodes
 
     def storage(self) -> Iterator[tuple[str | None, int]]:
         """Yields keys and values. A key is None if its preimage is missing."""
@@ -75,8 +107,8 @@ def each_contract(path: Path) -> Iterator[Contract]:
             offset += len(line)
 
 
-def read_private_export(path: Path, progress: Progress) -> tuple[StateHeader, dict[str, Contract]]:
-    """Checks a private export against its state root, and returns its block and contracts.
+def read_private_export(path: Path, progress: Progress) -> StateHeader:
+    """Checks a private export against its state root, and returns its block.
 
     Raises:
         CorruptFileError, NewerFormatError: the file is damaged, or not an export.
@@ -92,8 +124,14 @@ def read_private_export(path: Path, progress: Progress) -> tuple[StateHeader, di
         if ("key" if row.slot else "address") not in row.fields:
             raise CorruptFileError(f"{path}: an address or storage key is missing", hint="export the state again")
         if not row.slot:
+            _check_parties(row.fields.get("parties", ()), path)
             progress(f"checking {path}", int(row.account[2:4], 16) * 100 // 256, 100)
+    return header
+
+
+def _check_parties(keys: Any, path: Path) -> None:
     try:
-        return header, contracts_in(path)
+        for key in keys:
+            parse_public_key(key)
     except (TmKeyError, TypeError, AttributeError, ValueError):
         raise CorruptFileError(f"{path}: the parties of a contract are not TM public keys") from None

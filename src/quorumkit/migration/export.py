@@ -1,13 +1,13 @@
 """Exports the public or private state of a GoQuorum node that is known only by its URL.
 
-Both files have the format of `operations/state.py`. In a private export, the first line also has `"private": true`, its
-state root is that of the node's private state, and a contract's line has `parties` if they are known.
+Both files have the format of `operations/state.py`. The first line also has the fields of `Origin`. The state root of a
+private export is that of the node's private state, and a contract's line has `parties` if they are known.
 """
 
 from __future__ import annotations
 
 import hashlib
-import json
+import shutil
 import tempfile
 from collections.abc import AsyncIterator, Collection, Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -19,7 +19,11 @@ import orjson
 from quorumkit.errors import NodeError, RpcError, UsageError
 from quorumkit.ethereum.hashing import EMPTY_ROOT, TrieRoot, encode_account, keccak256, keccak256_hex, rlp_encode
 from quorumkit.ethereum.rpc import expecting
+from quorumkit.migration.contracts import Origin, each_contract, first_row
 from quorumkit.migration.old_node import Dump, OldNode
+from quorumkit.migration.parties import check_manager, find_parties
+from quorumkit.migration.report import Finding
+from quorumkit.migration.times import TimeChoices, convert_file, time_findings
 from quorumkit.operations.state import (
     MAX_LISTED,
     Exported,
@@ -29,7 +33,7 @@ from quorumkit.operations.state import (
     read_rows,
     write_alloc,
 )
-from quorumkit.util.files import new_file
+from quorumkit.util.files import file_exists_error, new_file
 from quorumkit.util.reporting import Progress
 
 _METHOD_NOT_FOUND = -32601
@@ -39,23 +43,36 @@ StorageRoots = dict[bytes, str]
 
 
 async def export_public(
-    node: OldNode, to: Path | None, height: int | None, progress: Progress, *, form: Form = "state"
-) -> Exported:
-    """Writes the public state after a block to a new file, and checks it against the block's state root.
+    node: OldNode, to: Path | None, height: int | None, progress: Progress, *, form: Form, times: TimeChoices
+) -> tuple[Exported, list[Finding]]:
+    """Writes the public state after a block to a new file, and checks it against the block's state root. Also returns
+    the findings about times in nanoseconds. Converted times give the file another root than the block's.
 
     Raises:
-        UsageError: the file exists.
+        UsageError: the file exists, or a choice is wrong.
         NodeError, RpcError: the node does not have the whole state.
     """
-    header = await _header(node, height)
+    header, origin = await _header(node, height)
     path = to or Path(f"chain{header.chain_id}-{header.block}.{'state' if form == 'state' else 'alloc.json'}")
+    times.check(origin, times.decided)
     accounts = node.public_accounts(header.block)
-    if form == "state":
-        return await _write(node, path, header, accounts, progress)
+    if form == "state" and not origin.nanoseconds:
+        return await _write(node, path, header, origin, accounts, progress), []
+    findings: list[Finding] = []
     with new_file(path) as file, tempfile.TemporaryDirectory(dir=path.parent, prefix=".export.") as folder:
-        exported = await _write(node, Path(folder) / "state", header, accounts, progress)
-        write_alloc(read_rows(Path(exported.file)), (), file)
-    return replace(exported, file=str(path.absolute()))
+        state = Path(folder) / "state"
+        exported = await _write(node, state, header, origin, accounts, progress)
+        if origin.nanoseconds:
+            times.check(origin, [contract.address for contract in each_contract(state)])
+            findings = time_findings(each_contract(state), times)
+            undecided = sum(bool(finding.slots) for finding in findings)
+            convert_file(state, times, origin=replace(origin, undecided_times=undecided))
+        if form == "state":
+            with state.open("rb") as source:
+                shutil.copyfileobj(source, file)
+        else:
+            write_alloc(read_rows(state), (), file)
+    return replace(exported, file=str(path.absolute())), findings
 
 
 async def export_private(
@@ -64,15 +81,24 @@ async def export_private(
     height: int | None,
     progress: Progress,
     *,
-    manager: Path | None,
+    manager: str | Path | None,
+    children: bool = True,
     only: Collection[str] = (),
     roots: StorageRoots | None = None,
 ) -> Exported:
     """Writes the node's private state after a block to a new file with mode 0600, and checks it against the node's
-    private state root. `manager` is the socket of the node's transaction manager. `only` selects contracts, which are
-    then checked against their storage roots. Raises like `export_public`."""
-    header = await _header(node, height)
-    parties = await node.recipients(manager, header.block, progress) if manager else {}
+    private state root. `manager` is the socket or URL of the node's transaction manager; for `children` see
+    `find_parties`. `only` selects contracts, which are then checked against their storage roots. Raises like
+    `export_public`."""
+    header, origin = await _header(node, height)
+    path = to or Path(f"chain{header.chain_id}-{header.block}.private.state")
+    if path.exists():
+        raise file_exists_error(path)
+    parties: Mapping[str, Sequence[str]] = {}
+    if manager:
+        await check_manager(manager)
+        codes = await node.private_codes(header.block)
+        parties = await find_parties(node, manager, header.block, codes, progress, children=children)
     if only:
         dumps = [each async for each in node.private_accounts(header.block) if each[0] in only and each[1].get("code")]
         if missing := {*only} - {address for address, _ in dumps}:
@@ -81,41 +107,48 @@ async def export_private(
     else:
         root = await node.rpc.call("debug_privateStateRoot", hex(header.block))
         accounts = node.private_accounts(header.block)
-    path = to or Path(f"chain{header.chain_id}-{header.block}.private.state")
-    return await _write(node, path, replace(header, state_root=root), accounts, progress, parties, roots)
+    header, origin = replace(header, state_root=root), replace(origin, private=True)
+    return await _write(node, path, header, origin, accounts, progress, parties, roots)
 
 
-async def _header(node: OldNode, height: int | None) -> StateHeader:
-    """Returns the block, after checking that the node is a GoQuorum with the debug API."""
+async def _header(node: OldNode, height: int | None) -> tuple[StateHeader, Origin]:
+    """Returns the block, after checking that the node is a GoQuorum with the debug API, and has that block's state."""
     header = await node.header(height)
     try:
         await node.rpc.call("debug_privateStateRoot", hex(header.block))
     except RpcError as error:
+        if "missing trie node" in error.message:
+            raise NodeError(
+                f"{node.name} no longer has the state of block {header.block}: it keeps only the last 128",
+                hint="stop the blocks first, by stopping more than a third of the validators, and export the last one; "
+                "or use a node with --gcmode archive",
+            ) from None
         if error.code != _METHOD_NOT_FOUND:
             raise
         raise NodeError(
             f"{node.name} does not serve GoQuorum's debug API",
             hint="give the path of the node's geth.ipc, or add `debug` to its --http.api",
         ) from None
-    return header
+    return header, Origin(goquorum=True, nanoseconds=await node.counts_nanoseconds(header.block))
 
 
 async def _write(
     node: OldNode,
     path: Path,
     header: StateHeader,
+    origin: Origin,
     accounts: AsyncIterator[tuple[str, Dump]],
     progress: Progress,
     parties: Mapping[str, Sequence[str]] | None = None,
     roots: StorageRoots | None = None,
 ) -> Exported:
-    """Writes a state, and checks it against its root. `parties` is None for public state."""
-    stage = f"reading the {'public' if parties is None else 'private'} state of {node.name}"
+    """Writes a state, and checks it against its root."""
+    stage = f"reading the {'private' if origin.private else 'public'} state of {node.name}"
     progress(stage)
     trie, count, slots = TrieRoot(), 0, 0
     incomplete: list[str] = []
     with new_file(path) as file, expecting(node.name):
-        file.write(orjson.dumps(json.loads(header.line()) | ({} if parties is None else {"private": True})) + b"\n")
+        file.write(first_row(header, origin))
         async for address, dump in accounts:
             account, rows = _account_row(address, dump), [*_slot_rows(dump)]
             if parties and address in parties:

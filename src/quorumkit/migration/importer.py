@@ -31,21 +31,52 @@ T = TypeVar("T")
 
 
 @dataclass(frozen=True)
+class Import:
+    """A proposal to import contracts. Parties are keys, and addresses are in lower case."""
+
+    address: str
+    contracts: tuple[str, ...]
+    parties: tuple[str, ...]
+    proposer: str
+    missing: tuple[str, ...]
+    """The parties that have not approved."""
+    state: str
+
+
+@dataclass(frozen=True)
 class Importer:
     """A node of the new network, connected by its socket."""
 
     name: str
     key: str
     rpc: Rpc
+    label: Callable[[str], str] = str
+    """Returns the name by which messages call a node."""
 
     async def present(self) -> dict[str, tuple[str, ...]]:
         """Returns the parties of the node's private contracts, by address."""
         contracts = await self._call("quorumkit_privateContracts")
         return {each["address"].lower(): tuple(each["parties"]) for each in contracts or ()}
 
-    async def imports(self) -> list[dict[str, Any]]:
+    async def members(self) -> dict[str, str]:
+        """Returns the names of the network's present members, by key."""
+        members = await self._call("quorumkit_privateMembers")
+        return {each["key"]: self.label(each["name"]) for each in members if each["member"]}
+
+    async def imports(self) -> list[Import]:
         """Returns the imports that this node votes on or voted on."""
-        return [change for change in await self._call("quorumkit_partyChanges") or () if not change["parties"]]
+        return [
+            Import(
+                change["address"].lower(),
+                tuple(address.lower() for address in change["contracts"]),
+                tuple(sorted(change["add"])),
+                change["proposer"],
+                tuple(change["missing"] or ()),
+                change["state"],
+            )
+            for change in await self._call("quorumkit_partyChanges") or ()
+            if not change["parties"]
+        ]
 
     async def stage(self, contracts: Sequence[Contract]) -> None:
         """Gives contracts to the node, and compares their storage roots with the old node's.
@@ -76,19 +107,31 @@ class Importer:
         request = {"contracts": [contract.address for contract in contracts], "import": True}
         proposal = await self._call("quorumkit_proposePartyChange", request)
         await self._confirm(proposal["transaction"])
-        return str(proposal["address"])
+        return str(proposal["address"]).lower()
 
     async def approve(self, change: str) -> None:
         """Approves an import. The node refuses with an RpcError if it has staged another state."""
-        if (await self._poll(lambda: self._change(change), "the proposal"))["state"] == "open":
-            await self._confirm(await self._call("quorumkit_votePartyChange", change, True))
+        if (await self._poll(lambda: self._change(change), "the proposal")).state == "open":
+            await self._vote(change, approves=True)
+
+    async def decline(self, change: str) -> None:
+        """Ends an open import."""
+        await self._vote(change, approves=False)
+
+    async def _vote(self, change: str, *, approves: bool) -> None:
+        try:
+            await self._confirm(await self._call("quorumkit_votePartyChange", change, approves))
+        except (RpcError, NodeError):
+            found = await self._change(change)
+            if found is None or found.state == "open":  # otherwise another party's vote has ended it first
+                raise
 
     async def wait_until_done(self, change: str) -> None:
         """Waits until the node has the contracts of an import that all parties approved."""
 
         async def outcome() -> str | None:
             found = await self._change(change)
-            return found["state"] if found and found["state"] not in ("open", "approved") else None
+            return found.state if found and found.state not in ("open", "approved") else None
 
         if (state := await self._poll(outcome, "the import")) != "done":
             raise NodeError(f"{self.name}: the import {change} is {state}", hint="run the same command again")
@@ -97,8 +140,8 @@ class Importer:
         """Deletes the staged state."""
         await self._call("quorumkit_discardImport")
 
-    async def _change(self, address: str) -> dict[str, Any] | None:
-        return next((each for each in await self.imports() if each["address"].lower() == address.lower()), None)
+    async def _change(self, address: str) -> Import | None:
+        return next((each for each in await self.imports() if each.address == address), None)
 
     async def _confirm(self, transaction: str | None) -> None:
         if transaction is not None:
@@ -131,13 +174,15 @@ class Importer:
             await asyncio.sleep(_POLL_INTERVAL)
 
 
-def batches(contracts: Iterable[Contract]) -> Iterator[list[Contract]]:
-    """Splits contracts into changes: each has contracts with the same parties, and a limited size."""
+def batches(contracts: Iterable[Contract], most: int | None = None) -> Iterator[list[Contract]]:
+    """Splits contracts into changes: each has contracts with the same parties, and a limited size. `most` lowers
+    the number of contracts in a change."""
+    most = most or MAX_CONTRACTS
     batch: list[Contract] = []
     slots = 0
     for contract in sorted(contracts, key=lambda contract: (contract.parties, contract.address)):
         count = sum(1 for _ in contract.storage())
-        if batch and (batch[0].parties != contract.parties or slots + count > MAX_SLOTS or len(batch) == MAX_CONTRACTS):
+        if batch and (batch[0].parties != contract.parties or slots + count > MAX_SLOTS or len(batch) == most):
             yield batch
             batch, slots = [], 0
         batch.append(contract)

@@ -10,22 +10,32 @@ import asyncio
 import contextlib
 import os
 import tempfile
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
+from itertools import chain
 from pathlib import Path
 
 from quorumkit.engines.transaction_managers import TM_SOCKET
 from quorumkit.errors import CorruptFileError, NodeError, UsageError
 from quorumkit.migration import old_node
-from quorumkit.migration.contracts import Contract, contracts_in, each_contract
+from quorumkit.migration.contracts import Contract, Origin, contracts_in, each_contract
 from quorumkit.migration.export import StorageRoots, export_private
-from quorumkit.migration.findings import find_changes, preimage_findings
+from quorumkit.migration.findings import block_number_findings, find_changes, preimage_findings
 from quorumkit.migration.importer import Importer, batches
-from quorumkit.migration.new_network import check_first_block, check_keys, check_preimages, copy_keys, new_spec
-from quorumkit.migration.plan import plan_contracts
+from quorumkit.migration.new_network import (
+    check_first_block,
+    check_keys,
+    check_preimages,
+    copy_keys,
+    filler_cost,
+    new_spec,
+)
+from quorumkit.migration.plan import Plan, plan_contracts
 from quorumkit.migration.report import Finding, Report
+from quorumkit.migration.times import TimeChoices, convert_file, time_findings
 from quorumkit.model.directory import NetworkDirectory, locked
 from quorumkit.model.network import Node
+from quorumkit.model.spec import NetworkSpec
 from quorumkit.operations.alloc import copy_state
 from quorumkit.operations.create import write_spec
 from quorumkit.operations.state import MissingPreimagesError, StateHeader, export_state, read_header
@@ -38,6 +48,7 @@ from quorumkit.util.reporting import Progress
 _RECORD = "migration.json"
 _EXPORTS = "migration"
 _ROWS_PER_SECOND = 2000  # accounts and slots that a slow machine writes to a new chain
+_SLOW_MACHINE = 4  # how many times the estimate a busy machine needs for the filler blocks
 
 
 @dataclass(frozen=True)
@@ -53,6 +64,9 @@ class Options:
     drop_later: bool = False
     """Whether transactions after the block may be lost."""
     dry_run: bool = False
+    first_block: int | None = None
+    """Number of the new chain's first block, if it is not to follow the old chain's."""
+    times: TimeChoices = field(default_factory=TimeChoices)
 
 
 @dataclass(frozen=True)
@@ -64,6 +78,8 @@ class _Record:
     leave: Collection[str]
     is_complete: bool = False
     """Whether a run with these choices has reached its end."""
+    times: TimeChoices | None = None
+    """None in the records of earlier releases, which moved all times as they were."""
 
     def write(self, new: NetworkDirectory) -> None:
         write_atomic(new.state / _RECORD, to_json(asdict(self)))
@@ -117,16 +133,27 @@ def migrate_network(old: OpenNetwork, new: NetworkDirectory, options: Options, p
         report = Report(header.block, header.block_hash, options.dry_run, header.state_root)
         if missing.problems:  # without all of the state, the parties and versions of contracts would be a guess
             return replace(report, findings=missing.findings, problems=missing.problems)
+        times = _time_choices(earlier, options.times, new)
+        origin = Origin(nanoseconds=asyncio.run(_counts_nanoseconds(old, exported.node, header.block)))
+        if times and times.decided:
+            _convert_times([public, *exports.values()], times, origin)
         keys = {node.name: node.identity.tm_key for node in old.plan.nodes if node.identity.tm_key}
-        plan = plan_contracts(exports, keys, use, leave)
+        plan = plan_contracts({name: contracts_in(path) for name, path in exports.items()}, keys, use, leave)
 
         progress("checking the contracts")
-        spec = new.read_spec() if earlier else new_spec(old.spec, new, exported)
+        first_block = options.first_block or header.block + 1
+        spec = new.read_spec() if earlier else new_spec(old.spec, new, exported, first_block)
+        if options.first_block not in (None, spec.genesis.first_block):
+            raise UsageError(f"{new.path} begins with block {spec.genesis.first_block}", hint=_start_over(new))
         witness = old.node(exported.node)
         report.accounts, report.slots, report.contracts = exported.accounts, exported.slots, plan.results
-        report.findings = find_changes(each_contract(public), plan.moving) + plan.findings
+        report.first_block = spec.genesis.first_block
+        report.filler_bytes, report.filler_seconds = filler_cost(report.first_block)
+        report.findings = _findings(
+            public, plan, header.block, report.first_block, times if origin.nanoseconds else None
+        )
         asyncio.run(_check_later_transactions(old, witness, report, options))
-        complete = _Record(header, use, sorted(leave), is_complete=True)
+        complete = _Record(header, use, sorted(leave), is_complete=True, times=times)
         report.already_moved = earlier == complete
         if report.already_moved:
             report.mark_moved()
@@ -135,23 +162,68 @@ def migrate_network(old: OpenNetwork, new: NetworkDirectory, options: Options, p
 
         progress("checking the new network" if earlier else "creating the new network")
         replace(complete, is_complete=report.already_moved).write(new)
-        write_spec(new, spec)
-        if spec.genesis.state_sha256:
-            copy_state(public, new)
-        with locked(new):
-            copy_keys(old, new, spec)
-        network = OpenNetwork(new, spec)
-        rows = (exported.accounts + exported.slots) * len(old.plan.nodes)
-        start_network(network, progress, timeout=startup_timeout(len(old.plan.nodes)) + rows / _ROWS_PER_SECOND)
-        progress("comparing the state root")
-        asyncio.run(check_first_block(network, public))
+        network = _start(old, new, spec, public, report, progress)
         if plan.moving:
-            imported = asyncio.run(_import(network, plan.moving.values(), progress))
-            report.already_moved &= imported == 0
+            report.already_moved &= asyncio.run(_import(network, plan.moving.values(), progress)) == 0
         complete.write(new)
     report.mark_moved()
     asyncio.run(_check_later_transactions(old, witness, report, options))
     return report
+
+
+def _findings(public: Path, plan: Plan, old_block: int, first_block: int, times: TimeChoices | None) -> list[Finding]:
+    """Returns all findings. `times` is None if the old network has no times in nanoseconds to decide on."""
+
+    def moving() -> Iterator[Contract]:
+        return chain(each_contract(public), plan.moving.values())
+
+    return [
+        *find_changes(each_contract(public), plan.moving),
+        *plan.findings,
+        *block_number_findings(moving(), old_block=old_block, first_block=first_block),
+        *(time_findings(moving(), times) if times else ()),
+    ]
+
+
+def _start(
+    old: OpenNetwork, new: NetworkDirectory, spec: NetworkSpec, public: Path, report: Report, progress: Progress
+) -> OpenNetwork:
+    """Creates what the new network lacks, starts it, and checks its public state."""
+    write_spec(new, spec)
+    with locked(new):
+        if spec.genesis.state_sha256:
+            copy_state(public, new)
+        copy_keys(old, new, spec)
+    network, nodes = OpenNetwork(new, spec), len(old.plan.nodes)
+    writing = (report.accounts + report.slots) / _ROWS_PER_SECOND + _SLOW_MACHINE * report.filler_seconds
+    start_network(network, progress, timeout=startup_timeout(nodes) + nodes * writing)
+    progress("comparing the state root")
+    asyncio.run(check_first_block(network, public))
+    return network
+
+
+def _start_over(new: NetworkDirectory) -> str:
+    return f"name a new directory, or remove it first: quorumkit destroy{new.as_argument}"
+
+
+def _time_choices(earlier: _Record | None, given: TimeChoices, new: NetworkDirectory) -> TimeChoices | None:
+    """Returns the decisions on times. A repeated run has those of the first, as the genesis follows from them."""
+    if earlier is None:
+        return given
+    if given.decided and given != earlier.times:
+        raise UsageError("an earlier run moved the contracts with other choices for their times", hint=_start_over(new))
+    return earlier.times
+
+
+async def _counts_nanoseconds(old: OpenNetwork, name: str, height: int) -> bool:
+    async with _connect(old, old.node(name)) as connection:
+        return await connection.counts_nanoseconds(height)
+
+
+def _convert_times(exports: Sequence[Path], times: TimeChoices, origin: Origin) -> None:
+    times.check(origin, [contract.address for path in exports for contract in each_contract(path)])
+    for path in exports:
+        convert_file(path, times)
 
 
 def _check_old(old: OpenNetwork, new: NetworkDirectory) -> None:
@@ -163,7 +235,7 @@ def _check_old(old: OpenNetwork, new: NetworkDirectory) -> None:
     if spec.identities != "generated":
         raise UsageError(
             f"{path} does not have its nodes' keys, as each node created its own",
-            hint="see `Each member moves its own node` in docs/how-to/leave-goquorum.md",
+            hint="each member exports its node with `quorumkit export state --url`: see docs/how-to/leave-goquorum.md",
         )
     if spec.nodes.denied:
         raise UsageError(
@@ -185,14 +257,15 @@ def _earlier_run(new: NetworkDirectory, height: int | None) -> _Record | None:
     try:
         fields = read_json(record, what="record of a migration")
         header, use, leave = StateHeader(**fields["header"]), dict(fields["use"]), list(fields["leave"])
+        times = TimeChoices(**fields["times"]) if fields.get("times") else None
     except (TypeError, KeyError, ValueError):
         raise CorruptFileError(f"{record}: not a record of a migration") from None
     if height not in (None, header.block):
         raise UsageError(
             f"{new.path} has the state after block {header.block}, not {height}",
-            hint=f"name a new directory, or remove it first: quorumkit destroy{new.as_argument}",
+            hint=_start_over(new),
         )
-    return _Record(header, use, leave, is_complete=fields.get("is_complete") is True)
+    return _Record(header, use, leave, is_complete=fields.get("is_complete") is True, times=times)
 
 
 def _with_earlier_choices(
@@ -203,7 +276,7 @@ def _with_earlier_choices(
     if moved := changed - {*earlier.leave}:
         raise UsageError(
             f"{min(moved)}: an earlier run moved it with another choice",
-            hint=f"name a new directory, or remove it first: quorumkit destroy{new.as_argument}",
+            hint=_start_over(new),
         )
     return {**earlier.use, **use}, {*earlier.leave} - {*use} | {*leave}
 
@@ -239,8 +312,8 @@ def _connect(old: OpenNetwork, node: Node) -> contextlib.AbstractAsyncContextMan
 
 async def _export_private(
     old: OpenNetwork, header: StateHeader, folder: Path, missing: _MissingPreimages, progress: Progress
-) -> dict[str, dict[str, Contract]]:
-    """Returns each node's private contracts. All nodes must run, as any of them may be a party."""
+) -> dict[str, Path]:
+    """Exports each node's private contracts. All nodes must run, as any of them may be a party."""
     if old.spec.transaction_manager is None:
         return {}
     if stopped := [status.name for status in await old.status() if not status.started]:
@@ -257,8 +330,10 @@ async def _export_private(
                 raise NodeError(f"{node.name} has another block {header.block} than the others", hint="quorumkit check")
             with missing.note(private=True):
                 manager = old.directory.node(node.name) / TM_SOCKET
-                await export_private(connection, path, header.block, progress, manager=manager, roots=roots)
-                exports[node.name] = contracts_in(path)
+                await export_private(
+                    connection, path, header.block, progress, manager=manager, children=False, roots=roots
+                )
+                exports[node.name] = path
     return exports
 
 
@@ -282,8 +357,8 @@ async def _import(network: OpenNetwork, contracts: Collection[Contract], progres
         present: set[str] = set()
         for importer in nodes.values():
             for change in await importer.imports():
-                if change["state"] == "approved":  # a killed run left it
-                    await importer.wait_until_done(change["address"])
+                if change.state == "approved":  # a killed run left it
+                    await importer.wait_until_done(change.address)
             present.update(await importer.present())
         missing = [contract for contract in contracts if contract.address not in present]
         done = len(contracts) - len(missing)

@@ -40,6 +40,15 @@ MAX_IN_SPEC = 10_000
 
 _DIGEST = itemgetter(0)
 
+# Measured with a million filler blocks; see benchmarks/README.md.
+_FILLER_BYTES = 380
+_FILLERS_PER_SECOND = 50_000
+
+
+def filler_cost(first_block: int) -> tuple[int, int]:
+    """Estimates the bytes and the seconds that a node needs for the filler blocks before that block."""
+    return (first_block - 1) * _FILLER_BYTES, (first_block - 1) // _FILLERS_PER_SECOND
+
 
 def check_preimages(state: Path, node: str) -> None:
     """Raises MissingPreimagesError if a checked export lacks an address or a storage key."""
@@ -67,7 +76,7 @@ def _read_alloc(state: Path) -> dict[str, dict[str, Any]]:
     return alloc
 
 
-def new_spec(old: NetworkSpec, directory: NetworkDirectory, public: Exported) -> NetworkSpec:
+def new_spec(old: NetworkSpec, directory: NetworkDirectory, public: Exported, first_block: int) -> NetworkSpec:
     """Returns the spec of the new network. No account gets ether that it did not have.
 
     Raises:
@@ -92,6 +101,7 @@ def new_spec(old: NetworkSpec, directory: NetworkDirectory, public: Exported) ->
             "rpc": {"developer": old.serves_developer},
             "genesis": {
                 "node_balance": 0,
+                "first_block": first_block,
                 "accounts": developers.model_dump() if developers else None,
                 "alloc": dict.fromkeys(sorted(emptied), 0) | (_read_alloc(state) if is_small else {}),
                 "state_sha256": None if is_small else sha256_of(state),

@@ -1,4 +1,4 @@
-"""Reads blocks and accounts from a GoQuorum node, and parties from its transaction manager."""
+"""Reads blocks and accounts from a GoQuorum node."""
 
 from __future__ import annotations
 
@@ -11,15 +11,12 @@ from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
-from urllib.parse import quote
 
 from quorumkit.errors import NodeError, RpcError, UsageError
 from quorumkit.ethereum.hashing import EMPTY_ROOT, keccak256
 from quorumkit.ethereum.rpc import HttpRpc, IpcRpc, Rpc, expecting, parse_answer, quantity, result_of
-from quorumkit.model.tm_keys import TmKeyError, format_public_key, parse_public_key
 from quorumkit.operations.state import StateHeader
-from quorumkit.util.reporting import Progress
-from quorumkit.util.unix_sockets import short_socket_path, unix_http_get
+from quorumkit.util.unix_sockets import short_socket_path
 
 Dump = Mapping[str, Any]
 """An account in the format of GoQuorum's debug API (core/state/dump.go, DumpAccount)."""
@@ -28,7 +25,7 @@ _TIMEOUT = 600.0  # seconds; the node collects its whole private state before it
 _CONCURRENT_BLOCKS = 50
 _PAGE_SIZE = 256  # accounts
 _CHUNK_SIZE = 2**18  # bytes
-_PRIVATE_V = ("0x25", "0x26")
+_LATEST_SECOND = 10**12  # a later time of a block is in nanoseconds
 _ACCOUNT = re.compile(rb'"(0x[0-9a-fA-F]{40})":\{')
 _OVERLAP = 64  # bytes; more than a match of _ACCOUNT
 
@@ -55,10 +52,15 @@ class OldNode:
         with expecting(f"{self.name}: eth_getBlockByNumber"):
             return StateHeader(chain_id, int(block["number"], 16), block["hash"], block["stateRoot"])
 
+    async def counts_nanoseconds(self, height: int) -> bool:
+        """Returns whether the time of a block is in nanoseconds, as with raft."""
+        block = await self.rpc.call("eth_getBlockByNumber", hex(height), False)
+        return int(block.get("timestamp", "0x0"), 16) > _LATEST_SECOND
+
     async def transactions_after(self, height: int) -> int:
         """Counts the transactions in later blocks."""
         head = (await self.header(None)).block
-        return sum([len(block["transactions"]) async for block in self._blocks(height + 1, head, full=False)])
+        return sum([len(block["transactions"]) async for block in self.blocks(height + 1, head, full=False)])
 
     async def public_accounts(self, height: int) -> AsyncIterator[tuple[str, Dump]]:
         """Yields the public accounts with their addresses, sorted by the hash of the address."""
@@ -78,21 +80,17 @@ class OldNode:
         for address in sorted(await self._private_addresses(height), key=_hash):
             yield address, await self.rpc.call("debug_dumpAddress", address, hex(height), timeout=_TIMEOUT)
 
-    async def recipients(self, manager: Path, height: int, progress: Progress) -> dict[str, list[str]]:
-        """Returns the sender's and recipients' keys for each private contract that this node deployed. The managers of
-        other nodes may not know them."""
-        found = {}
-        async for block in self._blocks(1, height, full=True):
-            progress(f"reading the blocks of {self.name}", int(block["number"], 16), height)
-            for transaction in block["transactions"]:
-                if transaction["to"] is None and transaction["v"] in _PRIVATE_V:
-                    keys = await _participants(manager, bytes.fromhex(transaction["input"][2:]))
-                    if keys:
-                        receipt = await self.rpc.call("eth_getTransactionReceipt", transaction["hash"])
-                        found[receipt["contractAddress"].lower()] = keys
-        return found
+    async def private_codes(self, height: int) -> dict[str, bytes]:
+        """Returns the code of the private contracts, by address."""
+        shared: dict[str, bytes] = {}  # most children of a factory have the same code
+        codes = {}
+        for address in await self._private_addresses(height):
+            if (code := await self.rpc.call("eth_getCode", address, hex(height))) != "0x":
+                codes[address] = shared.setdefault(code, bytes.fromhex(code[2:]))
+        return codes
 
-    async def _blocks(self, first: int, last: int, *, full: bool) -> AsyncIterator[Mapping[str, Any]]:
+    async def blocks(self, first: int, last: int, *, full: bool) -> AsyncIterator[Mapping[str, Any]]:
+        """Yields blocks in order, with whole transactions if `full`."""
         for start in range(first, last + 1, _CONCURRENT_BLOCKS):
             numbers = range(start, min(start + _CONCURRENT_BLOCKS, last + 1))
             for block in await asyncio.gather(*(self.rpc.call("eth_getBlockByNumber", hex(n), full) for n in numbers)):
@@ -134,13 +132,13 @@ async def connect(endpoint: str | Path, name: str) -> AsyncIterator[OldNode]:
         yield OldNode(name, endpoint, rpc)
 
 
-def parse_endpoint(text: str) -> str | Path:
+def parse_endpoint(text: str, socket: str = "geth.ipc") -> str | Path:
     """Parses an HTTP URL or the path of a unix socket."""
     text = text.strip()
     if text.lower().startswith(("http://", "https://")):
         return text
     if not Path(text).is_socket():
-        raise UsageError(f"{text}: neither an HTTP URL nor a socket", hint="give http://HOST:PORT, or geth.ipc")
+        raise UsageError(f"{text}: neither an HTTP URL nor a socket", hint=f"give http://HOST:PORT, or {socket}")
     return Path(text)
 
 
@@ -167,20 +165,6 @@ async def _stream(endpoint: str | Path, request: bytes) -> AsyncIterator[bytes]:
                 yield chunk
     except aiohttp.ClientError as error:
         raise ConnectionError(type(error).__name__) from None
-
-
-async def _participants(manager: Path, payload_hash: bytes) -> list[str]:
-    """Returns the keys of a payload's sender and recipients; empty if this manager did not send the payload."""
-    path = "/transaction/" + quote(base64.b64encode(payload_hash), safe="")
-    status, body = await unix_http_get(manager, f"{path}/isSender")
-    if status == 404 or (status, body.strip()) == (200, b"false"):
-        return []
-    if status == 200:
-        status, body = await unix_http_get(manager, f"{path}/participants")
-    with contextlib.suppress(TmKeyError, UnicodeDecodeError):
-        if status == 200:
-            return sorted({format_public_key(parse_public_key(key)) for key in body.decode().split(",")})
-    raise RpcError(f"{manager}: the transaction manager did not name the parties of a payload (HTTP status {status})")
 
 
 def _hash(address: str) -> bytes:

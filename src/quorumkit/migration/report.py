@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Literal
 
-Status = Literal["ready", "moved", "waiting", "differs", "left"]
+Status = Literal["ready", "moved", "waiting", "differs", "undecided", "left"]
 
 
 @dataclass(frozen=True)
@@ -14,7 +14,8 @@ class ContractResult:
 
     address: str
     status: Status
-    """`ready`: would move. `waiting`: needs another member's import. `left`: left behind on request."""
+    """`ready`: would move. `waiting`: needs another member's import. `undecided`: may have times in nanoseconds.
+    `left`: left behind on request."""
     parties: tuple[str, ...]
     """Node names, or keys where the names are unknown."""
     storage_root: str | None = None
@@ -29,8 +30,12 @@ class Finding:
 
     address: str
     """With the kind `preimage`, it may be the hash of the address, or empty if that is unknown too."""
-    kind: Literal["size", "selfdestruct", "other_parties", "permissions", "former_party", "preimage"]
+    kind: Literal[
+        "size", "selfdestruct", "other_parties", "permissions", "former_party", "preimage", "block_number", "time"
+    ]
     message: str
+    slots: tuple[str, ...] = ()
+    """With the kind `time`: the places that look like times in nanoseconds, and on which nobody has decided."""
 
 
 @dataclass
@@ -48,6 +53,14 @@ class Report:
     """Number of transactions after the block, which do not move."""
     already_moved: bool = False
     """Whether an earlier run completed the migration of this network directory, so that nothing is left to move."""
+    first_block: int | None = None
+    """Number of the new chain's first block; None if only private contracts are imported."""
+    filler_bytes: int = 0
+    """Estimated disk space of the filler blocks before it, on each node."""
+    filler_seconds: int = 0
+    """Estimated time in which a node writes them."""
+    names: dict[str, str] = field(default_factory=dict)
+    """Names of the members by key, if the parties of the contracts are keys."""
     contracts: list[ContractResult] = field(default_factory=list)
     findings: list[Finding] = field(default_factory=list)
     problems: list[str] = field(default_factory=list)
@@ -55,7 +68,13 @@ class Report:
 
     @property
     def ok(self) -> bool:
-        return not self.problems and not any(each.status in ("waiting", "differs") for each in self.contracts)
+        is_settled = all(each.status in ("ready", "moved", "left") for each in self.contracts)
+        return is_settled and not self.problems and not self.undecided_times
+
+    @property
+    def undecided_times(self) -> int:
+        """Number of contracts that may have times in nanoseconds."""
+        return sum(bool(finding.slots) for finding in self.findings)
 
     def mark_moved(self) -> None:
         """Gives all contracts that were ready the status `moved`."""

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import re
 import secrets
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
@@ -16,7 +17,14 @@ from pydantic import Field
 
 from quorumkit.errors import CorruptFileError, NodeError
 from quorumkit.ethereum.hashing import address_of, checksum_address
-from quorumkit.ethereum.keystores import decrypt_key, encrypt_key, find_account, find_keystore, has_keystore
+from quorumkit.ethereum.keystores import (
+    decrypt_key,
+    encrypt_key,
+    find_account,
+    find_keystore,
+    has_keystore,
+    keystore_files,
+)
 from quorumkit.util.files import SECRET_MODE, private_directory, write_atomic, write_new
 
 if TYPE_CHECKING:
@@ -66,6 +74,36 @@ def complete_secrets(directory: Path, *, transaction_manager: bool, further: Ext
         add_tm_key(private_directory(directory))
     _write_files(directory, files, write_atomic)
     return load_identity(directory, further)
+
+
+def write_own_keys(directory: Path, accounts: Sequence[bytes], tm_key: KeyPair | None) -> None:
+    """Writes keys that a new node is to keep (see `complete_secrets`). The first account becomes the node's own, as
+    the name of its keystore is the first."""
+    password, files = generate_secrets().password, _tm_key_files(tm_key) if tm_key else {}
+    for number, key in enumerate(accounts):
+        address = account_of(key).removeprefix("0x")
+        keystore = encrypt_key(key, password, address=address)
+        files[KEYSTORE / f"{number:04}--{address}"] = json.dumps(keystore).encode()
+    if accounts:  # last, so that an interrupted call writes the keystores again
+        files[PASSWORD] = password.encode() + b"\n"
+    if files:
+        _write_files(private_directory(directory), files, write_atomic)
+
+
+def account_of(key: bytes) -> str:
+    """Returns the address of a private key, in lower case. Raises ValueError."""
+    import coincurve
+
+    return f"0x{address_of(coincurve.PrivateKey(key).public_key.format(compressed=False)[1:]).hex()}"
+
+
+def load_account_keys(directory: Path) -> list[bytes]:
+    """Decrypts all keystores of a node that its password opens: its own account, and those that its member brought."""
+    password, keys = (directory / PASSWORD).read_bytes().strip(), []
+    for path in keystore_files(directory / KEYSTORE):
+        with contextlib.suppress(ValueError, OSError, RecursionError):
+            keys.append(decrypt_key(json.loads(path.read_bytes()), password))
+    return keys
 
 
 def _given_password(directory: Path) -> str | None:
@@ -170,20 +208,18 @@ def load_account_key(directory: Path, account: str) -> bytes:
         CorruptFileError: the keystore or its password is missing or unreadable.
         NodeError: the password is wrong, or the keystore contains another account's key.
     """
-    import coincurve
-
     password = directory / PASSWORD
     _read_address(directory, account)
     _, keystore = find_keystore(directory / KEYSTORE, account, password, hint=_RESTORE)
     try:
         key = decrypt_key(keystore, password.read_bytes().strip())
-        point = coincurve.PrivateKey(key).public_key.format(compressed=False)
+        found = account_of(key)
     except (ValueError, OSError) as error:
         raise NodeError(
             f"{directory / KEYSTORE}: cannot decrypt the keystore of {account}: {error}",
             hint="restore the node's `password` file from a backup",
         ) from None
-    if f"0x{address_of(point[1:]).hex()}" != account.lower():
+    if found != account.lower():
         raise NodeError(f"{directory / KEYSTORE}: does not contain the key of {account}", hint=_RESTORE)
     return key
 

@@ -503,8 +503,6 @@ def _alloc_problem(spec: NetworkSpec, profile: EngineProfile) -> str | None:
     """Finds an account of `genesis.alloc` whose address another setting or the client already uses. An account with
     only a balance conflicts only with a predeploy."""
     genesis = spec.genesis
-    if genesis.state_sha256 and spec.runtime == "kubernetes":
-        return "genesis.state_sha256: not with runtime kubernetes, as the chart cannot hold the file genesis.state"
     well_known = {predeploys()[name].address.lower(): f"{name} of genesis.predeploys" for name in genesis.predeploys}
     developers = genesis.accounts.addresses if genesis.accounts else ()
     for account, entry in genesis.alloc.items():

@@ -521,8 +521,7 @@ class GenesisSpec(Part):
     balances may also be written as `1000 ether`, `20 gwei`, `1e21` or `0x3635c9adc5dea00000`."""
     state_sha256: str | None = Field(default=None, pattern=r"^[0-9a-f]{64}$")
     """SHA-256 digest of the file `genesis.state` in the network directory: an exported state of any size, whose
-    accounts replace those of the other fields. `--alloc` and `quorumkit migrate` set it. Only with bft, and not on
-    Kubernetes."""
+    accounts replace those of the other fields. `--alloc` and `quorumkit migrate` set it. Only with bft."""
     first_block: Annotated[WholeNumber, Field(ge=1, le=MAX_FIRST_BLOCK)] = 1
     """Number of the first block that the validators make. A network that replaces another one continues its numbers, so
     that contracts do not see them run backwards. Each node writes the blocks before it as empty filler blocks, which

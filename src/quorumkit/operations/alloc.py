@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from quorumkit.errors import CorruptFileError, SpecError
-from quorumkit.model.directory import NetworkDirectory, locked
+from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.engine import EngineProfile
 from quorumkit.model.genesis_state import DIGEST_FIELD, STATE_NAME, accounts_in, first_line
 from quorumkit.model.spec_file import parse_alloc
@@ -117,15 +117,15 @@ def check_built_in(state: Path, profile: EngineProfile) -> None:
 
 
 def copy_state(state: Path, directory: NetworkDirectory) -> None:
-    """Copies a checked export to the network's `genesis.state`, unless it is there already."""
+    """Copies a checked export to the network's `genesis.state`, unless it is there already. Needs the directory's
+    lock."""
     target = directory.genesis_state
-    with locked(directory):
-        if target.exists() and filecmp.cmp(state, target, shallow=False):
-            return
-        target.unlink(missing_ok=True)
-        with state.open("rb") as source, new_file(target) as file:
-            os.fchmod(file.fileno(), PUBLIC_MODE)  # containers read it as another user
-            shutil.copyfileobj(source, file)
+    if target.exists() and filecmp.cmp(state, target, shallow=False):
+        return
+    target.unlink(missing_ok=True)
+    with state.open("rb") as source, new_file(target) as file:
+        os.fchmod(file.fileno(), PUBLIC_MODE)  # containers read it as another user
+        shutil.copyfileobj(source, file)
 
 
 def _accounts(value: Any) -> Any:

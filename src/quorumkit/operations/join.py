@@ -6,7 +6,7 @@ import asyncio
 import shutil
 import time
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
@@ -16,14 +16,17 @@ from quorumkit.bootstrap.settings import ExchangeSettings, Names, member_spec, s
 from quorumkit.bootstrap.store import ExchangeStore, Joined
 from quorumkit.errors import UsageError
 from quorumkit.model.directory import NetworkDirectory, ensure_spec, locked
+from quorumkit.model.genesis_state import STATE_NAME
 from quorumkit.model.network import node_names
 from quorumkit.model.node_keys import NODEKEY, load_identity
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import changed_spec, load_spec
 from quorumkit.model.spec_input import expand
+from quorumkit.operations.alloc import copy_state
 from quorumkit.operations.bootstrap import write_start_files
 from quorumkit.operations.chain_copies import check_copy, copy_chain, has_had_chain
+from quorumkit.operations.own_keys import OwnKeys
 from quorumkit.operations.requested_spec import check_request, with_binary
 from quorumkit.operations.up import start_network
 from quorumkit.platforms.identities import JOIN_SECRET
@@ -31,7 +34,7 @@ from quorumkit.platforms.member_ports import member_ports
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.platforms.ports import claimed_ports
 from quorumkit.util.addresses import Endpoint
-from quorumkit.util.files import SECRET_MODE, private_directory, write_atomic
+from quorumkit.util.files import SECRET_MODE, private_directory, sha256_of, write_atomic
 from quorumkit.util.reporting import Progress
 
 _NEWCOMER = "joining"
@@ -51,6 +54,10 @@ class OwnSettings:
     binary: Path | None = None
     chain: Path | None = None
     """A copy of the public chain to start from."""
+    state: Path | None = None
+    """The member's copy of the exported state that the network began with."""
+    keys: OwnKeys = field(default_factory=OwnKeys)
+    """Keys that the member brings from another network."""
 
 
 @dataclass(frozen=True)
@@ -111,15 +118,27 @@ def _enter(directory: NetworkDirectory, invitation: Invitation, own: OwnSettings
             raise _in_use(directory)
         check_request(spec, own.fields, directory)
         if _is_of_network(directory, directory.node(node_names(spec)[0]), invitation):
+            own.keys.install(directory.node(node_names(spec)[0]))
+            _bring_state(directory, spec, own.state)
             return spec
-        own = OwnSettings({}, directory.spec)
+        own = replace(own, fields={}, file=directory.spec, binary=None)
     store = ExchangeStore(newcomer)
     joined = store.read_joined()
+
+    def check(offer: Joined) -> ExchangeSettings:
+        """Refuses what does not fit the network, while the invitation is still unused."""
+        spec = _spec(offer, own)
+        if own.keys:
+            own.keys.check_fit(spec)
+        _bring_state(directory, spec, own.state)
+        return _settings(spec, newcomer)
+
     if joined is None:
         _check_host(own.fields.get("member.host"), invitation)
         progress(f"asking {invitation.endpoint}")
         private_directory(directory.nodes)
-        joined = asyncio.run(redeem(invitation, newcomer, lambda offer: _settings(_spec(offer, own), newcomer)))
+        own.keys.install(newcomer)
+        joined = asyncio.run(redeem(invitation, newcomer, check))
     elif joined.name != invitation.name or not _is_of_network(directory, newcomer, invitation):
         raise _in_use(directory)
     spec = _spec(joined, own)
@@ -130,6 +149,27 @@ def _enter(directory: NetworkDirectory, invitation: Invitation, own: OwnSettings
         node.rename(private_directory(directory.removed) / f"{node.name}.{int(time.time())}")
     newcomer.rename(node)
     return spec
+
+
+def _bring_state(directory: NetworkDirectory, spec: NetworkSpec, given: Path | None) -> None:
+    """Gives the directory the exported state that the network began with, which is too large for an invitation.
+
+    Raises:
+        UsageError: the member has no such file, or another one.
+    """
+    digest, state = spec.genesis.state_sha256, given or directory.genesis_state
+    if digest is None and given:
+        raise UsageError("--alloc: the network did not begin with an exported state", hint="leave the option out")
+    if digest is None:
+        return
+    if not state.is_file() or sha256_of(state) != digest:
+        raise UsageError(
+            f"the network began with an exported state, and {given} differs from it"
+            if given
+            else "the network began with an exported state: give it with --alloc FILE",
+            hint=f"export the same block with the same choices, or ask a member for its {STATE_NAME}",
+        )
+    copy_state(state, directory)
 
 
 def _is_of_network(directory: NetworkDirectory, node: Path, invitation: Invitation) -> bool:

@@ -9,6 +9,7 @@ import asyncio
 import contextlib
 import hashlib
 import os
+import shutil
 import stat
 import subprocess
 import tempfile
@@ -41,6 +42,12 @@ with tarfile.open(fileobj=sys.stdout.buffer, mode="w|", bufsize=1 << 20, format=
             tar.add(name, recursive=False)
 """
 _DIGEST = 'if [ -e "$0" ]; then busybox sha256sum "$0"; fi'
+_GIVE = f"""
+set -e; cd /node
+busybox cat >"$0{PARTIAL}"
+echo "$1  $0{PARTIAL}" | busybox sha256sum -c >/dev/null
+busybox sync; busybox mv "$0{PARTIAL}" "$0"
+"""
 # A directory without a nodekey holds no node, so the nodekey gets its final name last.
 _WRITE = f"""
 set -e; umask 077; cd /node
@@ -93,6 +100,22 @@ async def copy_to_storage(inside: Inside, directory: Path, *, name: str, volume:
         return
     with _running(inside(["sh", "-c", _WRITE, str(NODEKEY)]), name) as process:
         await asyncio.to_thread(_send, process, directory)
+
+
+async def give_file(inside: Inside, file: Path, digest: str, *, name: str) -> None:
+    """Copies a file with that SHA-256 digest to the top of a node's volume, unless the volume has it.
+
+    Raises:
+        NodeError: the volume cannot be written, or the file has another digest.
+    """
+    with _running(inside(["sh", "-c", _DIGEST, f"/node/{file.name}"]), name) as process:
+        _send_all(process, b"")
+        if (await asyncio.to_thread(_output(process).read)).decode().startswith(digest):
+            return
+    with file.open("rb") as source, _running(inside(["sh", "-c", _GIVE, file.name, digest]), name) as process:
+        assert process.stdin is not None
+        with process.stdin as stream:
+            await asyncio.to_thread(shutil.copyfileobj, source, stream)
 
 
 def restored_nodes(directory: NetworkDirectory) -> list[str]:

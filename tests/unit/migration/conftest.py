@@ -7,7 +7,7 @@ import contextlib
 import pytest
 
 from quorumkit.cli.main import run
-from quorumkit.migration import importer
+from quorumkit.migration import agreement, importer
 from support.commands import Result
 from support.fake_migration import serving
 
@@ -15,6 +15,7 @@ from support.fake_migration import serving
 @pytest.fixture(autouse=True)
 def quick_polls(monkeypatch):
     monkeypatch.setattr(importer, "_POLL_INTERVAL", 0)
+    monkeypatch.setattr(agreement, "POLL_INTERVAL", 0.01)
 
 
 @pytest.fixture

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from quorumkit.errors import CorruptFileError, UsageError
-from quorumkit.migration.contracts import read_private_export
+from quorumkit.migration.contracts import contracts_in, read_private_export
 from quorumkit.util.reporting import silent
 from support.migration import EXPORTS
 
@@ -15,7 +15,7 @@ CONTRACTS = json.loads((EXPORTS / "contracts.json").read_text())
 
 
 def test_export_has_only_the_contracts_of_its_node():
-    _, contracts = read_private_export(EXPORTS / "node1.state", silent)
+    contracts = contracts_in(EXPORTS / "node1.state")
 
     assert contracts.keys() == {CONTRACTS["pair"], CONTRACTS["disputed"]}
     pair = contracts[CONTRACTS["pair"]]

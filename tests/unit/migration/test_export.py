@@ -5,11 +5,13 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+import eth_abi
 import pytest
 
 from quorumkit.errors import RpcError
+from quorumkit.ethereum.hashing import keccak256_hex
 from quorumkit.migration import old_node
-from quorumkit.migration.contracts import read_private_export
+from quorumkit.migration.contracts import contracts_in, read_private_export
 from quorumkit.util.reporting import silent
 from support.fake_migration import FakeGoQuorum, accounts_of
 from support.migration import EXPORTS
@@ -44,13 +46,13 @@ def test_private_export_equals_that_of_the_real_node(export, serve, node, monkey
 
     written, real = Path("chain1337-5.private.state"), EXPORTS / "node3.state"
     assert written.read_text().splitlines()[1:] == real.read_text().splitlines()[1:]
-    assert result.json["state_root"] == read_private_export(real, silent)[0].state_root
+    assert result.json["state_root"] == read_private_export(real, silent).state_root
     assert written.stat().st_mode & 0o777 == 0o600
 
 
 def test_selected_contract_is_exported_alone(export):
     assert export("--private", "--contract", CONTRACTS["child"], "--to", "one").code == 0
-    assert read_private_export(Path("one"), silent)[1].keys() == {CONTRACTS["child"]}
+    assert contracts_in(Path("one")).keys() == {CONTRACTS["child"]}
 
     refused = export("--private", "--contract", CONTRACTS["pair"])  # node3 has only an empty account there
     assert (refused.code, "is not a private contract" in refused.err) == (2, True)
@@ -92,17 +94,17 @@ def test_node_without_the_debug_api_is_reported(export, node):
 @pytest.mark.parametrize("method", ["debug_privateStateRoot", "debug_dumpBlock"])
 def test_error_of_the_node_is_not_taken_for_an_empty_state(export, node, method):
     def fail(*_):
-        raise RpcError("missing trie node")
+        raise RpcError("database closed")
 
     setattr(node, method, fail)
     result = export("--private")
 
-    assert (result.code, "missing trie node" in result.err) == (1, True)
+    assert (result.code, "database closed" in result.err) == (1, True)
 
 
 @pytest.mark.parametrize("answer", [(500, ""), (200, "no key")])
 def test_failure_of_the_manager_is_not_taken_for_unknown_parties(export, node, answer):
-    node.manager = lambda _: answer
+    node.manager = lambda path: (200, "") if path == "/upcheck" else answer
 
     assert "did not name the parties" in export("--private", "--tm", "tm.ipc").err
 
@@ -121,3 +123,36 @@ def test_wrong_options_are_refused(export, options, reason):
     result = export(*options)
 
     assert (result.code, reason in result.err) == (2, True)
+
+
+def test_pruned_block_is_reported_with_advice(export, node):
+    def fail(*_):
+        raise RpcError("missing trie node 6e2f (path )")
+
+    node.debug_privateStateRoot = fail
+
+    assert "--gcmode archive" in export().err
+
+
+def test_other_server_is_not_taken_for_a_manager(export, node):
+    node.manager = lambda _: (404, "")
+
+    assert "no transaction manager answers there" in export("--private", "--tm", "tm.ipc").err
+
+
+def test_parties_of_children_markers_and_extensions_are_found_over_http(export, serve, node):
+    node.marked = {CONTRACTS["factory2"]}
+    node.children = {CONTRACTS["child"]: (CONTRACTS["factory"], KEYS[:1])}
+    new_party = (EXPORTS / "node1.pub").read_text()
+    data = "0x" + eth_abi.encode(["address", "string", "address"], [CONTRACTS["factory2"], new_party, address(1)]).hex()
+    events = (b"NewContractExtensionContractCreated(address,string,address)", b"StateShared(address,string,string)")
+    node.logs = {
+        CONTRACTS["factory"]: [
+            {"address": address(9), "topics": [keccak256_hex(each)], "data": data} for each in events
+        ]
+    }
+
+    assert export("--private", "--tm", serve(node), "--to", "ours").code == 0
+
+    parties = {name: {*contracts_in(Path("ours"))[CONTRACTS[name]].parties} for name in ("child", "child2", "factory2")}
+    assert parties == {"child": {KEYS[0]}, "child2": set(), "factory2": {*KEYS, new_party}}

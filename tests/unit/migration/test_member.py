@@ -36,6 +36,7 @@ def nodes(serve, tmp_path):
     changes = []
     nodes = {number: FakeImporter(key, changes) for number, key in KEYS.items()}
     for number, node in nodes.items():
+        node.members = {key: f"node{other}" for other, key in KEYS.items()}
         serve(node, directory.node(f"node{number}") / spec.engine_profile.ipc)
     return nodes
 
@@ -63,7 +64,7 @@ def test_dry_run_sends_nothing_to_the_node(member, nodes):
 def test_contract_opens_only_when_all_parties_have_imported_it(member, nodes):
     first = member(1)
     assert (first.code, nodes[1].contracts) == (1, {})
-    assert f"waiting: for the approval of {KEYS[2]}" in first.out
+    assert "waiting: for the approval of node2" in first.out
     assert "2 contract(s) wait for other members" in first.out
     assert (member(1).out, len(nodes[1].changes)) == (first.out, 1)
 
@@ -79,17 +80,17 @@ def test_differing_contract_moves_once_a_version_is_chosen(member, nodes):
     assert "run again with --use ADDRESS=FILE" in refused.out
     assert DISPUTED not in nodes[2].contracts
 
-    member(2, "--parties", f"{CONTRACTS['child2']}={KEYS[3]}")
+    member(2, "--parties", f"{CONTRACTS['child2']}={KEYS[3]}", "--parties", f"{CONTRACTS['child']}=node3")
     assert member(3, "--use", f"{DISPUTED}={EXPORTS / 'disputed.state'}").code == 0
     assert nodes[3].contracts == old(2, "disputed", "factory", "factory2", "child", "child2")
     assert "2 private contract(s) after block 47 moved" in member(1).out
     assert (nodes[1].staged, nodes[3].staged) == ({}, {})
 
 
-def test_child_of_create_gets_its_factorys_parties(member):
+def test_child_does_not_inherit_its_factorys_parties(member):
     found = {each["address"]: each["parties"] for each in member(3, "--dry-run", "--json").json["contracts"]}
 
-    assert (found[CONTRACTS["child"]], found[CONTRACTS["child2"]]) == (sorted([KEYS[2], KEYS[3]]), [])
+    assert (found[CONTRACTS["child"]], found[CONTRACTS["child2"]]) == ([], [])
 
 
 def test_contract_can_be_left_behind(member, nodes):
@@ -119,7 +120,9 @@ def test_proposal_for_other_parties_is_not_approved(member, nodes):
         (("own", "new/nodes/node1", "--use", f"{address(1)}=own"), "own does not have"),
         (("own", "new/nodes/node1", "--use", DISPUTED), "expected ADDRESS=VALUE"),
         (("own", "new/nodes/node1", "--use", f"{DISPUTED}=a", "--use", f"{DISPUTED}=b"), "two different values"),
-        (("own", "new/nodes/node1", "--parties", f"{DISPUTED}=node2"), "--parties: "),
+        (("own", "new/nodes/node1", "--parties", f"{DISPUTED}=nobody"), "--parties: "),
+        (("own", "new/nodes/node1", "--keep-times", DISPUTED), "only for raft"),
+        (("own", "new/nodes/node1", "--leave", address(1)), "is not a private contract"),
         (("own", "new/nodes/node1", "--height", "3"), "only with a network directory"),
     ],
 )
@@ -138,3 +141,27 @@ def test_node_without_private_transactions_is_refused(command, generated):
     result = command("migrate", EXPORTS / "node1.state", generated.node("node1"))
 
     assert (result.code, "is not a bft node with private transactions" in result.err) == (2, True)
+
+
+def test_earlier_proposal_is_withdrawn_when_its_proposer_chooses_otherwise(member, nodes):
+    member(1)
+
+    member(1, "--parties", f"{CONTRACTS['pair']}=node2,node3")
+
+    assert [(change["state"], len(change["add"])) for change in nodes[1].changes] == [("declined", 2), ("open", 3)]
+
+
+def test_contract_that_a_party_lacks_is_named_and_can_be_left(member, nodes):
+    member(1, "--parties", f"{CONTRACTS['pair']}=node2,node3")
+
+    assert statuses(member(3, "--json"))["pair"] == "differs"
+    assert statuses(member(3, "--leave", CONTRACTS["pair"], "--json"))["pair"] == "left"
+    assert nodes[1].changes[0]["state"] == "declined"
+
+
+def test_proposal_waits_for_a_party_that_has_not_joined(member, nodes):
+    del nodes[1].members[KEYS[2]]
+
+    result = member(1, "--timeout", "0.05")
+
+    assert (result.code, f"until the party {KEYS[2]} has joined" in result.out, nodes[1].changes) == (1, True, [])

@@ -106,7 +106,6 @@ async def test_missing_or_changed_file_stops_the_node():
         ("nameless", (), f"the account whose address has the hash {hash_of(address(2))} is missing"),
         ("taken", (), "already used by the validator contract"),
         ("old.state", ("--consensus", "clique"), "only with consensus.kind bft"),
-        ("old.state", ("--runtime", "kubernetes"), "not with runtime kubernetes"),
     ],
 )
 def test_unusable_state_is_refused_before_anything_is_written(capsys, file, options, reason):

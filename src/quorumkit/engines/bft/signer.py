@@ -11,7 +11,7 @@ import asyncio
 import contextlib
 import json
 import re
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -22,7 +22,8 @@ from quorumkit.engines.bft.validator_contract import ADDRESS
 from quorumkit.errors import NodeError
 from quorumkit.ethereum.accounts import AccessList, AccountKey, Transaction, sign
 from quorumkit.ethereum.hashing import keccak256
-from quorumkit.model.node_keys import load_account_key
+from quorumkit.ethereum.keystores import keystore_files
+from quorumkit.model.node_keys import KEYSTORE, load_account_key, load_account_keys
 from quorumkit.util.unix_sockets import bound_socket
 
 if TYPE_CHECKING:
@@ -225,8 +226,11 @@ async def serve(context: TaskContext) -> None:
     """
     account = context.record().identity.account
     key = AccountKey(await asyncio.to_thread(load_account_key, context.directory, account))
+    has_more = len(keystore_files(context.directory / KEYSTORE)) > 1
+    further = await asyncio.to_thread(load_account_keys, context.directory) if has_more else []
     requests = Requests(
         key,
+        further=[AccountKey(each) for each in further],
         chain_id=lambda: context.record().chain_id,
         failed=lambda error: context.log("ERROR", f"the signer failed: {type(error).__name__}: {error}"),
     )
@@ -324,16 +328,23 @@ def personal_digest(message: bytes) -> bytes:
 
 
 class Requests:
-    """Answers requests for one account."""
+    """Answers requests for the node's account, and for the further accounts of its member."""
 
-    def __init__(self, key: AccountKey, chain_id: Callable[[], int], failed: Callable[[Exception], None]) -> None:
+    def __init__(
+        self,
+        key: AccountKey,
+        chain_id: Callable[[], int],
+        failed: Callable[[Exception], None],
+        further: Sequence[AccountKey] = (),
+    ) -> None:
         """Creates the handler. `failed` receives unexpected errors; the client still gets an answer."""
         self._key = key
+        self._keys = {f"0x{each.address.hex()}": each for each in (key, *further)}
         self._chain_id = chain_id
         self._failed = failed
         self._methods: dict[str, Callable[[list[Any]], Any]] = {
             "account_version": lambda _: f"quorumkit/{__version__}",
-            "account_list": lambda _: [f"0x{key.address.hex()}"],
+            "account_list": lambda _: [*self._keys],
             "account_signTransaction": self._sign_transaction,
             "account_signData": self._sign_data,
         }
@@ -366,8 +377,12 @@ class Requests:
     def _sign_transaction(self, params: list[Any]) -> dict[str, Any]:
         if not params:
             raise RefusedError("the transaction is missing")
-        transaction = requested(params[0], account=self._key.address, chain_id=self._chain_id())
-        return signed_for_geth(transaction, self._key)
+        key = self._key_of(params[0].get("from") if isinstance(params[0], Mapping) else None)
+        return signed_for_geth(requested(params[0], account=key.address, chain_id=self._chain_id()), key)
+
+    def _key_of(self, account: object) -> AccountKey:
+        """Returns the key of an account; the node's own for an unknown one, which the caller then refuses."""
+        return self._keys.get(str(account).lower(), self._key)
 
     def _sign_data(self, params: list[Any]) -> str:
         if len(params) != 3:
@@ -375,10 +390,10 @@ class Requests:
         kind, account, data = params
         if kind != _TEXT:
             raise RefusedError(f"the node's account only signs personal messages (EIP-191), not {str(kind)[:60]}")
-        signer = address_of(account, "account")
-        if signer != self._key.address:
+        signer, key = address_of(account, "account"), self._key_of(account)
+        if signer != key.address:
             raise RefusedError(f"0x{signer.hex()} is not the node's account, which is 0x{self._key.address.hex()}")
-        r, s, parity = self._key.sign(personal_digest(data_of(data, "data")))
+        r, s, parity = key.sign(personal_digest(data_of(data, "data")))
         return f"0x{r:064x}{s:064x}{27 + parity:02x}"
 
 

@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from quorumkit.engines.base import BackupRules
+from quorumkit.engines.base import BackupRules, Binary
 from quorumkit.engines.geth_common.json_rpc import rpc_settings
 from quorumkit.engines.geth_common.log_messages import SIGNED_RECENTLY, exit_reason
 from quorumkit.errors import EngineError

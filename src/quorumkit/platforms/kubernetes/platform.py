@@ -12,7 +12,7 @@ from collections.abc import AsyncGenerator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
-from quorumkit.errors import NodeError
+from quorumkit.errors import CorruptFileError, NodeError
 from quorumkit.model.directory import NetworkDirectory, not_running
 from quorumkit.model.network import Network, NodeEndpoints, node_names
 from quorumkit.model.node_record import ClientBuild
@@ -23,7 +23,7 @@ from quorumkit.platforms.kubernetes.chart import claim, claim_name, pod_endpoint
 from quorumkit.platforms.kubernetes.cluster import Cluster, Pods, node_image, run, unit_of
 from quorumkit.platforms.kubernetes.release import Release, helper_pods, make_claims
 from quorumkit.platforms.nodes import ask_through, call_program
-from quorumkit.platforms.storage import Inventory
+from quorumkit.platforms.storage import Inventory, give_file
 from quorumkit.util.reporting import Progress
 
 
@@ -96,6 +96,8 @@ class KubernetesPlatform:
             await asyncio.gather(*(call_program(self, name, "node_start", [name]) for name in names))
             return False
         ran = await self._release.is_there()
+        if digest := self._spec.genesis.state_sha256:
+            await self._give_state(digest, progress)
         progress("installing the chart")
         try:
             await self._release.install()
@@ -105,6 +107,20 @@ class KubernetesPlatform:
                 await self._release.uninstall()
             raise
         return not ran
+
+    async def _give_state(self, digest: str, progress: Progress) -> None:
+        """Copies `genesis.state` to each node's claim that lacks it, as it is too large for a ConfigMap."""
+        state = self._directory.genesis_state
+        if not state.is_file():
+            raise CorruptFileError(f"{state} is missing", hint="copy it from a backup, or from a node's directory")
+        progress(f"copying {state.name} to the nodes' claims")
+        units = await self.units()
+        running = [name for name in self._names if name in units and units[name].host]
+        for names, create in ((running, False), ([name for name in self._names if name not in running], True)):
+            async with self.storage(names, create=create) as storages:
+                await asyncio.gather(
+                    *(give_file(each.run, state, digest, name=name) for name, each in storages.items() if each.run)
+                )
 
     async def stop(self, names: Sequence[str] | None, progress: Progress, *, delete_storage: bool = False) -> bool:
         """Stops single nodes inside their pods, which keep running, as the StatefulSet would restart them. A recreated

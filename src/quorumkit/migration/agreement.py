@@ -1,0 +1,199 @@
+"""Agrees with the other members on the imports of one member's contracts.
+
+The member that knows the parties of a contract proposes its import. The other parties learn them from the proposal, and
+their nodes approve it only if they have the same state. A party declines a proposal of several contracts if it cannot
+approve them all, and the proposer then splits it. A proposal of one contract stays open until that party has decided.
+All of this follows from the proposals in the chain, so a killed run can be repeated.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
+from itertools import groupby
+
+from quorumkit.errors import RpcError
+from quorumkit.migration.contracts import Contract
+from quorumkit.migration.importer import MAX_CONTRACTS, Import, Importer, batches
+from quorumkit.migration.report import ContractResult
+from quorumkit.util.reporting import Progress
+
+POLL_INTERVAL = 0.5  # seconds
+
+
+class Agreement:
+    """One run of a member's import."""
+
+    def __init__(
+        self,
+        node: Importer,
+        wanted: Mapping[str, Contract],
+        leave: Collection[str],
+        undecided: Collection[str],
+        progress: Progress,
+    ) -> None:
+        """`wanted` has the member's contracts without those in `leave`. The `undecided` ones cannot move yet."""
+        self._node = node
+        self._wanted = wanted
+        self._leave = leave
+        self._undecided = undecided
+        self._progress = progress
+        self._refusals: dict[str, str] = {}
+        """Reasons why this member did not approve a contract, by address."""
+        self._answered: set[str] = set()
+        """Open imports that this run has dealt with."""
+        self._earlier: set[str] = set()
+        """Imports that ended before this run, or that it withdrew. Their parties may have changed their minds."""
+
+    async def run(self, timeout: float) -> None:
+        """Does this member's part until no contract waits for another member, or `timeout` seconds are over."""
+        clock = asyncio.get_running_loop().time
+        deadline = clock() + timeout
+        self._earlier = {change.address for change in await self._node.imports() if change.state != "open"}
+        while True:
+            acted = await self._step()
+            waiting = Counter(each.detail for each in await self.results() if each.status == "waiting")
+            if not acted and (not waiting or clock() >= deadline):
+                break
+            if waiting and not acted:
+                self._progress("; ".join(f"{count} contract(s) wait {what}" for what, count in waiting.most_common(2)))
+                await asyncio.sleep(POLL_INTERVAL)
+        if self._wanted.keys() <= (await self._node.present()).keys():
+            await self._node.discard()
+
+    async def _step(self) -> bool:
+        """Answers the open imports, and proposes what is left. Returns whether it did anything."""
+        acted, present = False, await self._node.present()
+        for change in await self._node.imports():
+            if change.state == "approved":
+                await self._node.wait_until_done(change.address)
+            elif change.state == "open" and present.keys() & change.contracts:
+                await self._withdraw(change)  # another import has replaced it
+            elif change.state == "open" and change.address not in self._answered:
+                self._answered.add(change.address)
+                await (self._review(change) if change.proposer == self._node.key else self._answer(change))
+            else:
+                continue
+            acted = True
+        return acted or await self._propose()
+
+    async def _withdraw(self, change: Import) -> None:
+        self._earlier.add(change.address)
+        await self._node.decline(change.address)
+
+    async def _review(self, change: Import) -> None:
+        """Withdraws an import of an earlier run if the member has chosen otherwise since."""
+        if not self._objections(change):
+            contracts = self._as_proposed(change)
+            await self._node.stage(contracts)
+            if (address := await self._node.propose(contracts)) == change.address:  # the node finds an equal one
+                return
+            self._answered.add(address)
+        await self._withdraw(change)
+
+    async def _answer(self, change: Import) -> None:
+        """Approves another member's import if this member has the same contracts."""
+        objections = self._objections(change)
+        if not objections:
+            self._progress("approving private contracts")
+            await self._node.stage(self._as_proposed(change))
+            try:
+                await self._node.approve(change.address)
+            except RpcError as error:
+                if error.code is None:
+                    raise
+                reason = error.message.rpartition("quorumkit_votePartyChange: ")[2]
+                named = [address for address in change.contracts if address in reason.lower()]
+                objections = dict.fromkeys(named or change.contracts, reason)
+        if len(change.contracts) == 1:
+            self._refusals.pop(change.contracts[0], None)
+            self._refusals |= objections
+        if objections and (len(change.contracts) > 1 or change.contracts[0] in self._leave):
+            await self._node.decline(change.address)
+
+    def _objections(self, change: Import) -> dict[str, str]:
+        """Returns the reasons against an import that need no comparison of states, by address."""
+        reasons = {}
+        for address in change.contracts:
+            if address in self._leave or address in self._undecided:
+                reasons[address] = "this member has not chosen to move it"
+            elif address not in self._wanted:
+                reasons[address] = "another party has it, and your export does not"
+            elif self._wanted[address].parties not in ((), change.parties):
+                reasons[address] = "it was proposed for other parties than yours: agree on its --parties"
+        return reasons
+
+    def _as_proposed(self, change: Import) -> list[Contract]:
+        return [replace(self._wanted[address], parties=change.parties) for address in change.contracts]
+
+    async def _propose(self) -> bool:
+        """Proposes the contracts whose parties are known and are members. Returns whether there were any."""
+        changes, members = await self._node.imports(), await self._node.members()
+        taken = {*self._undecided, *await self._node.present()}
+        taken.update(address for each in changes if each.state in ("open", "approved") for address in each.contracts)
+        sizes = self._sizes(changes)
+        ready = [
+            contract
+            for address, contract in self._wanted.items()
+            if address not in taken
+            and sizes.get(address) != 0
+            and contract.parties
+            and members.keys() >= {*contract.parties}
+        ]
+
+        def size(contract: Contract) -> int:
+            return sizes.get(contract.address, MAX_CONTRACTS)
+
+        for most, contracts in groupby(sorted(ready, key=size), size):
+            for batch in batches(contracts, most):
+                self._progress("proposing private contracts")
+                await self._node.stage(batch)
+                self._answered.add(await self._node.propose(batch))
+        return bool(ready)
+
+    def _sizes(self, changes: Sequence[Import]) -> dict[str, int]:
+        """Returns how many contracts the next import of each declined contract may have: half as many as the last."""
+        sizes: dict[str, int] = {}
+        for change in changes:
+            if change.state == "declined" and (len(change.contracts) > 1 or change.address not in self._earlier):
+                for address in change.contracts:
+                    sizes[address] = min(sizes.get(address, MAX_CONTRACTS), len(change.contracts) // 2)
+        return sizes
+
+    async def results(self, *, dry_run: bool = False) -> list[ContractResult]:
+        """Returns the state of the member's contracts, and of those that it lacks and others have proposed."""
+        changes, names = await self._node.imports(), await self._node.members()
+        present, sizes = await self._node.present(), self._sizes(changes)
+        under_way = [change for change in changes if change.state in ("open", "approved")]
+        under_way.sort(
+            key=lambda change: self._node.key not in change.missing
+        )  # an approved one replaces a refused one
+        change_of = {address: change for change in under_way for address in change.contracts}
+        results = []
+        for address in {*self._wanted, *(self._refusals.keys() & change_of.keys())} - {*self._leave}:
+            contract, change = self._wanted.get(address), change_of.get(address)
+            parties = present.get(address) or (change.parties if change else contract.parties if contract else ())
+            result = ContractResult(address, "waiting", parties, contract.storage_root if contract else None)
+            if address in present:
+                result = replace(result, status="moved")
+            elif address in self._undecided:
+                result = replace(result, status="undecided")
+            elif not parties:
+                result = replace(result, detail="for the member that created them, or for --parties")
+            elif change and self._node.key not in change.missing:
+                missing = ", ".join(names.get(key, key) for key in change.missing)
+                result = replace(result, detail=f"for the approval of {missing}" if missing else "for their state")
+            elif absent := [key for key in parties if key not in names]:
+                result = replace(result, detail=f"until the party {absent[0]} has joined, or for other --parties")
+            elif dry_run:
+                result = replace(result, status="ready")
+            elif change and address in self._refusals:
+                result = replace(result, status="differs", detail=self._refusals[address])
+            elif sizes.get(address) == 0:
+                result = replace(result, status="differs", detail="another party leaves it behind")
+            else:
+                result = replace(result, detail="for the next proposal")
+            results.append(result)
+        return results

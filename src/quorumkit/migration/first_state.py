@@ -1,0 +1,56 @@
+"""Begins a network with an exported state (`--alloc`)."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from quorumkit.errors import UsageError
+from quorumkit.migration.bytecode import NUMBER, analyse
+from quorumkit.migration.contracts import origin_of
+from quorumkit.migration.times import undecided_words
+from quorumkit.model.genesis_state import accounts_in
+from quorumkit.model.spec import NetworkSpec
+from quorumkit.operations.state import read_header
+
+
+def default_fields(export: Path, *, is_member: bool) -> dict[str, Any]:
+    """Returns the fields that a new network takes from an export of GoQuorum, unless the user gives others.
+
+    Raises:
+        UsageError: the export may still have times in nanoseconds.
+        CorruptFileError, NewerFormatError: the file is no export.
+    """
+    header, origin = read_header(export), origin_of(export)
+    if not origin.goquorum or origin.private:
+        return {}
+    if origin.undecided_times:
+        raise UsageError(
+            f"{export} is from raft", hint=f"in `quorumkit export state`, {undecided_words(origin.undecided_times)}"
+        )
+    fields = {"chain_id": header.chain_id, "genesis.first_block": header.block + 1}
+    return fields | ({"genesis.node_balance": 0} if is_member else {})  # nobody gets ether by founding
+
+
+def warnings_about(export: Path, spec: NetworkSpec) -> list[str]:
+    """Says what the contracts of a checked export lose in a network with this spec."""
+    header, warnings = read_header(export), []
+    if origin_of(export).goquorum and header.chain_id != spec.chain_id:
+        warnings.append(
+            f"{export} is of chain {header.chain_id}, not {spec.chain_id}: signatures for the old chain are void, and "
+            "`quorumkit migrate` refuses its private contracts"
+        )
+    if spec.genesis.first_block <= header.block:
+        codes = ((each["address"], each["code"]) for each in accounts_in(export) if "code" in each)
+        built_in = spec.engine_profile.built_in_contracts()
+        readers = [
+            address
+            for address, code in codes
+            if address.lower() not in built_in and NUMBER in analyse(bytes.fromhex(code[2:])).opcodes
+        ]
+        if readers:
+            warnings.append(
+                f"block numbers go back from {header.block} to {spec.genesis.first_block}, and these contracts read "
+                f"them: {', '.join(readers)}; to continue the numbers, give --first-block {header.block + 1}"
+            )
+    return warnings

@@ -1,0 +1,129 @@
+"""Three members leave GoQuorum. Each sees only its own files, and runs `quorumkit migrate` once."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import shutil
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+from quorumkit.errors import RpcError
+from quorumkit.operations.state import read_header
+from support.consortium_migration import MEMBERS, RAFT_EXPORTS, export_members, old_consortium, run_application
+from support.goquorum import needs_goquorum
+from support.migration import STORAGE, values
+from support.networks import TIMEOUT, RunningNetwork, begin, destroy, eventually, quorumkit
+
+pytestmark = pytest.mark.network
+
+
+@dataclass
+class Member:
+    name: str
+    files: Path
+
+    @property
+    def network(self):
+        return RunningNetwork(self.files / "ledger")
+
+    @property
+    def options(self):
+        keys = ("--keystore", self.files / "keystore", "--tm-key", self.files / "tm.key")
+        return ("--host", f"127.0.0.{30 + MEMBERS[self.name]}", *keys, "--password-file", self.files / "passwords")
+
+    def join(self, founder):
+        invitation = self.files / "invitation"
+        invitation.write_text(founder.network.on_node("members invite", self.name, "--json").json["invitation"])
+        joining = ("--invitation-file", invitation, *self.options)
+        refused = quorumkit("join", self.network.path, *joining)
+        assert (refused.code, "give it with --alloc" in refused.err) == (2, True), refused.err
+        self.network.run("join", *joining, "--alloc", self.files / "public.state")
+
+    def migrate(self, *options):
+        return ("migrate", self.files / "ours.state", self.network.path, "--timeout", str(TIMEOUT), "--json", *options)
+
+    def ask(self, method, *params):
+        return self.network.ask(MEMBERS[self.name], method, *params)
+
+    def value(self, contract):
+        return values(self.network, contract, [MEMBERS[self.name]])[0]
+
+    def send(self, **fields):
+        """Sends from the member's old account, as the application did, and returns the status."""
+        (keystore,) = (self.files / "keystore").iterdir()
+        account = "0x" + json.loads(keystore.read_text())["address"]
+        assert self.ask("eth_accounts") == [account]
+        sent = self.ask("eth_sendTransaction", {"from": account, "gas": hex(1_000_000), **fields})
+        return eventually(lambda: self.ask("eth_getTransactionReceipt", sent), "the receipt")["status"]
+
+
+@contextlib.contextmanager
+def members_of(folder):
+    members = [Member(name, folder / name) for name in MEMBERS]
+    try:
+        yield members
+    finally:
+        for member in members:
+            destroy(member.network.path)
+
+
+def move_members(folder, *, is_raft):
+    contracts = json.loads((folder / "contracts.json").read_text())
+    names = {address: name for name, address in contracts.items()}
+    times = ("--convert-times", f"{contracts['private_timelock']}=0") if is_raft else ()
+
+    def statuses(output):
+        return {names[each["address"]]: each["status"] for each in json.loads(output)["contracts"]}
+
+    with members_of(folder) as (bank, insurer, auditor), contextlib.ExitStack() as commands:
+        founding = ("-n", "1", "--private", "--member", "bank", "--alloc", bank.files / "public.state")
+        bank.network.run("up", *founding, *bank.options)
+        old_block = read_header(bank.files / "public.state").block
+        assert int(bank.ask("eth_blockNumber"), 16) > old_block
+        with pytest.raises(RpcError, match="ask a node of the old network"):
+            bank.ask("eth_getStorageAt", contracts["checkpoints"], "0x0", hex(old_block - 1))
+
+        waiting = [commands.enter_context(begin(*bank.migrate(*times)))]  # before its parties have joined
+        commands.callback(lambda: [command.kill() for command in waiting])
+        insurer.join(bank), auditor.join(bank)
+        waiting.append(commands.enter_context(begin(*insurer.migrate(*times))))
+
+        # The auditor missed the transaction that created the child, so only its factory needs a decision.
+        first = quorumkit(*auditor.migrate())
+        moved = dict.fromkeys(contracts.keys() & {"shared", "extended", "marked", "extender"}, "moved")
+        assert (first.code, statuses(first.out)) == (1, {"factory": "differs", **moved}), first.err
+        assert contracts["child"][2:] not in json.dumps(auditor.ask("quorumkit_partyChanges")).lower()
+        second = quorumkit(*auditor.migrate("--use", f"{contracts['factory']}={folder / 'factory.state'}"))
+        assert second.code == 0, second.out + second.err
+        for command in waiting:
+            out, err = command.communicate(timeout=TIMEOUT)
+            assert (command.returncode, {*statuses(out).values()}) == (0, {"moved"}), err
+
+        def read(name):
+            return [member.value(contracts[name]) for member in (bank, insurer, auditor)]
+
+        assert [read(name) for name in ("child", "extended", "marked")] == [[12, 12, None], [7] * 3, [None, 23, 23]]
+        assert not [each for each in bank.ask("quorumkit_partyChanges") if each["state"] == "open"]
+        assert bank.send(to=contracts["checkpoints"]) == insurer.send(to=contracts["timelock"]) == "0x1"
+        insurer_key = (insurer.network.node(2) / "tm/tm.pub").read_text()
+        assert bank.send(to=contracts["private_timelock"], privateFor=[insurer_key]) == "0x1"
+        assert bank.send(to=contracts["child"], data=STORAGE.set_data(13), privateFor=[insurer_key]) == "0x1"
+        eventually(lambda: read("child") == [13, 13, None], "the new value")
+
+
+def test_members_move_from_raft_with_one_run_each(tmp_path):
+    move_members(shutil.copytree(RAFT_EXPORTS, tmp_path / "members"), is_raft=True)
+
+
+@pytest.mark.slow
+@needs_goquorum
+@pytest.mark.parametrize("consensus", ["qbft", "raft"])
+def test_members_move_from_a_running_goquorum(tmp_path, consensus):
+    with old_consortium(tmp_path / "old", consensus) as old:
+        contracts = run_application(old)
+        times = ("--convert-times", f"{contracts['timelock']}=0") if consensus == "raft" else ()
+        export_members(old, contracts, tmp_path / "members", *times)
+    move_members(tmp_path / "members", is_raft=consensus == "raft")

@@ -1,0 +1,59 @@
+"""Members that import at the same time finish by themselves, whatever one contract needs."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+
+from quorumkit.migration.agreement import Agreement
+from quorumkit.migration.contracts import contracts_in
+from quorumkit.migration.importer import Importer
+from quorumkit.util.reporting import silent
+from support.fake_migration import FakeImporter
+from support.states import Account, address, write_export
+
+STATE = {address(number): Account(nonce=1, code=b"\0", storage={0: number}) for number in range(1, 10)}
+ODD = address(4)
+
+
+def member(tmp_path, key, changes, state, *, parties=(), leave=()):
+    write_export(tmp_path / key, state)
+    wanted = {
+        who: replace(each, parties=parties) for who, each in contracts_in(tmp_path / key).items() if who not in leave
+    }
+    node = FakeImporter(key, changes)
+    node.members = {"A": "bank", "B": "insurer"}
+    return Agreement(Importer(key, key, node), wanted, leave, (), silent)
+
+
+async def unmoved(agreement):
+    return {each.address: each.status for each in await agreement.results() if each.status != "moved"}
+
+
+async def test_contract_that_differs_holds_up_no_other(tmp_path):
+    changes = []
+    proposer = member(tmp_path, "A", changes, STATE, parties=("A", "B"))
+    waiting = asyncio.create_task(proposer.run(60))
+    other = member(tmp_path, "B", changes, STATE | {ODD: Account(nonce=2, code=b"\0")})
+
+    await other.run(60)
+    assert (await unmoved(other), await unmoved(proposer), waiting.done()) == (
+        {ODD: "differs"},
+        {ODD: "waiting"},
+        False,
+    )
+
+    await member(tmp_path, "B", changes, STATE).run(60)
+    await waiting
+    assert await unmoved(proposer) == {}
+    assert {change["state"] for change in changes} == {"done", "declined"}
+
+
+async def test_proposer_stops_waiting_for_a_contract_that_a_party_leaves_behind(tmp_path):
+    changes = []
+    pair = {who: STATE[who] for who in (ODD, address(9))}
+    proposer = member(tmp_path, "A", changes, pair, parties=("A", "B"))
+
+    await asyncio.gather(proposer.run(60), member(tmp_path, "B", changes, pair, leave=[ODD]).run(60))
+
+    assert await unmoved(proposer) == {ODD: "differs"}
