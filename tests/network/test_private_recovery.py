@@ -226,6 +226,8 @@ def test_added_party_is_refilled_after_the_asking_party_has_left(tmp_path):
             lose_payloads(network, 3)
             lose_state(network, 3)
         wait_for_value(network, contract, 42, 3)
+        assert "blocked by node2 (denied)" in private_violations(network)
+        network.on_node("private remove-party node2 --all")
         network.assert_invariants()
 
 

@@ -32,6 +32,12 @@ INSTALL = {
     "ethers": (*NPM, "ethers@6"),
     "viem": (*NPM, "viem@2"),
     "hardhat": (*NPM, "hardhat@2", "@nomicfoundation/hardhat-ethers@3", "ethers@6"),
+    "contracts": (
+        *NPM,
+        *("hardhat@2", "@nomicfoundation/hardhat-ethers@3", "ethers@6", "solc@0.8.30"),
+        *("@openzeppelin/contracts@5.4", "@openzeppelin/hardhat-upgrades@3"),
+        *("@uniswap/v2-core@1", "@safe-global/safe-contracts@1.4.1-2"),
+    ),
     "foundry": (*NPM, "@foundry-rs/cast"),
     "forge": (*NPM, "@foundry-rs/forge", "solc@0.8.30"),
     "web3py": (str(Path(sys.executable).with_name("uv")), "pip", "install", "--quiet", "--target", ".", "web3>=7"),
@@ -262,6 +268,55 @@ def test_traces_show_the_private_call_at_a_party(network, nodes, private):
         assert (trace["to"], trace["input"]) == (contract, call["data"])
     assert "SSTORE" in {step["op"] for step in party("debug_traceTransaction", sent)["structLogs"]}
     assert network.ask(3, "debug_traceTransaction", sent, calls)["to"] == MARKER
+
+
+def test_group_keeps_its_url_chain_id_and_nonces_when_its_parties_change(network, nodes):
+    settings = network.run("connect", "--node", "node2", "--private-for", "node2", "--json").json
+    group, key = Client(settings["group_url"]), AccountKey.fresh()
+    creation = signed_for(group, key, data=STORAGE.deploy_data(5))
+    contract = group.receipt(group("eth_sendRawTransaction", creation.raw))["contractAddress"]
+    signed_before = signed_for(group, key, to=contract, data=STORAGE.set_data(6))
+
+    changed = network.on_node("private add-party node3 --parties node2")
+    assert f"chain id {settings['chain_id']}, the same as before" in changed.out
+    with pytest.raises(RpcError, match=f"its URL ends with /private/group/{settings['chain_id']}"):
+        Client(settings["url"])("eth_sendRawTransaction", signed_before.raw)
+    groups = network.on_node("private list", "--json").json["groups"]
+    (listed,) = (each for each in groups if each["chain_id"] == settings["chain_id"])
+    at_new_party = Client(nodes[2].url + listed["path"])
+    with pytest.raises(RpcError, match="nonce too low"):
+        at_new_party("eth_sendRawTransaction", creation.raw)
+    receipt = at_new_party.receipt(at_new_party("eth_sendRawTransaction", signed_before.raw))
+    assert [node.stored(contract, receipt) for node in nodes[1:]] == [6, 6]
+
+    network.on_node("private remove-party node2", contract)
+    with pytest.raises(RpcError, match="no party of a private group"):
+        group.send(to=contract, data=STORAGE.set_data(7))
+    later = signed_for(at_new_party, key, to=contract, data=STORAGE.set_data(8))
+    block = at_new_party.receipt(at_new_party("eth_sendRawTransaction", later.raw))["blockNumber"]
+    eventually(lambda: min(map(height_of, nodes)) >= int(block, 16), "the block on all nodes")
+    assert [int(node("eth_getStorageAt", contract, "0x0", block), 16) for node in nodes] == [0, 6, 8]
+
+
+@pytest.mark.slow
+def test_real_contracts_outlive_a_new_party_and_a_replaced_node(bft, install, tmp_path):
+    """Permits of OpenZeppelin and Uniswap, a Safe, and OpenZeppelin's upgrades, with one configuration throughout."""
+    path = install("contracts")
+    (path / "contracts").mkdir()
+    shutil.copy(DATA / "private_url/Token.sol", path / "contracts")
+    with brought_up(tmp_path / "mynet", "-n", "1", "--observers", "2", "--private") as network:
+        settings = network.run("connect", "--private-for", "node2", "--to", "hardhat").out
+        program = (DATA / "private_url/lasting.cjs").read_text().replace("{ NETWORK }", f"{{\n{settings}}}")
+        (path / "hardhat.config.cjs").write_text(program)
+        hardhat = partial(run_in, path, "hardhat", "--network", "mynet")
+        hardhat("deploy")
+        for number, change in enumerate(("private add-party node3 --parties node1,node2", "node replace node2")):
+            hardhat("sign")
+            if change.startswith("node"):
+                network.on_node("node stop node2")
+                shutil.rmtree(network.node(2))
+            assert "another chain id" not in network.on_node(change).err
+            assert hardhat("use").splitlines()[-1].split() == [str(number + 1)] * 3 + ["upgraded"]
 
 
 def test_python_api_gives_the_private_url_and_changes_parties(network, nodes):

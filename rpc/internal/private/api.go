@@ -10,6 +10,8 @@
 package private
 
 import (
+	"math/big"
+
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/types"
 )
@@ -48,6 +50,8 @@ type Transaction struct {
 	GroupChain bool     // the opcode CHAINID returns the chain id of the parties; implied by Signed
 	Message    bool     // To is an account: the data is delivered, and nothing runs
 	Mandatory  []string // parties that cannot be removed from the contracts that the transaction creates
+
+	ChainID *big.Int // if set, Seal refuses the transaction unless its parties have this chain id
 
 	Raw bool // the payload is bare data, so only Data is set; see Reader.Payload
 

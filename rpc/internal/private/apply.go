@@ -51,6 +51,12 @@ func (x *Executor) applyChange(ctx context.Context, found *results, address comm
 			if err := state.apply(p, left); err != nil {
 				return err
 			}
+			if p.movesGroup() {
+				nonces, err := state.nonces(p.groupBefore())
+				if err := errors.Join(err, state.moveGroup(p, address, identity.Keys, nonces)); err != nil {
+					return err
+				}
+			}
 			isApplied = true
 			state.setSlot(address, effectSlot, applied)
 		case !errors.Is(refusal, errNotPrivate): // a party that has lost a contract cannot tell
@@ -107,7 +113,11 @@ func (s *privateState) canApply(p *proposal) (refusal, err error) {
 			}
 		}
 	}
-	return nil, nil
+	g, err := s.group(before)
+	if err == nil && p.movesGroup() && g != p.groupBefore() {
+		return errors.New("the contracts have got another chain id since the proposal"), nil
+	}
+	return nil, err
 }
 
 // apply gives the contracts their new parties. A node that leaves keeps their present state, and sets leftKey to left.
@@ -165,6 +175,9 @@ func (s *privateState) object(p *proposal, address common.Address) error {
 		s.setAccount(a, *contract)
 		s.setFlag(key(leftKey, a[:]), false)
 		s.setSlot(address, effectSlot, void)
+		if p.movesGroup() {
+			s.setGroup(p.groupBefore())
+		}
 	}
 	return nil
 }

@@ -151,7 +151,7 @@ func TestSignedProposalIsCheckedLikeAnyOther(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.edit("B", func(m *fakeManager) { m.hasLeft = false }, a)
-	raw, _ := n.signFor(ab, FirstNonce(n.config.ChainID, ab), nil, plan.Data)
+	raw, _ := n.signFor(ab, n.founded(ab).FirstNonce, nil, plan.Data)
 	_, err = a.Seal(t.Context(), &Transaction{From: n.account(0), Signed: raw}, "", ab)
 	n.wantError(err, "without its approval")
 	stored := types.MustSignNewTx(n.keys[0], types.HomesteadSigner{}, &types.LegacyTx{Data: make([]byte, 64), Gas: 1e6})
@@ -360,8 +360,11 @@ func TestHandoverOfVersion1SurvivesItsProposer(t *testing.T) {
 	n.vote(c, 2, extension, ExtensionVote(true))
 	n.edit("A", func(m *fakeManager) { m.withheld, m.hasLeft = []string{"C"}, true }, b, c)
 	n.commit(b, c)
-	n.until("C has the contract", func() bool { return c.isPrivate(contract) })
-	n.wantValue(contract, 1, 11, c)
+	// The block of the handover may run once more, and the contract is gone meanwhile.
+	n.until("C has the contract's state", func() bool {
+		value, _ := c.Storage(contract, common.BytesToHash(word(1)), c.Block())
+		return value == common.BytesToHash(word(11))
+	})
 }
 
 func TestCallAtOldPrivateURLNamesTheNewOne(t *testing.T) {
@@ -372,7 +375,7 @@ func TestCallAtOldPrivateURLNamesTheNewOne(t *testing.T) {
 		return err
 	}
 	n.change(nodes, "A", adding("C", contract))
-	n.wantError(call(), "is private to A, B and C: use this node's private URL /private/B,C")
+	n.wantError(call(), "is private to A, B and C: their group has the URL "+n.founded(ab).Path()+", or use this node's private URL /private/B,C")
 	n.change(nodes, "A", ChangeRequest{Contracts: []common.Address{contract}, Remove: []string{"B", "C"}})
-	n.wantError(call(), "is private to A: use this node's private URL /private/A")
+	n.wantError(call(), "is private to A: ", "use this node's private URL /private/A")
 }

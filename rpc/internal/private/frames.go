@@ -59,7 +59,7 @@ func (g *guard) noCode(a common.Address) {
 // isAccount reports whether all parties can tell that an address without code hides no contract.
 func (g *guard) isAccount(a common.Address) bool {
 	return a == g.view.tx.From || slices.Contains(g.precompiles, a) || g.StateDB.GetNonce(a) > 0 ||
-		must(g.view.private.has(groupNonceKey(g.view.group, a)))
+		must(g.view.private.has(must(g.view.private.group(g.view.group)).nonceKey(a)))
 }
 
 // hooks returns the hooks that apply the rules and then call the tracer, which may be nil.

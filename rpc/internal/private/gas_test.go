@@ -35,8 +35,8 @@ func TestTransactionsRunByTheRulesOfTheirBlockAlsoWhenTheStateIsRebuilt(t *testi
 		return n.receipt(a, marker)
 	}
 	signedCreation := func(nonce uint64, code []byte) Transaction {
-		id := GroupChainID(n.config.ChainID, own)
-		tx := &types.DynamicFeeTx{ChainID: id, Nonce: FirstNonce(n.config.ChainID, own) + nonce, Data: code, Gas: 1 << 40}
+		id := n.founded(own).ChainID
+		tx := &types.DynamicFeeTx{ChainID: id, Nonce: n.founded(own).FirstNonce + nonce, Data: code, Gas: 1 << 40}
 		raw, _ := types.MustSignNewTx(n.keys[3], types.NewLondonSigner(id), tx).MarshalBinary()
 		return Transaction{Signed: raw}
 	}
@@ -88,7 +88,7 @@ func TestTransactionsRunByTheRulesOfTheirBlockAlsoWhenTheStateIsRebuilt(t *testi
 	}
 	n.wantValue(contract, 1, 1, a, rebuilt)
 	n.wantValue(contract, 2, 2, a, rebuilt)
-	code, err := rebuilt.Code(crypto.CreateAddress(n.account(3), FirstNonce(n.config.ChainID, own)+1), block)
+	code, err := rebuilt.Code(crypto.CreateAddress(n.account(3), n.founded(own).FirstNonce+1), block)
 	if len(code) != params.MaxCodeSizeAmsterdam || err != nil {
 		t.Errorf("the contract has %d bytes (%v)", len(code), err)
 	}

@@ -31,9 +31,10 @@ var errBehind = errors.New("this node is catching up")
 // also sends the state. These payloads are not on the chain: their recipients find them by sender and label.
 type handover struct {
 	*proposal
-	address  common.Address // of the proposal
-	block    uint64         // with the last approval; the state is that of its end
-	rerunFor common.Hash    // digest for which that block has been run again
+	address   common.Address // of the proposal
+	block     uint64         // with the last approval; the state is that of its end
+	rerunFor  common.Hash    // digest for which that block has been run again
+	isLeaving bool           // this node is no party afterwards, so it has only the group from before
 }
 
 // statement is what a witness says about the state.
@@ -52,6 +53,7 @@ type statePart struct {
 	Contract  common.Address `rlp:"optional"`
 	Mandatory string         `rlp:"optional"`
 	Children  []childID      `rlp:"optional"`
+	Nonces    []accountNonce `rlp:"optional"` // of a group that moves
 }
 
 type slotValue struct {
@@ -85,10 +87,13 @@ func (h *handover) provider(identity *tm.Identity) string {
 	return ""
 }
 
-// combine returns the digest of all contracts.
-func (h *handover) combine(digests []common.Hash) common.Hash {
+// combine returns the digest of all contracts, and of the nonces if the group moves.
+func (h *handover) combine(digests []common.Hash, nonces []accountNonce) common.Hash {
 	if h.isExtension {
 		return digests[0]
+	}
+	if h.movesGroup() {
+		digests = append(slices.Clip(digests), digestOfNonces(nonces))
 	}
 	text, _ := rlp.EncodeToBytes(digests)
 	return crypto.Keccak256Hash(text)
@@ -174,7 +179,7 @@ func (c *Changes) handOverOne(ctx context.Context, h *handover) error {
 	if err != nil || common.BytesToHash(outcome) != approved {
 		return err
 	}
-	h.block, state.block = block, block
+	h.block, state.block, h.isLeaving = block, block, !overlaps(identity.Keys, h.after())
 	digest, known, err := h.digest(state)
 	if err != nil {
 		return err
@@ -186,7 +191,7 @@ func (c *Changes) handOverOne(ctx context.Context, h *handover) error {
 	isWitness := overlaps(identity.Keys, h.witnesses())
 	if agreed, ok := h.agreed(statements, identity); ok && (!known || agreed != digest) && !(h.isExtension && isWitness) {
 		// The handover is final, and this node lacks its state. No payload need arrive for that: a silent witness may have left.
-		if h.rerunFor != agreed && overlaps(identity.Keys, h.after()) {
+		if h.rerunFor != agreed && !h.isLeaving {
 			h.rerunFor = agreed
 			c.rerun(block)
 		}
@@ -260,7 +265,7 @@ func (h *handover) digest(state *privateState) (digest common.Hash, known bool, 
 		return digest, true, err
 	}
 	if h.isImport() { // each party has compared its copy before it approved
-		return h.combine(h.Imports), true, nil
+		return h.combine(h.Imports, nil), true, nil
 	}
 	digests, after := make([]common.Hash, len(h.Contracts)), partiesHash(h.after())
 	for i, address := range h.Contracts {
@@ -274,7 +279,19 @@ func (h *handover) digest(state *privateState) (digest common.Hash, known bool, 
 		}
 		digests[i] = common.BytesToHash(value)
 	}
-	return h.combine(digests), true, nil
+	nonces, err := h.nonces(state)
+	return h.combine(digests, nonces), true, err
+}
+
+// nonces returns the nonces that are handed over with the contracts.
+func (h *handover) nonces(state *privateState) ([]accountNonce, error) {
+	if !h.movesGroup() {
+		return nil, nil
+	}
+	if h.isLeaving {
+		return state.nonces(h.groupBefore())
+	}
+	return state.nonces(h.groupAfter())
 }
 
 // eachPayload splits the contracts' state into the contents of payloads.
@@ -333,6 +350,17 @@ func (h *handover) eachPayload(state *privateState, send func(content any) error
 		if err != nil {
 			return err
 		}
+	}
+	nonces, err := h.nonces(state)
+	if err != nil {
+		return err
+	}
+	for _, nonce := range nonces {
+		part, err := reserve(h.Contracts[len(h.Contracts)-1], common.HashLength)
+		if err != nil {
+			return err
+		}
+		part.Nonces = append(part.Nonces, nonce)
 	}
 	return flush()
 }

@@ -3,6 +3,9 @@ package private
 import (
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
+	"strings"
 	"sync"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -150,4 +153,24 @@ func (l *ledger) receiptsOf(block uint64) (map[common.Hash]*Receipt, error) {
 	}
 	l.decoded.Add(block, receipts)
 	return receipts, nil
+}
+
+// allParties returns the keys of all that are or were parties of this node's contracts.
+func (l *ledger) allParties() []string {
+	l.lock.RLock()
+	defer l.lock.RUnlock()
+	return union(slices.Collect(maps.Values(l.groups))...)
+}
+
+// ContractCounts returns a function that tells how many contracts have exactly some parties.
+func (l *ledger) ContractCounts() func(parties []string) int {
+	l.lock.RLock()
+	defer l.lock.RUnlock()
+	counts := map[string]int{}
+	for address, parties := range l.contracts {
+		if l.extensions[address] == nil {
+			counts[strings.Join(parties, " ")]++
+		}
+	}
+	return func(parties []string) int { return counts[strings.Join(parties, " ")] }
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
 )
 
 // States of a contract.
@@ -27,12 +28,14 @@ const (
 
 // ContractInfo describes a private contract.
 type ContractInfo struct {
-	Address   common.Address   `json:"address"`
-	Parties   []string         `json:"parties"`
-	Mandatory []string         `json:"mandatory"`
-	Departed  []string         `json:"departed"` // parties that are no longer members
-	State     string           `json:"state"`
-	Changes   []common.Address `json:"changes"` // open party changes
+	Address     common.Address   `json:"address"`
+	Parties     []string         `json:"parties"`
+	Mandatory   []string         `json:"mandatory"`
+	Departed    []string         `json:"departed"`    // parties that are no longer members
+	Unreachable []string         `json:"unreachable"` // parties whose transaction managers do not answer, so that nothing can be sent
+	ChainID     *hexutil.Big     `json:"chainId"`     // of its group; nil if this node has left
+	State       string           `json:"state"`
+	Changes     []common.Address `json:"changes"` // open party changes
 }
 
 // PartyChange describes a proposed change of parties.
@@ -60,7 +63,7 @@ func orEmpty[T any](list []T) []T {
 
 // Contracts returns this node's private contracts, sorted by address.
 func (c *Changes) Contracts(ctx context.Context) ([]ContractInfo, error) {
-	identity, err := c.manager.Refresh(ctx, nil)
+	identity, err := c.manager.Refresh(ctx, c.allParties())
 	if err != nil {
 		return nil, err
 	}
@@ -83,6 +86,7 @@ func (c *Changes) Contracts(ctx context.Context) ([]ContractInfo, error) {
 	c.lock.RLock()
 	defer c.lock.RUnlock()
 	state, all := newState(c.store.db, c.head.Number), []ContractInfo{}
+	chainIDs := map[common.Hash]*hexutil.Big{}
 	for _, address := range slices.SortedFunc(maps.Keys(c.contracts), common.Address.Cmp) {
 		contract, err := state.account(address)
 		if err != nil {
@@ -91,13 +95,21 @@ func (c *Changes) Contracts(ctx context.Context) ([]ContractInfo, error) {
 		if contract.isProposal() {
 			continue
 		}
+		if chainIDs[contract.Parties] == nil {
+			g, err := c.chain.groupOf(state, c.contracts[address])
+			if err != nil {
+				return nil, err
+			}
+			chainIDs[contract.Parties] = (*hexutil.Big)(g.ChainID)
+		}
 		info := ContractInfo{
+			ChainID: chainIDs[contract.Parties], Unreachable: identity.Silent(c.contracts[address]),
 			Address: address, Parties: c.contracts[address], Mandatory: orEmpty(contract.mandatory()),
 			Departed: identity.Departed(c.contracts[address]), State: ContractActive, Changes: orEmpty(open[address]),
 		}
 		switch {
 		case c.left[address]:
-			info.State = ContractLeft
+			info.State, info.ChainID = ContractLeft, nil
 		case stopped[address]:
 			info.State = ContractStopped
 		case len(info.Departed) > 0:
@@ -135,7 +147,8 @@ func (c *Changes) PartyChanges() ([]PartyChange, error) {
 
 func (p *proposal) request() ChangeRequest {
 	request := ChangeRequest{Contracts: p.Contracts, Add: orEmpty(p.Add), Remove: []string{}, Replace: map[string]string{}}
-	request.Import = p.isImport()
+	keeps := p.movesGroup()
+	request.Import, request.KeepChainID = p.isImport(), &keeps
 	for _, d := range p.Leave {
 		if d.Successor == "" {
 			request.Remove = append(request.Remove, d.Party)

@@ -35,13 +35,17 @@ type world struct {
 
 var partySets = [][]string{{"A", "B"}, {"A", "B", "C"}, {"B", "C"}, {"C"}}
 
-func newWorld(t *testing.T, version int) *world {
-	seed := uint64(2026)
+// seed returns the seed of the random tests, which the environment variable SEED can change.
+func seed() uint64 {
 	if given, err := strconv.ParseUint(os.Getenv("SEED"), 10, 64); err == nil {
-		seed = given
+		return given
 	}
+	return 2026
+}
+
+func newWorld(t *testing.T, version int) *world {
 	w := &world{
-		network: newNetwork(t, "A", "B", "C"), Rand: rand.New(rand.NewPCG(seed, 0)), nodes: map[string]*Node{},
+		network: newNetwork(t, "A", "B", "C"), Rand: rand.New(rand.NewPCG(seed(), 0)), nodes: map[string]*Node{},
 		model: model{map[common.Address]map[uint64]uint64{}, map[common.Address][]string{}}, sent: map[common.Hash]uint64{},
 	}
 	w.version = version

@@ -48,14 +48,16 @@ func Open(settings Settings) (*Node, error) {
 	}
 	agreed.height, agreed.onCurrent, agreed.onMembers = public.height, x.endSyncing, handOver
 	changes := &Changes{
-		ledger: l, geth: geth, manager: manager, agreement: agreed, rerun: x.rerun, handing: handing,
+		ledger: l, chain: public, manager: manager, agreement: agreed, rerun: x.rerun, handing: handing,
 		warned: lru.NewCache[common.Address, []Warning](maxCachedWarnings), stagingPath: filepath.Join(settings.Store, "import"),
 	}
 	sender := &Sender{
 		ledger: l, chain: public, manager: manager, agreement: agreed, changes: changes, always: settings.Always,
 		callers: lru.NewCache[common.Address, bool](maxCachedCallers),
 	}
-	reader := &Reader{ledger: l, chain: public, manager: manager, agreement: agreed}
+	reader := &Reader{
+		ledger: l, chain: public, manager: manager, agreement: agreed, lastParties: lru.NewCache[uint64, []string](maxCachedGroups),
+	}
 	return &Node{l, public, x, reader, sender, changes, manager, agreed}, nil
 }
 

@@ -16,7 +16,8 @@ import (
 const (
 	version1      = 1
 	version2      = 2
-	latestVersion = version2
+	version3      = 3 // has the rules of version 2, and proposals that move a group; only these are sent with it
+	latestVersion = version3
 )
 
 // payloadV1 is the JSON that a marker's hash stands for.
@@ -79,7 +80,7 @@ func (t *Transaction) encodeTerms() ([]byte, error) {
 // decode returns the transaction in a marker's payload, or nil if the payload is malformed or has an unknown version.
 func decode(text []byte) *Transaction {
 	var p payloadV2
-	if json.Unmarshal(text, &p) != nil || p.Version != version2 {
+	if json.Unmarshal(text, &p) != nil || p.Version < version2 || p.Version > latestVersion {
 		p = payloadV2{} // version 1 ignores the newer fields, whatever they hold
 		if json.Unmarshal(text, &p.payloadV1) != nil || p.Version != version1 {
 			return nil
@@ -107,7 +108,7 @@ func decodeStored(tx *types.Transaction, sender common.Address, found *tm.Sealed
 		return t
 	}
 	var agreed terms
-	if json.Unmarshal(found.Terms, &agreed) != nil || agreed.Version != version2 {
+	if json.Unmarshal(found.Terms, &agreed) != nil || agreed.Version < version2 || agreed.Version > latestVersion {
 		return nil
 	}
 	t.Version = agreed.Version
@@ -115,7 +116,7 @@ func decodeStored(tx *types.Transaction, sender common.Address, found *tm.Sealed
 	return t
 }
 
-func errOutdated(manager *tm.Client, feature string, parties []string) error {
+func errOutdated(manager *tm.Client, feature string, parties []string, version int) error {
 	return fmt.Errorf("%s needs this release of Quorumkit on all parties: upgrade %s",
-		feature, tm.JoinWithAnd(manager.LastIdentity().Outdated(parties, latestVersion)))
+		feature, tm.JoinWithAnd(manager.LastIdentity().Outdated(parties, version)))
 }

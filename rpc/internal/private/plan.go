@@ -11,7 +11,6 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/common/lru"
-	"github.com/ethereum/go-ethereum/rpc"
 
 	"quorumkit.invalid/rpc/internal/tm"
 )
@@ -20,7 +19,7 @@ import (
 // The votes and their effect are part of execution; see vote.go and apply.go.
 type Changes struct {
 	*ledger
-	geth      *rpc.Client
+	chain     *chain
 	manager   *tm.Client
 	agreement interface {
 		checker
@@ -43,6 +42,9 @@ type ChangeRequest struct {
 	Remove    []string          `json:"remove"`
 	Replace   map[string]string `json:"replace"` // successors by the key of the party that leaves
 	Import    bool              `json:"import"`  // the contracts are staged, with their parties; see StageImport
+
+	// KeepChainID says whether the contracts take their group along. If it is nil, planGroup decides.
+	KeepChainID *bool `json:"keepChainId,omitempty"`
 }
 
 // Plan is a change of parties that is ready to be proposed.
@@ -51,6 +53,7 @@ type Plan struct {
 	Open     *common.Address // of an open proposal for the same change, if any
 	Voters   []string
 	Warnings []Warning
+	Group    *GroupAfter
 }
 
 // PlanChange checks a change of parties and prepares its proposal.
@@ -62,6 +65,9 @@ func (c *Changes) PlanChange(ctx context.Context, request ChangeRequest) (plan *
 	}
 	p, err := c.newProposal(identity, request)
 	if err != nil {
+		return nil, err
+	}
+	if err := c.planGroup(ctx, p, request.KeepChainID); err != nil {
 		return nil, err
 	}
 	if err := c.checkApproval(ctx, identity, p); err != nil {
@@ -77,10 +83,13 @@ func (c *Changes) PlanChange(ctx context.Context, request ChangeRequest) (plan *
 	}
 	for _, address := range slices.SortedFunc(maps.Keys(open), common.Address.Cmp) {
 		if o := open[address]; slices.Equal(o.Contracts, p.Contracts) && slices.Equal(o.Add, p.Add) && slices.Equal(o.Leave, p.Leave) &&
-			slices.Equal(o.Imports, p.Imports) {
-			plan.Open = &address
+			slices.Equal(o.Imports, p.Imports) && (request.KeepChainID == nil || o.Group == p.Group) {
+			plan.Open, p = &address, o
 			break
 		}
+	}
+	if plan.Group, err = c.groupAfter(p); err != nil {
+		return nil, err
 	}
 	plan.Warnings, err = c.warnings(ctx, p)
 	return plan, err
@@ -141,9 +150,9 @@ func errOtherParties(a common.Address, ofA []string, b common.Address, ofB []str
 }
 
 func (c *Changes) checkVersions(ctx context.Context, p *proposal) error {
-	version, err := c.manager.CommonVersion(ctx, p.voters(), latestVersion)
-	if err == nil && version < version2 {
-		err = errOutdated(c.manager, "this change of parties", p.voters())
+	version, err := c.manager.CommonVersion(ctx, p.voters(), p.version())
+	if err == nil && version < p.version() {
+		err = errOutdated(c.manager, "this change of parties", p.voters(), p.version())
 	}
 	return err
 }
@@ -159,6 +168,9 @@ func (c *Changes) checkApproval(ctx context.Context, identity *tm.Identity, p *p
 			return fmt.Errorf("%s cannot approve: remove or replace it in the same change", party)
 		}
 		return fmt.Errorf("%s is not a member of the network", party)
+	}
+	if err := c.checkMove(identity, p); err != nil {
+		return err
 	}
 	if p.isImport() {
 		return c.checkImport(ctx, identity, p)
@@ -186,7 +198,7 @@ func (c *Changes) checkJoining(ctx context.Context, identity *tm.Identity, p *pr
 			}
 		}
 		var code hexutil.Bytes
-		if err := c.geth.CallContext(ctx, &code, "eth_getCode", contract, "latest"); err != nil {
+		if err := c.chain.geth.CallContext(ctx, &code, "eth_getCode", contract, "latest"); err != nil {
 			return err
 		}
 		if len(code) > 0 {
@@ -196,7 +208,7 @@ func (c *Changes) checkJoining(ctx context.Context, identity *tm.Identity, p *pr
 	return nil
 }
 
-// upgradeExtension returns the proposal for an extension, in version 2 if all parties run it.
+// upgradeExtension returns the proposal for an extension, in version 2 or later if all parties run it.
 func (c *Changes) upgradeExtension(ctx context.Context, identity *tm.Identity, extension *proposal) (*proposal, error) {
 	p, err := c.newProposal(identity, ChangeRequest{Contracts: extension.Contracts, Add: extension.Add})
 	if err != nil {
@@ -213,8 +225,10 @@ func (c *Changes) upgradeExtension(ctx context.Context, identity *tm.Identity, e
 			return nil, errUnderWay(address)
 		}
 	}
-	if version, err := c.manager.CommonVersion(ctx, p.voters(), latestVersion); err != nil || version >= version2 {
-		return p, err
+	if version, err := c.manager.CommonVersion(ctx, p.voters(), version2); err != nil {
+		return nil, err
+	} else if version == version2 {
+		return p, c.planGroup(ctx, p, nil)
 	}
 	state, done := c.latestState()
 	defer done()
@@ -224,7 +238,7 @@ func (c *Changes) upgradeExtension(ctx context.Context, identity *tm.Identity, e
 		return nil
 	})
 	if err == nil && needsVersion2 {
-		err = errOutdated(c.manager, fmt.Sprintf("the state of %v", contract), p.voters())
+		err = errOutdated(c.manager, fmt.Sprintf("the state of %v", contract), p.voters(), version2)
 	}
 	p.isExtension = true
 	return p, err

@@ -24,6 +24,10 @@ type proposal struct {
 	Initiator common.Address // account that proposed, and may cancel; set on execution
 	Proposer  string         // key of the party that proposed; set on execution
 
+	// Group is the origin of the contracts' group if that moves with them, or zero. It needs version 3, and precedes the
+	// other fields there.
+	Group common.Hash `rlp:"-"`
+
 	isExtension bool // of version 1
 }
 
@@ -50,7 +54,16 @@ type extension struct {
 
 const notCode = 0xef
 
-var proposalPrefix = []byte{notCode, version2}
+// version returns the payload version that the proposal needs.
+func (p *proposal) version() int {
+	switch {
+	case p.isExtension:
+		return version1
+	case p.movesGroup():
+		return version3
+	}
+	return version2
+}
 
 // ExtensionRequest returns the data of a private transaction that proposes one more party for a contract. The recipient is
 // the account that votes for the new party.
@@ -64,14 +77,22 @@ func (p *proposal) encode() []byte {
 		return append([]byte{notCode}, text...)
 	}
 	text, _ := rlp.EncodeToBytes(p)
-	return slices.Concat(proposalPrefix, text)
+	if p.movesGroup() {
+		return slices.Concat([]byte{notCode, version3}, p.Group[:], text)
+	}
+	return slices.Concat([]byte{notCode, version2}, text)
 }
 
 // decodeProposal decodes an account's code, or the data of a transaction that creates an account, which has the given
 // parties. It returns nil if that is no proposal.
 func decodeProposal(code []byte, parties []string) *proposal {
-	if text, ok := bytes.CutPrefix(code, proposalPrefix); ok {
-		var p proposal
+	var p proposal
+	text, ok := bytes.CutPrefix(code, []byte{notCode, version2})
+	if rest, moves := bytes.CutPrefix(code, []byte{notCode, version3}); moves && len(rest) > common.HashLength {
+		p.Group, text = common.Hash(rest), rest[common.HashLength:]
+		ok = p.movesGroup()
+	}
+	if ok {
 		if rlp.DecodeBytes(text, &p) != nil {
 			return nil
 		}
@@ -160,7 +181,7 @@ func (p *proposal) validate() error {
 	case len(p.Contracts) == 0 || !slices.IsSortedFunc(p.Contracts, common.Address.Cmp) ||
 		len(slices.Compact(slices.Clone(p.Contracts))) < len(p.Contracts) || !isSet(p.Before):
 		return errors.New("a party change needs sorted lists of contracts and parties, without duplicates")
-	case p.isImport() && (len(p.Imports) != len(p.Contracts) || len(p.Before)+len(p.Children) > 0 || !isSet(p.Add)):
+	case p.isImport() && (len(p.Imports) != len(p.Contracts) || len(p.Before)+len(p.Children) > 0 || !isSet(p.Add) || p.movesGroup()):
 		return errors.New("an import needs a digest for each contract, and only new parties")
 	case len(joining)+len(leaving) == 0:
 		return errors.New("a party change has to add, remove or replace a party")

@@ -10,6 +10,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/lru"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/ethereum/go-ethereum/rlp"
@@ -24,6 +25,8 @@ type Reader struct {
 	chain     *chain
 	manager   *tm.Client
 	agreement checker
+
+	lastParties *lru.Cache[uint64, []string] // by the chain id of their group, which may have moved since
 }
 
 // readContract reads from the state after a block, unless the contract is stopped.
@@ -213,20 +216,6 @@ func Matches(log *types.Log, addresses []common.Address, topics [][]common.Hash)
 		}
 	}
 	return true
-}
-
-// GroupNonce returns the nonce of an account's next signed transaction for these parties, after a block.
-func (r *Reader) GroupNonce(parties []string, account common.Address, block uint64) (uint64, error) {
-	config, err := r.chain.chainConfig()
-	if err != nil {
-		return 0, err
-	}
-	state, done, err := r.at(block)
-	if err != nil {
-		return 0, err
-	}
-	defer done()
-	return state.groupNonce(config.ChainID, union(parties), account)
 }
 
 // Payload returns the transaction with the given payload hash, or nil if this node is not a party.

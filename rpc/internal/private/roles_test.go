@@ -26,7 +26,7 @@ func TestRolesApplyToCreationsAndSigners(t *testing.T) {
 	n.commit(a)
 
 	own := []string{"A"}
-	nonce := FirstNonce(n.config.ChainID, own)
+	nonce := n.founded(own).FirstNonce
 	signed, _ := n.signFor(own, nonce, &contract, write(1, 1))
 	for reason, tx := range map[string]Transaction{
 		"may not deploy code":       {From: n.account(0), Data: box, Parties: own},

@@ -88,7 +88,7 @@ func (m *machine) try(ctx context.Context, state *guard, hooked bool) (result *c
 	t, config, vmConfig := state.view.tx, m.config, vm.Config{NoBaseFee: true}
 	if t.GroupChain {
 		group := *config
-		group.ChainID = GroupChainID(config.ChainID, t.Parties)
+		group.ChainID = must(state.view.private.group(state.view.group)).chainID(config.ChainID)
 		config = &group
 	}
 	if hooked {

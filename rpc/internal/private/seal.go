@@ -99,8 +99,8 @@ func (s *Sender) complete(ctx context.Context, d *draft, from string, to []strin
 	}
 	contract := d.To
 	if d.Message {
-		if isVoteOrCancel(d.Data) { // a proposal could get this address before the message runs, and would count it unchecked
-			return fmt.Errorf("%v is no party change that this node knows", d.To)
+		if d.To != nil && isVoteOrCancel(d.Data) { // a proposal could get this address before the message runs, and would count it unchecked
+			return errNoChange(*d.To)
 		}
 		if contract = nil; d.To == nil || s.isPrivate(*d.To) {
 			return errMessageToContract
@@ -122,10 +122,13 @@ func (s *Sender) complete(ctx context.Context, d *draft, from string, to []strin
 	if d.Mandatory = union(d.Mandatory); !isSubset(d.Mandatory, d.Parties) {
 		return fmt.Errorf("%w, and %s is not", errMandatory, without(d.Mandatory, d.Parties...)[0])
 	}
+	if err := s.checkChainID(d); err != nil {
+		return err
+	}
 	if err := s.setVersion(ctx, d); err != nil {
 		return err
 	}
-	executed, err := s.chain.asExecuted(d.Transaction)
+	executed, err := s.asExecuted(d.Transaction)
 	if err != nil {
 		return err
 	}
@@ -175,20 +178,20 @@ func (s *Sender) completeVote(ctx context.Context, d *draft, p *proposal, from s
 
 // completeChange addresses a proposal or a vote, and refuses it if it would do nothing.
 func (s *Sender) completeChange(d *draft, p *proposal, from string) (err error) {
-	d.Parties, d.Version = p.parties(), version2
+	d.Parties, d.Version = p.parties(), p.version()
 	if d.sender, err = d.identity.Sender(from, d.Parties); err != nil {
 		return err
 	}
 	d.recipients = without(d.Parties, d.sender)
 	if p.isExtension {
-		if d.Version, d.GroupChain = version1, false; d.Signed != nil {
+		if d.GroupChain = false; d.Signed != nil {
 			return errors.New("this extension takes no votes that are signed for the private URL")
 		}
 	} else {
 		d.recipients = without(d.recipients, d.identity.Departed(d.recipients)...)
 	}
 	trial := privateTransaction{sender: d.sender}
-	if trial.Transaction, err = s.chain.asExecuted(d.Transaction); err != nil {
+	if trial.Transaction, err = s.asExecuted(d.Transaction); err != nil {
 		return err
 	}
 	state, done := s.latestState()
@@ -208,18 +211,37 @@ func (s *Sender) DecidesOnParties(t *Transaction) bool {
 	return s.proposalAt(t.To) != nil || t.Message && isVoteOrCancel(t.Data)
 }
 
-// setVersion chooses the latest version that all parties run.
+func (s *Sender) latestGroup(parties []string) (*Group, error) {
+	state, done := s.latestState()
+	defer done()
+	return s.chain.groupOf(state, parties)
+}
+
+// checkChainID refuses a transaction that is meant for one group, and would go to another.
+func (s *Sender) checkChainID(d *draft) error {
+	if d.ChainID == nil {
+		return nil
+	}
+	g, err := s.latestGroup(d.Parties)
+	if err == nil && g.ChainID.Cmp(d.ChainID) != 0 {
+		err = fmt.Errorf("the transaction would be private to %s, who are not the group with chain id %v: use the private URL %s",
+			tm.JoinWithAnd(d.Parties), d.ChainID, g.Path())
+	}
+	return err
+}
+
+// setVersion chooses version 2 if all parties run it. Later versions have the same rules for such a transaction.
 func (s *Sender) setVersion(ctx context.Context, d *draft) (err error) {
-	if d.Version, err = s.manager.CommonVersion(ctx, d.Parties, latestVersion); err != nil || d.Version >= version2 {
+	if d.Version, err = s.manager.CommonVersion(ctx, d.Parties, version2); err != nil || d.Version >= version2 {
 		return err
 	}
 	switch {
 	case d.Signed != nil:
-		return errOutdated(s.manager, "a transaction that is signed for the private URL", d.Parties)
+		return errOutdated(s.manager, "a transaction that is signed for the private URL", d.Parties, version2)
 	case d.Message:
-		return errOutdated(s.manager, "a private message", d.Parties)
+		return errOutdated(s.manager, "a private message", d.Parties, version2)
 	case len(d.Mandatory) > 0:
-		return errOutdated(s.manager, "a mandatory recipient", d.Parties)
+		return errOutdated(s.manager, "a mandatory recipient", d.Parties, version2)
 	}
 	d.GroupChain = false
 	return nil
@@ -268,7 +290,12 @@ func (s *Sender) partiesOfCall(d *draft, from string, to []string) (string, []st
 		if len(others) == 0 {
 			others = s.manager.Names(sender) // a private URL names at least one party
 		}
-		advice = "use this node's private URL /private/" + strings.ReplaceAll(strings.Join(others, ","), "/", "%2F")
+		g, err := s.latestGroup(parties)
+		if err != nil {
+			return "", nil, err
+		}
+		advice = fmt.Sprintf("their group has the URL %s, or use this node's private URL /private/%s",
+			g.Path(), strings.ReplaceAll(strings.Join(others, ","), "/", "%2F"))
 	}
 	return "", nil, fmt.Errorf("%v is private to %s: %s", *d.To, tm.JoinWithAnd(parties), advice)
 }

@@ -16,9 +16,17 @@ import (
 	"quorumkit.invalid/rpc/internal/tm"
 )
 
+// founded returns the group that some parties have until a change moves a group from or to them.
+func (n *network) founded(parties []string) *Group {
+	return group{partiesHash(parties), partiesHash(parties)}.describe(n.config.ChainID, parties)
+}
+
 // signFor signs a transaction with the key of account 3, for the chain id of some parties.
 func (n *network) signFor(parties []string, nonce uint64, to *common.Address, data []byte) ([]byte, common.Hash) {
-	id := GroupChainID(n.config.ChainID, parties)
+	return n.signWith(n.founded(parties).ChainID, nonce, to, data)
+}
+
+func (n *network) signWith(id *big.Int, nonce uint64, to *common.Address, data []byte) ([]byte, common.Hash) {
 	tx := types.MustSignNewTx(n.keys[3], types.NewLondonSigner(id), &types.DynamicFeeTx{ChainID: id, Nonce: nonce, To: to, Data: data, Gas: 1e6})
 	raw, _ := tx.MarshalBinary()
 	return raw, tx.Hash()
@@ -28,7 +36,7 @@ func TestSignedTransactionRunsOnceAsItsSigner(t *testing.T) {
 	n := newNetwork(t, "A", "B")
 	a, b := n.running("A"), n.running("B")
 	n.commit(a, b)
-	first := FirstNonce(n.config.ChainID, ab)
+	first := n.founded(ab).FirstNonce
 	probe := program.New().Op(vm.CHAINID).Push(1).Op(vm.SSTORE, vm.PUSH0, vm.PUSH0, vm.LOG0).Bytes()
 	raw, hash := n.signFor(ab, first, nil, probe)
 	payload, err := a.Seal(t.Context(), &Transaction{From: n.account(0), Signed: raw}, "", ab)
@@ -49,7 +57,7 @@ func TestSignedTransactionRunsOnceAsItsSigner(t *testing.T) {
 	if r := n.receipt(b, tx); r.From != n.account(3) || *r.Contract != contract || r.Logs[0].TxHash != hash {
 		t.Errorf("%+v", r)
 	}
-	n.wantValue(contract, 1, GroupChainID(n.config.ChainID, ab).Uint64(), a, b)
+	n.wantValue(contract, 1, n.founded(ab).ChainID.Uint64(), a, b)
 	if marker, ok := b.Marker(hash); !ok || marker != tx {
 		t.Error("the signer's hash leads to", marker)
 	}
@@ -62,7 +70,8 @@ func TestSignedTransactionRunsOnceAsItsSigner(t *testing.T) {
 
 // Wallets keep these numbers, so they must never change.
 func TestGroupChainIDAndFirstNonceAreStable(t *testing.T) {
-	id, nonce := GroupChainID(big.NewInt(1337), []string{"B", "A"}), FirstNonce(big.NewInt(1337), ab)
+	g := group{partiesHash(ab), partiesHash(ab)}
+	id, nonce := g.chainID(big.NewInt(1337)), g.firstNonce(big.NewInt(1337))
 	if id.Uint64() != 1659846121244044 || nonce != 7396300702089216 {
 		t.Error(id, nonce)
 	}

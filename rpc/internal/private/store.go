@@ -28,9 +28,10 @@ const (
 	digestKey  = 'd' // address, block: digest of the contract
 
 	// These have versions too, but belong to no contract's digest.
-	nonceKey = 'n' // hash of parties, account, block: next nonce of the account's signed transactions
-	aliasKey = 'h' // hash that a signer computed, block: hash of the transaction on the chain
-	leftKey  = 'x' // address, block: set if this node has left the contract; to the proposal if it was removed as absent
+	originKey = 'g' // hash of parties, block: origin of their group, if that is not this hash
+	nonceKey  = 'n' // see group.noncePrefix, account, block: next nonce of the account's signed transactions
+	aliasKey  = 'h' // hash that a signer computed, block: hash of the transaction on the chain
+	leftKey   = 'x' // address, block: set if this node has left the contract; to the proposal if it was removed as absent
 
 	sumKey      = 'l' // address: the sum behind the contract's latest digest
 	codeKey     = 'c' // hash: code

@@ -14,9 +14,10 @@ import (
 // takeover is the receiving side of a handover.
 type takeover struct {
 	handover
-	manager  *tm.Client
-	identity *tm.Identity
-	awaited  [][]byte // names of the payloads that were asked for; their senders may still send or replace them
+	manager        *tm.Client
+	identity       *tm.Identity
+	awaited        [][]byte       // names of the payloads that were asked for; their senders may still send or replace them
+	receivedNonces []accountNonce // with the state that was received last
 }
 
 // run adds the contracts to the state if the witnesses agree on a digest and a state with that digest has arrived. Otherwise
@@ -34,7 +35,7 @@ func (t *takeover) run(ctx context.Context, state *privateState) (awaited [][]by
 	case digest == common.Hash{}:
 		state.setSlot(t.address, effectSlot, void)
 		return t.awaited, nil
-	case t.isImport() && digest != t.combine(t.Imports):
+	case t.isImport() && digest != t.combine(t.Imports, nil):
 		return t.awaited, nil
 	}
 	for _, witness := range t.witnesses() {
@@ -53,6 +54,7 @@ func (t *takeover) run(ctx context.Context, state *privateState) (awaited [][]by
 func (t *takeover) receive(ctx context.Context, witness string, payloads uint64) (*privateState, error) {
 	received := newState(nil, t.block)
 	after := received.addGroup(t.after())
+	t.receivedNonces = nil
 	for number := range payloads {
 		name := tm.NameOf(witness, t.label(number+1))
 		t.awaited = append(t.awaited, name)
@@ -75,6 +77,7 @@ func (t *takeover) receive(ctx context.Context, witness string, payloads uint64)
 				return nil, nil
 			}
 			received.addPart(&part, after)
+			t.receivedNonces = append(t.receivedNonces, part.Nonces...)
 		}
 	}
 	return received, nil
@@ -111,7 +114,7 @@ func (t *takeover) digestOf(received *privateState) common.Hash {
 	for i, contract := range t.Contracts {
 		digests[i] = sums[contract].digest(contract)
 	}
-	return t.combine(digests)
+	return t.combine(digests, t.receivedNonces)
 }
 
 // adopt replaces whatever the state has of the contracts, as it does on a node that was a party before.
@@ -140,6 +143,9 @@ func (t *takeover) adopt(state, received *privateState) error {
 	maps.Copy(state.groups, received.groups)
 	if !t.isExtension {
 		state.setSlot(t.address, effectSlot, applied)
+	}
+	if t.movesGroup() {
+		return state.moveGroup(t.proposal, t.address, t.identity.Keys, t.receivedNonces)
 	}
 	return nil
 }

@@ -65,7 +65,7 @@ func (r *results) runChange(t *privateTransaction, receipt *Receipt) (handled bo
 	var refusal error
 	if t.To == nil {
 		p := decodeProposal(t.Data, t.Parties)
-		if p == nil || !p.isExtension && t.Version == version1 {
+		if p == nil || t.Version < p.version() {
 			return false, nil
 		}
 		address := crypto.CreateAddress(t.From, t.Nonce)

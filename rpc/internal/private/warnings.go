@@ -35,6 +35,10 @@ func accessOf(user, used []string) access {
 	return noAccess
 }
 
+func errNoChange(address common.Address) error {
+	return fmt.Errorf("%v is no party change that this node knows", address)
+}
+
 const maxCachedWarnings = 100
 
 // Warnings returns the warnings for an open proposal, as of the first time that they were asked for. A new party gets none,
@@ -42,7 +46,7 @@ const maxCachedWarnings = 100
 func (c *Changes) Warnings(ctx context.Context, proposal common.Address) ([]Warning, error) {
 	p := c.proposalAt(&proposal)
 	if p == nil {
-		return nil, fmt.Errorf("%v is no party change that this node knows", proposal)
+		return nil, errNoChange(proposal)
 	}
 	if warnings, ok := c.warned.Get(proposal); ok {
 		return warnings, nil

@@ -3,7 +3,9 @@ package privateapi
 import (
 	"context"
 	"encoding/base64"
+	"errors"
 	"fmt"
+	"math/big"
 	"net/http/httptest"
 	"slices"
 	"strings"
@@ -25,6 +27,7 @@ import (
 	"quorumkit.invalid/rpc/internal/private"
 	"quorumkit.invalid/rpc/internal/rpctest"
 	"quorumkit.invalid/rpc/internal/server"
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 const secret = "5ec2e7"
@@ -33,6 +36,7 @@ var (
 	alice    = common.HexToAddress("0xa11ce00000000000000000000000000000000000")
 	contract = common.HexToAddress("0xc000000000000000000000000000000000000001")
 	public   = common.HexToAddress("0xb000000000000000000000000000000000000001")
+	observer = common.HexToAddress("0x0b5e000000000000000000000000000000000001") // a node's account that has sent nothing
 	markerTx = common.HexToHash("0x01")
 	keys     = []string{key(1), key(2), key(3)}
 )
@@ -47,7 +51,8 @@ type fakeExecutor struct {
 	sync.Mutex
 	block   uint64
 	syncing bool
-	born    uint64 // the block that created the contract
+	movedTo []string // the group's parties after a change
+	born    uint64   // the block that created the contract
 	sealed  []private.Transaction
 	from    string
 	signed  *types.Transaction
@@ -108,7 +113,7 @@ func (x *fakeExecutor) Seal(_ context.Context, t *private.Transaction, from stri
 }
 
 func (x *fakeExecutor) PartiesOfNew(_ context.Context, _ string, to []string) ([]string, error) {
-	return append([]string{keys[0]}, to...), nil
+	return append([]string{keys[0]}, without(to, keys[:1])...), nil
 }
 
 func (x *fakeExecutor) SealStored(_ context.Context, tx *types.Transaction, _ *private.Transaction, _ string, _ []string) error {
@@ -142,8 +147,35 @@ func (x *fakeExecutor) Names(of ...string) (names []string) {
 	return names
 }
 
-func (x *fakeExecutor) GroupNonce(parties []string, _ common.Address, _ uint64) (uint64, error) {
-	return private.FirstNonce(x.ChainConfig().ChainID, parties), nil
+func (x *fakeExecutor) GroupNonce([]string, common.Address, uint64) (uint64, error) {
+	return firstNonce, nil
+}
+
+// Groups returns the one group, which is that of the first two keys unless it has moved.
+func (x *fakeExecutor) Groups(context.Context, uint64) ([]*private.Group, error) {
+	g := &private.Group{Parties: keys[:2], ChainID: groupChainID, FirstNonce: firstNonce}
+	if x.movedTo != nil {
+		g.Parties = x.movedTo
+	}
+	return []*private.Group{g}, nil
+}
+
+func (x *fakeExecutor) GroupOf(parties []string, block uint64) (*private.Group, error) {
+	if groups, _ := x.Groups(context.Background(), block); slices.Equal(groups[0].Parties, parties) {
+		return groups[0], nil
+	}
+	return &private.Group{Parties: parties, ChainID: big.NewInt(1 << 50), FirstNonce: firstNonce}, nil
+}
+
+func (x *fakeExecutor) GroupWithChainID(ctx context.Context, chainID, block uint64) (*private.Group, error) {
+	if groups, _ := x.Groups(ctx, block); chainID == groupChainID.Uint64() {
+		return groups[0], nil
+	}
+	return nil, errors.New("no such group")
+}
+
+func (x *fakeExecutor) Members(context.Context) ([]tm.Member, error) {
+	return []tm.Member{{Key: keys[1], Account: observer}}, nil
 }
 
 func (x *fakeExecutor) Stored(context.Context, []byte) ([]byte, error) {

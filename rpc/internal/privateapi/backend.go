@@ -16,6 +16,7 @@ import (
 type executor interface {
 	progress
 	stateReader
+	groupReader
 	historyReader
 	caller
 	sealer
@@ -41,8 +42,17 @@ type stateReader interface {
 	Storage(a common.Address, slot common.Hash, block uint64) (common.Hash, error)
 	Nonce(a common.Address, block uint64) (uint64, error)
 	StorageRoot(a common.Address, block uint64) (common.Hash, error)
-	GroupNonce(parties []string, account common.Address, block uint64) (uint64, error)
 	Creation(a common.Address) (*common.Hash, error)
+}
+
+// groupReader finds groups, which wallets see as chains; see [private.Reader].
+type groupReader interface {
+	GroupOf(parties []string, block uint64) (*private.Group, error)
+	GroupWithChainID(ctx context.Context, chainID, block uint64) (*private.Group, error)
+	Groups(ctx context.Context, block uint64) ([]*private.Group, error)
+	RememberGroup(parties []string) error
+	ContractCounts() func(parties []string) int
+	GroupNonce(parties []string, account common.Address, block uint64) (uint64, error)
 }
 
 // historyReader reads private transactions and their results; see [private.Reader].
@@ -77,6 +87,7 @@ type changer interface {
 	Extensions() ([]private.Extension, error)
 	PlanChange(ctx context.Context, request private.ChangeRequest) (*private.Plan, error)
 	Warnings(ctx context.Context, proposal common.Address) ([]private.Warning, error)
+	GroupAfter(proposal common.Address) (*private.GroupAfter, error)
 	StageImport(parts []private.ImportPart) error
 	StagedStorageRoot(contract common.Address) (common.Hash, error)
 	DiscardImport() error

@@ -34,10 +34,10 @@ func (api *API) read(answer callFunc) methods.Route {
 }
 
 // routeCall has answer run a call that concerns private contracts, and leaves other calls to geth. A call publishes nothing,
-// so private fields do not make it fail. urlRecipients are those of a private URL, or nil.
-func (api *API) routeCall(req *jsonrpc.Request, urlRecipients []string, answer callFunc) (methods.Handler, error) {
+// so private fields do not make it fail. url is nil at the node's own URL.
+func (api *API) routeCall(req *jsonrpc.Request, url *privateURL, answer callFunc) (methods.Handler, error) {
 	first := req.FirstParam()
-	hasRecipients := urlRecipients != nil || req.PrivateField != "" && first.Get("privateFor").IsArray()
+	hasRecipients := url != nil || req.PrivateField != "" && first.Get("privateFor").IsArray()
 	runPrivately := func(ctx context.Context) (any, error) {
 		args, block, err := decodeCall(req)
 		if err == nil && api.needsGethCheck(req, args) {
@@ -46,8 +46,12 @@ func (api *API) routeCall(req *jsonrpc.Request, urlRecipients []string, answer c
 		if err != nil {
 			return nil, err
 		}
-		if urlRecipients != nil {
-			args.parties, args.GroupChain = &parties{to: urlRecipients}, true
+		if url != nil {
+			recipients, err := url.recipients(ctx)
+			if err != nil {
+				return nil, err
+			}
+			args.parties, args.GroupChain = &parties{to: recipients}, true
 		} else if hasRecipients && (args.To == nil || req.Method == "eth_estimateGas") {
 			if args.parties, err = decodeParties(args.fields); err != nil {
 				return nil, err

@@ -4,11 +4,11 @@ import (
 	"context"
 	"encoding/base64"
 	"encoding/json"
-	"regexp"
 	"slices"
 	"strings"
 
 	"quorumkit.invalid/rpc/internal/jsonrpc"
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 const (
@@ -19,8 +19,6 @@ const (
 	flagMandatoryRecipients = 2
 	flagStateValidation     = 3
 )
-
-var nodeName = regexp.MustCompile(`(?i)^node\d+$`)
 
 // parties holds the fields that make a transaction private. Each party is a node's name or a key until
 // [API.resolveNames] has run, and a key afterwards.
@@ -47,7 +45,7 @@ func decodeParties(fields map[string]json.RawMessage) (*parties, error) {
 			target = &flag
 		case !jsonrpc.IsPrivateField(name) || string(value) == "null":
 			continue
-		case name == "restriction" && string(value) == `"restricted"`:
+		case name == "restriction" && (string(value) == `"restricted"` || string(value) == `""`):
 			continue
 		case name == "restriction":
 			return nil, refuse(`restriction: only "restricted" is supported`)
@@ -79,7 +77,7 @@ func decodeParties(fields map[string]json.RawMessage) (*parties, error) {
 // checkParties returns an error unless each text is a node's name or a key.
 func checkParties(texts []string) error {
 	for _, text := range texts {
-		if !nodeName.MatchString(text) && !isKey(text) {
+		if !tm.IsName(text) && !isKey(text) {
 			return refuse("%.100q is neither a node's name, such as node2, nor the key of a transaction manager (32 bytes "+
 				"in base64)", text)
 		}

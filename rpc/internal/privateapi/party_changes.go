@@ -24,6 +24,7 @@ func (api *API) registerPartyChanges(table *methods.Table) {
 	for name, method := range map[string]methods.Method{
 		"quorumkit_privateMembers":     {Right: auth.Read, Route: api.privateMembers},
 		"quorumkit_privateContracts":   {Right: auth.Read, Route: api.privateContracts},
+		"quorumkit_privateGroups":      {Right: auth.Read, Route: api.privateGroups},
 		"quorumkit_privateParties":     {Right: auth.Read, Route: api.privateParties},
 		"quorumkit_partyChanges":       {Right: auth.Read, Route: api.partyChanges},
 		"quorumkit_proposePartyChange": {Right: auth.Sign, Route: api.proposePartyChange},
@@ -53,7 +54,9 @@ func (api *API) privateMembers(*jsonrpc.Request) (methods.Handler, error) {
 		members, err := api.Members(ctx)
 		all := make([]map[string]any, len(members))
 		for i, m := range members {
-			all[i] = map[string]any{"key": m.Key, "name": m.Name, "member": m.IsMember, "denied": m.IsDenied, "version": m.Version}
+			all[i] = map[string]any{
+				"key": m.Key, "name": m.Name, "alias": m.Alias, "member": m.IsMember, "denied": m.IsDenied, "version": m.Version,
+			}
 		}
 		return all, err
 	}, nil
@@ -80,14 +83,17 @@ func (api *API) privateParties(req *jsonrpc.Request) (methods.Handler, error) {
 func (api *API) partyChanges(*jsonrpc.Request) (methods.Handler, error) {
 	type withWarnings struct {
 		private.PartyChange
-		Warnings []private.Warning `json:"warnings,omitempty"`
+		Warnings []private.Warning   `json:"warnings,omitempty"`
+		Group    *private.GroupAfter `json:"group,omitempty"`
 	}
 	return api.afterLatestBlock(func(ctx context.Context) (any, error) {
 		changes, err := api.PartyChanges()
 		all := make([]withWarnings, len(changes))
 		for i, change := range changes {
 			if all[i].PartyChange = change; err == nil && change.State == private.ChangeOpen {
-				all[i].Warnings, err = api.Warnings(ctx, change.Address)
+				if all[i].Warnings, err = api.Warnings(ctx, change.Address); err == nil {
+					all[i].Group, err = api.GroupAfter(change.Address)
+				}
 			}
 		}
 		return all, err
@@ -96,10 +102,11 @@ func (api *API) partyChanges(*jsonrpc.Request) (methods.Handler, error) {
 
 // proposed is the result of quorumkit_proposePartyChange.
 type proposed struct {
-	Address     *common.Address   `json:"address"`
-	Transaction *common.Hash      `json:"transaction"`
-	Voters      []string          `json:"voters"`
-	Warnings    []private.Warning `json:"warnings"`
+	Address     *common.Address     `json:"address"`
+	Transaction *common.Hash        `json:"transaction"`
+	Voters      []string            `json:"voters"`
+	Warnings    []private.Warning   `json:"warnings"`
+	Group       *private.GroupAfter `json:"group"`
 }
 
 func (api *API) proposePartyChange(req *jsonrpc.Request) (methods.Handler, error) {
@@ -116,7 +123,8 @@ func (api *API) proposePartyChange(req *jsonrpc.Request) (methods.Handler, error
 	decoder.DisallowUnknownFields() // a misspelt dryRun must not send anything
 	if err := decoder.Decode(&args); err != nil {
 		return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams,
-			"the argument is an object with contracts, add, remove, replace, import, from and dryRun: %v; nothing was sent", err)
+			"the argument is an object with contracts, add, remove, replace, import, keepChainId, from and dryRun: %v; nothing was sent",
+			err)
 	}
 	return api.afterLatestBlock(func(ctx context.Context) (any, error) {
 		request, err := api.withKeys(ctx, args.ChangeRequest)
@@ -127,7 +135,7 @@ func (api *API) proposePartyChange(req *jsonrpc.Request) (methods.Handler, error
 		if err != nil {
 			return nil, jsonrpc.Errorf(jsonrpc.CodeServer, "%v; nothing was sent", err)
 		}
-		result := proposed{Address: plan.Open, Voters: plan.Voters, Warnings: plan.Warnings}
+		result := proposed{Address: plan.Open, Voters: plan.Voters, Warnings: plan.Warnings, Group: plan.Group}
 		if args.DryRun || plan.Open != nil {
 			return result, nil
 		}
@@ -159,7 +167,8 @@ func (api *API) withKeys(ctx context.Context, request private.ChangeRequest) (pr
 		errs = append(errs, err)
 		return key
 	}
-	resolved := private.ChangeRequest{Contracts: request.Contracts, Import: request.Import, Replace: map[string]string{}}
+	resolved := request
+	resolved.Add, resolved.Remove, resolved.Replace = nil, nil, map[string]string{}
 	for _, party := range request.Add {
 		resolved.Add = append(resolved.Add, keyOf(party))
 	}

@@ -3,6 +3,7 @@ package privateapi
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -12,12 +13,16 @@ import (
 
 	"quorumkit.invalid/rpc/internal/methods"
 	"quorumkit.invalid/rpc/internal/private"
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 const (
 	creationTimeout = 20 * time.Second // that a transaction waits for the block with its contract
 	pollInterval    = 50 * time.Millisecond
 )
+
+// create2Factory is the factory that Foundry and other tools expect on all chains.
+var create2Factory = common.HexToAddress("0x4e59b44847b379578588920cA78FbF26c0B4956C")
 
 // creations remembers the private contracts that this node's clients have asked for, which the executor does not know before
 // their block.
@@ -57,11 +62,14 @@ func (api *API) resolveTarget(ctx context.Context, args *txArgs) error {
 	}
 	if isPublic, err := api.isPublicContract(ctx, to); err != nil {
 		return err
+	} else if to == create2Factory {
+		return refuse("%v is the public CREATE2 factory, which would give all groups the same addresses: deploy a private "+
+			"factory and pass it as --create2-deployer, as docs/how-to/private-transactions.md shows", to)
 	} else if isPublic {
 		return refuse("%v is a public contract, which a private transaction cannot change", to)
 	}
 	pending, isPending := api.creations.Get(to)
-	if !isPending && (to == args.From || api.isAccount(ctx, to)) {
+	if !isPending && (to == args.From || api.isAccount(ctx, to) || api.isKnownAccount(ctx, to)) {
 		args.Message = true
 		return nil
 	}
@@ -109,6 +117,20 @@ func (api *API) isAccount(ctx context.Context, address common.Address) bool {
 		}
 	}
 	return false
+}
+
+// isKnownAccount reports whether an address is a member's own account, or has signed a transaction for one of this node's groups.
+func (api *API) isKnownAccount(ctx context.Context, address common.Address) bool {
+	members, _ := api.Members(ctx)
+	if address != (common.Address{}) && slices.ContainsFunc(members, func(m tm.Member) bool { return m.Account == address }) {
+		return true
+	}
+	block := api.Block()
+	groups, _ := api.Groups(ctx, block)
+	return slices.ContainsFunc(groups, func(g *private.Group) bool {
+		next, err := api.GroupNonce(g.Parties, address, block)
+		return err == nil && next > g.FirstNonce
+	})
 }
 
 // routePublic is the route for a public transaction to an address. Most need no handler.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
+	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/tidwall/gjson"
 
 	"quorumkit.invalid/rpc/internal/jsonrpc"
@@ -169,7 +170,11 @@ func (api *API) privateTransaction(req *jsonrpc.Request) (methods.Handler, error
 		if payload, err := api.payloadOf(ctx, public); err != nil {
 			return nil, err
 		} else if payload != nil {
-			return withTarget(public, payload), nil
+			fields := withTarget(public, payload)
+			if fields["parties"] = payload.Parties; payload.Signed != nil {
+				fields["signedHash"] = crypto.Keccak256Hash(payload.Signed)
+			}
+			return fields, nil
 		}
 		// A transaction with v 37 or 38 is its own marker.
 		if len(common.FromHex(gjson.GetBytes(public, "input").Str)) == payloadHashLength {

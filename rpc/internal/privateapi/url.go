@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 	"math/big"
 	"regexp"
-	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/ethereum/go-ethereum/common/hexutil"
@@ -18,17 +18,12 @@ import (
 // mayPublish matches the methods that send a transaction, or return one for the client to send.
 var mayPublish = regexp.MustCompile(`(?i)send|(sign|fill|distribute).*transaction`)
 
-// A privateURL answers the requests to /private/NODES, where every transaction is private to this node and these parties.
+// A privateURL answers the requests to a URL at which every transaction is private. /private/NODES is for this node and
+// exactly these parties. /private/group/CHAIN_ID is for a group, whatever its parties are at the time.
 type privateURL struct {
-	api        *API
-	recipients []string // names or keys, as in the path
-}
-
-// A group is a set of parties. To a wallet it looks like a chain of its own.
-type group struct {
-	parties    []string // keys of all parties
-	chainID    *big.Int
-	firstNonce uint64
+	api     *API
+	listed  []string // names or keys, as in the path; nil for a group's URL
+	groupID uint64
 }
 
 // TableAt returns the table for a URL's path, or nil if the path is unknown. api is nil if the network has no private
@@ -41,20 +36,34 @@ func TableAt(path string, root *methods.Table, api *API) *methods.Table {
 	if !isPrivate {
 		return nil
 	}
-	recipients := strings.FieldsFunc(strings.TrimRight(list, "/"), func(r rune) bool { return r == ',' || r == ' ' })
-	err := checkParties(recipients)
+	u, err := parseURL(strings.TrimRight(list, "/"))
 	if api == nil {
 		err = refuse("this network has no private transactions: create it with --private")
-	} else if len(recipients) == 0 {
-		err = refuse("a private URL names the other parties, as in /private/node2,node4")
 	}
 	table := root.Clone()
 	if err != nil {
 		table.Check = func(*jsonrpc.Request) error { return err }
 	} else {
-		(&privateURL{api, recipients}).register(table)
+		u.api = api
+		u.register(table)
 	}
 	return table
+}
+
+// parseURL reads the part of a path after /private/.
+func parseURL(rest string) (*privateURL, error) {
+	if digits, isGroup := strings.CutPrefix("/private/"+rest, private.GroupPrefix); isGroup && !isKey(rest) {
+		id, err := strconv.ParseUint(digits, 10, 64)
+		if err != nil {
+			return nil, refuse("a group's URL ends with its chain id in decimal, as `quorumkit private list` shows it")
+		}
+		return &privateURL{groupID: id}, nil
+	}
+	listed := strings.FieldsFunc(rest, func(r rune) bool { return r == ',' || r == ' ' })
+	if len(listed) == 0 {
+		return nil, refuse("a private URL names the other parties, as in /private/node2,node4")
+	}
+	return &privateURL{listed: listed}, checkParties(listed)
 }
 
 func (u *privateURL) register(table *methods.Table) {
@@ -84,46 +93,10 @@ func (u *privateURL) register(table *methods.Table) {
 	}
 }
 
-// groupOf returns the group of this node and these recipients, which are names or keys.
-func (api *API) groupOf(ctx context.Context, recipients []string) (*group, error) {
-	keys, err := api.keysOf(ctx, recipients)
-	if err != nil {
-		return nil, err
-	}
-	all, err := api.PartiesOfNew(ctx, "", keys)
-	if err != nil {
-		return nil, err
-	}
-	config, err := api.chainConfig()
-	if err != nil {
-		return nil, err
-	}
-	return &group{all, private.GroupChainID(config.ChainID, all), private.FirstNonce(config.ChainID, all)}, nil
-}
-
-// privateGroup answers quorumkit_privateGroup, which describes the private URL for a list of recipients.
-func (api *API) privateGroup(req *jsonrpc.Request) (methods.Handler, error) {
-	var recipients []string
-	if err := req.DecodeParams(&recipients); err != nil {
-		return nil, err
-	}
-	if err := checkParties(recipients); err != nil {
-		return nil, err
-	}
-	return func(ctx context.Context) (any, error) {
-		g, err := api.groupOf(ctx, recipients)
-		if err != nil {
-			return nil, err
-		}
-		names := slices.Sorted(slices.Values(api.Names(g.parties...)))
-		return map[string]any{"parties": g.parties, "names": names, "chainId": (*hexutil.Big)(g.chainID)}, nil
-	}, nil
-}
-
 func (u *privateURL) chainID(format func(*big.Int) any) methods.Route {
 	return func(*jsonrpc.Request) (methods.Handler, error) {
 		return func(ctx context.Context) (any, error) {
-			g, err := u.api.groupOf(ctx, u.recipients)
+			g, err := u.group(ctx)
 			if err != nil {
 				return nil, err
 			}
@@ -137,7 +110,7 @@ func (u *privateURL) read(answer callFunc) methods.Route {
 	return func(req *jsonrpc.Request) (methods.Handler, error) {
 		removeChainID(req)
 		u.api.lookups.noteCaller(req)
-		return u.api.routeCall(req, u.recipients, answer)
+		return u.api.routeCall(req, u, answer)
 	}
 }
 
@@ -157,17 +130,20 @@ func (u *privateURL) sendTransaction(req *jsonrpc.Request) (methods.Handler, err
 		return nil, err
 	}
 	delete(args.fields, "chainId")
-	if named := args.fields["privateFor"]; named == nil || string(named) == "null" {
-		args.fields["privateFor"], _ = json.Marshal(u.recipients)
-	}
-	if args.parties, err = decodeParties(args.fields); err != nil {
-		return nil, err
-	}
 	args.GroupChain = true
 	return func(ctx context.Context) (any, error) {
-		g, err := u.api.groupOf(ctx, u.recipients)
+		g, err := u.group(ctx)
 		if err != nil {
 			return nil, err
+		}
+		if named := args.fields["privateFor"]; named == nil || string(named) == "null" {
+			args.fields["privateFor"], _ = json.Marshal(g.recipients)
+		}
+		if args.parties, err = decodeParties(args.fields); err != nil {
+			return nil, err
+		}
+		if u.listed == nil {
+			args.ChainID = g.chainID
 		}
 		if chain.ChainID != nil && chain.ChainID.ToInt().Cmp(g.chainID) != 0 {
 			return nil, g.wrongChain(chain.ChainID.ToInt())
@@ -183,9 +159,4 @@ func (u *privateURL) sendTransaction(req *jsonrpc.Request) (methods.Handler, err
 		}
 		return u.api.sendPrivate(ctx, args)
 	}, nil
-}
-
-func (g *group) wrongChain(given *big.Int) error {
-	return refuse("the transaction has chain id %v, and this private URL has %v: set that chain id in the tool or wallet",
-		given, g.chainID)
 }

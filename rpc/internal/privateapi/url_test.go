@@ -3,6 +3,7 @@ package privateapi
 import (
 	"fmt"
 	"math/big"
+	"reflect"
 	"strings"
 	"sync"
 	"testing"
@@ -21,8 +22,9 @@ import (
 
 var (
 	publicChainID = params.MergedTestChainConfig.ChainID
-	groupChainID  = private.GroupChainID(publicChainID, keys[:2])
-	firstNonce    = private.FirstNonce(publicChainID, keys[:2])
+	groupChainID  = big.NewInt(1<<50 + 2)
+	groupPath     = private.GroupPrefix + groupChainID.String()
+	firstNonce    = uint64(1 << 52)
 )
 
 // rawCreation returns the parameters of eth_sendRawTransaction for a creation that holds the secret.
@@ -44,7 +46,7 @@ func TestPrivateURLPublishesNothing(t *testing.T) {
 			messages = append(messages, request, "["+request+"]", "["+strings.Replace(request, `"id":1,`, "", 1)+","+request+"]")
 		}
 	}
-	for _, path := range []string{"/private/node2", "/private/", "/private", "/private/nobody", "/private/node2/more"} {
+	for _, path := range []string{"/private/node2", "/private/", "/private", "/private/nobody", "/private/node2/more", "/private/group/1", "/private/group/x", groupPath} {
 		ws := rpctest.Dial(t, port.URL+path)
 		for _, message := range messages {
 			rpctest.Post(t, port.URL+path, message)
@@ -102,5 +104,30 @@ func TestSignedTransactionsAreRelayedInTheOrderOfTheirNonces(t *testing.T) {
 		if response := send(offset); !strings.Contains(response, expected) {
 			t.Error(response)
 		}
+	}
+}
+
+func TestGroupURLFollowsItsPartiesAndListedURLDoesNot(t *testing.T) {
+	_, x, port := servingPrivate(t)
+	x.movedTo = keys
+	call := func(path, method, params string) string {
+		_, text := rpctest.Post(t, port.URL+path, rpctest.Request(1, method, params))
+		return text
+	}
+	if text := call(groupPath, "eth_chainId", "[]"); !strings.Contains(text, hexutil.EncodeBig(groupChainID)) {
+		t.Error(text)
+	}
+	if text := call("/private/node2", "eth_sendRawTransaction", rawCreation(groupChainID, firstNonce)); !strings.Contains(text, groupPath) {
+		t.Error(text)
+	}
+	call("/private/node2", "eth_sendTransaction", transaction(""))
+	call(groupPath, "eth_sendTransaction", transaction(""))
+	call(groupPath, "eth_sendRawTransaction", rawCreation(groupChainID, firstNonce))
+	var got [][]string
+	for _, sealed := range x.sealed {
+		got = append(got, sealed.Parties)
+	}
+	if want := [][]string{keys[1:2], keys, keys}; !reflect.DeepEqual(got, want) || x.sealed[1].ChainID != groupChainID {
+		t.Errorf("sent to %v, want %v", got, want)
 	}
 }

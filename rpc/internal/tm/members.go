@@ -1,6 +1,7 @@
 package tm
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,8 @@ import (
 	"net/http"
 	"slices"
 	"time"
+
+	"github.com/ethereum/go-ethereum/common"
 )
 
 const (
@@ -24,26 +27,32 @@ const (
 
 // Member is a key of the network, present or former.
 type Member struct {
-	Key      string `json:"key"`
-	Name     string `json:"name"`    // of the node; empty if unknown. A key that has left keeps its name
-	IsMember bool   `json:"member"`  // false if the node was removed, replaced or denied
-	IsDenied bool   `json:"denied"`  // the node may be allowed again
-	Version  int    `json:"version"` // highest payload version that the node is known to run; 0 if it has never answered
+	Key      string         `json:"key"`
+	Name     string         `json:"name"`    // of the node; empty if unknown. A key that has left keeps its name
+	Alias    string         `json:"alias"`   // the name that the member has chosen, if any
+	Account  common.Address `json:"account"` // of the node; zero if unknown
+	IsMember bool           `json:"member"`  // false if the node was removed, replaced or denied
+	IsDenied bool           `json:"denied"`  // the node may be allowed again
+	Version  int            `json:"version"` // highest payload version that the node is known to run; 0 if it has never answered
 
 	Comparison string `json:"comparison"` // progress of the comparison of payloads with this member
 	Problem    string `json:"problem"`    // why the comparison failed
 }
 
+// label returns what messages call the member.
+func (m Member) label() string { return cmp.Or(m.Alias, m.Name) }
+
 // Identity describes the transaction manager and its network.
 type Identity struct {
-	Keys      []string // its own; the first is the default
-	Always    []string // keys to which it sends every payload
-	AlwaysFor []string // names of the nodes in the spec's always_for; nil if the manager does not know the spec
-	Members   []Member
-	Names     map[string]string `json:"-"` // of the present members, by key
-	Fetched   uint64            // cursor of /arrivals that includes all payloads from comparisons
-	Clock     uint64            // lower than the numbers of all digests that are sent later
-	expires   time.Time
+	Keys        []string // its own; the first is the default
+	Always      []string // keys to which it sends every payload
+	AlwaysFor   []string // names of the nodes in the spec's always_for; nil if the manager does not know the spec
+	Members     []Member
+	Names       map[string]string `json:"-"` // of the present members, by key
+	Unreachable []string          // keys of the members that were asked for their versions, and did not answer
+	Fetched     uint64            // cursor of /arrivals that includes all payloads from comparisons
+	Clock       uint64            // lower than the numbers of all digests that are sent later
+	expires     time.Time
 }
 
 // Identity returns the cached identity, or asks for it.
@@ -67,7 +76,7 @@ func (m *Client) Refresh(ctx context.Context, askVersions []string) (*Identity, 
 	}
 	for _, member := range answer.Members {
 		if member.IsMember && member.Name != "" {
-			answer.Names[member.Key] = member.Name
+			answer.Names[member.Key] = member.label()
 		}
 	}
 	m.cached.Store(answer)
@@ -127,6 +136,11 @@ func (i *Identity) Member(key string) Member {
 
 // IsMember reports whether a key belongs to a present member.
 func (i *Identity) IsMember(key string) bool { return i.Member(key).IsMember }
+
+// Silent returns those of these keys that are in Unreachable.
+func (i *Identity) Silent(keys []string) []string {
+	return slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !slices.Contains(i.Unreachable, key) })
+}
 
 // Departed returns the keys that belong to no member of the network.
 func (i *Identity) Departed(keys []string) []string {

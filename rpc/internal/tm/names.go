@@ -9,12 +9,15 @@ import (
 	"strings"
 )
 
-var nodeNamePattern = regexp.MustCompile(`(?i)^node\d+$`)
+var namePattern = regexp.MustCompile(`(?i)^[a-z][-a-z0-9]{0,29}$`)
 
-// KeyOf returns the present key of the node with a name like "node2". It returns any other text unchanged.
+// IsName reports whether a text has the form of a node's name, like "node2", or of a member's own name. No key has that form.
+func IsName(text string) bool { return namePattern.MatchString(text) }
+
+// KeyOf returns the present key of the node with a name. It returns any other text unchanged.
 func (m *Client) KeyOf(ctx context.Context, nameOrKey string) (string, error) {
 	name := strings.TrimSpace(nameOrKey)
-	if !nodeNamePattern.MatchString(name) {
+	if !IsName(name) {
 		return nameOrKey, nil
 	}
 	identity, err := m.Identity(ctx)
@@ -28,13 +31,13 @@ func (m *Client) KeyOf(ctx context.Context, nameOrKey string) (string, error) {
 func (i *Identity) keyOf(name string) (string, error) {
 	var names []string
 	for _, member := range i.Members {
-		switch isNamed := strings.EqualFold(member.Name, name); {
+		switch isNamed := strings.EqualFold(member.Name, name) || strings.EqualFold(member.Alias, name); {
 		case isNamed && member.IsMember:
 			return member.Key, nil
 		case isNamed && member.IsDenied:
-			return member.Key, fmt.Errorf("%s is denied: run `quorumkit members allow %[1]s`", member.Name)
+			return member.Key, fmt.Errorf("%s is denied: run `quorumkit members allow %[1]s`", member.label())
 		case member.IsMember && member.Name != "":
-			names = append(names, member.Name)
+			names = append(names, member.label())
 		}
 	}
 	if names == nil {
@@ -71,11 +74,11 @@ func (i *Identity) Describe(keys ...string) string {
 		case member.Name == "":
 			texts[n] = member.Key
 		case member.IsDenied:
-			texts[n] = fmt.Sprintf("%s (%s, denied)", member.Name, member.Key)
+			texts[n] = fmt.Sprintf("%s (%s, denied)", member.label(), member.Key)
 		case !member.IsMember:
-			texts[n] = fmt.Sprintf("%s (%s, no longer a member)", member.Name, member.Key)
+			texts[n] = fmt.Sprintf("%s (%s, no longer a member)", member.label(), member.Key)
 		default:
-			texts[n] = fmt.Sprintf("%s (%s)", member.Name, member.Key)
+			texts[n] = fmt.Sprintf("%s (%s)", member.label(), member.Key)
 		}
 	}
 	return JoinWithAnd(texts)

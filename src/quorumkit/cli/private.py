@@ -28,6 +28,12 @@ T = TypeVar("T")
 parties_option = click.option(
     "--parties", metavar="NODE,NODE...", help="Change all contracts that have exactly these parties."
 )
+chain_id_option = click.option(
+    "--keep-chain-id/--new-chain-id",
+    default=None,
+    help="Take the group's chain id and nonces along, or leave them with the present parties.  [default: take them "
+    "along unless another contract would lose its chain id]",
+)
 all_option = click.option("--all", "is_all", is_flag=True, help="Change all contracts of the party.")
 
 
@@ -64,9 +70,12 @@ def _with_nodes(
 def list_(name: str | None, directory: NetworkDirectory, as_json: bool) -> None:
     """Show the private contracts of one node or of all nodes, with their parties, states and pending changes.
 
-    A contract is `active`; `blocked` while a party is not a member; `behind` while a node catches up; `stopped` if the
-    parties' states differ; or `left` on a node that was removed from it. The contracts that `verify` and `check`
-    create have a note.
+    A contract is `active`; `waiting` while a party cannot be reached; `blocked` while a party is not a member; `behind`
+    while a node catches up; `stopped` if the parties' states differ; or `left` on a node that was removed from it. The
+    contracts that `verify` and `check` create have a note.
+
+    Contracts with the same parties are a group. Append its path to a party's JSON-RPC URL to get the private URL that
+    follows the group when its parties change.
 
     \b
     quorumkit private list
@@ -96,34 +105,45 @@ def _show(overview: Overview) -> None:
         print_table(["CONTRACT", "PARTIES", "STATE"], rows)
     else:
         print_line("no private contracts")
+    if groups := [[listed(group.parties), str(group.chain_id), group.path] for group in overview.groups]:
+        print_line("")
+        print_table(["GROUP", "CHAIN ID", "PATH OF ITS URL"], groups)
     for proposal in overview.pending:
         awaited = f"the approval of {listed(proposal.missing)}" if proposal.missing else "the state to arrive"
         print_line(f"change {proposal.address} waits for {awaited}")
         print_line(f"  parties: {listed(proposal.after)} (now {listed(proposal.before)})")
         print_line(f"  contracts: {', '.join(proposal.contracts)}")
+        for warning in proposal.warnings:
+            warn(warning)
     for error in overview.unreachable.values():
         warn(f"contracts may be missing: {error}")
 
 
 def _state(contract: Contract) -> str:
     """Describes a contract's state; with the nodes' names if their states differ."""
+    from quorumkit.operations.private_contracts import listed
+
     names: dict[str, list[str]] = {}
     for name, state in contract.nodes.items():
-        names.setdefault(state, []).append(name)
+        names.setdefault(f"waiting for {listed(contract.unreachable)}" if state == "waiting" else state, []).append(
+            name
+        )
     if len(names) == 1:
-        return contract.state
+        return next(iter(names))
     return "; ".join(f"{state} on {', '.join(each)}" for state, each in names.items())
 
 
 @private.command("add-party")
 @click.argument("words", metavar="NODE... [CONTRACT...]", nargs=-1, required=True)
 @parties_option
+@chain_id_option
 @directory_option
 @dry_run_option
 @json_option
 def add_party(
     words: tuple[str, ...],
     parties: str | None,
+    keep_chain_id: bool | None,
     directory: NetworkDirectory,
     dry_run: bool,
     as_json: bool,
@@ -139,13 +159,14 @@ def add_party(
     """
     from quorumkit.operations.private import adding
 
-    _change(adding, words, parties, None, directory, dry_run=dry_run, as_json=as_json)
+    _change(adding, words, parties, None, keep_chain_id, directory, dry_run=dry_run, as_json=as_json)
 
 
 @private.command("remove-party")
 @click.argument("words", metavar="NODE... [CONTRACT...]", nargs=-1, required=True)
 @parties_option
 @all_option
+@chain_id_option
 @directory_option
 @dry_run_option
 @json_option
@@ -153,6 +174,7 @@ def remove_party(
     words: tuple[str, ...],
     parties: str | None,
     is_all: bool,
+    keep_chain_id: bool | None,
     directory: NetworkDirectory,
     dry_run: bool,
     as_json: bool,
@@ -168,7 +190,7 @@ def remove_party(
     """
     from quorumkit.operations.private import removing
 
-    _change(removing, words, parties, is_all, directory, dry_run=dry_run, as_json=as_json)
+    _change(removing, words, parties, is_all, keep_chain_id, directory, dry_run=dry_run, as_json=as_json)
 
 
 @private.command("replace-party")
@@ -176,6 +198,7 @@ def remove_party(
 @click.option("--by", "successor", metavar="NODE", help="The successor.  [default: the same node, with its new key]")
 @parties_option
 @all_option
+@chain_id_option
 @directory_option
 @dry_run_option
 @json_option
@@ -184,6 +207,7 @@ def replace_party(
     successor: str | None,
     parties: str | None,
     is_all: bool,
+    keep_chain_id: bool | None,
     directory: NetworkDirectory,
     dry_run: bool,
     as_json: bool,
@@ -202,7 +226,7 @@ def replace_party(
     def intent(names: Sequence[str]) -> Intent:
         return replacing(names, successor)
 
-    _change(intent, words, parties, is_all, directory, dry_run=dry_run, as_json=as_json)
+    _change(intent, words, parties, is_all, keep_chain_id, directory, dry_run=dry_run, as_json=as_json)
 
 
 def _change(
@@ -210,6 +234,7 @@ def _change(
     words: Sequence[str],
     parties: str | None,
     is_all: bool | None,
+    keep_chain_id: bool | None,
     directory: NetworkDirectory,
     *,
     dry_run: bool,
@@ -221,37 +246,39 @@ def _change(
     words = _split(words)
     addresses = [word for word in words if _ADDRESS.fullmatch(word)]
     names = [word for word in words if word not in addresses]
-    selection = Selection(addresses, _split([parties or ""]))
+    selection = Selection(addresses, _split([parties or ""]), keep_chain_id)
     if not names:
         raise UsageError("which party?", hint="name a node or a TM public key, such as node3")
     if sum(map(bool, (addresses, selection.parties, is_all))) != 1:
         ways = "their addresses, or --parties" if is_all is None else "their addresses, --parties, or --all"
         raise UsageError("which contracts?", hint=f"give one of: {ways}")
     with ProgressLine(quiet=as_json) as progress:
+        notify = None if as_json else warn
         changes = _with_nodes(
-            directory, lambda nodes: change_parties(nodes, intent(names), selection, progress, dry_run=dry_run)
+            directory,
+            lambda nodes: change_parties(nodes, intent(names), selection, progress, dry_run=dry_run, notify=notify),
         )
     if not changes and not as_json:
         print_done("no contract needs this change")
-    _report(changes, dry_run=dry_run, as_json=as_json)
+    _report(changes, dry_run=dry_run, as_json=as_json, has_warned=not dry_run)
 
 
 def _split(words: Sequence[str]) -> list[str]:
     return " ".join(words).replace(",", " ").split()
 
 
-def _report(changes: Sequence[PartyChange], *, dry_run: bool, as_json: bool) -> None:
+def _report(changes: Sequence[PartyChange], *, dry_run: bool, as_json: bool, has_warned: bool = False) -> None:
     complete = not any(change.missing for change in changes)
     if as_json:
         print_json({"complete": complete, "changes": [change.to_json() for change in changes]})
     else:
-        show_changes(changes, dry_run=dry_run)
+        show_changes(changes, dry_run=dry_run, has_warned=has_warned)
     if not complete and not dry_run:
         raise click.exceptions.Exit(INCOMPLETE)
 
 
-def show_changes(changes: Sequence[PartyChange], *, dry_run: bool = False) -> None:
-    """Prints a line for each change, and its warnings."""
+def show_changes(changes: Sequence[PartyChange], *, dry_run: bool = False, has_warned: bool = False) -> None:
+    """Prints a line for each change and for its group, and its warnings unless they were shown beforehand."""
     from quorumkit.operations.private_contracts import listed
 
     for change in changes:
@@ -266,7 +293,10 @@ def show_changes(changes: Sequence[PartyChange], *, dry_run: bool = False) -> No
             print_line(f"  each of their operators runs: quorumkit private approve {change.address}")
         else:
             print_done(f"{contracts}: the parties are now {after}")
-        for warning in change.warnings:
+        if (group := change.group) and group.path:
+            kept = "the same as before" if group.keeps_chain_id else "another than before"
+            print_line(f"  chain id {group.chain_id}, {kept}; the group's URL ends with {group.path}")
+        for warning in () if has_warned else change.warnings:
             warn(warning)
 
 

@@ -7,6 +7,7 @@ import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from string import Template
+from typing import Any
 from urllib.parse import quote
 
 from quorumkit.errors import NotRunningError, RpcError, UsageError
@@ -19,7 +20,7 @@ from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec, gateway_url
 from quorumkit.operations.api_keys import look_up_key
 from quorumkit.operations.developer_accounts import developer_accounts
-from quorumkit.operations.network import find_node
+from quorumkit.operations.private_contracts import group_path
 from quorumkit.platforms.base import Command, Tunnel
 from quorumkit.platforms.nodes import OpenNetwork
 
@@ -59,6 +60,14 @@ class Connection:
     """Whether the network makes a block only when there are transactions."""
     parties: Sequence[str] = ()
     """Names of the nodes that get all that is sent to a private URL; empty for the node's own URL."""
+    group_url: str | None = None
+    """Private URL that follows the parties when they change; `url` is always for the parties that it names."""
+    group_ws_url: str | None = None
+
+    def with_query(self, query: str) -> Connection:
+        """Returns the connection with a query in all its URLs."""
+        urls: dict[str, Any] = {name: getattr(self, name) for name in ("url", "ws_url", "group_url", "group_ws_url")}
+        return replace(self, **{name: url and url + query for name, url in urls.items()})
 
 
 def connection_to(
@@ -82,7 +91,10 @@ def connection_to(
 
 
 def snippet(tool: str, connection: Connection) -> str:
-    """Returns the configuration for a tool (a key of `TOOLS`), to be pasted."""
+    """Returns the configuration for a tool (a key of `TOOLS`), to be pasted. A tool keeps its settings for long, so it
+    gets the private URL that follows the parties."""
+    if connection.group_url:
+        connection = replace(connection, url=connection.group_url, ws_url=connection.group_ws_url)
     values = _values(connection)
     lines = [(line, Template(line).substitute(values)) for line in TOOLS[tool].splitlines()]
     # Drop lines that are empty for this network.
@@ -256,7 +268,7 @@ async def how_to_connect(
         NotRunningError: the node of a private URL does not run.
         CorruptFileError: the mnemonic of the developer accounts is invalid.
     """
-    wanted = None if name is None else find_node(network.plan, name)
+    wanted = None if name is None else network.node(name)
     if private_for is not None:
         wanted = wanted or network.plan.nodes[0]
     statuses = await network.status()
@@ -279,10 +291,7 @@ async def how_to_connect(
     if private_for is not None:
         connection = await _private_connection(network, status, connection, private_for)
     if network.spec.rpc.api_keys:
-        query = "?key=" + quote(api_key or NO_API_KEY, safe="")
-        connection = replace(
-            connection, url=connection.url + query, ws_url=connection.ws_url and connection.ws_url + query
-        )
+        connection = connection.with_query("?key=" + quote(api_key or NO_API_KEY, safe=""))
     return Connecting(status, connection, tunnel, by_gateway=gateway is not None, key=keys.get(status.name))
 
 
@@ -329,8 +338,7 @@ def private_path(spec: NetworkSpec, parties: Sequence[str]) -> str:
 async def _private_connection(
     network: OpenNetwork, node: NodeStatus, public: Connection, parties: Sequence[str]
 ) -> Connection:
-    """Returns the connection to a node's private URL. The node knows the URL's chain id, which depends on the keys of
-    all parties."""
+    """Returns the connection to a node's private URL. Only the node knows the chain id of the parties' group."""
     parties = [f"node{party}" if party.isdecimal() else party for party in parties]
     path = private_path(network.spec, parties)
     if not node.started:
@@ -351,13 +359,12 @@ async def _private_connection(
                 ) from None
             raise
     with expecting(f"{node.name}: quorumkit_privateGroup"):
-        return replace(
-            public,
-            url=public.url.rstrip("/") + path,
-            ws_url=public.ws_url and public.ws_url.rstrip("/") + path,
-            chain_id=int(group["chainId"], 16),
-            parties=[str(name) for name in group["names"]],
-        )
+        chain_id, names = int(group["chainId"], 16), [str(name) for name in group["names"]]
+    url, ws_url = public.url.rstrip("/"), public.ws_url and public.ws_url.rstrip("/")
+    private = replace(public, url=url + path, ws_url=ws_url and ws_url + path, chain_id=chain_id, parties=names)
+    if "path" not in group:  # an earlier release
+        return private
+    return replace(private, group_url=url + group_path(chain_id), group_ws_url=ws_url and ws_url + group_path(chain_id))
 
 
 def _first_fit(statuses: Sequence[NodeStatus]) -> NodeStatus:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from typing import Any, Literal
@@ -20,9 +21,10 @@ from quorumkit.node.control import METHOD_NOT_FOUND
 from quorumkit.operations.verify import always_parties
 from quorumkit.platforms.nodes import OpenNetwork
 
-_STATES = ("stopped", "behind", "blocked", "active", "left")
+_STATES = ("stopped", "behind", "blocked", "waiting", "active", "left")
 """States of a contract on a node. If nodes differ, the first state in this order is shown."""
 _CONCURRENT_READS = 32
+_NAMED = 10  # contracts that a message lists
 
 
 @dataclass(frozen=True)
@@ -32,11 +34,14 @@ class Party:
     key: str
     name: str | None = None
     membership: Literal["member", "denied", "former"] = "former"
+    alias: str | None = None
+    """Name that the member has chosen."""
 
     def __str__(self) -> str:
         if self.name is None:
             return self.key
-        return self.name + {"member": "", "denied": " (denied)", "former": " (former key)"}[self.membership]
+        note = {"member": "", "denied": " (denied)", "former": " (former key)"}[self.membership]
+        return (self.alias or self.name) + note
 
 
 @dataclass(frozen=True)
@@ -52,6 +57,57 @@ class Contract:
     """State on each node that has the contract."""
     label: Literal["verify"] | None = None
     """`verify` for a contract that `verify` or `check` has created; only `label_contracts` sets it."""
+    chain_id: int | None = None
+    """Chain id of its group; None if the nodes have left it, or run a release that does not tell."""
+    unreachable: tuple[Party, ...] = ()
+    """Parties that do not answer, so that the contract is `waiting`: it takes no transactions."""
+
+    @property
+    def path(self) -> str | None:
+        """Path of the private URL that follows the parties of its group."""
+        return None if self.chain_id is None else group_path(self.chain_id)
+
+
+def group_path(chain_id: int) -> str:
+    """Returns the path of the private URL that follows the parties of a group."""
+    return f"/private/group/{chain_id}"
+
+
+@dataclass(frozen=True)
+class Group:
+    """The contracts with the same parties, which wallets see as one chain."""
+
+    chain_id: int
+    path: str
+    parties: tuple[Party, ...]
+    contracts: tuple[str, ...]
+
+
+@dataclass(frozen=True)
+class GroupAfter:
+    """Group that contracts belong to after a change of their parties."""
+
+    chain_id: int | None
+    """None on a node that leaves the contracts, and so cannot know it."""
+    path: str | None
+    keeps_chain_id: bool
+
+    @staticmethod
+    def read(answer: Mapping[str, Any]) -> GroupAfter | None:
+        """Reads it from a node's description of a change. Earlier releases have none."""
+        if not (group := answer.get("group")):
+            return None
+        return GroupAfter(_number(group["chainId"]), group.get("path"), bool(group["keepsChainId"]))
+
+
+def warnings_of(answer: Mapping[str, Any]) -> tuple[str, ...]:
+    """Returns the warnings in a node's description of a change: about linked contracts, and about chain ids."""
+    linked = (each["message"] for each in answer.get("warnings") or ())
+    return (*linked, *(answer.get("group") or {}).get("warnings", ()))
+
+
+def _number(text: str | None) -> int | None:
+    return None if text is None else int(text, 16)
 
 
 @dataclass(frozen=True)
@@ -67,6 +123,9 @@ class Proposal:
     state: str
     """`open`; `approved` while a new party waits for the state; `done`; `declined`; or `void` if the contracts' parties
     changed in another way."""
+    group: GroupAfter | None = None
+    """None unless the change is open."""
+    warnings: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -101,9 +160,23 @@ class Overview:
     def to_json(self) -> dict[str, Any]:
         return {
             "contracts": [asdict(contract) for contract in self.contracts.values()],
+            "groups": [asdict(group) for group in self.groups],
             "changes": [asdict(proposal) for proposal in self.pending],
             "unreachable": dict(self.unreachable),
         }
+
+    @property
+    def groups(self) -> list[Group]:
+        """Groups that have contracts, in the order of their parties' names."""
+        members: dict[int, list[Contract]] = {}
+        for contract in self.contracts.values():
+            if contract.chain_id is not None:
+                members.setdefault(contract.chain_id, []).append(contract)
+        groups = (
+            Group(chain_id, group_path(chain_id), contracts[0].parties, tuple(each.address for each in contracts))
+            for chain_id, contracts in members.items()
+        )
+        return sorted(groups, key=lambda group: listed(group.parties))
 
     @property
     def pending(self) -> list[Proposal]:
@@ -200,13 +273,46 @@ async def label_contracts(nodes: PrivateNodes, overview: Overview) -> Overview:
     return replace(overview, contracts={contract.address: contract for contract in contracts})
 
 
+async def blocked_contracts(connections: Mapping[str, Rpc]) -> list[Contract]:
+    """Returns the contracts that take no transactions because a party is no member, apart from those of `verify`. Skips
+    nodes that do not answer, and lists no contracts unless a group has such a party."""
+
+    async def has_some(rpc: Rpc) -> bool:
+        with contextlib.suppress(RpcError), expecting("quorumkit_privateGroups"):
+            members = {each.key for each in await members_seen_by(rpc) if each.membership == "member"}
+            return any({*group["parties"]} - members for group in await rpc.call("quorumkit_privateGroups"))
+        return False
+
+    found = await asyncio.gather(*map(has_some, connections.values()))
+    nodes = PrivateNodes(dict(itertools.compress(connections.items(), found)), {}, {})
+    if not nodes.connections:
+        return []
+    try:
+        overview = await load_overview(nodes)
+    except NodeError:
+        return []
+    blocked = {address: each for address, each in overview.contracts.items() if each.state == "blocked"}
+    labelled = await label_contracts(nodes, replace(overview, contracts=blocked))
+    return [contract for contract in labelled.contracts.values() if contract.label is None]
+
+
+def counted(contracts: Sequence[Contract]) -> str:
+    """Describes contracts for a message, with the first addresses."""
+    addresses = [contract.address for contract in contracts[:_NAMED]]
+    more = f" and {len(contracts) - _NAMED} more" if len(contracts) > _NAMED else ""
+    return f"{len(contracts)} private contract{'s' if len(contracts) > 1 else ''} ({', '.join(addresses)}{more})"
+
+
 async def members_seen_by(rpc: Rpc) -> list[Party]:
     """Returns the present and former members that a node knows."""
     members = await rpc.call("quorumkit_privateMembers")
     with expecting("quorumkit_privateMembers"):
         return [
             Party(
-                one["key"], one["name"] or None, "member" if one["member"] else "denied" if one["denied"] else "former"
+                one["key"],
+                one["name"] or None,
+                "member" if one["member"] else "denied" if one["denied"] else "former",
+                one.get("alias") or None,
             )
             for one in members
         ]
@@ -239,19 +345,23 @@ def _combine(answers: Mapping[str, _Answers], unreachable: Mapping[str, str]) ->
     known: dict[str, Party] = {}
     copies: dict[str, dict[str, dict[str, Any]]] = {}
     proposals: dict[str, dict[str, Any]] = {}
+    warnings: dict[str, dict[str, None]] = {}
     for name, answer in answers.items():
         known |= {each.key: each for each in answer.members if each.key not in known or not known[each.key].name}
         for contract in answer.contracts:
-            is_behind = answer.is_behind and contract["state"] == "active"
-            copy = contract | {"state": "behind"} if is_behind else contract
-            copies.setdefault(contract["address"], {})[name] = copy
+            state = contract["state"]
+            if state == "active":
+                state = "behind" if answer.is_behind else "waiting" if contract.get("unreachable") else state
+            copies.setdefault(contract["address"], {})[name] = contract | {"state": state}
         for proposal in answer.proposals:
             if proposal["address"] not in proposals or proposal["state"] == "approved":
                 proposals[proposal["address"]] = proposal
+            # Each node warns about the contracts that it has.
+            warnings.setdefault(proposal["address"], {}).update(dict.fromkeys(warnings_of(proposal)))
     contracts = [_contract(known, copies[address]) for address in sorted(copies, key=str.lower)]
     return Overview(
         {contract.address: contract for contract in contracts},
-        {with_checksum(address): _proposal(known, proposal) for address, proposal in proposals.items()},
+        {with_checksum(address): _proposal(known, each, warnings[address]) for address, each in proposals.items()},
         known,
         unreachable,
     )
@@ -266,10 +376,12 @@ def _contract(known: Mapping[str, Party], copies: Mapping[str, dict[str, Any]]) 
         _parties_of(known, current["mandatory"] or ()),
         min(states.values(), key=_STATES.index),
         states,
+        chain_id=_number(current.get("chainId")),
+        unreachable=_parties_of(known, {key for copy in copies.values() for key in copy.get("unreachable") or ()}),
     )
 
 
-def _proposal(known: Mapping[str, Party], answer: dict[str, Any]) -> Proposal:
+def _proposal(known: Mapping[str, Party], answer: dict[str, Any], warnings: Iterable[str]) -> Proposal:
     after = keys_after(answer["parties"], answer["add"] or (), answer["remove"] or (), answer["replace"] or {})
     return Proposal(
         with_checksum(answer["address"]),
@@ -278,6 +390,8 @@ def _proposal(known: Mapping[str, Party], answer: dict[str, Any]) -> Proposal:
         _parties_of(known, after),
         _parties_of(known, answer["missing"] or ()),
         answer["state"],
+        GroupAfter.read(answer),
+        tuple(warnings),
     )
 
 

@@ -139,14 +139,18 @@ class Builtin:
             other_nodes=[tm_url(endpoint) for endpoint, _ in others],
             other_keys=[key for _, key in others],
         )
-        members = {each.name: each for each in network.members}
+        members = {each.name for each in network.members}
         named = [
             (each.name, each.identity.tm_key, each.name not in members)
-            for each in ({each.name: each for each in network.nodes} | members).values()
+            for each in network.all_nodes
             if each.identity.tm_key
         ]
+        accounts = {each.name: each.identity.account for each in network.members}
         always_for = network.spec.transaction_manager.always_for if network.spec.transaction_manager else ()
-        return {self.config: content, f"tm/{MEMBERS_FILE}": render_members(named, always_for)}
+        return {
+            self.config: content,
+            f"tm/{MEMBERS_FILE}": render_members(named, always_for, network.aliases, accounts),
+        }
 
     def keep(self, present: bytes, rendered: bytes, *, source: Path) -> bytes:
         return keep_fields(present, rendered, source=source)

@@ -424,12 +424,16 @@ class PrivateCalls:
         members asked for theirs. GoQuorum does not call this."""
         await self._reload_members()
         parties, recovery = self._manager.parties, self._manager.recovery
-        cursors = {}
+        for_executor = {}
         if request.method == "POST":
             fields = json_body(body)
             await recovery.declare_version(fields.number("version", MAX_VERSION))
-            await recovery.ask_versions(fields.keys("ask"))
-            cursors = {"fetched": self._manager.arrivals(None)[0], "clock": self._manager.digests.clock()}
+            silent = await recovery.ask_versions(fields.keys("ask"))
+            for_executor = {
+                "unreachable": list(map(format_public_key, silent)),
+                "fetched": self._manager.arrivals(None)[0],
+                "clock": self._manager.digests.clock(),
+            }
         return json_answer(
             {
                 "url": parties.own_url,
@@ -447,6 +451,8 @@ class PrivateCalls:
                     {
                         "key": format_public_key(each.key),
                         "name": each.name,
+                        "alias": each.alias,
+                        "account": each.account,
                         "member": each.is_member,
                         "denied": each.is_denied,
                         "version": each.version,
@@ -455,7 +461,7 @@ class PrivateCalls:
                     for each in self._manager.members.all()
                 ],
                 "alwaysFor": self._manager.members.always_for,
-                **cursors,
+                **for_executor,
             }
         )
 

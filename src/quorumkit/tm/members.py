@@ -7,12 +7,13 @@ unknown fields in tm.conf. The store keeps the names of keys that have left, for
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from quorumkit.model.tm_keys import TmKeyError, parse_public_key
+from quorumkit.model.values import address_as_written
 from quorumkit.tm.errors import TmConfigError
 from quorumkit.util.files import to_json
 from quorumkit.util.text import UnreadableTextError, read_text
@@ -35,12 +36,22 @@ class MembersFile:
     denied: frozenset[bytes]
     always_for: tuple[str, ...]
     """Names of the nodes that are parties of every new private contract."""
+    aliases: dict[str, str]
+    """Names that members have chosen, by node name."""
+    accounts: dict[str, str]
+    """Addresses of the nodes' accounts, by node name."""
 
 
-def render_members(nodes: Iterable[tuple[str, str, bool]], always_for: Sequence[str]) -> bytes:
+def render_members(
+    nodes: Iterable[tuple[str, str, bool]],
+    always_for: Sequence[str],
+    aliases: Mapping[str, str] | None = None,
+    accounts: Mapping[str, str] | None = None,
+) -> bytes:
     """Returns the content of `members.json`. Each node is its name, its key in base64, and whether it is denied."""
     members = [{"name": name, "key": key, "denied": denied} for name, key, denied in nodes]
-    return to_json({"members": members, "always_for": list(always_for)})
+    by_name = {"aliases": dict(aliases or {}), "accounts": dict(accounts or {})}
+    return to_json({"members": members, "always_for": list(always_for), **by_name})
 
 
 def read_members(path: Path) -> MembersFile | None:
@@ -52,6 +63,8 @@ def read_members(path: Path) -> MembersFile | None:
             names={key: str(each["name"]) for key, each in members.items()},
             denied=frozenset(key for key, each in members.items() if each["denied"]),
             always_for=tuple(map(str, document["always_for"])),
+            aliases={name: str(alias) for name, alias in document.get("aliases", {}).items()},
+            accounts={name: address_as_written(address) for name, address in document.get("accounts", {}).items()},
         )
     except FileNotFoundError:
         return None
@@ -69,6 +82,10 @@ class Member(NamedTuple):
     is_denied: bool
     version: int
     """Highest payload version that the node's executor runs; 0 if unknown."""
+    alias: str
+    """Name that the member has chosen; empty if there is none."""
+    account: str | None
+    """Address of the node's account, if the key is a member's."""
 
 
 class Members:
@@ -78,6 +95,8 @@ class Members:
         self._parties = parties
         self._store = store
         self._denied: frozenset[bytes] = frozenset()
+        self._aliases: dict[str, str] = {}
+        self._accounts: dict[str, str] = {}
         self._versions = {key: version for key, _, version in store.members()}
         parties.names = {key: name for key, name, _ in store.members() if name}
         self.always_for: tuple[str, ...] | None = None
@@ -87,6 +106,7 @@ class Members:
 
     async def apply(self, file: MembersFile) -> None:
         self._denied, self.always_for = file.denied, file.always_for
+        self._aliases, self._accounts = file.aliases, file.accounts
         changed = {key: name for key, name in file.names.items() if self._parties.names.get(key) != name}
         self._parties.names |= changed
         if changed:
@@ -109,10 +129,12 @@ class Members:
         return [
             Member(
                 key,
-                self._parties.names.get(key, ""),
+                name := self._parties.names.get(key, ""),
                 is_member=key in present,
                 is_denied=key in self._denied and key not in present,
                 version=self.own_version if key in self._parties.own_keys else self._versions.get(key, 0),
+                alias=self._aliases.get(name, ""),
+                account=self._accounts.get(name) if key in present else None,
             )
             for key in present | dict.fromkeys(self._parties.names)
         ]

@@ -157,10 +157,16 @@ class Recovery:
                     self._stop(url)
             self.update_peers()
 
-    async def ask_versions(self, keys: Iterable[bytes]) -> None:
-        """Asks members for their payload versions. A member that does not answer keeps its last known version."""
-        hellos = [self._hello(peer, key) for key in keys if (peer := self._parties.peer_of(key))]
-        await asyncio.gather(*hellos, return_exceptions=True)
+    async def ask_versions(self, keys: Iterable[bytes]) -> list[bytes]:
+        """Asks members for their payload versions. Returns those that do not answer, which keep their last known
+        versions."""
+        hellos = {key: self._hello(peer, key) for key in keys if (peer := self._parties.peer_of(key))}
+        errors = await asyncio.gather(*hellos.values(), return_exceptions=True)
+        return [
+            key
+            for key, error in zip(hellos, errors, strict=True)
+            if error and not isinstance(error, NoSuchEndpointError)  # the answer of an earlier release
+        ]
 
     async def answer(self, message: bytes) -> bytes:
         """Answers a member's request, which may ask for offers `after` a cursor, or `fetch` payloads.

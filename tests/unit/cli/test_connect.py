@@ -281,3 +281,15 @@ def test_private_url_needs_parties_and_a_running_node(with_spec, capsys: Capture
 
 def test_private_url_needs_private_transactions(platform: FakeNetwork, capsys: Capture) -> None:
     assert "bank has no private transactions" in refused(capsys, "--private-for", "2")
+
+
+def test_tools_get_the_private_url_that_follows_the_parties(with_spec, capsys: Capture) -> None:
+    network = with_spec(transaction_manager={})
+    group = {"chainId": hex(77), "names": ["node1", "node2"], "path": "/private/group/77"}
+    network.clients["node1"] = lambda: FakeRpc(quorumkit_privateGroup=group)
+    following, fixed = "http://127.0.0.1:10001/private/group/77", "http://127.0.0.1:10001/private/node2"
+    assert f"ETH_RPC_URL={following}\n" in printed(capsys, "--private-for", "2", "--to", "env")[0]
+    out, _ = printed(capsys, "--private-for", "2")
+    assert (f"RPC URL    {following}" in out, f"fixed URL  {fixed}" in out) == (True, True)
+    answer = json.loads(printed(capsys, "--private-for", "2", "--json")[0])
+    assert (answer["url"], answer["group_url"]) == (fixed, following)

@@ -342,3 +342,14 @@ async def test_digests_that_the_executor_does_not_repeat_are_withdrawn(tmp_path)
             return {int(each["contract"], 16): each["block"] for each in found} == {1: 0, 2: 7}
 
         await until(is_withdrawn)
+
+
+async def test_executor_learns_aliases_accounts_and_silent_members(tmp_path):
+    here, away = places(tmp_path, 2)
+    configure([here, away])
+    account, nodes = "0x" + "ab" * 20, [("node1", here.key, False), ("node2", away.key, False)]
+    (here.directory / "members.json").write_bytes(render_members(nodes, [], {"node2": "insurer"}, {"node2": account}))
+    async with running(here) as (manager,):
+        answer = await post(manager, "/parties", {"version": 3, "ask": [here.key, away.key]})
+    assert answer["unreachable"] == [away.key]
+    assert [(each["alias"], each["account"]) for each in answer["members"]] == [("", None), ("insurer", account)]

@@ -1,0 +1,136 @@
+package privateapi
+
+import (
+	"context"
+	"math/big"
+	"slices"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
+
+	"quorumkit.invalid/rpc/internal/jsonrpc"
+	"quorumkit.invalid/rpc/internal/methods"
+	"quorumkit.invalid/rpc/internal/private"
+)
+
+// A group is the chain that a private URL stands for at the latest block.
+type group struct {
+	recipients []string // to name in a transaction
+	parties    []string // keys of all parties
+	chainID    *big.Int
+	firstNonce uint64
+
+	find func(chainID uint64) (*private.Group, error) // returns another group at the same block
+}
+
+// group returns the URL's group. It waits for the latest block, which may have changed the parties.
+func (u *privateURL) group(ctx context.Context) (*group, error) {
+	block, err := u.api.executedBlock(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
+	find := func(chainID uint64) (*private.Group, error) { return u.api.GroupWithChainID(ctx, chainID, block) }
+	if u.listed != nil {
+		g, err := u.api.groupOf(ctx, u.listed, block)
+		if err != nil {
+			return nil, err
+		}
+		return &group{u.listed, g.Parties, g.ChainID, g.FirstNonce, find}, nil
+	}
+	g, err := find(u.groupID)
+	if err != nil {
+		return nil, err
+	}
+	return &group{g.Parties, g.Parties, g.ChainID, g.FirstNonce, find}, nil
+}
+
+// recipients returns the parties that a transaction for the URL names.
+func (u *privateURL) recipients(ctx context.Context) ([]string, error) {
+	if u.listed != nil {
+		return u.listed, nil
+	}
+	g, err := u.group(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return g.recipients, nil
+}
+
+// wrongChain returns the error for a transaction that was signed for another chain.
+func (g *group) wrongChain(given *big.Int) error {
+	const text = "the transaction has chain id %v, and this private URL has %v: "
+	if other, err := g.find(given.Uint64()); err == nil && other.ChainID.Cmp(given) == 0 {
+		return refuse(text+"the group with that chain id has other parties, and its URL ends with %s", given, g.chainID, other.Path())
+	}
+	return refuse(text+"set that chain id in the tool or wallet", given, g.chainID)
+}
+
+// groupOf returns the group of this node and these recipients, which are names or keys.
+func (api *API) groupOf(ctx context.Context, recipients []string, block uint64) (*private.Group, error) {
+	keys, err := api.keysOf(ctx, recipients)
+	if err != nil {
+		return nil, err
+	}
+	all, err := api.PartiesOfNew(ctx, "", keys)
+	if err != nil {
+		return nil, err
+	}
+	return api.GroupOf(all, block)
+}
+
+func (api *API) groupFields(g *private.Group) map[string]any {
+	names := slices.Sorted(slices.Values(api.Names(g.Parties...)))
+	return map[string]any{"parties": g.Parties, "names": names, "chainId": (*hexutil.Big)(g.ChainID), "path": g.Path()}
+}
+
+// privateGroup answers quorumkit_privateGroup, which describes the group for a list of recipients. Its path works from then on.
+func (api *API) privateGroup(req *jsonrpc.Request) (methods.Handler, error) {
+	var recipients []string
+	if err := req.DecodeParams(&recipients); err != nil {
+		return nil, err
+	}
+	if err := checkParties(recipients); err != nil {
+		return nil, err
+	}
+	return func(ctx context.Context) (any, error) {
+		block, err := api.executedBlock(ctx, nil)
+		if err != nil {
+			return nil, err
+		}
+		g, err := api.groupOf(ctx, recipients, block)
+		if err != nil {
+			return nil, err
+		}
+		return api.groupFields(g), api.RememberGroup(g.Parties)
+	}, nil
+}
+
+// privateGroups answers quorumkit_privateGroups with the groups that have contracts. With an account it counts the transactions
+// that the account has signed for each, and also lists the groups that have only those.
+func (api *API) privateGroups(req *jsonrpc.Request) (methods.Handler, error) {
+	var account *common.Address
+	if err := req.DecodeParams(&account); err != nil {
+		return nil, err
+	}
+	return func(ctx context.Context) (any, error) {
+		block, err := api.executedBlock(ctx, nil)
+		if err != nil {
+			return nil, err
+		}
+		groups, err := api.Groups(ctx, block)
+		all, countOf := []map[string]any{}, api.ContractCounts()
+		for _, g := range groups {
+			fields, contracts, next := api.groupFields(g), countOf(g.Parties), g.FirstNonce
+			if account != nil {
+				if next, err = api.GroupNonce(g.Parties, *account, block); err != nil {
+					return nil, err
+				}
+				fields["sent"] = next - g.FirstNonce
+			}
+			if fields["contracts"] = contracts; contracts > 0 || next > g.FirstNonce {
+				all = append(all, fields)
+			}
+		}
+		return all, err
+	}, nil
+}
