@@ -15,6 +15,7 @@ from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.spec_file import parse_spec
 from quorumkit.operations import private, voting
 from quorumkit.operations.create import generate
+from quorumkit.operations.private_contracts import group_path
 from quorumkit.util.reporting import silent
 from support.fake_platform import FakeNetwork
 from support.fake_rpc import FakeRpc, refusal
@@ -44,6 +45,12 @@ class FakeParties:
         """Contracts that `verify` has created."""
         self.changes: dict[str, dict[str, Any]] = {}
         self.warnings: list[str] = []
+        self.chain_ids: dict[frozenset[str], int] = {}
+        """Chain ids by the keys of a group's parties. Empty for nodes of a release that does not tell them."""
+        self.silent: set[str] = set()
+        """Keys of the parties that the nodes cannot reach."""
+        self.requests: list[dict[str, Any]] = []
+        """The proposals that were sent."""
         self.when_approved = "done"
         """State of a change after its last approval."""
         self.nodes = {name: self._node(name) for name in self.keys}
@@ -62,6 +69,12 @@ class FakeParties:
         self.contracts[address] = {self.keys.get(party, party) for party in parties}
         return address
 
+    def found(self, chain_id: int, *parties: str) -> str:
+        """Adds a contract to a group with that chain id, and returns its address."""
+        address = self.deploy(*parties)
+        self.chain_ids[frozenset(self.contracts[address])] = chain_id
+        return address
+
     def parties_of(self, address: str) -> list[str]:
         """Returns names for present keys, and former keys as they are."""
         names = {key: name for name, key in self.keys.items()}
@@ -75,12 +88,21 @@ class FakeParties:
         voters = [each["key"] for each in self.members if each["member"] and each["key"] in involved]
         same = (at for at, each in self.changes.items() if each["state"] == "open" and asked.items() <= each.items())
         answer = {"address": next(same, None), "transaction": None, "voters": voters}
+        if self.chain_ids:
+            answer["group"] = self._group_after(before, involved - {*request.get("remove", ())}, request)
         if not request.get("dryRun") and answer["address"] is None:
+            self.requests.append(request)
             address = f"0x{9000 + len(self.changes):040}"
             self.changes[address] = asked | {"address": address, "parties": [*before], "state": "open"}
             self.changes[address] |= {"voters": voters, "missing": [*voters]}
             answer |= {"address": address, "transaction": self.vote(name, address, True)}
         return answer | {"warnings": [{"message": text} for text in self.warnings] or None}
+
+    def _group_after(self, before: set[str], after: set[str], request: dict[str, Any]) -> dict[str, Any]:
+        keeps = request.get("keepChainId", after not in self.contracts.values())
+        chain_id = self.chain_ids.get(frozenset(before if keeps else after), 99)
+        warnings = [] if keeps else [f"another chain id for {request['contracts'][0]}"]
+        return {"chainId": hex(chain_id), "path": group_path(chain_id), "keepsChainId": keeps, "warnings": warnings}
 
     def vote(self, name: str, address: str, approves: bool) -> str | None:
         """Answers `quorumkit_votePartyChange` as this node."""
@@ -106,6 +128,7 @@ class FakeParties:
         return FakeRpc(
             quorumkit_privateMembers=lambda: self.members,
             quorumkit_privateContracts=partial(self._contracts_of, name),
+            quorumkit_privateGroups=lambda: [{"parties": [*keys]} for keys in self.contracts.values() if key in keys],
             quorumkit_partyChanges=lambda: [each for each in self.changes.values() if key in each["voters"]],
             quorumkit_proposePartyChange=partial(self.propose, name),
             quorumkit_votePartyChange=partial(self.vote, name),
@@ -118,6 +141,8 @@ class FakeParties:
     def _contracts_of(self, name: str) -> Sequence[dict[str, Any]]:
         return [
             {"address": at, "parties": [*keys], "mandatory": None, "state": self.states.get((name, at), "active")}
+            | {"chainId": hex(chain_id) if (chain_id := self.chain_ids.get(frozenset(keys))) else None}
+            | {"unreachable": [*keys & self.silent]}
             for at, keys in self.contracts.items()
             if self.keys[name] in keys or (name, at) in self.states
         ]

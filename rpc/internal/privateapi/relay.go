@@ -116,7 +116,7 @@ func (u *privateURL) transactionCount(req *jsonrpc.Request) (methods.Handler, er
 // nonceAt returns the nonce of a private contract, or of a user's account in the URL's group.
 func (u *privateURL) nonceAt(ctx context.Context, account common.Address, block rpc.BlockNumberOrHash) (uint64, error) {
 	api := u.api
-	g, err := api.groupOf(ctx, u.recipients)
+	g, err := u.group(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -191,7 +191,7 @@ func (u *privateURL) relay(ctx context.Context, tx *types.Transaction) (marker c
 			return marker, err
 		}
 	}
-	g, err := api.groupOf(ctx, u.recipients)
+	g, err := u.group(ctx)
 	if err != nil {
 		return marker, err
 	}
@@ -202,7 +202,7 @@ func (u *privateURL) relay(ctx context.Context, tx *types.Transaction) (marker c
 	if err != nil {
 		return marker, err
 	}
-	args.parties, args.GroupChain = &parties{to: u.recipients}, true
+	args.parties, args.GroupChain = &parties{to: g.recipients}, true
 	nodeAccount, err := api.nodeAccount(ctx)
 	if err != nil {
 		return marker, notSent(err)

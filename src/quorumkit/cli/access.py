@@ -213,6 +213,12 @@ def _show(way: Connecting, *, has_public_key: bool) -> None:
     to = way.connection
     print_line(f"{to.name}, through {'its gateway' if way.by_gateway else way.node.name}")
     lines = {"RPC URL": to.url, "WebSocket": to.ws_url, "chain id": str(to.chain_id)}
+    if to.group_url:
+        lines |= {
+            "RPC URL": f"{to.group_url}  (follows the group when its parties change)",
+            "WebSocket": to.group_ws_url,
+            "fixed URL": f"{to.url}  (only ever for these parties)",
+        }
     if to.account:
         key = "its key is public" if has_public_key else "its key is in the network directory"
         lines["account"] = f"{to.account}  (developer account, for tests only: {key})"
@@ -236,7 +242,7 @@ def _as_json(way: Connecting, tool: str | None) -> dict[str, Any]:
     if way.node.tm_key and not way.by_gateway:
         shown["tm_key"] = way.node.tm_key
     if way.connection.parties:
-        shown["parties"] = list(way.connection.parties)
+        shown |= {"parties": list(way.connection.parties)} | {name: to[name] for name in ("group_url", "group_ws_url")}
     if way.connection.account:
         shown["account_kind"] = "developer"
     if way.key:

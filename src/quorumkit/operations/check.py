@@ -16,6 +16,7 @@ from quorumkit.ethereum.rpc import Rpc, expecting, quantity
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.directory import not_running
 from quorumkit.model.node_status import NodeStatus, clock_words, names_by_key, private_words, stuck_words
+from quorumkit.operations.private_contracts import blocked_contracts, can_change_parties, counted, listed
 from quorumkit.operations.verify import PrivateVerification, always_parties, verify_private
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.files import private_directory, to_json, write_atomic
@@ -152,6 +153,8 @@ class Checker:
             checked.breaches += filter(None, [validators_differ(statuses), await self._look_at_clocks()])
             if checked.ok:
                 await self._look_at_private_state(checked, connections)
+            if can_change_parties(self._network.spec):
+                checked.breaches += await private_blocked(connections)
         return checked
 
     async def _look_at_blocks(self, checked: Checked, connections: Mapping[str, Rpc]) -> None:
@@ -285,7 +288,8 @@ class Checker:
 Invariant = Literal["blocks", "heights", "validators", "peers", "clocks", "transactions", "private"]
 """blocks: no height has two final blocks. heights: no final block has disappeared. validators: all nodes count the same
 number. peers: all nodes are connected. clocks: the nodes' clocks agree. transactions: all acknowledged transactions are
-in a block. private: all parties of a private contract have the same state, and nobody else has it."""
+in a block. private: all parties of a private contract have the same state,
+nobody else has it, and all of them are members."""
 
 INVARIANTS: tuple[Invariant, ...] = get_args(Invariant)
 
@@ -392,6 +396,18 @@ def private_states_differ(statuses: Sequence[NodeStatus]) -> list[Violation]:
         for status in statuses
         for text in private_words(status, names)
     ]
+
+
+async def private_blocked(connections: Mapping[str, Rpc]) -> list[Violation]:
+    """Finds private contracts that take no transactions, because one of their parties is no member any more."""
+    if not (blocked := await blocked_contracts(connections)):
+        return []
+    departed = dict.fromkeys(party for each in blocked for party in each.parties if party.membership != "member")
+    text = (
+        f"{counted(blocked)} blocked by {listed(departed)}: allow the party again, or use `quorumkit private "
+        "remove-party` or `replace-party`"
+    )
+    return [Violation("private", text, tuple(dict.fromkeys(name for each in blocked for name in each.nodes)))]
 
 
 def private_not_kept(found: PrivateVerification) -> Violation | None:

@@ -21,6 +21,7 @@ from quorumkit.model.tm_keys import TmKeyError, format_public_key, parse_public_
 from quorumkit.model.values import account_address
 from quorumkit.operations.private_contracts import (
     Contract,
+    GroupAfter,
     Overview,
     Party,
     PrivateNodes,
@@ -29,6 +30,7 @@ from quorumkit.operations.private_contracts import (
     listed,
     load_overview,
     nodes_of,
+    warnings_of,
     with_checksum,
 )
 from quorumkit.operations.senders import (
@@ -46,6 +48,8 @@ from quorumkit.util.tasks import until
 
 TIMEOUT = 180.0
 """Seconds that the changes of one command may take."""
+MAX_CONTRACTS = 10_000
+"""Contracts in one proposal, which must fit into a transaction, and whose state a new party holds in memory."""
 _RETRY_DELAY = 0.5  # seconds
 _POLL_INTERVAL = 0.1  # seconds; a new party gets the state between two blocks, without a notification
 
@@ -57,6 +61,8 @@ class Selection:
     addresses: Sequence[str] = ()
     parties: Sequence[str] = ()
     """Selects all contracts that have exactly these parties, by name or key."""
+    keep_chain_id: bool | None = None
+    """Whether the contracts take their group along; None leaves that to the proposing node."""
 
 
 @dataclass(frozen=True)
@@ -91,7 +97,8 @@ class PartyChange:
     address: str | None = None
     """Address of the change, for approvals; None if it was not proposed."""
     warnings: tuple[str, ...] = ()
-    """Contracts that can no longer use another contract after the change."""
+    """Contracts that can no longer use another contract after the change, or that get another chain id."""
+    group: GroupAfter | None = None
 
     def to_json(self) -> dict[str, Any]:
         return asdict(self)
@@ -156,7 +163,7 @@ def _find(overview: Overview, text: str) -> list[Party]:
     with contextlib.suppress(TmKeyError):
         return [*overview.parties_of([format_public_key(parse_public_key(text))])]
     name = f"node{text}" if text.isdecimal() else text.strip().lower()
-    if found := [each for each in overview.parties.values() if each.name == name]:
+    if found := [each for each in overview.parties.values() if name in (each.name, each.alias)]:
         return found
     members = overview.parties_of(key for key, each in overview.parties.items() if each.membership == "member")
     raise UsageError(f"{text!r} is neither a node nor a TM public key", hint=f"the members are {listed(members)}")
@@ -217,11 +224,17 @@ def _select(overview: Overview, selection: Selection, option: str) -> list[Contr
 
 
 async def change_parties(
-    nodes: PrivateNodes, intent: Intent, selection: Selection, progress: Progress, *, dry_run: bool = False
+    nodes: PrivateNodes,
+    intent: Intent,
+    selection: Selection,
+    progress: Progress,
+    *,
+    dry_run: bool = False,
+    notify: Callable[[str], None] | None = None,
 ) -> list[PartyChange]:
     """Changes the parties of contracts, with the approvals of `nodes`. Returns when each change is in effect on these
     nodes, or waits only for other operators. Skips contracts that need no change. Checks all changes before it proposes
-    the first; `dry_run` does nothing else.
+    the first; `dry_run` does nothing else. Otherwise `notify` gets their warnings at that point.
 
     Raises:
         UsageError: a party or contract is unknown, or a party must stay.
@@ -230,9 +243,12 @@ async def change_parties(
     """
     overview = await load_overview(nodes)
     request, contracts = intent(overview), _select(overview, selection, nodes.option)
-    steps = await plan_changes(nodes, overview, request, contracts)
+    steps = await plan_changes(nodes, overview, request, contracts, selection.keep_chain_id)
     if dry_run:
         return [step.change for step in steps]
+    for warning in (warning for step in steps for warning in step.change.warnings):
+        if notify:
+            notify(warning)
     async with _time_limit(nodes):
         changes = await carry_out(nodes, steps, progress)
         # A killed command may have left a change whose new party still waits for the state.
@@ -255,17 +271,46 @@ class Step:
 
 
 async def plan_changes(
-    nodes: PrivateNodes, overview: Overview, request: Request, contracts: Iterable[Contract]
+    nodes: PrivateNodes,
+    overview: Overview,
+    request: Request,
+    contracts: Iterable[Contract],
+    keep_chain_id: bool | None = None,
 ) -> list[Step]:
     """Groups contracts by their parties, and checks the change of each group. Raises like `change_parties`."""
     groups: dict[tuple[Party, ...], list[Contract]] = {}
     for contract in contracts:
         if request.applied_to([each.key for each in contract.parties]) != Request():
             groups.setdefault(contract.parties, []).append(contract)
-    return [await _plan_change(nodes, overview, request, group) for group in groups.values()]
+    steps = [await _plan_change(nodes, overview, request, group, keep_chain_id) for group in groups.values()]
+    # If several groups get the same parties, the largest keeps its chain id, and the others join it.
+    moving = (step.change for step in steps if step.change.group and step.change.group.keeps_chain_id)
+    largest = {change.after: change for change in sorted(moving, key=lambda change: len(change.contracts))}
+    for index, group in enumerate(groups.values()):
+        host = largest.get(steps[index].change.after)
+        if host and host.group and host is not steps[index].change:
+            step = await _plan_change(nodes, overview, request, group, keep_chain_id=False)
+            steps[index] = replace(step, change=replace(step.change, group=replace(host.group, keeps_chain_id=False)))
+    return [part for step in steps for part in _in_parts(step)]
 
 
-async def _plan_change(nodes: PrivateNodes, overview: Overview, request: Request, group: Sequence[Contract]) -> Step:
+def _in_parts(step: Step) -> list[Step]:
+    """Splits a change that is too large for one proposal. The first part takes the group along."""
+    contracts, group = step.change.contracts, step.change.group
+    if len(contracts) <= MAX_CONTRACTS:
+        return [step]
+    parts = []
+    for first in range(0, len(contracts), MAX_CONTRACTS):
+        some = contracts[first : first + MAX_CONTRACTS]
+        moves = {"keepChainId": group.keeps_chain_id and not first} if group else {}
+        change = replace(step.change, contracts=some, warnings=() if first else step.change.warnings)
+        parts.append(replace(step, change=change, arguments={**step.arguments, "contracts": some, **moves}))
+    return parts
+
+
+async def _plan_change(
+    nodes: PrivateNodes, overview: Overview, request: Request, group: Sequence[Contract], keep_chain_id: bool | None
+) -> Step:
     before, addresses = group[0].parties, tuple(contract.address for contract in group)
     keys = [party.key for party in before]
     request = request.applied_to(keys)
@@ -290,14 +335,38 @@ async def _plan_change(nodes: PrivateNodes, overview: Overview, request: Request
     holders = [name for name in nodes.connections if all(each.nodes.get(name, "left") != "left" for each in group)]
     if not holders:
         raise NodeError(f"{addresses[0]}: only its parties can change it: {listed(before)}")
-    proposer = min(holders, key=lambda name: group[0].nodes[name] == "behind")
-    arguments = {"contracts": addresses, **{name: value for name, value in asdict(request).items() if value}}
+    # Only a party that stays knows whether the new parties have a group already.
+    staying = _connected(nodes, after)
+    proposer = min(holders, key=lambda name: (name not in staying, group[0].nodes[name] == "behind"))
+    if proposer not in staying and any(each.parties == after for each in overview.groups):
+        keep_chain_id = keep_chain_id or False
+    arguments: dict[str, Any] = {"contracts": addresses}
+    arguments |= {name: value for name, value in asdict(request).items() if value}
+    if keep_chain_id or (keep_chain_id is not None and group[0].chain_id):  # earlier releases refuse this field
+        arguments["keepChainId"] = keep_chain_id
     answer = await _call(nodes, proposer, "quorumkit_proposePartyChange", {**arguments, "dryRun": True})
     with expecting(proposer):
         voters = overview.parties_of(answer["voters"])
-        warnings = tuple(each["message"] for each in answer["warnings"] or ())
+        warnings, group_after = warnings_of(answer), GroupAfter.read(answer)
     missing = tuple(party for party in voters if party.key not in nodes.keys.values())
-    return Step(PartyChange(addresses, before, after, missing, warnings=warnings), proposer, arguments, voters)
+    return Step(
+        PartyChange(addresses, before, after, missing, None, warnings, group_after), proposer, arguments, voters
+    )
+
+
+async def removal_warnings(nodes: PrivateNodes, overview: Overview, name: str) -> tuple[str, ...]:
+    """Returns the warnings for removing a node from its groups. Only a group whose other parties have contracts of
+    their own can lose its chain id by that. The node itself need not run."""
+    warnings: list[str] = []
+    taken = {group.parties for group in overview.groups}
+    for group in overview.groups:
+        others = tuple(party for party in group.parties if party.name != name)
+        if others != group.parties and others in taken and (asked := _connected(nodes, others)):
+            request = {"contracts": group.contracts, "remove": [each.key for each in {*group.parties} - {*others}]}
+            with contextlib.suppress(NodeError):  # the change itself reports why it is refused
+                answer = await _call(nodes, asked[0], "quorumkit_proposePartyChange", request | {"dryRun": True})
+                warnings += warnings_of(answer)
+    return tuple(warnings)
 
 
 async def carry_out(nodes: PrivateNodes, steps: Sequence[Step], progress: Progress) -> list[PartyChange]:
@@ -307,14 +376,16 @@ async def carry_out(nodes: PrivateNodes, steps: Sequence[Step], progress: Progre
         return []
     changes: list[PartyChange] = []
 
-    async def run(step: Step) -> None:
-        changes.append(await _propose_and_approve(nodes, step))
-        progress("changing the parties of private contracts", len(changes), len(steps))
+    async def run(before: tuple[Party, ...]) -> None:
+        for step in steps:  # the parts of a large change, one after the other
+            if step.change.before == before:
+                changes.append(await _propose_and_approve(nodes, step))
+                progress("changing the parties of private contracts", len(changes), len(steps))
 
     progress("changing the parties of private contracts", 0, len(steps))
     async with _time_limit(nodes):
         await _fund(nodes, [party for step in steps for party in step.voters])
-        await _all(map(run, steps))
+        await _all(map(run, dict.fromkeys(step.change.before for step in steps)))
     return sorted(changes, key=lambda change: change.contracts[0].lower())
 
 
@@ -354,7 +425,9 @@ async def vote(
     if proposal.state != "open" and approves != (proposal.state in ("approved", "done")):
         raise _ended(address, proposal.state)
     missing = tuple(party for party in proposal.missing if approves and party.key not in nodes.keys.values())
-    change = PartyChange(proposal.contracts, proposal.before, proposal.after, missing, address)
+    change = PartyChange(
+        proposal.contracts, proposal.before, proposal.after, missing, address, proposal.warnings, proposal.group
+    )
     if dry_run or proposal.state not in ("open", "approved"):
         return change
     progress("voting")

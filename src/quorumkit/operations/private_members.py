@@ -10,13 +10,13 @@ from typing import Any, Literal
 
 from quorumkit.errors import NodeError, QuorumkitError, RpcError
 from quorumkit.ethereum.rpc import Rpc
-from quorumkit.operations.private import PartyChange, Request, Step, carry_out, plan_changes
+from quorumkit.operations.private import PartyChange, Request, Step, carry_out, plan_changes, removal_warnings
 from quorumkit.operations.private_contracts import (
     Contract,
     Overview,
     Party,
     can_change_parties,
-    list_contracts,
+    counted,
     listed,
     load_overview,
     members_seen_by,
@@ -26,7 +26,6 @@ from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import Progress
 from quorumkit.util.tasks import until
 
-_NAMED = 10  # contracts that a message lists
 _MEMBERS_TIMEOUT = 60.0
 """Seconds within which the transaction managers learn of a changed member."""
 
@@ -44,6 +43,8 @@ class Affected:
     contracts: tuple[Contract, ...] = ()
     unreachable: tuple[str, ...] = ()
     """Errors of other nodes, whose contracts are unknown."""
+    removal_warnings: tuple[str, ...] = ()
+    """What removing the node from the contracts would do to their links and chain ids."""
 
     @property
     def addresses(self) -> tuple[str, ...]:
@@ -65,11 +66,13 @@ class Affected:
             f"private remove-party {name} --all{option}`",
         }
         if shared:
-            notify(f"{name} is a party of {_counted(shared)}; {effects[action]}")
+            notify(f"{name} is a party of {counted(shared)}; {effects[action]}")
         if action != "deny" and (
             alone := [each for each in self.contracts if {party.name for party in each.parties} == {name}]
         ):
-            notify(f"{name} is the only party of {_counted(alone)}, which the network loses")
+            notify(f"{name} is the only party of {counted(alone)}, which the network loses")
+        for warning in self.removal_warnings if action == "remove" else ():
+            notify(warning)
         for error in self.unreachable:
             notify(f"further private contracts may be affected: {error}")
 
@@ -83,12 +86,6 @@ class Affected:
             if away := [party for party in others if party.membership != "member" or party.name in failed]:
                 return f"{listed(away)} cannot approve its removal from {contract.address}"
         return None
-
-
-def _counted(contracts: Sequence[Contract]) -> str:
-    addresses = [contract.address for contract in contracts[:_NAMED]]
-    more = f" and {len(contracts) - _NAMED} more" if len(contracts) > _NAMED else ""
-    return f"{len(contracts)} private contract{'s' if len(contracts) > 1 else ''} ({', '.join(addresses)}{more})"
 
 
 def _is_former(party: Party, name: str) -> bool:
@@ -112,11 +109,13 @@ async def affected_contracts(network: OpenNetwork, name: str) -> Affected:
     if not can_change_parties(network.spec):
         return Affected(name)
     try:
-        overview = await list_contracts(network)
+        async with nodes_of(network) as nodes:
+            overview = await load_overview(nodes)
+            warnings = await removal_warnings(nodes, overview, name)
     except NodeError as error:
         return Affected(name, unreachable=(error.message,))
     errors = tuple(error for other, error in overview.unreachable.items() if other != name)
-    return Affected(name, tuple(_contracts_of(overview, name)), errors)
+    return Affected(name, tuple(_contracts_of(overview, name)), errors, warnings)
 
 
 @dataclass(frozen=True)

@@ -279,3 +279,56 @@ def test_voter_without_ether_is_funded_if_gas_has_a_price(bank: FakeParties, com
     result = command(f"add-party node2 {contract}", 0 if wealth else 1)
     assert [name for name, wei in balances.items() if wei] == (["node1", "node2"] if wealth else [])
     assert ("node1 has no ether to pay for its vote" in result.err) is not bool(wealth)
+
+
+def test_list_shows_groups_and_parties_that_do_not_answer(bank: FakeParties, command: Command) -> None:
+    contract = bank.found(77, "node1", "node2")
+    bank.members[1]["alias"] = "insurer"
+    bank.silent.add(bank.keys["node2"])
+    assert rows(command("list node1")) == [
+        [contract, "node1, insurer", "waiting for insurer"],
+        [""],
+        ["GROUP", "CHAIN ID", "PATH OF ITS URL"],
+        ["node1, insurer", "77", "/private/group/77"],
+    ]
+    listed = command("list --json").json
+    assert (listed["contracts"][0]["state"], listed["groups"][0]["contracts"]) == ("waiting", [contract])
+
+
+def test_group_keeps_its_chain_id(bank: FakeParties, command: Command) -> None:
+    bank.found(77, "node1", "node2")
+    bank.members[2]["alias"] = "insurer"
+    result = command("add-party insurer --parties node1,node2")
+    assert "chain id 77, the same as before; the group's URL ends with /private/group/77" in result.out
+    assert "warning" not in result.err
+
+
+def test_smaller_group_joins_the_larger_and_is_warned_first(bank: FakeParties, command: Command) -> None:
+    small = bank.found(66, "node1", "node3")
+    large = [bank.found(77, "node1", "node2") for _ in range(2)]
+    words = f"add-party node2 node3 {small} {' '.join(large)}"
+    assert f"another chain id for {small}" in command(f"{words} --dry-run").err
+    result = command(words)
+    assert result.err.startswith(f"warning: another chain id for {small}\n")
+    assert result.err.count("warning") == 1
+    assert "chain id 77, another than before" in result.out
+    assert [each.get("keepChainId") for each in bank.requests] == [False, None]
+
+
+def test_party_that_stays_proposes_unless_told_to_leave_the_chain_id(bank: FakeParties, command: Command) -> None:
+    contract = bank.found(77, "node1", "node2")
+    bank.nodes["node1"].answers["quorumkit_proposePartyChange"] = refusal("node1 leaves")
+    (change,) = command(f"remove-party node1 {contract} --new-chain-id --json").json["changes"]
+    assert change["group"] == {"chain_id": 99, "path": "/private/group/99", "keeps_chain_id": False}
+
+
+def test_large_change_is_made_in_parts(bank: FakeParties, command: Command, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(private, "MAX_CONTRACTS", 2)
+    contracts = [bank.found(77, "node1", "node2") for _ in range(5)]
+    command("add-party node3 --parties node1,node2")
+    assert [(len(each["contracts"]), each["keepChainId"]) for each in bank.requests] == [
+        (2, True),
+        (2, False),
+        (1, False),
+    ]
+    assert [bank.parties_of(each) for each in contracts] == [["node1", "node2", "node3"]] * 5

@@ -9,6 +9,7 @@ import pytest
 from quorumkit.errors import NodeError, UsageError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.operations import private_members
+from quorumkit.operations.check import private_blocked
 from quorumkit.operations.members import check_new_names
 from quorumkit.operations.private import add_party, remove_party
 from quorumkit.operations.private_members import affected_contracts, update_parties
@@ -99,3 +100,22 @@ async def test_functions_of_the_python_api_change_only_named_contracts(bank: Fak
     await add_party(bank.network, "node3", [contract], silent)
     await remove_party(bank.network, "node2", [contract], silent)
     assert bank.parties_of(contract) == ["node1", "node3"]
+
+
+async def test_removal_names_the_contracts_that_join_another_group(bank: FakeParties) -> None:
+    bank.found(66, "node1", "node2")
+    merging, notes = bank.found(77, "node1", "node2", "node3"), []
+    bank.found(88, "node3", "node4")
+    (await affected_contracts(bank.network, "node3")).announce("remove", "", notes.append)
+    assert notes[1:] == [f"another chain id for {merging}"]
+
+
+async def test_check_finds_blocked_contracts_apart_from_those_of_verify(bank: FakeParties) -> None:
+    bank.deploy("node1", "node2")
+    assert await private_blocked(bank.nodes) == []
+    former = bank.add_member("node2", former=True)
+    blocked, probe = bank.deploy("node1", former), bank.deploy("node1", former)
+    bank.marked.add(probe)
+    bank.states |= {("node1", blocked): "blocked", ("node1", probe): "blocked"}
+    (found,) = await private_blocked(bank.nodes)
+    assert found.text.startswith(f"1 private contract ({blocked}) blocked by node2 (former key)")
