@@ -68,6 +68,9 @@ func setUpAccess(ctx context.Context, o accessOptions, config *server.Config, ta
 		}})
 	}
 	if o.provider.Issuer != "" {
+		if err := o.provider.CheckCAFile(); err != nil {
+			return fmt.Errorf("rpc.jwt.ca: %w", err)
+		}
 		config.Auth.Tokens = auth.NewTokenVerifier(o.provider)
 		go config.Auth.Tokens.Run(ctx)
 	}

@@ -36,6 +36,12 @@ type Provider struct {
 	ScopePrefix   string // comes before the name of a right in a scope
 }
 
+// CheckCAFile returns an error if the provider has a file of authorities that cannot be used.
+func (p Provider) CheckCAFile() error {
+	_, err := newHTTPClient(p.CAFile)
+	return err
+}
+
 // A TokenVerifier checks the JWTs of an identity provider.
 type TokenVerifier struct {
 	provider Provider

@@ -180,6 +180,9 @@ func TestClaimsOfProviders(t *testing.T) {
 
 func TestCompanyAuthority(t *testing.T) {
 	key, caFile := newKey(), filepath.Join(t.TempDir(), "ca.crt")
+	if (Provider{CAFile: caFile}).CheckCAFile() == nil {
+		t.Error("a missing file is accepted")
+	}
 	for _, file := range []string{"", caFile} {
 		p := newFakeProvider(t, httptest.NewTLSServer, func(p *Provider) { p.CAFile = file })
 		os.WriteFile(caFile, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: p.server.Certificate().Raw}), 0o600)
