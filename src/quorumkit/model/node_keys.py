@@ -160,11 +160,12 @@ def add_tm_key(directory: Path) -> None:
 
     if (directory / TM_PUBLIC_KEY).exists():
         return
+    has_key = (directory / TM_KEY).exists() and (directory / TM_KEY).stat().st_size > 0
     try:
-        pair = pair_of_private_key(directory / TM_KEY) if (directory / TM_KEY).exists() else generate_key_pair()
+        pair = pair_of_private_key(directory / TM_KEY) if has_key else generate_key_pair()
     except TmKeyError as error:
         raise CorruptFileError(error.message, hint="move it away, and the node gets a new key") from None
-    files = {path: content for path, content in _tm_key_files(pair).items() if not (directory / path).exists()}
+    files = {path: content for path, content in _tm_key_files(pair).items() if not (has_key and path == TM_KEY)}
     _write_files(directory, files, write_atomic)
 
 
