@@ -181,7 +181,7 @@ func run(ctx context.Context, o options) error {
 		}
 	}
 	if err := guardFillerBlocks(ctx, client, table); err != nil {
-		return err
+		fmt.Printf("WARN cannot tell whether the chain has filler blocks: %v\n", err)
 	}
 	socket, err := server.ListenUnix(o.socket)
 	if err != nil {

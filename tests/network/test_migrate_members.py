@@ -93,6 +93,7 @@ def move_members(folder, *, is_raft):
 
         # The auditor missed the transaction that created the child, so only its factory needs a decision.
         first = quorumkit(*auditor.migrate())
+        assert [command.communicate() for command in waiting if command.poll() is not None] == []
         moved = dict.fromkeys(contracts.keys() & {"shared", "extended", "marked", "extender"}, "moved")
         assert (first.code, statuses(first.out)) == (1, {"factory": "differs", **moved}), first.err
         assert contracts["child"][2:] not in json.dumps(auditor.ask("quorumkit_partyChanges")).lower()

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Awaitable, Collection, Mapping, Sequence
 from dataclasses import replace
 from itertools import groupby
 
@@ -21,6 +21,8 @@ from quorumkit.migration.report import ContractResult
 from quorumkit.util.reporting import Progress
 
 POLL_INTERVAL = 0.5  # seconds
+_RETRY_POLLS = 6  # between two attempts to send, which stage the contracts again
+_OTHER_STATE = "this node has staged"  # rpc/internal/private/import.go
 
 
 class Agreement:
@@ -42,6 +44,8 @@ class Agreement:
         self._progress = progress
         self._refusals: dict[str, str] = {}
         """Reasons why this member did not approve a contract, by address."""
+        self._obstacles: dict[str, str] = {}
+        """Reasons why the node did not send its last proposal or vote on a contract, by address."""
         self._answered: set[str] = set()
         """Open imports that this run has dealt with."""
         self._earlier: set[str] = set()
@@ -59,7 +63,7 @@ class Agreement:
                 break
             if waiting and not acted:
                 self._progress("; ".join(f"{count} contract(s) wait {what}" for what, count in waiting.most_common(2)))
-                await asyncio.sleep(POLL_INTERVAL)
+                await asyncio.sleep(POLL_INTERVAL * (_RETRY_POLLS if self._obstacles else 1))
         if self._wanted.keys() <= (await self._node.present()).keys():
             await self._node.discard()
 
@@ -69,15 +73,28 @@ class Agreement:
         for change in await self._node.imports():
             if change.state == "approved":
                 await self._node.wait_until_done(change.address)
-            elif change.state == "open" and present.keys() & change.contracts:
-                await self._withdraw(change)  # another import has replaced it
+                acted = True
+            elif change.state == "open" and present.keys() & change.contracts:  # another import has replaced it
+                acted |= await self._try(change.contracts, self._withdraw(change))
             elif change.state == "open" and change.address not in self._answered:
-                self._answered.add(change.address)
-                await (self._review(change) if change.proposer == self._node.key else self._answer(change))
-            else:
-                continue
-            acted = True
+                answer = self._review if change.proposer == self._node.key else self._answer
+                if await self._try(change.contracts, answer(change)):
+                    self._answered.add(change.address)
+                    acted = True
         return acted or await self._propose()
+
+    async def _try(self, contracts: Sequence[str], step: Awaitable[None]) -> bool:
+        """Returns False if the node refuses to send a transaction now, as it does while a party cannot be reached."""
+        try:
+            await step
+        except RpcError as error:
+            if error.code is None:
+                raise
+            self._obstacles |= dict.fromkeys(contracts, error.message)
+            return False
+        for address in contracts:
+            self._obstacles.pop(address, None)
+        return True
 
     async def _withdraw(self, change: Import) -> None:
         self._earlier.add(change.address)
@@ -102,7 +119,7 @@ class Agreement:
             try:
                 await self._node.approve(change.address)
             except RpcError as error:
-                if error.code is None:
+                if _OTHER_STATE not in error.message:
                     raise
                 reason = error.message.rpartition("quorumkit_votePartyChange: ")[2]
                 named = [address for address in change.contracts if address in reason.lower()]
@@ -129,7 +146,7 @@ class Agreement:
         return [replace(self._wanted[address], parties=change.parties) for address in change.contracts]
 
     async def _propose(self) -> bool:
-        """Proposes the contracts whose parties are known and are members. Returns whether there were any."""
+        """Proposes the contracts whose parties are known and are members. Returns whether it proposed any."""
         changes, members = await self._node.imports(), await self._node.members()
         taken = {*self._undecided, *await self._node.present()}
         taken.update(address for each in changes if each.state in ("open", "approved") for address in each.contracts)
@@ -146,12 +163,16 @@ class Agreement:
         def size(contract: Contract) -> int:
             return sizes.get(contract.address, MAX_CONTRACTS)
 
+        async def propose(batch: Sequence[Contract]) -> None:
+            self._progress("proposing private contracts")
+            await self._node.stage(batch)
+            self._answered.add(await self._node.propose(batch))
+
+        acted = False
         for most, contracts in groupby(sorted(ready, key=size), size):
             for batch in batches(contracts, most):
-                self._progress("proposing private contracts")
-                await self._node.stage(batch)
-                self._answered.add(await self._node.propose(batch))
-        return bool(ready)
+                acted |= await self._try([contract.address for contract in batch], propose(batch))
+        return acted
 
     def _sizes(self, changes: Sequence[Import]) -> dict[str, int]:
         """Returns how many contracts the next import of each declined contract may have: half as many as the last."""
@@ -180,6 +201,8 @@ class Agreement:
                 result = replace(result, status="moved")
             elif address in self._undecided:
                 result = replace(result, status="undecided")
+            elif address in self._obstacles:
+                result = replace(result, detail=f"for this to end: {self._obstacles[address]}")
             elif not parties:
                 result = replace(result, detail="for the member that created them, or for --parties")
             elif change and self._node.key not in change.missing:

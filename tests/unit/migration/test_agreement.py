@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
+from unittest.mock import Mock
 
+from quorumkit.errors import RpcError
 from quorumkit.migration.agreement import Agreement
 from quorumkit.migration.contracts import contracts_in
 from quorumkit.migration.importer import Importer
@@ -57,3 +59,16 @@ async def test_proposer_stops_waiting_for_a_contract_that_a_party_leaves_behind(
     await asyncio.gather(proposer.run(60), member(tmp_path, "B", changes, pair, leave=[ODD]).run(60))
 
     assert await unmoved(proposer) == {ODD: "differs"}
+
+
+async def test_party_that_cannot_be_reached_is_waited_for(tmp_path, monkeypatch):
+    changes, refusal = [], RpcError("insurer cannot be reached")
+    refusal.code = -32000
+    proposer = member(tmp_path, "A", changes, STATE, parties=("A", "B"))
+    with monkeypatch.context() as patch:
+        patch.setattr(FakeImporter, "quorumkit_proposePartyChange", Mock(side_effect=refusal))
+        await proposer.run(0.01)
+    assert {each.detail for each in await proposer.results()} == {"for this to end: insurer cannot be reached"}
+
+    await asyncio.gather(proposer.run(60), member(tmp_path, "B", changes, STATE).run(60))
+    assert await unmoved(proposer) == {}
