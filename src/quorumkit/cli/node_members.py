@@ -77,9 +77,10 @@ def replace(name: str, directory: NetworkDirectory, dry_run: bool, as_json: bool
     else:
         for other, reason in collected.failures.items():
             click.echo(f"{other}: {reason}", err=True)
-        print_done(outcome(collected))
+        label = str if network.controls_all else network.label
+        print_done(outcome(collected, label))
         if collected.is_early or collected.waiting:
-            when = "the others have voted" if collected.waiting else f"{name} is in sync"
+            when = "the others have voted" if collected.waiting else f"{label(name)} is in sync"
             print_line(f"run this command again once {when}: it passes on the old seat, roles and private contracts")
     _warn_of_roles(collected.roles_left, as_json=as_json)
     is_complete = report_parties(collected.parties, as_json=as_json)

@@ -242,10 +242,10 @@ async def collect(ask: Ask, names: Sequence[str], *, start: str = "quorumkit up"
     return Collected(motion.best, {name: error.message for name, error in motion.failures.items()})
 
 
-def outcome(collected: Collected) -> str:
-    """Describes the result in one line."""
+def outcome(collected: Collected, label: Callable[[str], str] = str) -> str:
+    """Describes the result in one line. `label` returns the name to show for a node."""
     answer = collected.answer
-    name, needed = answer["name"], answer["needed"]
+    name, needed = label(answer["name"]), answer["needed"]
     if collected.complete:
         now = "has replaced its old identity as a validator" if collected.validates else "is an observer"
         left = ", ".join(checksum_address(address[2:]) for address in collected.seated)
@@ -256,9 +256,9 @@ def outcome(collected: Collected) -> str:
         )
         return f"{name}: replaced; its account is now {answer['account']}, and it {now}{todo}"
     own = "" if answer["counts"] else "; the node that was asked is not a validator, so its signature does not count"
-    signed = ", ".join(answer["signed"]) or "none"
+    signed = ", ".join(map(label, answer["signed"])) or "none"
     # The replaced node counts as a validator, but its old key is lost.
-    others = ", ".join(each for each in answer["missing"] if each != name)
+    others = ", ".join(label(each) for each in answer["missing"] if each != answer["name"])
     left = (
         f"of {others} have signed: their operators run this command too, or answer `quorumkit votes`"
         if others

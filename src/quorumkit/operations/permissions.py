@@ -131,7 +131,7 @@ async def describe_handover(nodes: Nodes, name: str, old: Collection[str] = (), 
     if not (roles := ", ".join(roles_of(state, old))):
         return None
     if replaced:
-        return f"{name}'s new account gets the roles of its old one ({roles}), which loses them"
+        return f"{nodes.label(name)}'s new account gets the roles of its old one ({roles}), which loses them"
     return describe_loss(nodes, name, roles, state.heir_of(old, _own_accounts(nodes)))
 
 

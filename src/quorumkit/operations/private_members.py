@@ -59,18 +59,20 @@ class Affected:
         """Describes the effect of a command on the contracts. `option` selects the network in commands."""
         name = self.node
         shared = [contract for contract in self.contracts if any(each.name != name for each in contract.parties)]
+        aliases = (each.alias for contract in self.contracts for each in contract.parties if each.name == name)
+        label = next(filter(None, aliases), name)
         effects = {
             "remove": "the other parties continue without it",
             "replace": "its new key takes the place of the old key",
             "deny": f"they take no transactions until it is allowed again, or removed from them with `quorumkit "
-            f"private remove-party {name} --all{option}`",
+            f"private remove-party {label} --all{option}`",
         }
         if shared:
-            notify(f"{name} is a party of {counted(shared)}; {effects[action]}")
+            notify(f"{label} is a party of {counted(shared)}; {effects[action]}")
         if action != "deny" and (
             alone := [each for each in self.contracts if {party.name for party in each.parties} == {name}]
         ):
-            notify(f"{name} is the only party of {counted(alone)}, which the network loses")
+            notify(f"{label} is the only party of {counted(alone)}, which the network loses")
         for warning in self.removal_warnings if action == "remove" else ():
             notify(warning)
         for error in self.unreachable:
