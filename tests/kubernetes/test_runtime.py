@@ -16,7 +16,8 @@ import pytest
 from quorumkit.errors import NodeError
 from support.clique import CLIQUE, on_clique
 from support.cluster import TIMEOUT, Release, command, eventually
-from support.commands import COMMAND
+from support.command_table import check_commands
+from support.commands import COMMAND, Result
 from support.node_files import read_node_file
 
 pytestmark = [pytest.mark.slow]
@@ -92,6 +93,15 @@ def test_up_lists_every_node_and_writes_no_secret(network: Network) -> None:
         "node.json",
         "network-id",
     }
+
+
+def test_commands_in_a_pod(network: Network) -> None:
+    def inside(words: list[str]) -> Result:
+        prefix = ["--namespace", network.release.namespace, "exec", "bank-3", "--", "env", "QUORUMKIT_PASSPHRASE=horse"]
+        done = command("kubectl", *prefix, "quorumkit", *words, code=None)
+        return Result(done.returncode, done.stdout, done.stderr)
+
+    check_commands(inside, "pod", "node4", "/tmp")
 
 
 def test_recorded_genesis_matches_the_pods(network: Network) -> None:

@@ -27,8 +27,15 @@ from quorumkit.platforms.storage import Inventory
 from quorumkit.util.reporting import Progress
 from quorumkit.util.tar import Files, Tree
 
-# monkeypatch cannot restore the inherited method, which would refuse the arguments of `__init__` then.
-OpenNetwork.__new__ = staticmethod(lambda cls, *_, **__: object.__new__(cls))  # type: ignore[assignment]
+
+def open_with(opener: Callable[..., FakeNetwork], monkeypatch: pytest.MonkeyPatch) -> None:
+    """Makes commands get the network that `opener` returns for the arguments of `OpenNetwork`, during one test."""
+
+    def become_fake(network: Any, *arguments: Any, **options: Any) -> None:
+        fake = opener(*arguments, **options)
+        network.__class__, network.__dict__ = type(fake), vars(fake)
+
+    monkeypatch.setattr(OpenNetwork, "__init__", become_fake)
 
 
 class FakeNetwork(Nodes):
@@ -76,7 +83,7 @@ class FakeNetwork(Nodes):
 
     def replace_all(self, monkeypatch: pytest.MonkeyPatch) -> None:
         """Makes commands open this network, whichever they name."""
-        monkeypatch.setattr(OpenNetwork, "__new__", lambda _, *arguments, **options: self.opened(*arguments, **options))
+        open_with(self.opened, monkeypatch)
 
     def opened(self, directory: NetworkDirectory, spec: NetworkSpec, **programs: Any) -> FakeNetwork:
         self.directory, self.spec = directory, spec

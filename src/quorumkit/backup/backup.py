@@ -79,8 +79,8 @@ class BackupResult:
     """Nodes that were stopped for the backup, one after the other."""
     stood_still: bool
     """Whether no blocks were made during the backup."""
-    late: str | None = None
-    """Problem of a node that was stopped and is not in sync again."""
+    warning: str | None = None
+    """Warning about a node that is not in sync again, or about files that the backup lacks."""
 
 
 def back_up(
@@ -111,6 +111,11 @@ def back_up(
         read_record(network.directory.node(name))  # fails if the record is lost: the backup would be incomplete
     backup_rules = engine_of(network.spec).backup_rules(network.spec.consensus.kind)
     directory = network.directory
+    if isinstance(directory, NodeDirectory) and not (directory.path / "genesis.json").exists():
+        raise UsageError(
+            f"{directory.path}: this node cannot start without the files of its network's directory",
+            hint=f"back it up there: quorumkit backup DIR --node {names[0]}",
+        )
     with locked(directory), contextlib.ExitStack() as open_files:
         trees = {name: open_files.enter_context(network.files(name)) for name in names}
         pauses = NodePauses(network, progress)
@@ -148,14 +153,16 @@ def back_up(
                     copied.begin(name)
                     trees[name].add_to(writer, NODES / name, lambda path: _is_own(path, backup_rules))
             writer.finish()
-    late = None
+    warning = None
+    if backed_up.node_directory and read_launch(directory.path) is None:
+        warning = "the spec and the join secret are outside the node's directory, and not in the backup: keep a copy"
     try:
         if pauses.made:
             pauses.wait_for(pauses.made[-1])
     except NodeError as error:
-        late = error.message
+        warning = error.message
     seconds = time.monotonic() - began
-    return BackupResult(path, path.stat().st_size, writer.size, seconds, backed_up, pauses.made, stops_blocks, late)
+    return BackupResult(path, path.stat().st_size, writer.size, seconds, backed_up, pauses.made, stops_blocks, warning)
 
 
 def _add_launch_files(writer: Writer, node: Path, place: PurePosixPath) -> None:

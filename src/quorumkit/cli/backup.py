@@ -172,8 +172,8 @@ def backup(
     signal.signal(signal.SIGTERM, _interrupt)
     with ProgressLine(quiet=as_json) as progress:
         made = back_up(network, to, lock, progress, names=chosen, online=online)
-    if made.late:
-        warn(made.late)
+    if made.warning:
+        warn(made.warning)
     if as_json:
         print_json(
             {
@@ -186,7 +186,7 @@ def backup(
                 "chain_of": made.backed_up.chain_of,
                 "stopped": made.stopped,
                 "stood_still": made.stood_still,
-                "warning": made.late,
+                "warning": made.warning,
             }
         )
         return

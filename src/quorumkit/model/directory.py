@@ -57,13 +57,16 @@ FIRST_MEMORY = "  mem_limit: 1g\n"
 
 def default_directory() -> Path:
     """Returns the network that commands use if none is named. That is the first of: `$QUORUMKIT_NETWORK`, the current
-    directory if it is a network, ./mynet if it exists, the nearest network above the current directory, ./mynet."""
+    directory if it is a network, ./mynet if it exists, the nearest network above the current directory, the current
+    directory if it is a node's, ./mynet."""
     if chosen := read_path_variable("QUORUMKIT_NETWORK"):
         return chosen
     if Path(SPEC_NAME).is_file():
         return Path()
     default = Path(DEFAULT_DIRECTORY)
-    return default if default.exists() else _enclosing_network() or default
+    if default.exists():
+        return default
+    return _enclosing_network() or (Path() if Path(RECORD_NAME).is_file() else default)
 
 
 def _enclosing_network() -> Path | None:

@@ -4,43 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Mapping
-from functools import partial
+from collections.abc import AsyncGenerator
 
-from quorumkit.errors import NodeError, QuorumkitError, RpcError, UsageError
+from quorumkit.errors import NodeError, QuorumkitError, RpcError
 from quorumkit.ethereum.rpc import HttpRpc, Rpc
 from quorumkit.model.directory import NetworkDirectory, not_running, with_last_runtime
-from quorumkit.model.network import Network, Node, node_name, node_names
+from quorumkit.model.network import Node, node_name, node_names
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
+from quorumkit.platforms.handle import no_such_node
 from quorumkit.platforms.nodes import OpenNetwork
 
 # Connects to the nodes' clients.
-
-
-Connect = Callable[[], Awaitable[Rpc]]
-
-
-def connects(network: OpenNetwork) -> dict[str, Connect]:
-    """Returns a function for each member that connects to its client."""
-    return {node.name: partial(network.connect, node) for node in network.plan.members}
-
-
-@contextlib.asynccontextmanager
-async def connected(nodes: Mapping[str, Connect]) -> AsyncIterator[tuple[dict[str, Rpc], dict[str, str]]]:
-    """Connects to all nodes while the `with` block runs. Yields the connections, and the errors of the other nodes."""
-    found: dict[str, Rpc] = {}
-    failures: dict[str, str] = {}
-    async with contextlib.AsyncExitStack() as stack:
-
-        async def reach(name: str, connect: Connect) -> None:
-            try:
-                found[name] = await stack.enter_async_context(await connect())
-            except QuorumkitError as error:
-                failures[name] = error.message
-
-        await asyncio.gather(*(reach(name, connect) for name, connect in nodes.items()))
-        yield {name: found[name] for name in nodes if name in found}, failures
 
 
 async def any_client(network: OpenNetwork) -> tuple[str, Rpc]:
@@ -128,18 +103,6 @@ async def running_network(directory: NetworkDirectory, spec: NetworkSpec) -> Ope
     return network
 
 
-def find_node(network: Network, name: str) -> Node:
-    """Finds a node by its name or number: `node2` or `2`.
-
-    Raises:
-        UsageError: there is no such node.
-    """
-    for node in network.nodes:
-        if name in (node.name, str(node.ordinal)):
-            return node
-    raise no_such_node(network.spec, name)
-
-
 def full_name(spec: NetworkSpec, name: str) -> str:
     """Returns the full name of one of the directory's nodes, even if the node is lost.
 
@@ -150,15 +113,8 @@ def full_name(spec: NetworkSpec, name: str) -> str:
     if spec.member and name == spec.member.name:
         full = node_name(spec.member.ordinal)
     if full not in node_names(spec):
-        raise no_such_node(spec, name)
+        raise no_such_node(spec.name, name, node_names(spec))
     return full
-
-
-def no_such_node(spec: NetworkSpec, name: str) -> UsageError:
-    """Error for a node name that the network does not have."""
-    names = node_names(spec)
-    shown = ", ".join(names) if spec.nodes.removed else f"{names[0]} to {names[-1]}"
-    return UsageError(f"no node {name!r} in {spec.name}", hint=f"its nodes are {shown}")
 
 
 # Reads the nodes' statuses, once or at each change: `quorumkit status`.

@@ -196,12 +196,12 @@ def _fields(spec: NetworkSpec, asked: RequestedClient) -> Fields:
         version = spec.engine_profile.default_version
         image = spec.engine.image if version == spec.engine.version else None
         return {"engine.version": version, "engine.binary": None, "engine.image": image}
+    if asked.binary and asked.image:
+        raise UsageError("--engine-binary and --image both name the client", hint="give one of them")
     fields: dict[str, str | None] = {"engine.binary": None, "engine.image": None}
     if asked.image:
         fields[_image_field(spec)] = asked.image
     if asked.binary:
-        if asked.image:
-            raise UsageError("--engine-binary and --image both name the client", hint="give one of them")
         if spec.runtime == "kubernetes" or spec.compose.image:
             raise UsageError(
                 "--engine-binary: the nodes run in containers of a given image", hint="name another image with --image"

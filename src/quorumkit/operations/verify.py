@@ -7,7 +7,7 @@ import contextlib
 import itertools
 import re
 import time
-from collections.abc import AsyncIterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from functools import partial
 from typing import Any
@@ -18,7 +18,6 @@ from quorumkit.ethereum.rpc import Rpc, connect_patiently, connect_when_up, expe
 from quorumkit.ethereum.transaction_status import receipt_or_reason
 from quorumkit.model.directory import not_running
 from quorumkit.model.spec import NetworkSpec
-from quorumkit.operations.network import Connect
 from quorumkit.operations.senders import DEPLOY_GAS, Sender, choose_sender, first_free, own_account
 from quorumkit.platforms.handle import connect_each
 from quorumkit.platforms.nodes import OpenNetwork
@@ -56,6 +55,9 @@ class Verification:
         if self.private is None:
             del value["private"]
         return value
+
+
+Connect = Callable[[], Awaitable[Rpc]]
 
 
 async def verify(

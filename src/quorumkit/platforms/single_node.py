@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
 import psutil
 
-from quorumkit.engines.base import installer_of
+from quorumkit.engines.base import Binary, installer_of
 from quorumkit.engines.node_files import client_of
 from quorumkit.errors import NotRunningError, RpcError, UsageError
 from quorumkit.model.directory import NetworkDirectory
@@ -61,14 +62,16 @@ class SingleNodePlatform:
         """Returns how the operator starts the node program, and notes it if the program runs.
 
         Raises:
-            UsageError: something else runs the program.
+            UsageError: something else runs the program, or the directory is another user's.
             NotRunningError: no command has seen the program run.
         """
         if manager := self.manager():
             raise UsageError(
                 f"{self._name}: {manager[0]} runs this node, and decides how it starts",
-                hint="make the change there, for example with a new image",
+                hint="make the change there: in its image, its unit or its network directory",
             )
+        if self._path.stat().st_uid != os.geteuid():  # its options can name any program
+            raise UsageError(f"{self._directory.path}: belongs to another user", hint="run the command as its owner")
         if launch := self.noted_launch():
             return launch
         raise NotRunningError(
@@ -86,17 +89,17 @@ class SingleNodePlatform:
 
     def install(self, progress: Progress | None) -> ClientBuild:
         self.launch()
+        named = str(self._binary.absolute()) if self._binary else None
+        return replace(client_of(self._spec), binary=named, digest=self._client(self._binary, progress).sha256)
+
+    def _client(self, override: Path | None, progress: Progress | None) -> Binary:
+        """Returns the spec's client. With `progress`, installs what is missing of it and of its helper programs."""
         requested, installer = self._spec.engine, installer_of(self._spec.engine.kind, self._spec.consensus.kind)
         if progress:
-            found = installer.install(
-                requested.version, override=self._binary, image=requested.image, progress=progress
-            )
-        elif not (there := installer.find(requested.version, override=self._binary, image=requested.image, alone=True)):
-            raise NotRunningError(f"{requested.kind} {requested.version} is not built yet")
-        else:
-            found = there
-        named = str(self._binary.absolute()) if self._binary else None
-        return replace(client_of(self._spec), binary=named, digest=found.sha256)
+            return installer.install(requested.version, override=override, image=requested.image, progress=progress)
+        if found := installer.find(requested.version, override=override, image=requested.image, alone=True):
+            return found
+        raise NotRunningError(f"{requested.kind} {requested.version} is not built yet")
 
     def endpoints(self, present: Sequence[NodeEndpoints | None]) -> list[NodeEndpoints]:
         return [read_record(self._path).endpoints]
@@ -126,8 +129,7 @@ class SingleNodePlatform:
         if manager := self.manager():
             raise NotRunningError(f"{self._directory.path}: not running", hint=f"start {manager[0]}")
         launch = self.launch().with_client(self._binary) if self._binary else self.launch()
-        if launch.client is None:
-            await run_in_thread(self.install, progress)
+        await run_in_thread(self._client, self._path / launch.client if launch.client else None, progress)
         progress("starting the node program")
         with self._program.starting_or_stopping():
             if not self._program.process():

@@ -25,7 +25,7 @@ from quorumkit.operations import network as looking
 from quorumkit.operations.connect import console_command
 from quorumkit.operations.down import destroy_network, load_for_stop
 from quorumkit.operations.identity_approval import approve_identity, outcome
-from quorumkit.operations.network import find_node, load_network, statuses_of, watch_statuses
+from quorumkit.operations.network import load_network, statuses_of, watch_statuses
 from quorumkit.operations.nodes import Change, change_nodes
 from quorumkit.operations.up import StartResult, outdated_nodes, start_network
 from quorumkit.operations.verify import VALUE, Verification, verify_network, verify_urls
@@ -349,15 +349,9 @@ async def test_nodes_are_addressed_by_their_usual_names(change: Change, network:
     assert platform.calls == [(change, "node3", "node1")]
 
 
-def test_unknown_node_is_a_usage_error(network: Network) -> None:
-    with pytest.raises(UsageError) as caught:
-        find_node(network, "node4")
-    assert caught.value.hint == "its nodes are node1 to node3"
-
-
 def test_console_needs_a_running_client(network: Network, directory: NetworkDirectory) -> None:
     platform = FakeNetwork(network, running=True)
-    platform.directory, node = directory, find_node(network, "2")
+    platform.directory, node = directory, network.node(2)
     assert console_command(platform, node, execute="1").arguments == ["echo", "node2", "1"]
     platform.states["node2"] = "stopped"
     with pytest.raises(NotRunningError, match="node2 is stopped, so its client has no console") as caught:
