@@ -135,7 +135,7 @@ class FakeNetwork(Nodes):
     async def restart(self, names: Sequence[str], build: ClientBuild | None = None) -> None:
         if build is None:
             self.calls.append(("restart", *names))
-            self._start(names)
+            self._start([name for name in names if self.states[name] == "stopped"])
             return
         for name in names:
             self.calls.append(("upgrade", name, build.version))

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 import click
 
+from quorumkit.cli.display import shown
 from quorumkit.cli.options import directory_argument, json_option
 from quorumkit.cli.output import ProgressLine, is_terminal, print_done, print_json, print_line, warn
 from quorumkit.errors import UsageError
@@ -197,9 +198,8 @@ def backup(
     )
     if made.stopped:
         meanwhile = "no blocks were made during the backup" if made.stood_still else "blocks continued"
-        print_line(
-            f"{', '.join(made.stopped)} {'were' if len(made.stopped) > 1 else 'was'} stopped for the copy; {meanwhile}"
-        )
+        verb = "were" if len(made.stopped) > 1 else "was"
+        print_line(f"{shown(network.spec, made.stopped)} {verb} stopped for the copy; {meanwhile}")
 
 
 def _interrupt(number: int, frame: object) -> NoReturn:
@@ -294,9 +294,8 @@ def restore(
             }
         )
         return
-    print_done(
-        f"{restored.spec.name}: {', '.join(restored.nodes)} restored to {directory.path}, as of {backed_up.made}"
-    )
+    nodes = shown(restored.spec, restored.nodes)
+    print_done(f"{restored.spec.name}: {nodes} restored to {directory.path}, as of {backed_up.made}")
     for path in restored.copies:
         warn(f"{path} has the same network with the same keys: run only one of the two, and destroy the other first")
     print_line(

@@ -20,6 +20,7 @@ from quorumkit.cli.display import (
     show_started,
     show_statuses,
     show_verification,
+    shown,
     statuses_json,
     summary,
 )
@@ -43,6 +44,7 @@ from quorumkit.model.directory import NetworkDirectory, with_last_runtime
 from quorumkit.model.node_directory import NodeDirectory
 
 if TYPE_CHECKING:
+    from quorumkit.model.spec import NetworkSpec
     from quorumkit.operations.restart import NeededRestart
     from quorumkit.operations.upgrade import UpgradeResult
 
@@ -456,10 +458,10 @@ def upgrade(
     if as_json:
         print_json(upgraded.to_json())
     else:
-        (print_line if dry_run else print_done)(_outcome(upgraded, dry_run=dry_run))
+        (print_line if dry_run else print_done)(_outcome(upgraded, directory.read_spec(), dry_run=dry_run))
 
 
-def _outcome(upgraded: UpgradeResult, *, dry_run: bool) -> str:
+def _outcome(upgraded: UpgradeResult, spec: NetworkSpec, *, dry_run: bool) -> str:
     name, client, nodes = upgraded.network, upgraded.client, upgraded.nodes
     if not upgraded.running:
         return f"{name}: {'would run' if dry_run else 'will run'} {client} from the next start"
@@ -467,9 +469,9 @@ def _outcome(upgraded: UpgradeResult, *, dry_run: bool) -> str:
         finished = "; the interrupted upgrade is complete" if upgraded.resumed and not dry_run else ""
         return f"{name}: all nodes already run {client}{finished}"
     if dry_run:
-        present = [f"  {node}, now {before}" for node, before in nodes.items()]
+        present = [f"  {shown(spec, [node])}, now {before}" for node, before in nodes.items()]
         return "\n".join([f"{name}: would upgrade to {client}, one node after the other:", *present])
     restarted = "each of them" if len(nodes) > 1 else "it"
     blocks = f"no blocks were made while {restarted} restarted" if upgraded.stood_still else "blocks continued"
     finished = ", which completes an interrupted upgrade" if upgraded.resumed else ""
-    return f"{name}: {', '.join(nodes)} now {'run' if len(nodes) > 1 else 'runs'} {client}{finished}; {blocks}"
+    return f"{name}: {shown(spec, nodes)} now {'run' if len(nodes) > 1 else 'runs'} {client}{finished}; {blocks}"
