@@ -58,6 +58,11 @@ def _nodes_in_words(spec: NetworkSpec, statuses: Sequence[NodeStatus]) -> str:
     return f"{count} validator{'s' if count != 1 else ''}{observers}"
 
 
+def shown(spec: NetworkSpec, names: Iterable[str]) -> str:
+    """Lists nodes of the spec's directory. A member's node has the member's name."""
+    return ", ".join((spec.member and spec.member.name) or name for name in names)
+
+
 def _label(status: NodeStatus) -> str:
     return status.aliases.get(status.name, status.name)
 

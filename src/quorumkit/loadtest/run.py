@@ -16,7 +16,7 @@ from quorumkit.loadtest.report import Generator, Names, Report, at, build_report
 from quorumkit.loadtest.send import CALL_GAS, Blocks, Load, SenderDelay, Senders, Sending, SentTransaction
 from quorumkit.model.directory import not_running
 from quorumkit.model.network import Network
-from quorumkit.operations.network import connect_as_user, connected, connects, find_node
+from quorumkit.operations.network import connect_as_user
 from quorumkit.operations.permissions import temporary_roles
 from quorumkit.operations.senders import DEPLOY_GAS, find_payer, wait_for_balance
 from quorumkit.platforms.nodes import OpenNetwork
@@ -65,7 +65,7 @@ async def apply_load(
     if load.kind == "private":
         _check_private(network.plan)
     stop = stop or asyncio.Event()
-    chosen = [find_node(network.plan, name) for name in load.to] or list(network.plan.nodes)
+    chosen = [network.node(name) for name in load.to] or list(network.plan.nodes)
     async with contextlib.AsyncExitStack() as connections:
         progress("connecting")
         to = {}
@@ -178,8 +178,8 @@ async def _fund(network: OpenNetwork, accounts: Sequence[str], wei: int, progres
     Raises:
         NodeError: no node's account has enough ether.
     """
-    async with connected(connects(network)) as (rpcs, _):
-        total = wei * len(accounts)
+    async with network.connections() as found:
+        rpcs, total = found.answers, wei * len(accounts)
         payer = await find_payer(rpcs, total, idle=True) or await find_payer(rpcs, total)
         if payer is None:
             raise NodeError(

@@ -25,7 +25,7 @@ from quorumkit.model.spec_sections import NodesSpec
 from quorumkit.operations.admission import rejoin_member_list, remove_from_member_list, wait_until_synced
 from quorumkit.operations.bootstrap import check_spec, start_exchange
 from quorumkit.operations.create import check_files, lost_nodes, write_network
-from quorumkit.operations.network import full_name, no_such_node, running_network
+from quorumkit.operations.network import full_name, running_network
 from quorumkit.operations.permissions import describe_handover, hand_over_roles, roles_of
 from quorumkit.operations.private_contracts import can_change_parties
 from quorumkit.operations.private_members import Notify, PartyUpdates, affected_contracts, ignore, update_parties
@@ -43,7 +43,7 @@ from quorumkit.operations.validators import (
 from quorumkit.operations.verify import always_parties
 from quorumkit.operations.voting import Decision
 from quorumkit.operations.waiting import SYNC_TIMEOUT
-from quorumkit.platforms.handle import Nodes
+from quorumkit.platforms.handle import Nodes, no_such_node
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.files import private_directory
 from quorumkit.util.reporting import Progress
@@ -153,7 +153,7 @@ async def remove_node(
         network = OpenNetwork(directory, spec)
         result, stopped = RemovedNode(name, voted_out=False, kept=None), set()
     else:
-        raise no_such_node(spec, name)
+        raise no_such_node(spec.name, name, node_names(spec))
     if spec.identities == "generated" and directory.node(name).exists():
         kept = _removed_path(directory, name) if dry_run else _move_to_removed(directory, name)
         result = replace(result, kept=str(kept))

@@ -24,6 +24,7 @@ from quorumkit.operations.url_changes import UrlChange, changed_urls, recorded_u
 from quorumkit.operations.waiting import startup_timeout, wait_for_gateway, wait_until_complete
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.platforms.ports import claimed_ports
+from quorumkit.platforms.single_node import SingleNodePlatform
 from quorumkit.util.reporting import Progress, silent
 
 if TYPE_CHECKING:
@@ -117,6 +118,8 @@ def _start_single_node(network: OpenNetwork, progress: Progress, timeout: float 
         reserve_start(network.directory)
     asyncio.run(network.platform.start(None, progress))
     statuses, restart, verification = asyncio.run(_complete(network, progress, timeout, verify=verify, had_blocks=True))
+    if restart and isinstance(network.platform, SingleNodePlatform) and (manager := network.platform.manager()):
+        return StartResult(statuses, verification, [f"{restart}, which only {manager[0]} can do"])
     return StartResult(statuses, verification, restart=restart)
 
 

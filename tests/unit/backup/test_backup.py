@@ -134,7 +134,7 @@ def test_backup_stops_and_restarts_one_node(bank: NetworkDirectory, backed_up: C
     platform = FakeNetwork(bank.load(), running=True)
     made = backed_up(bank, platform, online=True)
     assert platform.calls == [("stop", "node4"), ("start", "node4")]
-    assert (made.stopped, made.stood_still, made.late) == (["node4"], False, None)
+    assert (made.stopped, made.stood_still, made.warning) == (["node4"], False, None)
 
 
 def test_nodes_with_private_payloads_are_copied_in_turn(
@@ -238,7 +238,7 @@ def test_complete_backup_is_kept_when_its_node_restarts_late(
 
     platform.when_watched = hurry
     made = backed_up(bank, platform)
-    assert made.late == "node4 did not get back in sync after it was stopped: it is failed"
+    assert made.warning == "node4 did not get back in sync after it was stopped: it is failed"
     assert made.path.exists()
 
 
@@ -536,4 +536,4 @@ def test_halted_network_is_copied_from_the_highest_node(
     platform = FakeNetwork(bank.load(), running=True)
     platform.put(dict.fromkeys(["node1", "node2", "node3", "node4"], "stalled"))
     made = backed_up(bank, platform, online=True)
-    assert (made.stopped, made.stood_still, made.late) == (["node4"], True, None)
+    assert (made.stopped, made.stood_still, made.warning) == (["node4"], True, None)

@@ -20,11 +20,10 @@ from quorumkit.model.directory import NetworkDirectory, write_fields
 from quorumkit.model.genesis_state import write_whole_genesis
 from quorumkit.operations.create import generate
 from quorumkit.platforms.base import Route
-from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.files import mark_in_use
 from quorumkit.util.reporting import silent
 from support.fake_migration import FakeGoQuorum, FakeImporter, accounts_of_genesis
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakeNetwork, open_with
 from support.samples import bft_addresses, planned, spec_of
 from support.states import Account, address, hash_of
 
@@ -97,7 +96,7 @@ class Networks:
 @pytest.fixture
 def networks(serve, tmp_path, monkeypatch):
     networks = Networks(serve, tmp_path)
-    monkeypatch.setattr(OpenNetwork, "__new__", lambda _, *arguments: networks.open(*arguments))
+    open_with(networks.open, monkeypatch)
     return networks
 
 

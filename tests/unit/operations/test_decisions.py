@@ -17,9 +17,8 @@ from quorumkit.cli.main import run
 from quorumkit.errors import NotRunningError
 from quorumkit.model.spec_file import spec_to_yaml
 from quorumkit.operations import expulsion, identity_approval
-from quorumkit.platforms.nodes import OpenNetwork
 from support.fake_parties import FakeParties
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakeNetwork, open_with
 from support.rules_network import RulesNetwork
 from support.voting_chain import Chain, operator_of
 
@@ -45,7 +44,7 @@ class World:
             )
         nodes.directory.path.mkdir(exist_ok=True)
         nodes.directory.spec.write_bytes(spec_to_yaml(nodes.spec))
-        self._monkeypatch.setattr(OpenNetwork, "__new__", lambda *_, **__: nodes)
+        open_with(lambda *_, **__: nodes, self._monkeypatch)
         self._monkeypatch.setattr("quorumkit.operations.network.load_network", lambda _: nodes)
         result = run(shlex.split(command))
         captured = self._capsys.readouterr()
