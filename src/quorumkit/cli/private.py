@@ -16,7 +16,7 @@ from quorumkit.model.directory import NetworkDirectory
 
 if TYPE_CHECKING:
     from quorumkit.operations.private import Intent, PartyChange
-    from quorumkit.operations.private_contracts import Contract, Overview, PrivateNodes
+    from quorumkit.operations.private_contracts import Contract, Overview, PartyConnections
 
 INCOMPLETE = 3
 """Exit code while other operators must still approve a change."""
@@ -48,7 +48,7 @@ def private() -> None:
 
 
 def _with_nodes(
-    directory: NetworkDirectory, work: Callable[[PrivateNodes], Awaitable[T]], only: str | None = None
+    directory: NetworkDirectory, work: Callable[[PartyConnections], Awaitable[T]], only: str | None = None
 ) -> T:
     """Runs `work` with connections to this operator's nodes."""
     from quorumkit.operations.network import load_network
@@ -83,7 +83,7 @@ def list_(name: str | None, directory: NetworkDirectory, as_json: bool) -> None:
     """
     from quorumkit.operations.private_contracts import label_contracts, load_overview
 
-    async def load(nodes: PrivateNodes) -> Overview:
+    async def load(nodes: PartyConnections) -> Overview:
         return await label_contracts(nodes, await load_overview(nodes))
 
     overview = _with_nodes(directory, load, name)

@@ -13,7 +13,7 @@ from quorumkit.dashboard.health import Reason
 from quorumkit.dashboard.view import About, View
 from quorumkit.model.engine import engine_profile
 from quorumkit.model.node_status import CATCHING_UP
-from quorumkit.operations.private_contracts import Contract, Overview, Party, PrivateNodes, load_overview
+from quorumkit.operations.private_contracts import Contract, Overview, Party, PartyConnections, load_overview
 from quorumkit.platforms.handle import connect_each
 
 MAX_GROUPS = 20
@@ -98,7 +98,7 @@ async def load_groups(view: View) -> Groups | None:
     away = {name: f"{view.labels.get(name, name)} does not run" for name in keys if name not in started}
     behind = [status.name for status in view.statuses if status.figures.get(CATCHING_UP)]
     async with connect_each(view.connect, started) as found:
-        overview = await load_overview(PrivateNodes(found.answers, keys, found.reasons | away, behind=behind))
+        overview = await load_overview(PartyConnections(found.answers, keys, found.reasons | away, behind=behind))
     return _arrange(overview, view.labels)
 
 

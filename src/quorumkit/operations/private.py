@@ -24,7 +24,7 @@ from quorumkit.operations.private_contracts import (
     GroupAfter,
     Overview,
     Party,
-    PrivateNodes,
+    PartyConnections,
     Proposal,
     keys_after,
     listed,
@@ -224,7 +224,7 @@ def _select(overview: Overview, selection: Selection, option: str) -> list[Contr
 
 
 async def change_parties(
-    nodes: PrivateNodes,
+    nodes: PartyConnections,
     intent: Intent,
     selection: Selection,
     progress: Progress,
@@ -271,7 +271,7 @@ class Step:
 
 
 async def plan_changes(
-    nodes: PrivateNodes,
+    nodes: PartyConnections,
     overview: Overview,
     request: Request,
     contracts: Iterable[Contract],
@@ -309,7 +309,7 @@ def _in_parts(step: Step) -> list[Step]:
 
 
 async def _plan_change(
-    nodes: PrivateNodes, overview: Overview, request: Request, group: Sequence[Contract], keep_chain_id: bool | None
+    nodes: PartyConnections, overview: Overview, request: Request, group: Sequence[Contract], keep_chain_id: bool | None
 ) -> Step:
     before, addresses = group[0].parties, tuple(contract.address for contract in group)
     keys = [party.key for party in before]
@@ -354,7 +354,7 @@ async def _plan_change(
     )
 
 
-async def removal_warnings(nodes: PrivateNodes, overview: Overview, name: str) -> tuple[str, ...]:
+async def removal_warnings(nodes: PartyConnections, overview: Overview, name: str) -> tuple[str, ...]:
     """Returns the warnings for removing a node from its groups. Only a group whose other parties have contracts of
     their own can lose its chain id by that. The node itself need not run."""
     warnings: list[str] = []
@@ -369,7 +369,7 @@ async def removal_warnings(nodes: PrivateNodes, overview: Overview, name: str) -
     return tuple(warnings)
 
 
-async def carry_out(nodes: PrivateNodes, steps: Sequence[Step], progress: Progress) -> list[PartyChange]:
+async def carry_out(nodes: PartyConnections, steps: Sequence[Step], progress: Progress) -> list[PartyChange]:
     """Proposes and approves changes concurrently. A failed change does not stop the others. Raises like
     `change_parties`."""
     if not steps:
@@ -389,7 +389,7 @@ async def carry_out(nodes: PrivateNodes, steps: Sequence[Step], progress: Progre
     return sorted(changes, key=lambda change: change.contracts[0].lower())
 
 
-async def _propose_and_approve(nodes: PrivateNodes, step: Step) -> PartyChange:
+async def _propose_and_approve(nodes: PartyConnections, step: Step) -> PartyChange:
     try:
         answer = await _call(nodes, step.proposer, "quorumkit_proposePartyChange", step.arguments)
         with expecting(step.proposer):
@@ -406,7 +406,7 @@ async def _propose_and_approve(nodes: PrivateNodes, step: Step) -> PartyChange:
 
 
 async def vote(
-    nodes: PrivateNodes, address: str, progress: Progress, *, approves: bool, dry_run: bool = False
+    nodes: PartyConnections, address: str, progress: Progress, *, approves: bool, dry_run: bool = False
 ) -> PartyChange:
     """Approves an open change for all voters among `nodes`, or declines it.
 
@@ -446,7 +446,7 @@ class PartyMotion(Motion):
     kind = "parties"
     patience = TIMEOUT  # a node that has voted is never asked again
 
-    def __init__(self, nodes: PrivateNodes, address: str, voters: Iterable[Party], subject: str = "") -> None:
+    def __init__(self, nodes: PartyConnections, address: str, voters: Iterable[Party], subject: str = "") -> None:
         own = {key: name for name, key in nodes.keys.items()}
         self._voters = {own.get(party.key) or party.name or party.key: party for party in voters}
         super().__init__(f"parties-{short(address)}", subject or "change the parties", self._party_label)
@@ -457,7 +457,7 @@ class PartyMotion(Motion):
         return str(self._voters[name])
 
     @classmethod
-    def of(cls, nodes: PrivateNodes, proposal: Proposal) -> PartyMotion:
+    def of(cls, nodes: PartyConnections, proposal: Proposal) -> PartyMotion:
         """Returns the motion of a change that a party has proposed."""
         parties = dict.fromkeys([*proposal.before, *proposal.after])
         voters = [party for party in parties if party.membership == "member"]
@@ -518,12 +518,12 @@ def _ended(address: str, state: str) -> NodeError:
     return NodeError(f"the change {address} has ended: {reasons.get(state, 'all parties approved it')}")
 
 
-def _connected(nodes: PrivateNodes, parties: Iterable[Party]) -> list[str]:
+def _connected(nodes: PartyConnections, parties: Iterable[Party]) -> list[str]:
     keys = {party.key for party in parties}
     return [name for name in nodes.connections if nodes.keys.get(name) in keys]
 
 
-async def _call(nodes: PrivateNodes, name: str, method: str, *params: Any) -> Any:
+async def _call(nodes: PartyConnections, name: str, method: str, *params: Any) -> Any:
     """Calls a node, and reports its refusal without the method's name. Waits while the node's account is busy: geth
     takes only one transaction from an account that has sent none yet."""
     while True:
@@ -535,7 +535,7 @@ async def _call(nodes: PrivateNodes, name: str, method: str, *params: Any) -> An
         await asyncio.sleep(_RETRY_DELAY)
 
 
-async def _wait_for_success(nodes: PrivateNodes, name: str, transaction: str | None) -> None:
+async def _wait_for_success(nodes: PartyConnections, name: str, transaction: str | None) -> None:
     """Waits until a node has run a transaction that it sent, if there is one."""
     if transaction is not None:
         rpc = nodes.connections[name]
@@ -544,7 +544,7 @@ async def _wait_for_success(nodes: PrivateNodes, name: str, transaction: str | N
             raise NodeError(f"{name}: the transaction {transaction} failed: {receipt.get('reason')}")
 
 
-async def _fund(nodes: PrivateNodes, voters: Sequence[Party]) -> None:
+async def _fund(nodes: PartyConnections, voters: Sequence[Party]) -> None:
     """Sends ether for their votes to voters that lack it, such as observers, if gas has a price. A voter is listed once
     for each of its votes."""
     for name in _connected(nodes, voters):
@@ -570,7 +570,7 @@ async def _all(work: Iterable[Awaitable[None]]) -> None:
 
 
 @contextlib.asynccontextmanager
-async def _time_limit(nodes: PrivateNodes) -> AsyncIterator[None]:
+async def _time_limit(nodes: PartyConnections) -> AsyncIterator[None]:
     try:
         async with asyncio.timeout(TIMEOUT):
             yield

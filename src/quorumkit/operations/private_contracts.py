@@ -129,8 +129,8 @@ class Proposal:
 
 
 @dataclass(frozen=True)
-class PrivateNodes:
-    """Connections to the nodes that a command acts for."""
+class PartyConnections:
+    """What `Nodes.connections` has opened for a command about private contracts, with the parties' keys."""
 
     connections: Mapping[str, Rpc]
     keys: Mapping[str, str]
@@ -208,7 +208,7 @@ def _check_support(name: str, profile: EngineProfile, *, has_manager: bool) -> N
 
 
 @contextlib.asynccontextmanager
-async def nodes_of(network: OpenNetwork, only: str | None = None) -> AsyncIterator[PrivateNodes]:
+async def nodes_of(network: OpenNetwork, only: str | None = None) -> AsyncIterator[PartyConnections]:
     """Connects to the members of a network, or to the node `only`.
 
     Raises:
@@ -223,7 +223,7 @@ async def nodes_of(network: OpenNetwork, only: str | None = None) -> AsyncIterat
     keys = {node.name: node.identity.tm_key for node in chosen if node.identity.tm_key}
     behind = [status.name for status in await network.status() if status.figures.get(CATCHING_UP)]
     async with network.connections(node.name for node in chosen) as found:
-        yield PrivateNodes(found.answers, keys, found.reasons, always_parties(spec), network.option, behind)
+        yield PartyConnections(found.answers, keys, found.reasons, always_parties(spec), network.option, behind)
 
 
 async def list_contracts(network: OpenNetwork, node: str | None = None) -> Overview:
@@ -233,7 +233,7 @@ async def list_contracts(network: OpenNetwork, node: str | None = None) -> Overv
         return await load_overview(nodes)
 
 
-async def load_overview(nodes: PrivateNodes) -> Overview:
+async def load_overview(nodes: PartyConnections) -> Overview:
     """Asks the nodes for their contracts. If nodes differ, the parties are those of the most current node.
 
     Raises:
@@ -257,7 +257,7 @@ async def load_overview(nodes: PrivateNodes) -> Overview:
         return _combine({name: answers[name] for name in order}, unreachable)
 
 
-async def label_contracts(nodes: PrivateNodes, overview: Overview) -> Overview:
+async def label_contracts(nodes: PartyConnections, overview: Overview) -> Overview:
     """Labels the contracts that `verify` has created. A contract that no node can read now gets no label."""
     reads = asyncio.Semaphore(_CONCURRENT_READS)
 
@@ -284,7 +284,7 @@ async def blocked_contracts(connections: Mapping[str, Rpc]) -> list[Contract]:
         return False
 
     found = await asyncio.gather(*map(has_some, connections.values()))
-    nodes = PrivateNodes(dict(itertools.compress(connections.items(), found)), {}, {})
+    nodes = PartyConnections(dict(itertools.compress(connections.items(), found)), {}, {})
     if not nodes.connections:
         return []
     try:

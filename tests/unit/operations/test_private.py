@@ -8,7 +8,7 @@ import pytest
 
 from quorumkit.errors import NodeError, UsageError
 from quorumkit.operations.private import Request, adding, plan_changes, removing, replacing
-from quorumkit.operations.private_contracts import Contract, Overview, Party, PrivateNodes
+from quorumkit.operations.private_contracts import Contract, Overview, Party, PartyConnections
 from quorumkit.operations.private_members import Affected
 
 
@@ -70,7 +70,9 @@ def test_a_successor_takes_only_one_place() -> None:
 async def test_a_change_is_refused_if_a_voter_cannot_approve(other: Party, reason: str) -> None:
     shared = contract(ONE, other)
     with pytest.raises(NodeError, match=reason):
-        await plan_changes(PrivateNodes({}, {}, {}), overview(node2="it is down"), Request(add=(THREE.key,)), [shared])
+        await plan_changes(
+            PartyConnections({}, {}, {}), overview(node2="it is down"), Request(add=(THREE.key,)), [shared]
+        )
 
 
 @pytest.mark.parametrize(
