@@ -11,6 +11,7 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 
 from quorumkit.engines.base import Binary
@@ -56,13 +57,19 @@ def grow_old(network: RunningNetwork, binary: Binary, blocks: int, *, present: S
     mark_offline(network.node(away))
     quorumkit("up", "--timeout", "1", network.path)  # would wait for the node that is away
     network.on_node("node stop", f"node{away}", "--yes")
-    eventually(lambda: all(network.reported()[f"node{n}"]["state"] == "running" for n in present), "the nodes run")
+    for number in present:  # a node without peers never counts as running
+        eventually(partial(_has_run, network, number, blocks), f"node{number} has run the blocks", timeout=blocks)
     # Joining nodes start from a block at a distance from the newest. Each transaction makes two heights.
     account = network.reported()[first.name]["account"]
     for _ in range(TRUSTED_DISTANCE // 2 + 10):
         before = network.height(present[0])
         network.ask(present[0], "eth_sendTransaction", {"from": account, "to": account})
         eventually(lambda before=before: network.height(present[0]) > before, "the next block")
+
+
+def _has_run(network: RunningNetwork, number: int, blocks: int) -> bool:
+    figures = network.reported()[f"node{number}"]["figures"]
+    return "validators" in figures and figures.get("private_block", 0) >= blocks
 
 
 async def _add_blocks(geth: Path, node: Path, count: int) -> tuple[int, str]:

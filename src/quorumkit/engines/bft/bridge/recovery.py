@@ -23,6 +23,7 @@ from quorumkit.engines.bft.bridge.engine_api import (
     Payload,
 )
 from quorumkit.engines.bft.catch_up import CATCHING_UP
+from quorumkit.engines.bft.chain_copy import COPIED_AT
 from quorumkit.engines.bft.cometbft import CometSession, comet_session
 from quorumkit.engines.bft.cometbft_files import CAUGHT_UP, COMMITTED_FILE, GETH_IPC, Committed, CommittedFile
 from quorumkit.errors import RpcError
@@ -69,13 +70,14 @@ async def activate_head(geth: Geth) -> Head:
 
 
 async def discard_unexecuted_blocks(directory: Path) -> None:
-    """Deletes the blocks of a geth that was killed while it caught up, before it first wrote its buffer (`catch_up`).
-    With blocks but only the first state, geth would fetch a recent state, and lack the states of all earlier blocks.
+    """Deletes the blocks of a geth that was killed while it caught up, before it first wrote its buffer (`catch_up`),
+    or that has the copy of a very short chain. With blocks but only the first state, geth would fetch a recent state,
+    and lack the states of all earlier blocks.
 
     Raises:
         NewStartError: blocks were deleted. geth chooses how it syncs only when it starts.
     """
-    if not (directory / CATCHING_UP).exists():
+    if not any((directory / each).exists() for each in (CATCHING_UP, COPIED_AT)):
         return
     geth = await Geth.connect(directory / GETH_IPC)
     try:
