@@ -255,7 +255,8 @@ class Execution:
             )
         if await self._contradicts(payload):
             raise ExecutionError(
-                f"the others decided another block {payload.number} than this node has: they restarted the chain",
+                f"the others decided another block {payload.number} than this node has: they restarted the chain,"
+                " or this node started from a wrong copy",
                 hint="stop them and restore a backup; or, to discard this chain, move data/geth/chaindata away",
             )
         self._prepare_geth(payload.timestamp, is_amsterdam=payload.is_amsterdam)
