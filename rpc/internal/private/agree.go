@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"iter"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -29,10 +31,10 @@ var (
 
 // claim is the latest digest of a contract that a party has sent.
 type claim struct {
-	block     uint64
-	digest    common.Hash
-	isPending bool // not compared yet
-	differs   bool
+	contract common.Address
+	party    string
+	block    uint64
+	digest   common.Hash
 }
 
 // agreement compares the digests of contracts with those of the other parties. A difference stops a contract: it cannot be read
@@ -44,13 +46,16 @@ type agreement struct {
 	onCurrent func(context.Context)                 // called repeatedly while this node has the payloads of all that answer
 	onMembers func()                                // called when members have joined or left
 
-	mu       sync.RWMutex // guards the fields below; taken before the ledger's lock
-	claims   map[common.Address]map[string]*claim
-	next     uint64                             // no pending claim is about an earlier block
-	unknown  map[string]map[common.Address]bool // by party, the contracts in its claims that this node does not have
-	unsent   map[common.Address]bool            // contracts whose latest digest the other parties do not have
-	wake     chan struct{}                      // of sendDigests
-	recovery recovery
+	mu        sync.RWMutex // guards the fields below; taken before the ledger's lock
+	claims    map[common.Address]map[string]*claim
+	pending   map[*claim]bool // not compared yet
+	differing map[*claim]bool
+	next      uint64                             // no pending claim is about an earlier block
+	unknown   map[string]map[common.Address]bool // by party, the contracts in its claims that this node does not have
+	unsent    map[common.Address]bool            // contracts whose latest digest the other parties do not have
+	held      map[common.Address]bool            // such contracts that wait for the payloads of a party
+	wake      chan struct{}                      // of sendDigests
+	recovery  recovery
 }
 
 // checker is the part of the agreement that guards reads and writes of contracts.
@@ -62,6 +67,7 @@ func newAgreement(l *ledger, manager *tm.Client) *agreement {
 	return &agreement{
 		ledger: l, manager: manager,
 		claims: map[common.Address]map[string]*claim{}, unknown: map[string]map[common.Address]bool{},
+		pending: map[*claim]bool{}, differing: map[*claim]bool{}, held: map[common.Address]bool{},
 		unsent: map[common.Address]bool{}, wake: make(chan struct{}, 1), recovery: newRecovery(),
 	}
 }
@@ -94,7 +100,8 @@ func (a *agreement) undone(after uint64) {
 	for _, claims := range a.claims {
 		for _, claim := range claims {
 			if claim.block > after {
-				claim.isPending, claim.differs = true, false
+				a.pending[claim] = true
+				delete(a.differing, claim)
 			}
 		}
 	}
@@ -105,7 +112,7 @@ func (a *agreement) undone(after uint64) {
 func (a *agreement) allStopped() []Stopped {
 	a.rLockAll()
 	defer a.rUnlockAll()
-	return a.stopped(nil)
+	return a.stopped(maps.Keys(a.differing))
 }
 
 // changed schedules sending the digest of a contract that this node has. The caller holds the locks.
@@ -189,6 +196,8 @@ func (a *agreement) takeUnsent() ([]tm.Digest, error) {
 	for contract := range a.unsent {
 		parties := a.contracts[contract]
 		if !r.isCurrentWith(parties) {
+			a.held[contract] = true
+			delete(a.unsent, contract)
 			continue
 		}
 		// Extensions are not compared: a new party knows those that the other parties have refused.
@@ -201,9 +210,10 @@ func (a *agreement) takeUnsent() ([]tm.Digest, error) {
 		}
 		delete(a.unsent, contract)
 		if len(digests) == maxDigestsPerRequest {
-			break
+			return digests, nil
 		}
 	}
+	a.unsent = map[common.Address]bool{} // an empty map is as slow to visit as it was when it was full
 	return digests, nil
 }
 
@@ -245,7 +255,7 @@ func (a *agreement) check(contracts ...common.Address) error {
 	a.rLockAll()
 	defer a.rUnlockAll()
 	for _, contract := range contracts {
-		if found := a.stopped(&contract); len(found) > 0 {
+		if found := a.stopped(maps.Values(a.claims[contract])); len(found) > 0 {
 			return fmt.Errorf("private contract %v is stopped: its state at block %d differs from that of party %s",
 				contract, found[0].Block, a.manager.Describe(found[0].Party))
 		}
@@ -272,7 +282,11 @@ func (a *agreement) addClaim(received tm.Digest) bool {
 	if a.claims[received.Contract] == nil {
 		a.claims[received.Contract] = map[string]*claim{}
 	}
-	a.claims[received.Contract][received.Party] = &claim{block: received.Block, digest: received.Digest, isPending: true}
+	replaced := a.claims[received.Contract][received.Party]
+	delete(a.pending, replaced)
+	delete(a.differing, replaced)
+	latest := &claim{received.Contract, received.Party, received.Block, received.Digest}
+	a.claims[received.Contract][received.Party], a.pending[latest] = latest, true
 	a.next = 0
 	return true
 }
@@ -282,30 +296,29 @@ func (a *agreement) compare() {
 	if a.head.Number < a.next {
 		return
 	}
-	a.next = ^uint64(0)
-	for contract, claims := range a.claims {
-		for party, claim := range claims {
-			if !claim.isPending {
-				continue
+	// Visiting a map takes as long as it has ever been large, so the claims that stay pending get a new one.
+	pending := a.pending
+	a.pending, a.next = map[*claim]bool{}, ^uint64(0)
+	for claim := range pending {
+		var own []byte
+		var err error
+		if claim.block <= a.head.Number {
+			own, err = readAt(a.store.db, key(digestKey, claim.contract[:]), claim.block)
+		}
+		if claim.block > a.head.Number || err != nil {
+			a.pending[claim], a.next = true, min(a.next, claim.block)
+			continue
+		}
+		if common.BytesToHash(own) != claim.digest {
+			a.differing[claim] = true
+		}
+		if parties := a.contracts[claim.contract]; !slices.Contains(parties, claim.party) {
+			// The reaction must not show an outsider whether this node has the contract.
+			if claim.digest != (common.Hash{}) {
+				a.recovery.suspect(claim.party)
 			}
-			if claim.block > a.head.Number {
-				a.next = min(a.next, claim.block)
-				continue
-			}
-			own, err := readAt(a.store.db, key(digestKey, contract[:]), claim.block)
-			if err != nil {
-				a.next = 0
-				continue
-			}
-			claim.isPending, claim.differs = false, common.BytesToHash(own) != claim.digest
-			if parties := a.contracts[contract]; !slices.Contains(parties, party) {
-				// The reaction must not show an outsider whether this node has the contract.
-				if claim.digest != (common.Hash{}) {
-					a.recovery.suspect(party)
-				}
-			} else if claim.differs {
-				a.recovery.suspect(parties...)
-			}
+		} else if a.differing[claim] {
+			a.recovery.suspect(parties...)
 		}
 	}
 }
@@ -323,21 +336,12 @@ func (a *agreement) counts(contract common.Address, party string) bool {
 	return a.recovery.isMember(party) && (!isKnown || slices.Contains(parties, party) && a.isParty(contract))
 }
 
-// stopped returns the differences about one contract, or about all if `only` is nil.
-func (a *agreement) stopped(only *common.Address) []Stopped {
+// stopped returns those of some claims that stop their contracts.
+func (a *agreement) stopped(claims iter.Seq[*claim]) []Stopped {
 	found := []Stopped{}
-	visit := func(contract common.Address) {
-		for party, claim := range a.claims[contract] {
-			if claim.differs && a.counts(contract, party) {
-				found = append(found, Stopped{contract, claim.block, party})
-			}
-		}
-	}
-	if only != nil {
-		visit(*only)
-	} else {
-		for contract := range a.claims {
-			visit(contract)
+	for claim := range claims {
+		if a.differing[claim] && a.counts(claim.contract, claim.party) {
+			found = append(found, Stopped{claim.contract, claim.block, claim.party})
 		}
 	}
 	slices.SortFunc(found, func(a, b Stopped) int { return cmp.Or(a.Contract.Cmp(b.Contract), strings.Compare(a.Party, b.Party)) })

@@ -3,6 +3,7 @@ package private
 import (
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -114,9 +115,14 @@ func (a *agreement) updateRecovery(identity *tm.Identity, current map[string]boo
 	a.lockAll()
 	defer a.unlockAll()
 	r := &a.recovery
+	haveMembersChanged := r.identity == nil || !slices.EqualFunc(r.identity.Members, identity.Members, haveSameStanding)
+	if haveMembersChanged || !maps.Equal(r.current, current) {
+		maps.Copy(a.unsent, a.held)
+		a.held = map[common.Address]bool{}
+	}
 	if r.identity == nil {
 		r.startClock = identity.Clock
-	} else if !slices.EqualFunc(r.identity.Members, identity.Members, haveSameStanding) {
+	} else if haveMembersChanged {
 		a.onMembers() // a party that was to hand over a contract may have left
 	}
 	r.identity, r.current = identity, current

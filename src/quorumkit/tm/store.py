@@ -15,6 +15,7 @@ import asyncio
 import os
 import sqlite3
 import time
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -105,6 +106,8 @@ COMMIT;
 
 MAX_CONTRACTS = 100_000
 """Contracts of each party whose digests are kept, some 20 MB. The latest digests stay."""
+_TRIM_INTERVAL = 1000
+"""Digests of a party after which the excess is deleted again. Finding it reads all that are kept."""
 
 
 class StoredDigest(NamedTuple):
@@ -132,6 +135,7 @@ class Store:
         Raises CorruptFileError (another program's file), NewerFormatError, StoreError.
         """
         self.path = path
+        self._until_trim: Counter[bytes] = Counter()
         try:
             private_directory(path.parent)
             # SQLite gives its log files the mode of the database file, so all files are private from the start.
@@ -374,11 +378,15 @@ class Store:
             "digest = excluded.digest, number = excluded.number WHERE excluded.number > digest_received.number",
             *rows,
         )
-        await self._write(
-            "DELETE FROM digest_received WHERE party = ?1 AND id <= "
-            "(SELECT id FROM digest_received WHERE party = ?1 ORDER BY id DESC LIMIT 1 OFFSET ?2)",
-            *((party, MAX_CONTRACTS) for party in {each.party for each in digests}),
-        )
+        for party, count in Counter(each.party for each in digests).items():
+            self._until_trim[party] -= count
+            if self._until_trim[party] < 0:
+                self._until_trim[party] = _TRIM_INTERVAL
+                await self._write(
+                    "DELETE FROM digest_received WHERE party = ?1 AND id <= "
+                    "(SELECT id FROM digest_received WHERE party = ?1 ORDER BY id DESC LIMIT 1 OFFSET ?2)",
+                    (party, MAX_CONTRACTS),
+                )
 
     def received_digests(self, number: int, limit: int) -> list[StoredDigest]:
         """Returns the next digests after a number, in the order of their arrival. Raises StoreError."""
