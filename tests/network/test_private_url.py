@@ -168,6 +168,22 @@ def test_forge_deploys_a_private_contract(nodes, private, forge, command, signer
     assert_only_markers_since(first_block, nodes[0])
 
 
+@pytest.mark.slow
+def test_forge_uses_a_private_factory_for_create2(nodes, private, forge, install):
+    public_factory = "0x4e59b44847b379578588920cA78FbF26c0B4956C"
+    script = (DATA / "private_url/Deploy.sol").read_text().replace("new Counter(", "new Counter{salt: 0}(")
+    (install("forge") / "Deploy.sol").write_text(script)
+    key = AccountKey.fresh().secret.hex()
+    command = ["script", "Deploy.sol", "--broadcast", "--json", "--rpc-url", private.url, "--private-key", key]
+    with pytest.raises(AssertionError, match="--create2-deployer"):
+        forge(*command)
+
+    code = private("eth_getCode", public_factory, "latest")
+    factory = private.receipt(private.send(data=f"0x604580600e600039806000f350fe{code[2:]}"))["contractAddress"]
+    returned = json.loads(forge(*command, "--create2-deployer", factory).splitlines()[0])["returns"]
+    assert_only_parties_have(returned["counter"]["value"], nodes)
+
+
 def signed_for(client, key, *, to="0x", data, nonce=None, value=0):
     chain_id, nonce = int(client("eth_chainId"), 16), client.nonce(key.account) if nonce is None else nonce
     return sign(Transaction(chain_id, nonce, GAS, bytes.fromhex(to[2:]), value, bytes.fromhex(data[2:])), key)

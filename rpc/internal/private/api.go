@@ -55,7 +55,8 @@ type Transaction struct {
 
 	Raw bool // the payload is bare data, so only Data is set; see Reader.Payload
 
-	AtBlockTime bool // a call that names its block runs at that block's time, even while the chain makes no blocks
+	Overrides   Overrides // of a call
+	AtBlockTime bool      // a call that names its block runs at that block's time, even while the chain makes no blocks
 }
 
 // Result is the result of a call that changes nothing.

@@ -51,6 +51,7 @@ func (s *store) commit(to head, time uint64, r *results, sync bool) (map[common.
 			return nil, err
 		}
 		batch.Set(key(relevantKey, number(to.Number)), nil, nil)
+		indexLogs(batch, to.Number, r.receipts)
 	}
 	save(batch, key(headKey), to, nil)
 	return digests, batch.Commit(&pebble.WriteOptions{Sync: sync})
@@ -97,9 +98,32 @@ func (s *store) addDigests(batch *pebble.Batch, after *privateState) (map[common
 	return digests, nil
 }
 
+// maxUndoneKeys is about the number of keys that one batch deletes, which bounds the memory for undoing many blocks.
+var maxUndoneKeys = 200_000
+
 // undo returns to the state after an earlier block. The list of blocks with payloads is kept, unless the chain itself has
-// changed.
+// changed. After an error it returns the head that the store has then.
 func (s *store) undo(from head, block uint64, isNewChain bool) (head, error) {
+	for {
+		to, keys := head{Number: block}, 0
+		err := s.records(from.Number, func(number uint64, found *record) (bool, error) {
+			if number > block && keys >= maxUndoneKeys {
+				to = head{Number: number, Hash: found.Hash} // the hash shows a process that starts here whether it is on a fork
+			}
+			keys += len(found.Changed) + len(found.Receipts)
+			return number > block && to.Number == block, nil
+		})
+		if err == nil {
+			from, err = s.undoAtOnce(from, to, isNewChain)
+		}
+		if err != nil || to.Number == block {
+			return from, err
+		}
+	}
+}
+
+func (s *store) undoAtOnce(from, to head, isNewChain bool) (head, error) {
+	block := to.Number
 	batch := s.db.NewBatch()
 	defer batch.Close()
 	touched := map[common.Address]bool{}
@@ -127,15 +151,18 @@ func (s *store) undo(from head, block uint64, isNewChain bool) (head, error) {
 		}
 		err = errors.Join(err, batch.Set(key(sumKey, contract[:]), total.encode(), nil))
 	}
-	to := head{Number: block, Scanned: from.Scanned}
+	to.Scanned = from.Scanned
 	if isNewChain {
 		to.Scanned = block
 		err = errors.Join(err, batch.DeleteRange(key(relevantKey, number(block+1)), upperBound(key(relevantKey)), nil))
 	}
-	if err = errors.Join(err, save(batch, key(headKey), to, nil)); err != nil {
+	if err = errors.Join(err, save(batch, key(headKey), to, nil), save(batch, key(indexedKey), block, nil)); err == nil {
+		err = batch.Commit(pebble.Sync)
+	}
+	if err != nil {
 		return from, err
 	}
-	return to, batch.Commit(pebble.Sync)
+	return to, nil
 }
 
 // missing returns the key for a payload that the transaction manager did not have. Half of its hash identifies it.

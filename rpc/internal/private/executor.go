@@ -176,7 +176,9 @@ func (x *Executor) undo(block uint64, isNewChain bool) error {
 		}
 	}
 	to, err := x.store.undo(x.head, block, isNewChain)
-	if err != nil {
+	if err != nil && to != x.head {
+		return fatal{err} // some blocks are undone, so the cache is ahead of the store
+	} else if err != nil {
 		return err
 	}
 	if x.directory, err = x.store.directory(); err != nil {

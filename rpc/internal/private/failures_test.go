@@ -91,10 +91,10 @@ func TestLatePayloadHealsContract(t *testing.T) {
 		if _, err = x.Seal(t.Context(), &Transaction{To: &contract}, "", []string{party}); err == nil {
 			t.Error("it takes more transactions")
 		}
-		if _, err = x.Logs(t.Context(), 0, at+1, []common.Address{contract}, nil); err == nil {
+		if _, err = x.Logs(t.Context(), LogQuery{To: at + 1, Addresses: []common.Address{contract}}); err == nil {
 			t.Error("the stopped contract's logs are returned")
 		}
-		if _, err = x.Logs(t.Context(), 0, at+1, nil, nil); err != nil {
+		if _, err = x.Logs(t.Context(), LogQuery{To: at + 1}); err != nil {
 			t.Error("the stopped contract hides all logs:", err)
 		}
 		if n.value(x, other, 3) != common.BytesToHash(word(4)) {
@@ -138,7 +138,7 @@ func TestWithheldContractIsNoticed(t *testing.T) {
 	if _, isPrivate := b.Contract(contract); isPrivate {
 		t.Error("any member could make a public contract a private one")
 	}
-	if _, err := b.Logs(t.Context(), 0, block, []common.Address{contract}, nil); err != nil {
+	if _, err := b.Logs(t.Context(), LogQuery{To: block, Addresses: []common.Address{contract}}); err != nil {
 		t.Error("any member could block the logs of a public contract:", err)
 	}
 	n.deliver("A", "B")

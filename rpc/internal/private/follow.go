@@ -100,6 +100,9 @@ func (x *Executor) prepare(ctx context.Context) error {
 	if err = x.store.bind(genesis.Hash()); err != nil {
 		return fatal{err}
 	}
+	if err = x.store.completeLogIndex(); err != nil {
+		return err
+	}
 	if err = x.undoAfterBackup(ctx); err != nil {
 		return err
 	}

@@ -55,7 +55,7 @@ func must[T any](value T, err error) T {
 
 // mayChange reports whether the transaction may change an account, and refuses the transaction if not.
 func (g *guard) mayChange(a common.Address, change, kind string) bool {
-	if g.view.created[a] || g.touched[a] != nil {
+	if g.view.created[a] || g.touched[a] != nil || g.view.tx.Overrides.HasCode(a) {
 		return true
 	}
 	switch contract := must(g.view.contract(a)); {

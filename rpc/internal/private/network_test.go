@@ -27,6 +27,7 @@ import (
 
 func init() {
 	partSize, handoverRetry = 64, 50*time.Millisecond
+	maxUndoneKeys = 5
 	maxUnknownContracts, rereadDelay = 5, 50*time.Millisecond
 }
 

@@ -1,17 +1,14 @@
 package private
 
 import (
-	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
 
-	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/lru"
-	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/ethereum/go-ethereum/rlp"
 	"github.com/ethereum/go-ethereum/trie"
@@ -168,73 +165,4 @@ func (r *record) block(number uint64, isRemoved bool) Block {
 		all.Logs = append(all.Logs, receipt.Logs...)
 	}
 	return all
-}
-
-// Logs returns the private logs of a range of blocks, filtered as by eth_getLogs.
-func (r *Reader) Logs(ctx context.Context, from, to uint64, addresses []common.Address, topics [][]common.Hash) ([]*types.Log, error) {
-	r.lock.RLock()
-	snapshot, last := r.store.db.NewSnapshot(), r.head.Number
-	r.lock.RUnlock()
-	defer snapshot.Close()
-	if to > last {
-		return nil, fmt.Errorf("the private transactions of block %d have not run yet", to)
-	}
-	// A stopped contract may lack logs here, which fails only the queries that name it. Any member can claim a digest for a
-	// public address, so those do not count.
-	asked := slices.DeleteFunc(slices.Clone(addresses), func(a common.Address) bool { return !r.isPrivate(a) })
-	if err := r.agreement.check(asked...); err != nil {
-		return nil, err
-	}
-	var logs []*types.Log
-	err := each(pebble.Reader(snapshot), key(blockKey), key(blockKey, number(from)), func(at, value []byte) (bool, error) {
-		number := binary.BigEndian.Uint64(at[1:])
-		if number > to {
-			return false, nil
-		}
-		var found record
-		if err := rlp.DecodeBytes(value, &found); err != nil {
-			return false, err
-		}
-		for _, log := range found.block(number, false).Logs {
-			if Matches(log, addresses, topics) {
-				logs = append(logs, log)
-			}
-		}
-		return true, ctx.Err()
-	})
-	return logs, err
-}
-
-// Matches reports whether eth_getLogs would return a log. An empty list of topics matches any topic.
-func Matches(log *types.Log, addresses []common.Address, topics [][]common.Hash) bool {
-	if len(addresses) > 0 && !slices.Contains(addresses, log.Address) || len(topics) > len(log.Topics) {
-		return false
-	}
-	for i, choice := range topics {
-		if len(choice) > 0 && !slices.Contains(choice, log.Topics[i]) {
-			return false
-		}
-	}
-	return true
-}
-
-// Payload returns the transaction with the given payload hash, or nil if this node is not a party.
-func (r *Reader) Payload(ctx context.Context, hash []byte) (*Transaction, error) {
-	found, err := r.manager.Payloads(ctx, [][]byte{hash})
-	if err != nil || found[0] == nil {
-		return nil, err
-	}
-	if t := decode(found[0].Payload); t != nil {
-		return t, nil
-	}
-	return &Transaction{Data: found[0].Payload, Raw: true}, nil
-}
-
-// MaxGas returns the most gas that a new transaction can have, by the rules of the last block that has run.
-func (r *Reader) MaxGas(ctx context.Context) (uint64, error) {
-	machine, err := r.chain.machineAt(ctx, r.Block())
-	if err != nil {
-		return 0, err
-	}
-	return maxGas(machine.rules()), nil
 }

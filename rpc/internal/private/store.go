@@ -40,7 +40,9 @@ const (
 	markerKey   = 't' // hash of a marker: block
 	missingKey  = 'm' // start of a payload's hash, block: nothing; the transaction manager did not have the payload
 	relevantKey = 'w' // block: nothing; the block has payloads for this node
+	logKey      = 'e' // padded address or first topic, block: nothing; the block may have such a log
 
+	indexedKey = 'I' // last block in the index of logs
 	formatKey  = 'F'
 	headKey    = 'H'
 	arrivalKey = 'A' // cursor of the transaction manager's arrivals
@@ -255,13 +257,24 @@ func each(in pebble.Reader, prefix, from []byte, visit func(key, value []byte) (
 
 // eachAt visits all versioned values whose keys start with prefix, as they were after a block.
 func eachAt(in pebble.Reader, prefix []byte, block uint64, visit func(key, value []byte) error) error {
-	var last []byte
-	return each(in, prefix, nil, func(versioned, value []byte) (bool, error) {
-		which, at := versionOf(versioned)
-		if at > block || string(which) == string(last) { // the first version that is not too new counts
-			return true, nil
+	found, err := in.NewIter(&pebble.IterOptions{LowerBound: prefix, UpperBound: upperBound(prefix)})
+	if err != nil {
+		return err
+	}
+	// A key can have a version for every block, so the iterator seeks past them.
+	for valid := found.First(); valid && err == nil; {
+		which, at := versionOf(bytes.Clone(found.Key()))
+		if at > block {
+			valid = found.SeekGE(versioned(which, block))
+			continue
 		}
-		last = append(last[:0], which...)
-		return true, visit(which, value)
-	})
+		var value []byte
+		if value, err = found.ValueAndErr(); err == nil {
+			err = visit(which, value)
+		}
+		if valid = found.Next(); valid && bytes.HasPrefix(found.Key(), which) {
+			valid = found.SeekGE(upperBound(which))
+		}
+	}
+	return errors.Join(err, found.Close())
 }

@@ -72,6 +72,14 @@ func (v *view) sees(contract *account) (bool, error) {
 func (v *view) canWrite(contract *account) bool { return contract.Parties == v.group || v.seesAll() }
 
 func (v *view) Account(a common.Address) (*types.StateAccount, error) {
+	account, err := v.storedAccount(a)
+	if override, ok := v.tx.Overrides[a]; ok && err == nil {
+		account = override.apply(account, v.public.codes)
+	}
+	return account, err
+}
+
+func (v *view) storedAccount(a common.Address) (*types.StateAccount, error) {
 	contract, err := v.contract(a)
 	if err != nil {
 		return nil, err
@@ -115,6 +123,9 @@ func copyAccount(a *types.StateAccount) *types.StateAccount {
 func (v *view) Storage(a common.Address, slot common.Hash) (common.Hash, error) {
 	if v.created[a] {
 		return common.Hash{}, nil
+	}
+	if value, ok := v.tx.Overrides[a].slot(slot); ok {
+		return value, nil
 	}
 	contract, err := v.contract(a)
 	if err != nil {

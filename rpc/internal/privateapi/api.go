@@ -156,6 +156,7 @@ func (api *API) Register(table *methods.Table) {
 		table.Add(name, method)
 	}
 	api.registerPartyChanges(table)
+	api.registerPublicOnly(table)
 }
 
 // chainConfig returns the rules of the chain.

@@ -222,10 +222,10 @@ func (x *fakeExecutor) Receipt(tx common.Hash) (*private.Receipt, error) { retur
 
 func (x *fakeExecutor) Creation(common.Address) (*common.Hash, error) { return x.creation, nil }
 
-func (x *fakeExecutor) Logs(_ context.Context, from, to uint64, addresses []common.Address, _ [][]common.Hash) ([]*types.Log, error) {
+func (x *fakeExecutor) Logs(_ context.Context, q private.LogQuery) ([]*types.Log, error) {
 	var found []*types.Log
 	for _, tc := range x.logs {
-		if from <= tc.BlockNumber && tc.BlockNumber <= to && (len(addresses) == 0 || slices.Contains(addresses, tc.Address)) {
+		if q.From <= tc.BlockNumber && tc.BlockNumber <= q.To && (len(q.Addresses) == 0 || slices.Contains(q.Addresses, tc.Address)) {
 			found = append(found, tc)
 		}
 	}

@@ -60,7 +60,7 @@ type historyReader interface {
 	Marker(alias common.Hash) (common.Hash, bool)
 	Payload(ctx context.Context, hash []byte) (*private.Transaction, error)
 	Receipt(tx common.Hash) (*private.Receipt, error)
-	Logs(ctx context.Context, from, to uint64, addresses []common.Address, topics [][]common.Hash) ([]*types.Log, error)
+	Logs(ctx context.Context, query private.LogQuery) ([]*types.Log, error)
 }
 
 // caller runs calls and traces; see [private.Reader].

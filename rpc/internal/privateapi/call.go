@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/ethereum/go-ethereum/accounts/abi"
@@ -62,6 +63,9 @@ func (api *API) routeCall(req *jsonrpc.Request, url *privateURL, answer callFunc
 	if hasRecipients && req.Method == "eth_estimateGas" {
 		return runPrivately, nil
 	}
+	if req.NumParams() > 2 && api.hasPrivateOverrides(req, url != nil) {
+		return runPrivately, nil
+	}
 	if to := common.HexToAddress(first.Get("to").Str); to != multicall3 && api.public.Contains(to) && !api.isPrivate(to) {
 		return nil, nil // most calls end here, before they are decoded
 	}
@@ -77,12 +81,27 @@ func (api *API) routeCall(req *jsonrpc.Request, url *privateURL, answer callFunc
 		return nil, nil // geth says what is wrong with it
 	case call.To == nil && hasRecipients:
 		return runPrivately, nil
+	case call.To == nil && req.Method == "eth_call": // libraries run code in this way, such as a multicall that is not deployed
+		if contract, ok := api.privateContractIn(data); ok {
+			return nil, errCannotSee(contract, "a call without recipient and parties", "a private URL")
+		}
+		return nil, nil
 	case call.To == nil, len(data) == 0 && !api.isPrivate(*call.To):
 		return nil, nil
 	case *call.To == multicall3 && req.Method != "eth_estimateGas":
 		return api.routeMulticall(data, runPrivately), nil
 	}
 	return api.routeContract(*call.To, runPrivately), nil
+}
+
+// hasPrivateOverrides reports whether a call changes the state of a private contract first. At a private URL, code that the call
+// brings along for its recipient counts as private too.
+func (api *API) hasPrivateOverrides(req *jsonrpc.Request, isPrivateURL bool) bool {
+	args, _, err := decodeCall(req)
+	if err != nil || args.To == nil {
+		return false
+	}
+	return isPrivateURL && args.Overrides.HasCode(*args.To) || slices.ContainsFunc(slices.Collect(maps.Keys(args.Overrides)), api.isPrivate)
 }
 
 // needsGethCheck reports whether a call has parts that geth may refuse, and that the executor does not look at.
@@ -127,7 +146,10 @@ func decodeCall(req *jsonrpc.Request) (*txArgs, *rpc.BlockNumberOrHash, error) {
 		return nil, nil, err
 	}
 	var block *rpc.BlockNumberOrHash
-	var overrides struct{ StateOverrides, BlockOverrides map[string]json.RawMessage }
+	var overrides struct {
+		StateOverrides private.Overrides
+		BlockOverrides map[string]json.RawMessage
+	}
 	if req.Method == "debug_traceCall" {
 		err = req.DecodeParams(new(json.RawMessage), &block, &overrides)
 	} else {
@@ -136,9 +158,10 @@ func decodeCall(req *jsonrpc.Request) (*txArgs, *rpc.BlockNumberOrHash, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	if len(overrides.StateOverrides)+len(overrides.BlockOverrides) > 0 {
-		return nil, nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "private contracts cannot be called with other state or another block")
+	if len(overrides.BlockOverrides) > 0 {
+		return nil, nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "private contracts cannot be called with block overrides")
 	}
+	args.Overrides = overrides.StateOverrides
 	args.Gas = private.MaxAmsterdamGas // the executor lowers it for earlier blocks
 	if args.gas != nil && *args.gas != 0 {
 		args.Gas = min(uint64(*args.gas), args.Gas)
@@ -205,6 +228,9 @@ func (api *API) try(ctx context.Context, args *txArgs, block *rpc.BlockNumberOrH
 func (api *API) callAt(ctx context.Context, args *txArgs, block *rpc.BlockNumberOrHash) (*private.Transaction, uint64, error) {
 	number, err := api.executedBlock(ctx, block)
 	if err != nil {
+		return nil, 0, err
+	}
+	if err := args.Overrides.Check(); err != nil {
 		return nil, 0, err
 	}
 	call := args.Transaction

@@ -17,6 +17,7 @@ import (
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
+	"quorumkit.invalid/rpc/internal/private"
 )
 
 // getLogs answers eth_getLogs with public and private logs, in the order of the chain.
@@ -36,9 +37,13 @@ func (api *API) getLogs(req *jsonrpc.Request) (methods.Handler, error) {
 			}
 			return nil, err
 		}
-		private, err := api.Logs(ctx, from, to, query.Addresses, query.Topics)
+		limit := api.geth.MaxLogs
+		private, err := api.privateLogs(ctx, &query, from, to, limit)
 		if err != nil {
 			return nil, err
+		}
+		if from < to && limit > 0 && len(private) > limit {
+			return nil, geth.TooManyLogs(limit, from, private[limit].BlockNumber)
 		}
 		if len(private) == 0 {
 			return nil, methods.ErrPass
@@ -89,6 +94,11 @@ func (api *API) blockRange(ctx context.Context, query *filters.FilterCriteria) (
 		to, err = resolve(query.ToBlock)
 	}
 	return from, min(to, head), err
+}
+
+// privateLogs returns the private logs of a range of blocks. limit is that of [private.LogQuery].
+func (api *API) privateLogs(ctx context.Context, query *filters.FilterCriteria, from, to uint64, limit int) ([]*types.Log, error) {
+	return api.Logs(ctx, private.LogQuery{From: from, To: to, Addresses: query.Addresses, Topics: query.Topics, Limit: limit})
 }
 
 // publicLogs returns geth's logs of a range of blocks, however long it is.
@@ -160,7 +170,7 @@ func (c *logCursor) advance(ctx context.Context, head uint64) ([]any, error) {
 	var private []*types.Log
 	if executed := min(head, c.api.Block()); c.nextPrivate <= executed && !c.api.IsSyncing() {
 		var err error
-		if private, err = c.api.Logs(ctx, c.nextPrivate, executed, c.query.Addresses, c.query.Topics); err == nil {
+		if private, err = c.api.privateLogs(ctx, c.query, c.nextPrivate, executed, 0); err == nil {
 			c.nextPrivate = executed + 1
 		}
 	}

@@ -35,7 +35,7 @@ func TestPrivateContractsAreRead(t *testing.T) {
 		}
 	}
 	for _, tc := range []struct{ method, params string }{
-		{"eth_call", "[" + toContract + `,"latest",{"0x01":{}}]`},
+		{"eth_call", "[" + toContract + `,"latest",null,{"number":"0x1"}]`},
 		{"eth_call", fmt.Sprintf(`[{"to":"%v","value":"0x1"}]`, contract)},
 		{"eth_estimateGas", fmt.Sprintf(`[{"to":"%v","value":"0x1"}]`, contract)},
 	} {

@@ -53,7 +53,7 @@ func (c creations) add(t *private.Transaction) {
 // resolveTarget checks the recipient of a private transaction. It makes a transaction to an account a message, and waits for
 // a contract whose creation is not in a block yet.
 func (api *API) resolveTarget(ctx context.Context, args *txArgs) error {
-	if args.To == nil {
+	if args.To == nil || args.Overrides.HasCode(*args.To) {
 		return nil
 	}
 	to := *args.To
