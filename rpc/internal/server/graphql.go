@@ -124,6 +124,10 @@ func (p *graphQLProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			req = graphQLRequest{Query: "{__typename}"}
 			r.Header.Del("Accept-Encoding")
 			proxy.ModifyResponse = func(response *http.Response) error { return p.mutate(r.Context(), mutation, response) }
+		} else if err := p.checkPublic(r.Context(), req); err != nil {
+			req = graphQLRequest{Query: "{__typename}"}
+			r.Header.Del("Accept-Encoding")
+			proxy.ModifyResponse = func(response *http.Response) error { return refuseQuery(response, err) }
 		} else if public := withoutPrivateFields(req.Query); public != req.Query {
 			req.Query = public
 			r.Header.Del("Accept-Encoding")

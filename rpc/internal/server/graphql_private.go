@@ -14,6 +14,7 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"quorumkit.invalid/rpc/internal/geth"
+	"quorumkit.invalid/rpc/internal/jsonrpc"
 )
 
 // GoQuorum's transactions have the fields isPrivate and privateInputData, which geth's schema lacks. geth is asked for the field
@@ -25,6 +26,7 @@ var (
 	// queryToken matches a field with its alias, and without a submatch the other parts of a query that can contain names.
 	queryToken = regexp.MustCompile(`(?s:""".*?""")|"(?:\\.|[^"\\])*"|#[^\r\n]*|(?:[$@]|\.\.\.\s*|(?:query|fragment)\s+)\w+|` +
 		`(?:(\w+)\s*:\s*)?(\w+)`)
+	addressToken = regexp.MustCompile(`\b0[xX][0-9a-fA-F]{40}\b`)
 	// placeholder matches geth's answer to a replaced field: the field, the client's name for it, and the transaction.
 	placeholder = regexp.MustCompile(`"quorumkit_(isPrivate|privateInputData)_(\w+)":"(0x[0-9a-f]*)"`)
 )
@@ -62,10 +64,34 @@ func (p *graphQLProxy) fillPrivateFields(ctx context.Context, response *http.Res
 		return fmt.Appendf(nil, `"%s":%s`, match[2], encoded)
 	})
 	if err != nil {
-		response.StatusCode = http.StatusBadRequest
-		body, _ = json.Marshal(map[string]any{"errors": []any{map[string]string{"message": err.Error()}}})
+		return refuseQuery(response, err)
 	}
 	replaceBody(response, body)
+	return nil
+}
+
+// refuseQuery puts an error into geth's response, unless geth has refused the client.
+func refuseQuery(response *http.Response, reason error) error {
+	if response.StatusCode == http.StatusForbidden {
+		return nil
+	}
+	body, err := json.Marshal(map[string]any{"errors": []any{map[string]string{"message": reason.Error()}}})
+	response.StatusCode = http.StatusBadRequest
+	replaceBody(response, body)
+	return err
+}
+
+// checkPublic refuses a query that names a private contract, which geth would take for an empty address.
+func (p *graphQLProxy) checkPublic(ctx context.Context, req graphQLRequest) error {
+	addresses := addressToken.FindAllString(req.Query+" "+string(req.Variables), -1)
+	if addresses == nil {
+		return nil
+	}
+	err := p.table.call(ctx, new(bool), "quorumkit_checkPublic", addresses)
+	// Other errors mean that the node or the client's key has no private contracts.
+	if refusal := new(jsonrpc.Error); errors.As(err, &refusal) && refusal.Code == jsonrpc.CodeServer {
+		return err
+	}
 	return nil
 }
 

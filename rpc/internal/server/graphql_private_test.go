@@ -82,3 +82,33 @@ func TestGraphQLHasPrivateFields(t *testing.T) {
 		}
 	}
 }
+
+func TestGraphQLRefusesPrivateContracts(t *testing.T) {
+	contract, other := "0x"+strings.Repeat("c", 40), "0x"+strings.Repeat("b", 40)
+	table := methods.NewTable(geth.NewClient(""), false)
+	table.Add("quorumkit_checkPublic", methods.Method{Module: "eth", Private: true, Route: func(req *jsonrpc.Request) (methods.Handler, error) {
+		if strings.Contains(string(req.Params), contract) {
+			return nil, jsonrpc.Errorf(jsonrpc.CodeServer, "it is private")
+		}
+		return methods.Constant(true)(req)
+	}})
+	upstream := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, `{"data":{}}`) }))
+	defer upstream.Close()
+	target, _ := url.Parse(upstream.URL)
+	for _, tc := range []struct {
+		body, expected string
+		table          *methods.Table
+	}{
+		{`{"query":"{block{account(address:\"` + contract + `\"){code}}}"}`, "it is private", table},
+		{`{"query":"query($a:Address!){block{account(address:$a){code}}}","variables":{"a":"` + contract + `"}}`, "it is private", table},
+		{`{"query":"{block{account(address:\"` + other + `\"){code}}}"}`, `{"data":{}}`, table},
+		{`{"query":"{block{account(address:\"` + contract + `\"){code}}}"}`, `{"data":{}}`, table.WithoutPrivate()},
+	} {
+		recorder := httptest.NewRecorder()
+		newGraphQLProxy(target, func(*auth.Key) *methods.Table { return tc.table }).
+			ServeHTTP(recorder, httptest.NewRequest(http.MethodPost, graphQLPath, strings.NewReader(tc.body)))
+		if !strings.Contains(recorder.Body.String(), tc.expected) {
+			t.Errorf("%s: %s", tc.body, recorder.Body)
+		}
+	}
+}
