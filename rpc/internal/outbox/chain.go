@@ -40,8 +40,8 @@ type chain struct {
 }
 
 type header struct {
-	GasLimit, Timestamp hexutil.Uint64
-	BaseFeePerGas       *hexutil.Big
+	GasLimit      hexutil.Uint64
+	BaseFeePerGas *hexutil.Big
 }
 
 func (c *chain) hasIncluded(hash common.Hash) bool {
@@ -196,10 +196,14 @@ func (o *Outbox) whyNoBlockTakes(ctx context.Context, tx *types.Transaction, fro
 		"from": from, "to": tx.To(), "gas": hexutil.Uint64(tx.Gas()), "value": (*hexutil.Big)(tx.Value()),
 		"input": hexutil.Bytes(tx.Data()), "accessList": tx.AccessList(), "authorizationList": tx.SetCodeAuthorizations(),
 	}
-	now := max(o.head(ctx).Timestamp+1, hexutil.Uint64(time.Now().Unix())) // a fork may have begun since the last block
+	var parent struct{ Number, Timestamp hexutil.Uint64 }
+	if o.geth.Call(ctx, &parent, "eth_getHeaderByNumber", "latest") != nil {
+		return ""
+	}
+	now := max(parent.Timestamp+1, hexutil.Uint64(time.Now().Unix())) // a fork may have begun since the last block
 	block := map[string]any{"calls": []any{call}, "blockOverrides": map[string]any{"time": now}}
 	var simulated []struct{ GasUsed hexutil.Uint64 }
-	err := o.geth.Call(ctx, &simulated, "eth_simulateV1", map[string]any{"blockStateCalls": []any{block}}, "latest")
+	err := o.geth.Call(ctx, &simulated, "eth_simulateV1", map[string]any{"blockStateCalls": []any{block}}, parent.Number)
 	for _, final := range []error{core.ErrIntrinsicGas, core.ErrFloorDataGas} {
 		if err != nil && strings.Contains(err.Error(), final.Error()) {
 			return fmt.Sprintf("%v: its gas limit of %d does not cover the present prices of gas", final, tx.Gas())
