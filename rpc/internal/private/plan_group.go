@@ -40,6 +40,9 @@ type affected struct {
 }
 
 func (c *Changes) affectedBy(p *proposal) (a affected, err error) {
+	if p.isImport() { // its contracts have no chain id yet
+		return a, nil
+	}
 	c.lock.RLock()
 	after := p.after()
 	for address, parties := range c.contracts {
@@ -57,12 +60,18 @@ func (c *Changes) affectedBy(p *proposal) (a affected, err error) {
 	state, done := c.latestState()
 	defer done()
 	for _, list := range []*[]common.Address{&a.moving, &a.staying, &a.resident} {
+		slices.SortFunc(*list, common.Address.Cmp)
+		counted := 0
 		*list = slices.DeleteFunc(*list, func(address common.Address) bool {
+			if counted > maxNamedContracts { // the others only add to a count, and a group can have very many
+				return false
+			}
 			mark, failure := state.slot(address, verifySlot)
-			err = cmp.Or(err, failure)
+			if err = cmp.Or(err, failure); mark != verifyMark {
+				counted++
+			}
 			return mark == verifyMark
 		})
-		slices.SortFunc(*list, common.Address.Cmp)
 	}
 	return a, err
 }
