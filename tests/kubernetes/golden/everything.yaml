@@ -1628,7 +1628,9 @@ spec:
           expr: |
             min by (network) (
               quorumkit_clock_seconds - on (instance, network) group_right () quorumkit_block_seen_timestamp_seconds
-            ) > 5 * max by (network) (quorumkit_block_period_seconds)
+            ) > 5 * max by (network) (quorumkit_block_period_seconds) + (
+              max by (network) (quorumkit_empty_block_period_seconds) or 0 * max by (network) (quorumkit_block_period_seconds)
+            )
           for: 30s
           labels: {severity: critical}
           annotations:
@@ -1724,13 +1726,15 @@ spec:
   
         - alert: QuorumkitDiskFills
           expr: |
-            predict_linear(quorumkit_disk_free_bytes[3h], 24 * 3600) < 0
-              and quorumkit_disk_free_bytes < 0.25 * quorumkit_disk_size_bytes
+            quorumkit_disk_days_left < 14 or (
+              predict_linear(quorumkit_disk_free_bytes[1d], 14 * 24 * 3600) < 0
+                and quorumkit_disk_free_bytes < 0.25 * quorumkit_disk_size_bytes
+            )
           for: 30m
           labels: {severity: warning}
           annotations:
-            summary: 'the disk of {{ $labels.node }} of {{ $labels.network }} is full within a day'
-            description: A client ends itself when little room is left.
+            summary: 'the disk of {{ $labels.node }} of {{ $labels.network }} is full within two weeks'
+            description: A client ends itself when little room is left. Enlarge the disk (docs/how-to/disks.md).
   
         - alert: QuorumkitClockOff
           expr: abs(quorumkit_clock_seconds - timestamp(quorumkit_clock_seconds)) > 5
@@ -1741,11 +1745,13 @@ spec:
             description: That of {{ $labels.instance }}, against Prometheus' own. Have both follow NTP.
   
         - alert: QuorumkitCertificateEnds
-          expr: quorumkit_certificate_expiry_timestamp_seconds - time() < 14 * 24 * 3600
+          expr: |
+            (quorumkit_certificate_expiry_timestamp_seconds or quorumkit_rpc_certificate_expiry_timestamp_seconds)
+              - time() < 14 * 24 * 3600
           labels: {severity: warning}
           annotations:
             summary: 'a certificate of {{ $labels.node }} of {{ $labels.network }} ends in {{ $value | humanizeDuration }}'
-            description: Put the new one in its place and restart the node, before the others refuse it.
+            description: Put the new one in its place before others refuse it. That of the exchange needs a restart.
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor

@@ -246,7 +246,7 @@ data:
     genesis:
       gas_limit: 30000000
       node_balance: 1000000000000000000000
-    rpc: {"dangerous_modules":["debug"],"http":{"modules":["eth","net","web3","txpool","debug"],"origins":["https://app.example"]},"ws":{"enabled":true,"modules":["eth","net"],"origins":["*"]}}
+    rpc: {"dangerous_modules":["debug"],"http":{"modules":["eth","net","web3","txpool","debug"],"origins":["https://app.example"]},"path_prefixes":["/ws"],"ws":{"enabled":true,"modules":["eth","net"],"origins":["*"]}}
 ---
 apiVersion: v1
 kind: Service
@@ -444,7 +444,7 @@ spec:
         kubectl.kubernetes.io/default-container: node
         prometheus.io/port: "9545"
         prometheus.io/scrape: "true"
-        quorumkit.org/spec: 0b6f9e946497d802
+        quorumkit.org/spec: ccbb7ebf0c9b6c88
     spec:
       automountServiceAccountToken: false
       serviceAccountName: "mynet"
