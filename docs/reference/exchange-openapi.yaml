@@ -88,7 +88,7 @@ components:
           type: object
           description: >
             The sender's shared settings, to name differences. The entry `welcomes` is the digest of its welcomes, and
-            tells that it can read the last three fields of PullAnswer, which earlier releases refuse.
+            tells that it can read the last four fields of PullAnswer, which earlier releases refuse.
           additionalProperties: { type: [integer, string] }
         stage: { enum: [documents, reports, commitments, members] }
         want: { type: array, items: { type: integer, minimum: 1, maximum: 2000 }, default: [] }
@@ -120,6 +120,7 @@ components:
           description: The ordinals of the chain's validators by enode key, for a node that has no chain yet.
           additionalProperties: { type: integer }
         redeeming: { type: boolean, description: Whether the node is about to give out the next ordinal. }
+        rotations: { type: boolean, description: Whether the node understands rotations and generations of keys. }
     JoinRequest:
       type: object
       additionalProperties: false
@@ -208,16 +209,18 @@ components:
             By the names of `further_keys`, the signature (ed25519, hex) of `quorumkit further key 1`, a line feed and
             `enode_key` with that key. Optional, for compatibility with earlier releases.
           additionalProperties: { type: string }
+        generation: { type: integer, minimum: 1, description: A higher number replaces the other keys of a nodekey. }
         chain_id: { type: integer }
         spec: { type: string, pattern: "^[0-9a-f]{64}$", description: Digest of the shared settings. }
     Admission:
       description: >
         One validator's approval of a new identity for an ordinal. More than half of the current validators must sign.
+        With format 3 and the KIND `rotation 1`, the old key signs it alone.
       type: object
       additionalProperties: false
       required: [format, genesis, ordinal, old, enode_key, revision, by]
       properties:
-        format: { const: 2 }
+        format: { enum: [2, 3] }
         genesis: { type: string, pattern: "^[0-9a-f]{64}$" }
         ordinal: { type: integer, minimum: 1, maximum: 2000 }
         old: { type: string, pattern: "^[0-9a-f]{128}$", description: The enode key that is replaced. }

@@ -85,10 +85,7 @@ async def replace(local: LocalNode, updater: MembershipUpdater | None, name: str
             hint="restore them from a backup; or empty the node's directory, start the node and try again",
         )
     address_of = consensus_of(local.settings.spec.consensus.kind).validator_address
-    held = {
-        address_of(one.document.identity).lower()
-        for one in (members.current[ordinal], *members.lock.documents[ordinal - 1 : ordinal])
-    }
+    held = {address_of(each).lower() for each in (current.identity, *members.former.get(ordinal, ()))}
     former = tuple(sorted(held - {address_of(new.identity).lower()}))
     counts = local.own.document.enode_key in members.admissions.current_validators
     before = members.approvals(ordinal, old, new.enode_key)

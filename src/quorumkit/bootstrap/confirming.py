@@ -24,7 +24,7 @@ def confirm_members(local: LocalNode, membership: Membership) -> bool:
             ordinal=step.ordinal,
             old=step.old,
             enode_key=step.new,
-            revision=step.latest,  # not later, so that it cannot undo a replacement that contests this one
+            revision=max(step.latest, 1),  # not later, so that it cannot undo a replacement that contests this one
             by=own,
         )
         step.signatures[own] = sign(admission, local.nodekey())

@@ -34,6 +34,7 @@ from quorumkit.bootstrap.messages import (
     digest_of,
 )
 from quorumkit.bootstrap.node_chain import NodeChain
+from quorumkit.bootstrap.rotation import announce, take_new_keys
 from quorumkit.bootstrap.settings import ExchangeSettings, Resolver
 from quorumkit.bootstrap.store import ExchangeStore
 from quorumkit.engines.node_files import render_genesis
@@ -42,6 +43,7 @@ from quorumkit.model.drift import drift_of
 from quorumkit.model.network import Network, NodeEndpoints, node_name, plan
 from quorumkit.model.node_keys import (
     PublicIdentity,
+    load_identity,
 )
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.values import chain_id_too_large
@@ -50,10 +52,13 @@ from quorumkit.util.addresses import Endpoint
 from quorumkit.util.files import private_directory, read_json
 from quorumkit.util.reporting import LogFunction
 from quorumkit.util.sealed_http import Refusal, read_join_secret
+from quorumkit.util.tasks import run_until_first_exit, wait_for_event
 
 if TYPE_CHECKING:
     from quorumkit.node.control import Methods
     from quorumkit.node.node import Node
+
+_LOOK_AGAIN = 0.1  # seconds
 
 
 class Exchange:
@@ -109,6 +114,8 @@ class Exchange:
         self._collector: DocumentCollector | None = None
         self._updater: MembershipUpdater | None = None
         self._inviter: Inviter | None = None
+        self._new_keys = asyncio.Event()
+        """Set to start again, with the keys that are on the disk now."""
 
     async def run(self) -> None:
         """Runs the exchange until it is cancelled. It can be run again.
@@ -118,6 +125,14 @@ class Exchange:
             NodeError: the node's own commitment contradicts the network.
             PortError: the exchange cannot listen on its address.
         """
+        while True:
+            self._new_keys.clear()
+            await run_until_first_exit(self._run(), self._until_new_keys())
+
+    async def _until_new_keys(self) -> None:
+        await self._new_keys.wait()
+
+    async def _run(self) -> None:
         local = self._local
         identity = own_identity(
             self._directory,
@@ -148,6 +163,35 @@ class Exchange:
         if self._inviter is None:
             raise NodeError(f"{self._local.name} has not agreed on the network with the other nodes yet")
         return self._inviter
+
+    async def announce_keys(self, identity: PublicIdentity, *, stolen: bool) -> None:
+        """See `rotation.announce`. For this node's operator only."""
+        if self._updater is None:
+            raise NodeError(f"{self._local.name} has not agreed on the network with the other nodes yet")
+        await announce(self._local, self._updater, identity, stolen=stolen)
+
+    async def apply_keys(self) -> bool:
+        """Continues with the announced keys, as a restart would. Returns True once the node's files have them, or False
+        if the validators must approve them first. For this node's operator only.
+
+        Raises:
+            NodeError: the key files do not have the announced identity.
+        """
+        local = self._local
+        identity, new = (
+            load_identity(self._directory, self._settings.spec.engine_profile.further_keys),
+            local.store.read_new_keys(),
+        )
+        if new is None or new.identity != identity:
+            raise NodeError(f"{local.name}: its key files do not have the keys that were announced")
+        if local.own.document.identity != identity:
+            self.locked.clear()  # the client must not start with the old record
+            self._new_keys.set()
+        while not self.locked.is_set():
+            if local.own.document.identity == identity and self._updater and not self._updater.is_member:
+                return False
+            await wait_for_event(self.locked, _LOOK_AGAIN)
+        return True
 
     def open_replacements(self) -> list[dict[str, Any]]:
         """Returns the replacements that some validators have signed, but not enough."""
@@ -195,7 +239,7 @@ class Exchange:
                 "misdirected", f"{source}: the request is for {node_name(request.to)}, but this is {local.name}"
             )
         if self._updater is not None:
-            await self._updater.take_sender(verified, request.welcome, source=source)
+            await self._updater.take_sender(verified, request, source=source)
         elif self._collector is not None:
             self._collector.take_document(verified, source=source, terms=request.terms)
         local.heard.setdefault(sender, asyncio.Event()).set()
@@ -220,7 +264,7 @@ class Exchange:
                 answer["documents"] = membership.documents
                 updater.sync_soon(sender)
             if WELCOMES_TERM in request.terms:
-                newer["redeeming"] = updater.redeeming
+                newer |= {"redeeming": updater.redeeming, "rotations": True}
                 if answer["documents"]:
                     newer["validators"] = membership.admissions.chain_validators or {}
                 if request.terms[WELCOMES_TERM] != membership.welcomes.digest:
@@ -263,7 +307,11 @@ class Exchange:
             local.log("WARN", problem)
         local.membership = membership
         joined = local.store.read_joined()
-        replaces = joined is not None and joined.replaces
+        new = local.store.read_new_keys()
+        rotates = new is not None and new.identity == identity
+        replaces = rotates or (joined is not None and joined.replaces)
+        if membership and new and rotates and identity.enode_key not in membership.admissions.retired:
+            take_new_keys(local, membership, new)
         local.agreement = Agreement(
             local.own,
             total=settings.spec.nodes.total,
@@ -280,8 +328,8 @@ class Exchange:
         self._updater = self._resume(membership, replaces=replaces) if membership else None
 
     def _resume(self, membership: Membership, *, replaces: bool) -> MembershipUpdater:
-        """Continues with the lock from the disk. No other node is needed for this, unless the node was invited to
-        replace a lost one (`replaces`), and the validators have not approved that yet."""
+        """Continues with the lock from the disk. No other node is needed for this, unless the node has new keys
+        (`replaces`) that the validators have yet to approve."""
         local = self._local
         for signed in membership.lock.commitments:
             local.agreement.commit(check(Commitment, signed, source="lock"), signed)
@@ -297,6 +345,7 @@ class Exchange:
                 "replace",
             )
         existing = membership.current[local.ordinal]
+        local.generation = existing.document.generation
         if existing.document.addresses == local.own.document.addresses and existing.document.revision <= local.latest:
             local.own = existing
         else:
@@ -413,6 +462,10 @@ class IdentityExchange:
         return {
             "node_replace": self._replace,
             "node_replacements": lambda name=None: exchange.open_replacements(),
+            "node_announce_keys": lambda name, identity, stolen: exchange.announce_keys(
+                PublicIdentity(**identity), stolen=stolen
+            ),
+            "node_apply_keys": lambda name: exchange.apply_keys(),
             "node_let_in": self._let_in,
             "node_invite": lambda name, member, seconds, replaces: exchange.inviter.invite(
                 member, seconds, replaces=replaces

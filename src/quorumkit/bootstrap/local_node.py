@@ -89,6 +89,8 @@ class LocalNode:
         """Short description of the current problem with each other node, by ordinal."""
         self.refusal: str | None = None
         """Message of the last refusal by another node."""
+        self.generation: int | None = None
+        """See `Document.generation`."""
         self.directory = directory
         self._clock = clock
         self._identity: PublicIdentity | None = None
@@ -170,7 +172,7 @@ class LocalNode:
 
     def sign_document(self, identity: PublicIdentity) -> None:
         """Signs the node's document."""
-        self._identity = identity
+        self._identity, self.generation = identity, None
         self.own = self._document(self.now())
 
     def sign_with_new_date(self, past: int) -> None:
@@ -187,13 +189,20 @@ class LocalNode:
             else:
                 self.membership.offer(self.own, source=self.name, latest=self.latest)
 
+    def sign_next_generation(self, known: Document) -> None:
+        """Signs the document with which this node replaces keys of its `known` document, under the same nodekey."""
+        self.generation = (known.generation or 0) + 1
+        self.sign_with_new_date(known.revision)
+
     def _document(self, revision: int) -> VerifiedDocument:
         """Leaves out the proofs of further keys if the members agreed on this node's document without them, so that
         nodes with an older version, which do not know proofs, still accept the document."""
         assert self._identity is not None
         known = self.membership.current.get(self.ordinal) if self.membership else None
         proofs = known is None or known.document.key_proofs is not None
-        return signed_document(self.settings, self.directory, self._identity, revision=revision, proofs=proofs)
+        return signed_document(
+            self.settings, self.directory, self._identity, revision=revision, proofs=proofs, generation=self.generation
+        )
 
     def nodekey(self) -> bytes:
         """Reads the nodekey from the disk for each signature, so that it does not stay in memory."""
@@ -297,7 +306,13 @@ def own_identity(
 
 
 def signed_document(
-    settings: ExchangeSettings, directory: Path, identity: PublicIdentity, *, revision: int, proofs: bool = True
+    settings: ExchangeSettings,
+    directory: Path,
+    identity: PublicIdentity,
+    *,
+    revision: int,
+    proofs: bool = True,
+    generation: int | None = None,
 ) -> VerifiedDocument:
     """Signs the document of the node in this directory; with `proofs`, it proves that it owns its further keys."""
     further = settings.spec.engine_profile.further_keys
@@ -313,6 +328,7 @@ def signed_document(
         further_keys=dict(identity.further_keys) or None,
         key_proofs=dict(further.prove(directory, key_message(identity.enode_key))) if further and proofs else None,
         tm_url=tm_url(Endpoint(settings.host, settings.tm_bind.port)) if settings.tm_bind else None,
+        generation=generation,
         chain_id=settings.spec.chain_id,
         spec=digest_of(shared_settings(settings.spec)),
         **fields_of_ports(settings.ports),

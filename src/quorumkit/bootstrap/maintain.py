@@ -18,7 +18,7 @@ from quorumkit.bootstrap.confirming import confirm_members
 from quorumkit.bootstrap.http_api import RefusedError, UnreachableError
 from quorumkit.bootstrap.local_node import LocalNode, report_errors
 from quorumkit.bootstrap.membership import UNKNOWN_ADDRESS, Membership, joined_peer_ordinals
-from quorumkit.bootstrap.messages import PullAnswer, Signed, VerifiedDocument
+from quorumkit.bootstrap.messages import WELCOMES_TERM, Document, PullAnswer, PullRequest, VerifiedDocument
 from quorumkit.bootstrap.settings import (
     ABSENT_AFTER,
     EXPULSION_INTERVAL,
@@ -100,7 +100,7 @@ class MembershipUpdater:
     async def run(self, locked: asyncio.Event) -> None:
         """Runs until cancelled. Sets `locked` when the files that the client needs for its start are written."""
         membership, local = self.membership, self._local
-        self._file_updater.own_key = local.own.document.enode_key
+        self._file_updater.own = local.own.document
         membership.needs_welcome = local.settings.spec.admission == "invitation"
         if confirm_members(local, membership):
             local.store.write_members(membership)
@@ -187,7 +187,7 @@ class MembershipUpdater:
             )
             await asyncio.sleep(back_off.next())
 
-    async def take_sender(self, verified: VerifiedDocument, welcome: Signed | None, *, source: str) -> None:
+    async def take_sender(self, verified: VerifiedDocument, request: PullRequest, *, source: str) -> None:
         """Takes the document that another node sent with its request, and its welcome if it sent that too.
 
         Raises:
@@ -196,12 +196,17 @@ class MembershipUpdater:
         membership, ordinal = self.membership, verified.document.ordinal
         if ordinal in membership.expelled:
             raise Refusal("expelled", f"{source}: the validators have expelled this node")
-        if welcome is not None:
+        if request.welcome is not None:
             await self.read_validators()
-            if membership.welcome(welcome, source=source):
+            if membership.welcome(request.welcome, source=source):
                 self.members_changed(ordinal)
-        if membership.offer(verified, source=source, latest=self._local.latest):
-            self.members_changed(ordinal)
+        try:
+            if membership.offer(verified, source=source, latest=self._local.latest):
+                self.members_changed(ordinal)
+        except Refusal as refusal:
+            if refusal.code == "identity_changed" and WELCOMES_TERM in request.terms:
+                self.sync_soon(ordinal)  # its answer may have the old key's signature for the new one
+            raise
 
     async def admit_peer(self, ordinal: int) -> str | None:
         """Adds another node to the member list through this node's client. Returns the text that the other node's
@@ -321,7 +326,7 @@ class MembershipUpdater:
         answer = await local.pull(ordinal, "members", membership=membership.digest)
         if self.is_member:
             await self.read_validators()
-        elif answer.validators and local.settings.spec.member is None:
+        elif answer.validators and local.settings.spec.member is None and not membership.block:
             # A joining node has no chain yet. Without an invitation, it has trusted these nodes for the genesis too.
             membership.admissions.use_validators(answer.validators)
         if self._merge(node_name(ordinal), answer):
@@ -390,8 +395,8 @@ class NodeFileUpdater:
         self._rendered_from: tuple[object, ...] | None = None
         """The input of the files that were written last."""
         self._missing_since: dict[int, float] = {}
-        self.own_key: str | None = None
-        """The node's enode key."""
+        self.own: Document | None = None
+        """A document with the keys that the node has."""
 
     def members_changed(self) -> None:
         self._wake.set()
@@ -518,7 +523,7 @@ class NodeFileUpdater:
     def _write(self, membership: Membership) -> None:
         """Writes the node's files if their input has changed."""
         own = membership.current.get(self._settings.ordinal)
-        if self.own_key is not None and (own is None or own.document.enode_key != self.own_key):
+        if self.own is not None and (own is None or not own.document.same_identity(self.own)):
             return  # this node was replaced: its client must not run with the new node's identity
         addresses, managers = sorted(self._addresses.items()), self._managers(membership).items()
         denied = self.denied | membership.expelled

@@ -16,22 +16,27 @@ from quorumkit.bootstrap.messages import (
     MAX_NODES,
     Admission,
     Document,
+    Rotation,
     Signed,
     VerifiedDocument,
     Welcome,
     check,
+    is_rotation,
     verify_document,
 )
 from quorumkit.bootstrap.replacements import ApprovalCount, Replacements
 from quorumkit.bootstrap.welcomes import Welcomes
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.network import FULL_MESH, Network, Node, NodeEndpoints, node_name, peer_ordinals, plan
+from quorumkit.model.node_keys import PublicIdentity
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.sealed_http import Refusal
 
 UNKNOWN_ADDRESS = "0.0.0.0"  # noqa: S104
 """Placeholder for the address of a node that is no peer of this node: permissions need only its key."""
+
+_MAX_FORMER = 20
 
 JOINED_LATER = 100
 """Maximum number of nodes that join after the first N, or N if N is larger."""
@@ -62,6 +67,8 @@ class Membership:
         """Whether a new node needs a welcome (`admission: invitation`)."""
         self.expelled: set[int] = set()
         """Ordinals that the validators have expelled. Their documents stay, so that nobody else gets the ordinals."""
+        self.former: dict[int, list[PublicIdentity]] = {}
+        """The identities that each ordinal had before, as far as this node has seen them."""
         self.block = 0
         """The block at which the chain's validators were last read."""
 
@@ -171,19 +178,16 @@ class Membership:
                 the node needs a welcome.
         """
         document = verified.document
-        ours = self.lock.documents[0].document
         name = node_name(document.ordinal)
-        if document.chain_id != ours.chain_id:
-            raise Refusal("chain_id", f"{source}: {name} has chain id {document.chain_id}, and this is {ours.chain_id}")
-        if document.spec != ours.spec:
-            raise Refusal("spec", f"{source}: {name} was started with other settings")
-        if not document.has_parts_of(ours):
-            raise Refusal("spec", f"{source}: {name}'s document has other optional fields than those of this network")
+        self._check_network(document, source)
         if document.enode_key in self.admissions.retired:
             raise Refusal("replaced", f"{source}: the node with the key {document.enode_key[:16]}… was replaced")
         self._check_ordinal(document.ordinal, source)
         check_revision(document.revision, latest, source)
         existing = self.current.get(document.ordinal)
+        if existing is not None and self._has_other_generation(existing.document, document, source):
+            self._succeed(verified)
+            return True
         is_new_key = existing is not None and existing.document.tm_key is None and document.tm_key is not None
         if (
             existing is not None
@@ -218,7 +222,58 @@ class Membership:
         for ordinal in sharing:
             # The other node arrived first with a key that the new node has proven or was admitted with.
             del self.current[ordinal]
-        self.current[document.ordinal] = verified
+        self._succeed(verified)
+        return True
+
+    def _check_network(self, document: Document, source: str) -> None:
+        ours, name = self.lock.documents[0].document, node_name(document.ordinal)
+        if document.chain_id != ours.chain_id:
+            raise Refusal("chain_id", f"{source}: {name} has chain id {document.chain_id}, and this is {ours.chain_id}")
+        if document.spec != ours.spec:
+            raise Refusal("spec", f"{source}: {name} was started with other settings")
+        if not document.has_parts_of(ours):
+            raise Refusal("spec", f"{source}: {name}'s document has other optional fields than those of this network")
+
+    def _succeed(self, verified: VerifiedDocument) -> None:
+        """Gives an ordinal to a new identity, and remembers the old one, which may still have a seat or roles."""
+        ordinal = verified.document.ordinal
+        if (old := self.current.get(ordinal)) and old.document.identity not in self.former.setdefault(ordinal, []):
+            self.former[ordinal] = [*self.former[ordinal], old.document.identity][-_MAX_FORMER:]
+        self.current[ordinal] = verified
+
+    def _has_other_generation(self, known: Document, document: Document, source: str) -> bool:
+        """Returns whether a node announces new keys under the same nodekey.
+
+        Raises:
+            Refusal: replaced: the document has keys that the node has replaced; identity_changed: another node's keys.
+        """
+        name, was, now = node_name(document.ordinal), known.generation or 0, document.generation or 0
+        if known.enode_key != document.enode_key or now == was:
+            return False
+        if now < was:
+            raise Refusal("replaced", f"{source}: {name} has keys that it has replaced since")
+        if self._same_keys(document):
+            raise Refusal("identity_changed", f"{source}: {name}'s new key belongs to another node")
+        return True
+
+    def rotate(self, signed: Signed, *, source: str, trusted: bool = False) -> bool:
+        """Takes a node's rotation of its nodekey. Returns whether anything changed. If it is `trusted` (see `welcome`),
+        the old key need not be known.
+
+        Raises:
+            Refusal: format, signature; not_admitted: the old key does not have the ordinal; see `Replacements.rotate`.
+        """
+        if any(step.rotation == signed for step in self.admissions.steps):
+            return False
+        rotation = check(Rotation, signed, source=source)
+        if any(step.is_of(rotation) for step in self.admissions.steps):
+            return False
+        self._check_ordinal(rotation.ordinal, source)
+        welcome = self.welcomes.of(rotation.ordinal)
+        holder = self.holder(rotation.ordinal) or (welcome.enode_key if welcome else None)
+        if holder != rotation.old and not (trusted and holder is None):
+            raise Refusal("not_admitted", f"{source}: {node_name(rotation.ordinal)}'s new key is not signed by its old")
+        self.admissions.rotate(rotation, signed, others=self._others(rotation.ordinal), source=source)
         return True
 
     def admit(self, signed: Signed, *, source: str, latest: int | None = None) -> bool:
@@ -228,6 +283,8 @@ class Membership:
             Refusal: format, signature, clock; too_many: the ordinal is above `max_ordinal`; and see
                 `Replacements.take`.
         """
+        if is_rotation(signed):
+            return self.rotate(signed, source=source)
         admission = check(Admission, signed, source=source, signers=self.admissions.validators)
         self._check_ordinal(admission.ordinal, source)
         check_revision(admission.revision, latest, source)

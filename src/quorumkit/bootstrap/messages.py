@@ -128,6 +128,8 @@ class Document(_Part):
     key_proofs: KeyProofs | None = None
     """Signature of `key_message` by each of the further keys. It proves that the keys belong to this node. Older
     documents do not have it."""
+    generation: Annotated[int, Field(ge=1, le=2**53)] | None = None
+    """How often the node has changed its other keys under this nodekey. A higher number replaces those keys."""
     chain_id: int = Field(ge=0, le=2**64)
     spec: Digest
     """Digest of the settings that must be equal on all nodes (see `shared_settings`)."""
@@ -233,6 +235,19 @@ class Admission(_Admitting):
     """Enode key of the identity to be replaced."""
 
 
+class Rotation(Admission):
+    """A node's own statement that a new nodekey gets its ordinal, signed with the old nodekey (`by` and `old`)."""
+
+    SIGNED_AS: ClassVar[str] = "rotation 1"
+
+    format: Literal[3] = 3  # type: ignore[assignment]
+
+
+def is_rotation(signed: Signed) -> bool:
+    """Whether an entry among admissions claims to be a rotation."""
+    return '"format":3,' in signed.text
+
+
 class LegacyAdmission(_Admitting):
     """An admission in the first format, which one member alone could sign. Only read from a node's own disk."""
 
@@ -265,7 +280,7 @@ class Signed(_Part):
 
 
 SignedPart = Document | Commitment | Admission | LegacyAdmission | Welcome
-Part = TypeVar("Part", Document, Commitment, Admission, LegacyAdmission, Welcome)
+Part = TypeVar("Part", Document, Commitment, Admission, Rotation, LegacyAdmission, Welcome)
 
 
 @dataclass(frozen=True)
@@ -341,6 +356,8 @@ class PullAnswer(_Part):
     """The present validators, for a joining node, which cannot read them from the chain yet."""
     redeeming: bool = False
     """Whether this node is about to give the next ordinal to an invited node."""
+    rotations: bool = False
+    """Whether this node understands rotations and generations of keys."""
 
 
 class JoinRequest(_Part):
@@ -389,7 +406,7 @@ class ErrorAnswer(BaseModel):
 
 def to_wire(message: BaseModel) -> bytes:
     """Returns a request or an answer as JSON, without the unused fields that earlier releases would refuse."""
-    newer = ("welcome", "welcomes", "validators", "redeeming")
+    newer = ("welcome", "welcomes", "validators", "redeeming", "rotations")
     return message.model_dump_json(exclude={name for name in newer if not getattr(message, name, None)}).encode()
 
 

@@ -10,6 +10,9 @@ For each ordinal, only a validator's latest signature is valid. So two identitie
 ordinal, unless a later signature has not arrived yet. If two such replacements meet, the ordinal goes to the identity
 that more than half of the current validators signed later.
 
+A node that still has its nodekey can hand its ordinal to a new one by itself (`Rotation`). That is a step too, but a
+weaker one: as a thief could have signed it, the validators' replacement of the same old key overrides it.
+
 Steps are checked and sent in the order in which they took effect. Each validator adds its signature to every step that
 took effect, also if it became a validator later. So a node that was offline for many steps, or joins later, finds a
 majority of the validators that it knows. A step that took effect is not checked again: a replaced key cannot sign, or
@@ -22,7 +25,7 @@ from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from quorumkit.bootstrap.messages import Admission, Signed
+from quorumkit.bootstrap.messages import Admission, Rotation, Signed
 from quorumkit.model.network import node_name
 from quorumkit.util.sealed_http import Refusal
 
@@ -43,6 +46,8 @@ class Step:
     not require a majority of the validators."""
     validators: Mapping[str, int] | None = None
     """The chain's validators when the replacement took effect; None if those of the lock counted."""
+    rotation: Signed | None = None
+    """The old key's own signature, if the replacement took effect by that."""
 
     def is_of(self, admission: Admission) -> bool:
         return (self.ordinal, self.old, self.new) == (admission.ordinal, admission.old, admission.enode_key)
@@ -118,7 +123,9 @@ class Replacements:
     @property
     def signed(self) -> list[Signed]:
         """The signed texts to send to other nodes, in the order in which they must be processed."""
-        done = [signed for step in self.steps for _, signed in sorted(step.signatures.items())]
+        done: list[Signed] = []
+        for step in self.steps:
+            done += [*filter(None, [step.rotation]), *(signed for _, signed in sorted(step.signatures.items()))]
         return [*done, *self.pending]
 
     @property
@@ -195,6 +202,26 @@ class Replacements:
         if self.approvals(admission.ordinal, admission.old, admission.enode_key).complete:
             self._apply(admission)
         return True
+
+    def rotate(self, rotation: Rotation, signed: Signed, *, others: Collection[str], source: str) -> None:
+        """Applies a verified rotation by the ordinal's holder. `others` are the enode keys of all other members.
+
+        Raises:
+            Refusal: not_admitted: it is for another network, or validators have begun to replace the node; replaced or
+                identity_changed: the new key may not have the ordinal.
+        """
+        name = node_name(rotation.ordinal)
+        if rotation.genesis != self._genesis or rotation.by != rotation.old:
+            raise Refusal("not_admitted", f"{source}: the new key of {name} is not signed for this network by its old")
+        if any(ordinal == rotation.ordinal for _, ordinal in self._pending):
+            raise Refusal("not_admitted", f"{source}: {name} cannot change its key while validators replace it")
+        if rotation.enode_key in {*self.retired, rotation.old}:
+            raise Refusal("replaced", f"{source}: {name} cannot return to a key that was replaced")
+        if rotation.enode_key in others:
+            raise Refusal("identity_changed", f"{source}: {name} cannot get the identity of another node")
+        self.retired.add(rotation.old)
+        self.steps.append(Step(rotation.ordinal, rotation.old, rotation.enode_key, rotation=signed))
+        self._pending = {key: value for key, value in self._pending.items() if key[0] != rotation.old}
 
     def add_operator_replacement(self, ordinal: int, old: str, new: str) -> None:
         """Adds a replacement made under the rules of the first admission format, read from this node's own disk."""

@@ -25,6 +25,7 @@ from quorumkit.bootstrap.messages import (
 )
 from quorumkit.errors import CorruptFileError, QuorumkitError
 from quorumkit.model.network import node_name
+from quorumkit.model.node_keys import PublicIdentity
 from quorumkit.util.files import SECRET_MODE, private_directory, write_atomic
 from quorumkit.util.reporting import one_line
 from quorumkit.util.sealed_http import Refusal
@@ -62,6 +63,15 @@ class Joined:
     """Whether the node takes the place of a lost node."""
 
 
+@dataclass(frozen=True)
+class NewKeys:
+    """The identity that a node's operator has announced, before the node's key files change."""
+
+    identity: PublicIdentity
+    rotation: Signed | None
+    """The old nodekey's signature for a new one. Without it, the validators must approve a new nodekey."""
+
+
 class ExchangeStore:
     """Reads and writes the exchange's files of one node."""
 
@@ -74,6 +84,7 @@ class ExchangeStore:
         self._denied_path = self._folder / "denied.json"
         self._invitations_path = self._folder / "invitations.json"
         self._joined_path = self._folder / "joined.json"
+        self._new_keys_path = self._folder / "rotation.json"
         self.secret_path = self._folder / "join-secret"
 
     def write_commitment(self, own: OwnCommitment) -> None:
@@ -193,6 +204,22 @@ class ExchangeStore:
         with self._reading(self._joined_path):
             return Joined(str(value["name"]), int(value["ordinal"]), str(value["spec"]), bool(value["replaces"]))
 
+    def write_new_keys(self, new: NewKeys) -> None:
+        rotation = new.rotation.model_dump() if new.rotation else None
+        self._write(self._new_keys_path, {"identity": asdict(new.identity), "rotation": rotation})
+
+    def read_new_keys(self) -> NewKeys | None:
+        """Returns the identity that was announced last, if any.
+
+        Raises:
+            CorruptFileError: the file is damaged.
+        """
+        value = self._read(self._new_keys_path, "announcement of new keys")
+        if value is None:
+            return None
+        with self._reading(self._new_keys_path):
+            return NewKeys(PublicIdentity(**value["identity"]), Signed(**each) if (each := value["rotation"]) else None)
+
     def write_addresses(self, addresses: dict[int, str]) -> None:
         content = {"addresses": {str(key): value for key, value in addresses.items()}}
         self._write(self._addresses_path, content, durable=False)
@@ -276,6 +303,7 @@ def members_json(membership: Membership) -> dict[str, Any]:
                 "own_word": step.by_operator,
                 "signatures": [signed.model_dump() for _, signed in sorted(step.signatures.items())],
                 "validators": step.validators,
+                "rotation": step.rotation.model_dump() if step.rotation else None,
             }
             for step in admissions.steps
         ],
@@ -283,6 +311,7 @@ def members_json(membership: Membership) -> dict[str, Any]:
         "documents": [signed.model_dump() for signed in membership.documents],
         "welcomes": [signed.model_dump() for signed in membership.welcomes.signed],
         "validators": admissions.chain_validators,
+        "former": {str(ordinal): [*map(asdict, identities)] for ordinal, identities in membership.former.items()},
         "block": membership.block,
         "expelled": sorted(membership.expelled),
     }
@@ -304,6 +333,8 @@ def add_members(membership: Membership, value: dict[str, Any], *, source: str, l
             taking.signature(Signed(**each))
     for signed in documents:
         taking.document(signed)
+    for ordinal, identities in value.get("former", {}).items():
+        membership.former[int(ordinal)] = [PublicIdentity(**each) for each in identities]
     membership.block = int(value.get("block", 0))
     membership.expelled = {int(ordinal) for ordinal in value.get("expelled", ())}
     return dropped
@@ -332,7 +363,7 @@ class _Taking:
             self._membership.admissions.use_validators(_validators_in(value))
             self._step(value)
         self._membership.admissions.use_validators(validators)
-        for value in values if validators else ():
+        for value in values:
             for each in value["signatures"]:
                 with contextlib.suppress(Refusal):  # of a former validator, or reported already
                     self._membership.admit(Signed(**each), source=self._source)
@@ -342,6 +373,9 @@ class _Taking:
         if value["own_word"]:
             self._add_operator_replacement(ordinal, old, new)
         before = len(self._dropped)
+        if value.get("rotation"):
+            with self._dropping("a new nodekey"):
+                self._membership.rotate(Signed(**value["rotation"]), source=self._source, trusted=True)
         for each in value["signatures"]:
             self.signature(Signed(**each))
         last = self._membership.admissions.last(ordinal)

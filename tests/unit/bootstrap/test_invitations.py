@@ -338,4 +338,5 @@ async def test_member_without_a_backup_returns_with_a_new_node(exchange_nodes) -
         assert (await exchange_of(port).replace("node1", key)).standing.complete
         await new.locked()
         await until_all_are_peers(new, insurer, port)
+        assert (await exchange_of(port).replace("node1")).former == (bank.record.identity.account.lower(),)
         assert (new.record.aliases["node1"], new.genesis) == ("bank", insurer.genesis)
