@@ -1,39 +1,182 @@
-"""The commands of the guide for several organisations."""
+"""The story of the guide for several organisations, and its middle part with nodes of an earlier release."""
 
 from __future__ import annotations
 
-import contextlib
+import io
 import os
 import re
+import shutil
+import subprocess
+import sys
+import tarfile
+from collections.abc import Iterator
 from pathlib import Path
 
-import psutil
 import pytest
 
 from quorumkit.engines.base import Binary
 from support import tutorial
+from support.commands import Result
+from support.networks import TIMEOUT, destroy, eventually, quorumkit
 from support.paths import ROOT
 
 pytestmark = pytest.mark.network
 
 PAGE = ROOT / "docs/how-to/several-organisations.md"
+STORY = ("Found the network", "Settings of your own")
+SUBNET = f"127.{1 + os.getpid() // 256 % 250}.{os.getpid() % 256}"
+"""Loopback addresses that no other test process uses."""
+
+EARLIER = "3c8a85f3"
+"""The last commit before invitations and expulsions."""
 
 
-def stop_nodes(folder: Path) -> None:
-    """Stops the node programs that were started in that folder."""
-    processes = psutil.process_iter(["cwd", "cmdline"])
-    nodes = [each for each in processes if each.info["cwd"] == str(folder) and "--exchange" in each.info["cmdline"]]
-    for node in nodes:
-        with contextlib.suppress(psutil.NoSuchProcess):
-            node.terminate()
-    psutil.wait_procs(nodes, timeout=90)
+@pytest.fixture
+def other_build(bft: Binary, tmp_path: Path) -> Path:
+    """A client that works like the installed one, but has another digest."""
+    path = Path(shutil.copy(bft.path, tmp_path / "geth"))
+    with path.open("ab") as file:
+        file.write(b"\0")
+    return path
 
 
-def test_two_organisations_share_roles_and_a_private_contract(bft: Binary, tmp_path: Path) -> None:
-    [spec] = re.findall(r"```yaml\n(.*?)```", PAGE.read_text(encoding="utf-8"), re.DOTALL)
-    (tmp_path / "ledger.yaml").write_text(spec)
-    own_addresses = {"127.0.0.1": f"127.{1 + os.getpid() // 256 % 250}.{os.getpid() % 256}.1"}
+def test_no_step_names_the_folder_of_another_organisation() -> None:
+    steps = list(tutorial.steps(PAGE, *STORY))
+    assert {step.who for step in steps} == {"bank", "insurer", "port", "customs", "shipper"}
+    assert [step.command for step in steps if re.search(r"\.\./(?!mail/)", step.command)] == []
+
+
+def test_story_of_five_organisations(other_build: Path, tmp_path: Path) -> None:
+    (tmp_path / "mail").mkdir()
     try:
-        tutorial.follow("Agree on the network", "Next", tmp_path, own_addresses, PAGE)
+        tutorial.follow(*STORY, tmp_path, {"127.0.0.": f"{SUBNET}.", "/opt/geth/geth": str(other_build)}, PAGE)
+        expelled = quorumkit("status", tmp_path / "port/ledger", "--json").json["nodes"][0]
+        newcomer = quorumkit("status", tmp_path / "shipper/ledger", "--json").json["nodes"][0]
+        assert (expelled["peers"], newcomer["peers"]) == (0, 3)
+        assert expelled["block"] < newcomer["block"]
     finally:
-        stop_nodes(tmp_path)
+        for ledger in tmp_path.glob("*/ledger"):
+            destroy(ledger)
+
+
+class Organisations:
+    """Four organisations that follow the guide of the earlier release: a shared spec, peer list and join secret."""
+
+    names = ("bank", "insurer", "port", "customs")
+
+    def __init__(self, folder: Path, source: Path) -> None:
+        self.folder = folder
+        self._source = source
+        self._programs: dict[str, subprocess.Popen[bytes]] = {}
+        for name in self.names:
+            (folder / name).mkdir(mode=0o700)
+            (folder / name / "join-secret").write_text("a join secret of some length")
+            spec = "name: ledger\nchain_id: 4711\nnodes: {validators: 4}\ntransaction_manager: {}\n"
+            (folder / name / "ledger.yaml").write_text(spec)
+
+    def start(self, name: str, *, earlier: bool) -> None:
+        ordinal = self.names.index(name) + 1
+        options = ["--exchange", "--ordinal", str(ordinal), "--spec=ledger.yaml", "--join-secret-file=join-secret"]
+        options += ["--peers", ",".join(f"{SUBNET}.{20 + each}" for each in (1, 2, 3, 4))]
+        ports = {"exchange": 9546, "p2p": 30303, "tm": 9001, "rpc": 8545}
+        options += [f"--{kind}-bind={SUBNET}.{20 + ordinal}:{port}" for kind, port in ports.items()]
+        with (self.folder / name / "log").open("ab") as log:
+            self._programs[name] = subprocess.Popen(
+                [sys.executable, "-P", "-m", "quorumkit", "node", "run", "node", *options],
+                cwd=self.folder / name,
+                env=os.environ | ({"PYTHONPATH": str(self._source)} if earlier else {}),
+                stdout=log,
+                stderr=log,
+            )
+
+    def stop(self, name: str) -> None:
+        self.run(name, "down")
+        self._programs[name].wait(TIMEOUT)
+
+    def stop_all(self) -> None:
+        for node in self.folder.glob("*/node"):
+            quorumkit("down", node)
+        for program in self._programs.values():
+            program.terminate()
+            program.wait(TIMEOUT)
+
+    def run(self, name: str, *words: str | Path) -> Result:
+        """Runs a command of this release in an organisation's node directory."""
+        result = quorumkit(*words, "-d", self.folder / name / "node", env={"QUORUMKIT_PASSPHRASE": "guards nothing"})
+        assert result.code in (0, 3), result.err or result.out
+        return result
+
+    def wait_for(self, name: str, expected: str, *words: str) -> None:
+        node = self.folder / name / "node"
+        eventually(lambda: re.search(expected, quorumkit(*words, "-d", node).out), f"{name}: {expected}", pause=1)
+
+    def until_running(self, name: str) -> None:
+        self.wait_for(name, '"state": "running"', "status", "--json")
+
+
+@pytest.fixture
+def earlier_network(bft: Binary, tmp_path: Path) -> Iterator[Organisations]:
+    archive = subprocess.run(["git", "-C", ROOT, "archive", EARLIER], capture_output=True, check=False)
+    if archive.returncode:
+        pytest.skip(f"needs a checkout with the commit {EARLIER}")
+    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
+        files.extraction_filter = getattr(tarfile, "tar_filter", None)  # Python 3.11.4 and later
+        files.extractall(tmp_path / "source")
+    source = tmp_path / "source/src"
+    build = (
+        "from quorumkit.engines.base import installer_of as of; of('geth', 'bft').install('1.17.11', progress=print)"
+    )
+    subprocess.run([sys.executable, "-P", "-c", build], env=os.environ | {"PYTHONPATH": str(source)}, check=True)
+    network = Organisations(tmp_path, source)
+    try:
+        for name in network.names:
+            network.start(name, earlier=True)
+        for name in network.names:
+            network.until_running(name)
+        yield network
+    finally:
+        network.stop_all()
+        destroy(tmp_path / "shipper")
+
+
+@pytest.mark.slow
+def test_middle_of_the_story_with_nodes_of_an_earlier_release(earlier_network: Organisations, tmp_path: Path) -> None:
+    network = earlier_network
+    contract = network.run("bank", "console", "--exec", "storage.deploy(7, ['node2', 'node3']).address").out.strip()
+
+    def change(value: int, parties: list[str]) -> None:
+        network.run("bank", "console", "--exec", f"storage.set(storage.at({contract}), {value}, {parties})")
+
+    def until_insurer_reads(value: int) -> None:
+        network.wait_for("insurer", f"^{value}$", "console", "--exec", f"storage.at({contract}).get()")
+
+    # The insurer is restored with this release, so from here on nodes of both releases run together.
+    until_insurer_reads(7)
+    network.run("insurer", "backup", "--to", tmp_path / "insurer/backup")
+    change(8, ["node2", "node3"])
+    network.stop("insurer")
+    shutil.rmtree(tmp_path / "insurer/node")
+    network.run("insurer", "restore", tmp_path / "insurer/backup")
+    network.run("insurer", "up")
+    until_insurer_reads(8)
+
+    # The earlier nodes accept an invited node for its join secret.
+    (tmp_path / "invitation").write_text(network.run("insurer", "members", "invite", "shipper").out)
+    shipper = tmp_path / "shipper"
+    joined = quorumkit(
+        "join", shipper, "--invitation-file", tmp_path / "invitation", "--host", f"{SUBNET}.25", "--json"
+    )
+    assert (joined.code, joined.json["nodes"][0]["peers"]) == (0, 4), joined.out
+    assert [log for log in tmp_path.glob("*/log") if "refused [" in log.read_text()] == []
+
+    for name in ("bank", "customs"):  # the port has stopped looking after its node
+        network.stop(name)
+        network.start(name, earlier=False)
+        network.until_running(name)
+
+    for name in ("bank", "customs", "insurer", "bank"):
+        network.run(name, "members", "expel", "node3")
+    change(9, ["node2"])
+    until_insurer_reads(9)
+    network.wait_for("port", '"peers": 0', "status", "--json")
+    eventually(lambda: quorumkit("status", shipper, "--json").json["nodes"][0]["expected_peers"] == 3, "the shipper")

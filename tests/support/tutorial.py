@@ -47,15 +47,13 @@ def steps(path: Path, first: str, end: str) -> Iterator[Step]:
 
 
 def follow(first: str, end: str, folder: Path, replacements: Mapping[str, str], page: Path = PAGE) -> None:
-    """Runs these steps in `folder`, as if in one shell. `replacements` change the commands' text."""
+    """Runs these steps in `folder`, as if in one shell. `replacements` change the commands and their output."""
     state = folder / "shell"
     state.write_text(f"export PWD={shlex.quote(str(folder))}\n")
     environment = os.environ | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
 
     def run(step: Step) -> tuple[bool, str]:
         command = step.command
-        for old, new in replacements.items():
-            command = command.replace(old, new)
         if step.who:
             (folder / step.who).mkdir(exist_ok=True)
             command = f"cd {shlex.quote(str(folder / step.who))}; {command}"
@@ -73,7 +71,13 @@ def follow(first: str, end: str, folder: Path, replacements: Mapping[str, str], 
         print(output)
         return done.returncode in (0, _MORE_VOTES_NEEDED) and step.matches(done.stdout), output
 
-    for step in steps(page, first, end):
+    def replaced(text: str) -> str:
+        for old, new in replacements.items():
+            text = text.replace(old, new)
+        return text
+
+    for written in steps(page, first, end):
+        step = Step(replaced(written.command), [*map(replaced, written.lines)], written.who)
         if _READS.search(step.command):
             poll(lambda step=step: run(step)[0], step.command, timeout=120, pause=1)
         else:

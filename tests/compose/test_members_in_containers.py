@@ -1,0 +1,30 @@
+"""Two organisations that each run their node with Compose."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import pytest
+
+from support.compose_projects import eventually, quorumkit
+
+pytestmark = [pytest.mark.compose, pytest.mark.slow]
+
+
+def test_member_joins_and_returns_after_a_stop(engine: None, tmp_path: Path) -> None:
+    bank, insurer, invitation = tmp_path / "bank", tmp_path / "insurer", tmp_path / "invitation"
+    subnet, compose = f"127.{1 + os.getpid() // 256 % 250}.{os.getpid() % 256}", ("--runtime", "compose")
+    try:
+        founder = ("--name", f"qk{os.getpid()}-ledger", "--private", "--member", "bank", "--host", f"{subnet}.31")
+        quorumkit("up", bank, *founder, *compose)
+        invitation.write_text(quorumkit("members", "invite", "insurer", "-d", bank).out)
+        quorumkit("join", insurer, "--invitation-file", invitation, "--host", f"{subnet}.32", *compose)
+        contract = quorumkit("console", "-d", bank, "--exec", "storage.deploy(7, ['insurer']).address").out.strip()
+        quorumkit("down", insurer)
+        quorumkit("up", insurer)
+        read = ("console", "-d", insurer, "--exec", f"storage.at({contract}).get()")
+        eventually(lambda: quorumkit(*read, code=None).out.strip() == "7", "the private contract", pause=1)
+    finally:
+        for directory in (insurer, bank):
+            quorumkit("destroy", directory, "--yes", code=None)
