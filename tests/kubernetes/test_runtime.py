@@ -97,11 +97,11 @@ def test_up_lists_every_node_and_writes_no_secret(network: Network) -> None:
 
 def test_commands_in_a_pod(network: Network) -> None:
     def inside(words: list[str]) -> Result:
-        prefix = ["--namespace", network.release.namespace, "exec", "bank-3", "--", "env", "QUORUMKIT_PASSPHRASE=horse"]
+        prefix = ["--namespace", network.release.namespace, "exec", "bank-2", "--", "env", "QUORUMKIT_PASSPHRASE=horse"]
         done = command("kubectl", *prefix, "quorumkit", *words, code=None)
         return Result(done.returncode, done.stdout, done.stderr)
 
-    check_commands(inside, "pod", "node4", "/tmp")
+    check_commands(inside, "pod", "node3", "/tmp")  # a validator, whose account can pay for gas
 
 
 def test_recorded_genesis_matches_the_pods(network: Network) -> None:
