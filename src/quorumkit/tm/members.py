@@ -7,13 +7,13 @@ unknown fields in tm.conf. The store keeps the names of keys that have left, for
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from quorumkit.model.tm_keys import TmKeyError, parse_public_key
-from quorumkit.model.values import address_as_written
 from quorumkit.tm.errors import TmConfigError
 from quorumkit.util.files import to_json
 from quorumkit.util.text import UnreadableTextError, read_text
@@ -64,12 +64,19 @@ def read_members(path: Path) -> MembersFile | None:
             denied=frozenset(key for key, each in members.items() if each["denied"]),
             always_for=tuple(map(str, document["always_for"])),
             aliases={name: str(alias) for name, alias in document.get("aliases", {}).items()},
-            accounts={name: address_as_written(address) for name, address in document.get("accounts", {}).items()},
+            accounts={name: _address(address) for name, address in document.get("accounts", {}).items()},
         )
     except FileNotFoundError:
         return None
     except (OSError, ValueError, LookupError, TypeError, AttributeError, TmKeyError, UnreadableTextError) as error:
         raise TmConfigError(f"{path}: cannot be read: {error}", hint="`quorumkit up` writes it again") from error
+
+
+def _address(text: str) -> str:
+    """Checks an address, as the executor would refuse the whole list of members for a malformed one."""
+    if not re.fullmatch(r"0x[0-9a-fA-F]{40}", text):
+        raise ValueError(f"{text!r} is not an address")
+    return text
 
 
 class Member(NamedTuple):
