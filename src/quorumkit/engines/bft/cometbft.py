@@ -25,11 +25,10 @@ from urllib.parse import quote, urlencode
 import orjson
 
 from quorumkit.engines.base import ClientEvents, ConsensusStatus
-from quorumkit.engines.bft.bridge.engine_api import Geth
 from quorumkit.engines.bft.catch_up import Fetching
 from quorumkit.engines.bft.cometbft_files import PEER, names_of, node_id, peers_of
 from quorumkit.errors import RpcError
-from quorumkit.ethereum.rpc import IpcRpc, bounded_body, expecting, parse_answer, result_of
+from quorumkit.ethereum.rpc import Rpc, bounded_body, expecting, parse_answer, result_of
 from quorumkit.model.node_status import FETCHED
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.reporting import LogFunction
@@ -265,6 +264,9 @@ class VotingPause:
 FindPause = Callable[["NodeRecord", int], Awaitable[VotingPause | None]]
 """Returns the voting pause of a validator, given the height of its last block. Raises RpcError."""
 
+Fetched = Callable[[], Awaitable[Mapping[str, int]]]
+"""Returns how much geth has fetched from its peers (`Geth.fetched`). Raises RpcError."""
+
 
 class Progress:
     """Follows CometBFT from height to height, for one run of the node's processes."""
@@ -289,7 +291,8 @@ class Progress:
         self._missed = MissedProposals()
         self._standing: ConsensusStatus | None = None
         self._is_behind = False
-        self._geth: IpcRpc | None = None
+        self._geth: Rpc | None = None
+        self._fetched: Fetched | None = None
         self._last_height: int | None = None
         self._measured: tuple[float, float] | None = None
         """Time (steady clock) of the last comparison of the newest block's age, and that age."""
@@ -309,9 +312,9 @@ class Progress:
         if self._standing is not None and self._standing.trouble is not None and not self._is_behind:
             self._changes.set()
 
-    async def follow(self, geth: IpcRpc | None = None) -> None:
-        """Reports the progress. Never returns. `geth` returns the sync progress while the node fetches blocks."""
-        self._geth = geth
+    async def follow(self, geth: Rpc | None = None, fetched: Fetched | None = None) -> None:
+        """Reports the progress. Never returns."""
+        self._geth, self._fetched = geth, fetched
         while True:
             self._changes.clear()
             with contextlib.suppress(RpcError):  # CometBFT is starting or stopping
@@ -330,7 +333,7 @@ class Progress:
         waits_for = await self._waiting_reason(state, seconds) if not self._is_behind else None
         halted = False
         if self._is_behind:
-            has = await Geth(self._geth).fetched() if self._geth else {}
+            has = await self._fetched() if self._fetched else {}
             trouble: str | None = self._fetching.look(has, height=status.height, now=time.monotonic())
         elif status.power and self._find_pause and (pause := await self._find_pause(self._record, status.height)):
             trouble, halted = pause.text, pause.halts

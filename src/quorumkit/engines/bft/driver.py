@@ -184,7 +184,7 @@ class BftMonitor:
                 follow_peers(ipc, partial(self._peers.see, GETH), self._see_connected),
                 self._peering.maintain(ipc, may_have_peers),
                 self._dialing.maintain(),
-                self._progress.follow(ipc),
+                self._progress.follow(ipc, Geth(ipc).fetched),
                 self._publish_pool_size(ipc),
                 self._expulsions.follow(ipc, vote_out),
                 publish_stuck_transactions(self._directory, self._record, self._report),
