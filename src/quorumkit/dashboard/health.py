@@ -14,9 +14,11 @@ from quorumkit.model.node_status import (
     State,
     certificate_words,
     clock_words,
+    disk_words,
     fault_words,
     names_by_key,
     private_words,
+    stuck_words,
 )
 from quorumkit.operations.nodes import validators_up
 from quorumkit.util.reporting import one_line
@@ -161,9 +163,7 @@ def _faults(status: NodeStatus, highest: int, down: int) -> list[str]:
         found.append(f"{status.peers or 0} of {status.expected_peers} peers")
     if status.faults:
         found.append(f"injected fault: {fault_words(status.faults)}")
-    if clock := clock_words(status):
-        found.append(clock)
-    found += certificate_words(status)
+    found += filter(None, [clock_words(status), disk_words(status), *certificate_words(status), *stuck_words(status)])
     waits_for = status.figures.get("waits_for")
     if waits_for and waits_for != status.error:
         found.append(f"waiting for a block: {waits_for}")

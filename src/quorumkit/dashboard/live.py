@@ -145,6 +145,7 @@ def _node(status: NodeStatus, all_of_them: Sequence[NodeStatus]) -> dict[str, An
         "connected_to": figures.get("connected_to"),
         "version": one_line(figures["client_version"]) if figures.get("client_version") else None,
         "memory": status.memory,
+        "disk": status.disk and asdict(status.disk),
         "restarts": status.restarts,
         "pooled": figures.get("pooled_transactions"),
         "rpc_url": status.rpc_url,

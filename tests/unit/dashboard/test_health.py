@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from quorumkit.dashboard.health import HealthSummary, summarize_health
-from quorumkit.model.node_status import NodeStatus, State
+from quorumkit.model.node_status import STUCK_TRANSACTIONS, DiskUsage, NodeStatus, State
 
 
 def nodes(*states: State, observers: int = 0, **more: Any) -> list[NodeStatus]:
@@ -121,4 +121,14 @@ def test_private_contract_that_is_stopped_is_named() -> None:
     assert health.level == "fair"
     assert reasons(health) == [
         "node2: the private contract 0xc0 is stopped: its state at block 70 differs from that of unknown"
+    ]
+
+
+def test_filling_disk_and_stuck_transactions_are_reasons() -> None:
+    statuses = nodes(UP, UP, disk=DiskUsage(10**9, 10**9, 10**8, 10.0), figures={STUCK_TRANSACTIONS: "1 account"})
+    health = summarize_health("bft", statuses)
+    assert health.level == "fair"
+    assert [text.split(" (")[0] for text in reasons(health)] == [
+        "node2: its disk is full in 10 days",
+        "node2: transactions are stuck: 1 account",
     ]

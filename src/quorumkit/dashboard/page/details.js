@@ -28,8 +28,10 @@ export const badge = (level, text) => el("span", { class: "state", "data-level":
 // The name of the node or of the network's own contract that has an address.
 export const nameOf = (address) => state && (label(state.names[address.toLowerCase()]) || state.contracts[address.toLowerCase()]);
 
-// A sentence in which addresses are links.
-export const sentence = (text) => text.split(/(0x[0-9a-fA-F]{40}\b)/).map((part, at) => (at % 2 ? addressLink(part) : part));
+// A sentence in which addresses and the hashes of transactions are links.
+export const sentence = (text) =>
+  text.split(/\b(0x[0-9a-fA-F]{64}|0x[0-9a-fA-F]{40})\b/)
+    .map((part, at) => (at % 2 === 0 ? part : part.length === 66 ? transactionLink(part) : addressLink(part)));
 
 // Link to an address. Shows its name if it has one.
 export function addressLink(address, isWhole = false) {

@@ -4,10 +4,14 @@ import { el, Rows, write } from "./dom.js";
 import { label, live, member, state } from "./live.js";
 import { actions } from "./actions.js";
 import { addressLink } from "./details.js";
-import { level, memory } from "./nodes.js";
+import { daysLeft, growth, level, memory } from "./nodes.js";
 import { bytes, count, number } from "./format.js";
 
 const list = (texts) => (texts.length ? el("ul", {}, texts.map((text) => el("li", {}, text))) : null);
+
+const diskInWords = (disk) =>
+  [`${bytes(disk.used_bytes)} used`, `${bytes(disk.free_bytes)} free`, growth(disk) || "its growth is known after an hour", daysLeft(disk)]
+    .filter(Boolean).join(", ");
 
 function known(node) {
   const reasons = state.wellbeing.reasons.filter((reason) => reason.nodes.includes(node.name)).map((reason) => reason.text);
@@ -23,6 +27,7 @@ function known(node) {
     ["Connected to", list(connected)],
     ["Client", node.version],
     ["Memory", processes.length ? `${bytes(memory(node))} (${processes.join(", ")})` : null],
+    ["Disk", node.disk && diskInWords(node.disk)],
     ["Restarts", node.restarts ? `${number(node.restarts)} after crashes` : null],
     ["JSON-RPC", el("code", {}, node.rpc_url)],
     ["API keys", node.api_keys === null ? null : node.api_keys ? "required" : "not required"],
