@@ -8,6 +8,7 @@ also saves a picture of each kind of page.
 import csv
 import json
 import os
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -64,7 +65,7 @@ def token(network):
     for amount in range(1, TRANSFERS + 1):
         last = send(amount, address, f"0xa9059cbb{PAYEE[2:]:0>64}{amount:064x}")
     private.receipt(last)
-    return SimpleNamespace(address=address, user=user.account.lower(), last=last)
+    return SimpleNamespace(address=address, user=user.account.lower(), last=last, chain_id=chain_id)
 
 
 @pytest.fixture(scope="module")
@@ -87,9 +88,11 @@ def sent(network, token):
     call = send(to=contract, data=storage_contract().set_data(42), **private)["transactionHash"]
     failed = send(to=contract, data="0xdeadbeef", **private)
     send(to=PAYEE, value=hex(123_456_789_012_345_678_901))
+    gap = {"from": sender, "to": PAYEE, "nonce": hex(1000)}
     return SimpleNamespace(
         nonce=int(network.ask(1, "eth_getTransactionCount", sender, "latest"), 16),
-        waiting=network.ask(1, "eth_sendTransaction", {"from": sender, "to": PAYEE, "nonce": hex(1000)}),
+        gap=gap,
+        waiting=network.ask(1, "eth_sendTransaction", gap),
         contract=contract,
         call=call,
         failed=failed["transactionHash"],
@@ -161,6 +164,35 @@ def test_parties_show_the_real_call(network, sent, page):
     expect(fact(page, "Gas")).to_contain_text("of 500,000")
     fact(page, "Block").get_by_role("link").click()
     expect(row(page, sent.failed).locator(".state")).to_have_text(["private", "failed"])
+
+
+def test_hash_of_the_users_tool_leads_to_the_transfer_and_its_account(token, page):
+    search(page, token.last)
+    expect(page.locator("h1")).to_contain_text("Private transaction")
+    expect(fact(page, "Private to")).to_have_text("node1, node2")
+    expect(fact(page, "Hash as signed")).to_have_text(token.last)
+    expect(fact(page, "From")).to_have_text(token.user, ignore_case=True)
+    expect(page.locator(".decoded .signature")).to_have_text(
+        ["transfer(address,uint256)", "Transfer(address,address,uint256)"]
+    )
+    picture(page, "transaction")
+    fact(page, "From").get_by_role("link").click()
+    expect(fact(page, "Roles")).to_have_text("send, deploy")
+    picture(page, "account")
+    expect(fact(page, "Transactions sent").locator("li")).to_have_text(
+        ["0 public", f"{TRANSFERS + 1} private to node1, node2"]
+    )
+
+
+def test_transaction_shows_why_it_waits_and_why_it_was_dropped(network, sent, page):
+    search(page, sent.waiting)
+    expect(fact(page, "Outcome")).to_contain_text(f"transaction with nonce {sent.nonce} must come first")
+    picture(page, "waiting")
+    with ThreadPoolExecutor(1) as thread:  # Playwright's event loop runs in this one
+        other = thread.submit(network.ask, 1, "eth_sendTransaction", sent.gap | {"gasPrice": hex(10**10)}).result()
+    expect(fact(page, "Outcome")).to_contain_text("dropped")
+    expect(fact(page, "Replaced by").get_by_role("link")).to_have_attribute("title", other)
+    picture(page, "dropped")
 
 
 def test_tokens_events_are_listed_in_pages_and_exported(token, page):
@@ -241,6 +273,8 @@ def test_blocked_contracts_are_in_the_banner(network, token, browser, dashboard,
     picture(page, "blocked")
     page.locator(".reasons").get_by_role("link", name="are blocked").click()
     expect(page.locator("tbody .state")).to_have_text(["blocked", "blocked"])
+    expect(fact(page, "Chain id")).to_have_text(str(token.chain_id))
+    expect(fact(page, "Private URL")).to_contain_text(f"/private/group/{token.chain_id}")
     picture(page, "group")
     assert_accessible(browser, dashboard.url, ".groups tr", "dark")
     assert_accessible(browser, f"{dashboard.url}#/address/{token.address}", ".events tbody tr", "light")

@@ -89,7 +89,7 @@ def checked_page(browser, url):
     expect(page.locator("#connection")).to_have_text("live")
     yield page
     page.context.close()
-    assert errors == []
+    assert errors == [], errors
     assert origins == {url}
 
 

@@ -31,6 +31,7 @@ class ChainPlatform(FakeNetwork):
     is_private = False
     """Whether the nodes have transaction managers. The key of node1 is `key1`."""
     aliases: Mapping[str, str] = MappingProxyType({})
+    running_figures: Mapping[str, Any] = MappingProxyType({})
 
     def _status(self, node: Node) -> NodeStatus:
         status = super()._status(node)
@@ -38,6 +39,7 @@ class ChainPlatform(FakeNetwork):
         if self.is_private:
             status.tm_key = f"key{node.ordinal}"
         if status.started:
+            status.figures = {**status.figures, **self.running_figures}
             status.block = self.chain.height - self.behind.get(node.name, 0)
             status.block_hash = hash_of(status.block, self.chain.branches[status.block])
         return status

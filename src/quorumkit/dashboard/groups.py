@@ -6,13 +6,13 @@ import contextlib
 import hashlib
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Any
 
 from quorumkit.dashboard.health import Reason
 from quorumkit.dashboard.view import About, View
 from quorumkit.model.engine import engine_profile
-from quorumkit.model.node_status import CATCHING_UP
+from quorumkit.model.node_status import CATCHING_UP, NodeStatus
 from quorumkit.operations.private_contracts import Contract, Overview, Party, PartyConnections, load_overview
 from quorumkit.platforms.handle import connect_each
 
@@ -34,6 +34,10 @@ class Group:
     """Contracts with the same parties."""
 
     id: str
+    """The chain id, which outlasts changes of the parties; a digest of the parties if the nodes do not report it."""
+    chain_id: int | None
+    urls: Sequence[str]
+    """The private URL that follows the group's parties, on each party in view."""
     parties: Sequence[str]
     contracts: tuple[Contract, ...]
     """Those with problems come first."""
@@ -46,7 +50,7 @@ class Group:
         return {state: count for state, count in self.states.items() if state not in _HARMLESS}
 
     def to_json(self) -> dict[str, Any]:
-        return {"id": self.id, "parties": self.parties, "states": self.states}
+        return {name: getattr(self, name) for name in ("id", "chain_id", "urls", "parties", "states")}
 
 
 @dataclass(frozen=True)
@@ -57,12 +61,10 @@ class Groups:
     by_id: Mapping[str, Group]
     by_contract: Mapping[str, tuple[Group, Contract]]
     """By address, in lower case."""
-    labels: Mapping[str, str]
-    """See `View.labels`."""
 
     def names(self, keys: Iterable[str]) -> list[str]:
         """Returns the parties with these TM public keys, as the page shows them."""
-        return _names(self.overview.parties_of(keys), self.labels)
+        return [*map(str, self.overview.parties_of(keys))]
 
     def reasons(self) -> list[Reason]:
         """Returns a line for the banner about each group whose contracts take no transactions."""
@@ -99,25 +101,26 @@ async def load_groups(view: View) -> Groups | None:
     behind = [status.name for status in view.statuses if status.figures.get(CATCHING_UP)]
     async with connect_each(view.connect, started) as found:
         overview = await load_overview(PartyConnections(found.answers, keys, found.reasons | away, behind=behind))
-    return _arrange(overview, view.labels)
+    return _arrange(overview, view.statuses)
 
 
-def _arrange(overview: Overview, labels: Mapping[str, str]) -> Groups:
-    """Arranges contracts by their parties."""
-    by_parties: dict[tuple[Party, ...], list[Contract]] = {}
+def _arrange(overview: Overview, statuses: Sequence[NodeStatus]) -> Groups:
+    """Arranges contracts by their groups, also those of which the nodes report no chain id."""
+    by_id: dict[str, list[Contract]] = {}
     for contract in sorted(overview.contracts.values(), key=lambda contract: contract.state in _HARMLESS):
-        by_parties.setdefault(contract.parties, []).append(contract)
-    groups = [
-        Group(_id(parties), _names(parties, labels), tuple(contracts), Counter(each.state for each in contracts))
-        for parties, contracts in by_parties.items()
-    ]
+        by_id.setdefault(str(contract.chain_id or _digest(contract.parties)), []).append(contract)
+    groups = [_group(name, contracts, statuses) for name, contracts in by_id.items()]
     groups.sort(key=lambda group: (not group.problems, -len(group.contracts), group.parties))
     by_contract = {contract.address.lower(): (group, contract) for group in groups for contract in group.contracts}
-    return Groups(overview, {group.id: group for group in groups}, by_contract, labels)
+    return Groups(overview, {group.id: group for group in groups}, by_contract)
 
 
-def _names(parties: Iterable[Party], labels: Mapping[str, str]) -> list[str]:
-    return [str(replace(party, name=labels.get(party.name or "", party.name))) for party in parties]
+def _group(name: str, contracts: Sequence[Contract], statuses: Sequence[NodeStatus]) -> Group:
+    first = contracts[0]
+    keys = {party.key for party in first.parties}
+    urls = [status.rpc_url.rstrip("/") + first.path for status in statuses if first.path and status.tm_key in keys]
+    states = Counter(contract.state for contract in contracts)
+    return Group(name, first.chain_id, urls, [*map(str, first.parties)], tuple(contracts), states)
 
 
 def _lists_contracts(about: About) -> bool:
@@ -127,7 +130,7 @@ def _lists_contracts(about: About) -> bool:
     return False
 
 
-def _id(parties: Sequence[Party]) -> str:
+def _digest(parties: Sequence[Party]) -> str:
     return hashlib.sha256(" ".join(sorted(party.key for party in parties)).encode()).hexdigest()[:16]
 
 

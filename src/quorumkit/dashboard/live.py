@@ -66,7 +66,7 @@ class LiveNetwork:
             "validators_up": len(validators_up(statuses)),
             "validators_unseen": unseen,
             "needed": consensus_of(about.consensus).quorum(validators) if validators else 0,
-            "idle_period": next((status.idle_period for status in statuses if status.idle_period), None),
+            "idle_period": view.idle_period,
             "final": self.blocks.final,
             "names": view.account_names,
             "labels": view.labels,

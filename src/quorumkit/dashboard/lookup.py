@@ -92,6 +92,8 @@ class Lookup:
             raise NothingFoundError("no block and no transaction has this hash" + self._unasked())
         if _ADDRESS.fullmatch(text):
             return {"kind": "address", "id": "0x" + text.lower().removeprefix("0x")}
+        if self._groups.current and text in self._groups.current.by_id:
+            return {"kind": "group", "id": text}
         if match := _NUMBER.fullmatch(text):
             number = int(re.sub("[,_ ]", "", match[1]), 0 if match[1].startswith("0x") else 10)
             newest = self._blocks.newest

@@ -72,6 +72,8 @@ class View(ABC):
         """Whether the network may have nodes that are not in view."""
         self.members: Sequence[Member] = ()
         """All members, also those that are not in view; empty if only the statuses are known."""
+        self.idle_period: int | None = None
+        """See `NodeStatus.idle_period`. It is kept while no node runs."""
         self._chain_validators = 0
 
     @property
@@ -149,6 +151,8 @@ class View(ABC):
             self._chain_validators = max(counted, key=lambda status: status.block or 0).figures["validators"]
         elif not self.is_partial:
             self._chain_validators = 0
+        if ready := [status for status in statuses if status.ready]:
+            self.idle_period = next((status.idle_period for status in ready if status.idle_period), None)
         self.statuses, self.trouble = statuses, None
         self.incidents.look(statuses, time.time())
         self.changes.notify()

@@ -11,6 +11,7 @@ from quorumkit.dashboard import blocks
 from quorumkit.dashboard.live import LiveNetwork
 from quorumkit.errors import RpcError
 from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.node_status import IDLE_PERIOD
 from support.branching_chain import hash_of, refused
 from support.dashboard import Fixture, shown
 from support.waiting import until
@@ -175,3 +176,13 @@ async def test_node_that_refuses_the_key_is_passed_over(fixture: Fixture) -> Non
     fixture.own_chain("node2", "node3", "node4").answers["eth_getBlockByNumber"] = refused("unknown key", 4100)
     async with fixture.watching() as watching:
         assert (numbers(watching), level(watching)) == ([0, 1, 2, 3, 4, 5], "good")
+
+
+async def test_period_for_empty_blocks_is_kept_while_no_node_runs(fixture: Fixture) -> None:
+    """Without it, the page would mark the long intervals of an idle chain as late."""
+    fixture.platform.running_figures = {IDLE_PERIOD: 60}
+    async with fixture.watching() as watching:
+        assert shown(watching)["idle_period"] == 60
+        fixture.platform.put(dict.fromkeys(fixture.platform.states, "stopped"))
+        await until(lambda: level(watching) == "off")
+        assert shown(watching)["idle_period"] == 60

@@ -135,7 +135,8 @@ async def test_blocked_contracts_are_in_the_banner_and_first_in_their_group(fixt
         first, _ = shown(watching)["private"]["groups"]
         (reason,) = shown(watching)["wellbeing"]["reasons"]
         assert reason["text"] == "2 private contracts of node2, node3 are blocked: a party is no longer a member"
-        assert reason["link"] == f"#/group/{first['id']}"
+        assert (reason["link"], await watching.lookup.find("8")) == ("#/group/8", {"kind": "group", "id": "8"})
+        assert first["urls"] == [f"{node['rpc_url']}/private/group/8" for node in shown(watching)["nodes"][1:3]]
         pages = [await watching.lookup.group(first["id"], start) for start in (0, 2)]
         assert [row["address"] for page in pages for row in page["rows"]] == [*addresses[1:], addresses[0]]
         assert (await watching.lookup.groups(1))["rows"][0]["parties"] == ["node2", "node3", "node9"]

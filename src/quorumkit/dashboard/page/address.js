@@ -36,7 +36,7 @@ export function showAddress(place, id) {
         ["State", address.state && contractState(address.state, true)],
         ["Private to", parties(address.parties)],
         ...(address.group ? groupFacts(address.group) : []),
-        ["Group", address.group && link("group", address.group.id, "all contracts of these parties")],
+        ["Group", address.group && link("group", address.group.id, "all contracts of this group")],
         ["Balance", isPrivate ? null : ether(address.balance)],
         ["Transactions sent", isContract ? null : sent(address, Boolean(node))],
         ["Roles", isContract || !address.roles ? null : address.roles.join(", ") || "none"],
@@ -47,7 +47,7 @@ export function showAddress(place, id) {
       history,
       el("h2", {}, "Newest transactions"),
       address.rows.length > 0 && transactions(address.rows, "Newest transactions", true),
-      el("p", { class: "note" },
+      (address.searched_from > 0 || address.rows.length === 0) && el("p", { class: "note" },
         `${address.rows.length ? "These are from the blocks" : "There are none"} since block ${number(address.searched_from)}. `,
         isContract ? "The events above cover the whole chain." : "Nodes keep no list of an account's older transactions."),
     ];

@@ -1,20 +1,23 @@
 // Table of the latest transactions. Fetched again after each block with transactions.
 
-import { el, section } from "./dom.js";
-import { ask, blocks } from "./live.js";
+import { el, section, write } from "./dom.js";
+import { ask, blocks, state } from "./live.js";
 import { transactions } from "./details.js";
 
 const PAUSE = 1000; // ms between two requests
 
 export function newestTransactions() {
-  const place = el("div", {}, el("p", { class: "soft" }, "None in the latest blocks."));
+  const none = el("p", { class: "soft" });
+  const place = el("div", {}, none);
   const card = section("Transactions", place);
   let shown = null; // hash of the newest known block with transactions when they were fetched, or ""
   let isBusy = false;
 
   async function update() {
     const newest = blocks.findLast((block) => block.transactions > 0)?.hash ?? "";
-    if (isBusy || newest === shown) return;
+    const canAsk = Boolean(state?.nodes.some((node) => node.block !== null && node.state !== "unknown"));
+    write(none, !newest ? "None in the latest blocks." : canAsk ? "Loading…" : "They are shown while a node runs.");
+    if (isBusy || newest === shown || !canAsk) return;
     isBusy = true;
     try {
       const { rows } = await ask("newest", "transactions");
