@@ -90,10 +90,11 @@ def dashboard(
     names: str,
     as_json: bool,
 ) -> None:
-    """Show a network in the browser: its nodes, blocks and transactions, live.
+    """Show a network in the browser: its nodes, decisions, transactions, private contracts and events, live.
 
-    The page is read-only without --allow-actions, and served to this machine only. Ctrl-C stops the page, not the
-    network.
+    The page is read-only without --allow-actions, and served to this machine only. Everybody who can open it sees the
+    nodes' private contracts; with --rpc and QUORUMKIT_API_KEY, it shows only what that key allows. Ctrl-C stops the
+    page, not the network.
 
     \b
     quorumkit dashboard --open
