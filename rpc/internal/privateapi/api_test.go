@@ -175,7 +175,7 @@ func (x *fakeExecutor) GroupWithChainID(ctx context.Context, chainID, block uint
 }
 
 func (x *fakeExecutor) Members(context.Context) ([]tm.Member, error) {
-	return []tm.Member{{Key: keys[1], Account: observer}}, nil
+	return []tm.Member{{Key: keys[2]}, {Key: keys[1], Account: &observer}}, nil
 }
 
 func (x *fakeExecutor) Stored(context.Context, []byte) ([]byte, error) {

@@ -122,7 +122,7 @@ func (api *API) isAccount(ctx context.Context, address common.Address) bool {
 // isKnownAccount reports whether an address is a member's own account, or has signed a transaction for one of this node's groups.
 func (api *API) isKnownAccount(ctx context.Context, address common.Address) bool {
 	members, _ := api.Members(ctx)
-	if address != (common.Address{}) && slices.ContainsFunc(members, func(m tm.Member) bool { return m.Account == address }) {
+	if slices.ContainsFunc(members, func(m tm.Member) bool { return m.Account != nil && *m.Account == address }) {
 		return true
 	}
 	block := api.Block()

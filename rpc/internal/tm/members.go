@@ -27,13 +27,13 @@ const (
 
 // Member is a key of the network, present or former.
 type Member struct {
-	Key      string         `json:"key"`
-	Name     string         `json:"name"`    // of the node; empty if unknown. A key that has left keeps its name
-	Alias    string         `json:"alias"`   // the name that the member has chosen, if any
-	Account  common.Address `json:"account"` // of the node; zero if unknown
-	IsMember bool           `json:"member"`  // false if the node was removed, replaced or denied
-	IsDenied bool           `json:"denied"`  // the node may be allowed again
-	Version  int            `json:"version"` // highest payload version that the node is known to run; 0 if it has never answered
+	Key      string          `json:"key"`
+	Name     string          `json:"name"`    // of the node; empty if unknown. A key that has left keeps its name
+	Alias    string          `json:"alias"`   // the name that the member has chosen, if any
+	Account  *common.Address `json:"account"` // of the node; nil if unknown
+	IsMember bool            `json:"member"`  // false if the node was removed, replaced or denied
+	IsDenied bool            `json:"denied"`  // the node may be allowed again
+	Version  int             `json:"version"` // highest payload version that the node is known to run; 0 if it has never answered
 
 	Comparison string `json:"comparison"` // progress of the comparison of payloads with this member
 	Problem    string `json:"problem"`    // why the comparison failed

@@ -1,6 +1,7 @@
 package tm
 
 import (
+	"encoding/json"
 	"fmt"
 	"slices"
 	"strings"
@@ -47,5 +48,21 @@ func TestAlwaysForFollowsTheMembers(t *testing.T) {
 func TestOnlyMembersCanBeOutdated(t *testing.T) {
 	if got := someMembers.Outdated([]string{"k10", "k2", "k3", "old2", "other"}, 2); !slices.Equal(got, []string{"k2"}) {
 		t.Error(got)
+	}
+}
+
+func TestMembersAreReadAndFoundByTheirOwnNames(t *testing.T) {
+	const answer = `{"members": [
+		{"key": "old2", "name": "node2", "alias": "insurer", "account": null},
+		{"key": "k2", "name": "node2", "alias": "insurer", "account": "0xabababababababababababababababababababab", "member": true}
+	]}`
+	var identity Identity
+	if err := json.Unmarshal([]byte(answer), &identity); err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range []string{"node2", "Insurer"} {
+		if key, err := identity.keyOf(name); key != "k2" || err != nil {
+			t.Error(name, key, err)
+		}
 	}
 }
