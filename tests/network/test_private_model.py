@@ -17,14 +17,17 @@ from typing import Any
 import pytest
 
 from quorumkit.errors import RpcError
+from quorumkit.ethereum.accounts import AccountKey, Transaction, sign
 from quorumkit.ethereum.rpc import IpcRpc
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_record import read_record
 from quorumkit.operations.network import load_network
 from quorumkit.operations.private import add_party, remove_party
+from quorumkit.operations.private_contracts import group_path
 from quorumkit.util.reporting import silent
 from support import cells
 from support.networks import RunningNetwork, begin, brought_up, eventually, quorumkit
+from support.private_client import Client
 from support.private_model import Contract, Model
 
 pytestmark = pytest.mark.network
@@ -44,11 +47,13 @@ PASSPHRASE = {"QUORUMKIT_PASSPHRASE": "a test"}
 WEIGHTS = {
     "create": 50,
     "create_proxy": 40,
-    "write": 240,
-    "copy": 240,
+    "write": 160,
+    "write_signed": 120,
+    "copy": 200,
     "forward": 160,
     "spawn": 90,
     "add_party": 70,
+    "add_party_to_group": 40,
     "remove_party": 50,
     "kill_during_write": 15,
     "kill_command": 5,
@@ -156,6 +161,11 @@ class Run:
         self._scratch, self._chance = scratch, chance
         self._payloads: dict[str, set[str]] = {}
         """The keys that may have each payload, by the payload's hash."""
+        self._user = AccountKey.fresh()
+        self._nonces: dict[int, int] = {}
+        """The user's next nonce, by chain id."""
+        self._signed: list[str] = []
+        """The user's transactions that have run."""
 
     # Comparison with the model.
 
@@ -264,6 +274,28 @@ class Run:
         target, number = self._pick_runnable(), self._chance.randrange(1, 1000)
         return self._call(target, self.model.write(target, number), "write", number)
 
+    def write_signed(self) -> str:
+        """Writes with a user's key at the group's URL, after trying to run the user's earlier transactions there."""
+        target, number = self._pick_runnable(), self._chance.randrange(1, 1000)
+        if not target.runs_for(target.parties):
+            return self.write()
+        node = self._chance.choice(sorted(target.parties - target.undefined_on))
+        chain_id = self._chain_ids()[target.address]
+        group = Client(self.network.reported()[node]["rpc_url"] + group_path(chain_id))
+        for earlier in self._signed[-3:]:
+            with pytest.raises(RpcError, match=r"nonce too low|chain id"):
+                group("eth_sendRawTransaction", earlier)
+        nonce = group.nonce(self._user.account)
+        assert nonce == self._nonces.get(chain_id, nonce)
+        to, data = (bytes.fromhex(text[2:]) for text in (target.address, cells.call("write", number)))
+        signed = sign(Transaction(chain_id, nonce, int(cells.GAS, 16), to, 0, data), self._user)
+        receipt = group.receipt(group("eth_sendRawTransaction", signed.raw))
+        assert receipt["status"] == "0x1", receipt
+        self.model.write(target, number)
+        self.nodes.block, self._nonces[chain_id] = int(receipt["blockNumber"], 16), nonce + 1
+        self._signed.append(signed.raw)
+        return f"chain id {chain_id}"
+
     def copy(self) -> str:
         target = self._pick_runnable()
         source = self._pick(lambda each: each.parties > target.parties)
@@ -284,11 +316,35 @@ class Run:
         others = [each for each in self.model.usable if each is not first and condition(each)]
         return [first, *self._chance.sample(others, min(len(others), self._chance.randrange(3)))]
 
+    def _chain_ids(self) -> dict[str, int]:
+        """Returns the chain id of each contract, and checks that its parties agree and no two sets share one."""
+        found, parties_of = {}, {}
+        usable = {contract.address: contract for contract in self.model.usable}
+        for node in self.nodes.names:
+            for each in self.nodes.ask(node, "quorumkit_privateContracts"):
+                if (contract := usable.get(each["address"])) and node in contract.parties - contract.undefined_on:
+                    chain_id = int(each["chainId"], 16)
+                    assert found.setdefault(contract.address, chain_id) == chain_id, f"{node}: {contract}"
+                    assert parties_of.setdefault(chain_id, contract.parties) == contract.parties, f"{node}: {contract}"
+        return found
+
     def _change(self, change: Callable[..., Any], node: str, contracts: Sequence[Contract]) -> str:
-        network = load_network(NetworkDirectory(self.network.path))
+        network, chain_ids = load_network(NetworkDirectory(self.network.path)), self._chain_ids()
         changes = asyncio.run(change(network, node, [each.address for each in contracts], silent))
         assert [each.missing for each in changes] == [()] * len({each.parties for each in contracts})
-        return f"{node}, {len(contracts)} contracts"
+        for contract in contracts:
+            (self.model.add_party if change is add_party else self.model.remove_party)(contract, node)
+        for each in changes:
+            assert each.group
+            assert each.group.chain_id
+            for address in map(str.lower, each.contracts):
+                assert (chain_ids[address] == each.group.chain_id) == each.group.keeps_chain_id
+                chain_ids[address] = each.group.chain_id
+            assert each.group.keeps_chain_id != any("another chain id" in text for text in each.warnings)
+        self.compare()
+        assert self._chain_ids() == chain_ids
+        kept = sum(bool(each.group and each.group.keeps_chain_id) for each in changes)
+        return f"{node}, {len(contracts)} contracts, {kept} of {len(changes)} groups moved"
 
     def _to_extend(self) -> tuple[str, list[Contract]]:
         names = frozenset(self.nodes.names)
@@ -298,21 +354,21 @@ class Run:
         return node, self._with_others(first, lambda each: node not in each.parties)
 
     def add_party(self) -> str:
-        node, contracts = self._to_extend()
-        outcome = self._change(add_party, node, contracts)
-        for contract in contracts:
-            self.model.add_party(contract, node)
-        return outcome
+        return self._change(add_party, *self._to_extend())
+
+    def add_party_to_group(self) -> str:
+        """Adds a party to all contracts of a group, preferably so that the new parties have no contracts yet."""
+        taken = {each.parties for each in self.model.contracts}
+        choices = [self._to_extend() for _ in range(5)]
+        node, (first, *_) = min(choices, key=lambda choice: choice[1][0].parties | {choice[0]} in taken)
+        return self._change(add_party, node, [each for each in self.model.usable if each.parties == first.parties])
 
     def remove_party(self) -> str:
         while len((first := self._pick(lambda each: len(each.parties) > 1)).parties) == 1:
             self.create()
         node = self._chance.choice(sorted(first.parties))
         contracts = self._with_others(first, lambda each: each.parties > {node})
-        outcome = self._change(remove_party, node, contracts)
-        for contract in contracts:
-            self.model.remove_party(contract, node)
-        return outcome
+        return self._change(remove_party, node, contracts)
 
     def kill_command(self) -> str:
         """Kills `add-party` after its first transactions, and repeats it."""
@@ -409,11 +465,13 @@ class Run:
         return node
 
     def replace_node(self) -> str:
-        node = self._observer()
+        node, chain_ids = self._observer(), self._chain_ids()
         self.nodes.stop(node)
         shutil.rmtree(self.nodes.directory(node))
         assert self.network.on_node("node replace", node, "--json").json["parties"]["complete"]
         self.model.replace_node(node)
+        self.compare()
+        assert self._chain_ids().items() <= chain_ids.items()
         return node
 
     def remove_and_add_node(self) -> str:
