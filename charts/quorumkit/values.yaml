@@ -120,6 +120,21 @@ joinSecret:
   # -- Key in the Secret.
   key: join-secret
 
+keys:
+  # -- Key service that seals each node's keys from its next start on, with bft: `vault://HOST/transit/KEY`,
+  # `pkcs11:token=…;object=…` or `command:PROGRAM`. With `vault://…?role=ROLE` the pods log in with their service
+  # account. Empty leaves the keys as they are.
+  seal: ""
+  # -- Public half of an age key (`age1…`) that opens the keys too, if the service's key is lost.
+  offline: ""
+  # -- Secret whose keys become the service's credentials, such as `VAULT_TOKEN` or `QUORUMKIT_PKCS11_PIN`.
+  existingSecret: ""
+  # -- Certificates of the authority that signed Vault's certificate, as PEM text (`--set-file`).
+  ca: ""
+  # -- Addresses of the service: a list of NetworkPolicy peers. Empty lets the pods reach Vault's port anywhere, and no
+  # other service.
+  to: []
+
 member:
   # -- For a release that is one organisation's node in a network with invitations: the host name or IP address at which
   # the other members reach it. It must lead to the Service `POD-peer`, which `consortium.service` configures. Needs

@@ -67,6 +67,10 @@ class NodeError(QuorumkitError):
     """A node failed, or is not in the state that the request needs."""
 
 
+class KeyServiceError(NodeError):
+    """The service that seals a node's keys does not answer, or refuses."""
+
+
 class RestartNeededError(NodeError):
     """A running node can only continue after all its processes have been restarted."""
 

@@ -20,6 +20,7 @@ from quorumkit.errors import SpecError
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import set_fields
 from quorumkit.platforms.kubernetes.chart import chart_values
+from support import settings
 from support.cluster import CHART
 from support.rendered_chart import by_name, defaults, run, spec_in
 from support.settings import ACCOUNT, ENGINES, JWT, changed_specs, given_to_nodes, new_spec
@@ -32,6 +33,8 @@ INGRESS = {"ingress.enabled": True, "ingress.host": "rpc.example"}
 SWITCHES: dict[str, dict[str, Any]] = {
     "updateStrategy.partition": {"updateStrategy.type": "RollingUpdate"},
     "network.genesis.freeGas": {"network.genesis.freeGas": True},
+    "keys.seal": {},
+    "keys.": {"keys.seal": "command:true"},
     "member.invitation.key": {"replicaCount": 1, "member.host": "a.example", "member.invitation.existingSecret": "a"},
     "consortium.": {"validators": 2, "network.name": "bank", "consortium.hosts": ["a.example", "b.example"]},
     "serviceAccount.annotations": {"serviceAccount.create": True},
@@ -69,6 +72,9 @@ SAMPLES: dict[str, Any] = {
     "network.genesis.predeploys": ["multicall3"],
     "spec": {"rpc": {"max_logs": 7}},
     "validators": 1,
+    "keys.seal": "vault://vault.example/transit/key",
+    "keys.offline": settings.SAMPLES["keys.offline"],
+    "keys.ca": "-----BEGIN CERTIFICATE-----",
     "persistence.consensusLabel": False,
     "hostAliases": [{"ip": "10.0.0.1", "hostnames": ["other"]}],
     "podDisruptionBudget.minAvailable": 1,
@@ -167,10 +173,10 @@ def test_each_field_of_the_spec_reaches_the_pods_or_is_refused() -> None:
         *(({"engine.kind": "goquorum", "consensus.kind": kind}, ("consensus.",)) for kind in ("qbft", "raft")),
     ]
     cases = []
-    for settings, prefixes in bases:
-        before = new_spec(pods | settings)
+    for base, prefixes in bases:
+        before = new_spec(pods | base)
         assert before is not None
-        for path, spec in changed_specs(pods | settings, prefixes):
+        for path, spec in changed_specs(pods | base, prefixes):
             try:
                 cases.append((path, values_for(before), values_for(spec)))
             except SpecError:

@@ -105,6 +105,9 @@ securityContext:
 {{- if include "quorumkit.invitation" . -}}
 {{- $admission = list "QUORUMKIT_INVITATION_FILE" "/etc/quorumkit-join/invitation" -}}
 {{- end -}}
+{{- if (.Values.keys | default dict).ca -}}
+{{- $names = append $names (list "VAULT_CACERT" "/etc/quorumkit/vault-ca.crt") -}}
+{{- end -}}
 {{- range concat (list
   (list "QUORUMKIT_NODE_NAME" "$(POD_NAME)")
   (list "QUORUMKIT_SPEC" "/etc/quorumkit/quorumkit.yaml")

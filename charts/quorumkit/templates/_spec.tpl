@@ -42,6 +42,7 @@ rpc.ws.origins: rpc.ws.origins
 monitoring: serviceMonitor, prometheusRule and dashboard
 dashboard: dashboardPod.enabled
 member: member
+keys: keys
 {{- end -}}
 
 {{/* Fails if the value `spec` has a field that the chart sets. The chart derives ports, labels and checks from its own
@@ -178,7 +179,7 @@ genesis:
 {{- with merge (include "quorumkit.rpc" . | fromYaml) (include "quorumkit.access" . | fromYaml) ($more.rpc | default dict) }}
 rpc: {{ toJson . }}
 {{- end }}
-{{- with include "quorumkit.fields" (merge (omit $more "consensus" "engine" "transaction_manager" "genesis" "rpc") (include "quorumkit.memberSpec" . | fromYaml)) }}
+{{- with include "quorumkit.fields" (merge (omit $more "consensus" "engine" "transaction_manager" "genesis" "rpc") (include "quorumkit.memberSpec" . | fromYaml) (include "quorumkit.keysSpec" . | fromYaml)) }}
 {{ . }}
 {{- end }}
 {{- end -}}

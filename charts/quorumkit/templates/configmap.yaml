@@ -10,3 +10,6 @@ data:
   {{- with (.Values.rpc.jwt | default dict).ca }}
   jwks-ca.crt: {{ toJson . }}
   {{- end }}
+  {{- with (.Values.keys | default dict).ca }}
+  vault-ca.crt: {{ toJson . }}
+  {{- end }}

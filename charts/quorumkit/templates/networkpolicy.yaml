@@ -74,6 +74,9 @@ spec:
     {{- with include "quorumkit.jwksEgress" . }}
     {{- . | nindent 4 }}
     {{- end }}
+    {{- with include "quorumkit.keysEgress" . }}
+    {{- . | nindent 4 }}
+    {{- end }}
     {{- with .Values.networkPolicy.extraEgress }}
     {{- toYaml . | nindent 4 }}
     {{- end }}

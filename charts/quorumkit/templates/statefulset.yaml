@@ -51,7 +51,7 @@ spec:
       {{- $_ := set $ours "quorumkit.org/spec" (include "quorumkit.spec" . | sha256sum | trunc 16) }}
       {{- include "quorumkit.annotations" (list $ours .Values.podAnnotations) | nindent 6 }}
     spec:
-      automountServiceAccountToken: {{ (.Values.serviceAccount | default dict).automount | default false }}
+      automountServiceAccountToken: {{ or (.Values.serviceAccount | default dict).automount (include "quorumkit.logsInWithAccount" .) false }}
       {{- with include "quorumkit.serviceAccount" . }}
       serviceAccountName: {{ . | quote }}
       {{- end }}
@@ -76,9 +76,9 @@ spec:
           args: [/node, --exchange]
           env:
             {{- include "quorumkit.env" . | nindent 12 }}
-          {{- with .Values.envFrom }}
+          {{- with include "quorumkit.envFrom" . }}
           envFrom:
-            {{- tpl (toYaml .) $ | nindent 12 }}
+            {{- . | nindent 12 }}
           {{- end }}
           ports:
             - name: rpc

@@ -71,6 +71,17 @@ class RepeatedLine:
 
 
 @dataclass(frozen=True)
+class KeyFile:
+    """A key that a process reads. If it is sealed, the process gets a file in memory, whose path it is told in the flag
+    or the variable. Quorumkit's own programs need neither (`model.key_files.read_key`)."""
+
+    pattern: str
+    """The key's usual files below the node's directory."""
+    flag: str | None = None
+    variable: str | None = None
+
+
+@dataclass(frozen=True)
 class ProcessSpec:
     """A process that runs in the node's directory until it is stopped. Paths in its command are relative to that
     directory."""
@@ -84,6 +95,8 @@ class ProcessSpec:
     """Returns further arguments at each start, from files in the node's directory."""
     environment: Mapping[str, str] = field(default_factory=dict)
     """Variables to add to the node program's environment."""
+    keys: tuple[KeyFile, ...] = ()
+    """The only keys of a sealed node that the process gets."""
     after: tuple[str, ...] = ()
     """Names of the parts that must be ready before this process starts. It is stopped before them."""
     ready: LogReadinessProbe | HttpReadinessProbe | None = None

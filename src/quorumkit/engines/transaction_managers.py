@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
 
 from quorumkit.errors import EngineError, NodeError, UsageError
+from quorumkit.model.key_files import PAYLOADS_KEY
 from quorumkit.util.files import to_json
 from quorumkit.util.reporting import one_line
 
@@ -112,13 +113,14 @@ def manager_process(
     """Returns the process of any transaction manager. It starts before the client, which needs it from the start. It
     restarts without the client, which tolerates a short interruption. On SIGHUP it reads its files again, or exits and
     is restarted."""
-    from quorumkit.engines.process_spec import HttpReadinessProbe, ProcessSpec  # only needed to run nodes
+    from quorumkit.engines.process_spec import HttpReadinessProbe, KeyFile, ProcessSpec  # only needed to run nodes
 
     return ProcessSpec(
         name=TM_PROCESS,
         title="transaction manager",
         argv=tuple(argv),
         environment=environment or {},
+        keys=(KeyFile("tm/*.key"), KeyFile(str(PAYLOADS_KEY))),
         ready=HttpReadinessProbe(TM_SOCKET, word="up!"),
         ready_timeout=ready_timeout,
         restarts_alone=True,

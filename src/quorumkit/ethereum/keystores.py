@@ -66,6 +66,11 @@ def has_keystore(folder: Path) -> bool:
     return any(map(_read, keystore_files(folder)))
 
 
+def account_in(path: Path) -> str | None:
+    """Returns the account of a keystore as 40 lower-case hexadecimal digits; None if the file is no keystore."""
+    return found[0] if (found := _read(path)) else None
+
+
 def _read(path: Path) -> tuple[str, dict[str, Any]] | None:
     """Returns the account and the content of a keystore; None if the file is none."""
     try:
@@ -91,6 +96,11 @@ def keystore_files(folder: Path) -> list[Path]:
 def _own(keystores: dict[str, dict[str, Any]], password: Path) -> str | None:
     if len(keystores) == 1:
         return next(iter(keystores))
+    # A sealed node seals the keystores that its password opens; their `crypto` is then a text.
+    if sealed := next(
+        (address for address, keystore in keystores.items() if isinstance(keystore["crypto"], str)), None
+    ):
+        return sealed
     secret = password.read_text(encoding="utf-8").strip()
     return next((address for address, keystore in keystores.items() if opens(keystore, secret)), None)
 

@@ -18,14 +18,15 @@ from pydantic import Field
 from quorumkit.errors import CorruptFileError, NodeError
 from quorumkit.ethereum.hashing import address_of, checksum_address
 from quorumkit.ethereum.keystores import (
+    account_in,
     decrypt_key,
     encrypt_key,
     find_account,
-    find_keystore,
     has_keystore,
     keystore_files,
 )
-from quorumkit.util.files import SECRET_MODE, private_directory, write_atomic, write_new
+from quorumkit.model.key_files import read_key, sealed_public_half, write_key
+from quorumkit.util.files import private_directory, write_atomic, write_new
 
 if TYPE_CHECKING:
     from quorumkit.model.tm_keys import KeyPair
@@ -99,16 +100,16 @@ def account_of(key: bytes) -> str:
 
 def load_account_keys(directory: Path) -> list[bytes]:
     """Decrypts all keystores of a node that its password opens: its own account, and those that its member brought."""
-    password, keys = (directory / PASSWORD).read_bytes().strip(), []
+    password, keys = read_key(directory / PASSWORD).strip(), []
     for path in keystore_files(directory / KEYSTORE):
         with contextlib.suppress(ValueError, OSError, RecursionError):
-            keys.append(decrypt_key(json.loads(path.read_bytes()), password))
+            keys.append(decrypt_key(json.loads(read_key(path)), password))
     return keys
 
 
 def _given_password(directory: Path) -> str | None:
     try:
-        return (directory / PASSWORD).read_bytes().strip().decode()
+        return read_key(directory / PASSWORD).strip().decode()
     except FileNotFoundError:
         return None
     except UnicodeDecodeError:
@@ -139,7 +140,7 @@ def _write_files(directory: Path, files: Mapping[Path, bytes], write: Callable[.
     for folder in sorted({folder for path in files for folder in path.parents}):
         private_directory(directory / folder)
     for path, content in files.items():
-        write(directory / path, content, mode=SECRET_MODE)
+        write_key(directory / path, content, write)
 
 
 def _tm_key_files(pair: KeyPair) -> dict[Path, bytes]:
@@ -209,11 +210,8 @@ def load_account_key(directory: Path, account: str) -> bytes:
         CorruptFileError: the keystore or its password is missing or unreadable.
         NodeError: the password is wrong, or the keystore contains another account's key.
     """
-    password = directory / PASSWORD
-    _read_address(directory, account)
-    _, keystore = find_keystore(directory / KEYSTORE, account, password, hint=_RESTORE)
     try:
-        key = decrypt_key(keystore, password.read_bytes().strip())
+        key = decrypt_key(*load_keystore(directory, account))
         found = account_of(key)
     except (ValueError, OSError) as error:
         raise NodeError(
@@ -225,12 +223,21 @@ def load_account_key(directory: Path, account: str) -> bytes:
     return key
 
 
+def load_keystore(directory: Path, account: str) -> tuple[dict[str, Any], bytes]:
+    """Returns the keystore of an account, and the node's password. Raises the errors of `load_account_key`."""
+    address = _read_address(directory, account)
+    path = next(path for path in keystore_files(directory / KEYSTORE) if account_in(path) == address)
+    return json.loads(read_key(path)), read_key(directory / PASSWORD).strip()
+
+
 def _read_tm_key(directory: Path) -> str | None:
     """The TM public key, checked against its private key; None if the node has none."""
     if not (directory / TM_KEY).exists() and not (directory / TM_PUBLIC_KEY).exists():
         return None
     from quorumkit.model.tm_keys import TmKeyError, load_key_pair
 
+    if public := sealed_public_half(directory / TM_KEY):
+        return public
     try:
         return load_key_pair(directory / TM_PUBLIC_KEY, directory / TM_KEY).public_base64
     except TmKeyError as error:
@@ -240,7 +247,7 @@ def _read_tm_key(directory: Path) -> str | None:
 def _read_enode_key(directory: Path) -> str:
     path = directory / NODEKEY
     try:
-        return enode_key_of(bytes.fromhex(path.read_text(encoding="ascii").strip()))
+        return sealed_public_half(path) or enode_key_of(bytes.fromhex(read_key(path).decode("ascii").strip()))
     except FileNotFoundError:
         raise CorruptFileError(f"{path}: the nodekey is missing", hint=_RESTORE) from None
     except ValueError:

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from quorumkit.errors import QuorumkitError
+from quorumkit.model.key_files import read_key
 from quorumkit.util.files import SECRET_MODE, write_atomic
 from quorumkit.util.text import UnreadableTextError, decode_text
 
@@ -222,7 +223,7 @@ def _derive(password: bytes, salt: bytes, options: Mapping[str, Any]) -> bytes:
 
 def _read(path: Path) -> bytes:
     try:
-        return path.read_bytes()
+        return read_key(path)
     except OSError as error:
         raise TmKeyError(f"cannot be read: {error.strerror}") from error
 

@@ -1,15 +1,17 @@
-"""Methods of the control socket for API keys."""
+"""Methods of the control socket for API keys, and for the node's own keys."""
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any
 
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import IpcRpc
 from quorumkit.model.api_keys import change_keys
 from quorumkit.node.node import Node
+from quorumkit.node.sealing import manage_keys
 
 
 def access_methods(node_of: Callable[[str], Node]) -> dict[str, Callable[..., Awaitable[Any]]]:
@@ -31,4 +33,12 @@ def access_methods(node_of: Callable[[str], Node]) -> dict[str, Callable[..., Aw
         """Returns the key with which Quorumkit's own commands use the node's JSON-RPC port."""
         return str(await call_server(node_of(name), "quorumkit_operatorKey"))
 
-    return {"node_api_keys": api_keys, "node_operator_key": operator_key}
+    async def own_keys(name: str, request: Mapping[str, Any]) -> dict[str, Any]:
+        """See `manage_keys`."""
+        node = node_of(name)
+        found = await asyncio.to_thread(manage_keys, node.directory, node.wanted_seal, request)
+        if request["action"] == "seal" and found["stores_in_clear"]:
+            node.restart_for_keys()  # each program encrypts its store when it starts
+        return found
+
+    return {"node_keys": own_keys, "node_api_keys": api_keys, "node_operator_key": operator_key}

@@ -156,6 +156,12 @@ class Group:
         for part in self._parts.values():
             part.reload()
 
+    def restart_for_keys(self) -> None:
+        """Restarts the processes that read keys and can restart while the client runs."""
+        for part in self._parts.values():
+            if isinstance(part, Process):
+                part.restart_for_keys()
+
     async def _live(self, part: Part) -> str:
         self._waiting.add(part.spec.name)
         for name in part.spec.after:

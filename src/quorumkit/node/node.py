@@ -18,11 +18,13 @@ from quorumkit.engines.base import MemberList, driver_of
 from quorumkit.errors import NodeError, QuorumkitError
 from quorumkit.model.node_record import NodeRecord, read_record
 from quorumkit.model.node_status import NodeStatus, State
+from quorumkit.model.seal import KeysSpec
 from quorumkit.node.admission import StoredAdmission
 from quorumkit.node.group import Group, GroupExit, TaskServices, explained
 from quorumkit.node.log import ErrorReporter, LogSink, format_log_line, restart_on_error
 from quorumkit.node.prepare import Preparation, Prepared, chain_reset_problem
 from quorumkit.node.process import RestartPolicy
+from quorumkit.node.sealing import wait_for_seal
 from quorumkit.node.state import RunningState, Watch
 from quorumkit.util.reporting import one_line
 from quorumkit.util.tasks import run_in_thread
@@ -96,6 +98,17 @@ class Node:
     @property
     def _member_list(self) -> MemberList | None:
         return driver_of(self.record.engine.kind, self.record.consensus.kind).member_list(self.record)
+
+    @property
+    def wanted_seal(self) -> KeysSpec | None:
+        """The spec's section `keys`, if the node's record has been read."""
+        record: NodeRecord | None = getattr(self, "_record", None)
+        return record.keys if record else None
+
+    def restart_for_keys(self) -> None:
+        """See `Group.restart_for_keys`."""
+        if self._group is not None:
+            self._group.restart_for_keys()
 
     def needs_admission(self) -> bool:
         """Whether the client can start only after the members have admitted the node (`MemberList`)."""
@@ -241,6 +254,8 @@ class Node:
                 return False
             self._set_state("starting")
         self.load()
+        if not await wait_for_seal(self.directory, self.record.keys, self._report_seal, self._pause):
+            return False
         if (members := self._member_list) and self.needs_admission():
             if self._admission.is_void:
                 await run_in_thread(members.forget, self.directory)
@@ -251,6 +266,16 @@ class Node:
             if not await self._desired.wait_for(self._admission.received):
                 return False
             self._set_state("starting")
+        return not self._desired.stop_requested
+
+    def _report_seal(self, text: str) -> None:
+        self.log("WARN", f"{self.status.name} is {text}")
+        self._set_state("starting", error=text)
+
+    async def _pause(self, seconds: float) -> bool:
+        """Waits, and returns whether the node should still run."""
+        await self._desired.wait_for(self._retry_now, timeout=seconds)
+        self._retry_now.clear()
         return not self._desired.stop_requested
 
     async def _prepare(self) -> Prepared | None:

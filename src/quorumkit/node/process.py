@@ -25,6 +25,7 @@ from quorumkit.errors import EngineError, NodeError, RpcError
 from quorumkit.ethereum.rpc import IpcRpc
 from quorumkit.model.node_status import FAILED_AFTER
 from quorumkit.node.log import ErrorReporter, LogSink, format_log_line, restart_on_error
+from quorumkit.node.sealing import handed_over
 from quorumkit.util.tasks import Backoff
 from quorumkit.util.unix_sockets import is_answered, unix_http_get
 
@@ -138,6 +139,11 @@ class Process:
         if self.spec.reload is not None and self._process is not None:
             _send(self._process, self.spec.reload)
 
+    def restart_for_keys(self) -> None:
+        """Ends the process if it restarts on its own and reads keys, so that it gets the current ones."""
+        if self.spec.restarts_alone and self.spec.keys and self._process is not None:
+            _send(self._process, self.spec.stop)
+
     async def run_to_end(self) -> str | None:
         """Runs a command that is expected to end. Returns the error if it failed.
 
@@ -208,17 +214,20 @@ class Process:
 
     async def _spawn(self, output: int) -> asyncio.subprocess.Process:
         try:
-            return await asyncio.create_subprocess_exec(
-                *self.spec.argv,
-                *self.spec.stored_arguments(self._directory),
-                cwd=self._directory,
-                env=os.environ | {MARK: self.spec.name} | dict(self.spec.environment),
-                stdin=asyncio.subprocess.DEVNULL,
-                stdout=output,
-                stderr=asyncio.subprocess.STDOUT,
-                # Ctrl-C in the terminal then reaches only the node program, which stops its processes in order.
-                start_new_session=True,
-            )
+            with handed_over(self._directory, self.spec.keys) as keys:
+                return await asyncio.create_subprocess_exec(
+                    *self.spec.argv,
+                    *self.spec.stored_arguments(self._directory),
+                    *keys.arguments,
+                    cwd=self._directory,
+                    pass_fds=keys.descriptors,
+                    env=keys.environment(os.environ) | {MARK: self.spec.name} | dict(self.spec.environment),
+                    stdin=asyncio.subprocess.DEVNULL,
+                    stdout=output,
+                    stderr=asyncio.subprocess.STDOUT,
+                    # Ctrl-C in the terminal then reaches only the node program, which stops its processes in order.
+                    start_new_session=True,
+                )
         except OSError as error:
             raise EngineError(f"{self.spec.argv[0]}: cannot be run ({error.strerror or error})") from None
 

@@ -155,6 +155,11 @@ def sync_trees(roots: Iterable[Path]) -> None:
             pass
 
 
+def sync_directory(path: Path) -> None:
+    """Flushes the names in a directory to disk, so that a rename survives a power failure."""
+    _sync(path)
+
+
 def _sync(path: Path) -> None:
     descriptor = os.open(path, os.O_RDONLY)
     try:

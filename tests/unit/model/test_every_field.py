@@ -31,6 +31,7 @@ SETTINGS: list[tuple[dict[str, Any], tuple[str, ...]]] = [
     ({"runtime": "kubernetes"}, ("compose", "ports")),
     ({"identities": "exchanged"}, ("ports", "member", "admission")),
     ({"identities": "exchanged", "member": {}, "rpc.api_keys": True}, ("ports", "member")),
+    ({"keys.seal": "command:true"}, ("keys",)),
     ({"rpc.api_keys": True}, ("rpc.jwt",)),
     ({"rpc.api_keys": True, "rpc.jwt": JWT, "rpc.tls": {}, "rpc.ws.enabled": True, "rpc.public": True}, ("rpc",)),
     ({"rpc.ws.enabled": True}, ("rpc.ws",)),

@@ -175,7 +175,7 @@ def test_another_programs_database_is_refused(path):
 async def test_store_of_a_newer_version_is_refused(path, monkeypatch):
     async with open_store(path):
         pass
-    monkeypatch.setattr(store_module, "_FORMAT", 0)
+    monkeypatch.setattr(store_module, "ENCRYPTED_FORMAT", 0)
     with pytest.raises(NewerFormatError):
         Store(path)
 

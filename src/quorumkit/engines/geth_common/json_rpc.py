@@ -13,6 +13,7 @@ from quorumkit.engines.base import Binary, Engine
 from quorumkit.engines.geth_common.log_messages import exit_reason
 from quorumkit.engines.transaction_managers import TM_SOCKET
 from quorumkit.model.api_keys import API_KEYS_NAME
+from quorumkit.model.key_files import PRIVATE_STATE_KEY
 
 if TYPE_CHECKING:
     from quorumkit.engines.process_spec import ProcessSpec, TaskSpec
@@ -90,7 +91,7 @@ def json_rpc_server(
     program does, and answers HTTP and WebSocket with status 503 until geth runs. With `open_once`, it does so until
     that file below the node's directory exists too. `signer` is the socket of geth's signer, if it has one."""
     # Only needed to run nodes; every command imports this module.
-    from quorumkit.engines.process_spec import LivenessProbe, LogReadinessProbe, ProcessSpec
+    from quorumkit.engines.process_spec import KeyFile, LivenessProbe, LogReadinessProbe, ProcessSpec
 
     program = binary.helpers.get(RPC_SERVER)
     return ProcessSpec(
@@ -111,6 +112,7 @@ def json_rpc_server(
         ),
         ready=LogReadinessProbe(lambda line: line.startswith("INFO ready")),
         liveness=LivenessProbe(engine.ipc, "rpc_modules"),  # the JSON-RPC server answers this without geth
+        keys=(KeyFile(str(PRIVATE_STATE_KEY), flag="--private-state-key"),),
         restarts_alone=True,
         log_prefix="JSON-RPC: ",
         exit_reason=exit_reason,

@@ -1,0 +1,187 @@
+"""A node's seal: the data key that encrypts its key files, wrapped by a key service and optionally for an age key."""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import hashlib
+import os
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Annotated, Any, Literal
+
+from pydantic import AfterValidator, ValidationError
+
+from quorumkit.errors import CorruptFileError, KeyServiceError, NewerFormatError, UsageError
+from quorumkit.model.values import StrictModel
+from quorumkit.util.files import SECRET_MODE, read_json, sync_directory, to_json, write_atomic
+
+SEAL_NAME = "seal.json"
+_KEY_BYTES = 32
+_RESTORE = "restore it from a backup: without it no sealed key of the node can be read"
+
+
+def checked_service(address: str) -> str:
+    """Raises ValueError unless the text is the address of a key service."""
+    from quorumkit.util.key_services import key_service
+
+    key_service(address)
+    return address
+
+
+def checked_recipient(text: str) -> str:
+    """Raises ValueError unless the text is a public key of age."""
+    import pyrage
+
+    try:
+        pyrage.x25519.Recipient.from_str(text)
+    except pyrage.RecipientError:
+        raise ValueError("not a public key of age, which begins with age1") from None
+    return text
+
+
+class KeysSpec(StrictModel):
+    """Seals the keys of each node from its first start on. Only with bft. See docs/how-to/seal-keys.md."""
+
+    seal: Annotated[str, AfterValidator(checked_service)]
+    """The key service: `vault://HOST/transit/KEY`, `pkcs11:token=…;object=…` or `command:PROGRAM`."""
+    offline: Annotated[str, AfterValidator(checked_recipient)] | None = None
+    """The public half of an age key (`age1…`) that opens the node's keys too, if the service's key is lost."""
+
+
+class Seal(StrictModel):
+    """The content of `seal.json`."""
+
+    format: Literal[1] = 1
+    id: str
+    """A digest of the data key, which also marks the files that it encrypts."""
+    service: str
+    wrapped: str
+    offline: str | None = None
+    """The public age key for `wrapped_offline`."""
+    wrapped_offline: str | None = None
+
+
+_data_keys: dict[str, bytes] = {}
+"""The data keys that this process has unwrapped, by id. So a running node does not depend on its service."""
+_given: dict[str, str] = {}
+
+
+def give_credentials(credentials: Mapping[str, str]) -> None:
+    """Replaces values of this process's environment for the key services, without passing them to its children."""
+    _given.update(credentials)
+
+
+def own_credentials() -> dict[str, str]:
+    """Returns this process's credentials for the key services."""
+    from quorumkit.util.key_services import VARIABLES
+
+    return {name: os.environ[name] for name in VARIABLES if os.environ.get(name)} | _given
+
+
+def read_seal(directory: Path) -> Seal | None:
+    """Returns the seal of a node; None if it has none.
+
+    Raises:
+        CorruptFileError, NewerFormatError: the file cannot be used.
+    """
+    path = directory / SEAL_NAME
+    try:
+        value: Any = read_json(path, what="seal", hint=_RESTORE)
+        if isinstance(value, dict) and isinstance(value.get("format"), int) and value["format"] > 1:
+            raise NewerFormatError(f"{path}: written by a newer Quorumkit", hint="install that version")
+        return Seal.model_validate(value)
+    except FileNotFoundError:
+        return None
+    except ValidationError:
+        raise CorruptFileError(f"{path}: not a seal", hint=_RESTORE) from None
+
+
+def data_key(seal: Seal) -> bytes:
+    """Returns the data key. The first call of a process blocks while it asks the service.
+
+    Raises:
+        KeyServiceError: the service does not unwrap it.
+    """
+    if seal.id not in _data_keys:
+        _data_keys[seal.id] = _unwrapped(seal)
+    return _data_keys[seal.id]
+
+
+def open_offline(seal: Seal, identities: str) -> None:
+    """Unwraps the data key with the text of an age key file, in place of the service.
+
+    Raises:
+        UsageError: the seal has no offline key, or another one.
+    """
+    import pyrage
+
+    if seal.wrapped_offline is None:
+        raise UsageError("--identity: the keys were sealed without an offline key")
+    with contextlib.suppress(pyrage.IdentityError, pyrage.DecryptError, ValueError):
+        lines = [line.strip() for line in identities.splitlines() if line.strip().upper().startswith("AGE-SECRET-KEY-")]
+        key = pyrage.decrypt(base64.b64decode(seal.wrapped_offline), [*map(pyrage.x25519.Identity.from_str, lines)])
+        if _id_of(key) == seal.id:
+            _data_keys[seal.id] = key
+            return
+    raise UsageError(f"--identity: the file does not have the private half of {seal.offline}")
+
+
+def write_seal(directory: Path, wanted: KeysSpec) -> Seal:
+    """Creates a node's seal, or wraps its data key anew. An offline key stays unless `wanted` has another. Writes only
+    after the service has shown that it also unwraps.
+
+    Raises:
+        KeyServiceError: the old or the new service fails; nothing has changed.
+    """
+    from quorumkit.util.key_services import key_service
+
+    present = read_seal(directory)
+    offline = wanted.offline or (present.offline if present else None)
+    if present and (present.service, present.offline) == (wanted.seal, offline) and _still_opens(present):
+        return present
+    key = data_key(present) if present else os.urandom(_KEY_BYTES)
+    seal = Seal(
+        id=_id_of(key),
+        service=wanted.seal,
+        wrapped=key_service(wanted.seal).wrap(key, own_credentials()),
+        offline=offline,
+        wrapped_offline=_wrapped_offline(key, offline) if offline else None,
+    )
+    _data_keys[seal.id] = _unwrapped(seal)
+    write_atomic(directory / SEAL_NAME, to_json(seal.model_dump()), mode=SECRET_MODE)
+    sync_directory(directory)  # before any key depends on it
+    return seal
+
+
+def _still_opens(seal: Seal) -> bool:
+    """Whether the service unwraps the data key. It does not after its key was deleted and created again."""
+    try:
+        _data_keys[seal.id] = _unwrapped(seal)
+    except KeyServiceError:
+        if seal.id not in _data_keys:
+            raise
+        return False
+    return True
+
+
+def _unwrapped(seal: Seal) -> bytes:
+    from quorumkit.util.key_services import key_service
+
+    try:
+        key = key_service(seal.service).unwrap(seal.wrapped, own_credentials())
+    except ValueError:
+        raise CorruptFileError(f"{SEAL_NAME}: its service or its wrapped key is damaged", hint=_RESTORE) from None
+    if _id_of(key) != seal.id:
+        raise KeyServiceError(f"{seal.service} does not return the key that it has wrapped")
+    return key
+
+
+def _wrapped_offline(key: bytes, recipient: str) -> str:
+    import pyrage
+
+    return base64.b64encode(pyrage.encrypt(key, [pyrage.x25519.Recipient.from_str(recipient)])).decode()
+
+
+def _id_of(key: bytes) -> str:
+    return hashlib.sha256(b"quorumkit seal" + key).hexdigest()[:32]

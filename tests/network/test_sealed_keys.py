@@ -1,0 +1,89 @@
+"""Sealed nodes, with a real Vault and a real SoftHSM."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+
+import pytest
+
+from support import tutorial
+from support.key_services import files_with, needs_softhsm, needs_vault, running_vault, secrets_of, softhsm_token
+from support.networks import RunningNetwork, brought_up, eventually, quorumkit
+from support.paths import ROOT
+
+pytestmark = [pytest.mark.network, pytest.mark.usefixtures("bft")]
+
+PAGE = ROOT / "docs/how-to/seal-keys.md"
+
+
+def store_secret(network: RunningNetwork) -> tuple[str, bytes]:
+    """Deploys a private contract whose storage has random bytes. Returns its address, and these."""
+    secret, party = b"\x01" + os.urandom(31), network.status()["node1"]["tm_key"]
+    fields = {"from": network.ask(1, "eth_accounts")[0], "data": f"0x7f{secret.hex()}5f5560015ff3", "gas": hex(10**6)}
+    sent = network.ask(1, "eth_sendTransaction", fields | {"privateFor": [party]})
+    receipt = eventually(lambda: network.ask(1, "eth_getTransactionReceipt", sent), "the receipt", pause=0.2)
+    return receipt["contractAddress"], secret
+
+
+def assert_stored(network: RunningNetwork, *contracts: tuple[str, bytes]) -> None:
+    for address, secret in contracts:
+        assert network.ask(1, "eth_getStorageAt", address, "0x0", "latest") == f"0x{secret.hex()}"
+
+
+@needs_vault
+@pytest.mark.skipif(not shutil.which("age-keygen"), reason="no age-keygen on PATH")
+def test_runbook_with_vault(tmp_path, monkeypatch):
+    with running_vault(tmp_path) as vault, brought_up(tmp_path / "mynet", "-n", "2", "--private") as network:
+        monkeypatch.setenv("VAULT_TOKEN", vault.token)  # the running nodes have none
+        here = {"vault.example": f"127.0.0.1:{vault.port}"}
+        before = store_secret(network)
+        secrets = [*secrets_of(network.node(1)), *secrets_of(network.node(2))]
+        assert files_with(network.path, [before[1]]), "the search finds a value in the clear"
+
+        tutorial.follow("Seal a running network", "If the key service is away", tmp_path, here, PAGE)
+
+        after = store_secret(network)
+        stored = [form for _, secret in (before, after) for form in (secret, secret.hex().encode())]
+        assert files_with(network.path, [*secrets, *stored, vault.token.encode()]) == []
+
+        vault.post("transit/keys/quorumkit/config", {"deletion_allowed": True})
+        vault.post("transit/keys/quorumkit", method="DELETE")
+        network.on_node("node restart", "node1")
+        network.up()
+        assert_stored(network, before, after)
+
+        network.run("down")
+        assert "waiting for its key service" in quorumkit("up", network.path, "--timeout", "5").err
+        tutorial.follow("If the service has lost its key", "Go back", tmp_path, here, PAGE)
+        network.up()
+        assert_stored(network, before, after)
+
+        tutorial.follow("Go back", "If a disk was stolen", tmp_path, here, PAGE)
+        monkeypatch.delenv("VAULT_TOKEN")
+        network.run("down")
+        network.up()
+        assert_stored(network, before, after, store_secret(network))
+
+
+@needs_softhsm
+def test_member_is_sealed_from_its_first_start_and_restored_from_a_backup(tmp_path, monkeypatch):
+    for name, value in softhsm_token(tmp_path).items():
+        monkeypatch.setenv(name, value)
+    (path := tmp_path / "bank").mkdir()
+    spec = {"name": "ledger", "identities": "exchanged", "nodes": {"validators": 1}, "transaction_manager": {}}
+    spec |= {"member": {"name": "bank", "host": f"127.{1 + os.getpid() // 256 % 250}.{os.getpid() % 256}.49"}}
+    (path / "quorumkit.yaml").write_text(json.dumps(spec | {"keys": {"seal": "pkcs11:token=nodes;object=quorumkit"}}))
+    passphrase = ("--passphrase-file", tmp_path / "passphrase")
+    passphrase[1].write_text("a long passphrase for the test")
+    with brought_up(path) as network:
+        contract = store_secret(network)
+        assert files_with(path, [*secrets_of(network.node(1)), contract[1]]) == []
+        assert quorumkit("members", "invite", "insurer", "-d", path).out.strip()
+        network.run("backup", "--to", tmp_path / "bank.backup", *passphrase)
+    done = quorumkit("restore", tmp_path / "bank.backup", tmp_path / "restored", *passphrase)
+    assert done.code == 0, done.err
+    with brought_up(tmp_path / "restored") as restored:
+        assert_stored(restored, contract, store_secret(restored))
+        assert files_with(restored.path, [*secrets_of(restored.node(1)), contract[1]]) == []

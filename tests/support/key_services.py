@@ -1,0 +1,110 @@
+"""Key services for tests: a real Vault on loopback, a real SoftHSM token, and a small program."""
+
+from __future__ import annotations
+
+import base64
+import contextlib
+import json
+import os
+import secrets
+import shutil
+import subprocess
+import urllib.request
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from quorumkit.model.key_files import key_files, read_key
+from quorumkit.model.node_keys import load_account_keys
+from support.ports import free_ports
+from support.waiting import poll
+
+VAULT = os.environ.get("QUORUMKIT_VAULT") or shutil.which("vault")
+needs_vault = pytest.mark.skipif(not VAULT, reason="no vault on PATH or in QUORUMKIT_VAULT")
+
+SOFTHSM = next(map(str, Path("/usr/lib").glob("softhsm/libsofthsm2.so")), None)
+needs_softhsm = pytest.mark.skipif(not SOFTHSM, reason="SoftHSM2 is not installed")
+PIN = "123456"
+
+
+@dataclass
+class Vault:
+    port: int
+    token: str
+
+    def post(self, path: str, body: Any = None, method: str = "POST") -> Any:
+        url, headers = f"http://127.0.0.1:{self.port}/v1/{path}", {"X-Vault-Token": self.token}
+        request = urllib.request.Request(url, json.dumps(body or {}).encode(), headers, method=method)
+        with urllib.request.urlopen(request, timeout=30) as response:
+            return json.loads(response.read() or "null")
+
+
+@contextlib.contextmanager
+def running_vault(home: Path) -> Iterator[Vault]:
+    """Runs Vault in memory, with the transit engine and its key `quorumkit`."""
+    vault = Vault(free_ports(2)[0], secrets.token_hex(16))
+    options = [f"-dev-listen-address=127.0.0.1:{vault.port}", f"-dev-root-token-id={vault.token}"]
+    # A library in Vault would otherwise probe the metadata addresses of clouds.
+    environment = {"HOME": str(home), "PATH": os.defpath, "SNOWFLAKE_DISABLE_PLATFORM_DETECTION": "true"}
+    command = [str(VAULT), "server", "-dev", "-dev-no-store-token", *options]
+    with subprocess.Popen(command, env=environment, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as server:
+
+        def has_transit() -> bool:
+            with contextlib.suppress(OSError):
+                return vault.post("sys/mounts/transit", {"type": "transit"}) is None
+            return False
+
+        try:
+            poll(has_transit, "Vault", timeout=120, pause=0.2)
+            vault.post("transit/keys/quorumkit")
+            yield vault
+        finally:
+            server.kill()
+
+
+def softhsm_token(folder: Path) -> dict[str, str]:
+    """Creates the token `nodes` with the AES key `quorumkit`, and returns the environment that uses it."""
+    (folder / "tokens").mkdir()
+    (folder / "softhsm2.conf").write_text(f"directories.tokendir = {folder / 'tokens'}\nlog.level = ERROR\n")
+    (folder / "aes").write_bytes(os.urandom(32))
+    found = {"SOFTHSM2_CONF": str(folder / "softhsm2.conf")}
+    for words in (
+        ["--init-token", "--free", "--label", "nodes", "--so-pin", PIN],
+        ["--import", str(folder / "aes"), "--aes", "--token", "nodes", "--label", "quorumkit", "--id", "01"],
+    ):
+        subprocess.run(["softhsm2-util", *words, "--pin", PIN], env=os.environ | found, check=True, capture_output=True)
+    return found | {"QUORUMKIT_PKCS11_MODULE": str(SOFTHSM), "QUORUMKIT_PKCS11_PIN": PIN}
+
+
+def program_service(path: Path) -> str:
+    """Writes a program that wraps by ROT13, and fails while the file `PATH.away` exists. Returns its address."""
+    path.write_text('#!/bin/sh\n[ -e "$0.away" ] && { echo away >&2; exit 1; }\ntr A-Za-z N-ZA-Mn-za-m\n')
+    path.chmod(0o700)
+    return f"command:{path}"
+
+
+def secrets_of(node: Path) -> list[bytes]:
+    """Returns a node's private keys and password, each in the forms in which a file could have it."""
+    raw, texts = [*load_account_keys(node)], []
+    for kind, path in key_files(node):
+        content = read_key(path).strip()
+        if kind.name in ("validator", "peer"):
+            raw.append(base64.b64decode(json.loads(content)["priv_key"]["value"])[:30])
+        elif kind.name == "tm":
+            raw.append(base64.b64decode(json.loads(content)["data"]["bytes"]))
+        else:
+            texts.append(json.loads(content)["crypto"]["ciphertext"].encode() if kind.name == "account" else content)
+    return [*texts, *(form for key in raw for form in (key, key.hex().encode(), base64.b64encode(key[:30])))]
+
+
+def files_with(directory: Path, texts: list[bytes]) -> list[str]:
+    """Returns the files below a directory that contain any of the texts."""
+    found = []
+    for path in directory.rglob("*"):
+        with contextlib.suppress(FileNotFoundError):  # a running node has deleted it
+            if path.is_file() and (content := path.read_bytes()) and any(text in content for text in texts):
+                found.append(str(path.relative_to(directory)))
+    return found
