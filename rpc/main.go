@@ -37,7 +37,7 @@ const (
 
 // options are the command's flags.
 type options struct {
-	config, geth, signer, socket, modules, openOnce, alwaysFor, logIndex, callbackHosts string
+	config, geth, signer, socket, modules, openOnce, alwaysFor, logIndex, stateKey, callbackHosts string
 
 	freeGas, graphQL, allowUnprotected, autoApprove bool
 
@@ -79,6 +79,7 @@ func parseFlags(args []string) (o options) {
 	f.BoolVar(&o.allowUnprotected, "rpc.allow-unprotected-txs", false, "publish transactions without a chain ID")
 	f.StringVar(&o.privateState.Manager, "tm", "", "the socket of the node's transaction manager; enables private transactions")
 	f.StringVar(&o.privateState.Store, "private-state", "data/private", "the directory of the private contracts' state")
+	f.StringVar(&o.stateKey, "private-state-key", "data/private.secret", "a file that, if it exists, has the key for that directory")
 	f.StringVar(&o.alwaysFor, "always-for", "", "keys of the parties of every private contract, separated by commas")
 	f.StringVar(&o.callbackHosts, "callback-hosts", "", "hosts that eth_sendTransactionAsync may call, separated by commas")
 	f.BoolVar(&o.autoApprove, "auto-approve", false, "approve the parties that other parties add to this node's contracts")
@@ -165,6 +166,9 @@ func run(ctx context.Context, o options) error {
 	defer box.Start(ctx, isCaughtUp)()
 	box.Register(table)
 	if o.privateState.Manager != "" {
+		if o.privateState.Secret, err = os.ReadFile(o.stateKey); err != nil && !os.IsNotExist(err) {
+			return err
+		}
 		var stop func()
 		if api, stop, err = privateapi.Start(ctx, client, box, o.privateState); err != nil {
 			return err

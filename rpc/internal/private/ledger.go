@@ -29,8 +29,8 @@ type ledger struct {
 // maxDecodedBlocks is the number of blocks whose receipts stay in memory.
 const maxDecodedBlocks = 8
 
-func openLedger(path string) (*ledger, error) {
-	store, err := openStore(path)
+func openLedger(path string, secret []byte) (*ledger, error) {
+	store, err := openStore(path, secret)
 	if err != nil {
 		return nil, err
 	}

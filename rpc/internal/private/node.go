@@ -32,7 +32,7 @@ func Open(settings Settings) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	l, err := openLedger(settings.Store)
+	l, err := openLedger(settings.Store, settings.Secret)
 	if err != nil {
 		geth.Close()
 		return nil, err
@@ -50,6 +50,7 @@ func Open(settings Settings) (*Node, error) {
 	changes := &Changes{
 		ledger: l, chain: public, manager: manager, agreement: agreed, rerun: x.rerun, handing: handing,
 		warned: lru.NewCache[common.Address, []Warning](maxCachedWarnings), stagingPath: filepath.Join(settings.Store, "import"),
+		stagingSecret: settings.Secret,
 	}
 	sender := &Sender{
 		ledger: l, chain: public, manager: manager, agreement: agreed, changes: changes, always: settings.Always,

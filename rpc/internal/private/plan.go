@@ -30,9 +30,10 @@ type Changes struct {
 	handing chan struct{}                         // wakes handOver
 	warned  *lru.Cache[common.Address, []Warning] // by proposal
 
-	stagingPath string
-	stagingLock sync.Mutex
-	staged      *store // contracts to import; opened on first use
+	stagingPath   string
+	stagingSecret []byte
+	stagingLock   sync.Mutex
+	staged        *store // contracts to import; opened on first use
 }
 
 // ChangeRequest describes a change of parties for contracts that have the same parties.

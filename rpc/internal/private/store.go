@@ -13,6 +13,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/bloom"
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/rlp"
+
+	"quorumkit.invalid/rpc/internal/cryptfs"
 )
 
 // storeFormat is the version of the store's keys and values. Parties compare hashes of accounts and slots as they
@@ -84,15 +86,21 @@ func (h head) isBefore(b *block) bool {
 
 type store struct{ db *pebble.DB }
 
-func openStore(directory string) (*store, error) {
+// openStore opens a store. With a secret, its files are encrypted.
+func openStore(directory string, secret []byte) (*store, error) {
 	// Pebble creates files that all users can read, so the directory must be closed.
 	if err := errors.Join(os.MkdirAll(directory, 0o700), os.Chmod(directory, 0o700)); err != nil {
+		return nil, err
+	}
+	files, err := cryptfs.ForDirectory(directory, secret)
+	if err != nil {
 		return nil, err
 	}
 	cache := pebble.NewCache(8 << 20)
 	defer cache.Unref()
 	options := &pebble.Options{
 		Cache:        cache,
+		FS:           files,
 		MemTableSize: 2 << 20,
 		MaxOpenFiles: 64,
 		Logger:       quiet{},

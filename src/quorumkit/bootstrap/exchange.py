@@ -56,7 +56,8 @@ from quorumkit.util.tasks import run_until_first_exit, wait_for_event
 
 if TYPE_CHECKING:
     from quorumkit.node.control import Methods
-    from quorumkit.node.node import Node
+    from quorumkit.node.sealing import wait_for_seal
+from quorumkit.node.node import Node
 
 _LOOK_AGAIN = 0.1  # seconds
 
@@ -134,6 +135,7 @@ class Exchange:
 
     async def _run(self) -> None:
         local = self._local
+        await wait_for_seal(self._directory, self._settings.spec.keys, self._report_seal)
         identity = own_identity(
             self._directory,
             locked=local.store.lock_path.exists(),
@@ -152,6 +154,10 @@ class Exchange:
                 await self._updater.run(self.locked)
         finally:
             await self.client.close()
+
+    def _report_seal(self, text: str) -> None:
+        self._local.log("WARN", f"{self._local.name} is {text}")
+        self._local.set_waiting(text)
 
     @property
     def inviter(self) -> Inviter:

@@ -18,9 +18,10 @@ from quorumkit.bootstrap.membership import Membership
 from quorumkit.bootstrap.messages import LATEST_REVISION, JoinAnswer, JoinDetails, JoinRequest, is_signed_by, parse
 from quorumkit.bootstrap.settings import ExchangeSettings, Resolver, TlsFiles, new_backoff, settings_of, tls_of
 from quorumkit.bootstrap.store import MALFORMED, ExchangeStore, Joined, add_members, lock_in
-from quorumkit.errors import GenesisMismatchError, NodeError, UsageError
+from quorumkit.errors import GenesisMismatchError, KeyServiceError, NodeError, UsageError
 from quorumkit.model.node_keys import NODEKEY, load_identity
 from quorumkit.model.node_record import RECORD_NAME
+from quorumkit.node.sealing import seal_node
 from quorumkit.util.files import private_directory
 from quorumkit.util.text import read_stdin, read_text
 
@@ -86,7 +87,7 @@ def invited_settings(
             joined = asyncio.run(
                 redeem(invitation, directory, settings_for, tls=tls_of(options), hosts_file=options["hosts_file"])
             )
-        except UnreachableError as error:
+        except (UnreachableError, KeyServiceError) as error:
             if error.message != reported:
                 log(f"{(reported := error.message)}; trying again")
             time.sleep(back_off.next())
@@ -123,6 +124,7 @@ async def _attempt(
     joined = Joined(offer.name, offer.ordinal, offer.spec, offer.replaces)
     settings = settings_for(joined)
     spec = settings.spec
+    seal_node(directory, spec.keys)
     identity = own_identity(
         private_directory(directory),
         locked=False,

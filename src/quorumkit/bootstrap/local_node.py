@@ -33,6 +33,7 @@ from quorumkit.bootstrap.settings import LOG_REPEATED_INTERVAL, ExchangeSettings
 from quorumkit.bootstrap.store import ExchangeStore
 from quorumkit.engines.transaction_managers import tm_url
 from quorumkit.errors import CorruptFileError
+from quorumkit.model.key_files import read_key
 from quorumkit.model.network import node_name
 from quorumkit.model.node_keys import (
     NODEKEY,
@@ -337,7 +338,7 @@ def signed_document(
 
 
 def _nodekey(directory: Path) -> bytes:
-    return bytes.fromhex((directory / NODEKEY).read_text(encoding="ascii").strip())
+    return bytes.fromhex(read_key(directory / NODEKEY).decode("ascii").strip())
 
 
 # Unexpected errors in handling one peer: they are logged with their traceback, and the node program continues.

@@ -64,6 +64,7 @@ _COMMANDS = {
         "Show and change which accounts may send transactions and deploy contracts. Consensus enforces this.",
     ),
     "rules": ("rules:rules", "Show the fork and the gas limit, and change them by vote."),
+    "keys": ("keys:keys", "Show the private keys of your nodes, and seal them with a key service."),
     "api-key": ("api_keys:api_key", "Add, list and remove the API keys of JSON-RPC."),
     "private": ("private:private", "Show private contracts, and add, remove or replace their parties."),
     "fault": (

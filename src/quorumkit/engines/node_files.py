@@ -50,6 +50,7 @@ def record_of(network: Network, node: Node) -> NodeRecord:
         public=spec.is_public(node.ordinal),
         denied=node.ordinal in spec.nodes.denied,
         access=_access(spec, node),
+        keys=spec.keys,
         server=ServerRecord(path_prefixes=spec.rpc.path_prefixes, max_logs=spec.rpc.max_logs),
         engine=EngineRecord(
             kind=spec.engine.kind,

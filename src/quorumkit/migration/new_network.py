@@ -12,17 +12,15 @@ from typing import Any
 
 from quorumkit.errors import GenesisMismatchError
 from quorumkit.ethereum.hashing import TrieRoot, encode_account, keccak256_hex
-from quorumkit.ethereum.keystores import find_keystore
 from quorumkit.ethereum.rpc import expecting
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.genesis_state import accounts_in, rows_in
 from quorumkit.model.node_keys import (
-    KEYSTORE,
-    PASSWORD,
     TM_KEY,
     TM_PUBLIC_KEY,
     check_identity,
     generate_secrets,
+    load_keystore,
     write_secrets,
 )
 from quorumkit.model.spec import NetworkSpec
@@ -128,11 +126,11 @@ def copy_keys(old: OpenNetwork, directory: NetworkDirectory, spec: NetworkSpec) 
         source, target = old.directory.node(node.name), directory.node(node.name)
         if target.exists():
             continue
-        _, keystore = find_keystore(source / KEYSTORE, node.identity.account, source / PASSWORD, hint="restore it")
+        keystore, password = load_keystore(source, node.identity.account)
         secrets = replace(
             generate_secrets(further=spec.engine_profile.further_keys),
             keystore=keystore,
-            password=(source / PASSWORD).read_bytes().strip().decode(),
+            password=password.decode(),
             tm_key=load_key_pair(source / TM_PUBLIC_KEY, source / TM_KEY) if node.identity.tm_key else None,
         )
         with staged_directory(target) as stage:

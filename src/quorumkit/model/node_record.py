@@ -23,6 +23,7 @@ from quorumkit.model.engine import EngineProfile, engine_profile
 from quorumkit.model.network import Node, NodeEndpoints, Role
 from quorumkit.model.node_keys import PublicIdentity
 from quorumkit.model.rpc_access import AccessRecord, ServerRecord
+from quorumkit.model.seal import KeysSpec
 from quorumkit.model.values import StrictModel
 from quorumkit.util.addresses import Enode, HttpUrl
 from quorumkit.util.files import read_json, to_json, write_atomic
@@ -142,6 +143,7 @@ class NodeRecord(StrictModel):
     access: AccessRecord | None = None
     """Authentication and TLS of JSON-RPC. An earlier release refuses a record with it, and so opens no port."""
     server: ServerRecord = ServerRecord()
+    keys: KeysSpec | None = None
     engine: EngineRecord
     consensus: ConsensusRecord
     tm: TmRecord | None = None
@@ -154,7 +156,7 @@ class NodeRecord(StrictModel):
     def _omit_empty(self, rest: SerializerFunctionWrapHandler) -> dict[str, Any]:
         """Omits the optional fields that are not set, for the same reason as `PeerRecord`."""
         fields: dict[str, Any] = rest(self)
-        optional = ("public", "denied", "access", "server", "aliases")
+        optional = ("public", "denied", "access", "server", "keys", "aliases")
         return {name: value for name, value in fields.items() if value or name not in optional}
 
     @field_serializer("node", mode="wrap")

@@ -22,6 +22,7 @@ from quorumkit.model.engine import (
     kinds,
 )
 from quorumkit.model.membership_spec import MemberSpec
+from quorumkit.model.seal import KeysSpec
 from quorumkit.model.spec_sections import (
     FIRST_HOST,
     ComposeSpec,
@@ -90,6 +91,8 @@ class NetworkSpec(Part):
     off with geth, which supports them with consensus kind bft. See docs/how-to/private-transactions.md."""
     genesis: GenesisSpec = GenesisSpec()
     rpc: RpcSpec = RpcSpec()
+    keys: KeysSpec | None = None
+    """Seals the nodes' private keys with a key service, so that none is ever on a disk in the clear."""
     monitoring: bool = False
     """Prometheus with alerts, and Grafana with a dashboard. With runtime compose they are containers next to the nodes;
     with kubernetes they are resources that the Prometheus Operator and Grafana's sidecar pick up. See
@@ -168,6 +171,7 @@ class NetworkSpec(Part):
             engine_problem(self),
             rpc_problem(self.rpc, self.engine_profile),
             access_problem(self.rpc, self.engine_profile),
+            sealing_problem(self) if self.keys else None,
             gateway_problem(self),
             dashboard_problem(self),
         )
@@ -409,6 +413,13 @@ def engine_problem(spec: NetworkSpec) -> str | None:
             f"engine.image: {kind} is built from source, not taken from an image; use engine.binary for your own build"
         )
     return _state_problem(spec, profile) or _genesis_problem(spec, profile) or _alloc_problem(spec, profile)
+
+
+def sealing_problem(spec: NetworkSpec) -> str | None:
+    """The reason why the network's nodes cannot have sealed keys; None if they can."""
+    if spec.engine_profile.can_lock_accounts:
+        return None
+    return f"keys: only bft can seal them; with {spec.consensus.kind} the client reads the account's key from the disk"
 
 
 def _private_problem(spec: NetworkSpec, profile: EngineProfile) -> str | None:

@@ -31,7 +31,6 @@ from quorumkit.model.directory import (
 from quorumkit.model.drift import check_drift, differences
 from quorumkit.model.network import Network, NodeEndpoints, node_name, node_names, plan
 from quorumkit.model.node_keys import (
-    ExtraKeys,
     PublicIdentity,
     add_tm_key,
     check_identity,
@@ -40,6 +39,7 @@ from quorumkit.model.node_keys import (
     write_secrets,
 )
 from quorumkit.model.node_record import RECORD_NAME, read_record
+from quorumkit.model.seal import write_seal
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.operations.bootstrap import write_start_files
 from quorumkit.operations.chain_copies import copy_from_neighbours
@@ -271,9 +271,7 @@ def _make_nodes(
     """Creates keys for new nodes. The nodes' directories appear once all keys are on disk."""
     made: dict[int, PublicIdentity] = {}
     total = len(spec.nodes.ordinals)
-    make = partial(
-        _make_node, transaction_manager=spec.transaction_manager is not None, further=spec.engine_profile.further_keys
-    )
+    make = partial(_make_node, spec=spec)
     with ExitStack() as staging:
         stages = {n: staging.enter_context(staged_directory(directory.node(node_name(n)))) for n in ordinals}
         with ThreadPoolExecutor(os.cpu_count() or 1) as pool:
@@ -284,8 +282,11 @@ def _make_nodes(
     return made
 
 
-def _make_node(stage: Path, *, transaction_manager: bool, further: ExtraKeys | None) -> PublicIdentity:
-    secrets = generate_secrets(transaction_manager=transaction_manager, further=further)
+def _make_node(stage: Path, spec: NetworkSpec) -> PublicIdentity:
+    if spec.keys:
+        write_seal(stage, spec.keys)
+    further = spec.engine_profile.further_keys
+    secrets = generate_secrets(transaction_manager=spec.transaction_manager is not None, further=further)
     write_secrets(stage, secrets, staged=True)
     return secrets.identity
 

@@ -23,6 +23,7 @@ from typing import Any, NamedTuple
 
 from quorumkit.errors import CorruptFileError, NewerFormatError
 from quorumkit.tm.errors import PayloadNotFoundError, StoreError
+from quorumkit.tm.row_cipher import ENCRYPTED_FORMAT, RowCipher
 from quorumkit.tm.wire import HASH_BYTES, TRANSACTION_BYTES, EncryptedPayload, decode_payload, encode_payload
 from quorumkit.util.files import SECRET_MODE, private_directory
 
@@ -142,6 +143,8 @@ class Store:
             os.close(os.open(path, os.O_CREAT | os.O_RDWR, SECRET_MODE))
             self._writer = _connect(path)
             _prepare(self._writer, path)
+            self._cipher = RowCipher(path)
+            self._cipher.prepare(self._writer)
             self._reader = _connect(path)
         except (OSError, sqlite3.Error) as error:
             raise StoreError(f"{path}: the payload store cannot be opened: {error}") from error
@@ -160,7 +163,7 @@ class Store:
         StoreError."""
         await self._write(
             _PUT_WHOLE if is_whole else _PUT,
-            *((self.next_number(), each.hash, int(awaits_parties), encode_payload(each)) for each in payloads),
+            *((self.next_number(), each.hash, int(awaits_parties), self._row(each)) for each in payloads),
         )
 
     async def put_named(self, payload: EncryptedPayload, name: bytes, *, is_whole: bool = False) -> None:
@@ -171,14 +174,14 @@ class Store:
         """
         await self._write_all(
             ("INSERT OR IGNORE INTO party_list (hash, name) VALUES (?, ?)", [(payload.hash, name)]),
-            (_PUT_WHOLE if is_whole else _PUT, [(self.next_number(), payload.hash, 0, encode_payload(payload))]),
+            (_PUT_WHOLE if is_whole else _PUT, [(self.next_number(), payload.hash, 0, self._row(payload))]),
         )
 
     async def put_with_holder(self, payload: EncryptedPayload, party: bytes) -> None:
         """Like `put`, and records that another party has the payload. Raises StoreError."""
         await self._write_all(
             ("INSERT OR IGNORE INTO holder (hash, party) VALUES (?, ?)", [(payload.hash, party)]),
-            (_PUT_RENUMBERED, [(self.next_number(), payload.hash, 0, encode_payload(payload))]),
+            (_PUT_RENUMBERED, [(self.next_number(), payload.hash, 0, self._row(payload))]),
         )
 
     def holders(self, payload_hash: bytes) -> frozenset[bytes]:
@@ -191,7 +194,7 @@ class Store:
             "SELECT encoded FROM party_list JOIN payload USING (hash) WHERE name = ? ORDER BY id DESC LIMIT ?",
             (name, _PAGE),
         )
-        return [decode_payload(encoded) for (encoded,) in rows]
+        return [self._payload(encoded) for (encoded,) in rows]
 
     def party_lists_of(self, payload_hash: bytes) -> list[EncryptedPayload]:
         """Returns the lists of parties that refer to a payload, the latest first. Raises StoreError."""
@@ -200,13 +203,13 @@ class Store:
             "ORDER BY id DESC LIMIT ?",
             (payload_hash, payload_hash + b"\xff" * TRANSACTION_BYTES, _PAGE),
         )
-        return [decode_payload(encoded) for (encoded,) in rows]
+        return [self._payload(encoded) for (encoded,) in rows]
 
     async def complete(self, payload: EncryptedPayload) -> None:
         """Replaces a payload that awaited its parties with the version sent to them. Raises StoreError."""
         await self._write(
             "UPDATE payload SET id = ?, awaits_parties = 0, encoded = ? WHERE hash = ?",
-            (self.next_number(), encode_payload(payload), payload.hash),
+            (self.next_number(), self._row(payload), payload.hash),
         )
 
     def get(self, payload_hash: bytes) -> EncryptedPayload | None:
@@ -224,7 +227,7 @@ class Store:
         found = dict(rows)
         for each in hashes:
             encoded = found.get(each)
-            yield decode_payload(encoded) if encoded else self.get(each) if each in found else None
+            yield self._payload(encoded) if encoded else self.get(each) if each in found else None
 
     def require(self, payload_hash: bytes) -> EncryptedPayload:
         """Like `get`, but raises PayloadNotFoundError if there is no such payload. Raises StoreError."""
@@ -246,7 +249,7 @@ class Store:
         query = f"SELECT id, encoded FROM payload WHERE id > ? AND {_IS_SENT} ORDER BY id LIMIT ?"
         while rows := self._select(query, (after, _PAGE)):
             for number, encoded in rows:
-                yield number, decode_payload(encoded)
+                yield number, self._payload(encoded)
             after = rows[-1][0]
 
     def last_payload(self) -> int:
@@ -408,9 +411,15 @@ class Store:
         self._reader.close()
         self._writer.close()
 
+    def _row(self, payload: EncryptedPayload) -> bytes:
+        return self._cipher.to_row(encode_payload(payload))
+
+    def _payload(self, row: bytes) -> EncryptedPayload:
+        return decode_payload(self._cipher.from_row(row))
+
     def _get(self, payload_hash: bytes, condition: str) -> EncryptedPayload | None:
         rows = self._select(f"SELECT encoded FROM payload WHERE hash = ? AND {condition}", (payload_hash,))
-        return decode_payload(rows[0][0]) if rows else None
+        return self._payload(rows[0][0]) if rows else None
 
     def next_number(self) -> int:
         """Returns a number that is higher than all earlier numbers."""
@@ -480,6 +489,6 @@ def _prepare(connection: sqlite3.Connection, path: Path) -> None:
             f"{path}: another program's database, not a payload store of this transaction manager",
             hint="name a new file in tm.conf: storage; the other parties resend what this node is a party to",
         )
-    elif pragma("user_version") > _FORMAT:
+    elif pragma("user_version") > ENCRYPTED_FORMAT:
         raise NewerFormatError(f"{path}: written by a newer version of Quorumkit")
     connection.executescript(_ADDED)

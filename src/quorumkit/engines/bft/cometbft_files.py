@@ -20,6 +20,7 @@ from quorumkit.engines.bft.validator_contract import ADDRESS, CONSENSUS_POWER, V
 from quorumkit.engines.geth_common.engine import FORKS, MAX_HANDSHAKES, GethEngine, alloc_of, toml_lines, toml_tables
 from quorumkit.errors import CorruptFileError, QuorumkitError
 from quorumkit.model.engine import BuiltInContract
+from quorumkit.model.key_files import read_key, sealed_public_half
 from quorumkit.model.node_keys import NewKeys
 from quorumkit.model.rules import AMSTERDAM
 from quorumkit.util.addresses import Endpoint
@@ -150,14 +151,14 @@ def _private(seed: bytes, public: bytes) -> dict[str, str]:
 
 def _public_half(path: Path) -> str:
     """Returns the public key that belongs to the private key in a file."""
-    return bytes(_signing_key(path).verify_key).hex()
+    return sealed_public_half(path) or bytes(_signing_key(path).verify_key).hex()
 
 
 def _signing_key(path: Path) -> SigningKey:
     from nacl.signing import SigningKey
 
     try:
-        written: Mapping[str, Any] = json.loads(path.read_bytes())
+        written: Mapping[str, Any] = json.loads(read_key(path))
         whole = base64.b64decode(written["priv_key"]["value"], validate=True)
         key = SigningKey(whole[:32])
         if whole[32:] != bytes(key.verify_key):

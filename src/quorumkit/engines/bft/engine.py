@@ -21,10 +21,12 @@ from quorumkit.engines.bft.cometbft_files import (
     LAST_HEIGHT,
     LIGHT_PORT,
     NO_KEYS,
+    NODE_KEY,
     PORT,
     RPC_SOCKET,
     SIGNED,
     SIGNER_SOCKET,
+    VALIDATOR_KEY,
     signing_state,
 )
 from quorumkit.engines.bft.fork_time import fork_flags
@@ -43,6 +45,7 @@ from quorumkit.engines.geth_common.json_rpc import NO_PORTS, PRIVATE_STATE, RPC_
 from quorumkit.engines.geth_common.log_messages import exit_reason, is_hang_message
 from quorumkit.engines.process_spec import (
     HttpReadinessProbe,
+    KeyFile,
     LivenessProbe,
     LogReadinessProbe,
     PartSpec,
@@ -52,6 +55,7 @@ from quorumkit.engines.process_spec import (
     TaskSpec,
 )
 from quorumkit.model.engine import BuiltInContract, GenesisContent, NamedPort, PrivateTransactions
+from quorumkit.model.node_keys import NODEKEY
 from quorumkit.model.values import version_numbers
 
 if TYPE_CHECKING:
@@ -376,6 +380,7 @@ def node_processes(
             title="client",
             argv=(str(binary.path), *geth_flags),
             stored_arguments=lambda directory: [*fork_flags(directory), *buffer_flags(directory, record.engine.cache)],
+            keys=(KeyFile(str(NODEKEY), flag="--nodekey"),),
             after=(*(task.name for task in signer), "light", "caught-up"),
             ready=LogReadinessProbe(lambda line: "IPC endpoint opened" in line),
             liveness=LivenessProbe(GETH_IPC, "eth_blockNumber"),
@@ -393,6 +398,10 @@ def node_processes(
             name=COMETBFT,
             title="CometBFT",
             argv=(str(binary.helpers[COMETBFT].path), "start", "--home", "cometbft", _SLEEP_WITHOUT_BLOCK),
+            keys=(
+                KeyFile(str(NODE_KEY), variable="CMT_NODE_KEY_FILE"),
+                KeyFile(str(VALIDATOR_KEY), variable="CMT_PRIV_VALIDATOR_KEY_FILE"),
+            ),
             after=("bridge",),
             ready=HttpReadinessProbe(RPC_SOCKET, "/health"),
             liveness=LivenessProbe(RPC_SOCKET, "health", is_http=True),

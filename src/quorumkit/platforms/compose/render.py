@@ -60,6 +60,8 @@ def render_compose(
     if spec.monitoring or spec.gateway or spec.dashboard:
         # The other containers read the node programs' status too.
         shared["x-node"]["environment"] = {"QUORUMKIT_HEALTH": f"0.0.0.0:{HEALTH_PORT}"}
+    if spec.keys:
+        shared["x-node"]["environment"] = shared["x-node"].get("environment", {}) | _key_credentials(spec)
     names = [node.name for node in network.nodes]
     services |= _optional_services(spec, image, user, names)
     return _files(spec, {**shared, "services": services, "networks": networks}, names)
@@ -111,6 +113,7 @@ def render_exchanged_compose(
             "QUORUMKIT_RPC_BIND": f"0.0.0.0:{endpoints[0].rpc_bind.port}",
             # Other containers can query it too, so that one command reads the status of all nodes.
             "QUORUMKIT_HEALTH": f"0.0.0.0:{HEALTH_PORT}",
+            **_key_credentials(spec),
         },
         "secrets": ["join-secret", "spec"],
         "networks": ["quorum"],
@@ -154,6 +157,7 @@ def render_member_compose(
     files = ["--spec", "/run/secrets/spec", "--join-secret-file", "/run/secrets/join-secret"]
     service = {
         "network_mode": "host",
+        **({"environment": _key_credentials(spec)} if spec.keys else {}),
         "command": [*map(_quoted, ["/node", "--exchange", *files, "--health", f"127.0.0.1:{health or 0}", *ports])],
         "volumes": [f"./nodes/{name}:/node", *_state_mount(spec)],
         "secrets": ["join-secret", "spec"],
@@ -165,6 +169,11 @@ def render_member_compose(
 def project_name(spec: NetworkSpec) -> str:
     """Returns the name of the Compose project. Several members of one network may share a machine."""
     return f"{spec.name}-node{spec.member.ordinal}" if spec.member else spec.name
+
+
+def _key_credentials(spec: NetworkSpec) -> dict[str, None]:
+    """Returns variables without values, which Compose takes from the environment of the command that starts it."""
+    return dict.fromkeys(["VAULT_TOKEN", "VAULT_NAMESPACE", "QUORUMKIT_PKCS11_PIN"]) if spec.keys else {}
 
 
 def _own_image(images: Mapping[str, str] | None, name: str) -> dict[str, Any]:

@@ -20,7 +20,7 @@ CHART = (Path(__file__).parent.parent / "chart").resolve()
 
 _MONITORING = ("serviceMonitor", "prometheusRule", "dashboard")
 _NOT_PASSED_THROUGH: dict[str, Any] = {
-    **dict.fromkeys(["format", "name", "runtime", "identities", "chain_id", "nodes"], True),
+    **dict.fromkeys(["format", "name", "runtime", "identities", "chain_id", "nodes", "keys"], True),
     **dict.fromkeys(["monitoring", "gateway", "dashboard", "ports", "compose", "kubernetes"], True),
     "consensus": {
         "kind",
@@ -119,6 +119,7 @@ def chart_values(spec: NetworkSpec, *, image: str, network_id: str) -> dict[str,
             "jwt": _jwt(jwt) if jwt else {},
         },
         **({part: {"enabled": True} for part in _MONITORING} if spec.monitoring else {}),
+        **({"keys": spec.keys.model_dump(exclude_none=True)} if spec.keys else {}),
         **({"dashboardPod": {"enabled": True}} if spec.dashboard else {}),
         "persistence": {"size": kubernetes.storage, "storageClass": kubernetes.storage_class or ""},
         # The chart's hook would wait for minutes for a missing image. `up` changes no running pod, and `upgrade`
