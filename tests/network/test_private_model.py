@@ -277,7 +277,7 @@ class Run:
     def write_signed(self) -> str:
         """Writes with a user's key at the group's URL, after trying to run the user's earlier transactions there."""
         target, number = self._pick_runnable(), self._chance.randrange(1, 1000)
-        if not target.runs_for(target.parties):
+        if not target.runs_for(target.parties) or len(target.parties) == 1:  # a single party can lose its nonces
             return self.write()
         node = self._chance.choice(sorted(target.parties - target.undefined_on))
         chain_id = self._chain_ids()[target.address]
