@@ -94,9 +94,12 @@ func main() {
 	ctx, cancel := signal.NotifyContext(context.Background(), syscall.SIGTERM, syscall.SIGINT)
 	defer cancel()
 	var err error
-	if len(os.Args) > 1 && os.Args[1] == "fill" {
+	switch append(os.Args, "")[1] {
+	case "fill":
 		err = fill(ctx, os.Args[2:])
-	} else {
+	case "recover":
+		err = recoverChain(os.Args[2:])
+	default:
 		err = run(ctx, parseFlags(os.Args[1:]))
 	}
 	if err != nil {

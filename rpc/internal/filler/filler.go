@@ -1,7 +1,8 @@
-// Package filler lets a chain continue the block numbers of an older chain.
+// Package filler writes the blocks that no consensus decided. Each node adds them to its own database while geth does not
+// run, so no node ever executes them, and consensus begins after them.
 //
-// geth takes no genesis above block 0. So each node writes empty blocks up to the old chain's last number into its own
-// database, and consensus begins after them. They follow from the genesis alone, so no node ever sends or executes them.
+// Filler blocks let a chain continue the block numbers of an older chain, as geth takes no genesis above block 0. A recovery
+// block lets a chain continue without validators that are lost.
 package filler
 
 import (
@@ -58,18 +59,39 @@ func after(parent *types.Header, last uint64) *types.Header {
 // Fill writes the blocks 1 to last into the chain that `geth init` created in a directory. geth must not run. If it is
 // interrupted, the next call continues. It reports the number of the newest block after each batch.
 func Fill(ctx context.Context, chaindata string, last uint64, report func(uint64)) error {
-	if rawdb.PreexistingDatabase(chaindata) != rawdb.DBPebble {
-		return fmt.Errorf("%s is not a Pebble database of geth", chaindata)
-	}
-	store, err := pebble.New(chaindata, cacheMiB, openFiles, "", false)
+	db, err := open(chaindata)
 	if err != nil {
 		return err
 	}
+	return errors.Join(fill(ctx, db, last, report), db.Close())
+}
+
+func open(chaindata string) (ethdb.Database, error) {
+	if rawdb.PreexistingDatabase(chaindata) != rawdb.DBPebble || pebble.NeedsV1(chaindata) {
+		return nil, fmt.Errorf("%s is not in the format of geth's present Pebble database", chaindata)
+	}
+	store, err := pebble.New(chaindata, cacheMiB, openFiles, "", false)
+	if err != nil {
+		return nil, err
+	}
 	db, err := rawdb.Open(store, rawdb.OpenOptions{Ancient: filepath.Join(chaindata, "ancient")})
 	if err != nil {
-		return errors.Join(err, store.Close())
+		return nil, errors.Join(err, store.Close())
 	}
-	return errors.Join(fill(ctx, db, last, report), db.Close())
+	return db, nil
+}
+
+func emptyBlock(header *types.Header) *types.Block {
+	return types.NewBlockWithHeader(header).WithBody(types.Body{Withdrawals: []*types.Withdrawal{}})
+}
+
+// moveHead writes a batch, and with it makes a block the final head.
+func moveHead(db ethdb.Database, batch ethdb.Batch, hash common.Hash) error {
+	rawdb.WriteHeadHeaderHash(batch, hash)
+	rawdb.WriteHeadFastBlockHash(batch, hash)
+	rawdb.WriteHeadBlockHash(batch, hash)
+	rawdb.WriteFinalizedBlockHash(batch, hash)
+	return errors.Join(batch.Write(), db.SyncKeyValue())
 }
 
 // fill appends the blocks to geth's files for old blocks (the freezer), which is far faster than an import.
@@ -97,7 +119,7 @@ func fill(ctx context.Context, db ethdb.Database, last uint64, report func(uint6
 			if next > 0 {
 				header = after(header, last)
 			}
-			blocks = append(blocks, types.NewBlockWithHeader(header).WithBody(types.Body{Withdrawals: []*types.Withdrawal{}}))
+			blocks = append(blocks, emptyBlock(header))
 		}
 		if err := appendBlocks(db, blocks); err != nil {
 			return err
@@ -105,13 +127,9 @@ func fill(ctx context.Context, db ethdb.Database, last uint64, report func(uint6
 		report(next - 1)
 	}
 	// The head moves last, so that geth never has a head without the blocks before it.
-	batch, hash := db.NewBatch(), header.Hash()
+	batch := db.NewBatch()
 	rawdb.WriteTxIndexTail(batch, 0) // there are no transactions to index
-	rawdb.WriteHeadHeaderHash(batch, hash)
-	rawdb.WriteHeadFastBlockHash(batch, hash)
-	rawdb.WriteHeadBlockHash(batch, hash)
-	rawdb.WriteFinalizedBlockHash(batch, hash)
-	return errors.Join(batch.Write(), db.SyncKeyValue())
+	return moveHead(db, batch, header.Hash())
 }
 
 // appendBlocks stores the numbers by hash first, as a later run continues after the last block of the freezer.

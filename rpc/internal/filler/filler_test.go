@@ -5,6 +5,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core"
 	"github.com/ethereum/go-ethereum/core/rawdb"
 	"github.com/ethereum/go-ethereum/core/types"
@@ -16,13 +17,15 @@ import (
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 )
 
+var contract = common.Address{0x10}
+
 func newChain(t *testing.T) (ethdb.Database, *types.Block) {
 	db, err := rawdb.Open(memorydb.New(), rawdb.OpenOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { db.Close() })
-	genesis := &core.Genesis{Config: params.MergedTestChainConfig, GasLimit: 1e9}
+	genesis := &core.Genesis{Config: params.MergedTestChainConfig, GasLimit: 1e9, Alloc: types.GenesisAlloc{contract: {Code: []byte{0}}}}
 	return db, genesis.MustCommit(db, triedb.NewDatabase(db, nil))
 }
 

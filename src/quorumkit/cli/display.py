@@ -22,12 +22,15 @@ from quorumkit.model.node_status import (
     private_words,
     stuck_words,
 )
+from quorumkit.model.recovery import MISSED_RECOVERY
 from quorumkit.model.spec import NetworkSpec, dashboard_access, dashboard_endpoint, gateway_url
 from quorumkit.model.values import format_ether
 
 if TYPE_CHECKING:
     from quorumkit.operations.verify import Verification
     from quorumkit.operations.voting import Decision
+
+_LONG_WAIT = 600  # seconds
 
 
 def summary(spec: NetworkSpec, statuses: Sequence[NodeStatus] = ()) -> str:
@@ -210,10 +213,24 @@ def show_statuses(
     for status in statuses:
         for text in stuck_words(status):
             print_line(f"{status.name}: {text}")
-    for text, names in _overdue_blocks(statuses).items():
-        print_line(f"{', '.join(names)}: {text}")
+    _show_overdue_blocks(statuses)
     for decision in waiting:
         print_line(f"a decision waits for you: {decision.subject} (see `quorumkit votes`)")
+
+
+def _show_overdue_blocks(statuses: Sequence[NodeStatus]) -> None:
+    """Prints why nodes get no blocks, and the way out if validators stay away."""
+    missed = _by_text((each.name, each.figures.get(MISSED_RECOVERY)) for each in statuses)
+    for text, names in (_overdue_blocks(statuses) | missed).items():
+        print_line(f"{', '.join(names)}: {text}")
+    if any(_is_stuck(status) for status in statuses):
+        print_line("if the missing validators are lost for good, the others can continue: quorumkit recover --help")
+
+
+def _is_stuck(status: NodeStatus) -> bool:
+    """Whether consensus has waited for long, and no recovery of other nodes explains that."""
+    waited = status.figures.get("height_seconds") or 0
+    return bool(status.figures.get("waits_for")) and waited > _LONG_WAIT and not status.figures.get(MISSED_RECOVERY)
 
 
 def _overdue_blocks(statuses: Sequence[NodeStatus]) -> dict[str, list[str]]:

@@ -77,6 +77,7 @@ _COMMANDS = {
     ),
     "backup": ("backup:backup", "Back up a network to one encrypted file: keys, chain and settings."),
     "restore": ("backup:restore", "Restore a network from a backup to a new directory. Starts nothing."),
+    "recover": ("recover:recover", "Continue a chain that has lost too many validators for good."),
     "upgrade": (
         "network:upgrade",
         "Upgrade the nodes' client to another version or build, one node at a time.",

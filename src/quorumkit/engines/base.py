@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from quorumkit.ethereum.rpc import Client, Rpc
     from quorumkit.model.network import Network, Node
     from quorumkit.model.node_record import NodeRecord
+    from quorumkit.model.recovery import Recovery
     from quorumkit.model.rules import ForkSupport, RulesState
     from quorumkit.model.spec import NetworkSpec
     from quorumkit.util.reporting import Finding, Progress
@@ -108,6 +109,10 @@ class Engine(EngineProfile, Protocol):
         """Returns commands to run in order before the client's first start, and again whenever its chain is missing.
         The first command creates the chain's first block from the genesis file at the path `genesis`. All commands exit
         on their own."""
+        ...
+
+    def commands_before_start(self, binary: Binary, directory: Path) -> list[list[str]]:
+        """Returns commands that change the node's chain before each start of its client."""
         ...
 
     def fill_command(self, binary: Binary, blocks: int) -> list[str]:
@@ -247,6 +252,24 @@ class Driver(Protocol):
     def state(self, rpc: Rpc, record: NodeRecord, genesis: Path) -> StateReader:
         """Returns a reader for the balances, code and storage of all accounts. `genesis` is the file from which the
         chain was created."""
+        ...
+
+
+@runtime_checkable
+class ChainRecoverer(Protocol):
+    """A driver whose chain can continue without validators that are lost. All methods raise UsageError or NodeError if
+    the recovery does not fit the node's chain, or if a lost validator answers."""
+
+    async def plan_recovery(self, rpc: Rpc, directory: Path, record: NodeRecord, without: Sequence[str]) -> Recovery:
+        """Returns the plan to continue without these validators, given by node or by account."""
+        ...
+
+    async def sign_recovery(self, rpc: Rpc, directory: Path, record: NodeRecord, recovery: Recovery) -> dict[str, Any]:
+        """Returns the node's `signature`, and `may_lose_block` if the lost validators may have decided one more."""
+        ...
+
+    async def accept_recovery(self, rpc: Rpc | None, directory: Path, record: NodeRecord, recovery: Recovery) -> bool:
+        """Stores a signed plan for the node's next start. Returns False if the node has it already."""
         ...
 
 

@@ -229,10 +229,6 @@ class NetworkDirectory:
         """Directories of removed and replaced nodes, with their keys and chain."""
         return self.path / "removed"
 
-    def was_removed(self, name: str) -> bool:
-        """Whether the node was removed and no new node has its name."""
-        return (self.removed / name).exists() and not self.node(name).exists()
-
     def _planned(self, spec: NetworkSpec, nodes: Sequence[Node]) -> Network:
         genesis_validators = (
             read_genesis_validators(self.genesis_validators, spec.nodes) if spec.identities == "generated" else None

@@ -92,6 +92,12 @@ class Preparation:
         await asyncio.to_thread(self._engine.clear_unfinished, self._directory)
         if is_new:
             await self._create_chain(binary, genesis)
+        for command in () if self._is_stopped else self._engine.commands_before_start(binary, self._directory):
+            if (failure := await self._run_to_end(command)) and not self._is_stopped:
+                raise NodeError(
+                    f"the chain cannot be prepared: {failure}",
+                    hint=f"if other nodes have it, move {self._engine.chain} away",
+                )
         if self._is_stopped:
             return None
         processes = self._engine.processes(binary, self._record)

@@ -35,6 +35,7 @@ from quorumkit.node.log import Sinks, format_log_line, restart_on_error
 from quorumkit.node.memory import MemoryUsage, clients_limit
 from quorumkit.node.methods import state_methods, validators_by, voting_methods
 from quorumkit.node.node import Node
+from quorumkit.node.recovery import recovery_methods
 from quorumkit.node.rules import rules_methods
 from quorumkit.util.files import private_directory
 
@@ -210,6 +211,7 @@ class Program:
             **state_methods(node_of),
             **access_methods(node_of),
             **rules_methods(node_of),
+            **recovery_methods(node_of),
         }
         for extension in self._options.extensions:
             methods.update(extension.methods(node_of))

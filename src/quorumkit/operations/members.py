@@ -168,6 +168,22 @@ async def remove_node(
     return replace(result, parties=await update_parties(network, name, progress))
 
 
+async def drop_nodes(network: OpenNetwork, names: Sequence[str], progress: Progress) -> None:
+    """Takes nodes that have no seat out of a directory with generated keys, all at once, as some may have lost their
+    directories. Keeps the directories of the others, and changes no private contract."""
+    directory = network.directory
+    if present := [node.name for node in network.plan.nodes if node.name in names]:
+        await network.platform.stop(present, progress)
+    with locked(directory):
+        nodes = directory.read_spec().nodes
+        for ordinal in {int(name.removeprefix("node")) for name in names} & {*nodes.ordinals}:
+            nodes = without(nodes, ordinal)
+        write_nodes(directory, nodes)
+    for name in names:
+        _move_to_removed(directory, name)
+    await apply_nodes(directory, progress)
+
+
 async def _take_out(
     network: OpenNetwork, name: str, progress: Progress, *, force: bool, dry_run: bool, notify: Notify
 ) -> tuple[RemovedNode, set[str]]:

@@ -249,7 +249,7 @@ class ProcessPlatform:
         names = [*self._programs]
         async with await program.connect(wait_for_start=True) as control:
             running_nodes = {status["name"] for status in await control.call("node_status")}
-            if removed := sorted(name for name in running_nodes - {*names} if self._directory.was_removed(name)):
+            if removed := sorted(name for name in running_nodes - {*names} if not self._directory.node(name).exists()):
                 await control.call("node_drop", removed, timeout=CONTROL_TIMEOUT)
                 running_nodes -= {*removed}
                 await control.call("node_reload", sorted(running_nodes & {*names}))

@@ -21,7 +21,7 @@ from quorumkit.engines.base import (
     ValidatorSet,
     Vote,
 )
-from quorumkit.engines.bft import rules_contract
+from quorumkit.engines.bft import recovery_plans, rules_contract
 from quorumkit.engines.bft.bridge.engine_api import BEACON_ROOT, SLOT, Geth, Payload, beacon_root
 from quorumkit.engines.bft.bridge.permissions import read_roles
 from quorumkit.engines.bft.cometbft import CometRpc, PeerDialer, Progress
@@ -118,6 +118,10 @@ class BftDriver:
 
     async def resume_voting(self, directory: Path, record: NodeRecord, *, force: bool, dry_run: bool) -> int | None:
         return await resume_voting(directory, record, force=force, dry_run=dry_run)
+
+    plan_recovery = staticmethod(recovery_plans.plan)
+    sign_recovery = staticmethod(recovery_plans.sign)
+    accept_recovery = staticmethod(recovery_plans.accept)
 
     def state(self, rpc: Rpc, record: NodeRecord, genesis: Path) -> StateReader:
         return BftState(rpc, record, genesis)

@@ -199,9 +199,10 @@ class BftEngine(GethEngine):
         """Shares blocks and state, which are the same on every node. Leaves out what a node received for the height in
         progress: other validators' votes there are not final, and would conflict with their votes after a restore."""
         from quorumkit.engines.bft.cometbft_files import COMMITTED_FILE
+        from quorumkit.engines.bft.recovered_chain import RECOVERED_HOME
 
         shared = [*_CLIENT_CHAIN, *(_STORE / name for name in _DECIDED)]
-        excluded = (*EXCLUDED, IDLE, _LOG_INDEX, Path("data/geth/blobpool"), _STORE)
+        excluded = (*EXCLUDED, RECOVERED_HOME, IDLE, _LOG_INDEX, Path("data/geth/blobpool"), _STORE)
         return BackupRules(shared=tuple(shared), height_files=(COMMITTED_FILE,), excluded=excluded)
 
     def chain_height(self, directory: Path) -> int:
@@ -235,6 +236,13 @@ class BftEngine(GethEngine):
 
     def fill_command(self, binary: Binary, blocks: int) -> list[str]:
         return [str(binary.helpers[RPC_SERVER].path), "fill", str(self.chain), str(blocks)]
+
+    def commands_before_start(self, binary: Binary, directory: Path) -> list[list[str]]:
+        """Returns the command that adds the blocks of the node's recoveries, if it has any."""
+        from quorumkit.engines.bft.recovered_chain import recover_arguments
+
+        arguments = recover_arguments(directory)
+        return [[str(binary.helpers[RPC_SERVER].path), "recover", str(self.chain), *arguments]] if arguments else []
 
     def processes(self, binary: Binary, record: NodeRecord) -> list[PartSpec]:
         from quorumkit.engines.bft import rules_contract  # only nodes need it
@@ -402,6 +410,7 @@ def node_processes(
                 KeyFile(str(NODE_KEY), variable="CMT_NODE_KEY_FILE"),
                 KeyFile(str(VALIDATOR_KEY), variable="CMT_PRIV_VALIDATOR_KEY_FILE"),
             ),
+            stored_arguments=_home_flags,
             after=("bridge",),
             ready=HttpReadinessProbe(RPC_SOCKET, "/health"),
             liveness=LivenessProbe(RPC_SOCKET, "health", is_http=True),
@@ -423,6 +432,12 @@ def _task(module: str) -> Callable[[TaskContext], Coroutine[Any, Any, None]]:
         await import_module(module, __package__).serve(context)
 
     return run
+
+
+def _home_flags(directory: Path) -> list[str]:
+    from quorumkit.engines.bft.recovered_chain import home_flags  # only nodes need it
+
+    return home_flags(directory)
 
 
 def _exit_reason(line: str) -> str | None:

@@ -3,6 +3,7 @@
 The decision is one parameter of the rules contract. Each node reads it from its own chain, so it also reaches nodes
 that were away or join later. What follows needs no operator: validators vote the member out as validator and as admin,
 and admins revoke its other roles. The node then publishes the member as `EXPELLED`, and the exchange refuses it.
+The same happens to the validators that a recovery has removed.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from quorumkit.engines.base import ClientEvents
 from quorumkit.engines.bft import rules_contract, validator_contract
 from quorumkit.engines.bft.cometbft import CometRpc
 from quorumkit.engines.bft.cometbft_files import peer_names_of
+from quorumkit.engines.bft.recovered_chain import lost_members
 from quorumkit.engines.bft.rules_client import chain_rules, change_rules, read_parameters
 from quorumkit.errors import QuorumkitError, RpcError
 from quorumkit.ethereum.rpc import Rpc, expecting
@@ -42,6 +44,7 @@ class Expulsions:
         self._directory, self._report, self._comet = directory, report, comet
         self._own = record.identity.account.lower()
         self._rules = rules_contract.address(record.chain_id)
+        self._lost = lost_members(directory)
         self._refused: set[int] = set()
         self._ever_peers: dict[str, str] = {}
         """Names of all nodes that were peers since CometBFT started, by id."""
@@ -65,6 +68,7 @@ class Expulsions:
         once, and tried again."""
         with expecting("the rules contract"):
             expelled = expelled_in(read_parameters(await _call(rpc, self._rules, rules_contract.call("parameters"))))
+            expelled |= self._lost
             if not expelled:
                 return
             head = int(await rpc.call("eth_blockNumber"), 16)

@@ -10,7 +10,6 @@ and cannot know whether a second copy of itself runs. So it votes again only on 
 from __future__ import annotations
 
 import asyncio
-import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -19,7 +18,6 @@ from typing import TYPE_CHECKING
 from quorumkit.engines.bft.bridge.engine_api import Geth
 from quorumkit.engines.bft.cometbft import VALIDATORS_PER_PAGE, CometRpc, VotingPause, listed, validator_name
 from quorumkit.engines.bft.cometbft_files import (
-    GENESIS,
     GETH_IPC,
     LAST_HEIGHT,
     RPC_SOCKET,
@@ -32,6 +30,7 @@ from quorumkit.engines.bft.cometbft_files import (
     validator_keys_by_url,
 )
 from quorumkit.engines.bft.light_client import Ask, Height, ask_by_http, heights_of
+from quorumkit.engines.bft.recovered_chain import consensus_genesis_of
 from quorumkit.errors import NodeError, RpcError
 from quorumkit.ethereum.rpc import expecting
 from quorumkit.util.files import SECRET_MODE, write_atomic
@@ -101,7 +100,7 @@ async def survey(directory: Path, record: NodeRecord, ask: Ask = ask_by_http) ->
     """
     comet = CometRpc(directory / RPC_SOCKET)
     addresses = {url: validator_address(key) for url, key in validator_keys_by_url(record).items()}
-    chain_id = json.loads((directory / GENESIS).read_bytes())["chain_id"]
+    chain_id = consensus_genesis_of(directory)["chain_id"]
     heights = {addresses[url]: each for url, each in (await heights_of(chain_id, [*addresses], ask)).items()}
     answer = await comet.call("validators", per_page=VALIDATORS_PER_PAGE)
     with expecting("CometBFT: validators"):

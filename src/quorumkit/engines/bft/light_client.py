@@ -11,7 +11,6 @@ import base64
 import calendar
 import contextlib
 import hashlib
-import json
 import random
 import re
 import time
@@ -21,8 +20,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from quorumkit.engines.bft.cometbft import VALIDATORS_PER_PAGE, CometSession
-from quorumkit.engines.bft.cometbft_files import GENESIS, Powers, address_of, light_urls, named_members
+from quorumkit.engines.bft.cometbft_files import Powers, address_of, light_urls, named_members
 from quorumkit.engines.bft.fork_time import NEVER
+from quorumkit.engines.bft.recovered_chain import consensus_genesis_of
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import result_of
 from quorumkit.model.rules import AMSTERDAM, EMPTY_BLOCK_PERIOD
@@ -103,7 +103,7 @@ def newer_blocks(
 ) -> Callable[[], Coroutine[Any, Any, str | None]]:
     """Returns a function that returns the hash of geth's next new block at each call, or None if there is no new block
     now. For a node that fetches the state while the chain continues."""
-    genesis = json.loads((directory / GENESIS).read_bytes())
+    genesis = consensus_genesis_of(directory)
     blocks = NewBlocks(genesis, light_urls(record), ask or ask_by_http, named=named_members(record))
 
     async def newer() -> str | None:
@@ -147,7 +147,7 @@ class NewBlocks:
 
 async def peer_heights(directory: Path, record: NodeRecord) -> dict[str, Height]:
     """Returns `heights_of` for the peers of the node in that directory."""
-    chain_id = json.loads((directory / GENESIS).read_bytes())["chain_id"]
+    chain_id = consensus_genesis_of(directory)["chain_id"]
     return await heights_of(chain_id, light_urls(record), ask_by_http)
 
 

@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING
 
 from quorumkit.engines.bft.cometbft_files import (
     COMMITTED_FILE,
-    GENESIS,
     LAST_HEIGHT,
     SIGNED,
     CommittedFile,
@@ -27,6 +26,7 @@ from quorumkit.engines.bft.cometbft_files import (
     validator_keys_by_url,
 )
 from quorumkit.engines.bft.light_client import Ask, LightBlock, ask_by_http, latest_blocks
+from quorumkit.engines.bft.recovered_chain import consensus_genesis_of
 from quorumkit.errors import NodeError, RestartNeededError
 from quorumkit.util.files import PRIVATE_DIRECTORY_MODE, SECRET_MODE, write_atomic
 from quorumkit.util.reporting import LogFunction
@@ -113,7 +113,7 @@ async def restart_when_height_is_known(
 
 async def _learn_height(directory: Path, record: NodeRecord, log: LogFunction, ask: Ask) -> None:
     """Asks the other nodes until enough have answered, and writes the record."""
-    genesis = json.loads((directory / GENESIS).read_bytes())
+    genesis = consensus_genesis_of(directory)
     keys = {url: bytes.fromhex(key) for url, key in validator_keys_by_url(record).items()}
     while True:
         shown = await latest_blocks(genesis, [*keys], ask, named=named_members(record))

@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
 import os
 import random
 import statistics
@@ -39,7 +38,6 @@ from quorumkit.engines.bft.cometbft import CometRpc
 from quorumkit.engines.bft.cometbft_files import (
     COMMITTED_FILE,
     CONFIG,
-    GENESIS,
     LIGHT_PORT,
     RPC_SOCKET,
     CommittedFile,
@@ -63,6 +61,8 @@ from quorumkit.engines.bft.light_client import (
     latest_blocks,
 )
 from quorumkit.engines.bft.light_server import LightServer
+from quorumkit.engines.bft.recovered_chain import consensus_genesis_of, recovery_to_fetch, start_height
+from quorumkit.engines.bft.recovery_plans import look_for_recoveries, shown_recoveries, watch_for_recoveries
 from quorumkit.engines.bft.signing_height import (
     ASK_INTERVAL,
     find_last_signed_height,
@@ -213,13 +213,13 @@ async def find_state_sync(
 
 async def state_sync_of(directory: Path, record: NodeRecord, ask: Ask, *, height: int) -> dict[str, Any] | None:
     """Returns the result of `find_state_sync` for the node in that directory."""
-    genesis = json.loads((directory / GENESIS).read_bytes())
+    genesis = consensus_genesis_of(directory)
     return await find_state_sync(
         genesis,
         light_urls(record),
         ask,
         named=named_members(record),
-        height=height,
+        height=height or start_height(directory),
         only_if_needed=(directory / NO_STATE_SYNC).exists(),
         is_needed=needs_state(directory, height),
     )
@@ -267,7 +267,7 @@ async def prepare(directory: Path, record: NodeRecord, log: LogFunction, ask: As
     elif height == 0 and (directory / NO_STATE_SYNC).exists():
         log("WARN", "state sync found no snapshot: fetching all blocks one by one")
     trusted_at = settings["trust_height"] if settings else 0
-    has_blocks = copy.height if (copy := read_committed(directory / COPIED_AT)) else height
+    has_blocks = copy.height if (copy := read_committed(directory / COPIED_AT)) else height or start_height(directory)
     snap = trusted_at > 0 and has_blocks == 0 and not executes_all(record, trusted_at)
     _set_write_buffer(directory, record, 0 if snap else trusted_at - has_blocks)
     if snap and record.engine.state == "history":
@@ -340,14 +340,34 @@ def mark_offline(directory: Path) -> None:
     os.utime(directory / COMMITTED_FILE, (0, 0))
 
 
-def forget_blocks(directory: Path) -> None:
+def forget_blocks(directory: Path, stores: Sequence[str] = _STORES) -> None:
     """Deletes CometBFT's databases, so that it starts with no blocks.
 
     Raises:
         OSError: a database cannot be deleted.
     """
-    for name in _STORES:
+    for name in stores:
         remove_tree((directory / COMMITTED_FILE).parent / name)
+
+
+async def leave_old_consensus(directory: Path, record: NodeRecord) -> None:
+    """Deletes CometBFT's databases if they are from before a recovery that geth has. Keeps a node that was restored
+    from a backup from continuing a chain that the others have left by a recovery.
+
+    Raises:
+        NodeError: the restored node lacks a recovery.
+        RestartNeededError: see `look_for_recoveries`.
+    """
+    start, last = start_height(directory), read_committed(directory / COMMITTED_FILE)
+    if last is not None and last.height < start:
+        await asyncio.to_thread(forget_blocks, directory)
+    elif start and last is not None and last.height == start and (last_signed(directory) or 0) <= start + 1:
+        # CometBFT cannot start if it was killed while it stored the first block of a chain that begins above height 1
+        # (consensus/replay.go). Its log stays, which has the node's own votes.
+        await asyncio.to_thread(forget_blocks, directory, _STORES[1:])
+    is_restored = skips_up_to(directory) > 0
+    if is_restored and (advice := await look_for_recoveries(directory, record)):
+        raise NodeError(f"the node was restored from a backup, and {advice}")
 
 
 async def serve(context: TaskContext) -> None:
@@ -360,20 +380,27 @@ async def serve(context: TaskContext) -> None:
     """
 
     record = context.record()
-    may_vote = await find_last_signed_height(context.directory, record, context.log)
-    await find_blocks(context.directory, record, context.log)
-    await prepare(context.directory, record, context.log)
+    await leave_old_consensus(context.directory, record)
+    may_vote = True
+    if recovery_to_fetch(context.directory) is None:  # otherwise only geth starts, and the node restarts afterwards
+        may_vote = await find_last_signed_height(context.directory, record, context.log)
+        await find_blocks(context.directory, record, context.log)
+        await prepare(context.directory, record, context.log)
     bind = Endpoint(record.endpoints.p2p_bind.host, record.endpoints.ports[LIGHT_PORT])
     server = LightServer(
         context.directory / RPC_SOCKET,
         skips_up_to=partial(skips_up_to, context.directory),
+        recoveries=partial(shown_recoveries, context.directory),
         forks=lambda: {AMSTERDAM: read_fork_time(context.directory)} if has_amsterdam(record.engine.version) else {},
     )
     restarts = [] if may_vote else [restart_when_height_is_known(context.directory, record, context.log)]
     if (context.directory / CATCHING_UP).exists():
         restarts.append(restart_without_buffer(context.directory))
     await run_until_first_exit(
-        server.serve(bind, ready=context.ready), restart_when_behind(context.directory, context.record), *restarts
+        server.serve(bind, ready=context.ready),
+        watch_for_recoveries(context, partial(height_of, context.directory)),
+        restart_when_behind(context.directory, context.record),
+        *restarts,
     )
 
 
@@ -496,6 +523,6 @@ async def _count_nodes_with(height: int, directory: Path, record: NodeRecord, as
     That may be the block before this node's last one: at least a third of the validators keep that last block until it
     is decided there too.
     """
-    genesis = json.loads((directory / GENESIS).read_bytes())
+    genesis = consensus_genesis_of(directory)
     shown = await latest_blocks(genesis, light_urls(record), ask, named=named_members(record))
     return sum(block.height >= height - 1 for block in shown.values())

@@ -256,6 +256,19 @@ def genesis_account(first: Sequence[Validator]) -> dict[str, Any]:
     }
 
 
+def storage_without(survivors: Sequence[Validator], lost: Sequence[Validator], recovery: int) -> dict[str, str]:
+    """Returns the storage words that leave the contract with the survivors alone, by slot. All earlier votes become
+    void, as the count of changes jumps with the number of the recovery."""
+    variables, entry = artifact()["storage"], artifact()["members"]["struct Validators.Entry"]
+    words = dict.fromkeys(_storage([*survivors, *lost]), 0) | _storage(survivors)
+    changes = recovery << 32
+    words[variables["changes"]["slot"]] = changes  # `changedIn`, in the same word, is 0
+    for validator in (*survivors, *lost):
+        slot = _slot_of(int(validator.account, 16), variables["entries"]["slot"]) + entry["changed"]["slot"]
+        words[slot] |= changes << (8 * entry["changed"]["offset"])
+    return {_hex(slot): _hex(word) for slot, word in sorted(words.items())}
+
+
 def _storage(first: Sequence[Validator]) -> dict[int, int]:
     """Returns the storage words that are not 0, by slot."""
     _check(first)

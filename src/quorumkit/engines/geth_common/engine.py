@@ -185,6 +185,9 @@ class GethEngine:
             if not re.fullmatch(_WHOLE_JWT_SECRET, path.read_bytes()):
                 path.unlink()
 
+    def commands_before_start(self, binary: Binary, directory: Path) -> list[list[str]]:
+        return []
+
     def fill_command(self, binary: Binary, blocks: int) -> list[str]:
         raise EngineError("genesis.first_block: only bft can continue the block numbers of another chain")
 

@@ -554,3 +554,17 @@ def test_documentation_matches_the_contract() -> None:
     for entry in artifact()["abi"]:
         assert f"`{entry['name']}(" in page
     assert set(re.findall(r"0x[0-9a-fA-F]{40}\b", page)) == {ADDRESS}
+
+
+def test_survivors_of_a_recovery_vote_alone() -> None:
+    validators = [Validator(account(index), key(index)) for index in range(4)]
+    contract = genesis_account(validators)
+    contract["storage"] |= validator_contract.storage_without(validators[1::2], validators[::2], 1)
+    network = Network(4)
+    network.evm = Evm({ADDRESS: contract})
+
+    assert network.validators() == {account(1): key(1), account(3): key(3)}
+    assert not network.vote(0, 9, key(9)).ok
+    assert network.change([1, 3], 9, key(0)) == [(key(0), POWER)]  # a lost validator's key is free again
+    assert network.change([1, 9], 3, bytes(32)) == [(key(3), 0)]
+    assert network.validators() == {account(1): key(1), account(9): key(0)}

@@ -204,17 +204,18 @@ class Application:
     async def info(self, _: RequestInfo) -> ResponseInfo:
         """Returns geth's current block. CometBFT replays all later blocks."""
         head = self._execution.head
+        has_blocks = head.height > self._rules.start_height
         return ResponseInfo(
             data="quorumkit",
             app_version=APP_VERSION,
-            last_block_height=head.height,
-            last_block_app_hash=_hash_bytes(head.hash) if head.height else b"",
+            last_block_height=head.height if has_blocks else 0,
+            last_block_app_hash=_hash_bytes(head.hash) if has_blocks else b"",
         )
 
     async def init_chain(self, request: RequestInitChain) -> ResponseInitChain:
         """Handles the first start. The validators are those in CometBFT's genesis."""
         head = self._execution.head
-        if head.height:  # filler blocks have none
+        if head.height > self._rules.start_height:
             raise ExecutionError(
                 f"CometBFT starts its chain {request.chain_id}, but geth already has {head.number} blocks",
                 hint="one of the two databases belongs to another network, or only one of them was deleted",
@@ -610,6 +611,8 @@ class Rules:
     """If False, a height without transactions creates no block in geth."""
     free_gas: bool = False
     """If True, no block may use so much gas that the next block would have a base fee."""
+    start_height: int = 0
+    """Consensus begins after geth's last block of this height: the genesis, a filler block or a recovery block."""
 
 
 @dataclass

@@ -70,12 +70,14 @@ class Execution:
         period: float = 1.0,
         permissions: Permissions | None = None,
         forks: ForkSchedule | None = None,
+        start_height: int = 0,
     ) -> None:
         """Creates the interface. `remembered` is a file in CometBFT's data directory (see `cometbft_files.py`).
         `period` is the time between blocks in seconds."""
         self._size = BlockSize(period)
         self._permissions = permissions
         self._forks = forks
+        self._start_height = start_height
         self.last_block_was_full = False
         """Whether the last committed block had no room for further transactions."""
         self._own_block: asyncio.Task[None] | None = None
@@ -138,7 +140,7 @@ class Execution:
         (see `application.py`)."""
         number = self.head.number - PROVABLE_AFTER
         block = await self._query(lambda geth: geth.at(number)) if number > 0 else None
-        return block if block and block.height else None  # nobody signed a filler block
+        return block if block and block.height > self._start_height else None  # nobody signed earlier blocks
 
     async def lacks_state(self) -> bool:
         """Returns whether geth was interrupted while it fetched a state. It executes no blocks before it has one."""
@@ -327,7 +329,11 @@ class Execution:
         self._last_retain_check = head.height
         oldest = head.number - kept_blocks(requested)
         block = await self._query(lambda geth: geth.at(oldest)) if oldest > 0 else None
-        height = retain_height(oldest_kept=block.height, height=head.height) if block else 0
+        height = (
+            retain_height(oldest_kept=block.height, height=head.height)
+            if block and block.height > self._start_height
+            else 0
+        )
         if height:
             # Write the file before CometBFT deletes blocks. If geth is further behind at the next start, the file shows
             # that CometBFT cannot help.
@@ -451,13 +457,15 @@ class Execution:
         try:
             if self._forks:
                 await self._forks.start(geth)
-            head = await first_head(geth, remembered.last, nothing_yet=remembered.is_first, log=self._log)
+            head = await first_head(
+                geth, remembered.last, nothing_yet=remembered.is_first, log=self._log, start_height=self._start_height
+            )
         except RpcError as error:
             raise _permanent_error(error) from None
         if remembered.is_first:
             # CometBFT is about to create its database. Only now is it known that there was none.
-            remembered.commit(0, head.hash, base=1)
-        if remembered.last is not None and remembered.last.height == 0:
+            remembered.commit(self._start_height, head.hash, base=self._start_height + 1)
+        if remembered.last is not None and remembered.last.height == self._start_height:
             self._orphaned_head = await geth.head()
         return head
 

@@ -32,6 +32,7 @@ from quorumkit.util.reporting import LogFunction
 
 if TYPE_CHECKING:
     from quorumkit.engines.process_spec import TaskContext
+    from quorumkit.model.recovery import Recovery
 
 
 _MAX_REPLAY = 500  # blocks; CometBFT replays up to this many one by one, and peers provide more
@@ -105,7 +106,9 @@ async def move_to_highest(geth: Geth, head: Head, *, highest: int | None = None)
     return head
 
 
-async def first_head(geth: Geth, last: Committed | None, *, nothing_yet: bool, log: LogFunction) -> Head:
+async def first_head(
+    geth: Geth, last: Committed | None, *, nothing_yet: bool, log: LogFunction, start_height: int = 0
+) -> Head:
     """Returns the block from which consensus continues: the last committed one, or the nearest that geth has. CometBFT
     replays the missing blocks.
 
@@ -116,8 +119,8 @@ async def first_head(geth: Geth, last: Committed | None, *, nothing_yet: bool, l
     """
     head = await activate_head(geth)
     if nothing_yet:
-        first = await block_at(geth, 0)  # the genesis, or the last filler block
-        if head.height:
+        first = await block_at(geth, start_height)
+        if head.height > start_height:
             log(
                 "WARN",
                 f"geth has {head.number} blocks, but CometBFT's database is empty: consensus starts at the first block",
@@ -228,6 +231,26 @@ async def fetch(geth: Geth, block_hash: str, *, timeout: float) -> bool:
             return False
         await asyncio.sleep(_PEER_RETRY)
     return True
+
+
+async def fetch_before_recovery(ipc: Path, recovery: Recovery) -> None:
+    """Makes geth fetch the blocks before a recovery from its peers. It cannot execute the recovery block itself.
+
+    Raises:
+        NewStartError: geth has them, so that the next start adds the recovery block.
+        ExecutionError: no peer has them.
+    """
+    geth = await Geth.connect(ipc)
+    try:
+        await activate_head(geth)
+        if not await fetch(geth, recovery.block_hash, timeout=_PATIENCE_BELOW_BASE):
+            raise ExecutionError(
+                f"no peer has the blocks up to {recovery.block}, after which the chain was recovered",
+                hint="start the other nodes",
+            )
+    finally:
+        await geth.close()
+    raise NewStartError(f"geth has the blocks up to {recovery.block}: restarting the node to add the recovery block")
 
 
 async def restore(geth: Geth, store: BlockStore, target: Head, log: LogFunction) -> None:

@@ -31,7 +31,7 @@ from quorumkit.engines.bft.bridge.mempool import Mempool, Relay, WakeUp, first_t
 from quorumkit.engines.bft.bridge.permissions import Permissions
 from quorumkit.engines.bft.bridge.pool_content import follow_senders
 from quorumkit.engines.bft.bridge.proposal import decode_proposal
-from quorumkit.engines.bft.bridge.recovery import CometBlockStore, discard_unexecuted_blocks
+from quorumkit.engines.bft.bridge.recovery import CometBlockStore, discard_unexecuted_blocks, fetch_before_recovery
 from quorumkit.engines.bft.cometbft_files import (
     ABCI_SOCKET,
     COMMITTED_FILE,
@@ -41,10 +41,12 @@ from quorumkit.engines.bft.cometbft_files import (
     read_committed,
 )
 from quorumkit.engines.bft.fork_time import has_amsterdam
+from quorumkit.engines.bft.recovered_chain import pending_recovery, recovery_to_fetch, start_height
 from quorumkit.engines.geth_common.engine import GethEngine
 from quorumkit.errors import QuorumkitError
+from quorumkit.model.recovery import Recovery
 from quorumkit.util.reporting import LogFunction
-from quorumkit.util.tasks import background_tasks, run_until_first_exit
+from quorumkit.util.tasks import background_tasks, run_until_first_exit, until
 
 if TYPE_CHECKING:
     from quorumkit.engines.process_spec import TaskContext
@@ -124,6 +126,7 @@ async def run_bridge(
         period=settings.period,
         permissions=permissions,
         forks=forks,
+        start_height=start_height(directory),
     )
     mempool = Mempool(directory / RPC_SOCKET)
     idling = Idling(
@@ -162,7 +165,7 @@ async def run_bridge(
             await idling.read_vote(head.hash)
             answers = application(
                 execution,
-                Rules(settings.period, settings.empty_blocks, settings.free_gas),
+                Rules(settings.period, settings.empty_blocks, settings.free_gas, start_height(directory)),
                 fee_recipient=settings.fee_recipient,
                 pruned=settings.pruned,
                 members=settings.members,
@@ -182,11 +185,23 @@ async def run_bridge(
             if uses_state_sync(directory):
                 other_tasks.append(state_sync_begins(answers.snapshots, directory))
                 other_tasks.append(forks.follow_peers(execution.newest, until=answers.snapshots.is_applied))
+            if pending := pending_recovery(directory):
+                other_tasks.append(restart_for_recovery(execution, pending))
             await run_until_first_exit(server.wait(), forks.restart_in_turn(), *other_tasks)
         finally:
             if server is not None:
                 await server.close()
             await execution.close()
+
+
+async def restart_for_recovery(execution: Execution, recovery: Recovery) -> None:
+    """Waits until CometBFT has sent a killed geth the blocks before a recovery again.
+
+    Raises:
+        NewStartError: always, so that the next start adds the recovery block.
+    """
+    await until(lambda: asyncio.sleep(0, execution.head.hash == recovery.block_hash))
+    raise NewStartError(f"geth has block {recovery.block} again: restarting the node to add the recovery block")
 
 
 async def state_sync_begins(snapshots: Snapshots, directory: Path, *, timeout: float = _STATE_SYNC_TIMEOUT) -> None:
@@ -224,6 +239,11 @@ async def serve(context: TaskContext) -> None:
     from quorumkit.engines.bft.light_client import newer_blocks, peer_heights
 
     record = context.record()
+    if recovery := recovery_to_fetch(context.directory):
+        context.publish(
+            "waits_for", f"geth is fetching the blocks up to {recovery.block}, after which the chain was recovered"
+        )
+        await fetch_before_recovery(context.directory / GETH_IPC, recovery)
 
     async def peer_fork_times() -> list[int]:
         return [each.fork_time for each in (await peer_heights(context.directory, context.record())).values()]
