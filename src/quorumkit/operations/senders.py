@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Mapping
-from typing import Any, Protocol
+from collections.abc import Mapping
+from typing import Protocol
 
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.accounts import FUNDING_GAS, AccountKey, Transaction, sign
@@ -200,16 +200,6 @@ async def _has_waiting(rpc: Rpc, account: str) -> bool:
     except RpcError:  # the client does not serve the txpool API
         latest = await rpc.call("eth_getTransactionCount", account, "latest")
         return bool(latest != await rpc.call("eth_getTransactionCount", account, "pending"))
-
-
-async def when_ready(answer: Awaitable[Any]) -> Any:
-    """Returns a client's answer, or None if the client has just started and is not ready."""
-    try:
-        return await answer
-    except RpcError as error:
-        if is_one_of(error, NOT_READY):
-            return None
-        raise
 
 
 async def own_account(rpc: Rpc) -> str:
