@@ -135,7 +135,9 @@ func (api *API) isKnownAccount(ctx context.Context, address common.Address) bool
 
 // routePublic is the route for a public transaction to an address. Most need no handler.
 func (api *API) routePublic(to *common.Address, data []byte) (methods.Handler, error) {
-	if to == nil || api.IsCurrent() && !api.isPrivate(*to) && !api.creations.Contains(*to) {
+	// The executor is behind for a moment after each block. A handler would then take each transaction out of its batch.
+	if to == nil || (len(data) == 0 || isReserved(*to) || api.public.Contains(*to) || api.IsCurrent()) &&
+		!api.isPrivate(*to) && !api.creations.Contains(*to) {
 		return nil, nil
 	}
 	return func(ctx context.Context) (any, error) {

@@ -12,6 +12,7 @@ from typing import Any, TypeVar
 from quorumkit.errors import NodeError, RpcError, WaitTimeoutError
 from quorumkit.ethereum.client_errors import NOT_READY, is_one_of
 from quorumkit.ethereum.rpc import Rpc
+from quorumkit.ethereum.transaction_status import drop_reason
 from quorumkit.migration.contracts import Contract
 from quorumkit.util.tasks import until
 
@@ -145,12 +146,18 @@ class Importer:
 
     async def _confirm(self, transaction: str | None) -> None:
         if transaction is not None:
-            receipt = await self._poll(lambda: self._call("eth_getTransactionReceipt", transaction), "a receipt")
+            receipt = await self._poll(lambda: self._receipt(transaction), "a receipt")
             if receipt["status"] != "0x1":
                 raise NodeError(
                     f"{self.name}: the transaction {transaction} failed: {receipt.get('reason')}",
                     hint="run the same command again",
                 )
+
+    async def _receipt(self, transaction: str) -> Any:
+        receipt = await self._call("eth_getTransactionReceipt", transaction)
+        if receipt is None and (reason := await drop_reason(self.rpc, transaction)):
+            raise NodeError(f"{self.name}: the transaction {transaction} was dropped: {reason}")
+        return receipt
 
     async def _poll(self, look: Callable[[], Awaitable[T | None]], what: str) -> T:
         try:
