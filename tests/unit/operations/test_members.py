@@ -347,7 +347,7 @@ async def test_observer_is_denied_and_allowed_without_restarts(bank: tuple[Netwo
         assert directory.load().node(5).identity.enode_key not in (directory.node(name) / "geth.toml").read_text()
     assert [node.name for node in directory.load().members] == ["node1", "node2", "node3", "node4", "node6"]
 
-    del platform.becomes["node5"]
+    platform.put({"node5": "running"})
     await set_peer_access(directory, "node5", silent, allowed=True)
     assert directory.read_spec().nodes == NodesSpec(validators=4, observers=2)
     assert len(read_record(directory.node("node5")).peers) == 5
@@ -367,7 +367,6 @@ def test_nodes_with_own_keys_are_updated_one_by_one(
 
     platform.answers["node_let_in"] = let_in
     platform.states |= {"node3": "stopped", "node5": "removed"}
-    platform.becomes["node5"] = "removed"
     assert run(["members", "deny", "node5"]) == 0
     output = capsys.readouterr()
     assert "node5: disconnected and denied" in output.out
