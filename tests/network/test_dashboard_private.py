@@ -96,6 +96,7 @@ def sent(network, token):
         contract=contract,
         call=call,
         failed=failed["transactionHash"],
+        block=int(failed["blockNumber"], 16),
         reason=failed["reason"],
         notebook=notebook,
     )
@@ -234,6 +235,7 @@ def test_non_party_shows_no_result(network, sent, token, browser):
 
 
 def assert_nothing_private(page, dashboard, sent, token):
+    search(page, str(sent.block))  # on a slow machine, the start page of a new dashboard no longer has that block
     expect(row(page, sent.failed).locator(".state")).to_have_text(["private"])
     expect(row(page, sent.failed)).to_contain_text("unknown")
     search(page, token.last)
