@@ -18,7 +18,7 @@ from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.members import Member
 from quorumkit.model.network import Network, Node, NodeEndpoints
 from quorumkit.model.node_record import ClientBuild
-from quorumkit.model.node_status import NodeStatus, State, stopped_status
+from quorumkit.model.node_status import DiskUsage, NodeStatus, State, stopped_status
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.platforms.base import Command, PlatformTerms, Tunnel, Unit
 from quorumkit.platforms.handle import Nodes
@@ -75,6 +75,7 @@ class FakeNetwork(Nodes):
         """The current or last build of each node."""
         self.configured: float | None = 4e9
         """When the nodes read their settings; in the year 2096, so after every edit."""
+        self.disk: DiskUsage | None = None
         self.others: list[Member] = []
         """Other operators' members."""
         self._change = asyncio.Event()
@@ -227,6 +228,6 @@ class FakeNetwork(Nodes):
         status.error = self.errors.get(node.name)
         status.figures = self.figures.get(node.name, {})
         if status.started:
-            status.configured = self.configured
+            status.configured, status.disk = self.configured, self.disk
             status.peers, status.block, status.pid = status.expected_peers, 7, 100 + node.ordinal
         return status

@@ -153,6 +153,8 @@ def back_up(
                     copied.begin(name)
                     trees[name].add_to(writer, NODES / name, lambda path: _is_own(path, backup_rules))
             writer.finish()
+    if len(names) == len(network.plan.nodes):
+        directory.last_backup.touch()
     warning = None
     if backed_up.node_directory and read_launch(directory.path) is None:
         warning = "the spec and the join secret are outside the node's directory, and not in the backup: keep a copy"

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from quorumkit.cli.options import WholeRange, directory_argument, json_option, nodes_option, refuse_unused
+from quorumkit.cli.options import Renamed, WholeRange, directory_argument, json_option, nodes_option, refuse_unused
 from quorumkit.cli.output import print_json, print_line, replace_by, run_and_pass_on, run_for_output, warn
 from quorumkit.errors import QuorumkitError, UsageError
 from quorumkit.model.directory import NetworkDirectory
@@ -146,7 +146,9 @@ def dashboard(
 @click.option(
     "--node", "name", metavar="NODE", help="The node to connect to.  [default: the gateway, or the first running node]"
 )
-@click.option("--to", "tool", type=click.Choice(list(TOOLS)), help="Print the configuration for this tool.")
+@click.option(
+    "--tool", "--to", cls=Renamed, type=click.Choice(list(TOOLS)), help="Print the configuration for this tool."
+)
 @click.option(
     "--private-for",
     metavar="NODES",
@@ -170,13 +172,13 @@ def connect(
 ) -> None:
     """Show how to connect your tools: URLs, chain id, a developer account with ether.
 
-    With --to, print only the snippet to paste into that tool, including the account's private key.
+    With --tool, print only the snippet to paste into that tool, including the account's private key.
 
     \b
     quorumkit connect
-    quorumkit connect --to viem > connect.mjs
-    quorumkit connect --private-for node2,node4 --to hardhat
-    eval "$(quorumkit connect --to env)"
+    quorumkit connect --tool viem > connect.mjs
+    quorumkit connect --private-for node2,node4 --tool hardhat
+    eval "$(quorumkit connect --tool env)"
     """
     from quorumkit.operations.connect import NO_API_KEY, NO_KEY, how_to_connect, snippet
     from quorumkit.operations.developer_accounts import has_well_known_keys
@@ -229,11 +231,11 @@ def _show(way: Connecting, *, has_public_key: bool) -> None:
     for name, value in lines.items():
         if value:
             click.echo(f"  {name:<10} {value}")  # `print_line` would hide the API key
-    print_line(f"configuration for a tool: quorumkit connect --to {'|'.join(TOOLS)}")
+    print_line(f"configuration for a tool: quorumkit connect --tool {'|'.join(TOOLS)}")
 
 
 def _as_json(way: Connecting, tool: str | None) -> dict[str, Any]:
-    """The connection for `--json`. The private key appears only in the snippet, if `--to` requests one."""
+    """The connection for `--json`. The private key appears only in the snippet, if `--tool` requests one."""
     from quorumkit.operations.connect import snippet
 
     to = asdict(way.connection)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from quorumkit.cli.options import Seconds, directory_option, json_option, refuse_unused
+from quorumkit.cli.options import DirectoryFirst, Renamed, Seconds, directory_option, json_option, refuse_unused
 from quorumkit.cli.output import ProgressLine, is_terminal, print_done, print_json, print_line, print_table
 from quorumkit.errors import QuorumkitError, UsageError
 from quorumkit.model.directory import NetworkDirectory
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from quorumkit.operations.developer_accounts import DeveloperAccount
 
 
-@click.group(invoke_without_command=True)
+@click.group(cls=DirectoryFirst, invoke_without_command=True)
 @directory_option
 @click.option("--show-keys", is_flag=True, help="Also show their private keys.")
 @json_option
@@ -113,8 +113,10 @@ def _explain_missing_accounts(directory: NetworkDirectory, spec: NetworkSpec) ->
 @accounts.command()
 @click.argument("folder", metavar="DIR", type=click.Path(path_type=Path, file_okay=False))
 @click.option(
+    "--format",
     "--to",
     "form",
+    cls=Renamed,
     type=click.Choice(["keystore"]),
     default="keystore",
     show_default=True,
@@ -132,7 +134,7 @@ def export(directory: NetworkDirectory, folder: Path, form: str, password_file: 
     """Write the developer accounts' keys to DIR, encrypted. Existing keystore files get the new password.
 
     \b
-    quorumkit accounts export --to keystore keys
+    quorumkit accounts export keys
     """
     from quorumkit.operations.developer_accounts import developer_accounts, export_keystores
 

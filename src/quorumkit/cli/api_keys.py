@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from quorumkit.cli.options import WholeRange, json_option, nodes_option
+from quorumkit.cli.options import ListByDefault, WholeRange, json_option, nodes_argument, nodes_option
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table, warn
 from quorumkit.model.api_keys import RIGHTS, parse_name, parse_rights
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from quorumkit.platforms.nodes import OpenNetwork
 
 
-@click.group("api-key")
+@click.group("api-key", cls=ListByDefault)
 def api_key() -> None:
     """Add, list and remove the API keys of JSON-RPC.
 
@@ -72,7 +72,7 @@ def add(
 
 @api_key.command("list")
 @click.option("--node", "named", metavar="NODE", multiple=True, help="Only this node; can be repeated.")
-@nodes_option
+@nodes_argument
 @json_option
 def list_(named: tuple[str, ...], nodes: OpenNetwork, as_json: bool) -> None:
     """Show the names and rights of the keys.

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, NoReturn
 import click
 
 from quorumkit.cli.display import shown
-from quorumkit.cli.options import directory_argument, json_option
+from quorumkit.cli.options import Renamed, directory_argument, json_option
 from quorumkit.cli.output import ProgressLine, is_terminal, print_done, print_json, print_line, warn
 from quorumkit.errors import UsageError
 from quorumkit.model.directory import NetworkDirectory
@@ -128,7 +128,10 @@ class _Backup(click.Group):
 @click.group(cls=_Backup, invoke_without_command=True, subcommand_metavar="")
 @directory_argument
 @click.option(
+    "--output",
     "--to",
+    "to",
+    cls=Renamed,
     type=click.Path(path_type=Path),
     metavar="FILE",
     required=True,
@@ -160,7 +163,7 @@ def backup(
     running: nodes are stopped and copied one at a time, while the others continue. `quorumkit restore` restores it.
 
     \b
-    quorumkit backup mynet --to /backups
+    quorumkit backup mynet --output /backups
     quorumkit backup verify /backups/mynet-20260131T040000Z.backup
     """
     from quorumkit.backup.backup import back_up

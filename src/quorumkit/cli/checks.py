@@ -6,21 +6,23 @@ import asyncio
 import re
 import signal
 import sys
-from collections.abc import Set
+from collections.abc import Sequence, Set
 from datetime import datetime
 from typing import TYPE_CHECKING, BinaryIO
 
 import click
 
 from quorumkit.cli.display import show_verification
-from quorumkit.cli.options import Seconds, directory_argument, json_option, refuse_unused
+from quorumkit.cli.options import Seconds, directory_argument, given_on_command_line, json_option, refuse_unused
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table
-from quorumkit.model.directory import NetworkDirectory, default_directory
+from quorumkit.errors import QuorumkitError
+from quorumkit.model.directory import NetworkDirectory, not_running
 from quorumkit.operations.verify import TIMEOUT
 from quorumkit.util.text import MAX_DATA_SIZE, read_stream
 
 if TYPE_CHECKING:
     from quorumkit.operations.check import Checked, Checker
+    from quorumkit.util.reporting import Finding
 
 
 @click.command()
@@ -141,28 +143,54 @@ def _is_hash(text: str) -> bool:
 
 
 @click.command()
+@directory_argument
 @json_option
-def doctor(as_json: bool) -> None:
-    """Check whether this machine has what each runtime and engine needs, and show how to fix problems.
+def doctor(directory: NetworkDirectory, as_json: bool) -> None:
+    """Check what this machine lacks, and whether a running network is ready for production.
 
-    Exits with 1 if something essential is missing.
+    Shows how to fix each problem. Exits with 1 if the machine lacks something essential. Notes about the network do not
+    change the exit code, as a network for tests needs none of it; docs/how-to/before-production.md explains them.
 
     \b
     quorumkit doctor
+    quorumkit doctor ledger
     """
     from quorumkit.operations.doctor import run_checks
 
-    findings = run_checks(NetworkDirectory(default_directory()))
+    readiness, findings = _readiness(directory), run_checks(directory)
     missing = [finding for finding in findings if finding.verdict == "missing"]
     if as_json:
-        print_json({"ok": not missing, "findings": [finding.to_json() for finding in findings]})
+        more = {"production": [finding.to_json() for finding in readiness]} if readiness else {}
+        print_json({"ok": not missing, "findings": [finding.to_json() for finding in findings], **more})
     else:
-        marks = {"ok": "ok", "note": "note", "missing": "MISSING"}
-        print_table(["", "CHECK", "RESULT"], [[marks[f.verdict], f.subject, f.text] for f in findings])
-        for finding in findings:
-            if finding.advice:
-                print_line(f"{finding.subject}: {finding.advice}")
+        _show_findings("CHECK", findings)
+        if readiness:
+            print_line("")
+            _show_findings("BEFORE PRODUCTION", readiness)
     raise click.exceptions.Exit(1 if missing else 0)
+
+
+def _readiness(directory: NetworkDirectory) -> list[Finding]:
+    """Checks the network. One that the user has named must run; the default one is left out if it does not."""
+    from quorumkit.operations.network import load_network
+    from quorumkit.operations.readiness import check_readiness
+
+    try:
+        if found := asyncio.run(check_readiness(load_network(directory))):
+            return found
+        raise not_running(directory)
+    except (QuorumkitError, OSError):
+        if given_on_command_line("directory"):
+            raise
+        return []
+
+
+def _show_findings(title: str, findings: Sequence[Finding]) -> None:
+    marks = {"ok": "ok", "note": "note", "missing": "MISSING"}
+    print_table(["", title, "RESULT"], [[marks[each.verdict], each.subject, each.text] for each in findings])
+    for finding in findings:
+        if finding.advice:
+            print_line(f"{finding.subject}: {finding.advice}")
 
 
 # `quorumkit verify`.

@@ -13,6 +13,8 @@ import click
 
 from quorumkit.cli.options import (
     WHOLE_NUMBER,
+    ListByDefault,
+    Renamed,
     Seconds,
     WholeDuration,
     WholeRange,
@@ -34,7 +36,7 @@ if TYPE_CHECKING:
 _Decorator = Callable[[Callable[..., None]], Callable[..., None]]
 
 
-@click.group()
+@click.group(cls=ListByDefault)
 def fault() -> None:
     """Inject faults into nodes: kill, pause or disconnect them, add packet loss or latency, and heal them.
 
@@ -145,8 +147,10 @@ def loss(names: tuple[str, ...], percent: float, seconds: float | None, **shared
 
 @_fault_command(
     click.option(
+        "--latency",
         "--by",
         "late",
+        cls=Renamed,
         type=WholeDuration("ms", WholeRange(10, 10_000)),
         default=100,
         show_default=True,
@@ -160,7 +164,7 @@ def delay(names: tuple[str, ...], late: int, seconds: float | None, **shared: An
     JSON-RPC is not delayed. Needs x86-64 in containers and pods.
 
     \b
-    quorumkit fault delay node4 --by 250 --for 60
+    quorumkit fault delay node4 --latency 250 --for 60
     """
     from quorumkit.faults.fault import Fault
 
@@ -169,8 +173,10 @@ def delay(names: tuple[str, ...], late: int, seconds: float | None, **shared: An
 
 @_fault_command(
     click.option(
+        "--offset",
         "--by",
         "ahead",
+        cls=Renamed,
         type=WholeDuration("s"),
         required=True,
         metavar="SECONDS",
@@ -185,13 +191,13 @@ def clock(names: tuple[str, ...], ahead: int, processes: tuple[str, ...], second
     ahead to move the chain's time forward: healing cannot undo that.
 
     \b
-    quorumkit fault clock node2 --by 30
-    quorumkit fault clock node3 --by -3600 --for 60
+    quorumkit fault clock node2 --offset 30
+    quorumkit fault clock node3 --offset -3600 --for 60
     """
     from quorumkit.faults.fault import Fault
 
     if not ahead:
-        raise click.BadParameter("0 is the right time: `quorumkit fault heal` sets it", param_hint="--by")
+        raise click.BadParameter("0 is the right time: `quorumkit fault heal` sets it", param_hint="--offset")
     _inject(Fault("clock", processes, seconds, ahead=ahead), names, **shared)
 
 
@@ -324,8 +330,9 @@ _SEEDS = 2**32
     help="Repeat the faults of this seed.  [default: random]",
 )
 @click.option(
+    "--rate",
     "--load",
-    "rate",
+    cls=Renamed,
     type=click.FloatRange(0, 100, min_open=True),
     default=4.0,
     show_default=True,

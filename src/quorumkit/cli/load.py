@@ -9,7 +9,15 @@ from typing import TYPE_CHECKING
 
 import click
 
-from quorumkit.cli.options import Seconds, WholeRange, directory_argument, html_option, json_option, refuse_unused
+from quorumkit.cli.options import (
+    Renamed,
+    Seconds,
+    WholeRange,
+    directory_argument,
+    html_option,
+    json_option,
+    refuse_unused,
+)
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table, warn
 from quorumkit.errors import CorruptFileError, UsageError
 from quorumkit.model.directory import NetworkDirectory
@@ -53,12 +61,13 @@ _MAX_ACCOUNTS = 500
     help="How many accounts send. They are created for the test.",
 )
 @click.option(
+    "--node",
     "--to",
     "to",
-    default="all",
-    show_default=True,
-    metavar="all|NODE",
-    help="The nodes to send to, separated by commas.",
+    cls=Renamed,
+    multiple=True,
+    metavar="NODE",
+    help="Send only to this node; can be repeated, or list several with commas.  [default: all]",
 )
 @click.option(
     "--timeout",
@@ -82,7 +91,7 @@ def load(
     seconds: float | None,
     kind: str,
     accounts: int,
-    to: str,
+    to: tuple[str, ...],
     timeout: float | None,
     html: Path | None,
     compare: tuple[Path, Path] | None,
@@ -96,7 +105,7 @@ def load(
 
     \b
     quorumkit load --rate 300 --seconds 60 --html load.html
-    quorumkit load mynet --burst 10000 --kind storage --to node1 --json > after.json
+    quorumkit load mynet --burst 10000 --kind storage --node node1 --json > after.json
     quorumkit load --compare before.json after.json
     """
     from quorumkit.operations.network import load_network
@@ -132,14 +141,14 @@ def _load_from_options(
     seconds: float | None,
     kind: str,
     accounts: int,
-    to: str,
+    to: tuple[str, ...],
     timeout: float | None,
 ) -> Load:
     from quorumkit.loadtest.send import Load
 
     if burst is not None and (rate is not None or seconds is not None):
         raise UsageError("--burst cannot be combined with --rate or --seconds", hint="leave one of them out")
-    names = () if to == "all" else tuple(name.strip() for name in to.split(","))
+    names = () if "all" in to else tuple(name.strip() for name in ",".join(to).split(",") if to)
     defaults = Load()
     return Load(
         kind=kind,  # type: ignore[arg-type]  # click has checked it

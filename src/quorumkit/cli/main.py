@@ -38,7 +38,7 @@ _COMMANDS = {
     "status": ("network:status", "Show every node: state, role, block, peers, RPC URL, process id."),
     "dashboard": (
         "access:dashboard",
-        "Show a network in the browser: its nodes, blocks and transactions, live.",
+        "Show a network in the browser: its nodes, decisions, transactions, private contracts and events, live.",
     ),
     "connect": ("access:connect", "Show how to connect your tools: URLs, chain id, a developer account with ether."),
     "load": ("load:load", "Load-test a network: send transactions, and measure throughput and latency."),
@@ -57,13 +57,13 @@ _COMMANDS = {
     "votes": ("votes:votes", "Show the open decisions, and approve or decline them."),
     "members": (
         "members:members",
-        "Show which nodes may connect, and deny or allow them without a restart.",
+        "Show the members, deny or allow a node, or expel a member by vote.",
     ),
     "permissions": (
         "permissions:permissions",
         "Show and change which accounts may send transactions and deploy contracts. Consensus enforces this.",
     ),
-    "rules": ("rules:rules", "Show the fork and the gas limit, and change them by vote."),
+    "rules": ("rules:rules", "Show the fork, the gas limit and the period for empty blocks, and change them by vote."),
     "keys": ("keys:keys", "Show the private keys of your nodes, and seal them with a key service."),
     "api-key": ("api_keys:api_key", "Add, list and remove the API keys of JSON-RPC."),
     "private": ("private:private", "Show private contracts, and add, remove or replace their parties."),
@@ -94,11 +94,20 @@ _COMMANDS = {
     "tm": ("programs:tm", "The transaction manager, which stores and distributes private transactions."),
     "doctor": (
         "checks:doctor",
-        "Check whether this machine has what each runtime and engine needs, and show how to fix problems.",
+        "Check what this machine lacks, and whether a running network is ready for production.",
     ),
 }
-"""Module and summary of each command, in the order of the help text. A command's module is imported only when the
-command runs, so that commands start fast and `--help` imports none of them."""
+"""Module and summary of each command. A command's module is imported only when the command runs, so that commands
+start fast and `--help` imports none of them."""
+
+_SECTIONS = {
+    "Everyday": "up status connect accounts faucet logs console dashboard down destroy",
+    "Members and decisions": "join members validators votes permissions rules private",
+    "Operate": "node api-key keys backup restore recover upgrade exec doctor",
+    "Test": "verify check load fault rehearse",
+    "Deploy and move": "init image chart systemd export diff migrate tm",
+}
+"""The commands in the sections of `--help`. One that is not named here comes last."""
 
 
 _SYNONYMS = {
@@ -151,13 +160,6 @@ def _translate_broken_pipe() -> Iterator[None]:
         raise _OutputClosedError from error
 
 
-class _OrderedGroup(click.Group):
-    """Lists commands in the given order."""
-
-    def list_commands(self, ctx: click.Context) -> list[str]:
-        return list(self.commands)
-
-
 class _Commands(click.Group):
     def make_context(self, *arguments: Any, **more: Any) -> click.Context:
         with _translate_broken_pipe():
@@ -175,11 +177,17 @@ class _Commands(click.Group):
             return None
         module, _, name = _COMMANDS[cmd_name][0].partition(":")
         command: click.Command = getattr(importlib.import_module(f"quorumkit.cli.{module}"), name)
+        for inner in command.commands.values() if isinstance(command, click.Group) else ():
+            inner.short_help = " ".join(str(inner.help).partition("\n\n")[0].split())  # click would cut it off
         return command
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        commands = {name: click.Command(name, help=about) for name, (_, about) in _COMMANDS.items()}
-        _OrderedGroup(commands=commands).format_commands(ctx, formatter)
+        sections = {title: [name for name in names.split() if name in _COMMANDS] for title, names in _SECTIONS.items()}
+        [*sections.values()][-1] += [name for name in _COMMANDS if all(name not in each for each in sections.values())]
+        width = max(map(len, _COMMANDS))
+        for title, names in sections.items():
+            with formatter.section(title):
+                formatter.write_dl([(name.ljust(width), _COMMANDS[name][1]) for name in names])
 
     def resolve_command(self, ctx: click.Context, args: list[str]) -> Any:
         if args and args[0] not in _COMMANDS and not args[0].startswith("-"):
@@ -198,6 +206,8 @@ def cli() -> None:
     quorumkit up -n 5 --verify     create, start and verify five nodes in ./mynet
     quorumkit status               show the nodes
     quorumkit down                 stop the network; `up` continues from there
+
+    Name another network, or your own node, with -d DIR. Commands that take no other argument also take DIR alone.
     """
     trim_variables()
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import functools
 import math
 import os
@@ -107,12 +108,41 @@ WEI = _Wei()
 
 
 class ListByDefault(click.Group):
-    """Runs `list` if no subcommand is named."""
+    """Runs `list` if no subcommand is named, also for a directory in the subcommand's place."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        args = with_dir_option(self, args)
         if not args or (args[0].startswith("-") and args[0] not in ctx.help_option_names):
             args = ["list", *args]
         return super().parse_args(ctx, args)
+
+
+class DirectoryFirst(click.Group):
+    """A command with subcommands, which takes a directory in the subcommand's place."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        return super().parse_args(ctx, with_dir_option(self, args))
+
+
+def with_dir_option(group: click.Group, args: list[str]) -> list[str]:
+    """Turns a first argument that is a directory, and no subcommand, into the option --dir."""
+    is_directory = bool(args) and args[0] not in group.commands and os.path.isdir(args[0])  # noqa: PTH112 - any length
+    return ["--dir", *args] if is_directory else args
+
+
+class Renamed(click.Option):
+    """An option whose last spelling is that of earlier releases. It keeps working, but is not shown."""
+
+    def get_help_record(self, ctx: click.Context) -> tuple[str, str] | None:
+        return click.Option.get_help_record(self._as_shown(), ctx)
+
+    def get_error_hint(self, ctx: click.Context | None) -> str:
+        return click.Option.get_error_hint(self._as_shown(), ctx)
+
+    def _as_shown(self) -> click.Option:
+        shown = copy.copy(self)
+        shown.opts = self.opts[:-1]
+        return shown
 
 
 def directory_option(command: Callable[..., Any], *, argument: bool = False) -> Callable[..., Any]:
@@ -161,19 +191,26 @@ def nodes_option(command: Callable[..., Any], *, argument: bool = False) -> Call
 nodes_argument = functools.partial(nodes_option, argument=True)
 
 
-def refuse_unused(why: str, *parameters: str) -> None:
-    """Refuses options of the current command that would have no effect, by their parameters' names; `directory` stands
-    for all ways to name one. Options from the environment pass, as they may be meant for other commands.
-
-    Raises:
-        UsageError: the command line has one of them.
-    """
+def given_on_command_line(*parameters: str) -> str | None:
+    """Returns the spelling of the first of these parameters that the current command line has; None if it has none.
+    `directory` stands for all ways to name one."""
     context = click.get_current_context()
     names = {*parameters, *(("dir_option", "node_directory") if "directory" in parameters else ())}
     for parameter in context.command.params:
         if parameter.name in names and context.get_parameter_source(parameter.name) == ParameterSource.COMMANDLINE:
-            shown = max(parameter.opts, key=len) if isinstance(parameter, click.Option) else "DIR"
-            raise UsageError(f"{shown} has no effect {why}", hint=f"leave {shown} out")
+            return next((each for each in parameter.opts if each.startswith("--")), "DIR")
+    return None
+
+
+def refuse_unused(why: str, *parameters: str) -> None:
+    """Refuses options of the current command that would have no effect. Options from the environment pass, as they may
+    be meant for other commands.
+
+    Raises:
+        UsageError: the command line has one of them.
+    """
+    if shown := given_on_command_line(*parameters):
+        raise UsageError(f"{shown} has no effect {why}", hint=f"leave {shown} out")
 
 
 def _chosen(named: NetworkDirectory | None, node: Path | None) -> NetworkDirectory:
@@ -231,8 +268,10 @@ def spec_options(command: Callable[..., Any]) -> Callable[..., Any]:
         [
             click.option(
                 "-n",
+                "--validators",
                 "--nodes",
                 "nodes__validators",
+                cls=Renamed,
                 type=WholeRange(1, 1000),
                 metavar="N",
                 help="How many validators.  [default: 5]",

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from quorumkit.cli.options import Seconds, json_option, nodes_option
+from quorumkit.cli.options import Seconds, json_option, nodes_argument, nodes_option
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, warn
 
 if TYPE_CHECKING:
@@ -45,7 +45,7 @@ def recover() -> None:
     metavar="FILE",
     help="The file for the plan.",
 )
-@nodes_option
+@nodes_argument
 @json_option
 def plan(nodes: OpenNetwork, without: Sequence[str], output: Path, as_json: bool) -> None:
     """Write the plan of a recovery, and say what it would do. Changes no node.

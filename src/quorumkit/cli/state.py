@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import click
 
 from quorumkit.cli.migrate import parse_address, print_findings, time_choices, time_options
-from quorumkit.cli.options import WholeRange, directory_argument, json_option, refuse_unused
+from quorumkit.cli.options import Renamed, WholeRange, directory_argument, json_option, refuse_unused
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, warn
 from quorumkit.errors import CorruptFileError, UsageError
 from quorumkit.model.directory import NetworkDirectory
@@ -123,13 +123,22 @@ def export() -> None:
 
     \b
     quorumkit export state
-    quorumkit export chain --to ledger-chain
+    quorumkit export chain --output ledger-chain
     """
 
 
 @export.command()
 @directory_argument
-@click.option("--to", type=click.Path(path_type=Path), required=True, metavar="DIR", help="The directory to create.")
+@click.option(
+    "--output",
+    "--to",
+    "to",
+    cls=Renamed,
+    type=click.Path(path_type=Path),
+    required=True,
+    metavar="DIR",
+    help="The directory to create.",
+)
 @json_option
 def chain(directory: NetworkDirectory, *, to: Path, as_json: bool) -> None:
     """Copy the public chain to a directory, from which a new member starts with `quorumkit join --chain`.
@@ -137,7 +146,7 @@ def chain(directory: NetworkDirectory, *, to: Path, as_json: bool) -> None:
     The copy has no keys and no private data, and the nodes keep running. Only with bft.
 
     \b
-    quorumkit export chain --to ledger-chain
+    quorumkit export chain --output ledger-chain
     """
     from quorumkit.operations.chain_copies import export_chain
 
@@ -153,7 +162,10 @@ def chain(directory: NetworkDirectory, *, to: Path, as_json: bool) -> None:
 @export.command()
 @directory_argument
 @click.option(
+    "--output",
     "--to",
+    "to",
+    cls=Renamed,
     type=click.Path(path_type=Path, dir_okay=False),
     metavar="FILE",
     help="The new file.  [default: NETWORK-BLOCK.state, here]",
@@ -165,18 +177,25 @@ def chain(directory: NetworkDirectory, *, to: Path, as_json: bool) -> None:
     "--node", metavar="NODE", help="Read the state from this node.  [default: the first node that has all of it]"
 )
 @click.option(
+    "--format",
     "--as",
     "form",
+    cls=Renamed,
     type=click.Choice(["state", "alloc"]),
     default="state",
     show_default=True,
     help="The format. `alloc`: accounts for the first block of another network, `genesis.alloc` in its spec.",
 )
 @click.option(
-    "--url", metavar="URL", help="Read from this GoQuorum node instead: an HTTP URL, or the path of geth.ipc."
+    "--rpc",
+    "--url",
+    "url",
+    cls=Renamed,
+    metavar="URL",
+    help="Read from this GoQuorum node instead: an HTTP URL, or the path of geth.ipc.",
 )
 @click.option(
-    "--private", is_flag=True, help="With --url: export the node's private contracts, for `quorumkit migrate`."
+    "--private", is_flag=True, help="With --rpc: export the node's private contracts, for `quorumkit migrate`."
 )
 @click.option(
     "--tm",
@@ -208,8 +227,8 @@ def state(
 
     \b
     quorumkit export state
-    quorumkit export state mynet --height 1200 --to before.state
-    quorumkit export state --url data/geth.ipc --private --tm tm.ipc --height 1200
+    quorumkit export state mynet --height 1200 --output before.state
+    quorumkit export state --rpc data/geth.ipc --private --tm tm.ipc --height 1200
     """
     from quorumkit.operations.network import load_network
     from quorumkit.operations.state import export_state
@@ -217,7 +236,7 @@ def state(
     if (tm or contracts) and not private:
         raise UsageError("--tm and --contract: only with --private")
     if private and (url is None or form != "state"):
-        raise UsageError("--private needs --url, and cannot be written --as alloc")
+        raise UsageError("--private needs --rpc, and cannot be written --format alloc")
     times = time_choices(convert_times, keep_times)
     if times.decided and (private or url is None):
         raise UsageError(
@@ -225,9 +244,9 @@ def state(
             hint="give the choices for private contracts to `quorumkit migrate`",
         )
     if url is not None:
-        refuse_unused("with --url, which names the node", "directory")
+        refuse_unused("with --rpc, which names the node", "directory")
         if node:
-            raise UsageError("--node: not with --url, which names the node")
+            raise UsageError("--node: not with --rpc, which names the node")
         asyncio.run(
             _export_url(
                 url, to, height, form, private=private, tm=tm, contracts=contracts, times=times, as_json=as_json

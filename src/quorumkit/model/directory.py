@@ -122,6 +122,11 @@ class NetworkDirectory:
     def logs(self) -> Path:
         return self.state / "logs"
 
+    @property
+    def last_backup(self) -> Path:
+        """An empty file whose time is that of the last complete backup of all the directory's nodes."""
+        return self.state / "last-backup"
+
     def node(self, name: str) -> Path:
         return self.nodes / name
 

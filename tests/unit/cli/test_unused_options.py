@@ -17,7 +17,7 @@ URL = "http://127.0.0.1:1"
     [
         (f"verify bank --rpc {URL}", "DIR has no effect with --rpc"),
         (f"dashboard -d bank --rpc {URL}", "--dir has no effect with --rpc"),
-        (f"export state --through bank/nodes/node1 --url {URL}", "--through has no effect with --url"),
+        (f"export state --through bank/nodes/node1 --url {URL}", "--through has no effect with --rpc"),
         ("check bank --watch --timeout 5", "--timeout has no effect with --watch"),
         ("connect bank --api-key qk_1", "--api-key has no effect here"),
         ("load --compare file file --kind erc20", "--kind has no effect with --compare"),
