@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from quorumkit.cli.display import show_member, show_started, statuses_json
-from quorumkit.cli.options import Seconds, json_option, nodes_option
+from quorumkit.cli.options import Seconds, json_option, nodes_argument, nodes_option
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table
 from quorumkit.cli.own_keys import own_keys_options, pop_own_keys
 from quorumkit.model.directory import NetworkDirectory
@@ -57,7 +57,7 @@ def invite(nodes: OpenNetwork, name: str, expires: float, replace: bool, as_json
 
 
 @click.command()
-@nodes_option
+@nodes_argument
 @json_option
 def invitations(nodes: OpenNetwork, as_json: bool) -> None:
     """Show the invitations that this operator's nodes have issued, without their secrets.

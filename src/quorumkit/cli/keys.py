@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from quorumkit.cli.options import json_option, nodes_option
+from quorumkit.cli.options import ListByDefault, json_option, nodes_argument
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table, warn
 from quorumkit.errors import UsageError
 
@@ -26,7 +26,7 @@ _identity_option = click.option(
 )
 
 
-@click.group("keys")
+@click.group("keys", cls=ListByDefault)
 def keys() -> None:
     """Show the private keys of your nodes, and seal them with a key service.
 
@@ -38,7 +38,7 @@ def keys() -> None:
 
 @keys.command("list")
 @_node_option
-@nodes_option
+@nodes_argument
 @json_option
 def list_(named: tuple[str, ...], nodes: OpenNetwork, as_json: bool) -> None:
     """Show each key with its purpose, its age and its protection.
@@ -81,7 +81,7 @@ def list_(named: tuple[str, ...], nodes: OpenNetwork, as_json: bool) -> None:
 @click.option("--offline", metavar="AGE_KEY", help="A public age key (age1…) whose private half opens the keys too.")
 @_identity_option
 @_node_option
-@nodes_option
+@nodes_argument
 @json_option
 def seal(
     service: str, offline: str | None, identity: Path | None, named: tuple[str, ...], nodes: OpenNetwork, as_json: bool
@@ -119,7 +119,7 @@ def seal(
 @keys.command()
 @_identity_option
 @_node_option
-@nodes_option
+@nodes_argument
 @json_option
 def unseal(identity: Path | None, named: tuple[str, ...], nodes: OpenNetwork, as_json: bool) -> None:
     """Write the nodes' private keys to their disks in the clear again, so that they need no key service.

@@ -9,7 +9,15 @@ from typing import TYPE_CHECKING
 import click
 
 from quorumkit.cli.invitations import invitations, invite, revoke
-from quorumkit.cli.options import ListByDefault, Seconds, directory_option, dry_run_option, json_option, nodes_option
+from quorumkit.cli.options import (
+    ListByDefault,
+    Seconds,
+    directory_option,
+    dry_run_option,
+    json_option,
+    nodes_argument,
+    nodes_option,
+)
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table, warn
 from quorumkit.cli.votes import asks, confirm_final, end_if_open, report_parties, yes_option
 from quorumkit.ethereum.hashing import checksum_address
@@ -20,7 +28,7 @@ if TYPE_CHECKING:
     from quorumkit.platforms.nodes import OpenNetwork
 
 
-@click.group()
+@click.group(cls=ListByDefault)
 def members() -> None:
     """Show the members, deny or allow a node, or expel a member by vote.
 
@@ -38,7 +46,7 @@ members.add_command(revoke)
 
 
 @members.command("list")
-@nodes_option
+@nodes_argument
 @json_option
 def list_(nodes: OpenNetwork, as_json: bool) -> None:
     """Show the members, and which nodes are denied or expelled.
@@ -181,7 +189,7 @@ def validators() -> None:
 
 
 @validators.command("list")
-@nodes_option
+@nodes_argument
 @json_option
 def list_validators(nodes: OpenNetwork, as_json: bool) -> None:
     """Show the current validators, how many of the last 100 blocks each proposed and signed, and pending votes.
@@ -254,7 +262,7 @@ def _command(name: str, about: str, *, admits: bool) -> click.Command:
 
 
 @validators.command()
-@nodes_option
+@nodes_argument
 @click.option("--dry-run", is_flag=True, help="Only run the checks, and show which validators halt the chain.")
 @click.option("--force", is_flag=True, help="Skip the checks. The chain splits if a silent node has a newer block.")
 @json_option

@@ -130,7 +130,7 @@ def migrate(
                 raise UsageError(
                     f"{old} is no network directory of Quorumkit",
                     hint="to move any other GoQuorum network, each member exports its node with "
-                    "`quorumkit export state --url`: see docs/how-to/leave-goquorum.md",
+                    "`quorumkit export state --rpc`: see docs/how-to/leave-goquorum.md",
                 )
             options = Options(height, node, versions, left, drop_later, dry_run, first_block, times)
             source = load_network(directory_at(old))

@@ -9,7 +9,14 @@ from typing import TYPE_CHECKING
 import click
 
 from quorumkit.cli.display import show_started, statuses_json
-from quorumkit.cli.options import WholeRange, directory_option, dry_run_option, json_option, nodes_option
+from quorumkit.cli.options import (
+    WholeRange,
+    directory_argument,
+    directory_option,
+    dry_run_option,
+    json_option,
+    nodes_option,
+)
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, warn
 from quorumkit.cli.votes import asks, end_if_open, report_parties
 from quorumkit.errors import UsageError
@@ -151,7 +158,7 @@ def vote_out(keep: int, total: int, peer_prefix: str, peer_suffix: str, spec: Pa
 
 
 @click.command()
-@directory_option
+@directory_argument
 @click.option("--count", type=WholeRange(1, 100), default=1, show_default=True, metavar="N", help="How many.")
 @dry_run_option
 @json_option

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from quorumkit.cli.options import ListByDefault, json_option, nodes_option
+from quorumkit.cli.options import ListByDefault, json_option, nodes_argument, nodes_option
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table, warn
 from quorumkit.cli.votes import end_if_open, outcome_json
 from quorumkit.errors import UsageError
@@ -41,7 +41,7 @@ def permissions() -> None:
 
 
 @permissions.command("list")
-@nodes_option
+@nodes_argument
 @json_option
 def list_(nodes: OpenNetwork, as_json: bool) -> None:
     """Show the accounts with roles, and open votes.
@@ -82,7 +82,7 @@ def list_(nodes: OpenNetwork, as_json: bool) -> None:
     multiple=True,
     help="An account that may send and deploy; can be repeated.  [default: the nodes and the developer accounts]",
 )
-@nodes_option
+@nodes_argument
 @json_option
 def enable(admins: tuple[str, ...], allowed: tuple[str, ...], nodes: OpenNetwork, as_json: bool) -> None:
     """Vote to let only accounts with roles send transactions.
@@ -110,7 +110,7 @@ def enable(admins: tuple[str, ...], allowed: tuple[str, ...], nodes: OpenNetwork
 
 
 @permissions.command()
-@nodes_option
+@nodes_argument
 @json_option
 def disable(nodes: OpenNetwork, as_json: bool) -> None:
     """Vote to let every account send transactions again. The roles are kept.

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 import click
 
-from quorumkit.cli.options import directory_option, dry_run_option, json_option
+from quorumkit.cli.options import ListByDefault, Renamed, directory_option, dry_run_option, json_option
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table, warn
 from quorumkit.errors import UsageError
 from quorumkit.model.directory import NetworkDirectory
@@ -37,7 +37,7 @@ chain_id_option = click.option(
 all_option = click.option("--all", "is_all", is_flag=True, help="Change all contracts of the party.")
 
 
-@click.group()
+@click.group(cls=ListByDefault)
 def private() -> None:
     """Show private contracts, and add, remove or replace their parties.
 
@@ -195,7 +195,13 @@ def remove_party(
 
 @private.command("replace-party")
 @click.argument("words", metavar="NODE... [CONTRACT...]", nargs=-1, required=True)
-@click.option("--by", "successor", metavar="NODE", help="The successor.  [default: the same node, with its new key]")
+@click.option(
+    "--successor",
+    "--by",
+    cls=Renamed,
+    metavar="NODE",
+    help="The successor.  [default: the same node, with its new key]",
+)
 @parties_option
 @all_option
 @chain_id_option
@@ -219,7 +225,7 @@ def replace_party(
 
     \b
     quorumkit private replace-party node3 --all
-    quorumkit private replace-party node3 0x5aae… --by node4
+    quorumkit private replace-party node3 0x5aae… --successor node4
     """
     from quorumkit.operations.private import replacing
 

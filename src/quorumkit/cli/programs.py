@@ -14,6 +14,7 @@ from quorumkit.cli.options import (
     DEFAULT_ENGINE,
     ENGINE,
     WHOLE_NUMBER,
+    Renamed,
     WholeDuration,
     WholeRange,
     refuse_unused,
@@ -126,8 +127,8 @@ def exchange_options(command: Callable[..., Any]) -> Callable[..., Any]:
     ]
     for name, more, text in reversed(options):
         variable = "QUORUMKIT_" + name.removeprefix("--").upper().replace("-", "_")
-        names = [name, "validators"] if name == "--nodes" else [name]
-        command = click.option(*names, envvar=variable, show_envvar=True, help=text, **more)(command)
+        names, kind = (["--validators", name], Renamed) if name == "--nodes" else ([name], click.Option)
+        command = click.option(*names, cls=kind, envvar=variable, show_envvar=True, help=text, **more)(command)
     return command
 
 
@@ -199,7 +200,7 @@ def run_(
 
     \b
     quorumkit node run mynet/nodes/node1 --health 127.0.0.1:9100
-    quorumkit node run /node --exchange --nodes 5 --peer-prefix node --join-secret-file /run/secrets/join
+    quorumkit node run /node --exchange --validators 5 --peer-prefix node --join-secret-file /run/secrets/join
     """
     from quorumkit.faults.effects import FaultInjection
     from quorumkit.node.owner import OwnerWatch, read_owner

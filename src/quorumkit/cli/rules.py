@@ -9,7 +9,14 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from quorumkit.cli.options import ListByDefault, WholeDuration, WholeRange, dry_run_option, json_option, nodes_option
+from quorumkit.cli.options import (
+    ListByDefault,
+    WholeDuration,
+    WholeRange,
+    dry_run_option,
+    json_option,
+    nodes_argument,
+)
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line
 from quorumkit.cli.votes import asks, confirm_final, end_if_open, outcome_json, yes_option
 from quorumkit.errors import UsageError
@@ -59,7 +66,7 @@ def rules() -> None:
 
 
 @rules.command("list")
-@nodes_option
+@nodes_argument
 @json_option
 def list_(nodes: OpenNetwork, as_json: bool) -> None:
     """Show the fork, the gas limit, and open votes.
@@ -99,7 +106,7 @@ def list_(nodes: OpenNetwork, as_json: bool) -> None:
     type=WholeDuration("s", WholeRange(0, EMPTY_BLOCK_PERIODS[-1])),
     help="Time between blocks while there are no transactions, such as 60s; 0 for a block in every period.",
 )
-@nodes_option
+@nodes_argument
 @dry_run_option
 @yes_option
 @json_option

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from quorumkit.cli.options import ListByDefault, json_option, nodes_option
+from quorumkit.cli.options import ListByDefault, json_option, nodes_argument, nodes_option
 from quorumkit.cli.output import ProgressLine, is_terminal, print_done, print_json, print_line, warn
 from quorumkit.cli.private import INCOMPLETE, show_changes
 from quorumkit.errors import QuorumkitError
@@ -39,7 +39,7 @@ def votes() -> None:
 
 
 @votes.command("list")
-@nodes_option
+@nodes_argument
 @json_option
 def list_(nodes: OpenNetwork, as_json: bool) -> None:
     """Show the open decisions on validators, rules, members and parties, and which of them wait for you.

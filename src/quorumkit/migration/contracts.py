@@ -118,7 +118,7 @@ def read_private_export(path: Path, progress: Progress) -> StateHeader:
     if not is_private(path):
         raise UsageError(
             f"{path} has public state, not private contracts",
-            hint="export them with `quorumkit export state --url URL --private`",
+            hint="export them with `quorumkit export state --rpc URL --private`",
         )
     for row in read_rows(path):
         if ("key" if row.slot else "address") not in row.fields:

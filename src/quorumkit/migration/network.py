@@ -235,7 +235,7 @@ def _check_old(old: OpenNetwork, new: NetworkDirectory) -> None:
     if spec.identities != "generated":
         raise UsageError(
             f"{path} does not have its nodes' keys, as each node created its own",
-            hint="each member exports its node with `quorumkit export state --url`: see docs/how-to/leave-goquorum.md",
+            hint="each member exports its node with `quorumkit export state --rpc`: see docs/how-to/leave-goquorum.md",
         )
     if spec.nodes.denied:
         raise UsageError(

@@ -229,7 +229,7 @@ Currency symbol  ETH
 Private key      $private_key
 """,
 }
-"""Configuration template of each tool, by the value of `--to`, in the order of the help text."""
+"""Configuration template of each tool, by the value of `--tool`, in the order of the help text."""
 
 
 # Connects tools to a network: `quorumkit connect`.

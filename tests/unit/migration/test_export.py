@@ -113,8 +113,8 @@ def test_failure_of_the_manager_is_not_taken_for_unknown_parties(export, node, a
     ("options", "reason"),
     [
         (("--tm", "tm.ipc"), "only with --private"),
-        (("--private", "--as", "alloc"), "cannot be written --as alloc"),
-        (("--node", "node1"), "not with --url"),
+        (("--private", "--as", "alloc"), "cannot be written --format alloc"),
+        (("--node", "node1"), "not with --rpc"),
         (("--url", "nothing"), "neither an HTTP URL nor a socket"),
         (("--private", "--contract", "0x12"), "not an account address"),
     ],
