@@ -81,7 +81,7 @@ def test_member_is_sealed_from_its_first_start_and_restored_from_a_backup(tmp_pa
         contract = store_secret(network)
         assert files_with(path, [*secrets_of(network.node(1)), contract[1]]) == []
         assert quorumkit("members", "invite", "insurer", "-d", path).out.strip()
-        network.run("backup", "--to", tmp_path / "bank.backup", *passphrase)
+        network.run("backup", "--output", tmp_path / "bank.backup", *passphrase)
     done = quorumkit("restore", tmp_path / "bank.backup", tmp_path / "restored", *passphrase)
     assert done.code == 0, done.err
     with brought_up(tmp_path / "restored") as restored:
