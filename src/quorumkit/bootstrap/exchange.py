@@ -48,6 +48,7 @@ from quorumkit.model.node_keys import (
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.values import chain_id_too_large
 from quorumkit.node.log import ErrorReporter, restart_on_error
+from quorumkit.node.sealing import wait_for_seal
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.files import private_directory, read_json
 from quorumkit.util.reporting import LogFunction
@@ -56,7 +57,6 @@ from quorumkit.util.tasks import run_until_first_exit, wait_for_event
 
 if TYPE_CHECKING:
     from quorumkit.node.control import Methods
-    from quorumkit.node.sealing import wait_for_seal
 from quorumkit.node.node import Node
 
 _LOOK_AGAIN = 0.1  # seconds
