@@ -84,6 +84,10 @@ def test_member_is_sealed_from_its_first_start_and_restored_from_a_backup(tmp_pa
         network.run("backup", "--output", tmp_path / "bank.backup", *passphrase)
     done = quorumkit("restore", tmp_path / "bank.backup", tmp_path / "restored", *passphrase)
     assert done.code == 0, done.err
+    # The only validator may have voted after its backup, so it waits for its operator.
+    assert "validators resume" in quorumkit("up", tmp_path / "restored").err
+    resumed = quorumkit("validators", "resume", tmp_path / "restored")
     with brought_up(tmp_path / "restored") as restored:
+        assert resumed.code == 0, resumed.err
         assert_stored(restored, contract, store_secret(restored))
         assert files_with(restored.path, [*secrets_of(restored.node(1)), contract[1]]) == []

@@ -69,7 +69,7 @@ def softhsm_token(folder: Path) -> dict[str, str]:
     """Creates the token `nodes` with the AES key `quorumkit`, and returns the environment that uses it."""
     (folder / "tokens").mkdir()
     (folder / "softhsm2.conf").write_text(f"directories.tokendir = {folder / 'tokens'}\nlog.level = ERROR\n")
-    (folder / "aes").write_bytes(os.urandom(32))
+    (folder / "aes").write_text(os.urandom(16).hex())  # softhsm2-util reads the key as a line of text
     found = {"SOFTHSM2_CONF": str(folder / "softhsm2.conf")}
     for words in (
         ["--init-token", "--free", "--label", "nodes", "--so-pin", PIN],

@@ -6,6 +6,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from importlib import import_module
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -16,7 +17,7 @@ from quorumkit.model.api_keys import API_KEYS_NAME
 from quorumkit.model.key_files import PRIVATE_STATE_KEY
 
 if TYPE_CHECKING:
-    from quorumkit.engines.process_spec import ProcessSpec, TaskSpec
+    from quorumkit.engines.process_spec import ProcessSpec, TaskContext, TaskSpec
     from quorumkit.model.network import Node
     from quorumkit.model.node_record import NodeRecord, TmRecord
     from quorumkit.model.rpc_access import AccessRecord
@@ -125,10 +126,14 @@ def json_rpc_tasks(record: NodeRecord) -> list[TaskSpec]:
     """Returns the tasks that accompany the JSON-RPC server."""
     if record.access is None or record.access.tls is None:
         return []
-    from quorumkit.engines.geth_common.certificate import watch_certificate
     from quorumkit.engines.process_spec import TaskSpec
 
-    return [TaskSpec(name="certificate", run=watch_certificate, title="watch of the certificate", after=("rpc",))]
+    return [TaskSpec(name="certificate", run=_watch_certificate, title="watch of the certificate", after=("rpc",))]
+
+
+async def _watch_certificate(context: TaskContext) -> None:
+    """Imports the task by name, like the tasks of `bft`: only the node program needs it."""
+    await import_module(".certificate", __package__).watch_certificate(context)
 
 
 def _access_flags(access: AccessRecord) -> list[str]:
