@@ -378,6 +378,9 @@ def config_of(network: Network, node: Node) -> bytes:
         "filter_peers": True,
         "log_level": "info" if verbosity is not None and verbosity > 3 else "error",
         "log_format": "plain",
+        # The defaults. A sealed node overrides them with variables, which CometBFT reads only for settings in the file.
+        "node_key_file": f"config/{NODE_KEY.name}",
+        "priv_validator_key_file": f"config/{VALIDATOR_KEY.name}",
     }
     tables: dict[str, dict[str, Any]] = {
         "rpc": {

@@ -232,7 +232,10 @@ class BftEngine(GethEngine):
         return files
 
     def setup_commands(self, binary: Path, record: NodeRecord, genesis: str) -> list[list[str]]:
-        return [[str(binary), "init", *_state_flags(record)[:2], _PREIMAGES, "--datadir", "data", genesis]]
+        # Without a key of its own, `init` would replace a sealed nodekey, which it cannot read, with a new one
+        # (node/config.go, NodeKey). It connects to nobody.
+        geth = [str(binary), f"--nodekeyhex={1:064x}"]
+        return [[*geth, "init", *_state_flags(record)[:2], _PREIMAGES, "--datadir", "data", genesis]]
 
     def fill_command(self, binary: Binary, blocks: int) -> list[str]:
         return [str(binary.helpers[RPC_SERVER].path), "fill", str(self.chain), str(blocks)]
