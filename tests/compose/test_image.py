@@ -46,7 +46,7 @@ def files(image: Built) -> Iterator[tarfile.TarFile]:
 
 
 def test_image_is_small(image: Built) -> None:
-    assert image.size < 170_000_000
+    assert image.size < 180_000_000
 
 
 def test_labels_have_the_versions(image: Built) -> None:

@@ -38,9 +38,9 @@ MAX_IN_SPEC = 10_000
 
 _DIGEST = itemgetter(0)
 
-# Measured with a million filler blocks; see benchmarks/README.md.
+# From one run with a million filler blocks on two busy cores.
 _FILLER_BYTES = 380
-_FILLERS_PER_SECOND = 50_000
+_FILLERS_PER_SECOND = 19_000
 
 
 def filler_cost(first_block: int) -> tuple[int, int]:
