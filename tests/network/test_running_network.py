@@ -102,7 +102,8 @@ def test_status_lists_every_node(network: RunningNetwork) -> None:
 def test_status_prints_a_table(network: RunningNetwork) -> None:
     lines = network.run("status").out.splitlines()
     assert "5 of 5 running" in lines[0]
-    assert lines[1].split() == ["NODE", "STATE", "ROLE", "BLOCK", "PEERS", "RPC", "PID", "VALIDATOR", "ADDRESS"]
+    columns = ["NODE", "STATE", "ROLE", "BLOCK", "PEERS", "RPC", "PID", "DISK", "VALIDATOR", "ADDRESS"]
+    assert lines[1].split() == columns
     assert [line.split()[0] for line in lines[2:]] == NAMES
 
 
