@@ -24,7 +24,7 @@ from typing import Any
 
 import psutil
 
-from measuring import Table, options, process_megabytes, quorumkit, ratios, spread
+from measuring import Table, options, process_megabytes, quorumkit, ratios, rounds_of, spread
 from quorumkit.engines.base import installer_of
 from quorumkit.ethereum.rpc import IpcRpc
 from quorumkit.model.engine import engine_profile
@@ -175,6 +175,17 @@ def measure_copies(network: RunningNetwork, contract: str) -> dict[str, float]:
     }
 
 
+def measure_new_network(spec: str, blocks: int, *, quick: bool) -> dict[str, float]:
+    with tempfile.TemporaryDirectory(prefix="qk") as folder:
+        network = RunningNetwork(Path(folder).resolve() / "bank")
+        network.path.mkdir()
+        (network.path / "quorumkit.yaml").write_text(spec)
+        try:
+            return measure(network, blocks, quick=quick)
+        finally:
+            destroy(network.path)
+
+
 def main() -> None:
     parser = options(__doc__, rounds=1)
     parser.add_argument("--blocks", type=int, default=100_000, help="size of the larger network (default: 100000)")
@@ -183,21 +194,13 @@ def main() -> None:
     os.environ["QUORUMKIT_PASSPHRASE"] = "a passphrase for a benchmark"
     sizes = [200] if arguments.quick else [arguments.blocks // 10, arguments.blocks]
     engine = f"engine: {{cache: {arguments.cache}}}\n" if arguments.cache else ""
-    results = []
-    for blocks in sizes:
-        with tempfile.TemporaryDirectory(prefix="qk") as folder:
-            network = RunningNetwork(Path(folder).resolve() / "bank")
-            network.path.mkdir()
-            (network.path / "quorumkit.yaml").write_text(SPEC.format(validators=1, observers=1) + engine)
-            try:
-                results.append(measure(network, blocks, quick=arguments.quick))
-            finally:
-                destroy(network.path)
+    spec = SPEC.format(validators=1, observers=1) + engine
+    rounds = range(rounds_of(arguments))
+    results = [[measure_new_network(spec, blocks, quick=arguments.quick) for _ in rounds] for blocks in sizes]
     table = Table("", *(f"{blocks:,} blocks" for blocks in sizes), "ratio")
-    for row, small in results[0].items():
-        table.row(
-            row, *(spread([each[row]]) for each in results), ratios([results[-1][row]], [small]) if small else "-"
-        )
+    for row in results[0][0]:
+        figures = [[found[row] for found in of_size] for of_size in results]
+        table.row(row, *map(spread, figures), ratios(figures[-1], figures[0]) if all(figures[0]) else "-")
 
 
 if __name__ == "__main__":
