@@ -197,6 +197,8 @@ class Ledger(Client):
             return f"0x{len(params[0]):064x}"
         if method == "eth_getTransactionReceipt":
             return None if self.loses else {"blockNumber": "0x1"}
+        if method in ("quorumkit_privateMembers", "quorumkit_privateGroups"):  # no contract is blocked
+            return []
         return await super().call(method, *params, timeout=timeout)
 
 
