@@ -54,7 +54,7 @@ var storage = (function () {
       throw new Error('the parties are a list of TM public keys: ["KEY", …]');
     }
     parties.forEach(function (key) {
-      if (typeof key !== "string" || !/^([A-Za-z0-9+\/]{43}=|node\d+)$/i.test(key)) {
+      if (typeof key !== "string" || !/^([A-Za-z0-9+\/]{43}=|[a-z][-a-z0-9]{0,29})$/i.test(key)) {
         throw new Error("not a TM public key (32 bytes in base64) or a node's name: " + JSON.stringify(key));
       }
     });
