@@ -229,7 +229,7 @@ func (api *API) signTransaction(req *jsonrpc.Request) (methods.Handler, error) {
 	}
 	if len(args.Data) != payloadHashLength {
 		return nil, jsonrpc.Errorf(jsonrpc.CodeInvalidParams, "%s: the data of a private transaction is the hash of its "+
-			"payload, as eth_fillTransaction returns it; nothing was signed", req.Method)
+			"payload, as eth_fillTransaction returns it; nothing was sent or signed", req.Method)
 	}
 	return func(ctx context.Context) (any, error) {
 		maps.DeleteFunc(args.fields, func(name string, _ json.RawMessage) bool { return jsonrpc.IsPrivateField(name) })

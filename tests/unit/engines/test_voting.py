@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -70,6 +71,7 @@ class Geth(Client):
         super().__init__(
             eth_call=self._call,
             eth_fillTransaction=self._fill,
+            eth_getTransactionCount=lambda *_: hex(len(self.commands)),  # a new nonce each time
             eth_sendRawTransaction=self._send,
             eth_getLogs=self._logs,
         )
@@ -90,8 +92,7 @@ class Geth(Client):
         return outcome.output
 
     def _fill(self, call: Mapping[str, str]) -> dict[str, Any]:
-        """Fills in a new nonce each time."""
-        return {"tx": {"nonce": hex(len(self.commands)), "maxPriorityFeePerGas": "0x0", "maxFeePerGas": "0x7"}}
+        return {"tx": {"maxPriorityFeePerGas": "0x0", "maxFeePerGas": "0x7"}}
 
     def _send(self, raw: str) -> str:
         if self.busy:
@@ -123,7 +124,14 @@ def proposes(client: Client, voter: NodeRecord, candidate: NodeRecord, admits: b
         candidate.identity.account if voter.consensus.kind in ("bft", "clique") else candidate.identity.node_address
     )
     keys = dict(candidate.identity.further_keys)
-    asyncio.run(driver.propose(client, Path(), voter, address.lower(), keys, admits=admits))  # type: ignore[arg-type]
+
+    async def server(*_: Any) -> contextlib.nullcontext[Client]:
+        """Lets the client answer for the node's JSON-RPC server too."""
+        return contextlib.nullcontext(client)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(own_transactions, "_server", server)
+        asyncio.run(driver.propose(client, Path(), voter, address.lower(), keys, admits=admits))  # type: ignore[arg-type]
 
 
 def validators(client: Client, record: NodeRecord, directory: Path = Path(), blocks: int = 0) -> ValidatorSet:

@@ -457,7 +457,7 @@ def test_unrecorded_state_fetch_is_started_again(tmp_path: Path) -> None:
             members=frozenset,
         )
         try:
-            await service.run_bridge(bridge, [], log=lambda *_: None, ready=lambda: pytest.fail("it is of no use"))
+            await service.run_bridge(bridge, log=lambda *_: None, ready=lambda: pytest.fail("it is of no use"))
         finally:
             await geth.stop()
 
