@@ -236,7 +236,8 @@ def describe(found):
 
 
 def documented_ids():
-    return set(re.findall(r"^\| `([a-z-]+)` \|", PAGE.read_text(), re.MULTILINE))
+    differences = PAGE.read_text().partition("## Differences from geth")[2].partition("\n## ")[0]
+    return set(re.findall(r"^\| `([a-z-]+)` \|", differences, re.MULTILINE))
 
 
 @pytest.mark.parametrize("transport", ["http", "batch", "websocket"])

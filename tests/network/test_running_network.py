@@ -227,8 +227,10 @@ def test_log_and_console_are_free_of_noise(network: RunningNetwork) -> None:
 
 
 def test_http_serves_no_admin_methods(network: RunningNetwork) -> None:
-    assert set(network.ask_http(1, "rpc_modules")) == {"eth", "net", "web3", "txpool", "rpc"}
+    assert set(network.ask_http(1, "rpc_modules")) == {"eth", "net", "web3", "txpool", "rpc", "quorumkit"}
     refused = [
+        "quorumkit_takeRelayed",
+        "quorumkit_transactionsToRelay",
         "personal_listAccounts",
         "admin_peers",
         "admin_addPeer",
