@@ -59,7 +59,7 @@ func (o *Outbox) status(ctx context.Context, hash common.Hash) (*status, error) 
 		BlockNumber *hexutil.Uint64
 		GasPrice    *hexutil.Big // the fee cap, while it is in no block
 	}
-	isKnown := e.Hash == hash
+	isKnown := e.Hash == hash && hash != (common.Hash{}) // the empty entry has the zero hash
 	if err := o.geth.Call(ctx, &inGeth, "eth_getTransactionByHash", hash); err != nil && !isKnown {
 		return nil, err
 	}
