@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
+import re
 import tomllib
 from pathlib import Path
 from typing import Any
@@ -112,7 +113,12 @@ def test_regeneration_keeps_keys_and_genesis(network: NetworkDirectory) -> None:
         del present["quorumkit.yaml"]  # it gains the old defaults that have changed since
     again = generate(network, spec, recorded_addresses, silent)
     assert (again.genesis, again.nodes) == (before.genesis, before.nodes)
-    assert contents(network).items() >= present.items()
+    # CometBFT's configuration now names its default key files, so that a sealed node can override them.
+    defaults = re.compile(rb'(?m)^(node_key|priv_validator_key)_file = "config/\1.json"\n')
+    written = {
+        path: defaults.sub(b"", each) if isinstance(each, bytes) else each for path, each in contents(network).items()
+    }
+    assert written.items() >= present.items()
     assert network.load().nodes == before.nodes
 
 
