@@ -144,6 +144,9 @@ class FakeEngine:
     def clear_unfinished(self, directory: Path) -> None:
         pass
 
+    def commands_before_start(self, binary, directory) -> list[list[str]]:
+        return []
+
     def setup_commands(self, binary: Path, record: NodeRecord, genesis: str) -> list[list[str]]:
         return [["cp", genesis, str(self.chain)]]
 
