@@ -258,7 +258,10 @@ def test_invalid_party_list_never_makes_a_public_contract(network: RunningNetwor
     assert sent == 0
     assert len(messages) == len(calls)
     assert all(
-        re.search("list of TM public keys|not a TM public key|usage: |is a number", reported) for reported in messages
+        re.search(
+            "list of TM public keys|not a TM public key|is not a member of the network|usage: |is a number", reported
+        )
+        for reported in messages
     )
 
 

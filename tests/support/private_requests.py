@@ -17,22 +17,22 @@ _FIELDS = f'"from": "ACCOUNT", "gas": "0x30000", "data": "0x60{SECRET}"'
 REQUESTS = [
     f'{{"jsonrpc": "2.0", "id": 7, "method": "{method}", "params": [{{{_FIELDS}, {field}}}]{more}}}'
     for method, field, more in (
-        ("eth_sendTransaction", '"privateFor": ["key"]', ""),
-        ("eth_sendTransaction", '"PrivateFOR": ["key"]', ""),
-        ("eth_sendTransaction", '"privat\\u0065For": ["key"]', ""),
-        ("eth_send\\u0054ransaction", '"privateFor": ["key"]', ""),
-        ("eth_sendTransaction", '"privateFor": ["key"], "privateFor": null', ""),
-        ("eth_sendTransaction", '"privateFor": ["key"]', ', "Method": "eth_blockNumber"'),
-        ("eth_blockNumber", '"privateFor": ["key"]', ', "method": "eth_sendTransaction"'),
-        ("eth_sendTransaction", '"privateFor": ["key"]', ', "Params": []'),
+        ("eth_sendTransaction", '"privateFor": ["no key"]', ""),
+        ("eth_sendTransaction", '"PrivateFOR": ["no key"]', ""),
+        ("eth_sendTransaction", '"privat\\u0065For": ["no key"]', ""),
+        ("eth_send\\u0054ransaction", '"privateFor": ["no key"]', ""),
+        ("eth_sendTransaction", '"privateFor": ["no key"], "privateFor": null', ""),
+        ("eth_sendTransaction", '"privateFor": ["no key"]', ', "Method": "eth_blockNumber"'),
+        ("eth_blockNumber", '"privateFor": ["no key"]', ', "method": "eth_sendTransaction"'),
+        ("eth_sendTransaction", '"privateFor": ["no key"]', ', "Params": []'),
         ("eth_sendTransaction", '"privateFrom": "key"', ""),
         ("eth_sendTransaction", '"privacyFlag": 1', ""),
-        ("eth_sendTransaction", '"mandatoryFor": ["key"]', ""),
-        ("eth_fillTransaction", '"privateFor": ["key"]', ""),
-        ("eth_signTransaction", '"privateFor": ["key"]', ""),
-        ("personal_sendTransaction", '"privateFor": ["key"]', ""),
-        ("eth_sendTransactionAsync", '"privateFor": ["key"]', ""),
-        ("eth_sendRawPrivateTransaction", '"privateFor": ["key"]', ""),
+        ("eth_sendTransaction", '"mandatoryFor": ["no key"]', ""),
+        ("eth_fillTransaction", '"privateFor": ["no key"]', ""),
+        ("eth_signTransaction", '"privateFor": ["no key"]', ""),
+        ("personal_sendTransaction", '"privateFor": ["no key"]', ""),
+        ("eth_sendTransactionAsync", '"privateFor": ["no key"]', ""),
+        ("eth_sendRawPrivateTransaction", '"privateFor": ["no key"]', ""),
     )
 ]
 

@@ -244,12 +244,17 @@ class ProcessPlatform:
                 raise
             return True
 
+    def _was_removed(self, name: str) -> bool:
+        """Whether a command has removed the node. One that had lost its directory is only in the spec's list."""
+        is_listed = int(name.removeprefix("node")) in self._spec.nodes.removed
+        return (is_listed or (self._directory.removed / name).exists()) and not self._directory.node(name).exists()
+
     async def _update_running(self, program: NodeProgram) -> None:
         """Adds new nodes to the running node program, drops removed nodes, and starts stopped nodes."""
         names = [*self._programs]
         async with await program.connect(wait_for_start=True) as control:
             running_nodes = {status["name"] for status in await control.call("node_status")}
-            if removed := sorted(name for name in running_nodes - {*names} if not self._directory.node(name).exists()):
+            if removed := sorted(filter(self._was_removed, running_nodes - {*names})):
                 await control.call("node_drop", removed, timeout=CONTROL_TIMEOUT)
                 running_nodes -= {*removed}
                 await control.call("node_reload", sorted(running_nodes & {*names}))
