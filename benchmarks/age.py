@@ -45,7 +45,7 @@ _BLOCKS_A_YEAR = 365 * 24 * 60
 
 @dataclass
 class Usage:
-    """What the processes of one node have used, also those that have ended."""
+    """The resources used by one node's processes, including those that have ended."""
 
     by_process: dict[tuple[int, str], tuple[float, int]] = field(default_factory=dict)
     """Processor seconds and written bytes, by pid and name."""

@@ -35,7 +35,7 @@ MAX_OPEN = 100
 _KEPT = 30 * 86_400
 """Seconds for which an invitation is still listed after it has expired."""
 _ATTEMPTS = 4
-"""How often a validator steps back. It then goes on, so that a faulty node cannot keep everybody from joining."""
+"""The number of times a validator steps back. It then goes on, so that a faulty node cannot block every join."""
 _STEP_BACK = 1.0
 """Longest pause before the next attempt, in seconds."""
 

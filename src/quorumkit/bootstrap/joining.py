@@ -28,7 +28,7 @@ from quorumkit.util.text import read_stdin, read_text
 _SAME_VERSION = "use the same version of Quorumkit as the validator that invited you"
 
 _ATTEMPTS = 20
-"""How often a node asks for the next ordinal. Each other node that joins at the same moment can take one."""
+"""The number of tries for the next ordinal. Each other node that joins at the same moment can take one."""
 
 
 async def redeem(

@@ -129,7 +129,7 @@ class Document(_Part):
     """Signature of `key_message` by each of the further keys. It proves that the keys belong to this node. Older
     documents do not have it."""
     generation: Annotated[int, Field(ge=1, le=2**53)] | None = None
-    """How often the node has changed its other keys under this nodekey. A higher number replaces those keys."""
+    """The number of changes to the node's other keys under this nodekey. A higher number replaces those keys."""
     chain_id: int = Field(ge=0, le=2**64)
     spec: Digest
     """Digest of the settings that must be equal on all nodes (see `shared_settings`)."""

@@ -81,7 +81,7 @@ class Blocks:
         self.final: int | None = None
         """Number of the newest final block, if known."""
         self.error: RpcError | None = None
-        """Why the blocks cannot be read, if that has failed twice in a row: once is usual when a node restarts."""
+        """The error after two failed reads of the blocks in a row. One failure is usual when a node restarts."""
 
     @property
     def newest(self) -> Block | None:

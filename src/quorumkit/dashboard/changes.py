@@ -52,7 +52,7 @@ class Reloaded(Generic[T]):
         self._load = load
         self.current: T | None = None
         self.error: str | None = None
-        """Why the last load failed; `current` is None then."""
+        """The error of the last load, if it failed; `current` is None then."""
 
     async def follow(self) -> None:
         """Updates the value until it is cancelled."""

@@ -259,7 +259,7 @@ class SyncProgress:
     def __init__(self) -> None:
         self._furthest: dict[tuple[str, str], int] = {}
         self.text: str | None = None
-        """What a node that catches up is doing, with its name; None if no node says so."""
+        """The name and activity of a node that is catching up; None if no node says so."""
 
     def has_advanced(self, statuses: Iterable[NodeStatus]) -> bool:
         """Returns whether one of the nodes is further than at all earlier calls. A node that keeps crashing is not."""

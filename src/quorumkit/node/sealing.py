@@ -206,7 +206,7 @@ def stores_in_clear(directory: Path) -> Iterator[Path]:
 
 @dataclass
 class Handover:
-    """What a process needs to read its sealed keys."""
+    """The arguments, variables and file descriptors that let a process read its sealed keys."""
 
     arguments: list[str] = field(default_factory=list)
     variables: dict[str, str] = field(default_factory=dict)

@@ -56,7 +56,7 @@ class Collected:
     waiting: tuple[Decision, ...] = ()
     """Votes on the node's seat that wait for other operators."""
     roles_left: str | None = None
-    """What is left to do about the old account's roles."""
+    """Describe the remaining steps for the old account's roles."""
     is_early: bool = False
     """Whether the steps after the approval had to be left out, as the new node is not in sync yet."""
 

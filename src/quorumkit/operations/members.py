@@ -65,7 +65,7 @@ class RemovedNode:
     parties: PartyUpdates = field(default_factory=PartyUpdates)
     """Changes of these contracts' parties."""
     roles_left: str | None = None
-    """What is left to do about the roles of the node's account."""
+    """Describe the remaining steps for the roles of the node's account."""
 
     def to_json(self) -> dict[str, Any]:
         return vars(self) | {"parties": self.parties.to_json()}

@@ -130,7 +130,7 @@ class Proposal:
 
 @dataclass(frozen=True)
 class PartyConnections:
-    """What `Nodes.connections` has opened for a command about private contracts, with the parties' keys."""
+    """The connections from `Nodes.connections` for a command about private contracts, with the parties' keys."""
 
     connections: Mapping[str, Rpc]
     keys: Mapping[str, str]
