@@ -22,7 +22,7 @@ from support.waiting import until
 
 pytestmark = pytest.mark.network
 
-STEPS = ("build", "judge", "take", "commit", "after")
+STEPS = ("build", "judge", "execute", "commit", "after")
 
 
 class Node:
@@ -89,8 +89,8 @@ class Node:
         payload = await self._built(height)
         await reached("judge")
         assert await execution.validate(payload) is None
-        await reached("take")
-        await execution.take(payload)
+        await reached("execute")
+        await execution.execute(payload)
         self.height, self.decided[height] = height, payload
         await reached("commit")
         await execution.commit(payload, height)
@@ -119,7 +119,7 @@ class Node:
         """Replays blocks as CometBFT does at its start, before it answers requests."""
         self.cometbft_answers = False
         for height in range(first, last + 1):
-            await self.execution.take(self.decided[height])
+            await self.execution.execute(self.decided[height])
             await self.execution.commit(self.decided[height], height)
         self.cometbft_answers = True
 
@@ -279,7 +279,7 @@ def test_state_and_blocks_that_cometbft_does_not_have_come_from_peers(new_node: 
         await joiner.execution.start()
         assert (await joiner.execution.adopt(old.execution.head.hash)).height == 60
         payload = await old.step()
-        await joiner.execution.take(payload)
+        await joiner.execution.execute(payload)
         await joiner.execution.commit(payload, 61)
         assert await joiner.head() == 61
 

@@ -18,7 +18,7 @@ from nacl.signing import SigningKey
 from quorumkit.engines.bft import light_client as light
 from quorumkit.engines.bft import sync
 from quorumkit.engines.bft.bridge import service
-from quorumkit.engines.bft.bridge.application import NO_STATE_SYNC, STATE_SYNC_BEGUN, Snapshots, uses_state_sync
+from quorumkit.engines.bft.bridge.state_sync import NO_STATE_SYNC, STATE_SYNC_BEGUN, Snapshots, uses_state_sync
 from quorumkit.engines.bft.cometbft_files import COMMITTED_FILE, GETH_IPC, CommittedFile, address_of
 from quorumkit.engines.bft.light_client import (
     Height,

@@ -14,10 +14,8 @@ from __future__ import annotations
 import asyncio
 import math
 import time
-from collections import deque
-from collections.abc import Awaitable, Callable, Mapping, Set
+from collections.abc import Awaitable, Callable, Set
 from dataclasses import dataclass, replace
-from pathlib import Path
 from typing import Any, Final, Protocol
 
 from quorumkit.engines.bft.bridge.abci_pb2 import (
@@ -25,44 +23,31 @@ from quorumkit.engines.bft.bridge.abci_pb2 import (
     RequestApplySnapshotChunk,
     RequestCheckTx,
     RequestCommit,
-    RequestExtendVote,
     RequestFinalizeBlock,
     RequestInfo,
     RequestInitChain,
-    RequestInsertTx,
-    RequestListSnapshots,
-    RequestLoadSnapshotChunk,
-    RequestOfferSnapshot,
     RequestPrepareProposal,
     RequestProcessProposal,
     RequestQuery,
-    RequestReapTxs,
-    RequestVerifyVoteExtension,
     ResponseApplySnapshotChunk,
     ResponseCheckTx,
     ResponseCommit,
-    ResponseExtendVote,
     ResponseFinalizeBlock,
     ResponseInfo,
     ResponseInitChain,
-    ResponseInsertTx,
-    ResponseListSnapshots,
-    ResponseLoadSnapshotChunk,
-    ResponseOfferSnapshot,
     ResponsePrepareProposal,
     ResponseProcessProposal,
     ResponseQuery,
-    ResponseReapTxs,
-    ResponseVerifyVoteExtension,
-    Snapshot,
     Time,
     TxResult,
     ValidatorUpdate,
 )
 from quorumkit.engines.bft.bridge.abci_server import Handler
-from quorumkit.engines.bft.bridge.engine_api import ExecutionError, Geth, Head, Payload
+from quorumkit.engines.bft.bridge.engine_api import ExecutionError, Head, Payload
 from quorumkit.engines.bft.bridge.idling import Idling
 from quorumkit.engines.bft.bridge.mempool import BUSY_BLOCK, is_wake_up
+from quorumkit.engines.bft.bridge.metrics import BridgeMetrics
+from quorumkit.engines.bft.bridge.peer_filter import PeerFilter
 from quorumkit.engines.bft.bridge.proposal import (
     MAX_PROPOSAL_SIZE,
     Instant,
@@ -81,10 +66,10 @@ from quorumkit.engines.bft.bridge.proposal import (
     released_at,
     too_far_ahead,
 )
-from quorumkit.engines.bft.bridge.recovery import is_ahead
-from quorumkit.engines.bft.cometbft_files import COMMITTED_FILE, CONFIG
+from quorumkit.engines.bft.bridge.state_sync import Snapshots
+from quorumkit.engines.bft.bridge.unused_requests import REFUSED, UNUSED_HANDLERS
+from quorumkit.engines.bft.bridge.valid_proposals import ValidProposals
 from quorumkit.engines.bft.validator_contract import CONSENSUS_POWER, POWER
-from quorumkit.model.node_status import IDLE_PERIOD
 from quorumkit.util.reporting import LogFunction
 
 APP_VERSION: Final = 1
@@ -96,6 +81,35 @@ _KEPT_WHEN_PRUNED = 10_000
 _PENDING_POLL = 0.05  # seconds between checks for transactions, at a height that waits for them
 _FILTER_BY_ADDRESS = "/p2p/filter/addr/"
 _FILTER_BY_ID = "/p2p/filter/id/"
+
+
+class Execution(Protocol):
+    """Operations of geth that the application needs (see `execution.py`)."""
+
+    @property
+    def head(self) -> Head: ...
+    async def pending(self) -> int: ...
+    async def build(self, *, timestamp: int, height: int, fee_recipient: str, wait: float) -> Payload | None: ...
+    async def validate(self, payload: Payload) -> str | None: ...
+    async def execute(self, payload: Payload) -> None: ...
+    async def commit(self, payload: Payload, height: int) -> None: ...
+    async def validator_changes(self, payload: Payload) -> list[tuple[bytes, int]]: ...
+    async def retain_height(self, requested: int) -> int: ...
+    async def adopt(self, block_hash: str) -> Head: ...
+
+
+@dataclass(frozen=True)
+class BlockSettings:
+    """Settings for making blocks, the same on every node."""
+
+    period: float
+    """Time between blocks in seconds, at least 1, as timestamps are whole seconds."""
+    empty_blocks: bool
+    """If False, a height without transactions creates no block in geth."""
+    free_gas: bool = False
+    """If True, no block may use so much gas that the next block would have a base fee."""
+    start_height: int = 0
+    """Consensus begins after geth's last block of this height: the genesis, a filler block or a recovery block."""
 
 
 @dataclass(frozen=True)
@@ -116,42 +130,42 @@ class Application:
     def __init__(
         self,
         execution: Execution,
-        rules: Rules,
+        settings: BlockSettings,
         *,
         fee_recipient: str,
         pruned: bool,
         members: Callable[[], Set[str]],
         log: LogFunction,
-        on_metrics: Callable[[BridgeMetrics], None] = lambda figures: None,
-        take: Callable[[bytes], bool] = lambda data: False,
+        on_metrics: Callable[[BridgeMetrics], None] = lambda metrics: None,
+        accept_entry: Callable[[bytes], bool] = lambda data: False,
         request_transactions: Callable[[], Awaitable[None]] | None = None,
         has_signed: Callable[[bytes], bool] = lambda block: False,
         idling: Idling | None = None,
         now: Callable[[], Instant] = instant,
     ) -> None:
         """Creates the application. `execution` must have started. `members` returns the CometBFT ids of the nodes that
-        may connect. `on_metrics` receives the metrics after each height and proposal. `take` receives mempool entries
-        that are no wake-ups, and returns whether to forward them to other nodes (see `mempool.py`).
+        may connect. `on_metrics` receives the metrics after each height and proposal. `accept_entry` receives mempool
+        entries that are no wake-ups, and returns whether to forward them to other nodes (see `mempool.py`).
         `request_transactions` asks the other nodes for their transactions. `has_signed` returns whether this
         validator's last vote was for the block with that hash. Without `idling`, there is no period for empty
         blocks."""
         self._execution = execution
-        self._rules = rules
+        self._settings = settings
         self._fee_recipient = fee_recipient
         self._pruned = pruned
         self._members = members
         self._peer_filter = PeerFilter(members)
         self._log = log
         self._on_metrics = on_metrics
-        self._take = take
+        self._accept_entry = accept_entry
         self._request_transactions = request_transactions
         self._last_block_was_busy = False
         self._has_signed = has_signed
         self._idling = idling
         self._now = now
-        self.figures = BridgeMetrics()
+        self.metrics = BridgeMetrics()
         self._clock = NetworkClock()
-        self._lag = Lag(rules.period)
+        self._lag = Lag(settings.period)
         self._seen: dict[bytes, Instant] = {}
         """Proposals for the current height, with the time when each was first received."""
         self._seen_at_height = 0
@@ -168,7 +182,7 @@ class Application:
         self._candidates = ValidProposals()
         """Valid proposals for the current height."""
         self._decided: _Decided | None = None
-        self.snapshots = Snapshots(lambda: self.figures.height)
+        self.snapshots = Snapshots(lambda: self.metrics.height)
         # Processes consensus requests one at a time, because a restarted CometBFT may send a request while the previous
         # one is still in progress.
         self._request_lock = asyncio.Lock()
@@ -199,12 +213,12 @@ class Application:
 
         return answer
 
-    # --- where we are
+    # --- start
 
     async def info(self, _: RequestInfo) -> ResponseInfo:
         """Returns geth's current block. CometBFT replays all later blocks."""
         head = self._execution.head
-        has_blocks = head.height > self._rules.start_height
+        has_blocks = head.height > self._settings.start_height
         return ResponseInfo(
             data="quorumkit",
             app_version=APP_VERSION,
@@ -215,7 +229,7 @@ class Application:
     async def init_chain(self, request: RequestInitChain) -> ResponseInitChain:
         """Handles the first start. The validators are those in CometBFT's genesis."""
         head = self._execution.head
-        if head.height > self._rules.start_height:
+        if head.height > self._settings.start_height:
             raise ExecutionError(
                 f"CometBFT starts its chain {request.chain_id}, but geth already has {head.number} blocks",
                 hint="one of the two databases belongs to another network, or only one of them was deleted",
@@ -248,7 +262,7 @@ class Application:
 
     async def proposed(self, height: int, block_time: float) -> Payload | None:
         """Waits until the next block is due, and returns it."""
-        head, rules = self._execution.head, self._rules
+        head, settings, period = self._execution.head, self._settings, self._settings.period
         self._start_height(height)
         self._check_time(height, block_time, self._now())
         if repeated := self._candidates.repeated(self._now().wall):
@@ -256,19 +270,19 @@ class Application:
         may_lack_transactions = self._last_block_was_busy and not self._lag.catches_up
         if may_lack_transactions and self._request_transactions and not await self._execution.pending():
             await self._request_transactions()
-        due = release_time(self._last, parent=head.timestamp, period=rules.period, clock=self._clock, now=self._now())
+        due = release_time(self._last, parent=head.timestamp, period=period, clock=self._clock, now=self._now())
         if self._lag.catches_up:  # CometBFT takes no blocks from its peers while it waits for a proposal
             due = self._now().steady
-        longest = build_lead(1 << 30, rules.period)
+        longest = build_lead(1 << 30, period)
         await self._until(due - longest)
         # Few transactions arrive during the wait, compared to those in the pool.
         # After a failed proposal the height gets a block, as validators of earlier releases accept nothing else.
-        needs_block = rules.empty_blocks and (self._proposals > 0 or not self._may_have_no_block(height))
+        needs_block = settings.empty_blocks and (self._proposals > 0 or not self._may_have_no_block(height))
         at_once = needs_block or self._lag.catches_up
         pending = await (self._execution.pending() if at_once else self._wait_for_transactions(due))
         if not pending and not needs_block:
             return None
-        lead = build_lead(pending, rules.period)
+        lead = build_lead(pending, period)
         await self._until(due - lead)
         before = self._now()
         due = max(due, before.steady)
@@ -277,14 +291,14 @@ class Application:
         payload = await self._execution.build(
             timestamp=timestamp, height=height, fee_recipient=self._fee_recipient, wait=lead
         )
-        self.figures.built = self._now().steady - before.steady
-        if payload is None or (not rules.empty_blocks and not payload.fields["transactions"]):
+        self.metrics.built = self._now().steady - before.steady
+        if payload is None or (not settings.empty_blocks and not payload.fields["transactions"]):
             return None
         await self._until(due)
-        return replace(payload, mark=release_mark(due, self._now(), rules.period))
+        return replace(payload, mark=release_mark(due, self._now(), period))
 
     def _may_have_no_block(self, height: int) -> bool:
-        if not self._rules.empty_blocks:
+        if not self._settings.empty_blocks:
             return True
         return self._idling is not None and self._idling.may_sleep(self._execution.head, height)
 
@@ -292,8 +306,8 @@ class Application:
         """Returns the number of pending transactions, at a height that needs no block. Without transactions, waits
         until the block would be `due`; with blocks on demand, until one period has passed since the last height.
         Otherwise a malicious validator could trigger heights as fast as possible, with wake-ups (`mempool.py`)."""
-        earliest_end = self._decided_at.steady + self._rules.period if self._decided_at else -math.inf
-        if self._rules.empty_blocks:
+        earliest_end = self._decided_at.steady + self._settings.period if self._decided_at else -math.inf
+        if self._settings.empty_blocks:
             earliest_end = due
         while not (pending := await self._execution.pending()) and (left := earliest_end - self._now().steady) > 0:  # noqa: ASYNC110
             await asyncio.sleep(min(left, _PENDING_POLL))
@@ -307,14 +321,14 @@ class Application:
         if problem is None or self._has_signed(request.hash):  # see `_find_problem`
             problem = await self._find_problem(request, before)
         self._proposals += 1
-        self.figures.checked = self._now().steady - before.steady
+        self.metrics.checked = self._now().steady - before.steady
         status = ResponseProcessProposal.Status
         if problem is None:
-            self._on_metrics(self.figures)
+            self._on_metrics(self.metrics)
             return ResponseProcessProposal(status=status.ACCEPT)
-        self.figures.rejected += 1
-        self.figures.rejected_because = f"height {request.height}: {problem}"
-        self._on_metrics(self.figures)
+        self.metrics.rejected += 1
+        self.metrics.rejected_because = f"height {request.height}: {problem}"
+        self._on_metrics(self.metrics)
         self._log("WARN", f"rejected a proposal for height {request.height}: {problem}")
         return ResponseProcessProposal(status=status.REJECT)
 
@@ -325,7 +339,7 @@ class Application:
             return str(error)
         if payload is None:
             return None
-        if not self._rules.empty_blocks and not payload.fields["transactions"]:
+        if not self._settings.empty_blocks and not payload.fields["transactions"]:
             return "the block has no transactions, but blocks are created on demand"
         self._seen.setdefault(_key(payload), now)
         head = self._execution.head
@@ -334,7 +348,7 @@ class Application:
             # The vote was before a restart, so the proposal's time is old by now. A different vote would conflict with
             # the earlier one and could not be signed. If every validator is needed, the round would then never end.
             times = replace(times, earliest=0)
-        problem = find_problem(payload, head=head, height=request.height, times=times, free_gas=self._rules.free_gas)
+        problem = find_problem(payload, head=head, height=request.height, times=times, free_gas=self._settings.free_gas)
         if problem is None and payload not in self._candidates:
             problem = await self._execution.validate(payload)
             if problem is None:
@@ -358,7 +372,7 @@ class Application:
         self._decided = _Decided(request.height, payload)
         if payload is None:
             return ResponseFinalizeBlock(app_hash=_hash_bytes(self._execution.head.hash))
-        await self._execution.take(payload)
+        await self._execution.execute(payload)
         changes = await self._execution.validator_changes(payload)
         result = TxResult(gas_wanted=int(payload.fields["gasLimit"], 16), gas_used=int(payload.fields["gasUsed"], 16))
         return ResponseFinalizeBlock(
@@ -372,12 +386,12 @@ class Application:
             raise ExecutionError("CometBFT commits a height that it has not decided")
         if decided.payload is not None:
             await self._execution.commit(decided.payload, decided.height)
-            self.figures.blocks += 1
+            self.metrics.blocks += 1
             self.snapshots.note(self._execution.head)
         if self._idling is not None:
             await self._tell_idling(self._idling, decided)
         self._set_height(decided.height)
-        self._on_metrics(self.figures)
+        self._on_metrics(self.metrics)
         retain = await self._execution.retain_height(_KEPT_WHEN_PRUNED) if self._pruned else 0
         return ResponseCommit(retain_height=retain)
 
@@ -387,7 +401,7 @@ class Application:
             idling.on_sleep(self._execution.head, clock_offset=self._clock.at(now) - now.wall)
         else:
             await idling.on_block(decided.payload, took_part=self._proposals > 0)
-        self.figures.empty_block_period = idling.period if self._rules.empty_blocks else None
+        self.metrics.empty_block_period = idling.period if self._settings.empty_blocks else None
 
     # --- mempool and peers
 
@@ -395,8 +409,8 @@ class Application:
         """Decides on entries of CometBFT's mempool. It accepts wake-ups until their height is done, and transactions
         for other nodes until the next height is done (see `mempool.py`)."""
         is_new = request.type == RequestCheckTx.Type.NEW
-        taken = is_wake_up(request.tx, height=self.figures.height) or (is_new and self._take(request.tx))
-        return ResponseCheckTx(code=0 if taken else REFUSED)
+        accepted = is_wake_up(request.tx, height=self.metrics.height) or (is_new and self._accept_entry(request.tx))
+        return ResponseCheckTx(code=0 if accepted else REFUSED)
 
     async def query(self, request: RequestQuery) -> ResponseQuery:
         """Decides whether a peer may connect (`p2p.filter_peers`). Rejects all other queries."""
@@ -454,9 +468,9 @@ class Application:
         if self._decided_at is not None:
             self._lag.measure(block_time, self._decided_at)
         # Being behind can only add to the lag, so a smaller lag is always nearer to the clock's error.
-        is_of_clock = self._lag.is_constant or self._lag.seconds < (self.figures.clock_ahead or 0.0)
+        is_of_clock = self._lag.is_constant or self._lag.seconds < (self.metrics.clock_ahead or 0.0)
         if self._signed_at is not None and is_of_clock:
-            self.figures.clock_ahead = round(self._lag.seconds, 1)
+            self.metrics.clock_ahead = round(self._lag.seconds, 1)
 
     def _note_decided(self, payload: Payload | None, now: Instant) -> None:
         # Replayed heights don't count, as they were signed at another time: heights for which this node received no
@@ -468,10 +482,10 @@ class Application:
         self._last_block_was_busy = payload is not None and len(payload.fields["transactions"]) >= BUSY_BLOCK
         if payload is not None:
             self._last = Released(payload.mark, self._seen.get(_key(payload), now))
-            self.figures.released = released_at(self._last, self._rules.period)
+            self.metrics.released = released_at(self._last, self._settings.period)
 
     def _set_height(self, height: int) -> None:
-        self.figures.height = height
+        self.metrics.height = height
 
     async def _until(self, steady: float) -> None:
         while (left := steady - self._now().steady) > 0:  # noqa: ASYNC110
@@ -496,323 +510,3 @@ def _hash_bytes(value: str) -> bytes:
 
 def _seconds(moment: Time) -> float:
     return float(moment.seconds + moment.nanos / 1e9)
-
-
-# Valid blocks for one height, before one is decided. Pure.
-#
-# To check a large block, a validator needs as long as geth needs to execute it. On a busy machine, that can take longer
-# than a round of consensus. If each round had a new block, validators would keep checking, and never decide. So the
-# proposer of a later round proposes a block that it has already checked: the others have checked it too, or are about
-# to, and need no extra time.
-
-
-class ValidProposals:
-    """Valid blocks for one height, as far as this node knows."""
-
-    def __init__(self) -> None:
-        self._valid: dict[str, Payload] = {}
-        self._proposed_again = False
-
-    def add(self, payload: Payload) -> None:
-        """Adds a block that geth has found valid."""
-        self._valid.setdefault(payload.hash, payload)
-
-    def __contains__(self, payload: Payload) -> bool:
-        known = self._valid.get(payload.hash)
-        return known is not None and known.is_same_block(payload)
-
-    def repeated(self, mark: float) -> Payload | None:
-        """Returns the block to propose again, with the release time `mark`. Returns a block only once: if the others
-        reject it although this node finds it valid, the next proposal must be a new block."""
-        if self._proposed_again or not self._valid:
-            return None
-        self._proposed_again = True
-        return replace(next(iter(self._valid.values())), mark=mark)
-
-
-# Accepts connections to CometBFT only from members, and only one connection per member.
-
-
-MIN_CONNECTION_INTERVAL = 1.0
-"""Minimum time between two accepted connections of a member, in seconds. After that time, CometBFT knows the first
-connection, and rejects others itself.
-
-Two nodes that lost their connection notice it at the same time, and dial each other simultaneously. If both connections
-were accepted before either is registered as a peer, CometBFT closes the second, and removes the first from its list
-too, because it identifies peers by id only (p2p/peer_set.go, `Remove`). It then sends nothing to that peer, and its
-attempts to reconnect fail permanently."""
-
-_MAX_UNKNOWN_PEERS = 1000
-"""Maximum number of remembered ids, as anybody can create new ids."""
-
-
-class PeerFilter:
-    """Decides which connections one node's CometBFT accepts."""
-
-    def __init__(self, members: Callable[[], Set[str]], now: Callable[[], float] = time.monotonic) -> None:
-        """Creates a filter. `members` returns the ids (in lower case) that may connect."""
-        self._members = members
-        self._now = now
-        self._accepted_at: dict[str, float] = {}
-        """Time of the last accepted connection of each member."""
-        self._unknown_peers: set[str] = set()
-
-    def refusal(self, name: str) -> str | None:
-        """Returns the reason why the node with that id may not connect; None if it may."""
-        name = name.lower()
-        if name not in self._members():
-            return "not a member"
-        now = self._now()
-        if now - self._accepted_at.get(name, float("-inf")) < MIN_CONNECTION_INTERVAL:
-            return "another connection of this node was accepted just now"
-        self._accepted_at[name] = now
-        return None
-
-    def is_new_stranger(self, name: str) -> bool:
-        """Returns whether the node is not a member, and was not reported since it last was one. CometBFT redials a
-        removed member every few seconds, then less and less often, until CometBFT restarts (p2p/switch.go,
-        `reconnectToPeer`). This should be logged only once."""
-        name = name.lower()
-        if name in self._members():
-            self._unknown_peers.discard(name)
-            return False
-        is_new = name not in self._unknown_peers
-        if is_new and len(self._unknown_peers) >= _MAX_UNKNOWN_PEERS:
-            self._unknown_peers.clear()
-        self._unknown_peers.add(name)
-        return is_new
-
-
-# Rules for making blocks, the interface to geth, and the bridge's metrics.
-
-
-class Execution(Protocol):
-    """Operations of geth that the application needs (see `execution.py`)."""
-
-    @property
-    def head(self) -> Head: ...
-    async def pending(self) -> int: ...
-    async def build(self, *, timestamp: int, height: int, fee_recipient: str, wait: float) -> Payload | None: ...
-    async def validate(self, payload: Payload) -> str | None: ...
-    async def take(self, payload: Payload) -> None: ...
-    async def commit(self, payload: Payload, height: int) -> None: ...
-    async def validator_changes(self, payload: Payload) -> list[tuple[bytes, int]]: ...
-    async def retain_height(self, requested: int) -> int: ...
-    async def adopt(self, block_hash: str) -> Head: ...
-
-
-@dataclass(frozen=True)
-class Rules:
-    """Rules for making blocks, the same on every node."""
-
-    period: float
-    """Time between blocks in seconds, at least 1, as timestamps are whole seconds."""
-    empty_blocks: bool
-    """If False, a height without transactions creates no block in geth."""
-    free_gas: bool = False
-    """If True, no block may use so much gas that the next block would have a base fee."""
-    start_height: int = 0
-    """Consensus begins after geth's last block of this height: the genesis, a filler block or a recovery block."""
-
-
-@dataclass
-class BridgeMetrics:
-    """Metrics of a bridge."""
-
-    height: int = 0
-    blocks: int = 0
-    """Number of blocks committed since the bridge started."""
-    built: float | None = None
-    """Time that geth needed to build the last block, in seconds."""
-    checked: float | None = None
-    """Time that the last proposal check took, in seconds."""
-    released: float = 0.0
-    """Steady-clock time at which the last block was released. Not published."""
-    clock_ahead: float | None = None
-    """Difference between this machine's clock and the chain's time (the median of the validators' clocks), in
-    seconds."""
-    rejected: int = 0
-    rejected_because: str | None = None
-    empty_block_period: int | None = None
-
-    def as_mapping(self) -> dict[str, Any]:
-        """Returns the metrics with their published names."""
-        return {
-            "height": self.height,
-            "blocks_total": self.blocks,
-            "block_build_seconds": self.built,
-            "proposal_check_seconds": self.checked,
-            "clock_ahead_seconds": self.clock_ahead,
-            "rejected_proposals_total": self.rejected,
-            "rejected_because": self.rejected_because,
-            IDLE_PERIOD: self.empty_block_period,
-        }
-
-
-# Snapshots, from which joining nodes can start (ABCI's state sync).
-
-
-FORMAT: Final = 1
-SNAPSHOT_INTERVAL: Final = 16
-"""Number of heights between two snapshots. geth's peers have the state of their last 128 blocks."""
-_KEPT_SNAPSHOTS = 3
-_SNAPSHOT_POLL = 1.0  # seconds
-_CHUNK = b"\x01"
-"""The content of a snapshot. A snapshot is only a height and a block hash, and its data comes from geth's peers, but
-CometBFT requires at least one byte."""
-PROVABLE_AFTER: Final = 2
-"""Number of heights after which a joining node can verify a height's application hash (CometBFT:
-statesync/stateprovider.go)."""
-
-STATE_SYNC_TABLE: Final = b"\n[statesync]\n"
-"""Start of the section in CometBFT's `config.toml` that enables state sync."""
-NO_STATE_SYNC: Final = COMMITTED_FILE.parent / "no-state-sync"
-"""File in CometBFT's data directory that says that state sync found no snapshot."""
-
-STATE_SYNC_BEGUN: Final = COMMITTED_FILE.parent / "state-sync-begun"
-"""File in CometBFT's data directory that says that geth was told to fetch a state. geth executes no blocks until it has
-a state (eth/downloader/syncmode.go)."""
-
-STATE_NEEDED: Final = COMMITTED_FILE.parent / "state-needed"
-"""File in CometBFT's data directory that says that geth was interrupted while it fetched a state, and executes no
-blocks before it has one. So the node must use state sync, even if CometBFT has blocks."""
-
-
-def uses_state_sync(directory: Path) -> bool:
-    """Returns whether the node's CometBFT was configured to start with state sync."""
-    return STATE_SYNC_TABLE in (directory / CONFIG).read_bytes()
-
-
-Newer = Callable[[], Awaitable[str | None]]
-"""Returns the hash of a block that is newer than in the previous call, and signed by the validators; None if there is
-none yet."""
-
-
-async def no_newer() -> None:
-    """A `Newer` for a chain without new blocks."""
-
-
-async def fetch_state(geth: Geth, block_hash: str, newer: Newer, *, timeout: float) -> Head:
-    """Makes geth fetch a block, all earlier blocks, and the state at that block or a newer one, from its peers. Returns
-    the block; geth's head may be newer.
-
-    Peers have the state of their last 128 blocks only. So geth is told about each new block: it then switches to a
-    newer state automatically, and keeps the data that it has (eth/downloader/downloader.go, movePivotIfStale).
-
-    Raises:
-        ExecutionError: there was no progress for `timeout` seconds.
-    """
-    newest, progress, since = block_hash, None, time.monotonic()
-    while True:
-        await geth.moves_to(newest, final=False)
-        block = await _in_chain(geth, block_hash)
-        now = ((await geth.head()).number, await geth.fetched() | {"highestBlock": 0})  # that grows without progress
-        if now != progress:
-            progress, since = now, time.monotonic()
-        is_stuck = time.monotonic() - since > timeout
-        if block is not None and (is_stuck or await _in_chain(geth, newest)):
-            # Make the head final. CometBFT continues from the older block, and must not make geth go back: below its
-            # oldest state, or below blocks that clients have seen. So geth must not be fetching newer blocks any more.
-            await geth.moves_to((await geth.head()).hash)
-            return block
-        if is_stuck:
-            raise ExecutionError(f"no peer has the state of block {block_hash}, which a snapshot refers to")
-        await asyncio.sleep(_SNAPSHOT_POLL)
-        while block is None and (found := await newer()) is not None:
-            newest = found
-            await geth.forkchoice(newest, final=False)
-
-
-async def _in_chain(geth: Geth, block_hash: str) -> Head | None:
-    """Returns the block if it is in geth's chain, at or below its head."""
-    block = await geth.find(block_hash)
-    return block if block is not None and await is_ahead(geth, block) else None
-
-
-class Snapshots:
-    """Snapshots that a node offers to others, and the snapshot from which it starts itself."""
-
-    def __init__(self, height: Callable[[], int]) -> None:
-        """Creates an empty list. `height` returns the last committed height."""
-        self._height = height
-        self._blocks: deque[tuple[int, str]] = deque(maxlen=_KEPT_SNAPSHOTS + 1)
-        self.accepted: str | None = None
-        """Hash of the block to start from. More than two thirds of the validators signed it."""
-        self.is_accepted = asyncio.Event()
-        self.is_applied = asyncio.Event()
-        """Set once geth has that block and its state."""
-
-    @property
-    def handlers(self) -> Mapping[str, Handler]:
-        """Handlers by the name of their request (see `abci_server.Server`)."""
-        return {
-            "list_snapshots": self.list_snapshots,
-            "load_snapshot_chunk": self.load_snapshot_chunk,
-            "offer_snapshot": self.offer_snapshot,
-        }
-
-    def note(self, head: Head) -> None:
-        """Adds a committed block, if a new snapshot is due."""
-        newest = self._blocks[-1][0] if self._blocks else None
-        if newest is None or head.height // SNAPSHOT_INTERVAL > newest // SNAPSHOT_INTERVAL:
-            self._blocks.append((head.height, head.hash))
-
-    async def list_snapshots(self, _: RequestListSnapshots) -> ResponseListSnapshots:
-        """Returns the snapshots from which joining nodes can start."""
-        provable = self._height() - PROVABLE_AFTER
-        found = [
-            Snapshot(height=height, format=FORMAT, chunks=1, hash=bytes.fromhex(block[2:]))
-            for height, block in self._blocks
-            if height <= provable
-        ]
-        return ResponseListSnapshots(snapshots=found[-_KEPT_SNAPSHOTS:])
-
-    async def load_snapshot_chunk(self, _: RequestLoadSnapshotChunk) -> ResponseLoadSnapshotChunk:
-        """Returns `_CHUNK`."""
-        return ResponseLoadSnapshotChunk(chunk=_CHUNK)
-
-    async def offer_snapshot(self, request: RequestOfferSnapshot) -> ResponseOfferSnapshot:
-        """Decides whether to start from a snapshot. The snapshot's hash comes from a peer, the application hash from
-        more than two thirds of the validators."""
-        result = ResponseOfferSnapshot.Result
-        snapshot = request.snapshot
-        if snapshot.format != FORMAT:
-            return ResponseOfferSnapshot(result=result.REJECT_FORMAT)
-        if snapshot.chunks != 1 or len(request.app_hash) != 32 or snapshot.hash != request.app_hash:
-            return ResponseOfferSnapshot(result=result.REJECT)
-        self.accepted = "0x" + request.app_hash.hex()
-        self.is_accepted.set()
-        return ResponseOfferSnapshot(result=result.ACCEPT)
-
-
-# Requests of CometBFT that the bridge does not use: geth distributes transactions itself, and votes have no extensions.
-
-
-REFUSED: Final = 1
-"""Response code for a rejection; any code except 0 works."""
-
-
-async def extend_vote(_: RequestExtendVote) -> ResponseExtendVote:
-    return ResponseExtendVote()
-
-
-async def verify_vote_extension(request: RequestVerifyVoteExtension) -> ResponseVerifyVoteExtension:
-    status = ResponseVerifyVoteExtension.Status
-    return ResponseVerifyVoteExtension(status=status.REJECT if request.vote_extension else status.ACCEPT)
-
-
-async def insert_tx(_: RequestInsertTx) -> ResponseInsertTx:
-    return ResponseInsertTx(code=REFUSED)
-
-
-async def reap_txs(_: RequestReapTxs) -> ResponseReapTxs:
-    return ResponseReapTxs()
-
-
-UNUSED_HANDLERS: Mapping[str, Handler] = {
-    "extend_vote": extend_vote,
-    "verify_vote_extension": verify_vote_extension,
-    "insert_tx": insert_tx,
-    "reap_txs": reap_txs,
-}
-"""Handlers by the name of their request (see `abci_server.Server`)."""

@@ -117,24 +117,24 @@ def decode_proposal(data: bytes) -> Payload:
     if len(data) > MAX_PROPOSAL_SIZE:
         raise ValueError(f"{len(data)} bytes")
     reader = _Reader(data)
-    version, microseconds = _HEAD.unpack(reader.take(_HEAD.size))
+    version, microseconds = _HEAD.unpack(reader.read(_HEAD.size))
     if version not in (_OSAKA_VERSION, _AMSTERDAM_VERSION):
         raise ValueError(f"version {version}")
     if microseconds > _MAX_MICROSECONDS:
         raise ValueError("the mark is out of range")
     fields: dict[str, Any] = {}
     for name, kind, size in _FIXED:
-        content = reader.take(size)
+        content = reader.read(size)
         fields[name] = "0x" + content.hex() if kind is _DATA else hex(int.from_bytes(content, "big"))
-    length = reader.take(1)[0]
+    length = reader.read(1)[0]
     if length > _MAX_EXTRA_LENGTH:
         raise ValueError(f"{length} bytes of extra data")
-    fields["extraData"] = "0x" + reader.take(length).hex()
+    fields["extraData"] = "0x" + reader.read(length).hex()
     requests = reader.entries()
     fields["transactions"] = reader.entries()
     if version == _AMSTERDAM_VERSION:
-        slot, length = _SLOT_AND_LENGTH.unpack(reader.take(_SLOT_AND_LENGTH.size))
-        fields |= {SLOT: hex(slot), ACCESS_LIST: "0x" + reader.take(length).hex()}
+        slot, length = _SLOT_AND_LENGTH.unpack(reader.read(_SLOT_AND_LENGTH.size))
+        fields |= {SLOT: hex(slot), ACCESS_LIST: "0x" + reader.read(length).hex()}
     if reader.left:
         raise ValueError(f"{reader.left} bytes too many")
     return Payload(fields={**fields, **_ABSENT}, requests=tuple(requests), mark=microseconds / 1e6)
@@ -200,7 +200,7 @@ class _Reader:
     def left(self) -> int:
         return len(self._data) - self._at
 
-    def take(self, size: int) -> bytes:
+    def read(self, size: int) -> bytes:
         if size > self.left:
             raise ValueError("the data ends too early")
         content = self._data[self._at : self._at + size]
@@ -208,13 +208,13 @@ class _Reader:
         return content
 
     def entries(self) -> list[str]:
-        (count,) = _LENGTH.unpack(self.take(_LENGTH.size))
+        (count,) = _LENGTH.unpack(self.read(_LENGTH.size))
         if count * _LENGTH.size > self.left:
             raise ValueError("the data ends too early")
         entries = []
         for _ in range(count):
-            (length,) = _LENGTH.unpack(self.take(_LENGTH.size))
-            entries.append("0x" + self.take(length).hex())
+            (length,) = _LENGTH.unpack(self.read(_LENGTH.size))
+            entries.append("0x" + self.read(length).hex())
         return entries
 
 

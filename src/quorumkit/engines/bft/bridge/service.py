@@ -10,28 +10,26 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from quorumkit.engines.bft.bridge.abci_server import Server
-from quorumkit.engines.bft.bridge.application import (
-    NO_STATE_SYNC,
-    STATE_NEEDED,
-    STATE_SYNC_BEGUN,
-    Application,
-    BridgeMetrics,
-    Newer,
-    Rules,
-    Snapshots,
-    instant,
-    no_newer,
-    uses_state_sync,
-)
+from quorumkit.engines.bft.bridge.application import Application, BlockSettings, instant
 from quorumkit.engines.bft.bridge.engine_api import NewStartError
 from quorumkit.engines.bft.bridge.execution import Execution
 from quorumkit.engines.bft.bridge.fork_schedule import ForkSchedule, PeerTimes, no_peer_times
 from quorumkit.engines.bft.bridge.idling import Idling
 from quorumkit.engines.bft.bridge.mempool import Mempool, Relay, WakeUp, first_transaction
+from quorumkit.engines.bft.bridge.metrics import BridgeMetrics
 from quorumkit.engines.bft.bridge.permissions import Permissions
 from quorumkit.engines.bft.bridge.pool_content import follow_senders
 from quorumkit.engines.bft.bridge.proposal import decode_proposal
 from quorumkit.engines.bft.bridge.recovery import CometBlockStore, discard_unexecuted_blocks, fetch_before_recovery
+from quorumkit.engines.bft.bridge.state_sync import (
+    NO_STATE_SYNC,
+    STATE_NEEDED,
+    STATE_SYNC_BEGUN,
+    Newer,
+    Snapshots,
+    no_newer,
+    uses_state_sync,
+)
 from quorumkit.engines.bft.cometbft_files import (
     ABCI_SOCKET,
     COMMITTED_FILE,
@@ -136,14 +134,14 @@ async def run_bridge(
     relay = Relay(directory / GethEngine.ipc, put=mempool.put, transaction=transaction, now=lambda: instant().steady)
     wake_up = WakeUp(
         pending=partial(idling.wanted, execution.pending) if settings.empty_blocks else execution.pending,
-        ring=mempool.put,
+        put=mempool.put,
         transaction=partial(idling.wait, transaction) if settings.empty_blocks else transaction,
     )
 
-    def on_metrics(figures: BridgeMetrics) -> None:
-        wake_up.decided(figures.height)
-        relay.decided(figures.height, released=figures.released, is_full=execution.last_block_was_full)
-        for name, value in figures.as_mapping().items():
+    def on_metrics(metrics: BridgeMetrics) -> None:
+        wake_up.decided(metrics.height)
+        relay.decided(metrics.height, released=metrics.released, is_full=execution.last_block_was_full)
+        for name, value in metrics.as_mapping().items():
             publish(name, value)
 
     server: Server | None = None
@@ -165,13 +163,13 @@ async def run_bridge(
             await idling.read_vote(head.hash)
             answers = application(
                 execution,
-                Rules(settings.period, settings.empty_blocks, settings.free_gas, start_height(directory)),
+                BlockSettings(settings.period, settings.empty_blocks, settings.free_gas, start_height(directory)),
                 fee_recipient=settings.fee_recipient,
                 pruned=settings.pruned,
                 members=settings.members,
                 log=log,
                 on_metrics=on_metrics,
-                take=relay.take,
+                accept_entry=relay.accept,
                 request_transactions=relay.request,
                 has_signed=partial(has_signed, directory),
                 idling=idling,

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from quorumkit.engines.bft.bridge import abci_pb2 as abci
-from quorumkit.engines.bft.bridge.application import Application, Rules
+from quorumkit.engines.bft.bridge.application import Application, BlockSettings
 from quorumkit.engines.bft.bridge.engine_api import BEACON_ROOT, ExecutionError, Head, Payload, beacon_root, prev_randao
 from quorumkit.engines.bft.bridge.idling import Idling
 from quorumkit.engines.bft.bridge.mempool import BUSY_BLOCK, wake_up
@@ -61,8 +61,8 @@ class Geth:
         self.asked.append("judge")
         return self.verdict
 
-    async def take(self, payload: Payload) -> None:
-        self.asked.append("take")
+    async def execute(self, payload: Payload) -> None:
+        self.asked.append("execute")
 
     async def commit(self, payload: Payload, height: int) -> None:
         self.asked.append("commit")
@@ -106,7 +106,7 @@ class Node:
         self.geth, self.clock, self.messages = geth or Geth(), Clock(), list[str]()
         self.app = Application(
             self.geth,
-            Rules(period, empty_blocks),
+            BlockSettings(period, empty_blocks),
             fee_recipient="0x" + "01" * 20,
             pruned=pruned,
             members=lambda: frozenset([MEMBER]),
@@ -174,7 +174,7 @@ async def test_height_goes_from_proposal_to_commit() -> None:
     assert answer.app_hash.hex() == block_hash(1)[2:]
     assert [(result.code, result.gas_used) for result in answer.tx_results] == [(0, 0x5208)]
     assert node.geth.asked == [
-        "take",
+        "execute",
         "commit",
     ]  # it executed the block while building it, so it does not execute it again
     info = await node.app.info(abci.RequestInfo())
@@ -185,7 +185,7 @@ async def test_geth_head_moves_only_in_commit() -> None:
     node = Node()
     (data,) = await node.prepared(1)
     await node.app.finalize_block(abci.RequestFinalizeBlock(height=1, time=node.time(), txs=[data]))
-    assert node.geth.asked == ["take"]
+    assert node.geth.asked == ["execute"]
 
 
 async def test_replay_does_not_depend_on_the_clock() -> None:
@@ -208,8 +208,8 @@ async def test_hostile_proposal_is_refused_and_logged() -> None:
     for txs in ([], [data, data], [b""], [b"rubbish"], [data + b"\x00"], [data[:-1]]):
         assert not await node.accepts(1, *txs)
     assert "judge" not in node.geth.asked
-    assert node.app.figures.rejected == 6
-    assert node.app.figures.rejected_because is not None
+    assert node.app.metrics.rejected == 6
+    assert node.app.metrics.rejected_because is not None
     assert all("rejected" in line for line in node.messages)
     assert await node.accepts(1, data)
 
@@ -218,7 +218,7 @@ async def test_block_that_geth_finds_invalid_is_refused() -> None:
     node = Node()
     node.geth.verdict = "INVALID: wrong state root"
     assert not await node.accepts(1, encode_proposal(node.geth.block(1, START)))
-    assert "wrong state root" in str(node.app.figures.rejected_because)
+    assert "wrong state root" in str(node.app.metrics.rejected_because)
 
 
 async def test_future_block_is_accepted_only_as_a_last_resort() -> None:
@@ -314,7 +314,7 @@ async def test_zero_period_makes_blocks_without_delay() -> None:
 async def test_on_demand_a_block_without_transactions_is_refused() -> None:
     node = Node(empty_blocks=False)
     assert not await node.accepts(1, encode_proposal(node.geth.block(1, START)))
-    assert "no transactions" in str(node.app.figures.rejected_because)
+    assert "no transactions" in str(node.app.metrics.rejected_because)
     assert await node.accepts(1, encode_proposal(node.geth.block(1, START, transactions=1)))
 
 
@@ -332,7 +332,7 @@ async def test_idle_chain_sleeps_after_each_block(tmp_path: Path, monkeypatch: p
     assert await node.prepared(2) == []
     assert await node.accepts(2)
     await node.decided(2)
-    assert node.app.figures.as_mapping()["empty_block_period_seconds"] == 60
+    assert node.app.metrics.as_mapping()["empty_block_period_seconds"] == 60
     last_votes = node.time()
     monkeypatch.setattr(node, "time", lambda: last_votes)
     node.clock.time += 59
@@ -507,7 +507,7 @@ async def test_proposal_with_future_consensus_time_is_refused_and_ignored(
     fast = abci.Time(seconds=int(node.clock.time) + 7_200)
     request = abci.RequestProcessProposal(height=4, time=fast, txs=[data])
     assert (await node.app.process_proposal(request)).status == abci.ResponseProcessProposal.Status.REJECT
-    assert "consensus time is 72" in str(node.app.figures.rejected_because)
+    assert "consensus time is 72" in str(node.app.metrics.rejected_because)
     (data,) = await node.prepared(4)
     assert abs(decode_proposal(data).timestamp - node.clock.time) <= 2
     assert await node.accepts(4, data)
@@ -533,7 +533,7 @@ async def test_pacing_survives_clocks_set_back(monkeypatch: pytest.MonkeyPatch) 
         assert (await node.app.process_proposal(request)).status == abci.ResponseProcessProposal.Status.ACCEPT
         await node.app.finalize_block(abci.RequestFinalizeBlock(height=height, time=time, txs=[data]))
         await node.app.commit(abci.RequestCommit())
-    assert node.app.figures.clock_ahead == pytest.approx(-7_200, abs=5)
+    assert node.app.metrics.clock_ahead == pytest.approx(-7_200, abs=5)
 
 
 async def pass_height(node: Node, height: int, consensus_time: float, *, proposes: bool = False) -> float:
@@ -564,7 +564,7 @@ async def test_node_that_catches_up_neither_waits_nor_blames_its_clock(
     for height in range(5, 50):
         node.clock.time += 0.05
         assert await pass_height(node, height, START + height - 1, proposes=height % 4 == 0) == 0
-        assert node.app.figures.clock_ahead == 0
+        assert node.app.metrics.clock_ahead == 0
 
 
 @pytest.mark.parametrize("wrong", [0, 3600, -30])
@@ -576,4 +576,4 @@ async def test_node_in_sync_keeps_the_period_and_reports_its_clock(monkeypatch: 
         if height == 5:
             node.clock.wrong = wrong
         assert await pass_height(node, height, node.clock.time, proposes=True) >= 1
-    assert node.app.figures.clock_ahead == wrong
+    assert node.app.metrics.clock_ahead == wrong

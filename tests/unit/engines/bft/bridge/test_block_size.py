@@ -55,7 +55,7 @@ async def test_proposer_executes_its_block_once_and_limits_the_next_by_that_time
     async with started(tmp_path) as (geth, execution):
         geth.pool = 2000
         payload = await build(execution)
-        await execution.take(payload)
+        await execution.execute(payload)
         await execution.commit(payload, 1)
         assert (geth.head, geth.calls.count("engine_newPayloadV4")) == (1, 1)
         assert execution.last_block_was_full

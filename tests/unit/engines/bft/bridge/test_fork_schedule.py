@@ -61,7 +61,7 @@ class Node:
         self.geth.bloom = 0 if vote is None else validator_contract.bloom_bits(RULES)
         payload = await self.build()
         assert await self.execution.validate(payload) is None
-        await self.execution.take(payload)
+        await self.execution.execute(payload)
         self.voted = self.voted if vote is None else vote
         await self.execution.commit(payload, payload.height)
         return payload.is_amsterdam
@@ -104,7 +104,7 @@ async def test_node_restarts_in_its_turn_and_then_crosses_the_fork(tmp_path, mon
         assert node.geth.payload(5).fields["slotNumber"] == "0x5"
 
 
-@pytest.mark.parametrize("step", ["build", "validate", "take"])
+@pytest.mark.parametrize("step", ["build", "validate", "execute"])
 async def test_node_that_missed_its_turn_restarts_at_the_first_block_of_the_fork(tmp_path, step):
     async with started(tmp_path) as node:
         await node.block(vote=30)

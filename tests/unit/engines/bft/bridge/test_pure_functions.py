@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from quorumkit.engines.bft.bridge.application import MIN_CONNECTION_INTERVAL, PeerFilter
 from quorumkit.engines.bft.bridge.engine_api import Head
 from quorumkit.engines.bft.bridge.execution import kept_blocks, retain_height
+from quorumkit.engines.bft.bridge.peer_filter import MIN_CONNECTION_INTERVAL, PeerFilter
 from quorumkit.engines.bft.cometbft_files import Committed, CommittedFile
 from quorumkit.errors import QuorumkitError
 

@@ -106,7 +106,7 @@ async def test_missed_transactions_are_relayed_within_the_limit_of_a_height(
         node.relay.decided(1, released=98.5)
         await until(lambda: len(node.packs) == 2)
         assert [unpack_transactions(pack, maximum=ALL) for pack in node.packs] == [[b"\1", b"\2"], [b"\3"]]
-        assert node.relay.take(node.packs[0]), "CometBFT asks about its own, too"
+        assert node.relay.accept(node.packs[0]), "CometBFT asks about its own, too"
         node.relay.decided(2, released=99.0, is_full=True)
         await until(lambda: len(node.queries) == 3)
 
@@ -123,7 +123,7 @@ async def test_request_is_answered_after_a_full_block(tmp_path: Path, is_behind:
     async with relaying(tmp_path) as node:
         node.relay.decided(1, released=99.0, is_full=True)
         await until(lambda: node.queries)
-        assert node.relay.take(request_after(2 if is_behind else 1))
+        assert node.relay.accept(request_after(2 if is_behind else 1))
         if is_behind:
             node.relay.decided(2, released=99.0, is_full=True)
         await until(lambda: node.queries[-1]["after"] == "request")
@@ -132,7 +132,7 @@ async def test_request_is_answered_after_a_full_block(tmp_path: Path, is_behind:
 def test_request_for_another_height_is_refused(tmp_path: Path) -> None:
     relay = Node(tmp_path).relay
     relay.decided(5, released=99.0)
-    assert [relay.take(request_after(height)) for height in (4, 5, 6, 7)] == [False, True, True, False]
+    assert [relay.accept(request_after(height)) for height in (4, 5, 6, 7)] == [False, True, True, False]
 
 
 async def test_request_waits_for_the_first_transaction(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -159,18 +159,18 @@ async def test_received_transactions_go_to_the_server_at_bounded_cost(tmp_path: 
     async with relaying(tmp_path) as node:
         relay = node.relay
         [pack] = pack_transactions([b"one", b"two"])
-        assert relay.take(pack)
-        assert not relay.take(b"else")
+        assert relay.accept(pack)
+        assert not relay.accept(b"else")
         await until(lambda: node.received)
         assert node.received == ["0x" + raw.hex() for raw in (b"one", b"two")]
 
         [many] = pack_transactions([b"a"] * 1000)
-        assert [relay.take(many) for _ in range(3)] == [True, False, False]
+        assert [relay.accept(many) for _ in range(3)] == [True, False, False]
         relay.decided(1, released=99.0)
-        assert relay.take(many)
+        assert relay.accept(many)
         nonsense = MARK + b"\0\0\0\1a" * 5000
-        assert not any(relay.take(nonsense) for _ in range(10))
-        assert not relay.take(pack), "the limit for this height is reached"
+        assert not any(relay.accept(nonsense) for _ in range(10))
+        assert not relay.accept(pack), "the limit for this height is reached"
 
 
 async def test_relay_waits_for_a_restarting_server(tmp_path: Path) -> None:
@@ -180,4 +180,4 @@ async def test_relay_waits_for_a_restarting_server(tmp_path: Path) -> None:
         for _ in range(2):
             node.received.clear()
             async with node.server():
-                await until(lambda: node.relay.take(pack) and node.received)
+                await until(lambda: node.relay.accept(pack) and node.received)

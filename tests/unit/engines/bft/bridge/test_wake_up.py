@@ -29,7 +29,7 @@ async def test_one_wake_up_is_sent_per_height_with_pending_transactions() -> Non
     pool, rung, arrived, waiting = [0], list[bytes](), asyncio.Event(), asyncio.Event()
     rang = asyncio.Event()
 
-    async def ring(data: bytes) -> None:
+    async def put(data: bytes) -> None:
         rung.append(data)
         rang.set()
 
@@ -40,8 +40,8 @@ async def test_one_wake_up_is_sent_per_height_with_pending_transactions() -> Non
         waiting.set()
         await arrived.wait()
 
-    bell = WakeUp(pending=pending, ring=ring, transaction=transaction)
-    task = asyncio.create_task(bell.run())
+    waker = WakeUp(pending=pending, put=put, transaction=transaction)
+    task = asyncio.create_task(waker.run())
     async with asyncio.timeout(10):
         await waiting.wait()
         assert not rung
@@ -50,13 +50,13 @@ async def test_one_wake_up_is_sent_per_height_with_pending_transactions() -> Non
         await rang.wait()
         assert rung == [wake_up(0)]
         rang.clear()
-        bell.decided(1)
+        waker.decided(1)
         await rang.wait()
         assert rung[1:] == [wake_up(1)]
         waiting.clear()
         arrived.clear()
         pool[0] = 0
-        bell.decided(2)
+        waker.decided(2)
         await waiting.wait()
         assert len(rung) == 2
     task.cancel()
@@ -67,7 +67,7 @@ async def test_one_wake_up_is_sent_per_height_with_pending_transactions() -> Non
 async def test_wake_ups_resume_after_cometbft_returns() -> None:
     tries, rang = [0], asyncio.Event()
 
-    async def ring(_: bytes) -> None:
+    async def put(_: bytes) -> None:
         tries[0] += 1
         if tries[0] == 1:
             raise RpcError("CometBFT: not there")
@@ -79,7 +79,7 @@ async def test_wake_ups_resume_after_cometbft_returns() -> None:
     async def transaction() -> None:
         raise AssertionError
 
-    task = asyncio.create_task(WakeUp(pending=pending, ring=ring, transaction=transaction).run())
+    task = asyncio.create_task(WakeUp(pending=pending, put=put, transaction=transaction).run())
     async with asyncio.timeout(10):
         await rang.wait()
     task.cancel()
