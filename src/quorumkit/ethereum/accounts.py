@@ -8,9 +8,9 @@ from dataclasses import dataclass
 from quorumkit.ethereum.hashing import RlpItem, address_of, keccak256, keccak256_hex, rlp_encode
 
 TRANSFER_GAS = 21_000
+"""Gas of a transaction without data that calls no contract (Yellow Paper, appendix G)."""
 FUNDING_GAS = 250_000
 """Gas for sending ether to an account that may not exist yet, which costs 204,600 from the Amsterdam fork on."""
-"""Gas of a transaction without data that calls no contract (Yellow Paper, appendix G)."""
 
 AccessList = tuple[tuple[bytes, tuple[bytes, ...]], ...]
 """Addresses with their storage keys (EIP-2930)."""

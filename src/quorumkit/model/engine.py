@@ -2,10 +2,11 @@
 
 An engine is a client that implements a node. Each package in `PACKAGES` has the modules `engine` (facts and node
 files), `driver` (watches the running client) and `install` (provides the client's binary); their interfaces are in
-`engines.base`. No code outside an engine's package depends on a single engine.
+`engines.base`. A package that brings a new consensus kind also has the module `consensus`. No code outside an engine's
+package depends on a single engine.
 
-The modules are imported on first use: `engine` is quick to import and does no I/O with other programs, unlike the two
-others.
+The modules are imported on first use: `engine` is quick to import and does no I/O with other programs, unlike `driver`
+and `install`.
 """
 
 from __future__ import annotations
@@ -75,6 +76,12 @@ def engine_package(kind: str, consensus: str | None) -> str:
     return next(
         (package for package in packages if consensus in engine_module(package, "engine").ENGINE.consensus), packages[0]
     )
+
+
+def consensus_package(consensus: str) -> str:
+    """The first package that supports a consensus kind. Its module `consensus` has the kind's rules."""
+    packages = (package for packages in PACKAGES.values() for package in packages)
+    return next(package for package in packages if consensus in engine_module(package, "engine").ENGINE.consensus)
 
 
 def engine_module(package: str, name: str) -> Any:

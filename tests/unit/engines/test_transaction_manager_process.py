@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from quorumkit.engines.transaction_managers import Tessera
+from quorumkit.engines.goquorum.tessera import Tessera
 from quorumkit.errors import NodeError
 from quorumkit.node.group import Group
 from quorumkit.node.log import ErrorReporter

@@ -13,11 +13,11 @@ from quorumkit.engines.base import (
     ClientMonitor,
     ConsensusStatus,
     Driver,
-    MemberList,
     Validator,
     ValidatorSet,
     Vote,
 )
+from quorumkit.engines.clique.consensus import sealer
 from quorumkit.engines.clique.forks import ForkSearch, SealingClient
 from quorumkit.engines.clique.sealing import Sealing
 from quorumkit.engines.geth_common.heads import follow_heads, report_future_block
@@ -27,7 +27,7 @@ from quorumkit.engines.geth_common.stuck_transactions import publish_stuck_trans
 from quorumkit.errors import EngineError, NodeError, RpcError
 from quorumkit.ethereum.client_errors import WRONG_PASSWORD, is_one_of
 from quorumkit.ethereum.rpc import IpcRpc, Rpc, expecting
-from quorumkit.model.consensus import consensus_of, sealer
+from quorumkit.model.consensus import consensus_of
 from quorumkit.model.node_keys import PASSWORD
 
 if TYPE_CHECKING:
@@ -102,9 +102,6 @@ class CliqueDriver(GethPeers):
         await rpc.call("miner_stop")
         while await rpc.call("eth_mining"):  # noqa: ASYNC110
             await asyncio.sleep(_SHORT_DELAY)
-
-    def member_list(self, record: NodeRecord) -> MemberList | None:
-        return None
 
     async def validators(self, rpc: Rpc, directory: Path, record: NodeRecord, *, blocks: int = 0) -> ValidatorSet:
         return await signers_of(rpc, record, blocks=blocks)
