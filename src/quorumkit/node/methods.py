@@ -40,7 +40,7 @@ def state_methods(node_of: Callable[[str], Node]) -> dict[str, Callable[..., Awa
     return {"node_state_begin": begin, "node_state_read": read}
 
 
-# Methods about validators and members: list validators, vote as a node, and note that a node was removed.
+# Methods about validators: list them, and vote as a node.
 
 
 async def validators_by(node: Node, blocks: int = 0) -> dict[str, Any]:
@@ -83,10 +83,6 @@ def voting_methods(node_of: Callable[[str], Node]) -> dict[str, Callable[..., Aw
                 node.start()
         return height
 
-    async def dismissed(name: str) -> None:
-        """See `Node.dismissed`."""
-        node_of(name).dismissed()
-
     async def declined(name: str, add: Sequence[str] = (), remove: Sequence[str] = ()) -> list[str]:
         """See `change_declined`."""
         return change_declined(node_of(name).directory, add, remove)
@@ -96,5 +92,4 @@ def voting_methods(node_of: Callable[[str], Node]) -> dict[str, Callable[..., Aw
         "node_validators": validators,
         "node_propose": propose,
         "node_resume_voting": resume_voting,
-        "node_dismissed": dismissed,
     }

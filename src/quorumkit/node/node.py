@@ -9,17 +9,15 @@ import re
 import shutil
 import sys
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from pathlib import Path
 from typing import Protocol
 
 from quorumkit import __version__
-from quorumkit.engines.base import MemberList, driver_of
-from quorumkit.errors import NodeError, QuorumkitError
+from quorumkit.errors import QuorumkitError
 from quorumkit.model.node_record import NodeRecord, read_record
 from quorumkit.model.node_status import NodeStatus, State
 from quorumkit.model.seal import KeysSpec
-from quorumkit.node.admission import StoredAdmission
 from quorumkit.node.group import Group, GroupExit, TaskServices, explained
 from quorumkit.node.log import ErrorReporter, LogSink, format_log_line, restart_on_error
 from quorumkit.node.prepare import Preparation, Prepared, chain_reset_problem
@@ -27,7 +25,6 @@ from quorumkit.node.process import RestartPolicy
 from quorumkit.node.sealing import wait_for_seal
 from quorumkit.node.state import RunningState, Watch
 from quorumkit.util.reporting import one_line
-from quorumkit.util.tasks import run_in_thread
 
 
 class StartCondition(Protocol):
@@ -35,6 +32,18 @@ class StartCondition(Protocol):
 
     locked: asyncio.Event
     """Set once the node's files exist."""
+
+
+class StartHook(Protocol):
+    """An extension's part in each start of a node's client. The node's record has been read when it is called."""
+
+    async def may_start(self) -> bool:
+        """Waits until the client may start (see `Node.wait_in_state`). Returns False if the node should stop first."""
+        ...
+
+    def client_arguments(self) -> tuple[str, ...]:
+        """Returns additional arguments for the client."""
+        ...
 
 
 class Node:
@@ -69,11 +78,10 @@ class Node:
         self._desired = DesiredState()
         self._retry_now = asyncio.Event()
         self._restarts = RestartPolicy()
-        self._admission = StoredAdmission(directory)
-        self._admitting = asyncio.Lock()
         self._created = time.time()
         self.gate: StartCondition | None = None
         """If set, the client starts only after this condition is met."""
+        self.start_hooks: list[StartHook] = []
         self._preparation: Preparation | None = None
         self._group: Group | None = None
         self._watch: Watch | None = None
@@ -96,10 +104,6 @@ class Node:
             self._watch.update_record(self.record)
 
     @property
-    def _member_list(self) -> MemberList | None:
-        return driver_of(self.record.engine.kind, self.record.consensus.kind).member_list(self.record)
-
-    @property
     def wanted_seal(self) -> KeysSpec | None:
         """The spec's section `keys`, if the node's record has been read."""
         record: NodeRecord | None = getattr(self, "_record", None)
@@ -110,39 +114,14 @@ class Node:
         if self._group is not None:
             self._group.restart_for_keys()
 
-    def needs_admission(self) -> bool:
-        """Whether the client can start only after the members have admitted the node (`MemberList`)."""
-        members = self._member_list
-        if members is None or self._admission.read() is not None:
+    async def wait_in_state(self, state: State, reason: str, event: asyncio.Event) -> bool:
+        """Shows the state and its reason until the event lets the start continue. Returns False if the node should stop
+        first."""
+        self._set_state(state, error=reason)
+        if not await self._desired.wait_for(event):
             return False
-        return self._admission.is_void or members.needs_admission(self.record)
-
-    async def wait_until_admission_needed(self) -> None:
-        """Waits until the node needs to be admitted by the members."""
-        await self._admission.missing.wait()
-
-    async def admit(self, enode: str, replaced: Collection[str] | None = None) -> str:
-        """Makes this node's client admit another node. See `MemberList.admit`.
-
-        Raises:
-            NodeError: this node cannot admit it, or not now; or another node has its place.
-            RpcError: the client cannot be reached.
-        """
-        members = self._member_list
-        if members is None:
-            raise NodeError(f"{self.record.consensus.kind} keeps no list of members")
-        driver = driver_of(self.record.engine.kind, self.record.consensus.kind)
-        async with self._admitting, await driver.connect(self.directory, self.record) as rpc:
-            return await members.admit(rpc, enode, replaced)
-
-    def admitted(self, admission: str) -> None:
-        """Notes that the members have added this node. From now on its client can start."""
-        self._admission.write(admission)
-
-    def dismissed(self) -> None:
-        """Notes that the members have removed this node. Before its next start the node deletes its membership, and
-        waits until the members add it again."""
-        self._admission.void()
+        self._set_state("starting")
+        return True
 
     @property
     def is_to_run(self) -> bool:
@@ -247,8 +226,7 @@ class Node:
         return exit_
 
     async def _may_start(self) -> bool:
-        """Waits for the start condition and for the admission, if the node needs them. Returns False if the node
-        should stop."""
+        """Waits for the start condition, the keys and the start hooks. Returns False if the node should stop."""
         if self.gate is not None and not self.gate.locked.is_set():
             if not await self._desired.wait_for(self.gate.locked):
                 return False
@@ -256,16 +234,9 @@ class Node:
         self.load()
         if not await wait_for_seal(self.directory, self.record.keys, self._report_seal, self._pause):
             return False
-        if (members := self._member_list) and self.needs_admission():
-            if self._admission.is_void:
-                await run_in_thread(members.forget, self.directory)
-            self._admission.received.clear()
-            self._admission.missing.set()
-            who = "the node requests it" if self.gate else "`quorumkit up` requests it"
-            self._set_state("admitting", error=f"waiting for a member to admit it: {who}")
-            if not await self._desired.wait_for(self._admission.received):
+        for hook in self.start_hooks:
+            if not await hook.may_start():
                 return False
-            self._set_state("starting")
         return not self._desired.stop_requested
 
     def _report_seal(self, text: str) -> None:
@@ -281,8 +252,8 @@ class Node:
     async def _prepare(self) -> Prepared | None:
         """Prepares the start; raises the errors of `Preparation.run`."""
         record = self.record
-        if (members := self._member_list) and (admission := self._admission.read()):
-            record = record.with_client_arguments(members.client_arguments(admission))
+        for hook in self.start_hooks:
+            record = record.with_client_arguments(hook.client_arguments())
         self._preparation = Preparation(
             self.directory, record, self._log, self.reporter, on_progress=lambda text: self._set_state("syncing", text)
         )

@@ -47,8 +47,8 @@ class Extension(Protocol):
     """Adds a feature to the node program."""
 
     def attach(self, node: Node) -> None:
-        """Called for each node before its first start. May set the node's `gate`, and register callbacks for changes of
-        its processes.
+        """Called for each node before its first start. May set the node's `gate`, add to its `start_hooks`, and
+        register callbacks for changes of its processes.
 
         Raises:
             QuorumkitError: the node program cannot run with the extension.
@@ -200,8 +200,6 @@ class Program:
             "node_drop": self._drop,
             "node_reload": self._reload,
             "node_carry": self._carry,
-            "node_admit": lambda name, enode: node_of(name).admit(enode),
-            "node_admitted": lambda name, admission: node_of(name).admitted(admission),
             "node_replace": _replace_unsupported,
             "node_let_in": _set_access_unsupported,
             "supervisor_info": self.info,

@@ -22,6 +22,7 @@ from quorumkit.model.network import plan
 from quorumkit.model.node_record import RECORD_NAME, NodeRecord
 from quorumkit.node import log as trouble
 from quorumkit.node import process
+from quorumkit.node.admission import Admission
 from quorumkit.node.group import NodeTask, TaskServices
 from quorumkit.node.log import ErrorReporter
 from quorumkit.node.node import Node
@@ -66,6 +67,8 @@ class SupervisedNode:
         self.log = Log()
         self.states: list[str] = []
         self.node = Node(directory, override=None, log=self.log, changed=self._changed, **options)
+        self.admission = Admission(self.node)
+        self.node.start_hooks.append(self.admission)
 
     def _changed(self) -> None:
         state = self.node.status.state
@@ -186,11 +189,9 @@ async def test_node_waits_for_its_admission_and_passes_it_to_the_client(tmp_path
     async with supervised_node(network.node("node2")) as supervised:
         supervised.node.start()
         await until(lambda: supervised.node.status.state == "admitting")
-        assert supervised.node.needs_admission()
         assert supervised.node.status.error == "waiting for a member to admit it: `quorumkit up` requests it"
-        supervised.node.admitted(await admitted_by(network.node("node1"), str(supervised.node.record.node.enode)))
+        supervised.admission.admitted(await admitted_by(network.node("node1"), str(supervised.node.record.node.enode)))
         await supervised.is_running()
-        assert not supervised.node.needs_admission()
         assert psutil.Process(supervised.node.status.pid).environ()["ARGUMENTS"].startswith("--join=")
 
 
@@ -200,7 +201,7 @@ async def admitted_by(directory: Path, enode: str) -> str:
     member.node.start()
     try:
         await member.is_running()
-        return await member.node.admit(enode)
+        return await member.admission.admit(enode)
     finally:
         await member.node.stop()
         running.cancel()
@@ -332,10 +333,10 @@ async def test_unreadable_directory_is_reported(directory: Path) -> None:
 
 
 async def test_node_without_a_running_client_admits_no_other(directory: Path) -> None:
-    node = SupervisedNode(directory).node
-    node.load()
+    supervised = SupervisedNode(directory)
+    supervised.node.load()
     with pytest.raises(RpcError, match="node1: not reachable over its socket"):
-        await node.admit("enode://")
+        await supervised.admission.admit("enode://")
 
 
 async def test_missing_binary_is_reported_with_a_hint(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -6,9 +6,10 @@ import asyncio
 import contextlib
 import os
 import signal
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -19,7 +20,7 @@ from quorumkit.errors import NodeError
 from quorumkit.model import node_status
 from quorumkit.model.engine import engine_profile
 from quorumkit.node import process
-from quorumkit.node.admission import ADMISSION
+from quorumkit.node.admission import ADMISSION, Admission
 from quorumkit.node.log import StandardOutput
 from quorumkit.node.node import Node, explain_disk_problem
 from quorumkit.node.prepare import Genesis, Prepared
@@ -43,7 +44,12 @@ class Sleeper(Node):
 
     newcomer = False
     starts = 0
-    admission: str | None = None
+    arguments: Sequence[str] = ()
+
+    def __init__(self, directory: Path, **options: Any) -> None:
+        super().__init__(directory, **options)
+        self.admission = Admission(self)
+        self.start_hooks.append(self.admission)
 
     def load(self) -> None:
         network = planned(spec_of(1, 1, engine={"kind": fake_engine.KIND}))  # its observers need admission
@@ -52,7 +58,7 @@ class Sleeper(Node):
 
     async def _prepare(self) -> Prepared:
         self.starts += 1
-        self.admission = self._admission.read()
+        self.arguments = self.admission.client_arguments()
         genesis = Genesis(self.directory / "genesis.json", "", None)
         client = ProcessSpec("client", ("/bin/sh", "-c", SLOW_TO_END), ready=LogReadinessProbe(lambda line: False))
         return Prepared([client], genesis, client="client")
@@ -169,13 +175,13 @@ async def test_node_that_needs_admission_waits_for_it_once(tmp_path: Path, monke
         assert node.status.state == "stopped"
         node.start()
         await until(lambda: node.status.state == "admitting")
-        node.admitted("4")
+        node.admission.admitted("4")
         await until(lambda: node.pid)
-        assert node.admission == "4"
+        assert node.arguments == ("--join=4",)
         await node.stop()
         node.start()
         await until(lambda: node.pid)
-        assert node.admission == "4"
+        assert node.arguments == ("--join=4",)
     assert (tmp_path / ADMISSION).read_text() == "4\n"
 
 
@@ -186,7 +192,7 @@ async def test_removed_node_waits_to_be_admitted_again(tmp_path: Path, monkeypat
     async with sleeping_node(tmp_path) as node:
         node.start()
         await until(lambda: node.pid)  # a founder needed no admission
-        node.dismissed()
+        node.admission.dismissed()
         assert node.status.state != "admitting"  # at its next start
         await node.stop()
         assert not forgotten
@@ -194,10 +200,10 @@ async def test_removed_node_waits_to_be_admitted_again(tmp_path: Path, monkeypat
         await until(lambda: node.status.state == "admitting")
         assert forgotten == [tmp_path]
         async with asyncio.timeout(5):
-            await node.wait_until_admission_needed()
-        node.admitted("5")
+            await node.admission.wait_until_admission_needed()
+        node.admission.admitted("5")
         await until(lambda: node.pid)
-        assert node.admission == "5"
+        assert node.arguments == ("--join=5",)
 
 
 async def test_start_resets_earlier_crashes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -25,6 +25,7 @@ from quorumkit.ethereum.rpc import IpcRpc
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_record import ClientBuild, read_record, record_build
 from quorumkit.node import process, program
+from quorumkit.node.admission import Admissions
 from quorumkit.node.control import INFO_NAME, LOCK_NAME, SOCKET_NAME, read_info
 from quorumkit.node.log import ErrorReporter, StandardOutput
 from quorumkit.node.prepare import Preparation
@@ -67,6 +68,7 @@ class Controlled:
 
 def options(network: NetworkDirectory, *names: str, **fields: Any) -> Options:
     nodes = [network.node(name) for name in names or ("node1", "node2")]
+    fields.setdefault("extensions", [Admissions()])
     return Options(nodes=nodes, state=network.path / ".state", logs=network.path / "logs", **fields)
 
 
@@ -148,6 +150,9 @@ async def test_added_nodes_are_started_and_admitted(network: NetworkDirectory) -
         await asked.rpc.call("node_reload", ["node1", "node2", "node3"])
         with pytest.raises(RpcError, match="generated together, not exchanged"):
             await asked.rpc.call("node_replace", "node1")
+        await asked.rpc.call("node_dismissed", "node3")
+        await asked.rpc.call("node_restart", ["node3"])
+        await until(lambda: asked.state("node3") == "admitting")
     assert "reload client" in (network.node("node3") / "events").read_text()
 
 
