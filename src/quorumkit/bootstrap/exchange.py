@@ -437,8 +437,9 @@ class IdentityExchange:
     """Extension of the node program for a program with one node. It agrees with the other nodes on the genesis before
     the client starts, and keeps the members up to date afterwards."""
 
-    def __init__(self, settings: ExchangeSettings) -> None:
+    def __init__(self, settings: ExchangeSettings, client_of: Callable[[Node], ClientRunner]) -> None:
         self.settings = settings
+        self._client_of = client_of
 
     def attach(self, node: Node) -> None:
         """Raises:
@@ -452,7 +453,7 @@ class IdentityExchange:
             log=node.log,
             set_waiting=node.set_waiting,
             files_changed=node.reload,
-            client=node,
+            client=self._client_of(node),
             chain=NodeChain(node),
             reporter=node.reporter,
         )

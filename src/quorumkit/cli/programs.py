@@ -203,6 +203,7 @@ def run_(
     quorumkit node run /node --exchange --validators 5 --peer-prefix node --join-secret-file /run/secrets/join
     """
     from quorumkit.faults.effects import FaultInjection
+    from quorumkit.node.admission import Admissions
     from quorumkit.node.owner import OwnerWatch, read_owner
     from quorumkit.node.program import Extension, Options, run
 
@@ -213,7 +214,8 @@ def run_(
     if health is None:
         refuse_unused("without --health", "health_names", "gateway")
     state = state or nodes[0] / ".state"
-    extensions: list[Extension] = [FaultInjection()]
+    admissions = Admissions()
+    extensions: list[Extension] = [admissions, FaultInjection()]
     if owner := read_owner(state):
         extensions.append(OwnerWatch(owner))
     if exchange or given["invitation_file"]:
@@ -227,7 +229,7 @@ def run_(
             settings = invited_settings(given, nodes[0], binary=engine_binary, log=warn)
         else:
             settings = settings_of(given, nodes[0], binary=engine_binary)
-        extensions.append(IdentityExchange(settings))
+        extensions.append(IdentityExchange(settings, admissions.of))
 
     try:
         run(

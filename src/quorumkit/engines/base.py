@@ -200,6 +200,15 @@ class MemberList(Protocol):
         ...
 
 
+@runtime_checkable
+class MemberListKeeper(Protocol):
+    """A driver whose client keeps a `MemberList` with some consensus kinds."""
+
+    def member_list(self, record: NodeRecord) -> MemberList | None:
+        """Returns the list of members that the node's consensus keeps; None if it keeps none."""
+        ...
+
+
 class Driver(Protocol):
     """Communicates with the processes of a running node."""
 
@@ -213,10 +222,6 @@ class Driver(Protocol):
 
     def monitor(self, directory: Path, record: NodeRecord, report: ClientEvents) -> ClientMonitor:
         """Returns a monitor for one run of the node's processes."""
-        ...
-
-    def member_list(self, record: NodeRecord) -> MemberList | None:
-        """Returns the list of members that the node's consensus keeps; None if it keeps none."""
         ...
 
     async def validators(self, rpc: Rpc, directory: Path, record: NodeRecord, *, blocks: int = 0) -> ValidatorSet:

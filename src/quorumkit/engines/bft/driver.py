@@ -15,7 +15,6 @@ from quorumkit.engines.base import (
     ClientEvents,
     ClientMonitor,
     Driver,
-    MemberList,
     NetworkContract,
     Validator,
     ValidatorSet,
@@ -80,9 +79,6 @@ class BftDriver:
 
     def monitor(self, directory: Path, record: NodeRecord, report: ClientEvents) -> ClientMonitor:
         return BftMonitor(directory, record, report)
-
-    def member_list(self, record: NodeRecord) -> MemberList | None:
-        return None
 
     async def validators(self, rpc: Rpc, directory: Path, record: NodeRecord, *, blocks: int = 0) -> ValidatorSet:
         return await validators_of(rpc, directory, blocks=blocks)

@@ -25,13 +25,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from quorumkit.engines.base import CHAIN_LOST
-from quorumkit.engines.bft.bridge.application import (
+from quorumkit.engines.bft.bridge.execution import MIN_KEPT_BLOCKS
+from quorumkit.engines.bft.bridge.state_sync import (
     NO_STATE_SYNC,
     STATE_NEEDED,
     STATE_SYNC_BEGUN,
     STATE_SYNC_TABLE,
 )
-from quorumkit.engines.bft.bridge.execution import MIN_KEPT_BLOCKS
 from quorumkit.engines.bft.catch_up import CATCHING_UP, MIN_BUFFERED_BLOCKS
 from quorumkit.engines.bft.chain_copy import COPIED_AT
 from quorumkit.engines.bft.cometbft import CometRpc

@@ -19,7 +19,6 @@ from itertools import accumulate, takewhile
 from pathlib import Path
 from typing import Any, TypeVar
 
-from quorumkit.engines.bft.bridge.application import PROVABLE_AFTER, Newer, fetch_state, no_newer
 from quorumkit.engines.bft.bridge.block_size import BlockSize
 from quorumkit.engines.bft.bridge.engine_api import (
     ACCESS_LIST,
@@ -42,6 +41,7 @@ from quorumkit.engines.bft.bridge.gas_limit import follow_voted_gas_limit
 from quorumkit.engines.bft.bridge.permissions import Permissions
 from quorumkit.engines.bft.bridge.pool_content import allowed_pending, raw_of
 from quorumkit.engines.bft.bridge.recovery import BlockStore, activate_head, check_geth, first_head, is_ahead, restore
+from quorumkit.engines.bft.bridge.state_sync import PROVABLE_AFTER, Newer, fetch_state, no_newer
 from quorumkit.engines.bft.cometbft_files import CommittedFile
 from quorumkit.engines.bft.validator_contract import may_have_updates, updates_filter, validator_updates
 from quorumkit.errors import RpcError
@@ -137,7 +137,7 @@ class Execution:
 
     async def provable(self) -> Head | None:
         """Returns a recent block whose hash joining nodes can already verify, even if no further blocks are created
-        (see `application.py`)."""
+        (see `state_sync.py`)."""
         number = self.head.number - PROVABLE_AFTER
         block = await self._query(lambda geth: geth.at(number)) if number > 0 else None
         return block if block and block.height > self._start_height else None  # nobody signed earlier blocks
@@ -243,7 +243,7 @@ class Execution:
         except RpcError as error:
             return error.message
 
-    async def take(self, payload: Payload) -> None:
+    async def execute(self, payload: Payload) -> None:
         """Makes geth execute a decided block.
 
         Raises:
@@ -299,7 +299,7 @@ class Execution:
                     return
                 self._log("WARN", f"geth did not switch to block {payload.number}: sending the block again")
                 self._valid = None
-                await self.take(payload)
+                await self.execute(payload)
             except RpcError as error:
                 self._log("WARN", f"block {payload.number}: {error.message}")
         raise ExecutionError(f"geth does not accept the decided block {payload.number} as its head")

@@ -90,7 +90,7 @@ class Relay:
                 await self._put(request_after(self._height))
                 await self._transaction()
 
-    def take(self, data: bytes) -> bool:
+    def accept(self, data: bytes) -> bool:
         """Accepts a request, or a pack, whose transactions it passes on. Returns False for other data, and if the limit
         for this height is reached."""
         if data in self._own:
@@ -197,14 +197,14 @@ class WakeUp:
         self,
         *,
         pending: Callable[[], Awaitable[int]],
-        ring: Callable[[bytes], Awaitable[None]],
+        put: Callable[[bytes], Awaitable[None]],
         transaction: Callable[[], Awaitable[None]],
     ) -> None:
-        """Creates the task. `pending` returns the number of transactions that could be in a block. `ring` sends a
+        """Creates the task. `pending` returns the number of transactions that could be in a block. `put` sends a
         wake-up to CometBFT. `transaction` waits until there may be a transaction, including earlier ones. The last two
         raise an RpcError if they fail."""
         self._pending = pending
-        self._ring = ring
+        self._put = put
         self._transaction = transaction
         self._height = 0
         self._decided = asyncio.Event()
@@ -220,7 +220,7 @@ class WakeUp:
             self._decided.clear()
             try:
                 if await self._pending():
-                    await self._ring(wake_up(self._height))
+                    await self._put(wake_up(self._height))
                     with contextlib.suppress(TimeoutError):
                         async with asyncio.timeout(_WAKE_AGAIN):
                             await self._decided.wait()

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from quorumkit.engines.bft import validator_contract
-from quorumkit.engines.bft.bridge import application, execution, recovery
+from quorumkit.engines.bft.bridge import execution, recovery, state_sync
 from quorumkit.engines.bft.bridge.engine_api import ExecutionError, Payload
 from quorumkit.engines.bft.bridge.execution import Execution, fitting_count
 from quorumkit.engines.bft.cometbft_files import CommittedFile
@@ -58,7 +58,7 @@ class Node:
         self.height += 1
         (self.directory / "blockstore.db").mkdir(exist_ok=True)
         self.store.decided[self.height] = payload
-        await self.execution.take(payload)
+        await self.execution.execute(payload)
         await self.execution.commit(payload, self.height)
 
     async def make(self, count: int) -> None:
@@ -113,7 +113,7 @@ async def test_checked_block_is_executed_again_only_if_geth_may_have_lost_it(tmp
         changed = replace(other, fields={**other.fields, "transactions": ["0x02"]})
         assert await node.execution.validate(other) is None
         with pytest.raises(ExecutionError, match="invalid"):  # the same hash, but not the block that was checked
-            await node.execution.take(changed)
+            await node.execution.execute(changed)
         assert node.geth.head == 2
 
 
@@ -174,7 +174,7 @@ async def test_cometbft_replays_blocks_lost_before_a_start(tmp_path: Path) -> No
         head = await node.anew().start()
         assert (head.number, head.height) == (4, 4)
         for height in range(5, 11):
-            await node.execution.take(node.store.decided[height])
+            await node.execution.execute(node.store.decided[height])
             await node.execution.commit(node.store.decided[height], height)
         assert node.geth.head == 10
 
@@ -196,7 +196,7 @@ async def test_start_with_an_older_cometbft_store_reports_its_height(tmp_path: P
         assert (head.number, head.height) == (5, 5)
         # The same blocks again: geth has them.
         for height in (6, 7):
-            await node.execution.take(node.store.decided[height])
+            await node.execution.execute(node.store.decided[height])
             await node.execution.commit(node.store.decided[height], height)
         # From here on the validators decide other blocks: all were restored from older copies.
         node.height = 7
@@ -231,13 +231,13 @@ async def test_geth_chain_is_kept_when_all_cometbft_stores_are_lost(tmp_path: Pa
             other = replace(decided[1], fields={**decided[1].fields, "blockHash": "0x" + "ee" * 32})
             assert "another block" in str(await execution.validate(other))
             with pytest.raises(ExecutionError, match="restarted the chain"):
-                await execution.take(other)
+                await execution.execute(other)
             assert node.geth.head == 5
             (tmp_path / "blockstore.db").mkdir(exist_ok=True)
         # The other nodes have the chain: CometBFT fetches it again, and the node continues.
         for height, payload in decided.items():
             assert await execution.validate(payload) is None
-            await execution.take(payload)
+            await execution.execute(payload)
             await execution.commit(payload, height)
             assert node.geth.head == 5
         await node.make(1)
@@ -274,7 +274,7 @@ async def test_snap_syncing_geth_at_the_head_stops_the_node(tmp_path: Path) -> N
             await node.execution.validate(payload)
         assert caught.value.restarts_at_once
         with pytest.raises(ExecutionError, match="snap sync"):
-            await node.execution.take(payload)
+            await node.execution.execute(payload)
 
 
 async def test_valid_is_not_believed_when_the_head_did_not_move(tmp_path: Path) -> None:
@@ -310,10 +310,10 @@ async def test_invalid_decided_block_stops_the_node(tmp_path: Path) -> None:
         payload = await node.build()
         wrong = replace(payload, fields={**payload.fields, "timestamp": "0x99"})
         with pytest.raises(ExecutionError, match=r"finds block 4 0x\w+ invalid, but the validators decided"):
-            await node.execution.take(wrong)
+            await node.execution.execute(wrong)
         stray = replace(payload, fields={**payload.fields, "parentHash": node.geth.genesis})
         with pytest.raises(ExecutionError, match="last block is 3"):
-            await node.execution.take(stray)
+            await node.execution.execute(stray)
         assert node.geth.head == 3
 
 
@@ -396,14 +396,14 @@ async def test_joining_node_gives_geth_newer_sync_targets(tmp_path: Path) -> Non
         assert (await node.execution.adopt(chain[20])).number == 20
         assert node.geth.head == 26
         for height in range(21, 31):  # CometBFT goes on from there: geth has some of these blocks already
-            await node.execution.take(node.store.decided[height])
+            await node.execution.execute(node.store.decided[height])
             await node.execution.commit(node.store.decided[height], height)
         assert node.geth.head == 30
 
 
 async def test_joining_node_fetches_every_announced_block(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Otherwise its head would move back while CometBFT delivers the same blocks."""
-    monkeypatch.setattr(application, "_SNAPSHOT_POLL", 0.02)
+    monkeypatch.setattr(state_sync, "_SNAPSHOT_POLL", 0.02)
 
     async with running_node(tmp_path, blocks=30) as node:
         chain = list(node.geth.chain)
@@ -440,7 +440,7 @@ async def test_geth_ahead_of_the_snapshot_continues_at_once(tmp_path: Path) -> N
 
 
 async def test_growing_state_counts_as_progress(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(application, "_SNAPSHOT_POLL", 0.02)
+    monkeypatch.setattr(state_sync, "_SNAPSHOT_POLL", 0.02)
     monkeypatch.setattr(execution, "_SNAPSHOT_TIMEOUT", 0.2)
 
     async with running_node(tmp_path, blocks=3) as node:
