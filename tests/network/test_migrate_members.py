@@ -38,8 +38,6 @@ class Member:
         invitation = self.files / "invitation"
         invitation.write_text(founder.network.on_node("members invite", self.name, "--json").json["invitation"])
         joining = ("--invitation-file", invitation, *self.options)
-        refused = quorumkit("join", self.network.path, *joining)
-        assert (refused.code, "give it with --alloc" in refused.err) == (2, True), refused.err
         self.network.run("join", *joining, "--alloc", self.files / "public.state")
 
     def migrate(self, *options):

@@ -23,11 +23,11 @@ def exchange_of(node: Participant) -> Exchange:
     return node.exchange
 
 
-async def found(nodes: ExchangeNodes, name: str = "bank") -> Participant:
+async def found(nodes: ExchangeNodes, name: str = "bank", **fields: object) -> Participant:
     """Starts the only node of `nodes` as a founder. The nodes that it invites share its chain."""
     founder = nodes.participants[0]
-    spec = spec_of(1, member={"name": name, "host": "127.0.0.1"}, admission="invitation")
-    founder.settings, founder.chain = replace(founder.settings, spec=spec, names=Names(1)), Chain()
+    spec = spec_of(1, member={"name": name, "host": "127.0.0.1"}, admission="invitation", **fields)
+    founder.settings, founder.chain = replace(nodes.participant(1, spec).settings, names=Names(1)), Chain()
     return await started(founder)
 
 

@@ -136,7 +136,7 @@ def revoke(nodes: OpenNetwork, which: str, as_json: bool) -> None:
     "--alloc",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
     metavar="FILE",
-    help="The exported state that the network was founded with, if any.",
+    help="Your own export of the state that the network began with. The command refuses a network with another.",
 )
 @own_keys_options
 @click.option("--timeout", type=Seconds(min=1), metavar="SECONDS", help="How long to wait until the node is in sync.")

@@ -273,9 +273,15 @@ class SyncProgress:
         return advanced
 
 
+_COUNTED_STEP = re.compile(r"(.+): (\d{1,20}) of \d+")
+"""Activity of a node that prepares its chain, such as `writing filler blocks: 5000 of 9000`."""
+
+
 def _work_done(status: NodeStatus) -> dict[str, int]:
     """Returns the amounts that show a node's progress. New blocks count only while the node is behind the others."""
     done = dict(status.figures.get(FETCHED) or {})
+    if status.block is None and (step := _COUNTED_STEP.fullmatch(status.error or "")):
+        done[step[1]] = int(step[2])
     if status.state != "syncing":
         return done
     private = status.figures.get("private_block", status.block or 0)

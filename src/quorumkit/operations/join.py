@@ -10,11 +10,13 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
+from quorumkit.bootstrap.http_api import ExchangeClient
 from quorumkit.bootstrap.invitations import Invitation
 from quorumkit.bootstrap.joining import redeem
-from quorumkit.bootstrap.settings import ExchangeSettings, Names, member_spec, shared_fields
+from quorumkit.bootstrap.settings import ExchangeSettings, Names, Resolver, member_spec, shared_fields
+from quorumkit.bootstrap.state_file import fetch_state
 from quorumkit.bootstrap.store import ExchangeStore, Joined
-from quorumkit.errors import UsageError
+from quorumkit.errors import NodeError, UsageError
 from quorumkit.model.directory import NetworkDirectory, ensure_spec, locked
 from quorumkit.model.genesis_state import STATE_NAME
 from quorumkit.model.network import node_names
@@ -36,6 +38,7 @@ from quorumkit.platforms.ports import claimed_ports
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.files import SECRET_MODE, private_directory, sha256_of, write_atomic
 from quorumkit.util.reporting import Progress
+from quorumkit.util.sealed_http import read_join_secret
 
 _NEWCOMER = "joining"
 """Name of the node's directory until the network has given the node its number."""
@@ -55,7 +58,7 @@ class OwnSettings:
     chain: Path | None = None
     """A copy of the public chain to start from."""
     state: Path | None = None
-    """The member's copy of the exported state that the network began with."""
+    """The member's own export of the state that the network began with. Without it, a member sends the file."""
     keys: OwnKeys = field(default_factory=OwnKeys)
     """Keys that the member brings from another network."""
 
@@ -92,6 +95,8 @@ def join_network(
     try:
         with locked(directory):
             spec = _enter(directory, invitation, own, progress)
+            if spec.genesis.state_sha256 and not directory.genesis_state.exists():
+                asyncio.run(_fetch_state(directory, spec, invitation, progress))
     except BaseException:
         if not was_there and not directory.exists() and not (directory.node(_NEWCOMER) / NODEKEY).exists():
             shutil.rmtree(directory.path, ignore_errors=True)
@@ -152,24 +157,41 @@ def _enter(directory: NetworkDirectory, invitation: Invitation, own: OwnSettings
 
 
 def _bring_state(directory: NetworkDirectory, spec: NetworkSpec, given: Path | None) -> None:
-    """Gives the directory the exported state that the network began with, which is too large for an invitation.
+    """Copies the member's own export, if it has one, after checking that the network began with the same state.
 
     Raises:
-        UsageError: the member has no such file, or another one.
+        UsageError: the network began with another state.
     """
-    digest, state = spec.genesis.state_sha256, given or directory.genesis_state
-    if digest is None and given:
-        raise UsageError("--alloc: the network did not begin with an exported state", hint="leave the option out")
-    if digest is None:
+    if given is None:
         return
-    if not state.is_file() or sha256_of(state) != digest:
+    if spec.genesis.state_sha256 is None:
+        raise UsageError("--alloc: the network did not begin with an exported state", hint="leave the option out")
+    if sha256_of(given) != spec.genesis.state_sha256:
         raise UsageError(
-            f"the network began with an exported state, and {given} differs from it"
-            if given
-            else "the network began with an exported state: give it with --alloc FILE",
-            hint=f"export the same block with the same choices, or ask a member for its {STATE_NAME}",
+            f"the network began with an exported state, and {given} differs from it",
+            hint="export the same block with the same choices, or leave out --alloc to accept the founder's state",
         )
-    copy_state(state, directory)
+    copy_state(given, directory)
+
+
+async def _fetch_state(
+    directory: NetworkDirectory, spec: NetworkSpec, invitation: Invitation, progress: Progress
+) -> None:
+    """Fetches the state that the network began with, from the validator that invited, or else from another member.
+
+    Raises:
+        NodeError: no member has sent it.
+    """
+    documents = ExchangeStore(directory.node(node_names(spec)[0])).read_documents()
+    endpoints = [invitation.endpoint, *(Endpoint(each.host, each.exchange_port) for each in documents)]
+    client = ExchangeClient(read_join_secret(directory.path / JOIN_SECRET), Resolver(None))
+    try:
+        await fetch_state(client, endpoints, str(spec.genesis.state_sha256), directory.genesis_state, progress)
+    except NodeError as error:
+        hint = f"run the command again; or ask a member for its {STATE_NAME}, and give it with --alloc"
+        raise NodeError(error.message, hint=hint) from None
+    finally:
+        await client.close()
 
 
 def _is_of_network(directory: NetworkDirectory, node: Path, invitation: Invitation) -> bool:

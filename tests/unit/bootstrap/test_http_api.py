@@ -31,12 +31,15 @@ from quorumkit.bootstrap.http_api import (
 from quorumkit.bootstrap.messages import (
     JOIN_PATH,
     PULL_PATH,
+    STATE_PATH,
     ErrorAnswer,
     JoinAnswer,
     JoinDetails,
     JoinRequest,
     PullAnswer,
     PullRequest,
+    StateAnswer,
+    StateRequest,
     Welcome,
     verify_document,
 )
@@ -412,14 +415,14 @@ async def test_client_reports_why_a_peer_is_unreachable(tmp_path: Path, closed_p
 
 def test_openapi_document_matches_the_server() -> None:
     document = YAML(typ="safe", pure=True).load(OPENAPI.read_text())
-    assert list(document["paths"]) == [PULL_PATH, JOIN_PATH]
+    assert list(document["paths"]) == [PULL_PATH, JOIN_PATH, STATE_PATH]
     assert list(document["paths"][PULL_PATH]) == ["post"]
     answers = document["paths"][PULL_PATH]["post"]["responses"]
     assert {int(status) for status in answers} == {200, 404, 405, *STATUS.values()}
     codes = document["components"]["schemas"]["ErrorAnswer"]["properties"]["error"]["enum"]
     assert set(codes) == set(HINTS)
     models: list[type[BaseModel]] = [PullRequest, PullAnswer, JoinRequest, JoinAnswer, JoinDetails, Welcome]
-    for model in models:
+    for model in (*models, StateRequest, StateAnswer):
         schema = model.model_json_schema()
         for name, expected in {model.__name__: schema, **schema.get("$defs", {})}.items():
             documented = document["components"]["schemas"][name]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import json
 import shutil
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -13,6 +14,7 @@ from typing import Any
 import pytest
 from ruamel.yaml import YAML
 
+from quorumkit.bootstrap import state_file
 from quorumkit.bootstrap.joining import invited_settings
 from quorumkit.bootstrap.store import ExchangeStore
 from quorumkit.cli import main, programs
@@ -32,9 +34,13 @@ from quorumkit.platforms.nodes import OpenNetwork
 from support.commands import Result
 from support.exchange_nodes import ExchangeNodes, Participant
 from support.invited_nodes import exchange_of, found, invite
+from support.invited_nodes import join as joined
 from support.ports import free_ports
+from support.waiting import until
 
 FOUNDER = {"member.name": "bank", "member.host": "127.0.0.11"}
+STATE = b"the accounts of the old network"
+MIGRATED = {"consensus": {"kind": "bft"}, "genesis": {"state_sha256": hashlib.sha256(STATE).hexdigest()}}
 
 
 @dataclass
@@ -65,12 +71,20 @@ class Stage:
 
 
 @pytest.fixture
+def founded_with() -> dict[str, Any]:
+    """Further fields of the founder's spec."""
+    return {}
+
+
+@pytest.fixture
 async def stage(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    founded_with: dict[str, Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> AsyncIterator[Stage]:
     (tmp_path / "bank/nodes").mkdir(parents=True)
     nodes, loop = ExchangeNodes(tmp_path / "bank/nodes", free_ports, 1), asyncio.get_running_loop()
-    bank = await found(nodes)
+    if founded_with:
+        (tmp_path / "bank/genesis.state").write_bytes(STATE)
+    bank = await found(nodes, **founded_with)
     (tmp_path / "bank/quorumkit.yaml").write_bytes(spec_to_yaml(bank.settings.spec))
 
     async def status(network: OpenNetwork) -> list[NodeStatus]:
@@ -185,6 +199,40 @@ async def test_wrong_settings_leave_the_invitation_unused_and_no_directory(stage
     (stage.folder / "own.yaml").write_text(own)
     result = await stage.join("--spec", stage.folder / "own.yaml")
     assert (result.code, stage.states, stage.ledger.path.exists()) == (2, ["open"], False), result.err
+
+
+@pytest.mark.parametrize("founded_with", [MIGRATED])
+async def test_newcomer_checks_or_fetches_the_first_state(stage: Stage, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(state_file, "PART_SIZE", 7)
+    founders, other = stage.folder / "bank/genesis.state", stage.folder / "other.state"
+    other.write_bytes(STATE.upper())
+    assert ("differs from it" in (await stage.join("--alloc", other)).err, stage.states) == (True, ["open"])
+
+    founders.unlink()
+    assert "it does not have the file" in (await stage.join(name=None)).err
+    other.rename(founders)
+    assert "its file differs from the network's" in (await stage.join(name=None)).err
+    assert not [*stage.ledger.path.glob("*genesis.state*")]
+
+    founders.write_bytes(STATE)
+    assert (await stage.join(name=None)).code == 0
+    assert stage.ledger.genesis_state.read_bytes() == STATE
+
+
+async def test_invited_node_program_waits_for_the_first_state(tmp_path: Path) -> None:
+    nodes = ExchangeNodes(tmp_path, free_ports, 1)
+    founders = nodes.participants[0].directory / "genesis.state"
+    founding = asyncio.create_task(found(nodes, **MIGRATED))
+    await until(lambda: f"copy the network's file to {founders}" in nodes.participants[0].waits_for)
+    founders.write_bytes(STATE[:5])
+    await until(lambda: "does not have the digest" in nodes.participants[0].waits_for)
+    founders.write_bytes(STATE)
+    bank = await founding
+
+    insurer = await joined(nodes, bank, "insurer")
+
+    assert (insurer.directory / "genesis.state").read_bytes() == STATE
+    await asyncio.gather(bank.die(), insurer.die())
 
 
 async def test_absent_validator_is_named(stage: Stage) -> None:

@@ -63,6 +63,15 @@ def test_each_stage_is_described() -> None:
     assert state == "fetching the state: 2,000 accounts and 3 storage slots so far, 2 MB"
 
 
+def test_filler_blocks_count_as_progress() -> None:
+    progress = SyncProgress()
+    texts = [f"writing filler blocks: {done} of 9000000" for done in (1000, 2000, 2000, 3000)]
+
+    advances = [progress.has_advanced([NodeStatus("node1", state="syncing", error=text)]) for text in texts]
+
+    assert (advances, progress.text) == ([True, True, False, True], f"node1: {texts[-1]}")
+
+
 def test_only_a_node_that_gets_further_counts_as_progress() -> None:
     progress = SyncProgress()
 
