@@ -55,6 +55,24 @@ paths:
             application/octet-stream:
               schema: { type: string, format: binary, contentEncoding: sealed JoinAnswer }
         4XX: { $ref: "#/components/responses/Refused" }
+  /v1/state:
+    post:
+      summary: Requests a part of genesis.state, the exported state that the network began with
+      security: [{ joinSecret: [] }]
+      requestBody:
+        required: true
+        content:
+          application/octet-stream:
+            schema: { type: string, format: binary, contentEncoding: sealed StateRequest }
+      responses:
+        "200":
+          description: A StateAnswer, sealed.
+          headers:
+            Quorumkit-Answer: { $ref: "#/components/headers/QuorumkitAnswer" }
+          content:
+            application/octet-stream:
+              schema: { type: string, format: binary, contentEncoding: sealed StateAnswer }
+        4XX: { $ref: "#/components/responses/Refused" }
 components:
   securitySchemes:
     joinSecret:
@@ -127,6 +145,19 @@ components:
       properties:
         enode_key: { type: [string, "null"], description: The node's key if it has one, to repeat a redemption. }
         document: { $ref: "#/components/schemas/Signed", description: The node's Document; it redeems the invitation. }
+    StateRequest:
+      type: object
+      additionalProperties: false
+      required: [offset]
+      properties:
+        offset: { type: integer, minimum: 0, description: The first byte of the part. }
+    StateAnswer:
+      type: object
+      additionalProperties: false
+      required: [size, data]
+      properties:
+        size: { type: integer, description: Size of the whole file in bytes; 0 if the node does not have it. }
+        data: { type: string, description: "The next 2 MiB or the rest, in base64." }
     JoinAnswer:
       type: object
       additionalProperties: false

@@ -29,6 +29,8 @@ from quorumkit.bootstrap.messages import (
     PullAnswer,
     PullRequest,
     Signed,
+    StateAnswer,
+    StateRequest,
     VerifiedDocument,
     check,
     digest_of,
@@ -36,6 +38,7 @@ from quorumkit.bootstrap.messages import (
 from quorumkit.bootstrap.node_chain import NodeChain
 from quorumkit.bootstrap.rotation import announce, take_new_keys
 from quorumkit.bootstrap.settings import ExchangeSettings, Resolver
+from quorumkit.bootstrap.state_file import read_part, wait_for_state
 from quorumkit.bootstrap.store import ExchangeStore
 from quorumkit.engines.node_files import render_genesis
 from quorumkit.errors import NodeError, QuorumkitError
@@ -150,6 +153,7 @@ class Exchange:
                     self._updater = await self._until_locked()
                 elif not self._updater.is_member:
                     await self._updater.until_member()
+                await wait_for_state(local, self._updater.membership)
                 self._inviter = self._server.invited = Inviter(local, self._updater, self._secret)
                 await self._updater.run(self.locked)
         finally:
@@ -288,6 +292,9 @@ class Exchange:
             taken_in=await updater.admit_peer(sender) if request.take_in and updater else None,
             **newer,
         )
+
+    async def state(self, request: StateRequest) -> StateAnswer:
+        return await asyncio.to_thread(read_part, self._directory, request)
 
     def refused(self, refusal: Refusal, *, source: str) -> None:
         self._local.log_refusal(refusal, source)

@@ -21,12 +21,15 @@ from quorumkit.bootstrap.messages import (
     JOIN_PATH,
     MAX_WAIT,
     PULL_PATH,
+    STATE_PATH,
     ErrorAnswer,
     JoinAnswer,
     JoinRequest,
     Model,
     PullAnswer,
     PullRequest,
+    StateAnswer,
+    StateRequest,
     parse,
     to_wire,
 )
@@ -116,6 +119,10 @@ class ExchangeClient:
     async def join(self, to: Endpoint, request: JoinRequest) -> JoinAnswer:
         """Sends an invited node's request; this client must have the invitation's keys. Raises the errors of `pull`."""
         return await self._post(to, JOIN_PATH, request, JoinAnswer, self._keys, wait=MAX_WAIT)
+
+    async def state(self, to: Endpoint, request: StateRequest) -> StateAnswer:
+        """Requests a part of `genesis.state`. Raises the errors of `pull`."""
+        return await self._post(to, STATE_PATH, request, StateAnswer, self._keys_of.get(to, self._keys), wait=MAX_WAIT)
 
     async def _post(
         self, to: Endpoint, path: str, request: BaseModel, kind: type[Model], keys: JoinKeys, *, wait: float
@@ -232,7 +239,7 @@ def _reason(error: Any) -> str:
     return one_line(os.strerror(inner) if inner else str(error) or type(error).__name__, max_length=120).lower()
 
 
-# The exchange's HTTP server: one route for nodes that know the join secret, and one for invited nodes.
+# The exchange's HTTP server: two routes for nodes that know the join secret, and one for invited nodes.
 #
 # The server checks a request's header before it reads the body. So a client without the secret costs only one line of
 # HTTP and one HMAC, and is disconnected. The server has no access to private keys: it sends only signed messages.
@@ -265,6 +272,10 @@ class ExchangeHandler(Protocol):
         """Raises:
         Refusal: the request is authentic, but refused.
         """
+        ...
+
+    async def state(self, request: StateRequest) -> StateAnswer:
+        """Returns a part of this node's `genesis.state`."""
         ...
 
     def refused(self, refusal: Refusal, *, source: str) -> None:
@@ -334,19 +345,19 @@ class ExchangeServer:
 
     async def _accept(self, request: web.BaseRequest, source: str) -> web.Response:
         path = request.path
-        if path not in (PULL_PATH, JOIN_PATH):
+        routes = {PULL_PATH: self._pull, JOIN_PATH: self._join, STATE_PATH: self._state}
+        if path not in routes:
             return self._refuse_path(404, "not found", request, source)
         if request.method != "POST":
             return self._refuse_path(405, "only POST", request, source)
         header = request.headers.get("Authorization", "")
-        keys = self._keys.for_request(header) if path == PULL_PATH else self._invitation_keys(header, source)
+        keys = self._invitation_keys(header, source) if path == JOIN_PATH else self._keys.for_request(header)
         ticket = check_ticket(keys, "POST", path, header, now=self._clock(), nonces=self._nonces, source=source)
         self._guard.trust(request.protocol)
         body = await self._body(request, source)
         content = open_request(keys, "POST", path, ticket, body, source=source)
         try:
-            answer = await (self._pull(content, source) if path == PULL_PATH else self._join(keys, content, source))
-            status, content = 200, to_wire(answer)
+            status, content = 200, to_wire(await routes[path](keys, content, source))
         except Refusal as refusal:
             self._handler.refused(refusal, source=source)
             if not self._refused.take(source, time.monotonic()):
@@ -356,7 +367,7 @@ class ExchangeServer:
         proof, body = seal_answer(keys, status, ticket.nonce, content)
         return web.Response(status=status, body=body, headers={ANSWER_HEADER: proof, "Content-Type": CONTENT_TYPE})
 
-    async def _pull(self, content: bytes, source: str) -> BaseModel:
+    async def _pull(self, keys: JoinKeys, content: bytes, source: str) -> BaseModel:
         pull = parse(PullRequest, content, source=source)
         # Limit by the proven key: anyone with the secret could put a new text into any other field each time.
         self._limit(self._handler.identify(pull, source=source), source)
@@ -366,6 +377,10 @@ class ExchangeServer:
         assert self.invited is not None
         self._limit(keys.key_id, source)
         return await self.invited.answer(keys.key_id, parse(JoinRequest, content, source=source), source=source)
+
+    async def _state(self, keys: JoinKeys, content: bytes, source: str) -> BaseModel:
+        self._limit(source, source)
+        return await self._handler.state(parse(StateRequest, content, source=source))
 
     def _limit(self, sender: str, source: str) -> None:
         if not self._members.take(sender, time.monotonic()):

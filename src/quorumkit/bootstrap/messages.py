@@ -84,6 +84,7 @@ MAX_WAIT = 20.0
 
 PULL_PATH = "/v1/pull"
 JOIN_PATH = "/v1/join"
+STATE_PATH = "/v1/state"
 
 WELCOMES_TERM = "welcomes"
 """Entry of a request's `terms` with the digest of the sender's welcomes. It also tells that the sender can read the
@@ -392,6 +393,19 @@ class JoinAnswer(_Part):
 
     text: str
     signature: str = Field(max_length=150, pattern=r"^[0-9a-f]+$")
+
+
+class StateRequest(_Part):
+    """Request for the part of `genesis.state` that begins at this byte."""
+
+    offset: int = Field(ge=0, le=2**53)
+
+
+class StateAnswer(_Part):
+    """A part of `genesis.state` in base64, and the size of the whole file."""
+
+    size: int = Field(ge=0)
+    data: str = Field(pattern=r"^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$")
 
 
 class ErrorAnswer(BaseModel):

@@ -39,6 +39,7 @@ TM_KEY = Path("tm/tm.key")
 TM_PUBLIC_KEY = Path("tm/tm.pub")
 
 _RESTORE = "restore it from a backup; Quorumkit never replaces the keys of an existing node"
+_UNLOCK = "move it out of the directory, and give it to `up` or `join` with --tm-key and --password-file"
 
 
 def write_secrets(directory: Path, secrets: NodeSecrets, *, staged: bool = False) -> None:
@@ -165,7 +166,8 @@ def add_tm_key(directory: Path) -> None:
     try:
         pair = pair_of_private_key(directory / TM_KEY) if has_key else generate_key_pair()
     except TmKeyError as error:
-        raise CorruptFileError(error.message, hint="move it away, and the node gets a new key") from None
+        hint = _UNLOCK if "is locked" in error.message else "move it away, and the node gets a new key"
+        raise CorruptFileError(error.message, hint=hint) from None
     files = {path: content for path, content in _tm_key_files(pair).items() if not (has_key and path == TM_KEY)}
     _write_files(directory, files, write_atomic)
 
@@ -241,7 +243,7 @@ def _read_tm_key(directory: Path) -> str | None:
     try:
         return load_key_pair(directory / TM_PUBLIC_KEY, directory / TM_KEY).public_base64
     except TmKeyError as error:
-        raise CorruptFileError(error.message, hint=_RESTORE) from None
+        raise CorruptFileError(error.message, hint=_UNLOCK if "is locked" in error.message else _RESTORE) from None
 
 
 def _read_enode_key(directory: Path) -> str:

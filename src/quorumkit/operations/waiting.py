@@ -21,12 +21,19 @@ from quorumkit.util.reporting import Progress, silent
 SYNC_TIMEOUT = 180.0
 """Seconds that a restarted node may take to be in sync, or to make progress towards it."""
 
+_STATE_RATE = 300_000  # bytes a second on a slow machine
 _NAMED = 4  # how many late nodes to name
 
 
 def startup_timeout(nodes: int) -> float:
     """Default time limit of `up`, in seconds."""
     return 60.0 + 6.0 * nodes
+
+
+def _state_seconds(network: OpenNetwork) -> float:
+    """Time for a new node to write the accounts of `genesis.state` to its chain, which shows no progress."""
+    state = network.directory.genesis_state
+    return state.stat().st_size / _STATE_RATE if state.is_file() else 0.0
 
 
 async def wait_until_complete(
@@ -44,7 +51,7 @@ async def wait_until_complete(
     statuses: list[NodeStatus] = []
     total = len(network.plan.nodes)
     argument, option = network.directory.as_argument, network.directory.as_option
-    limit, syncing = timeout or startup_timeout(total), SyncProgress()
+    limit, syncing = timeout or startup_timeout(total) + total * _state_seconds(network), SyncProgress()
     clock = asyncio.get_running_loop().time
     began = clock()
     try:
