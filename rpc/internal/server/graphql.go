@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -15,6 +16,7 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/graph-gophers/graphql-go"
+	"github.com/vektah/gqlparser/v2/gqlerror"
 
 	"quorumkit.invalid/rpc/internal/auth"
 	"quorumkit.invalid/rpc/internal/geth"
@@ -118,25 +120,54 @@ func (p *graphQLProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
-		// A name in GraphQL has no other spelling, so a document without this text sends nothing.
-		if mutation := req; strings.Contains(req.Query, "sendRawTransaction") {
-			// geth gets an empty query in its place, to check the host name and to set the CORS headers.
-			req = graphQLRequest{Query: "{__typename}"}
+		if req, proxy.ModifyResponse = p.route(r.Context(), req); proxy.ModifyResponse != nil {
 			r.Header.Del("Accept-Encoding")
-			proxy.ModifyResponse = func(response *http.Response) error { return p.mutate(r.Context(), mutation, response) }
-		} else if err := p.checkPublic(r.Context(), req); err != nil {
-			req = graphQLRequest{Query: "{__typename}"}
-			r.Header.Del("Accept-Encoding")
-			proxy.ModifyResponse = func(response *http.Response) error { return refuseQuery(response, err) }
-		} else if public := withoutPrivateFields(req.Query); public != req.Query {
-			req.Query = public
-			r.Header.Del("Accept-Encoding")
-			proxy.ModifyResponse = func(response *http.Response) error { return p.fillPrivateFields(r.Context(), response) }
 		}
 		body, _ = json.Marshal(req)
 	}
 	r.Body, r.ContentLength, r.TransferEncoding = io.NopCloser(bytes.NewReader(body)), int64(len(body)), nil
 	proxy.ServeHTTP(w, r)
+}
+
+// route returns the request for geth, and the change to geth's response if one is needed.
+func (p *graphQLProxy) route(ctx context.Context, req graphQLRequest) (graphQLRequest, func(*http.Response) error) {
+	// geth gets this in place of a request that is answered here, to check the host name and to set the CORS headers.
+	empty := graphQLRequest{Query: "{__typename}"}
+	doc, err := parseDocument(req)
+	if err == nil && doc.hasMutation() {
+		return empty, func(response *http.Response) error { return p.mutate(ctx, req, response) }
+	}
+	if err == nil {
+		err = p.checkPublic(ctx, doc.addresses)
+	}
+	if err != nil {
+		return empty, func(response *http.Response) error { return refuseQuery(response, err) }
+	}
+	if replaced := replacePrivateFields(doc); len(replaced) > 0 {
+		req.Query = doc.String()
+		return req, func(response *http.Response) error { return p.fillPrivateFields(ctx, replaced, response) }
+	}
+	// geth does not know block strings, and would read their content as a part of the document. Other queries keep their text, so
+	// that the positions in geth's errors are right.
+	if strings.Contains(req.Query, `"""`) {
+		req.Query = doc.String()
+	}
+	return req, nil
+}
+
+// refuseQuery puts an error into geth's response, unless geth has refused the client.
+func refuseQuery(response *http.Response, reason error) error {
+	if response.StatusCode == http.StatusForbidden {
+		return nil
+	}
+	refusal := &gqlerror.Error{Message: reason.Error()}
+	if syntax := new(gqlerror.Error); errors.As(reason, &syntax) {
+		refusal = &gqlerror.Error{Message: "syntax error: " + syntax.Message, Locations: syntax.Locations}
+	}
+	body, err := json.Marshal(map[string]any{"errors": gqlerror.List{refusal}})
+	response.StatusCode = http.StatusBadRequest
+	replaceBody(response, body)
+	return err
 }
 
 // mutate runs a mutation and puts its result into geth's response, unless geth has refused the client.

@@ -22,32 +22,27 @@ import (
 
 const payloadHashLength = 64
 
-var (
-	// queryToken matches a field with its alias, and without a submatch the other parts of a query that can contain names.
-	queryToken = regexp.MustCompile(`(?s:""".*?""")|"(?:\\.|[^"\\])*"|#[^\r\n]*|(?:[$@]|\.\.\.\s*|(?:query|fragment)\s+)\w+|` +
-		`(?:(\w+)\s*:\s*)?(\w+)`)
-	addressToken = regexp.MustCompile(`\b0[xX][0-9a-fA-F]{40}\b`)
-	// placeholder matches geth's answer to a replaced field: the field, the client's name for it, and the transaction.
-	placeholder = regexp.MustCompile(`"quorumkit_(isPrivate|privateInputData)_(\w+)":"(0x[0-9a-f]*)"`)
-)
+// placeholder matches a member of geth's response that may answer a replaced field: the alias, and the transaction.
+var placeholder = regexp.MustCompile(`"(quorumkit_\w+)":"(0x[0-9a-f]*)"`)
 
-// withoutPrivateFields returns a query in which the private fields are replaced.
-func withoutPrivateFields(query string) string {
-	return queryToken.ReplaceAllStringFunc(query, func(token string) string {
-		match := queryToken.FindStringSubmatch(token)
-		alias, field := match[1], match[2]
-		if field != "isPrivate" && field != "privateInputData" {
-			return token
+// A replacedField is a private field as the client asked for it.
+type replacedField struct{ name, alias string }
+
+// replacePrivateFields replaces the private fields of a document, and returns them by their new aliases.
+func replacePrivateFields(doc *document) map[string]replacedField {
+	replaced := map[string]replacedField{}
+	for _, field := range doc.fields {
+		if field.Name == "isPrivate" || field.Name == "privateInputData" {
+			alias := fmt.Sprintf("quorumkit_%s_%s", field.Name, field.Alias)
+			replaced[alias] = replacedField{field.Name, field.Alias}
+			field.Alias, field.Name = alias, "raw"
 		}
-		if alias == "" {
-			alias = field
-		}
-		return fmt.Sprintf("quorumkit_%s_%s:raw", field, alias)
-	})
+	}
+	return replaced
 }
 
 // fillPrivateFields puts the values of the private fields into geth's response.
-func (p *graphQLProxy) fillPrivateFields(ctx context.Context, response *http.Response) error {
+func (p *graphQLProxy) fillPrivateFields(ctx context.Context, replaced map[string]replacedField, response *http.Response) error {
 	body, err := io.ReadAll(response.Body)
 	if err != nil {
 		return err
@@ -56,12 +51,16 @@ func (p *graphQLProxy) fillPrivateFields(ctx context.Context, response *http.Res
 	defer cancel()
 	body = placeholder.ReplaceAllFunc(body, func(text []byte) []byte {
 		match := placeholder.FindSubmatch(text)
+		field, ok := replaced[string(match[1])]
+		if !ok {
+			return text
+		}
 		var value any
 		if err == nil {
-			value, err = p.privateField(ctx, string(match[1]), common.FromHex(string(match[3])))
+			value, err = p.privateField(ctx, field.name, common.FromHex(string(match[2])))
 		}
 		encoded, _ := json.Marshal(value)
-		return fmt.Appendf(nil, `"%s":%s`, match[2], encoded)
+		return fmt.Appendf(nil, `"%s":%s`, field.alias, encoded)
 	})
 	if err != nil {
 		return refuseQuery(response, err)
@@ -70,20 +69,8 @@ func (p *graphQLProxy) fillPrivateFields(ctx context.Context, response *http.Res
 	return nil
 }
 
-// refuseQuery puts an error into geth's response, unless geth has refused the client.
-func refuseQuery(response *http.Response, reason error) error {
-	if response.StatusCode == http.StatusForbidden {
-		return nil
-	}
-	body, err := json.Marshal(map[string]any{"errors": []any{map[string]string{"message": reason.Error()}}})
-	response.StatusCode = http.StatusBadRequest
-	replaceBody(response, body)
-	return err
-}
-
 // checkPublic refuses a query that names a private contract, which geth would take for an empty address.
-func (p *graphQLProxy) checkPublic(ctx context.Context, req graphQLRequest) error {
-	addresses := addressToken.FindAllString(req.Query+" "+string(req.Variables), -1)
+func (p *graphQLProxy) checkPublic(ctx context.Context, addresses []string) error {
 	if addresses == nil {
 		return nil
 	}

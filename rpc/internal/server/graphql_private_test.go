@@ -2,6 +2,7 @@ package server
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -20,20 +21,27 @@ import (
 )
 
 func TestOnlyPrivateFieldsAreReplacedInQueries(t *testing.T) {
+	parse := func(query string) *document {
+		doc, err := parseDocument(graphQLRequest{Query: query})
+		if err != nil {
+			t.Fatal(query, err)
+		}
+		return doc
+	}
 	for query, expected := range map[string]string{
 		`{a{hash isPrivate,data : privateInputData}}`: `{a{hash quorumkit_isPrivate_isPrivate:raw,quorumkit_privateInputData_data:raw}}`,
 		`{...on Transaction{isPrivate@skip(if:$b)}}`:  `{...on Transaction{quorumkit_isPrivate_isPrivate:raw@skip(if:$b)}}`,
+		`{...f} fragment f on Transaction{isPrivate}`: `{...f} fragment f on Transaction{quorumkit_isPrivate_isPrivate:raw}`,
+		"{a: # a comment\n isPrivate b,:,isPrivate}":  `{quorumkit_isPrivate_a:raw quorumkit_isPrivate_b:raw}`,
+
+		`query isPrivate($isPrivate:Boolean){isPrivate:hash ... isPrivate} fragment isPrivate on Block{isPrivateToo}`: "",
+		`{a(b:"\" isPrivate",c:""" " isPrivate """)} # isPrivate`:                                                     "",
+		"query # a comment\n isPrivate{isPrivate,:hash a(b:isPrivate)}":                                               "",
 	} {
-		if got := withoutPrivateFields(query); got != expected {
-			t.Error(got)
-		}
-	}
-	for _, query := range []string{
-		`query isPrivate($isPrivate:Boolean){isPrivate:hash ... isPrivate} fragment isPrivate on Block{isPrivateToo}`,
-		`{a(b:"\" isPrivate",c:""" " isPrivate """)} # isPrivate`,
-	} {
-		if got := withoutPrivateFields(query); got != query {
-			t.Error(got)
+		doc := parse(query)
+		replacePrivateFields(doc)
+		if doc.String() != parse(cmp.Or(expected, query)).String() {
+			t.Errorf("%s: %s", query, doc)
 		}
 	}
 }
@@ -62,19 +70,19 @@ func TestGraphQLHasPrivateFields(t *testing.T) {
 		table    *methods.Table
 		expected string
 	}{
-		{marker, table, `{"data":{"a":true,"b":"0x5ec2e7"}}`},
-		{ownMarker, table, `{"data":{"a":true,"b":"0x5ec2e7"}}`},
-		{copied, table, `{"data":{"a":false,"b":"0x"}}`},
-		{types.NewTx(&types.LegacyTx{}), table, `{"data":{"a":false,"b":"0x"}}`},
+		{marker, table, `{"data":{"a":true,"b":"0x5ec2e7","quorumkit_isPrivate_c":"0x1"}}`},
+		{ownMarker, table, `{"data":{"a":true,"b":"0x5ec2e7","quorumkit_isPrivate_c":"0x1"}}`},
+		{copied, table, `{"data":{"a":false,"b":"0x","quorumkit_isPrivate_c":"0x1"}}`},
+		{types.NewTx(&types.LegacyTx{}), table, `{"data":{"a":false,"b":"0x","quorumkit_isPrivate_c":"0x1"}}`},
 		{marker, table.WithoutPrivate(), `{"errors":[{"message":"eth_getPrivateTransactionByHash is for private transactions`},
 	} {
 		raw, _ := tc.tx.MarshalBinary()
 		upstream := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			fmt.Fprintf(w, `{"data":{"quorumkit_isPrivate_a":"%v","quorumkit_privateInputData_b":"%[1]v"}}`, hexutil.Bytes(raw))
+			fmt.Fprintf(w, `{"data":{"quorumkit_isPrivate_a":"%v","quorumkit_privateInputData_b":"%[1]v","quorumkit_isPrivate_c":"0x1"}}`, hexutil.Bytes(raw))
 		}))
 		defer upstream.Close()
 		target, _ := url.Parse(upstream.URL)
-		recorder, query := httptest.NewRecorder(), strings.NewReader(`{"query":"{a:isPrivate b:privateInputData}"}`)
+		recorder, query := httptest.NewRecorder(), strings.NewReader(`{"query":"{a:isPrivate b:privateInputData quorumkit_isPrivate_c:gas}"}`)
 		newGraphQLProxy(target, func(*auth.Key) *methods.Table { return tc.table }).
 			ServeHTTP(recorder, httptest.NewRequest(http.MethodPost, graphQLPath, query))
 		if !strings.HasPrefix(recorder.Body.String(), tc.expected) {
@@ -101,6 +109,11 @@ func TestGraphQLRefusesPrivateContracts(t *testing.T) {
 	}{
 		{`{"query":"{block{account(address:\"` + contract + `\"){code}}}"}`, "it is private", table},
 		{`{"query":"query($a:Address!){block{account(address:$a){code}}}","variables":{"a":"` + contract + `"}}`, "it is private", table},
+		{`{"query":"{block{account(address:\"\\u0030` + contract[1:] + `\"){code}}}"}`, "it is private", table},
+		{`{"query":"query($f:FilterCriteria!){logs(filter:$f){index}}","variables":{"f":{"addresses":["\u0030` + contract[1:] + `"]}}}`, "it is private", table},
+		{`{"query":"query($a:Address=\"` + contract + `\"){block{account(address:$a){code}}}"}`, "it is private", table},
+		{`{"query":"{...f} fragment f on Query{logs(filter:{addresses:[\"` + contract + `\"]}){index}}"}`, "it is private", table},
+		{`{"query":"{block{number}} # not ` + contract + `"}`, `{"data":{}}`, table},
 		{`{"query":"{block{account(address:\"` + other + `\"){code}}}"}`, `{"data":{}}`, table},
 		{`{"query":"{block{account(address:\"` + contract + `\"){code}}}"}`, `{"data":{}}`, table.WithoutPrivate()},
 	} {

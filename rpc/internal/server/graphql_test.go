@@ -1,6 +1,8 @@
 package server
 
 import (
+	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -57,5 +59,35 @@ func TestGraphQLMutationUsesMethodTable(t *testing.T) {
 	}
 	if sent != 1 || strings.Contains(fmt.Sprint(forwarded), "awTransaction") {
 		t.Error(sent, forwarded)
+	}
+}
+
+func TestGraphQLForwardsOnlyWhatItHasParsed(t *testing.T) {
+	var forwarded graphQLRequest
+	upstream := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		json.NewDecoder(r.Body).Decode(&forwarded)
+		io.WriteString(w, `{"data":"from geth"}`)
+	}))
+	defer upstream.Close()
+	target, _ := url.Parse(upstream.URL)
+	proxy := newGraphQLProxy(target, func(*auth.Key) *methods.Table { return methods.NewTable(geth.NewClient(""), false) })
+
+	const empty, named = "{__typename}", "query sendRawTransaction{sendRawTransaction:chainID} # before sendRawTransaction"
+	for _, tc := range []struct{ query, forwarded, answer string }{
+		{named, named, "from geth"},
+		{`{a(b:""" " c """)}`, "query {\na(b: \" \\\" c \")\n}\n", "from geth"},
+		{"{block{\n  number(}}", empty, `"syntax error: Expected Name, found }","locations":[{"line":2,"column":10}]`},
+		{`/* geth skips this */ mutation{sendRawTransaction(data:"0x01")}`, empty, "syntax error"},
+		{"{" + strings.Repeat("a ", maxGraphQLTokens) + "}", empty, "more than 50000 tokens"},
+		{strings.Repeat("{a", 2000), empty, "more than 64 levels"},
+		{"{a(b:" + strings.Repeat("[", 1<<20), empty, "more than 64 levels"},
+	} {
+		body, _ := json.Marshal(graphQLRequest{Query: tc.query})
+		recorder := httptest.NewRecorder()
+		proxy.ServeHTTP(recorder, httptest.NewRequest(http.MethodPost, graphQLPath, bytes.NewReader(body)))
+		isRefused := recorder.Code == http.StatusBadRequest
+		if forwarded.Query != tc.forwarded || isRefused != (tc.forwarded == empty) || !strings.Contains(recorder.Body.String(), tc.answer) {
+			t.Errorf("%.80q: forwarded %.80q, answered %d %s", tc.query, forwarded.Query, recorder.Code, recorder.Body)
+		}
 	}
 }

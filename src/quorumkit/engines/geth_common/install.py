@@ -32,8 +32,8 @@ def _own_program() -> GoProgram:
         package=".",
         module=RPC_MODULE,
         source=RPC_MODULE,
-        packages=684,
-        packages_after_client=19,
+        packages=765,
+        packages_after_client=41,
         faster_with_c=True,  # so that it shares geth's compiled packages
         profile=PROFILE,
         room=300_000_000,
