@@ -36,7 +36,7 @@ from quorumkit.operations.private import PartyChange, add_party, remove_party
 from quorumkit.operations.requested_spec import requested_spec
 from quorumkit.operations.up import start_network as start_nodes
 from quorumkit.operations.waiting import SYNC_TIMEOUT
-from quorumkit.platforms.nodes import OpenNetwork
+from quorumkit.platforms.nodes import OpenNetwork, open_nodes
 from quorumkit.util.files import PRIVATE_DIRECTORY_MODE, remove_tree
 from quorumkit.util.reporting import silent
 
@@ -323,10 +323,10 @@ def start_network(
     spec = requested_spec(directory, fields)
     if temporary:
         # Building the client may take minutes, and a directory would stay if this process were killed meanwhile.
-        _in_thread(partial(OpenNetwork(directory, spec).platform.install, silent))
+        _in_thread(partial(open_nodes(directory, spec).platform.install, silent))
     with _temporary(directory.path) if temporary else nullcontext():
         spec = add_developer_accounts(directory, spec, AccountOptions(accounts, None, _checked(mnemonic)))
-        opened = OpenNetwork(directory, spec)
+        opened = open_nodes(directory, spec)
         network = Network(opened, ours=not _run(opened.is_running()), temporary=temporary)
         try:
             network.start(timeout=timeout)

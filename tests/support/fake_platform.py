@@ -29,13 +29,8 @@ from quorumkit.util.tar import Files, Tree
 
 
 def open_with(opener: Callable[..., FakeNetwork], monkeypatch: pytest.MonkeyPatch) -> None:
-    """Makes commands get the network that `opener` returns for the arguments of `OpenNetwork`, during one test."""
-
-    def become_fake(network: Any, *arguments: Any, **options: Any) -> None:
-        fake = opener(*arguments, **options)
-        network.__class__, network.__dict__ = type(fake), vars(fake)
-
-    monkeypatch.setattr(OpenNetwork, "__init__", become_fake)
+    """Makes `open_nodes` return what `opener` returns for its arguments, during one test."""
+    monkeypatch.setattr("quorumkit.platforms.nodes.OpenNetwork", opener)
 
 
 class FakeNetwork(Nodes):
@@ -159,6 +154,8 @@ class FakeNetwork(Nodes):
 
     async def is_running(self) -> bool:
         return any(state != "stopped" for state in self.states.values())
+
+    require_running = OpenNetwork.require_running
 
     async def look(self) -> list[NodeStatus]:
         return [self._status(node) for node in self.plan.nodes]

@@ -179,7 +179,7 @@ def destroy(path: Path | None, named: Path | None, as_json: bool, yes: bool, lin
     quorumkit destroy mynet --yes
     """
     from quorumkit.operations.down import destroy_network, external_paths, load_for_stop
-    from quorumkit.platforms.nodes import OpenNetwork
+    from quorumkit.platforms.nodes import open_nodes
 
     directory = NetworkDirectory(_named_directory(path, named))
     what = load_for_stop(directory)
@@ -197,7 +197,7 @@ def destroy(path: Path | None, named: Path | None, as_json: bool, yes: bool, lin
             linked = click.confirm("Delete the targets of these links as well?")
     agreed = places if linked else []
     with ProgressLine(quiet=as_json) as progress:
-        left = asyncio.run(destroy_network(OpenNetwork(directory, what.spec), progress, linked=agreed))
+        left = asyncio.run(destroy_network(open_nodes(directory, what.spec), progress, linked=agreed))
     if as_json:
         more: dict[str, Any] = {"left": [str(place.target) for place in left]} if left else {}
         more |= {"warning": what.problem} if what.problem else {}
@@ -229,13 +229,13 @@ def down(directory: NetworkDirectory, as_json: bool) -> None:
     quorumkit down mynet
     """
     from quorumkit.operations.down import load_for_stop
-    from quorumkit.platforms.nodes import OpenNetwork
+    from quorumkit.platforms.nodes import open_nodes
 
     what = load_for_stop(directory)
     if what.problem and not as_json:
         warn(what.problem)
     with ProgressLine(quiet=as_json) as progress:
-        ran = asyncio.run(OpenNetwork(directory, what.spec).platform.stop(None, progress))
+        ran = asyncio.run(open_nodes(directory, what.spec).platform.stop(None, progress))
     if as_json:
         more: dict[str, Any] = {"warning": what.problem} if what.problem else {}
         print_json({"network": what.spec.name, "stopped": ran} | more)
@@ -299,9 +299,9 @@ def status(directory: NetworkDirectory, as_json: bool, watch: bool) -> None:
     quorumkit status --json
     """
     from quorumkit.operations.network import statuses_of, watch_statuses
-    from quorumkit.platforms.nodes import OpenNetwork
+    from quorumkit.platforms.nodes import open_nodes
 
-    network = OpenNetwork(directory, with_last_runtime(directory, directory.read_spec()))
+    network = open_nodes(directory, with_last_runtime(directory, directory.read_spec()))
 
     async def show_changes() -> None:
         async for statuses in watch_statuses(network):

@@ -16,7 +16,8 @@ from quorumkit.model.directory import NetworkDirectory
 
 if TYPE_CHECKING:
     from quorumkit.operations.private import Intent, PartyChange
-    from quorumkit.operations.private_contracts import Contract, Overview, PartyConnections
+    from quorumkit.operations.private_contracts import Contract, Overview
+    from quorumkit.platforms.handle import Connections
 
 INCOMPLETE = 3
 """Exit code while other operators must still approve a change."""
@@ -47,9 +48,7 @@ def private() -> None:
     """
 
 
-def _with_nodes(
-    directory: NetworkDirectory, work: Callable[[PartyConnections], Awaitable[T]], only: str | None = None
-) -> T:
+def _with_nodes(directory: NetworkDirectory, work: Callable[[Connections], Awaitable[T]], only: str | None = None) -> T:
     """Runs `work` with connections to this operator's nodes."""
     from quorumkit.operations.network import load_network
     from quorumkit.operations.private_contracts import nodes_of
@@ -83,7 +82,7 @@ def list_(name: str | None, directory: NetworkDirectory, as_json: bool) -> None:
     """
     from quorumkit.operations.private_contracts import label_contracts, load_overview
 
-    async def load(nodes: PartyConnections) -> Overview:
+    async def load(nodes: Connections) -> Overview:
         return await label_contracts(nodes, await load_overview(nodes))
 
     overview = _with_nodes(directory, load, name)

@@ -114,14 +114,14 @@ class Clients:
 
     def alone(self, name: str) -> contextlib.aclosing[Connection]:
         """Returns a connection of its own to a node, for answers so large that they could delay or break others."""
-        return contextlib.aclosing(Connection(lambda: self._view.connect(name)))
+        return contextlib.aclosing(Connection(lambda: self._view.nodes.client(name)))
 
     async def close(self) -> None:
-        await asyncio.gather(*(connection.aclose() for connection in self._connections.values()))
+        await ask_each(lambda name: self._connections[name].aclose(), self._connections)
 
     def _connection(self, name: str) -> Connection:
         if name not in self._connections:
-            self._connections[name] = Connection(lambda: self._view.connect(name))
+            self._connections[name] = Connection(lambda: self._view.nodes.client(name))
         return self._connections[name]
 
     def _fit(self) -> list[str]:

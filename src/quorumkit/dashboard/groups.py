@@ -6,15 +6,14 @@ import contextlib
 import hashlib
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
 from quorumkit.dashboard.health import Reason
 from quorumkit.dashboard.view import About, View
 from quorumkit.model.engine import engine_profile
-from quorumkit.model.node_status import CATCHING_UP, NodeStatus
-from quorumkit.operations.private_contracts import Contract, Overview, Party, PartyConnections, load_overview
-from quorumkit.platforms.handle import connect_each
+from quorumkit.model.node_status import NodeStatus
+from quorumkit.operations.private_contracts import Contract, Overview, Party, load_overview
 
 MAX_GROUPS = 20
 """Number of groups on the start page; those with problems come first."""
@@ -93,15 +92,14 @@ async def load_groups(view: View) -> Groups | None:
     Raises:
         NodeError: no node answers.
     """
-    keys = {status.name: status.tm_key for status in view.statuses if status.tm_key}
     started = [status.name for status in view.statuses if status.tm_key and status.started]
     if not started or not _lists_contracts(view.about):
         return None
-    away = {name: f"{view.labels.get(name, name)} does not run" for name in keys if name not in started}
-    behind = [status.name for status in view.statuses if status.figures.get(CATCHING_UP)]
-    async with connect_each(view.connect, started) as found:
-        overview = await load_overview(PartyConnections(found.answers, keys, found.reasons | away, behind=behind))
-    return _arrange(overview, view.statuses)
+    away = [status.name for status in view.statuses if status.tm_key and not status.started]
+    async with view.nodes.connections(started) as clients:
+        overview = await load_overview(clients, view.statuses)
+    reasons = {name: f"{view.labels.get(name, name)} does not run" for name in away}
+    return _arrange(replace(overview, unreachable={**overview.unreachable, **reasons}), view.statuses)
 
 
 def _arrange(overview: Overview, statuses: Sequence[NodeStatus]) -> Groups:

@@ -74,7 +74,7 @@ class LiveNetwork:
             "contracts": contracts,
             "votes": self._votes.current,
             "decisions": open_decisions(view, self._decisions.current, self._votes.current, rules),
-            "option": view.option,
+            "option": view.nodes.option,
             "rules": rules and rules_summary(rules, contracts),
             "private": groups and groups.to_json(),
             "errors": {"rules": self._rules.error, "private": self._groups.error} if is_readable else {},

@@ -32,7 +32,7 @@ from quorumkit.dashboard.view import DirectoryView, UrlView, local_view_at
 from quorumkit.errors import PortError, QuorumkitError, UsageError
 from quorumkit.ethereum.abi import Interfaces
 from quorumkit.model.directory import NetworkDirectory, default_directory
-from quorumkit.operations.verify import check_urls
+from quorumkit.platforms.remote import UrlNodes
 from quorumkit.util.addresses import LOOPBACK, Endpoint
 from quorumkit.util.http_server import LimitedServer, ServerLimits
 
@@ -295,9 +295,9 @@ def watching_at(urls: Sequence[str], health_urls: Sequence[str], interfaces: Int
     Raises:
         UsageError: a URL is invalid, or the numbers of URLs differ.
     """
-    check_urls(urls, health_urls)
+    nodes = UrlNodes(urls, health_urls)
     if health_urls:
-        return LiveNetwork(UrlView(dict(zip(urls, health_urls, strict=True))), interfaces)
+        return LiveNetwork(UrlView(nodes), interfaces)
     if view := local_view_at(urls, NetworkDirectory(default_directory())):
         return LiveNetwork(view, interfaces)
     raise UsageError(

@@ -1,8 +1,7 @@
 """The nodes that the dashboard has in view, and their current statuses.
 
-A directory's nodes are reached through the handle `Nodes`: all nodes of a network, or one member's own node. Nodes at
-given URLs come without the spec and the keys that the handle needs. Their node programs report the statuses, and their
-clients the rest, so the dashboard can run as a container or pod without Docker or kubectl.
+They are reached through the handle `Nodes`: all nodes of a network, one member's own node, or nodes at URLs. With URLs
+the dashboard can run as a container or pod without Docker or kubectl.
 """
 
 from __future__ import annotations
@@ -14,15 +13,13 @@ import re
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import parse_qs, urlsplit
 
 from quorumkit.dashboard.changes import ChangeCounter
 from quorumkit.dashboard.health import IncidentLog
-from quorumkit.engines.base import ValidatorSet
 from quorumkit.errors import NotRunningError, QuorumkitError, RpcError
-from quorumkit.ethereum.rpc import HttpRpc, Rpc
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.members import NO_ACCOUNT, Member
@@ -32,10 +29,10 @@ from quorumkit.operations.decisions import list_decisions
 from quorumkit.operations.network import statuses_of, watch_statuses
 from quorumkit.operations.validators import ValidatorOverview, load_validators, overview_from
 from quorumkit.operations.voting import Decision
-from quorumkit.platforms.nodes import OpenNetwork
-from quorumkit.platforms.remote import HealthClient, port_of
+from quorumkit.platforms.handle import Nodes
+from quorumkit.platforms.nodes import open_nodes
+from quorumkit.platforms.remote import UrlNodes, port_of
 from quorumkit.platforms.reservations import read_reservations
-from quorumkit.util.addresses import shown_urls
 
 RETRY_DELAY = 2.0
 """Seconds between checks of a network that does not run."""
@@ -62,7 +59,8 @@ class About:
 class View(ABC):
     """State of a network's nodes, which `follow` keeps up to date."""
 
-    def __init__(self) -> None:
+    def __init__(self, nodes: Nodes) -> None:
+        self.nodes = nodes
         self.changes = ChangeCounter()
         self.statuses: Sequence[NodeStatus] = ()
         self.incidents = IncidentLog()
@@ -85,14 +83,6 @@ class View(ABC):
         """Updates the state until it is cancelled, even if the network stops."""
 
     @abstractmethod
-    async def connect(self, name: str) -> Rpc:
-        """Connects to the JSON-RPC of a node's client.
-
-        Raises:
-            QuorumkitError: the client cannot be reached.
-        """
-
-    @abstractmethod
     async def validator_overview(self) -> ValidatorOverview:
         """Loads the validators.
 
@@ -107,11 +97,6 @@ class View(ABC):
             QuorumkitError: no node answers.
         """
         return None
-
-    @property
-    def option(self) -> str:
-        """See `Nodes.option`."""
-        return ""
 
     @property
     def labels(self) -> dict[str, str]:
@@ -162,100 +147,35 @@ class View(ABC):
         self.changes.notify()
 
 
-POLL_INTERVAL = 1.0
-"""Seconds between requests to a node."""
-
-_TIMEOUT = 3.0  # seconds
-
-
 class UrlView(View):
     """Nodes that are reached by URLs."""
 
-    def __init__(self, urls: Mapping[str, str]) -> None:
-        """`urls` maps each node's JSON-RPC URL to the health URL of its node program."""
-        super().__init__()
+    nodes: UrlNodes
+
+    def __init__(self, nodes: UrlNodes) -> None:
+        super().__init__(nodes)
         self.is_partial = True
-        self._urls = {rpc: health.rstrip("/") for rpc, health in urls.items()}
-        self._display_names = shown_urls(self._urls)
-        self._known: dict[str, NodeStatus] = {}
-        """Last known status of each node, by JSON-RPC URL."""
-        self._errors: dict[str, str | None] = {}
-        """Error of the last request about each node; None if it succeeded."""
 
     @property
     def about(self) -> About:
-        first = next(iter(self._known.values()), NodeStatus(""))
+        first = next(iter(self.nodes.reported.values()), NodeStatus(""))
         return About(first.network, first.chain_id, first.client, first.consensus, first.period)
 
-    async def connect(self, name: str) -> Rpc:
-        url = next((at for at, status in self._known.items() if status.name == name), None)
-        if url is None:
-            raise RpcError(f"{name}: has not answered yet")
-        return HttpRpc(url, where=name)
-
     async def validator_overview(self) -> ValidatorOverview:
-        started = {at: status for at, status in self._known.items() if status.started}
-        if not started:
+        if not (started := [status.name for status in self.statuses if status.started]):
             raise NotRunningError("no node runs")
-        async with HealthClient(timeout=_TIMEOUT) as programs:
-            answers = await asyncio.gather(
-                *(programs.ask_if_there(f"{self._urls[at]}/validators", ValidatorSet.from_json) for at in started)
-            )
-        sets = {
-            status.name: answer for status, answer in zip(started.values(), answers, strict=True) if answer is not None
-        }
-        if not sets:
+        if not (sets := (await self.nodes.each(lambda name: self.nodes.at(name).validators(), started)).answers):
             raise RpcError("no node reports the validators")
         return overview_from(self.about.consensus, sets, self.statuses, self.account_names)
 
     async def follow(self) -> None:
-        async with HealthClient(timeout=_TIMEOUT) as programs, asyncio.TaskGroup() as tasks:
-            for at in self._urls:
-                tasks.create_task(self._follow_one(programs, at))
-
-    async def _follow_one(self, programs: HealthClient, at: str) -> None:
-        """Keeps asking one node. Each node has its own task, so that one that does not answer delays no other."""
-        while True:
-            try:
-                self._known[at] = await programs.status_of(at, self._urls[at])
-                self._errors[at] = None
-            except RpcError as error:
-                shown = shown_urls([self._urls[at]])[self._urls[at]]
-                self._errors[at] = f"{shown}: {error.message.replace(self._urls[at], shown)}"
-            if len(self._errors) == len(self._urls):
-                self._look()
-            await asyncio.sleep(POLL_INTERVAL)
-
-    def _look(self) -> None:
-        if self._known:
-            statuses = merge_statuses(
-                [(self._display_names[at], self._known.get(at), self._errors[at] is None) for at in self._urls]
-            )
-            if statuses != self.statuses or self.trouble:
-                self._take(statuses)
-        elif self.trouble is None:
-            reason = self._errors[next(iter(self._urls))]
-            self._fail(RpcError(f"no node program reports a status; --health names its URL ({reason})"))
-
-
-def merge_statuses(nodes: Sequence[tuple[str, NodeStatus | None, bool]]) -> list[NodeStatus]:
-    """Returns the statuses of all nodes, by ordinal. `nodes` has the URL, last known status, and whether it is current.
-
-    A node that has never answered counts as a validator if the chain has more validators than are known.
-    """
-    known = [status for _, status, _ in nodes if status is not None]
-    validators = max((int(status.figures.get("validators") or 0) for status in known), default=0)
-    missing = validators - sum(status.role == "validator" for status in known)
-    statuses = []
-    for place, status, answers in nodes:
-        if status is None:
-            role = "validator" if missing > 0 else "observer"
-            missing -= 1
-            statuses.append(NodeStatus(place, ordinal=len(nodes), role=role, state="unknown"))
-        else:
-            gone = replace(status, state="unknown", peers=None, error=None, trouble=None, figures={})
-            statuses.append(status if answers else gone)
-    return sorted(statuses, key=lambda status: status.ordinal)
+        async with contextlib.aclosing(self.nodes.watch()) as changes:
+            async for statuses in changes:
+                if self.nodes.reported:
+                    self._take(statuses)
+                else:
+                    reason = self.nodes.errors[self.nodes.own[0]]
+                    self._fail(RpcError(f"no node program reports a status; --health names its URL ({reason})"))
 
 
 STOPPED_RETRY_DELAY = 0.2
@@ -272,11 +192,11 @@ class DirectoryView(View):
         Raises:
             QuorumkitError: the directory has no network, or its spec is invalid.
         """
-        super().__init__()
+        self.network = open_nodes(directory)
         self._only = only
         self._uses_key = only is not None and _has_key(only.values())
+        super().__init__(UrlNodes([*only.values()], names=[*only]) if only and self._uses_key else self.network)
         self.directory = directory
-        self.network = OpenNetwork(directory, directory.read_spec())
         self.is_partial = only is not None or not self.network.controls_all
         self._members_read = float("-inf")
 
@@ -296,11 +216,6 @@ class DirectoryView(View):
             period=None if on_demand else spec.consensus.period,
         )
 
-    async def connect(self, name: str) -> Rpc:
-        if self._only and self._uses_key:
-            return HttpRpc(self._only[name], where=name)
-        return await self.network.connect(self.network.node(name))
-
     async def validator_overview(self) -> ValidatorOverview:
         return await load_validators(self.network)
 
@@ -308,17 +223,14 @@ class DirectoryView(View):
         # Changes of parties are private, and could be those of nodes that are not in view.
         return await list_decisions(self.network) if self._only is None else None
 
-    @property
-    def option(self) -> str:
-        return self.network.option
-
     async def follow(self) -> None:
         """Follows the network, and tries again if it is stopped, changed or broken."""
         while True:
             pause = RETRY_DELAY
             try:
                 read = self._stamp()
-                self.network = OpenNetwork(self.directory, self.directory.read_spec())
+                self.network = open_nodes(self.directory)
+                self.nodes = self.nodes if self._uses_key else self.network
                 if await self.network.is_running():
                     watching = watch_statuses(self.network)
                     async with contextlib.aclosing(watching) as changes:

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Protocol, Self, TypeVar
 from quorumkit.errors import RpcError
 from quorumkit.util.addresses import shown_urls
 from quorumkit.util.reporting import one_line
+from quorumkit.util.tasks import retry
 from quorumkit.util.unix_sockets import CALL_TIMEOUT, MAX_RESPONSE_SIZE, short_socket_path
 
 if TYPE_CHECKING:
@@ -397,7 +398,7 @@ async def found_at_head(rpc: Rpc, check: Callable[[int], Awaitable[_T | None]]) 
 
 
 _HEAD_POLL = 0.1  # seconds; HTTP has no notifications
-_RETRY_DELAY = 0.3  # seconds between two tries to reach a client that is starting
+_RETRY_DELAY = 0.05  # seconds between two tries to reach a client that is starting
 
 
 UNAUTHORIZED = 4100
@@ -526,11 +527,15 @@ def _json(content: bytes, status: int) -> Any:
         raise ValueError(f"not a JSON-RPC answer (HTTP status {status})") from None
 
 
-async def connect_patiently(url: str, *, timeout: float) -> HttpRpc:
-    """Connects to a client that may still be starting. Raises the errors of `connect_when_up`."""
+async def connect_when_up(connect: Callable[[], Awaitable[Rpc]], *, timeout: float) -> Rpc:
+    """Connects to a client that may still be starting.
 
-    async def connect() -> HttpRpc:
-        rpc = HttpRpc(url)
+    Raises:
+        RpcError: the client did not answer within `timeout` seconds.
+    """
+
+    async def reach() -> Rpc:
+        rpc = await connect()
         try:
             await rpc.call("eth_chainId")
         except BaseException as error:
@@ -539,21 +544,4 @@ async def connect_patiently(url: str, *, timeout: float) -> HttpRpc:
                 raise
         return rpc
 
-    return await connect_when_up(connect, timeout=timeout, every=_RETRY_DELAY)
-
-
-async def connect_when_up(connect: Callable[[], Awaitable[_T]], *, timeout: float, every: float) -> _T:
-    """Calls `connect` until it succeeds, with pauses of `every` seconds.
-
-    Raises:
-        RpcError: the client did not answer in time.
-    """
-    loop = asyncio.get_running_loop()
-    deadline = loop.time() + timeout
-    while True:
-        try:
-            return await connect()
-        except RpcError:
-            if loop.time() >= deadline:
-                raise
-        await asyncio.sleep(every)
+    return await retry(reach, every=_RETRY_DELAY, timeout=timeout)

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Collection, Coroutine, Iterable, Mapping, Sequence
-from typing import Any
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from quorumkit.errors import NotRunningError, QuorumkitError, RpcError, UsageError
 from quorumkit.faults.fault import Fault
@@ -134,17 +133,10 @@ async def _put(network: OpenNetwork, faults: Mapping[str, Fault]) -> None:
         await network.call(name, "node_fault", name, faults[name].to_json())
 
     try:
-        await _all_of(put(name) for name in faults)
+        (await network.each(put, faults)).of_all()
     except (QuorumkitError, asyncio.CancelledError):
-        await asyncio.gather(*(network.call(name, "node_heal", [name]) for name in faults), return_exceptions=True)
+        await network.each(lambda name: network.call(name, "node_heal", [name]), faults)
         raise
-
-
-async def _all_of(calls: Iterable[Coroutine[Any, Any, None]]) -> None:
-    """Waits for all calls before raising the first error, so that healing comes last."""
-    for outcome in await asyncio.gather(*calls, return_exceptions=True):
-        if isinstance(outcome, BaseException):
-            raise outcome
 
 
 async def hold_fault(network: OpenNetwork, fault: Fault, names: Sequence[str], progress: Progress) -> list[str]:

@@ -4,7 +4,6 @@ other consensus kinds these functions do nothing.
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from collections.abc import Sequence
 
@@ -14,7 +13,7 @@ from quorumkit.model.network import Network, Node
 from quorumkit.operations.waiting import wait_until_status
 from quorumkit.platforms.handle import Nodes
 from quorumkit.util.reporting import Progress
-from quorumkit.util.tasks import background_tasks
+from quorumkit.util.tasks import background_tasks, poll
 
 _ADMISSION_POLL = 0.3  # seconds; no status shows when a member can add a node
 
@@ -28,8 +27,7 @@ async def admit_newcomers(network: Nodes) -> None:
     if not _keeps_list(network.plan) or network.plan.spec.identities == "exchanged":
         return  # these nodes ask each other
     waiting = {node.name: node for node in network.plan.nodes}
-    while True:
-        statuses = await network.status()
+    async for statuses in poll(network.status, every=_ADMISSION_POLL):
         for status in statuses:
             if status.started:
                 waiting.pop(status.name, None)
@@ -43,7 +41,6 @@ async def admit_newcomers(network: Nodes) -> None:
                     await network.call(newcomer.name, "node_admitted", newcomer.name, admission)
         if not waiting:
             return
-        await asyncio.sleep(_ADMISSION_POLL)
 
 
 async def remove_from_member_list(network: Nodes, name: str) -> None:

@@ -67,7 +67,7 @@ async def add_key(
     if not (named or gateway) and len(names) > 1:
         raise UsageError("a key belongs to a node", hint=f"name it: quorumkit api-key add {name} --node {names[0]}")
     found = await change_keys_of(nodes, names)
-    _raise_first(found)
+    found.of_all()
     if holders := [*map(nodes.label, _holders(found, name))]:
         raise UsageError(
             f"{holders[0]} has a key named {name}, which cannot be shown again",
@@ -75,7 +75,7 @@ async def add_key(
         )
     secret, sha256 = new_secret()
     key = ApiKey(name, sha256, rights, rate, datetime.now(UTC).isoformat(timespec="seconds"))
-    _raise_first(await change_keys_of(nodes, names, add=[key]))
+    (await change_keys_of(nodes, names, add=[key])).of_all()
     tunnel = nodes.tunnel(nodes.node(names[0]))
     own_url = tunnel.url if tunnel else next(each.rpc_url for each in await nodes.status() if each.name == names[0])
     return secret, gateway or own_url
@@ -100,8 +100,3 @@ async def remove_key(nodes: OpenNetwork, named: Sequence[str], name: str) -> lis
 
 def _holders(found: Answers[list[ApiKey]], name: str) -> list[str]:
     return [node for node, keys in found.answers.items() if any(key.name == name for key in keys)]
-
-
-def _raise_first(found: Answers[list[ApiKey]]) -> None:
-    if found.failures:
-        raise next(iter(found.failures.values()))

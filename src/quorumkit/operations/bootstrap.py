@@ -13,7 +13,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from quorumkit.engines.base import engine_of
 from quorumkit.engines.node_files import check_state_scheme, record_of, render_genesis
 from quorumkit.errors import CorruptFileError, GenesisMismatchError, NewerFormatError, NodeError, WaitTimeoutError
-from quorumkit.model.directory import NetworkDirectory, ensure_network_id, ensure_spec, locked, not_running
+from quorumkit.model.directory import NetworkDirectory, ensure_network_id, ensure_spec, locked
 from quorumkit.model.drift import check_drift
 from quorumkit.model.network import Network, NodeEndpoints, node_name, node_names, plan
 from quorumkit.model.node_keys import PublicIdentity
@@ -26,6 +26,7 @@ from quorumkit.platforms.storage import forget_restored
 from quorumkit.util.addresses import Enode
 from quorumkit.util.files import private_directory, read_json, to_json, write_atomic, write_if_changed
 from quorumkit.util.reporting import Progress
+from quorumkit.util.tasks import poll
 
 
 def write_start_files(network: OpenNetwork) -> None:
@@ -95,16 +96,14 @@ async def _agreed(network: OpenNetwork, progress: Progress, timeout: float) -> l
     terms = network.platform.terms
     try:
         async with asyncio.timeout(timeout):
-            while True:
-                statuses = await network.look()
+            async for statuses in poll(network.look, every=terms.poll_interval):
                 raise_failed(statuses)
                 if all(status.account for status in statuses):
                     await _record(network, statuses)
                     return statuses
-                if all(status.state == "stopped" for status in statuses) and not await network.is_running():
-                    raise not_running(network.directory)
+                if all(status.state == "stopped" for status in statuses):
+                    await network.require_running()
                 progress(*_stage(statuses, terms.unit))
-                await asyncio.sleep(terms.poll_interval)
     except TimeoutError:
         pass
     missing = [

@@ -14,13 +14,14 @@ from typing import Any, Literal, get_args
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import Rpc, expecting, quantity
 from quorumkit.model.consensus import consensus_of
-from quorumkit.model.directory import not_running
 from quorumkit.model.node_status import NodeStatus, clock_words, names_by_key, private_words, stuck_words
 from quorumkit.operations.private_contracts import blocked_contracts, can_change_parties, counted, listed
-from quorumkit.operations.verify import PrivateVerification, always_parties, verify_private
+from quorumkit.operations.verify import PrivateVerification, verify_private
+from quorumkit.platforms.handle import Connections
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.files import private_directory, to_json, write_atomic
 from quorumkit.util.reporting import Progress
+from quorumkit.util.tasks import poll
 
 TIMEOUT = 10.0
 """Seconds to wait for problems that may pass, such as a missing peer."""
@@ -106,21 +107,17 @@ class Checker:
             NotRunningError: the network does not run.
         """
         deadline = time.monotonic() + timeout
-        while True:
-            checked = await self.look()
-            if checked.ok or checked.is_broken or time.monotonic() >= deadline:
-                return checked
+        checks = poll(self.look, every=_RETRY_DELAY)
+        while not ((checked := await anext(checks)).ok or checked.is_broken or time.monotonic() >= deadline):
             progress(f"checking: {checked.breaches[0].text}")
-            await asyncio.sleep(_RETRY_DELAY)
+        return checked
 
     async def watch(self) -> AsyncGenerator[Checked]:
         """Repeats the check and yields each result; ends after a permanent violation."""
-        while True:
-            checked = await self.look()
+        async for checked in poll(self.look, every=_WATCH_INTERVAL):
             yield checked
             if checked.is_broken:
                 return
-            await asyncio.sleep(_WATCH_INTERVAL)
 
     async def look(self) -> Checked:
         """Checks everything once.
@@ -128,12 +125,11 @@ class Checker:
         Raises:
             NotRunningError: the network does not run.
         """
-        if not await self._network.is_running():
-            raise not_running(self._network.directory, self._network.spec.name)
+        await self._network.require_running()
         checked = Checked(nodes=dict.fromkeys(self._network.own), transactions=self._found)
         async with self._network.connections() as found:
             connections = found.answers
-            statuses, _ = await asyncio.gather(self._network.status(), self._look_at_blocks(checked, connections))
+            statuses, _ = await asyncio.gather(self._network.status(), self._look_at_blocks(checked, found))
             if self._awaited and connections:
                 await self._look_for_transactions(checked, connections)
             checked.breaches += peers_missing(statuses)
@@ -154,26 +150,25 @@ class Checker:
             if checked.ok:
                 await self._look_at_private_state(checked, connections)
             if can_change_parties(self._network.spec):
-                checked.breaches += await private_blocked(connections)
+                checked.breaches += await private_blocked(found)
         return checked
 
-    async def _look_at_blocks(self, checked: Checked, connections: Mapping[str, Rpc]) -> None:
+    async def _look_at_blocks(self, checked: Checked, clients: Connections) -> None:
         """Checks that there is one chain, and that it still has all final blocks."""
         spec = self._network.spec
         newest = consensus_of(spec.consensus.kind).replaceable_blocks(spec.nodes.validators)
 
-        async def final_of(name: str, rpc: Rpc) -> None:
-            with contextlib.suppress(RpcError):
-                answer = await rpc.call("eth_blockNumber", timeout=_ANSWER_TIMEOUT)
-                checked.nodes[name] = max(0, quantity(answer, "eth_blockNumber", name) - newest)
+        async def final_of(name: str, rpc: Rpc) -> int:
+            answer = await rpc.call("eth_blockNumber", timeout=_ANSWER_TIMEOUT)
+            return max(0, quantity(answer, "eth_blockNumber", name) - newest)
 
         async def hash_at(name: str, height: int) -> str | None:
             with expecting(f"{name}: eth_getBlockByNumber"):
-                found = await connections[name].call("eth_getBlockByNumber", hex(height), False)
+                found = await clients.answers[name].call("eth_getBlockByNumber", hex(height), False)
                 return str(found["hash"]) if found else None
 
-        await asyncio.gather(*(final_of(name, rpc) for name, rpc in connections.items()))
-        finals = {name: final for name, final in checked.nodes.items() if final is not None}
+        finals = (await clients.each(final_of)).answers
+        checked.nodes |= finals
         if not finals:
             return
         try:
@@ -254,12 +249,12 @@ class Checker:
 
     async def _look_at_private_state(self, checked: Checked, connections: Mapping[str, Rpc]) -> None:
         """Checks private state with a private contract of two nodes. Runs once, when all other checks pass."""
-        keys = {node.name: node.identity.tm_key for node in self._network.plan.members if node.identity.tm_key}
+        keys = self._network.tm_keys
         if self._private_is_checked or len(keys) < 2:
             return
         try:
             async with asyncio.timeout(_PRIVATE_TIMEOUT):
-                found = await verify_private(connections, keys, _PRIVATE_VALUE, always_parties(self._network.spec))
+                found = await verify_private(connections, keys, _PRIVATE_VALUE, self._network.always_for)
                 violation = private_not_kept(found)
         except (RpcError, TimeoutError) as error:  # a node failed meanwhile, which the next check reports
             violation = Violation("private", f"not checked: {getattr(error, 'message', 'no node answers')}")
@@ -398,9 +393,9 @@ def private_states_differ(statuses: Sequence[NodeStatus]) -> list[Violation]:
     ]
 
 
-async def private_blocked(connections: Mapping[str, Rpc]) -> list[Violation]:
+async def private_blocked(clients: Connections) -> list[Violation]:
     """Finds private contracts that take no transactions, because one of their parties is no member any more."""
-    if not (blocked := await blocked_contracts(connections)):
+    if not (blocked := await blocked_contracts(clients)):
         return []
     departed = dict.fromkeys(party for each in blocked for party in each.parties if party.membership != "member")
     text = (

@@ -14,7 +14,7 @@ from quorumkit.errors import NodeError, QuorumkitError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_directory import directory_at
 from quorumkit.platforms.copies import copies_among
-from quorumkit.platforms.nodes import OpenNetwork
+from quorumkit.platforms.nodes import open_nodes
 from quorumkit.platforms.reservations import open_reservations
 
 # Copies of a network in other directories, with the same keys.
@@ -45,7 +45,7 @@ async def _is_running(path: Path) -> bool:
     directory = directory_at(path)
     # Ignore a copy whose state is unknown, such as when Docker is not available.
     with contextlib.suppress(QuorumkitError, OSError):
-        return await OpenNetwork(directory, directory.read_spec()).is_running()
+        return await open_nodes(directory).is_running()
     return False
 
 

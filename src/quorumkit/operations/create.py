@@ -43,7 +43,7 @@ from quorumkit.model.seal import write_seal
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.operations.bootstrap import write_start_files
 from quorumkit.operations.chain_copies import copy_from_neighbours
-from quorumkit.platforms.nodes import OpenNetwork
+from quorumkit.platforms.nodes import OpenNetwork, open_nodes
 from quorumkit.util.files import (
     private_directory,
     read_json,
@@ -71,7 +71,7 @@ def check_runtime(network: OpenNetwork) -> None:
         return
     runs = False
     with suppress(QuorumkitError, OSError):  # a platform that cannot be asked, such as when Docker is not available
-        runs = asyncio.run(OpenNetwork(directory, before).is_running())
+        runs = asyncio.run(open_nodes(directory, before).is_running())
     if runs:
         raise UsageError(
             f"runtime: {spec.name} still runs with runtime {before.runtime}",

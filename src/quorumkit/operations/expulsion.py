@@ -22,7 +22,7 @@ from quorumkit.operations.rules_votes import RuleMotion, current_rules, has_rule
 from quorumkit.operations.validator_votes import new_blocks
 from quorumkit.operations.validators import START_VALIDATORS, WITNESSED, load_validators
 from quorumkit.operations.voting import Decision
-from quorumkit.platforms.nodes import OpenNetwork
+from quorumkit.platforms.nodes import OpenNetwork, open_nodes
 from quorumkit.util.reporting import Progress
 
 _TIMEOUT = 120.0  # seconds, plus twenty block periods, for the nodes to carry out the decision
@@ -111,7 +111,7 @@ async def expel(network: OpenNetwork, name: str, progress: Progress) -> Expulsio
     await _wait_until_refused(network, member, progress)
     if network.controls_all:  # the spec and the nodes' files must say it too
         await set_peer_access(network.directory, member.name, progress, allowed=False, expelled=True)
-        network = OpenNetwork(network.directory, network.directory.read_spec())
+        network = open_nodes(network.directory)
     keeps_seat = account in (await current_rules(network)).validators
     return Expulsion(
         member.label, decision, keeps_seat, await update_parties(network, member.name, progress, gone=True)

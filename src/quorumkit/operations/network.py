@@ -8,12 +8,13 @@ from collections.abc import AsyncGenerator
 
 from quorumkit.errors import NodeError, QuorumkitError, RpcError
 from quorumkit.ethereum.rpc import HttpRpc, Rpc
-from quorumkit.model.directory import NetworkDirectory, not_running, with_last_runtime
+from quorumkit.model.directory import NetworkDirectory, with_last_runtime
 from quorumkit.model.network import Node, node_name, node_names
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.platforms.handle import no_such_node
-from quorumkit.platforms.nodes import OpenNetwork
+from quorumkit.platforms.nodes import OpenNetwork, open_nodes
+from quorumkit.util.tasks import poll
 
 # Connects to the nodes' clients.
 
@@ -25,8 +26,7 @@ async def any_client(network: OpenNetwork) -> tuple[str, Rpc]:
         NotRunningError: the network does not run.
         RpcError: no client can be reached.
     """
-    if not await network.is_running():
-        raise not_running(network.directory, network.spec.name)
+    await network.require_running()
     for node in network.plan.members:
         with contextlib.suppress(QuorumkitError):
             rpc = await network.connect(node)
@@ -82,7 +82,7 @@ def load_network(directory: NetworkDirectory) -> OpenNetwork:
         NotRunningError: the nodes have not agreed on a genesis yet.
         QuorumkitError: see `NetworkDirectory.load_available`.
     """
-    network = OpenNetwork(directory, with_last_runtime(directory, directory.read_spec()))
+    network = open_nodes(directory, with_last_runtime(directory, directory.read_spec()))
     if not directory.is_network(network.spec):
         from quorumkit.operations.bootstrap import record_nodes  # `status` starts faster without it
 
@@ -97,9 +97,8 @@ async def running_network(directory: NetworkDirectory, spec: NetworkSpec) -> Ope
     Raises:
         NotRunningError: the network does not run.
     """
-    network = OpenNetwork(directory, spec)
-    if not await network.is_running():
-        raise not_running(directory, spec.name)
+    network = open_nodes(directory, spec)
+    await network.require_running()
     return network
 
 
@@ -143,12 +142,12 @@ async def watch_statuses(network: OpenNetwork) -> AsyncGenerator[list[NodeStatus
     Raises:
         NotRunningError: the network does not run, or has stopped.
     """
-    last: list[NodeStatus] = []
-    while not network.directory.is_network(network.spec):
-        statuses = await statuses_of(network)
-        if statuses != last:
-            last = statuses
-            yield statuses
-        await asyncio.sleep(_POLL_INTERVAL)
+
+    async def before_agreement() -> list[NodeStatus] | None:
+        return None if network.directory.is_network(network.spec) else await statuses_of(network)
+
+    changes = poll(before_agreement, every=_POLL_INTERVAL, changes_only=True)
+    while statuses := await anext(changes):
+        yield statuses
     async for statuses in network.watch():
         yield statuses

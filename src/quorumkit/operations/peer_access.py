@@ -33,10 +33,9 @@ from quorumkit.operations.validators import (
     halt_reason,
     load_validators,
 )
-from quorumkit.operations.verify import always_parties
 from quorumkit.operations.waiting import SYNC_TIMEOUT, wait_until_status
 from quorumkit.platforms.handle import Nodes
-from quorumkit.platforms.nodes import OpenNetwork
+from quorumkit.platforms.nodes import OpenNetwork, open_nodes
 from quorumkit.util.reporting import Progress
 from quorumkit.util.tasks import until
 
@@ -212,7 +211,7 @@ async def _announce_denial(network: OpenNetwork, name: str, notify: Notify) -> t
     """Tells the effects of a denial on private contracts, and returns the node's contracts."""
     affected = await affected_contracts(network, name)
     affected.announce("deny", network.directory.as_option, notify)
-    if name in always_parties(network.spec):
+    if name in network.always_for:
         notify(f"no private contract can be created while {name} is denied, as transaction_manager.always_for names it")
     return affected.addresses
 
@@ -254,4 +253,4 @@ async def allow_again(directory: NetworkDirectory, names: Sequence[str]) -> None
     if spec.identities == "exchanged" and directory.is_network(spec):
         others = [node for node in node_names(spec) if node not in names]
         for name in names:
-            await send_peer_access(OpenNetwork(directory, spec), others, name, allowed=True)
+            await send_peer_access(open_nodes(directory, spec), others, name, allowed=True)

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
+from functools import partial
 from typing import Any
 
 from quorumkit.errors import NodeError, RpcError, UsageError, WaitTimeoutError
@@ -24,7 +25,6 @@ from quorumkit.operations.private_contracts import (
     GroupAfter,
     Overview,
     Party,
-    PartyConnections,
     Proposal,
     keys_after,
     listed,
@@ -42,14 +42,16 @@ from quorumkit.operations.senders import (
     wait_for_balance,
 )
 from quorumkit.operations.voting import Motion, Tally, decide, short
+from quorumkit.platforms.handle import Connections, ask_each
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import Progress, silent
-from quorumkit.util.tasks import until
+from quorumkit.util.tasks import retry, until
 
 TIMEOUT = 180.0
 """Seconds that the changes of one command may take."""
 MAX_CONTRACTS = 10_000
 """Contracts in one proposal, which must fit into a transaction, and whose state a new party holds in memory."""
+_PASSING = (*NOT_READY, *NONCE_TAKEN, *ONE_AT_A_TIME, "try again in a moment")  # the last: privateapi/blocks.go
 _RETRY_DELAY = 0.5  # seconds
 _POLL_INTERVAL = 0.1  # seconds; a new party gets the state between two blocks, without a notification
 
@@ -108,16 +110,16 @@ async def add_party(
     network: OpenNetwork, party: str, contracts: Sequence[str], progress: Progress, *, dry_run: bool = False
 ) -> list[PartyChange]:
     """Adds a node, by name or key, to these contracts. Raises the errors of `change_parties`."""
-    async with nodes_of(network) as nodes:
-        return await change_parties(nodes, adding([party]), _by_address(contracts), progress, dry_run=dry_run)
+    async with nodes_of(network) as clients:
+        return await change_parties(clients, adding([party]), _by_address(contracts), progress, dry_run=dry_run)
 
 
 async def remove_party(
     network: OpenNetwork, party: str, contracts: Sequence[str], progress: Progress, *, dry_run: bool = False
 ) -> list[PartyChange]:
     """Removes a node, by name or key, from these contracts. Raises the errors of `change_parties`."""
-    async with nodes_of(network) as nodes:
-        return await change_parties(nodes, removing([party]), _by_address(contracts), progress, dry_run=dry_run)
+    async with nodes_of(network) as clients:
+        return await change_parties(clients, removing([party]), _by_address(contracts), progress, dry_run=dry_run)
 
 
 def _by_address(contracts: Sequence[str]) -> Selection:
@@ -224,7 +226,7 @@ def _select(overview: Overview, selection: Selection, option: str) -> list[Contr
 
 
 async def change_parties(
-    nodes: PartyConnections,
+    clients: Connections,
     intent: Intent,
     selection: Selection,
     progress: Progress,
@@ -232,7 +234,7 @@ async def change_parties(
     dry_run: bool = False,
     notify: Callable[[str], None] | None = None,
 ) -> list[PartyChange]:
-    """Changes the parties of contracts, with the approvals of `nodes`. Returns when each change is in effect on these
+    """Changes the parties of contracts, with the approvals of `clients`. Returns when each change is in effect on these
     nodes, or waits only for other operators. Skips contracts that need no change. Checks all changes before it proposes
     the first; `dry_run` does nothing else. Otherwise `notify` gets their warnings at that point.
 
@@ -241,21 +243,21 @@ async def change_parties(
         NodeError: a voter does not run, or the parties refuse the change.
         WaitTimeoutError: a change did not take effect in time.
     """
-    overview = await load_overview(nodes)
-    request, contracts = intent(overview), _select(overview, selection, nodes.option)
-    steps = await plan_changes(nodes, overview, request, contracts, selection.keep_chain_id)
+    overview = await load_overview(clients)
+    request, contracts = intent(overview), _select(overview, selection, clients.nodes.option)
+    steps = await plan_changes(clients, overview, request, contracts, selection.keep_chain_id)
     if dry_run:
         return [step.change for step in steps]
     for warning in (warning for step in steps for warning in step.change.warnings):
         if notify:
             notify(warning)
-    async with _time_limit(nodes):
-        changes = await carry_out(nodes, steps, progress)
+    async with time_limit(clients):
+        changes = await carry_out(clients, steps, progress)
         # A killed command may have left a change whose new party still waits for the state.
         addresses = {contract.address for contract in contracts}
         for proposal in overview.pending:
             if proposal.state == "approved" and addresses & {*proposal.contracts}:
-                await PartyMotion(nodes, proposal.address, proposal.after).wait_for_effect()
+                await PartyMotion(clients, proposal.address, proposal.after).wait_for_effect()
     return changes
 
 
@@ -271,7 +273,7 @@ class Step:
 
 
 async def plan_changes(
-    nodes: PartyConnections,
+    clients: Connections,
     overview: Overview,
     request: Request,
     contracts: Iterable[Contract],
@@ -282,14 +284,14 @@ async def plan_changes(
     for contract in contracts:
         if request.applied_to([each.key for each in contract.parties]) != Request():
             groups.setdefault(contract.parties, []).append(contract)
-    steps = [await _plan_change(nodes, overview, request, group, keep_chain_id) for group in groups.values()]
+    steps = [await _plan_change(clients, overview, request, group, keep_chain_id) for group in groups.values()]
     # If several groups get the same parties, the largest keeps its chain id, and the others join it.
     moving = (step.change for step in steps if step.change.group and step.change.group.keeps_chain_id)
     largest = {change.after: change for change in sorted(moving, key=lambda change: len(change.contracts))}
     for index, group in enumerate(groups.values()):
         host = largest.get(steps[index].change.after)
         if host and host.group and host is not steps[index].change:
-            step = await _plan_change(nodes, overview, request, group, keep_chain_id=False)
+            step = await _plan_change(clients, overview, request, group, keep_chain_id=False)
             steps[index] = replace(step, change=replace(step.change, group=replace(host.group, keeps_chain_id=False)))
     return [part for step in steps for part in _in_parts(step)]
 
@@ -309,14 +311,14 @@ def _in_parts(step: Step) -> list[Step]:
 
 
 async def _plan_change(
-    nodes: PartyConnections, overview: Overview, request: Request, group: Sequence[Contract], keep_chain_id: bool | None
+    clients: Connections, overview: Overview, request: Request, group: Sequence[Contract], keep_chain_id: bool | None
 ) -> Step:
     before, addresses = group[0].parties, tuple(contract.address for contract in group)
     keys = [party.key for party in before]
     request = request.applied_to(keys)
     after = overview.parties_of(keys_after(keys, request.add, request.remove, request.replace))
     for party in {*before} - {*after}:
-        if party.name in nodes.always_for and party.membership != "former":
+        if party.name in clients.nodes.always_for and party.membership != "former":
             raise UsageError(
                 f"{party.name} must stay a party, as transaction_manager.always_for names it",
                 hint="take it out of that field in quorumkit.yaml first",
@@ -330,13 +332,13 @@ async def _plan_change(
         if party.membership == "member" and party.name and party.name in overview.unreachable:
             raise NodeError(
                 f"{party.name} must approve the change of {addresses[0]}, but: {overview.unreachable[party.name]}",
-                hint=f"quorumkit node start {party.name}{nodes.option}",
+                hint=f"quorumkit node start {party.name}{clients.nodes.option}",
             )
-    holders = [name for name in nodes.connections if all(each.nodes.get(name, "left") != "left" for each in group)]
+    holders = [name for name in clients.answers if all(each.nodes.get(name, "left") != "left" for each in group)]
     if not holders:
         raise NodeError(f"{addresses[0]}: only its parties can change it: {listed(before)}")
     # Only a party that stays knows whether the new parties have a group already.
-    staying = _connected(nodes, after)
+    staying = _connected(clients, after)
     proposer = min(holders, key=lambda name: (name not in staying, group[0].nodes[name] == "behind"))
     if proposer not in staying and any(each.parties == after for each in overview.groups):
         keep_chain_id = keep_chain_id or False
@@ -344,61 +346,69 @@ async def _plan_change(
     arguments |= {name: value for name, value in asdict(request).items() if value}
     if keep_chain_id or (keep_chain_id is not None and group[0].chain_id):  # earlier releases refuse this field
         arguments["keepChainId"] = keep_chain_id
-    answer = await _call(nodes, proposer, "quorumkit_proposePartyChange", {**arguments, "dryRun": True})
+    answer = await call_party(clients, proposer, "quorumkit_proposePartyChange", {**arguments, "dryRun": True})
     with expecting(proposer):
         voters = overview.parties_of(answer["voters"])
         warnings, group_after = warnings_of(answer), GroupAfter.read(answer)
-    missing = tuple(party for party in voters if party.key not in nodes.keys.values())
+    missing = tuple(party for party in voters if party.key not in clients.nodes.tm_keys.values())
     return Step(
         PartyChange(addresses, before, after, missing, None, warnings, group_after), proposer, arguments, voters
     )
 
 
-async def removal_warnings(nodes: PartyConnections, overview: Overview, name: str) -> tuple[str, ...]:
+async def removal_warnings(clients: Connections, overview: Overview, name: str) -> tuple[str, ...]:
     """Returns the warnings for removing a node from its groups. Only a group whose other parties have contracts of
     their own can lose its chain id by that. The node itself need not run."""
     warnings: list[str] = []
     taken = {group.parties for group in overview.groups}
     for group in overview.groups:
         others = tuple(party for party in group.parties if party.name != name)
-        if others != group.parties and others in taken and (asked := _connected(nodes, others)):
+        if others != group.parties and others in taken and (asked := _connected(clients, others)):
             request = {"contracts": group.contracts, "remove": [each.key for each in {*group.parties} - {*others}]}
             with contextlib.suppress(NodeError):  # the change itself reports why it is refused
-                answer = await _call(nodes, asked[0], "quorumkit_proposePartyChange", request | {"dryRun": True})
+                answer = await call_party(clients, asked[0], "quorumkit_proposePartyChange", request | {"dryRun": True})
                 warnings += warnings_of(answer)
     return tuple(warnings)
 
 
-async def carry_out(nodes: PartyConnections, steps: Sequence[Step], progress: Progress) -> list[PartyChange]:
+async def carry_out(clients: Connections, steps: Sequence[Step], progress: Progress) -> list[PartyChange]:
     """Proposes and approves changes concurrently. A failed change does not stop the others. Raises like
     `change_parties`."""
     if not steps:
         return []
     changes: list[PartyChange] = []
+    groups: dict[str, list[Step]] = {}
+    for step in steps:
+        groups.setdefault(" ".join(party.key for party in step.change.before), []).append(step)
 
-    async def run(before: tuple[Party, ...]) -> None:
-        for step in steps:  # the parts of a large change, one after the other
-            if step.change.before == before:
-                changes.append(await _propose_and_approve(nodes, step))
-                progress("changing the parties of private contracts", len(changes), len(steps))
+    async def run(parties: str) -> None:
+        for step in groups[parties]:  # the parts of a large change, one after the other
+            changes.append(await _propose_and_approve(clients, step))
+            progress("changing the parties of private contracts", len(changes), len(steps))
 
     progress("changing the parties of private contracts", 0, len(steps))
-    async with _time_limit(nodes):
-        await _fund(nodes, [party for step in steps for party in step.voters])
-        await _all(map(run, dict.fromkeys(step.change.before for step in steps)))
+    async with time_limit(clients):
+        await _fund(clients, [party for step in steps for party in step.voters])
+        (await ask_each(run, groups)).of_all()
     return sorted(changes, key=lambda change: change.contracts[0].lower())
 
 
-async def _propose_and_approve(nodes: PartyConnections, step: Step) -> PartyChange:
+async def propose(clients: Connections, name: str, method: str, *params: Any, **options: float) -> str:
+    """Has a node propose a change, and returns the change's address once the node has run the proposal."""
+    answer = await call_party(clients, name, method, *params, **options)
+    with expecting(name):
+        address, transaction = with_checksum(answer["address"]), answer["transaction"]
+    await wait_for_success(clients, name, transaction)
+    return address
+
+
+async def _propose_and_approve(clients: Connections, step: Step) -> PartyChange:
     try:
-        answer = await _call(nodes, step.proposer, "quorumkit_proposePartyChange", step.arguments)
-        with expecting(step.proposer):
-            address, transaction = with_checksum(answer["address"]), answer["transaction"]
-        await _wait_for_success(nodes, step.proposer, transaction)
-        missing = await PartyMotion(nodes, address, step.voters).approve_all()
+        address = await propose(clients, step.proposer, "quorumkit_proposePartyChange", step.arguments)
+        missing = await PartyMotion(clients, address, step.voters).approve_all()
     except NodeError:
         # Another command, or the transaction of a killed one, may have just made the same change.
-        contracts = (await load_overview(nodes)).contracts
+        contracts = (await load_overview(clients)).contracts
         if any(each not in contracts or contracts[each].parties != step.change.after for each in step.change.contracts):
             raise
         return replace(step.change, missing=())
@@ -406,9 +416,9 @@ async def _propose_and_approve(nodes: PartyConnections, step: Step) -> PartyChan
 
 
 async def vote(
-    nodes: PartyConnections, address: str, progress: Progress, *, approves: bool, dry_run: bool = False
+    clients: Connections, address: str, progress: Progress, *, approves: bool, dry_run: bool = False
 ) -> PartyChange:
-    """Approves an open change for all voters among `nodes`, or declines it.
+    """Approves an open change for all voters among `clients`, or declines it.
 
     Raises:
         UsageError: the nodes know no such change.
@@ -416,25 +426,26 @@ async def vote(
         WaitTimeoutError: the change did not take effect in time.
     """
     address = _address(address)
-    overview = await load_overview(nodes)
+    overview = await load_overview(clients)
     proposal = overview.proposals.get(address)
     if proposal is None:
         raise UsageError(
-            f"{address} is not a change that the nodes here vote on", hint=f"quorumkit private list{nodes.option}"
+            f"{address} is not a change that the nodes here vote on",
+            hint=f"quorumkit private list{clients.nodes.option}",
         )
     if proposal.state != "open" and approves != (proposal.state in ("approved", "done")):
         raise _ended(address, proposal.state)
-    missing = tuple(party for party in proposal.missing if approves and party.key not in nodes.keys.values())
+    missing = tuple(party for party in proposal.missing if approves and party.key not in clients.nodes.tm_keys.values())
     change = PartyChange(
         proposal.contracts, proposal.before, proposal.after, missing, address, proposal.warnings, proposal.group
     )
     if dry_run or proposal.state not in ("open", "approved"):
         return change
     progress("voting")
-    async with _time_limit(nodes):
-        motion = PartyMotion.of(nodes, proposal)
+    async with time_limit(clients):
+        motion = PartyMotion.of(clients, proposal)
         if approves:
-            await _fund(nodes, [*{*proposal.before, *proposal.after}])
+            await _fund(clients, [*{*proposal.before, *proposal.after}])
             return replace(change, missing=await motion.approve_all())
         await motion.decline(await motion.tally())
     return change
@@ -446,24 +457,24 @@ class PartyMotion(Motion):
     kind = "parties"
     patience = TIMEOUT  # a node that has voted is never asked again
 
-    def __init__(self, nodes: PartyConnections, address: str, voters: Iterable[Party], subject: str = "") -> None:
-        own = {key: name for name, key in nodes.keys.items()}
+    def __init__(self, clients: Connections, address: str, voters: Iterable[Party], subject: str = "") -> None:
+        own = {key: name for name, key in clients.nodes.tm_keys.items()}
         self._voters = {own.get(party.key) or party.name or party.key: party for party in voters}
         super().__init__(f"parties-{short(address)}", subject or "change the parties", self._party_label)
-        self._nodes, self._address = nodes, address
-        self._own = _connected(nodes, self._voters.values())
+        self._clients, self._address = clients, address
+        self._own = _connected(clients, self._voters.values())
 
     def _party_label(self, name: str) -> str:
         return str(self._voters[name])
 
     @classmethod
-    def of(cls, nodes: PartyConnections, proposal: Proposal) -> PartyMotion:
+    def of(cls, clients: Connections, proposal: Proposal) -> PartyMotion:
         """Returns the motion of a change that a party has proposed."""
         parties = dict.fromkeys([*proposal.before, *proposal.after])
         voters = [party for party in parties if party.membership == "member"]
         contracts = proposal.contracts[0] if len(proposal.contracts) == 1 else f"{len(proposal.contracts)} contracts"
         subject = f"change the parties of {contracts} from {listed(proposal.before)} to {listed(proposal.after)}"
-        return cls(nodes, proposal.address, [*voters, *proposal.missing], subject)
+        return cls(clients, proposal.address, [*voters, *proposal.missing], subject)
 
     async def tally(self) -> Tally:
         change = await self._wait(self._own[0], lambda _: True)
@@ -478,11 +489,11 @@ class PartyMotion(Motion):
 
     async def approve(self, name: str, *, approves: bool = True) -> None:
         if (await self._wait(name, lambda _: True))["state"] == "open":
-            transaction = await _call(self._nodes, name, "quorumkit_votePartyChange", self._address, approves)
-            await _wait_for_success(self._nodes, name, transaction)
+            transaction = await call_party(self._clients, name, "quorumkit_votePartyChange", self._address, approves)
+            await wait_for_success(self._clients, name, transaction)
 
     async def decline(self, tally: Tally) -> None:
-        await _fund(self._nodes, [self._voters[tally.own[0]]])
+        await _fund(self._clients, [self._voters[tally.own[0]]])
         await self.approve(tally.own[0], approves=False)
 
     async def approve_all(self) -> tuple[Party, ...]:
@@ -504,7 +515,7 @@ class PartyMotion(Motion):
         """Returns the change once the node knows it, and it meets the condition."""
 
         async def look() -> dict[str, Any] | None:
-            changes = await _call(self._nodes, name, "quorumkit_partyChanges")
+            changes = await call_party(self._clients, name, "quorumkit_partyChanges")
             with expecting(name):
                 return next(
                     (c for c in changes if c["address"].lower() == self._address.lower() and condition(c)), None
@@ -518,64 +529,56 @@ def _ended(address: str, state: str) -> NodeError:
     return NodeError(f"the change {address} has ended: {reasons.get(state, 'all parties approved it')}")
 
 
-def _connected(nodes: PartyConnections, parties: Iterable[Party]) -> list[str]:
+def _connected(clients: Connections, parties: Iterable[Party]) -> list[str]:
     keys = {party.key for party in parties}
-    return [name for name in nodes.connections if nodes.keys.get(name) in keys]
+    return [name for name in clients.answers if clients.nodes.tm_keys.get(name) in keys]
 
 
-async def _call(nodes: PartyConnections, name: str, method: str, *params: Any) -> Any:
+async def call_party(clients: Connections, name: str, method: str, *params: Any, **options: float) -> Any:
     """Calls a node, and reports its refusal without the method's name. Waits while the node's account is busy: geth
-    takes only one transaction from an account that has sent none yet."""
-    while True:
-        try:
-            return await nodes.connections[name].call(method, *params)
-        except RpcError as error:
-            if not is_one_of(error, NOT_READY + NONCE_TAKEN + ONE_AT_A_TIME):
-                raise NodeError(error.message.replace(f"{method}: ", "", 1)) from None
-        await asyncio.sleep(_RETRY_DELAY)
+    takes only one transaction from an account that has sent none yet. `options` are those of `Rpc.call`."""
+    call = partial(clients.answers[name].call, method, *params, **options)
+    try:
+        return await retry(call, every=_RETRY_DELAY, when=lambda error: is_one_of(error, _PASSING))
+    except RpcError as error:
+        raise NodeError(error.message.replace(f"{method}: ", "", 1)) from None
 
 
-async def _wait_for_success(nodes: PartyConnections, name: str, transaction: str | None) -> None:
+async def wait_for_success(clients: Connections, name: str, transaction: str | None) -> None:
     """Waits until a node has run a transaction that it sent, if there is one."""
     if transaction is not None:
-        rpc = nodes.connections[name]
+        rpc = clients.answers[name]
         receipt = await until(lambda: receipt_or_reason(rpc, transaction), every=_POLL_INTERVAL)
         if receipt.get("status") != "0x1":
             raise NodeError(f"{name}: the transaction {transaction} failed: {receipt.get('reason')}")
 
 
-async def _fund(nodes: PartyConnections, voters: Sequence[Party]) -> None:
+async def _fund(clients: Connections, voters: Sequence[Party]) -> None:
     """Sends ether for their votes to voters that lack it, such as observers, if gas has a price. A voter is listed once
     for each of its votes."""
-    for name in _connected(nodes, voters):
-        rpc: Rpc = nodes.connections[name]
+    for name in _connected(clients, voters):
+        rpc: Rpc = clients.answers[name]
         price = quantity(await rpc.call("eth_gasPrice"), "eth_gasPrice", name)
         if not price:
             return
-        needed = PRICE_MARGIN * price * DEPLOY_GAS * sum(party.key == nodes.keys[name] for party in voters)
+        needed = PRICE_MARGIN * price * DEPLOY_GAS * sum(party.key == clients.nodes.tm_keys[name] for party in voters)
         account = await own_account(rpc)
         if await balance_of(rpc, account) < needed:
-            payer = await find_payer(nodes.connections, 2 * needed)
+            payer = await find_payer(clients.answers, 2 * needed)
             if payer is None:
                 raise NodeError(f"{name} has no ether to pay for its vote", hint=f"send ether to its account {account}")
             await payer.send(to=account, data="0x", gas=FUNDING_GAS, value=needed)
             await wait_for_balance(rpc, account, needed)
 
 
-async def _all(work: Iterable[Awaitable[None]]) -> None:
-    """Runs all work to its end, and then raises the first error."""
-    for result in await asyncio.gather(*work, return_exceptions=True):
-        if isinstance(result, BaseException):
-            raise result
-
-
 @contextlib.asynccontextmanager
-async def _time_limit(nodes: PartyConnections) -> AsyncIterator[None]:
+async def time_limit(clients: Connections) -> AsyncIterator[None]:
     try:
         async with asyncio.timeout(TIMEOUT):
             yield
     except TimeoutError:
+        option = clients.nodes.option
         raise WaitTimeoutError(
             f"the change of parties has not taken effect after {TIMEOUT:g} s",
-            hint=f"see `quorumkit status` and `quorumkit private list{nodes.option}`; the same command continues",
+            hint=f"see `quorumkit status` and `quorumkit private list{option}`; the same command continues",
         ) from None

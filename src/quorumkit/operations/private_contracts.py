@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import itertools
-from collections.abc import AsyncIterator, Collection, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from typing import Any, Literal
 
@@ -13,12 +12,10 @@ from quorumkit.errors import NodeError, RpcError, UsageError
 from quorumkit.ethereum.contracts import MARK, MARK_SLOT
 from quorumkit.ethereum.hashing import checksum_address
 from quorumkit.ethereum.rpc import IpcRpc, Rpc, expecting, quantity
-from quorumkit.model.directory import not_running
-from quorumkit.model.engine import EngineProfile
-from quorumkit.model.node_status import CATCHING_UP
+from quorumkit.model.node_status import CATCHING_UP, NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.node.control import METHOD_NOT_FOUND
-from quorumkit.operations.verify import always_parties
+from quorumkit.platforms.handle import Connections
 from quorumkit.platforms.nodes import OpenNetwork
 
 _STATES = ("stopped", "behind", "blocked", "waiting", "active", "left")
@@ -129,23 +126,6 @@ class Proposal:
 
 
 @dataclass(frozen=True)
-class PartyConnections:
-    """The connections from `Nodes.connections` for a command about private contracts, with the parties' keys."""
-
-    connections: Mapping[str, Rpc]
-    keys: Mapping[str, str]
-    """TM public keys by node, including the unreachable nodes."""
-    unreachable: Mapping[str, str]
-    """Errors by node."""
-    always_for: Sequence[str] = ()
-    """Names of the parties of every new contract."""
-    option: str = ""
-    """Option that selects these nodes, for commands in hints."""
-    behind: Collection[str] = ()
-    """Nodes whose statuses said at the start that they are fetching payloads."""
-
-
-@dataclass(frozen=True)
 class Overview:
     """Private contracts of some nodes."""
 
@@ -190,66 +170,53 @@ class Overview:
 
 def can_change_parties(spec: NetworkSpec) -> bool:
     """Whether a network has private contracts whose parties Quorumkit can list and change."""
-    return spec.transaction_manager is not None and _supports_changes(spec.engine_profile)
-
-
-def _supports_changes(profile: EngineProfile) -> bool:
-    return profile.private_transactions is not None and profile.private_transactions.party_changes
-
-
-def _check_support(name: str, profile: EngineProfile, *, has_manager: bool) -> None:
-    if not has_manager:
-        raise UsageError(f"{name} has no private transactions", hint="see docs/how-to/private-transactions.md")
-    if not _supports_changes(profile):
-        raise UsageError(
-            f"{name}: {profile.kind} does not list private contracts or their parties",
-            hint="add parties with quorumExtension.extendContract in `quorumkit console`",
-        )
+    private = spec.engine_profile.private_transactions
+    return spec.transaction_manager is not None and private is not None and private.party_changes
 
 
 @contextlib.asynccontextmanager
-async def nodes_of(network: OpenNetwork, only: str | None = None) -> AsyncIterator[PartyConnections]:
-    """Connects to the members of a network, or to the node `only`.
+async def nodes_of(network: OpenNetwork, only: str | None = None) -> AsyncIterator[Connections]:
+    """Connects to this operator's nodes, or to the node `only`, for a command about private contracts.
 
     Raises:
         UsageError: there is no such node, or the network cannot list private contracts.
         NotRunningError: the network does not run.
     """
     spec = network.spec
-    _check_support(spec.name, spec.engine_profile, has_manager=spec.transaction_manager is not None)
-    chosen = [network.node(only)] if only else network.plan.members
-    if not await network.is_running():
-        raise not_running(network.directory, spec.name)
-    keys = {node.name: node.identity.tm_key for node in chosen if node.identity.tm_key}
-    behind = [status.name for status in await network.status() if status.figures.get(CATCHING_UP)]
-    async with network.connections(node.name for node in chosen) as found:
-        yield PartyConnections(found.answers, keys, found.reasons, always_parties(spec), network.option, behind)
+    if spec.transaction_manager is None:
+        raise UsageError(f"{spec.name} has no private transactions", hint="see docs/how-to/private-transactions.md")
+    if not can_change_parties(spec):
+        raise UsageError(
+            f"{spec.name}: {spec.engine_profile.kind} does not list private contracts or their parties",
+            hint="add parties with quorumExtension.extendContract in `quorumkit console`",
+        )
+    names = network.chosen([only]) if only else None
+    await network.require_running()
+    async with network.connections(names) as clients:
+        yield clients
 
 
 async def list_contracts(network: OpenNetwork, node: str | None = None) -> Overview:
     """Returns the private contracts of all members of a network, or of one node. Raises the errors of `nodes_of` and
     `load_overview`."""
-    async with nodes_of(network, node) as nodes:
-        return await load_overview(nodes)
+    async with nodes_of(network, node) as clients:
+        return await load_overview(clients)
 
 
-async def load_overview(nodes: PartyConnections) -> Overview:
-    """Asks the nodes for their contracts. If nodes differ, the parties are those of the most current node.
+async def load_overview(clients: Connections, statuses: Sequence[NodeStatus] | None = None) -> Overview:
+    """Asks the nodes for their contracts, and for their `statuses` unless the caller has them. If nodes differ, the
+    parties are those of the most current node.
 
     Raises:
         NodeError: no node answers.
     """
-    answers: dict[str, _Answers] = {}
-    unreachable = dict(nodes.unreachable)
-
-    async def ask(name: str, rpc: Rpc) -> None:
-        try:
-            answers[name] = await _ask(name, rpc, is_behind=name in nodes.behind)
-        except RpcError as error:
-            outdated = f"{name} runs an earlier Quorumkit, which cannot list private contracts"
-            unreachable[name] = outdated if error.code == METHOD_NOT_FOUND else error.message
-
-    await asyncio.gather(*(ask(name, rpc) for name, rpc in nodes.connections.items()))
+    statuses = await clients.nodes.status() if statuses is None else statuses
+    behind = {status.name for status in statuses if status.figures.get(CATCHING_UP)}
+    found = await clients.each(lambda name, rpc: _ask(name, rpc, is_behind=name in behind))
+    answers, unreachable = found.answers, clients.reasons | found.reasons
+    for name, error in found.failures.items():
+        if isinstance(error, RpcError) and error.code == METHOD_NOT_FOUND:
+            unreachable[name] = f"{name} runs an earlier Quorumkit, which cannot list private contracts"
     if not answers:
         raise NodeError(next(iter(unreachable.values())), hint="see `quorumkit status`; `up --restart` updates nodes")
     order = sorted(answers, key=lambda name: (answers[name].is_behind, -answers[name].block, len(name), name))
@@ -257,7 +224,7 @@ async def load_overview(nodes: PartyConnections) -> Overview:
         return _combine({name: answers[name] for name in order}, unreachable)
 
 
-async def label_contracts(nodes: PartyConnections, overview: Overview) -> Overview:
+async def label_contracts(clients: Connections, overview: Overview) -> Overview:
     """Labels the contracts that `verify` has created. A contract that no node can read now gets no label."""
     reads = asyncio.Semaphore(_CONCURRENT_READS)
 
@@ -265,7 +232,7 @@ async def label_contracts(nodes: PartyConnections, overview: Overview) -> Overvi
         for name in contract.nodes:
             with contextlib.suppress(RpcError):
                 async with reads:
-                    word = await nodes.connections[name].call("eth_getStorageAt", contract.address, MARK_SLOT, "latest")
+                    word = await clients.answers[name].call("eth_getStorageAt", contract.address, MARK_SLOT, "latest")
                 return replace(contract, label="verify") if word == MARK else contract
         return contract
 
@@ -273,26 +240,24 @@ async def label_contracts(nodes: PartyConnections, overview: Overview) -> Overvi
     return replace(overview, contracts={contract.address: contract for contract in contracts})
 
 
-async def blocked_contracts(connections: Mapping[str, Rpc]) -> list[Contract]:
+async def blocked_contracts(clients: Connections) -> list[Contract]:
     """Returns the contracts that take no transactions because a party is no member, apart from those of `verify`. Skips
     nodes that do not answer, and lists no contracts unless a group has such a party."""
 
-    async def has_some(rpc: Rpc) -> bool:
-        with contextlib.suppress(RpcError), expecting("quorumkit_privateGroups"):
+    async def has_some(name: str, rpc: Rpc) -> bool:
+        with expecting(name):
             members = {each.key for each in await members_seen_by(rpc) if each.membership == "member"}
             return any({*group["parties"]} - members for group in await rpc.call("quorumkit_privateGroups"))
-        return False
 
-    found = await asyncio.gather(*map(has_some, connections.values()))
-    nodes = PartyConnections(dict(itertools.compress(connections.items(), found)), {}, {})
-    if not nodes.connections:
+    found = (await clients.each(has_some)).answers
+    if not (holders := {name: clients.answers[name] for name in found if found[name]}):
         return []
     try:
-        overview = await load_overview(nodes)
+        overview = await load_overview(replace(clients, answers=holders), ())
     except NodeError:
         return []
     blocked = {address: each for address, each in overview.contracts.items() if each.state == "blocked"}
-    labelled = await label_contracts(nodes, replace(overview, contracts=blocked))
+    labelled = await label_contracts(clients, replace(overview, contracts=blocked))
     return [contract for contract in labelled.contracts.values() if contract.label is None]
 
 

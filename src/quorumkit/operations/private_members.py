@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, Literal
 
-from quorumkit.errors import NodeError, QuorumkitError, RpcError
+from quorumkit.errors import NodeError, QuorumkitError
 from quorumkit.ethereum.rpc import Rpc
 from quorumkit.operations.private import PartyChange, Request, Step, carry_out, plan_changes, removal_warnings
 from quorumkit.operations.private_contracts import (
@@ -111,9 +111,9 @@ async def affected_contracts(network: OpenNetwork, name: str) -> Affected:
     if not can_change_parties(network.spec):
         return Affected(name)
     try:
-        async with nodes_of(network) as nodes:
-            overview = await load_overview(nodes)
-            warnings = await removal_warnings(nodes, overview, name)
+        async with nodes_of(network) as clients:
+            overview = await load_overview(clients)
+            warnings = await removal_warnings(clients, overview, name)
     except NodeError as error:
         return Affected(name, unreachable=(error.message,))
     errors = tuple(error for other, error in overview.unreachable.items() if other != name)
@@ -146,9 +146,9 @@ async def update_parties(network: OpenNetwork, name: str, progress: Progress, *,
     steps: list[Step] = []
     failures: list[str] = []
     try:
-        async with nodes_of(network) as nodes:
-            await asyncio.gather(*(_wait_for_members(rpc, name, successor) for rpc in nodes.connections.values()))
-            overview = await load_overview(nodes)
+        async with nodes_of(network) as clients:
+            await clients.each(lambda _, rpc: _wait_for_members(rpc, name, successor))
+            overview = await load_overview(clients)
             old = [party for party in overview.parties.values() if party.name == name and party.key != successor]
             if any(party.membership == "member" for party in old):
                 raise NodeError(f"the other nodes still know {name} by its old key")
@@ -159,11 +159,11 @@ async def update_parties(network: OpenNetwork, name: str, progress: Progress, *,
                 groups.setdefault(contract.parties, []).append(contract)
             for group in groups.values():
                 try:
-                    steps += await plan_changes(nodes, overview, request, group)
+                    steps += await plan_changes(clients, overview, request, group)
                 except QuorumkitError as error:
                     failures.append(error.message)
             failures += [f"not checked: {error}" for error in overview.unreachable.values()]
-            changes = await carry_out(nodes, steps, progress)
+            changes = await carry_out(clients, steps, progress)
     except QuorumkitError as error:
         return PartyUpdates(failures=(*failures, error.message))
     return PartyUpdates(tuple(changes), tuple(dict.fromkeys(failures)))
@@ -177,6 +177,6 @@ async def _wait_for_members(rpc: Rpc, name: str, key: str | None) -> None:
         members = await members_seen_by(rpc)
         return [each.key for each in members if (each.name, each.membership) == (name, "member")] == [key] * bool(key)
 
-    with contextlib.suppress(RpcError, TimeoutError):
+    with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(_MEMBERS_TIMEOUT):
             await until(is_known)

@@ -134,7 +134,8 @@ async def _require_fork(nodes: Nodes, states: Mapping[str, RulesState]) -> None:
     must be few enough for blocks to continue without them."""
     lacking = {name for name, state in states.items() if AMSTERDAM not in state.features}
     ready = set()
-    for support in await asyncio.gather(*(nodes.at(name).fork_support() for name in states if name not in lacking)):
+    found = await nodes.each(lambda name: nodes.at(name).fork_support(), states.keys() - lacking)
+    for support in found.of_all().values():
         lacking |= {each.node for each in support if not each.has_fork and (each.validator or each.node in nodes.own)}
         ready |= {each.validator for each in support if each.has_fork and each.validator}
     if lacking:

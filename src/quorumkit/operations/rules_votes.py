@@ -197,9 +197,7 @@ class RuleMotion(Motion):
         undecided = [name for name in tally.own if name not in tally.declined]
         undecided.sort(key=lambda name: name not in tally.approved)
         count = max(1, tally.needed - len(tally.declined))
-        found = await self._nodes.each(lambda name: change(self._nodes, name, *call), undecided[:count])
-        for error in found.failures.values():
-            raise error
+        (await self._nodes.each(lambda name: change(self._nodes, name, *call), undecided[:count])).of_all()
 
 
 def _id_of(name: str, value: int, labels: Mapping[str, str]) -> str:

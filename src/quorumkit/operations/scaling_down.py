@@ -28,12 +28,12 @@ async def vote_out_last_nodes(
         NodeError: blocks might stop without them; or a node that may be a validator does not answer.
         QuorumkitError: see `change_validators`.
     """
-    found = await nodes.look()
+    found = {status.name: status for status in await nodes.status() if status.state != "unknown"}
     if all(name in found and found[name].role == "observer" for name in names):
         return []  # no votes or keys are needed
     known = {name: status for name, status in found.items() if status.account}
     planned = tuple(_node(spec, status) for status in known.values())
-    nodes.plan = Network(spec, planned, genesis={}, genesis_validators=())
+    nodes.spec, nodes.plan = spec, Network(spec, planned, genesis={}, genesis_validators=())
     validator_overview = await load_validators(nodes)
     silent = [name for name in names if name not in known]
     unnamed = validator_overview.chain.addresses - validator_overview.names.keys()

@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from collections.abc import Mapping
+from functools import partial
 from typing import Protocol
 
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.accounts import FUNDING_GAS, AccountKey, Transaction, sign
 from quorumkit.ethereum.client_errors import NO_FUNDS, NONCE_TAKEN, NOT_READY, is_one_of
 from quorumkit.ethereum.rpc import Rpc, expecting, found_at_head, quantity
+from quorumkit.util.tasks import retry
 
 _SHORT_DELAY = 0.02  # seconds
 _RECENT = 3
@@ -53,13 +54,8 @@ class AccountSender:
         transaction = {"from": self.address, "gas": hex(gas), "data": data, "value": hex(value)}
         if to:
             transaction["to"] = to
-        while True:
-            try:
-                return str(await self._rpc.call("eth_sendTransaction", transaction))
-            except RpcError as error:
-                if not is_one_of(error, NOT_READY + NONCE_TAKEN):
-                    raise
-            await asyncio.sleep(_SHORT_DELAY)
+        send = partial(self._rpc.call, "eth_sendTransaction", transaction)
+        return str(await retry(send, every=_SHORT_DELAY, when=lambda error: is_one_of(error, NOT_READY + NONCE_TAKEN)))
 
     async def send_again(self) -> None:
         pass
@@ -81,14 +77,10 @@ class KeySender:
         called, input_ = (bytes.fromhex((text or "").removeprefix("0x")) for text in (to, data))
         one = Transaction(self._chain_id, 0, gas, called, 0, input_, gas_price=self._gas_price)
         self._raw = sign(one, self._key).raw
-        while True:
-            try:
-                return str(await self._rpc.call("eth_sendRawTransaction", self._raw))
-            except RpcError as error:
-                # The pool reads new balances a moment after a block is announced, so try again.
-                if not (self._gas_price and is_one_of(error, NO_FUNDS)):
-                    raise
-            await asyncio.sleep(_SHORT_DELAY)
+        # The pool reads new balances a moment after a block is announced, so try again.
+        send = partial(self._rpc.call, "eth_sendRawTransaction", self._raw)
+        passing = NO_FUNDS if self._gas_price else ()
+        return str(await retry(send, every=_SHORT_DELAY, when=lambda error: is_one_of(error, passing)))
 
     async def send_again(self) -> None:
         with contextlib.suppress(RpcError):  # already known, or in a block

@@ -30,7 +30,7 @@ from quorumkit.operations.network import load_network
 from quorumkit.operations.pins import check_programs
 from quorumkit.operations.restart import PutBackError, Rolling
 from quorumkit.operations.waiting import SYNC_TIMEOUT
-from quorumkit.platforms.nodes import OpenNetwork
+from quorumkit.platforms.nodes import OpenNetwork, open_nodes
 from quorumkit.platforms.single_node import SingleNodePlatform
 from quorumkit.util.files import SECRET_MODE, private_directory, read_json, to_json, write_atomic
 from quorumkit.util.reporting import Progress
@@ -145,7 +145,7 @@ class _Plan:
         spec = changed_spec(self.before, fields, source="the options given")
         _check_not_older(spec, self.builds)
         _check_private_transactions(spec, self.builds)
-        return replace(self, fields=fields, network=OpenNetwork(self.directory, spec))
+        return replace(self, fields=fields, network=open_nodes(self.directory, spec))
 
     def outcome(self, wanted: ClientBuild | None) -> UpgradeResult:
         """Returns the nodes to upgrade. `wanted` is None if the client is not installed yet."""
@@ -294,7 +294,7 @@ def _roll(
         new = [name for name, build in builds.items() if build.digest == wanted.digest]
         option = plan.directory.as_argument
         if not new:
-            _write_files(OpenNetwork(plan.directory, plan.before), progress)
+            _write_files(open_nodes(plan.directory, plan.before), progress)
             raise NodeError(f"{error.message}; nothing else was changed", hint=error.hint) from None
         old = next(build for build in builds.values() if build.digest != wanted.digest)
         raise NodeError(

@@ -5,30 +5,26 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
-import re
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from functools import partial
 from typing import Any
 
-from quorumkit.errors import QuorumkitError, RpcError, UsageError, WaitTimeoutError
+from quorumkit.errors import QuorumkitError, RpcError, WaitTimeoutError
 from quorumkit.ethereum.contracts import storage_contract
-from quorumkit.ethereum.rpc import Rpc, connect_patiently, connect_when_up, expecting, found_at_head
+from quorumkit.ethereum.rpc import Rpc, expecting, found_at_head
 from quorumkit.ethereum.transaction_status import receipt_or_reason
-from quorumkit.model.directory import not_running
-from quorumkit.model.spec import NetworkSpec
+from quorumkit.model.node_status import NodeStatus
 from quorumkit.operations.senders import DEPLOY_GAS, Sender, choose_sender, first_free, own_account
-from quorumkit.platforms.handle import connect_each
+from quorumkit.platforms.handle import Nodes, ask_each
 from quorumkit.platforms.nodes import OpenNetwork
-from quorumkit.platforms.remote import HealthClient
-from quorumkit.util.addresses import shown_urls
+from quorumkit.platforms.remote import UrlNodes
 from quorumkit.util.reporting import Progress
-from quorumkit.util.tasks import background_tasks
+from quorumkit.util.tasks import background_tasks, retry
 
 VALUE = 42
 TIMEOUT = 60.0
-_CONNECT_DELAY = 0.05  # seconds between two tries to reach a node that is starting
 
 
 @dataclass
@@ -57,22 +53,19 @@ class Verification:
         return value
 
 
-Connect = Callable[[], Awaitable[Rpc]]
-
-
 async def verify(
-    nodes: Mapping[str, Connect],
+    nodes: Nodes,
     progress: Progress,
     *,
     timeout: float = TIMEOUT,
-    tm_keys: Mapping[str, str] | None = None,
-    always: Sequence[str] = (),
+    starting: bool = False,
     look: str = "its log and its peers",
 ) -> Verification:
     """Deploys `storage` with the value 42 through the first of `nodes`, and reads it from all at the same block.
 
     It works beside whatever else the network is used for (see `accounts`). A node that cannot be asked makes the result
-    not ok; so does one that answers another value, or has another block at that height. `look` is where a person sees
+    not ok; so does one that answers another value, or has another block at that height. `timeout` is in seconds,
+    for each step. With `starting`, nodes that do not serve JSON-RPC yet are waited for. `look` is where a person sees
     why blocks stop.
 
     Raises:
@@ -80,14 +73,14 @@ async def verify(
         WaitTimeoutError: the transaction did not get into a block in time.
     """
     began = time.monotonic()
-    result = Verification(reads=dict.fromkeys(nodes))
-    first = next(iter(nodes))
-    async with connect_each(lambda name: nodes[name](), nodes) as found, contextlib.AsyncExitStack() as stack:
+    result = Verification(reads=dict.fromkeys(nodes.own))
+    first, tm_keys = nodes.own[0], nodes.tm_keys
+    async with nodes.connections(wait=timeout if starting else None) as found, contextlib.AsyncExitStack() as stack:
         connections, result.errors = found.answers, found.reasons
         if first not in connections:
             raise RpcError(f"{first}, which is to send the transaction: {result.errors[first]}")
         private: asyncio.Task[PrivateVerification] | None = None
-        has_managers = bool(tm_keys) and len(nodes) > 1 and not result.errors
+        has_managers = bool(tm_keys) and len(nodes.own) > 1 and not result.errors
         progress("deploying the storage contract")
         async with _bounded(timeout, f"{first}: the transaction", hint=f"blocks may have stopped: see {look}"):
             with expecting(first):
@@ -95,7 +88,7 @@ async def verify(
                 sender = await choose_sender(connections, first)
                 deployed = await sender.send(to=None, data=storage_contract().deploy_data(VALUE), gas=DEPLOY_GAS)
                 if tm_keys and idle:  # both contracts can be in the same block
-                    work = verify_private(connections, tm_keys, VALUE, always, sender=idle)
+                    work = verify_private(connections, tm_keys, VALUE, nodes.always_for, sender=idle)
                     (private,) = await stack.enter_async_context(background_tasks(work))
                 await _wait_for_receipt(connections[first], deployed, sender)
         progress("reading it from every node")
@@ -152,9 +145,9 @@ async def _agree(connections: dict[str, Rpc], first: str, transaction: str, resu
         if receipt is not None:
             result.contract = receipt["contractAddress"]
             result.block, result.block_hash = int(receipt["blockNumber"], 16), receipt["blockHash"]
-            asked = [name for name in connections if name not in result.errors]
-            seen = await asyncio.gather(*(_read_into(result, name, connections[name]) for name in asked))
-            result.hashes_equal = set(seen) - {None} == {result.block_hash}
+            asked = (name for name in connections if name not in result.errors)
+            seen = await ask_each(lambda name: _read_into(result, name, connections[name]), asked)
+            result.hashes_equal = set(seen.answers.values()) - {None} == {result.block_hash}
         return result.hashes_equal
 
     await found_at_head(connections[first], look)
@@ -187,39 +180,13 @@ async def _read(rpc: Rpc, contract: str | None, block: int) -> tuple[str, int]:
     return block_hash, int(value, 16) if value != "0x" else 0
 
 
-# Verifying a network of this machine's: `quorumkit verify DIR`.
-
-
 async def verify_network(
     network: OpenNetwork, progress: Progress, timeout: float = TIMEOUT, *, starting: bool = False
 ) -> Verification:
-    """See `verify`; private transactions too, where the network has transaction managers. `timeout` is in seconds. With
-    `starting`, nodes that do not serve JSON-RPC yet are waited for.
-
-    Raises:
-        NotRunningError: the network does not run.
-        RpcError, WaitTimeoutError: see `verify`.
-    """
-    if not await network.is_running():
-        raise not_running(network.directory, network.spec.name)
-    directory = network.directory
-    nodes = {node.name: partial(network.connect, node) for node in network.plan.members}
-    return await verify(
-        {
-            name: partial(connect_when_up, connect, timeout=timeout, every=_CONNECT_DELAY)
-            for name, connect in nodes.items()
-        }
-        if starting
-        else nodes,
-        progress,
-        timeout=timeout,
-        tm_keys={node.name: node.identity.tm_key for node in network.plan.members if node.identity.tm_key},
-        always=always_parties(network.spec),
-        look=f"`quorumkit status{directory.as_argument}` and `quorumkit logs NODE{directory.as_option}`",
-    )
-
-
-# Verifying nodes that are known by URLs only, wherever they run: `quorumkit verify --rpc`.
+    """Verifies the nodes of a directory. Raises like `verify`, and `NotRunningError` if they do not run."""
+    await network.require_running()
+    look = f"`quorumkit status{network.directory.as_argument}` and `quorumkit logs NODE{network.option}`"
+    return await verify(network, progress, timeout=timeout, starting=starting, look=look)
 
 
 async def verify_urls(
@@ -230,48 +197,16 @@ async def verify_urls(
     *,
     always_for: Sequence[str] = (),
 ) -> Verification:
-    """See `verify`; the first of `urls` sends. With `health_urls`, those of the same nodes' health, private
-    transactions too. Nodes that are not up yet are waited for; `timeout` is in seconds, for each step. `always_for`
-    are the URLs of the nodes that are parties of every private contract.
-
-    Raises:
-        UsageError: see `check_urls`.
-        RpcError, WaitTimeoutError: see `verify`.
-    """
-    check_urls(urls, health_urls)
-    if not set(always_for) <= set(urls):
-        raise UsageError("--always-for: not one of the URLs of --rpc", hint="repeat the node's URL exactly")
+    """Verifies the nodes at URLs, and waits for those that are not up yet. Only with `health_urls` are their TM public
+    keys known, which private transactions need. Raises like `UrlNodes` and `verify`."""
+    nodes = UrlNodes(urls, health_urls, always_for)
     progress("waiting for the nodes to answer")
-    names = shown_urls(urls)
-    by_url = await ask_tm_keys(dict(zip(urls, health_urls, strict=False)), timeout=timeout)
-    keys = {names[url]: key for url, key in by_url.items()}
-    nodes = {names[url]: partial(connect_patiently, url, timeout=timeout) for url in urls}
-    return await verify(nodes, progress, timeout=timeout, tm_keys=keys, always=[names[url] for url in always_for])
-
-
-def check_urls(urls: Sequence[str], health_urls: Sequence[str]) -> None:
-    """Checks what a person gave as `--rpc` and `--health`. Pure.
-
-    Raises:
-        UsageError: these are no URLs, or not one of each for every node; no `health_urls` at all are none too few.
-    """
-    # One program may run all nodes of a machine.
-    is_one_program = len(set(health_urls)) == 1 and len({url.rpartition(":")[0] for url in urls}) == 1
-    for option, given, port in (
-        ("--rpc", urls, 8545),
-        ("--health", health_urls[:1] if is_one_program else health_urls, 9545),
-    ):
-        wrong = [url for url in given if not re.match(r"https?://[^/]", url)]
-        if wrong or len(set(given)) != len(given):
-            raise UsageError(
-                f"{option}: {wrong[0]!r} is not a URL" if wrong else f"{option}: a URL was given twice",
-                hint=f"for example {option} http://node1:{port} {option} http://node2:{port}",
-            )
-    if health_urls and len(health_urls) != len(urls):
-        raise UsageError(
-            f"--health: {len(health_urls)} URLs for {len(urls)} of --rpc",
-            hint="give one for each, in the same order, or none",
-        )
+    if health_urls and not await nodes.until(lambda statuses: all(each.started for each in statuses), timeout=timeout):
+        for name in nodes.own:
+            status = nodes.reported.get(name, NodeStatus(name, state="unknown"))
+            if (error := nodes.errors.get(name)) or not status.started:
+                raise RpcError(f"{name}: its node program does not report it as started: {error or status.state}")
+    return await verify(nodes, progress, timeout=timeout, starting=True)
 
 
 # A private contract is read by its parties, and by nobody else.
@@ -325,7 +260,9 @@ async def verify_private(
         "privateFrom": tm_keys[first],
         "privateFor": [tm_keys[second]],
     }
-    hash_ = await _send_private(rpc, transaction)
+    # The sender's manager may not know the party yet. A refused transaction is stored neither there nor on the chain.
+    send = partial(rpc.call, "eth_sendTransaction", transaction, timeout=30)
+    hash_ = await retry(send, every=_RETRY_DELAY, timeout=_MANAGERS_TIMEOUT)
     looks = itertools.count(1)
 
     async def look(_: int) -> Any:
@@ -340,64 +277,14 @@ async def verify_private(
     # What is on the chain is the payload's hash; only a party's manager gives what it stands for.
     payload_hash = (await rpc.call("eth_getTransactionByHash", hash_))["input"]
     block, contract = int(receipt["blockNumber"], 16), receipt["contractAddress"]
-    reads = await asyncio.gather(*(_read_private(each, contract, block, payload_hash) for each in connections.values()))
-    for name, (read, payload) in zip(connections, reads, strict=True):
+    reads = await ask_each(lambda name: _read_private(connections[name], contract, block, payload_hash), connections)
+    for name, (read, payload) in reads.of_all().items():
         result.reads[name], result.payloads[name] = read, payload
     result.ok = all(
         (result.reads[name], result.payloads[name]) == ((value, True) if name in result.parties else (None, False))
         for name in connections
     )
     return result
-
-
-def always_parties(spec: NetworkSpec) -> Sequence[str]:
-    """Returns the names of the nodes that are parties of every private contract."""
-    return spec.transaction_manager.always_for if spec.transaction_manager else ()
-
-
-async def _send_private(sender: Rpc, transaction: Mapping[str, object]) -> str:
-    """Sends it; again for a while, where the sender's manager does not know the party yet. What a manager refuses
-    is stored neither with it nor on the chain."""
-    loop = asyncio.get_running_loop()
-    deadline = loop.time() + _MANAGERS_TIMEOUT
-    while True:
-        try:
-            return str(await sender.call("eth_sendTransaction", transaction, timeout=30))
-        except RpcError:
-            if loop.time() >= deadline:
-                raise
-        await asyncio.sleep(_RETRY_DELAY)
-
-
-async def ask_tm_keys(health_urls: Mapping[str, str], *, timeout: float) -> dict[str, str]:
-    """The nodes' TM public keys as their node programs report them; none for nodes without a transaction manager.
-
-    `health_urls` are where the programs serve their health. They and the result are by the nodes' JSON-RPC URLs.
-    Programs that are only starting are waited for.
-
-    Raises:
-        RpcError: one did not answer in that time.
-    """
-    loop = asyncio.get_running_loop()
-    deadline = loop.time() + timeout
-
-    async def ask(rpc_url: str, url: str) -> str | None:
-        while True:
-            try:
-                status = await programs.status_of(rpc_url, url)
-                if status.started:
-                    return status.tm_key
-                reason = f"it is {status.state}"
-            except RpcError as error:
-                reason = error.message
-            if loop.time() >= deadline:
-                shown = shown_urls([url])[url]
-                raise RpcError(f"{shown}: does not report its node's state: {reason.replace(url, shown)}")
-            await asyncio.sleep(_RETRY_DELAY)
-
-    async with HealthClient(timeout=5) as programs:
-        keys = await asyncio.gather(*(ask(rpc_url, url) for rpc_url, url in health_urls.items()))
-    return {name: key for name, key in zip(health_urls, keys, strict=True) if key}
 
 
 async def _read_private(rpc: Rpc, contract: str, block: int, payload_hash: str) -> tuple[int | None, bool]:

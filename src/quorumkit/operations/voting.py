@@ -6,7 +6,6 @@ stay open, so the operators need not act at the same time, and a command that is
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import time
 from abc import ABC, abstractmethod
@@ -17,6 +16,7 @@ from typing import Any, Literal
 from quorumkit.errors import NodeError, NotRunningError, QuorumkitError
 from quorumkit.platforms.handle import ask_each
 from quorumkit.util.reporting import Progress
+from quorumkit.util.tasks import poll
 
 Kind = Literal["validators", "rules", "parties", "replacement"]
 
@@ -88,11 +88,9 @@ class Motion(ABC):
     async def decline(self, tally: Tally) -> None:
         """Has this operator's nodes vote against the change, or withdraw their votes if the form has no "no"."""
 
-    async def tallies(self) -> AsyncGenerator[Tally]:
+    def tallies(self) -> AsyncGenerator[Tally]:
         """Yields the tally now, and again whenever it may have changed."""
-        while True:
-            yield await self.tally()
-            await asyncio.sleep(_POLL)
+        return poll(self.tally, every=_POLL)
 
     def decision(self, tally: Tally, voted: Collection[str] = ()) -> Decision:
         """Describes the motion at a tally."""

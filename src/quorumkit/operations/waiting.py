@@ -8,14 +8,13 @@ from collections.abc import Callable, Sequence
 
 from quorumkit.errors import (
     NodeError,
-    RpcError,
     WaitTimeoutError,
 )
-from quorumkit.ethereum.rpc import connect_patiently
 from quorumkit.model.node_status import HALTED, NodeStatus, SyncProgress
 from quorumkit.model.spec import NetworkSpec, gateway_url
 from quorumkit.platforms.handle import Nodes
 from quorumkit.platforms.nodes import OpenNetwork
+from quorumkit.platforms.remote import UrlNodes
 from quorumkit.util.reporting import Progress, silent
 
 SYNC_TIMEOUT = 180.0
@@ -158,13 +157,9 @@ async def wait_for_gateway(spec: NetworkSpec) -> None:
         NodeError: the gateway does not answer.
     """
     if url := gateway_url(spec):
-        try:
-            rpc = await connect_patiently(url, timeout=_TIMEOUT)
-        except RpcError as error:
-            raise NodeError(
-                f"the nodes run, but their gateway does not answer: {error.message}",
-                hint="see its log: `docker compose logs gateway`"
-                if spec.runtime == "compose"
-                else "see its log: .state/logs/gateway.log",
-            ) from None
-        await rpc.close()
+        async with UrlNodes([url]).connections(wait=_TIMEOUT) as clients:
+            for reason in clients.reasons.values():
+                log = "`docker compose logs gateway`" if spec.runtime == "compose" else ".state/logs/gateway.log"
+                raise NodeError(
+                    f"the nodes run, but their gateway does not answer: {reason}", hint=f"see its log: {log}"
+                )

@@ -7,11 +7,12 @@ import contextlib
 from abc import ABC, abstractmethod
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any, Generic, TypeVar
 
 from quorumkit.engines.base import ValidatorSet
 from quorumkit.errors import QuorumkitError, UsageError
-from quorumkit.ethereum.rpc import Rpc, expecting
+from quorumkit.ethereum.rpc import Rpc, connect_when_up, expecting
 from quorumkit.model.api_keys import ApiKey
 from quorumkit.model.members import Member
 from quorumkit.model.network import Network, Node, node_name
@@ -27,7 +28,8 @@ class Nodes(ABC):
     """All members of a network, and the way to the nodes that this operator controls.
 
     `plan` and the statuses have only the operator's own nodes. The owner of a whole network directory is the operator
-    of all nodes. `OpenNetwork` reaches nodes through a directory, and `RemoteNodes` over HTTP.
+    of all nodes. `OpenNetwork` reaches nodes through a directory, and `UrlNodes` over HTTP; nodes of which
+    only URLs are known have neither `spec` nor `plan`.
     """
 
     spec: NetworkSpec
@@ -71,6 +73,16 @@ class Nodes(ABC):
     def own(self) -> list[str]:
         """Names of the nodes that this operator controls, without those that are denied."""
         return [node.name for node in self.plan.members]
+
+    @property
+    def tm_keys(self) -> dict[str, str]:
+        """The TM public keys of those among `own` that have a transaction manager."""
+        return {node.name: node.identity.tm_key for node in self.plan.members if node.identity.tm_key}
+
+    @property
+    def always_for(self) -> Sequence[str]:
+        """Names of the nodes that are parties of every private contract."""
+        return self.spec.transaction_manager.always_for if self.spec.transaction_manager else ()
 
     @property
     def controls_all(self) -> bool:
@@ -139,10 +151,25 @@ class Nodes(ABC):
         """Runs `work` for all these nodes at the same time, by default for `own`, and collects the failures."""
         return await ask_each(work, self.own if names is None else names)
 
-    def connections(self, names: Iterable[str] | None = None) -> contextlib.AbstractAsyncContextManager[Answers[Rpc]]:
-        """Connects to the clients of these nodes, by default of `own`, for the length of a `with` block."""
-        nodes = {node.name: node for node in self.plan.nodes}
-        return connect_each(lambda name: self.connect(nodes[name]), self.own if names is None else names)
+    async def client(self, name: str) -> Rpc:
+        """Connects like `connect`, to the node with that name."""
+        return await self.connect(self.plan.node(int(name.removeprefix("node"))))
+
+    @contextlib.asynccontextmanager
+    async def connections(
+        self, names: Iterable[str] | None = None, *, wait: float | None = None
+    ) -> AsyncIterator[Connections]:
+        """Connects to the clients of these nodes, by default of `own`, for the length of a `with` block. Waits up to
+        `wait` seconds for clients that are starting."""
+        async with contextlib.AsyncExitStack() as stack:
+
+            async def reach(name: str) -> Rpc:
+                connect = partial(self.client, name)
+                opening = connect() if wait is None else connect_when_up(connect, timeout=wait)
+                return await stack.enter_async_context(await opening)
+
+            found = await self.each(reach, names)
+            yield Connections(found.answers, found.failures, nodes=self)
 
     async def until(
         self, condition: Callable[[Sequence[NodeStatus]], bool], *, timeout: float, progress: Progress = silent
@@ -185,6 +212,23 @@ class Answers(Generic[T]):
         """The messages of the failures."""
         return {name: error.message for name, error in self.failures.items()}
 
+    def of_all(self) -> dict[str, T]:
+        """Returns the answers, or raises the first failure."""
+        for error in self.failures.values():
+            raise error
+        return self.answers
+
+
+@dataclass(frozen=True, kw_only=True)
+class Connections(Answers[Rpc]):
+    """Open connections to the clients of some of `nodes`."""
+
+    nodes: Nodes
+
+    async def each(self, work: Callable[[str, Rpc], Awaitable[T]]) -> Answers[T]:
+        """Runs `work` with all connections at the same time, and collects the failures."""
+        return await ask_each(lambda name: work(name, self.answers[name]), self.answers)
+
 
 async def ask_each(work: Callable[[str], Awaitable[T]], names: Iterable[str]) -> Answers[T]:
     """Runs `work` for all names at the same time. Raises an error that is not Quorumkit's once all have ended."""
@@ -197,17 +241,6 @@ async def ask_each(work: Callable[[str], Awaitable[T]], names: Iterable[str]) ->
         else:
             found.answers[name] = result
     return found
-
-
-@contextlib.asynccontextmanager
-async def connect_each(connect: Callable[[str], Awaitable[Rpc]], names: Iterable[str]) -> AsyncIterator[Answers[Rpc]]:
-    """Connects to all names at the same time, and closes the connections at the end of the `with` block."""
-    async with contextlib.AsyncExitStack() as stack:
-
-        async def reach(name: str) -> Rpc:
-            return await stack.enter_async_context(await connect(name))
-
-        yield await ask_each(reach, names)
 
 
 @dataclass(frozen=True)

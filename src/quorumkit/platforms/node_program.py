@@ -25,6 +25,7 @@ from quorumkit.platforms.base import CONTROL_POLL, CONTROL_TIMEOUT, PROGRAMS_POL
 from quorumkit.util.commands import without_secrets
 from quorumkit.util.files import SECRET_MODE, private_directory
 from quorumkit.util.reporting import Progress
+from quorumkit.util.tasks import retry
 
 if TYPE_CHECKING:
     import psutil
@@ -101,19 +102,19 @@ class NodeProgram:
             NotRunningError: the node program is not running.
             RpcError: the node program cannot be reached.
         """
-        deadline = time.monotonic() + (CONTROL_TIMEOUT if wait_for_start else 0)
-        while True:
+
+        async def reach() -> IpcRpc:
             runs = self.process() is not None
             try:
                 # Try even if no process was found: a node program in a container has another pid there.
                 return await IpcRpc.connect(self._control_socket, where="the node program")
             except RpcError:
-                if not runs:
-                    hint = f"start it: quorumkit up {self._network}"
-                    raise NotRunningError(f"{self._network}: not running", hint=hint) from None
-                if time.monotonic() >= deadline:
+                if runs:
                     raise
-            await asyncio.sleep(CONTROL_POLL)
+                hint = f"start it: quorumkit up {self._network}"
+                raise NotRunningError(f"{self._network}: not running", hint=hint) from None
+
+        return await retry(reach, every=CONTROL_POLL, timeout=CONTROL_TIMEOUT if wait_for_start else 0)
 
     async def call(self, method: str, *params: Any) -> Any:
         """Calls a method of the node program. Raises the errors of `connect`, and RpcError if the node program

@@ -8,7 +8,7 @@ import json
 import os
 import re
 from asyncio.subprocess import PIPE, STDOUT, Process
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property, partial
 from pathlib import Path
@@ -66,30 +66,16 @@ from quorumkit.util.commands import end, output_of, running, start
 from quorumkit.util.files import SECRET_MODE, cache_directory, private_directory, write_atomic
 from quorumkit.util.reporting import Progress
 from quorumkit.util.tar import Files, Tree
-from quorumkit.util.tasks import background_tasks
+from quorumkit.util.tasks import background_tasks, poll
 from quorumkit.util.text import read_path_variable
 
 _MAX_NEW_TUNNELS = 8
 """Tunnels that may be opened at the same time."""
 
-PollFunction = Callable[[], Awaitable[list[NodeStatus]]]
-CheckFunction = Callable[[list[NodeStatus]], Awaitable[None]]
 
-
-async def poll(
-    look: PollFunction, *, every: float, check: CheckFunction | None = None
-) -> AsyncGenerator[list[NodeStatus]]:
-    """Yields the result of `look`, first at once and then at each change. An exception from `check` ends the polling.
-    `every` is in seconds."""
-    last: list[NodeStatus] = []
-    while True:
-        statuses = await look()
-        if check is not None:
-            await check(statuses)
-        if statuses != last:
-            last = statuses
-            yield statuses
-        await asyncio.sleep(every)
+def open_nodes(directory: NetworkDirectory, spec: NetworkSpec | None = None, **programs: Path | None) -> OpenNetwork:
+    """Opens the nodes of a directory, by default with the spec in it. `programs` are those of `OpenNetwork`."""
+    return OpenNetwork(directory, spec or directory.read_spec(), **programs)
 
 
 class OpenNetwork(Nodes):
@@ -139,6 +125,11 @@ class OpenNetwork(Nodes):
         """Returns whether anything of the network runs. Raises the errors of `look`."""
         return bool(await self.platform.units())
 
+    async def require_running(self) -> None:
+        """Raises `NotRunningError` unless something of the network runs."""
+        if not await self.is_running():
+            raise not_running(self.directory, self.spec.name)
+
     async def status(self) -> list[NodeStatus]:
         """Returns the current status of every node, by ordinal. Raises the errors of `plan` and `look`."""
         return await self._look(self.plan)
@@ -174,10 +165,14 @@ class OpenNetwork(Nodes):
         if not await self.platform.units():
             raise not_running(self.directory)
         every = self.platform.terms.poll_interval
-        changes = self._follow() if self._programs() else poll(self.status, every=every, check=self._check_runs)
+        changes = self._follow() if self._programs() else poll(self._while_running, every=every, changes_only=True)
         async with contextlib.aclosing(changes):
             async for statuses in changes:
                 yield statuses
+
+    async def _while_running(self) -> list[NodeStatus]:
+        await self._check_runs(statuses := await self.status())
+        return statuses
 
     async def _check_runs(self, statuses: Sequence[NodeStatus]) -> None:
         """Raises:

@@ -1,4 +1,4 @@
-"""Nodes that are reached over HTTP by host name, without their network directory.
+"""Nodes that are reached over HTTP, without their network directory.
 
 The node programs serve their status to everybody, and calls to those who have their operator's key (`node.http_api`).
 """
@@ -7,62 +7,144 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 import time
-from collections.abc import AsyncGenerator, Callable, Mapping
-from functools import cache
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
+from dataclasses import replace
+from functools import cache, partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Self, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 from urllib.parse import urlsplit
 
-from quorumkit.errors import NotRunningError, RpcError
+from quorumkit.errors import NotRunningError, RpcError, UsageError
 from quorumkit.ethereum.rpc import HttpRpc, Rpc, bounded_body, parse_answer
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.network import Node
 from quorumkit.model.node_status import NodeStatus, fault_words
-from quorumkit.model.spec import NetworkSpec
 from quorumkit.node.control import REMOTE_PATH
 from quorumkit.platforms.base import CALL_TIMEOUT, PODS_POLL, STATUS_TIMEOUT
 from quorumkit.platforms.handle import Nodes
-from quorumkit.platforms.nodes import poll
 from quorumkit.platforms.ports import HEALTH_PORT, REMOTE_PORT, RPC_PORT
-from quorumkit.util.addresses import Endpoint
+from quorumkit.util.addresses import Endpoint, shown_urls
 from quorumkit.util.reporting import one_line
+from quorumkit.util.tasks import background_tasks, poll
 
 if TYPE_CHECKING:
-    import aiohttp
     from pydantic import TypeAdapter
 
+T = TypeVar("T")
 
-class RemoteNodes(Nodes):
-    """Nodes that are reached over HTTP. Set `plan` first, to the nodes to show and to call."""
+_MAX_SIZE = 2**20  # bytes of a response
 
-    def __init__(self, hosts: Mapping[str, str], keys: Path) -> None:
-        """Creates access to nodes. `hosts` are host names by node name. `keys` is a directory with one key file for
-        each node, named after the first label of its host name."""
-        self._hosts = hosts
-        self._keys = keys
+
+class UrlNodes(Nodes):
+    """Nodes at URLs. A node is named by its JSON-RPC URL without secrets, and also by the name that it reports."""
+
+    def __init__(
+        self,
+        urls: Sequence[str],
+        health_urls: Sequence[str] = (),
+        always_for: Sequence[str] = (),
+        *,
+        names: Sequence[str] = (),
+    ) -> None:
+        """`health_urls` are those of the node programs, in the order of `urls`; without them there are no statuses.
+        `always_for` are some of `urls`. `names` are the nodes' names, if they are known.
+
+        Raises:
+            UsageError: see `check_urls`.
+        """
+        check_urls(urls, health_urls)
+        if not set(always_for) <= set(urls):
+            raise UsageError("--always-for: not one of the URLs of --rpc", hint="repeat the node's URL exactly")
+        self._rpc = dict(zip(names or shown_urls(urls).values(), urls, strict=True))
+        self._health = {name: url.rstrip("/") for name, url in zip(self._rpc, health_urls, strict=False)}
+        self._always_for = [name for name, url in self._rpc.items() if url in always_for]
+        self.reported: dict[str, NodeStatus] = {}
+        """The last status of each node that has ever answered."""
+        self.errors: dict[str, str | None] = {}
+        """The error of the last request for each node's status; None if it succeeded."""
 
     @property
-    def spec(self) -> NetworkSpec:  # type: ignore[override]
-        return self.plan.spec
+    def own(self) -> list[str]:
+        return [*self._rpc]
 
-    async def look(self) -> dict[str, NodeStatus]:
-        """Returns the statuses by node. They need no key. A node that does not answer is left out."""
-        urls = [f"http://{Endpoint(host, HEALTH_PORT)}/status" for host in self._hosts.values()]
-        async with HealthClient(timeout=STATUS_TIMEOUT) as programs:
-            found = await asyncio.gather(*(programs.ask_if_there(url, read_status) for url in urls))
-        return {name: status for name, status in zip(self._hosts, found, strict=True) if status is not None}
+    @property
+    def tm_keys(self) -> dict[str, str]:
+        return {name: status.tm_key for name, status in self.reported.items() if status.tm_key}
+
+    @property
+    def always_for(self) -> Sequence[str]:
+        return self._always_for
 
     async def status(self) -> list[NodeStatus]:
-        found = await self.look()
-        nodes = self.plan.nodes
-        return [found.get(node.name) or NodeStatus(node.name, node.ordinal, state="stopped") for node in nodes]
+        await self.each(self._ask, self._health)
+        return self._merged()
 
-    def watch(self) -> AsyncGenerator[list[NodeStatus]]:
-        return poll(self.status, every=PODS_POLL)
+    async def watch(self) -> AsyncGenerator[list[NodeStatus]]:
+        """Asks each node in a task of its own, so that one that does not answer delays no other."""
+        asked = asyncio.Event()
+
+        async def follow(name: str) -> None:
+            async for _ in poll(partial(self._ask, name), every=PODS_POLL):
+                if len(self.errors) == len(self._health):
+                    asked.set()
+
+        async def look() -> list[NodeStatus]:
+            await asked.wait()
+            asked.clear()
+            return self._merged()
+
+        async with background_tasks(*map(follow, self._health)):
+            async for statuses in poll(look, every=0, changes_only=True):
+                yield statuses
+
+    async def _ask(self, name: str) -> None:
+        """Notes a node's status. If its program runs several nodes, the JSON-RPC port selects the node."""
+        url, port = self._health[name], port_of(self._rpc[name])
+        try:
+            statuses = await _get(f"{url}/status", read_status)
+            found = [status for status in statuses if len(statuses) == 1 or port_of(status.rpc_url) == port]
+            if not found:
+                raise RpcError(f"none of its {len(statuses)} nodes has the JSON-RPC port {port}")
+            self.reported[name], self.errors[name] = found[0], None
+        except RpcError as error:
+            shown = shown_urls([url])[url]
+            self.errors[name] = f"{shown}: {error.message.replace(url, shown)}"
+
+    def _merged(self) -> list[NodeStatus]:
+        return merge_statuses([(name, self.reported.get(name), not self.errors[name]) for name in self._health])
+
+    def _find(self, name: str) -> str:
+        """Returns the name among `own` of the node that has or reports this name."""
+        found = name if name in self._rpc else next((at for at, one in self.reported.items() if one.name == name), None)
+        if found is None:
+            raise RpcError(f"{name}: has not answered yet")
+        return found
+
+    async def client(self, name: str) -> Rpc:
+        return HttpRpc(self._rpc[self._find(name)], where=name)
 
     async def connect(self, node: Node) -> Rpc:
-        return HttpRpc(f"http://{Endpoint(self._hosts[node.name], RPC_PORT)}", where=node.name)
+        return await self.client(node.name)
+
+    async def call(self, name: str, method: str, *params: Any) -> Any:
+        """Reads the validators, which is all that a node program tells without its operator's key."""
+        if method == "node_validators":
+            for answer in await _get(f"{self._health[self._find(name)]}/validators", dict):
+                return answer
+        raise RpcError(f"{name}: {method} is not served at its URL")
+
+
+class RemoteNodes(UrlNodes):
+    """The pods of a release, called with their operators' keys. Set `spec` and `plan` before a vote."""
+
+    def __init__(self, hosts: Mapping[str, str], keys: Path) -> None:
+        """`hosts` are host names by node name. `keys` is a directory with one key file for each node, named after the
+        first label of its host name."""
+        urls = ([f"http://{Endpoint(host, port)}" for host in hosts.values()] for port in (RPC_PORT, HEALTH_PORT))
+        super().__init__(*urls, names=[*hosts])
+        self._hosts, self._keys = hosts, keys
 
     async def call(self, name: str, method: str, *params: Any) -> Any:
         import aiohttp
@@ -97,71 +179,65 @@ class RemoteNodes(Nodes):
         return answer["result"]
 
 
-# Reads `/status` and `/validators` of node programs (`node.http_api`).
+async def _get(url: str, read: Callable[[Any], T]) -> list[T]:
+    """Returns a node program's response, with an item for each of its nodes, which `read` has parsed.
 
+    Raises:
+        RpcError: the program does not answer, or answers something else.
+    """
+    import aiohttp
 
-T = TypeVar("T")
-
-_MAX_SIZE = 2**20  # bytes of a response
-
-
-class HealthClient:
-    """HTTP client for any number of node programs, each at its URL. An async context manager."""
-
-    def __init__(self, *, timeout: float) -> None:
-        """Creates a client. `timeout` is the limit for one response, in seconds."""
-        self._timeout = timeout
-        self._session: aiohttp.ClientSession | None = None
-
-    async def __aenter__(self) -> Self:
-        import aiohttp
-
+    try:
         # Containers may exchange their addresses when they restart: a reused connection would then reach another node.
-        connector = aiohttp.TCPConnector(use_dns_cache=False, force_close=True)
-        self._session = aiohttp.ClientSession(connector=connector, timeout=aiohttp.ClientTimeout(total=self._timeout))
-        return self
+        async with aiohttp.request("GET", url, timeout=aiohttp.ClientTimeout(total=STATUS_TIMEOUT)) as response:
+            return [*map(read, parse_answer(await bounded_body(response, _MAX_SIZE)))]
+    except (aiohttp.ClientError, OSError, ValueError, TypeError, AttributeError, LookupError) as error:
+        raise RpcError(str(error) or type(error).__name__) from None
 
-    async def __aexit__(self, *exc: object) -> None:
-        if self._session is not None:
-            await self._session.close()
 
-    async def ask(self, url: str, read: Callable[[Any], T]) -> list[T]:
-        """Returns the response at that URL, with an item for each of the program's nodes, which `read` has parsed.
+def merge_statuses(nodes: Sequence[tuple[str, NodeStatus | None, bool]]) -> list[NodeStatus]:
+    """Returns the statuses of all nodes, by ordinal. `nodes` has the URL, last known status, and whether it is current.
 
-        Raises:
-            RpcError: the program does not answer, or answers something else.
-        """
-        import aiohttp
+    A node that has never answered counts as a validator if the chain has more validators than are known.
+    """
+    known = [status for _, status, _ in nodes if status is not None]
+    validators = max((int(status.figures.get("validators") or 0) for status in known), default=0)
+    missing = validators - sum(status.role == "validator" for status in known)
+    statuses = []
+    for place, status, answers in nodes:
+        if status is None:
+            role = "validator" if missing > 0 else "observer"
+            missing -= 1
+            statuses.append(NodeStatus(place, ordinal=len(nodes), role=role, state="unknown"))
+        else:
+            gone = replace(status, state="unknown", peers=None, error=None, trouble=None, figures={})
+            statuses.append(status if answers else gone)
+    return sorted(statuses, key=lambda status: status.ordinal)
 
-        assert self._session is not None
-        try:
-            async with self._session.get(url) as response:
-                answers = parse_answer(await bounded_body(response, _MAX_SIZE))
-            return [read(answer) for answer in answers]
-        except (aiohttp.ClientError, OSError, ValueError, TypeError, AttributeError, LookupError) as error:
-            raise RpcError(str(error) or type(error).__name__) from None
 
-    async def ask_if_there(self, url: str, read: Callable[[Any], T]) -> T | None:
-        """Returns the first item of `ask`, or None if there is no valid response."""
-        try:
-            return next(iter(await self.ask(url, read)), None)
-        except RpcError:
-            return None
+def check_urls(urls: Sequence[str], health_urls: Sequence[str]) -> None:
+    """Checks the values of `--rpc` and `--health`.
 
-    async def status_of(self, rpc_url: str, health_url: str) -> NodeStatus:
-        """Returns the status of the node with that JSON-RPC URL. If the program runs several nodes, the URL's port
-        selects the node.
-
-        Raises:
-            RpcError: see `ask`; or none of the program's nodes has that port.
-        """
-        statuses = await self.ask(f"{health_url.rstrip('/')}/status", read_status)
-        if len(statuses) == 1:
-            return statuses[0]
-        for status in statuses:
-            if port_of(status.rpc_url) == port_of(rpc_url):
-                return status
-        raise RpcError(f"none of its {len(statuses)} nodes has the JSON-RPC port {port_of(rpc_url)}")
+    Raises:
+        UsageError: a value is no URL, or there are `health_urls`, but not one for each node.
+    """
+    # One program may run all nodes of a machine.
+    is_one_program = len(set(health_urls)) == 1 and len({url.rpartition(":")[0] for url in urls}) == 1
+    for option, given, port in (
+        ("--rpc", urls, 8545),
+        ("--health", health_urls[:1] if is_one_program else health_urls, 9545),
+    ):
+        wrong = [url for url in given if not re.match(r"https?://[^/]", url)]
+        if wrong or len(set(given)) != len(given):
+            raise UsageError(
+                f"{option}: {wrong[0]!r} is not a URL" if wrong else f"{option}: a URL was given twice",
+                hint=f"for example {option} http://node1:{port} {option} http://node2:{port}",
+            )
+    if health_urls and len(health_urls) != len(urls):
+        raise UsageError(
+            f"--health: {len(health_urls)} URLs for {len(urls)} of --rpc",
+            hint="give one for each, in the same order, or none",
+        )
 
 
 def port_of(url: str) -> int | None:

@@ -1,12 +1,16 @@
-"""asyncio helpers: background tasks, timeouts, exponential back-off."""
+"""asyncio helpers: background tasks, polling, retries, exponential back-off."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import random
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+import time
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine
 from typing import Any, TypeVar
+
+from quorumkit.errors import RpcError
 
 T = TypeVar("T")
 
@@ -30,6 +34,34 @@ async def until(look: Callable[[], Awaitable[T | None]], *, every: float = 0.2) 
     while (found := await look()) is None or found is False:  # noqa: ASYNC110 - others' state has no event
         await asyncio.sleep(every)
     return found
+
+
+async def poll(look: Callable[[], Awaitable[T]], *, every: float, changes_only: bool = False) -> AsyncGenerator[T]:
+    """Yields the result of `look`, first at once and then after each pause of `every` seconds."""
+    last: object = object()
+    while True:
+        if (found := await look()) != last or not changes_only:
+            yield (last := found)
+        await asyncio.sleep(every)
+
+
+async def retry(
+    work: Callable[[], Awaitable[T]],
+    *,
+    every: float,
+    timeout: float = math.inf,
+    when: Callable[[RpcError], bool] = lambda _: True,
+) -> T:
+    """Repeats a request while it fails with an `RpcError` that `when` accepts. Raises the last error after `timeout`
+    seconds."""
+    deadline = time.monotonic() + timeout
+    while True:
+        try:
+            return await work()
+        except RpcError as error:
+            if not when(error) or time.monotonic() >= deadline:
+                raise
+        await asyncio.sleep(every)
 
 
 async def run_in_thread(work: Callable[..., T], *arguments: Any) -> T:

@@ -166,6 +166,6 @@ async def test_key_without_the_right_is_named(fixture, parties):
 async def test_given_key_replaces_the_operators_access(fixture, monkeypatch, variable, query):
     url = fixture.directory.load().nodes[0].endpoints.rpc_url
     monkeypatch.setenv("QUORUMKIT_API_KEY", "")
-    assert not isinstance(await DirectoryView(fixture.directory, {"node1": url}).connect("node1"), HttpRpc)
+    assert not isinstance(await DirectoryView(fixture.directory, {"node1": url}).nodes.client("node1"), HttpRpc)
     monkeypatch.setenv("QUORUMKIT_API_KEY", variable)
-    assert isinstance(await DirectoryView(fixture.directory, {"node1": url + query}).connect("node1"), HttpRpc)
+    assert isinstance(await DirectoryView(fixture.directory, {"node1": url + query}).nodes.client("node1"), HttpRpc)

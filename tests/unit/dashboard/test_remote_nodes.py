@@ -11,9 +11,8 @@ from typing import Any
 import pytest
 
 from quorumkit.cli.main import run
-from quorumkit.dashboard import view
 from quorumkit.dashboard.live import LiveNetwork
-from quorumkit.dashboard.view import UrlView, merge_statuses
+from quorumkit.dashboard.view import UrlView
 from quorumkit.engines.base import Validator, ValidatorSet, Vote
 from quorumkit.engines.node_files import record_of
 from quorumkit.errors import RpcError, SpecError, UsageError
@@ -23,9 +22,9 @@ from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import dashboard_access
 from quorumkit.model.values import load_yaml
 from quorumkit.node.http_api import HealthServer
-from quorumkit.operations.verify import check_urls
+from quorumkit.platforms import remote
 from quorumkit.platforms.compose.render import render_compose, render_exchanged_compose
-from quorumkit.platforms.remote import read_status
+from quorumkit.platforms.remote import UrlNodes, check_urls, merge_statuses, read_status
 from quorumkit.util.tasks import background_tasks
 from support.ports import free_ports
 from support.samples import planned, spec_of
@@ -53,11 +52,11 @@ def program(status: NodeStatus) -> HealthServer:
 
 
 async def test_network_is_discovered_from_the_node_programs(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(view, "POLL_INTERVAL", 0.01)
+    monkeypatch.setattr(remote, "PODS_POLL", 0.01)
 
     async with asyncio.timeout(30):
         ports = free_ports(4)
-        nodes = UrlView({f"http://127.0.0.1:{port}/rpc": f"http://127.0.0.1:{port}" for port in ports})
+        nodes = UrlView(UrlNodes(*([f"http://127.0.0.1:{port}{path}" for port in ports] for path in ("/rpc", ""))))
         watching = LiveNetwork(nodes, Interfaces())
 
         def shown() -> dict[str, Any]:
@@ -87,7 +86,7 @@ async def test_network_is_discovered_from_the_node_programs(monkeypatch: pytest.
             await until(lambda: nodes.statuses[0].state == "unknown")
             assert nodes.statuses[0].name == "node1"
             with pytest.raises(RpcError, match="node4: has not answered yet"):
-                await nodes.connect("node4")
+                await nodes.nodes.client("node4")
         following.cancel()
 
 
@@ -183,11 +182,11 @@ def test_invalid_options_are_refused(options: list[str], expected: str, capsys: 
 
 
 async def test_port_selects_one_of_a_programs_nodes(monkeypatch):
-    monkeypatch.setattr(view, "POLL_INTERVAL", 0.01)
+    monkeypatch.setattr(remote, "PODS_POLL", 0.01)
     statuses = [status_of(number) for number in (1, 2, 3, 4)]
     server = HealthServer(SPEC.name, lambda: statuses)
     health = f"http://127.0.0.1:{await server.listen('127.0.0.1', 0)}"
-    nodes, wrong = UrlView({statuses[2].rpc_url: health}), UrlView({health: health})
+    nodes, wrong = UrlView(UrlNodes([statuses[2].rpc_url], [health])), UrlView(UrlNodes([health], [health]))
     watching = LiveNetwork(nodes, Interfaces())
     async with contextlib.AsyncExitStack() as stack:
         stack.push_async_callback(server.close)

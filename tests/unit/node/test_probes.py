@@ -15,9 +15,10 @@ from quorumkit.bootstrap.exchange import IdentityExchange
 from quorumkit.cli.main import run
 from quorumkit.cli.programs import run_
 from quorumkit.errors import RpcError
-from quorumkit.ethereum.rpc import connect_patiently
+from quorumkit.ethereum.rpc import connect_when_up
 from quorumkit.model.node_status import NodeStatus, State
 from quorumkit.node.http_api import HealthServer
+from quorumkit.platforms.remote import UrlNodes
 
 
 async def ask(statuses: list[NodeStatus], path: str) -> tuple[int, str]:
@@ -120,3 +121,7 @@ def test_json_rpc_accepts_extra_host_names(tmp_path: Path, monkeypatch: pytest.M
     result = CliRunner().invoke(run_, [str(tmp_path), "--exchange"], env=environment)
     assert result.exit_code == 0, result.output
     assert given["names"] == ("localhost", "mynet-0.mynet-peers", "mynet-rpc", "quorum.example")
+
+
+async def connect_patiently(url: str, *, timeout: float):
+    return await connect_when_up(lambda: UrlNodes([url]).client(url), timeout=timeout)

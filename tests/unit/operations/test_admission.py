@@ -15,8 +15,8 @@ from quorumkit.model.node_status import NodeStatus, State
 from quorumkit.operations import admission, waiting
 from quorumkit.operations.admission import admit_newcomers, keep_as_observer, remove_from_member_list
 from quorumkit.platforms.handle import Nodes
-from quorumkit.platforms.nodes import poll
 from quorumkit.util.reporting import silent
+from quorumkit.util.tasks import poll
 from support.goquorum_samples import network_of
 from support.samples import planned, spec_of
 

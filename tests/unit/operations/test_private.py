@@ -8,8 +8,11 @@ import pytest
 
 from quorumkit.errors import NodeError, UsageError
 from quorumkit.operations.private import Request, adding, plan_changes, removing, replacing
-from quorumkit.operations.private_contracts import Contract, Overview, Party, PartyConnections
+from quorumkit.operations.private_contracts import Contract, Overview, Party
 from quorumkit.operations.private_members import Affected
+from quorumkit.platforms.handle import Connections
+from support.fake_platform import FakeNetwork
+from support.samples import planned, spec_of
 
 
 def key(number: int) -> str:
@@ -71,7 +74,10 @@ async def test_a_change_is_refused_if_a_voter_cannot_approve(other: Party, reaso
     shared = contract(ONE, other)
     with pytest.raises(NodeError, match=reason):
         await plan_changes(
-            PartyConnections({}, {}, {}), overview(node2="it is down"), Request(add=(THREE.key,)), [shared]
+            Connections(nodes=FakeNetwork(planned(spec_of(3)))),
+            overview(node2="it is down"),
+            Request(add=(THREE.key,)),
+            [shared],
         )
 
 

@@ -13,6 +13,7 @@ from quorumkit.operations.check import private_blocked
 from quorumkit.operations.members import check_new_names
 from quorumkit.operations.private import add_party, remove_party
 from quorumkit.operations.private_members import affected_contracts, update_parties
+from quorumkit.platforms.handle import Connections
 from quorumkit.util.reporting import silent
 from support.fake_parties import FakeParties
 from support.fake_rpc import refusal
@@ -112,10 +113,10 @@ async def test_removal_names_the_contracts_that_join_another_group(bank: FakePar
 
 async def test_check_finds_blocked_contracts_apart_from_those_of_verify(bank: FakeParties) -> None:
     bank.deploy("node1", "node2")
-    assert await private_blocked(bank.nodes) == []
+    assert await private_blocked(Connections(bank.nodes, nodes=bank.network)) == []
     former = bank.add_member("node2", former=True)
     blocked, probe = bank.deploy("node1", former), bank.deploy("node1", former)
     bank.marked.add(probe)
     bank.states |= {("node1", blocked): "blocked", ("node1", probe): "blocked"}
-    (found,) = await private_blocked(bank.nodes)
+    (found,) = await private_blocked(Connections(bank.nodes, nodes=bank.network))
     assert found.text.startswith(f"1 private contract ({blocked}) blocked by node2 (former key)")

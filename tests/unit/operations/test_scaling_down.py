@@ -30,20 +30,16 @@ class Pods(RemoteNodes):
     """Fake pods."""
 
     def __init__(self, platform: FakeNetwork, chain: Chain) -> None:
-        super().__init__({}, Path())
+        super().__init__({name: name for name in platform.states}, Path())
         self.platform = platform
         self.chain = chain
         self.silent: set[str] = set()
 
-    async def look(self) -> dict[str, NodeStatus]:
+    async def status(self) -> list[NodeStatus]:
         statuses = await self.platform.look()
         for status in statuses:
             status.role = "validator" if status.name in self.chain.names else "observer"
-        return {status.name: status for status in statuses if status.name not in self.silent}
-
-    async def status(self) -> list[NodeStatus]:
-        found = await self.look()
-        return [found[node.name] for node in self.plan.nodes]
+        return [NodeStatus(each.name, state="unknown") if each.name in self.silent else each for each in statuses]
 
     async def connect(self, node: Node) -> Rpc:
         return await self.platform.connect(node)

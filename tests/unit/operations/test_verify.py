@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Callable
-from typing import Any
+from collections.abc import AsyncGenerator
+from functools import partial
 
 import pytest
 from eth_utils.crypto import keccak
@@ -13,19 +13,20 @@ from quorumkit.ethereum.accounts import contract_address
 from quorumkit.ethereum.contracts import storage_contract
 from quorumkit.operations.verify import Verification, verify
 from quorumkit.util.reporting import silent
+from support.fake_platform import FakeNetwork
 from support.fake_storage_node import CONTRACT, SENDER, Chain, FakeNode, hash_of
+from support.samples import planned, spec_of
 
 
 async def run(*nodes: FakeNode | RpcError, timeout: float = 5) -> Verification:
-    def connect(node: FakeNode | RpcError) -> Callable[[], Any]:
-        async def connecting() -> FakeNode:
-            if isinstance(node, RpcError):
-                raise node
-            return node
+    def connect(node: FakeNode | RpcError) -> FakeNode:
+        if isinstance(node, RpcError):
+            raise node
+        return node
 
-        return connecting
-
-    result = await verify({f"node{n}": connect(node) for n, node in enumerate(nodes, start=1)}, silent, timeout=timeout)
+    network = FakeNetwork(planned(spec_of(len(nodes))), running=True)
+    network.clients = {f"node{n}": partial(connect, node) for n, node in enumerate(nodes, start=1)}
+    result = await verify(network, silent, timeout=timeout)
     assert all(node.closed for node in nodes if isinstance(node, FakeNode))
     return result
 

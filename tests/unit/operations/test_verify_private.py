@@ -14,7 +14,9 @@ from quorumkit.ethereum.contracts import MARK, MARK_SLOT, storage_contract
 from quorumkit.ethereum.rpc import Rpc
 from quorumkit.model.node_status import NodeStatus, State
 from quorumkit.operations import verify
-from quorumkit.operations.verify import PrivateVerification, ask_tm_keys, verify_private
+from quorumkit.operations.verify import PrivateVerification, verify_private, verify_urls
+from quorumkit.platforms import remote
+from quorumkit.util.reporting import silent
 from support.evm import Evm
 
 KEYS = {"node1": "key1", "node2": "key2", "node3": "key3"}
@@ -143,7 +145,18 @@ async def test_node_that_sends_no_blocks_is_an_error() -> None:
         await verified(42, 42, None, ends=True)
 
 
-async def asked(*states: State, timeout: float = 5, body: Any = None) -> dict[str, str]:
+@pytest.fixture
+def only_keys(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Makes `verify_urls` return the TM public keys that it would verify with."""
+
+    async def keys_of(nodes: remote.UrlNodes, *arguments: Any, **options: Any) -> dict[str, str]:
+        return nodes.tm_keys
+
+    monkeypatch.setattr(verify, "verify", keys_of)
+    monkeypatch.setattr(remote, "PODS_POLL", 0.001)
+
+
+async def asked(*states: State, timeout: float = 5, body: Any = None) -> list[str]:
     """Returns the answer of a node program that goes through these states."""
 
     left = list(states)
@@ -161,19 +174,18 @@ async def asked(*states: State, timeout: float = 5, body: Any = None) -> dict[st
     await site.start()
     host, port = runner.addresses[0][:2]
     try:
-        return await ask_tm_keys({"node1": f"http://{host}:{port}/"}, timeout=timeout)
+        url = f"http://{host}:{port}/"
+        return [*(await verify_urls([url], [url], silent, timeout)).values()]
     finally:
         await runner.cleanup()
 
 
-async def test_node_program_gives_its_managers_key_once_its_client_is_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(verify, "_RETRY_DELAY", 0.001)
-    assert await asked("starting", "starting", "running") == {"node1": "key1"}
-    assert await asked("waiting") == {}  # it has no transaction manager
+async def test_node_program_gives_its_managers_key_once_its_client_is_up(only_keys: None) -> None:
+    assert await asked("starting", "starting", "running") == ["key1"]
+    assert await asked("waiting") == []  # it has no transaction manager
 
 
 @pytest.mark.parametrize("body", [None, [], {}, [1], "x"])
-async def test_node_program_that_does_not_answer_is_an_error(body: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(verify, "_RETRY_DELAY", 0.001)
-    with pytest.raises(RpcError, match="does not report its node's state"):
+async def test_node_program_that_does_not_answer_is_an_error(body: Any, only_keys: None) -> None:
+    with pytest.raises(RpcError, match="does not report it as started"):
         await asked("starting", timeout=0.05, body=body)

@@ -15,7 +15,8 @@ from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_status import NodeStatus, State
 from quorumkit.platforms import nodes
 from quorumkit.platforms.base import PlatformTerms, Route, Unit
-from quorumkit.platforms.nodes import OpenNetwork, poll
+from quorumkit.platforms.nodes import OpenNetwork
+from quorumkit.util.tasks import poll
 from support.samples import planned, spec_of
 
 
@@ -27,17 +28,15 @@ async def test_polling_yields_only_changes_and_propagates_errors() -> None:
     blocks = iter([1, 1, 1, 2, 2, 3])
 
     async def look() -> list[NodeStatus]:
-        return [status("node1", next(blocks))]
-
-    async def check(statuses: list[NodeStatus]) -> None:
-        if statuses[0].block == 3:
+        if (block := next(blocks)) == 3:
             raise NotRunningError("gone")
+        return [status("node1", block)]
 
     seen: list[int | None] = []
 
     with pytest.raises(NotRunningError):
         async with asyncio.timeout(10):
-            async for statuses in poll(look, every=0, check=check):
+            async for statuses in poll(look, every=0, changes_only=True):
                 seen.append(statuses[0].block)
     assert seen == [1, 2]
 

@@ -19,12 +19,14 @@ from quorumkit.model.node_record import ClientBuild
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.platforms.base import PODS_POLL, REPLACED_PODS_POLL, Command, PlatformTerms, Route, Storage, Unit
+from quorumkit.platforms.handle import ask_each
 from quorumkit.platforms.kubernetes.chart import claim, claim_name, pod_endpoints, pulled_image
 from quorumkit.platforms.kubernetes.cluster import Cluster, Pods, node_image, run, unit_of
 from quorumkit.platforms.kubernetes.release import Release, helper_pods, make_claims
 from quorumkit.platforms.nodes import ask_through, call_program
 from quorumkit.platforms.storage import Inventory, give_file
 from quorumkit.util.reporting import Progress
+from quorumkit.util.tasks import poll
 
 
 class KubernetesPlatform:
@@ -93,7 +95,7 @@ class KubernetesPlatform:
     async def start(self, names: Sequence[str] | None, progress: Progress) -> bool:
         """Starts nodes inside their pods, or installs the release."""
         if names is not None:
-            await asyncio.gather(*(call_program(self, name, "node_start", [name]) for name in names))
+            (await ask_each(lambda name: call_program(self, name, "node_start", [name]), names)).of_all()
             return False
         ran = await self._release.is_there()
         if digest := self._spec.genesis.state_sha256:
@@ -126,7 +128,7 @@ class KubernetesPlatform:
         """Stops single nodes inside their pods, which keep running, as the StatefulSet would restart them. A recreated
         pod starts its node."""
         if names is not None:
-            await asyncio.gather(*(call_program(self, name, "node_stop", [name]) for name in names))
+            (await ask_each(lambda name: call_program(self, name, "node_stop", [name]), names)).of_all()
             return True
         progress("stopping pods")
         ran = await self._release.stop()
@@ -145,19 +147,14 @@ class KubernetesPlatform:
         pods = {name: self._pods.of(name) for name in names}
         before = {name: pod["metadata"]["uid"] for name, pod in (await self._pods.all()).items()}
         await run(self._cluster.kubectl("delete", "pods", *pods.values(), "--ignore-not-found"))
-        while True:
-            now = {
-                name: pod
-                for name, pod in (await self._pods.all()).items()
-                if pod["metadata"]["uid"] != before.get(name)
-            }
+        async for present in poll(self._pods.all, every=REPLACED_PODS_POLL):
+            now = {name: pod for name, pod in present.items() if pod["metadata"]["uid"] != before.get(name)}
             units = {name: unit_of(now[pod]) for name, pod in pods.items() if pod in now}
             for name, unit in units.items():
                 if unit.state == "failed":
                     raise NodeError(f"{name}: {unit.error}", hint=f"see `quorumkit logs {name}`")
             if len(units) == len(names) and all(unit.host is not None for unit in units.values()):
                 return
-            await asyncio.sleep(REPLACED_PODS_POLL)
 
     # Reach.
 

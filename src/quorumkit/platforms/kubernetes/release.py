@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import json
 import tempfile
@@ -32,6 +31,7 @@ from quorumkit.platforms.image import image_tag
 from quorumkit.platforms.kubernetes.chart import CHART, Manifest, chart_values, claim, helper_pod, pulled_image
 from quorumkit.platforms.kubernetes.cluster import Cluster, Pods, node_image, run, unit_of
 from quorumkit.platforms.storage import Inventory, find_lost_storage
+from quorumkit.util.tasks import poll
 
 _TIMEOUT = f"--timeout={PODS_STOP_TIMEOUT}s"
 
@@ -153,14 +153,12 @@ class Release:
     async def _replace_broken(self) -> None:
         """Deletes pods that do not run and have outdated settings. A StatefulSet never replaces such pods with
         `OnDelete`, and not always with `RollingUpdate`, even if they would work with the new settings."""
-        while True:
-            found = await self._cluster.get("statefulset", self._spec.name)
+        async for found in poll(lambda: self._cluster.get("statefulset", self._spec.name), every=CHART_POLL):
             if found is None:
                 return
             status = found.get("status", {})
             if status.get("observedGeneration", 0) >= found["metadata"]["generation"]:
                 break
-            await asyncio.sleep(CHART_POLL)
         broken = [
             name
             for name, pod in (await self._pods.all()).items()
