@@ -41,7 +41,7 @@ from quorumkit.operations.chain_copies import copy_chain, is_worth_copying
 from quorumkit.operations.network import full_name
 from quorumkit.platforms.copies import copies_of
 from quorumkit.platforms.launch import read_launch
-from quorumkit.platforms.nodes import OpenNetwork
+from quorumkit.platforms.nodes import open_nodes
 from quorumkit.util.files import (
     PARTIAL,
     PUBLIC_MODE,
@@ -219,7 +219,7 @@ def _check_lost(directory: NetworkDirectory, spec: NetworkSpec, names: Sequence[
             f"{directory.node(there[0])} already exists, and is not overwritten",
             hint="if the node is damaged, move its directory away first",
         )
-    runs = {status.name for status in asyncio.run(OpenNetwork(directory, spec).look()) if status.pid is not None}
+    runs = {status.name for status in asyncio.run(open_nodes(directory, spec).look()) if status.pid is not None}
     if still := [name for name in names if name in runs]:
         raise UsageError(
             f"{still[0]} is still running, although its directory is gone",

@@ -56,13 +56,13 @@ def replace(name: str, directory: NetworkDirectory, dry_run: bool, as_json: bool
     from quorumkit.operations.network import full_name
     from quorumkit.operations.permissions import describe_handover
     from quorumkit.operations.private_members import affected_contracts, ignore
-    from quorumkit.platforms.nodes import OpenNetwork
+    from quorumkit.platforms.nodes import open_nodes
 
     spec = directory.read_spec()
     if spec.identities == "generated":
         _replace_lost(directory, name, dry_run=dry_run, as_json=as_json)
         return
-    network, notify = OpenNetwork(directory, spec), ignore if as_json else warn
+    network, notify = open_nodes(directory, spec), ignore if as_json else warn
     # The owner of all nodes finds the name in the spec, as the node's record may be lost too.
     name = full_name(spec, name) if network.controls_all else network.member(name).name
     asyncio.run(check_approval(network, name))
@@ -174,9 +174,9 @@ def add(directory: NetworkDirectory, count: int, dry_run: bool, as_json: bool) -
     from quorumkit.operations.members import add_observers, check_new_names
     from quorumkit.operations.peer_access import allow_again
     from quorumkit.operations.up import start_network
-    from quorumkit.platforms.nodes import OpenNetwork
+    from quorumkit.platforms.nodes import open_nodes
 
-    OpenNetwork(directory, directory.read_spec()).require_all(
+    open_nodes(directory).require_all(
         "node add", "it creates the new nodes' keys; members use `quorumkit members invite`"
     )
     names = add_observers(directory, count, dry_run=True)
@@ -189,7 +189,7 @@ def add(directory: NetworkDirectory, count: int, dry_run: bool, as_json: bool) -
         return
     names = add_observers(directory, count)
     asyncio.run(allow_again(directory, names))
-    network = OpenNetwork(directory, directory.read_spec())
+    network = open_nodes(directory)
     with ProgressLine(quiet=as_json) as progress:
         started = start_network(network, progress)
     if as_json:
@@ -238,10 +238,10 @@ def remove(name: str, directory: NetworkDirectory, force: bool, dry_run: bool, a
     """
     from quorumkit.operations.members import remove_node
     from quorumkit.operations.private_members import ignore
-    from quorumkit.platforms.nodes import OpenNetwork
+    from quorumkit.platforms.nodes import open_nodes
 
     why = "it stops the node; members decide with `quorumkit members expel`"
-    OpenNetwork(directory, directory.read_spec()).require_all("node remove", why)
+    open_nodes(directory).require_all("node remove", why)
     with ProgressLine(quiet=as_json) as progress:
         left = asyncio.run(
             remove_node(directory, name, progress, force=force, dry_run=dry_run, notify=ignore if as_json else warn)

@@ -423,7 +423,7 @@ def network_from_options(directory: NetworkDirectory, given: dict[str, Any]) -> 
     from quorumkit.operations.alloc import alloc_in, check_export, copy_state, is_export
     from quorumkit.operations.developer_accounts import AccountOptions, add_developer_accounts
     from quorumkit.operations.requested_spec import requested_spec
-    from quorumkit.platforms.nodes import OpenNetwork
+    from quorumkit.platforms.nodes import open_nodes
     from quorumkit.util.files import sha256_of
 
     if isinstance(directory, NodeDirectory):
@@ -463,7 +463,7 @@ def network_from_options(directory: NetworkDirectory, given: dict[str, Any]) -> 
     if state:
         with locked(directory):
             copy_state(state, directory)
-    return OpenNetwork(directory, add_developer_accounts(directory, spec, accounts), **programs)
+    return open_nodes(directory, add_developer_accounts(directory, spec, accounts), **programs)
 
 
 def _check_programs(spec: NetworkSpec, programs: dict[str, Any]) -> None:

@@ -41,7 +41,7 @@ from quorumkit.operations.create import write_spec
 from quorumkit.operations.state import MissingPreimagesError, StateHeader, export_state, read_header
 from quorumkit.operations.up import start_network
 from quorumkit.operations.waiting import startup_timeout
-from quorumkit.platforms.nodes import OpenNetwork
+from quorumkit.platforms.nodes import OpenNetwork, open_nodes
 from quorumkit.util.files import PARTIAL, mark_in_use, private_directory, read_json, remove_tree, to_json, write_atomic
 from quorumkit.util.reporting import Progress
 
@@ -194,7 +194,7 @@ def _start(
         if spec.genesis.state_sha256:
             copy_state(public, new)
         copy_keys(old, new, spec)
-    network, nodes = OpenNetwork(new, spec), len(old.plan.nodes)
+    network, nodes = open_nodes(new, spec), len(old.plan.nodes)
     writing = (report.accounts + report.slots) / _ROWS_PER_SECOND + _SLOW_MACHINE * report.filler_seconds
     start_network(network, progress, timeout=startup_timeout(nodes) + nodes * writing)
     progress("comparing the state root")

@@ -33,7 +33,7 @@ from quorumkit.operations.requested_spec import check_request, with_binary
 from quorumkit.operations.up import start_network
 from quorumkit.platforms.identities import JOIN_SECRET
 from quorumkit.platforms.member_ports import member_ports
-from quorumkit.platforms.nodes import OpenNetwork
+from quorumkit.platforms.nodes import OpenNetwork, open_nodes
 from quorumkit.platforms.ports import claimed_ports
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.files import SECRET_MODE, private_directory, sha256_of, write_atomic
@@ -101,7 +101,7 @@ def join_network(
         if not was_there and not directory.exists() and not (directory.node(_NEWCOMER) / NODEKEY).exists():
             shutil.rmtree(directory.path, ignore_errors=True)
         raise
-    network = OpenNetwork(directory, spec)
+    network = open_nodes(directory, spec)
     if own.chain and not has_had_chain(spec, node := directory.node(node_names(spec)[0])):
         copy_chain(spec, own.chain, node, progress)
     if _awaits_approval(directory.node(node_names(spec)[0]), spec):

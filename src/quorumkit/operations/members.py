@@ -40,11 +40,10 @@ from quorumkit.operations.validators import (
     preview_change,
     replacement_obstacle,
 )
-from quorumkit.operations.verify import always_parties
 from quorumkit.operations.voting import Decision
 from quorumkit.operations.waiting import SYNC_TIMEOUT
 from quorumkit.platforms.handle import Nodes, no_such_node
-from quorumkit.platforms.nodes import OpenNetwork
+from quorumkit.platforms.nodes import OpenNetwork, open_nodes
 from quorumkit.util.files import private_directory
 from quorumkit.util.reporting import Progress
 
@@ -100,7 +99,7 @@ async def check_new_names(directory: NetworkDirectory, names: Sequence[str]) -> 
     spec = directory.read_spec()
     if spec.identities != "generated" or not directory.is_network(spec) or not can_change_parties(spec):
         return
-    network = OpenNetwork(directory, spec)
+    network = open_nodes(directory, spec)
     for name in names if await network.is_running() else ():
         if addresses := (await affected_contracts(network, name)).addresses:
             way = f"node replace {name}" if name in node_names(spec) else f"private remove-party {name} --all"
@@ -150,7 +149,7 @@ async def remove_node(
         network = await running_network(directory, spec)
         result, stopped = await _take_out(network, name, progress, force=force, dry_run=dry_run, notify=notify)
     elif directory.node(name).exists() or (directory.removed / name).exists():  # an earlier call may have been killed
-        network = OpenNetwork(directory, spec)
+        network = open_nodes(directory, spec)
         result, stopped = RemovedNode(name, voted_out=False, kept=None), set()
     else:
         raise no_such_node(spec.name, name, node_names(spec))
@@ -233,7 +232,7 @@ def _check_removable(directory: NetworkDirectory, spec: NetworkSpec, name: str) 
         raise UsageError(
             f"{name} is the last node", hint=f"remove the network: quorumkit destroy{directory.as_argument}"
         )
-    if name in always_parties(spec):
+    if name in open_nodes(directory, spec).always_for:
         raise UsageError(
             f"{name} is a party of every new private contract",
             hint=f"take it out of transaction_manager.always_for in {directory.spec} first",
@@ -262,7 +261,7 @@ async def _detach(network: OpenNetwork, name: str, progress: Progress) -> None:
 async def apply_nodes(directory: NetworkDirectory, progress: Progress, *, replaced: str | None = None) -> OpenNetwork:
     """Applies a changed list of nodes: writes the nodes' files, starts new and stopped nodes, stops removed ones, and
     makes running nodes update their peers. `replaced`: see `generate`."""
-    network = OpenNetwork(directory, directory.read_spec())
+    network = open_nodes(directory)
     if network.spec.identities == "exchanged":  # the nodes update their files and peers themselves
         await start_exchange(network, progress, SYNC_TIMEOUT)
         return network
