@@ -15,12 +15,14 @@ from quorumkit.operations.developer_accounts import has_well_known_keys
 from quorumkit.operations.rules_votes import has_rules
 from quorumkit.operations.sealing import list_keys
 from quorumkit.platforms.nodes import OpenNetwork
-from quorumkit.util.amounts import size_words
+from quorumkit.util.amounts import duration_words, size_words
 from quorumkit.util.reporting import Finding
 
 _BACKUP_DAYS = 7
 """Age of the last backup from which it is noted."""
 _DAY = 86_400  # seconds
+_TELLING_BLOCKS = 10
+"""Number of blocks from which a validator without a signature counts as away; a running one can miss a few."""
 
 
 async def check_readiness(nodes: OpenNetwork) -> list[Finding]:
@@ -46,7 +48,12 @@ async def check_readiness(nodes: OpenNetwork) -> list[Finding]:
 
 async def _validators(nodes: OpenNetwork, witness: str) -> Finding:
     with contextlib.suppress(QuorumkitError):
-        count = len((await nodes.at(witness).validators()).validators)
+        chain = await nodes.at(witness).validators()
+        count = len(chain.validators)
+        silent = sum(validator.signed == 0 for validator in chain.validators)
+        if silent and chain.blocks >= _TELLING_BLOCKS:
+            text = f"{count}, but {silent} signed none of the last {chain.blocks} blocks"
+            return Finding("validators", "note", text, f"start or replace them: quorumkit validators{nodes.option}")
         spare = consensus_of(nodes.spec.consensus.kind).tolerated_faults(count)
         if spare:
             return Finding("validators", "ok", f"{count}, of which {spare} may fail")
@@ -112,22 +119,21 @@ def _api_keys(spec: NetworkSpec) -> Finding:
 
 def _tls(spec: NetworkSpec, statuses: Sequence[NodeStatus]) -> Finding:
     if not spec.rpc.tls:
-        advice = "set rpc.tls before JSON-RPC leaves the machine, unless a proxy encrypts it"
+        advice = "set rpc.tls before JSON-RPC leaves the machine, unless a proxy encrypts it: docs/how-to/tls.md"
         return Finding("TLS", "note", "JSON-RPC is not encrypted", advice)
     if problem := next((text for status in statuses for text in certificate_words(status)), None):
-        return Finding("TLS", "note", problem, "replace the certificate's files: docs/how-to/api-keys.md#tls")
+        return Finding("TLS", "note", problem, "replace the certificate's files: docs/how-to/tls.md")
     return Finding("TLS", "ok", "JSON-RPC is encrypted, and no certificate expires soon")
 
 
 def _backups(nodes: OpenNetwork) -> Finding:
     advice = f"make one every day, and keep it elsewhere: quorumkit backup --output DIR{nodes.option}"
     try:
-        days = (time.time() - nodes.directory.last_backup.stat().st_mtime) / _DAY
+        age = time.time() - nodes.directory.last_backup.stat().st_mtime
     except FileNotFoundError:
         return Finding("backups", "note", "none is known in this directory", advice)
-    if days < _BACKUP_DAYS:
-        return Finding("backups", "ok", f"the last one is {days * 24:.0f} hours old")
-    return Finding("backups", "note", f"the last one is {days:.0f} days old", advice)
+    text = f"the last one is {duration_words(age)} old"
+    return Finding("backups", "ok", text) if age < _BACKUP_DAYS * _DAY else Finding("backups", "note", text, advice)
 
 
 def _disks(nodes: OpenNetwork, statuses: Sequence[NodeStatus]) -> list[Finding]:
@@ -145,4 +151,4 @@ def _alerts(spec: NetworkSpec) -> Finding:
     if spec.ports.health:
         return Finding("alerts", "ok", f"metrics are at port {spec.ports.health}, for your Prometheus")
     field = "ports.health" if spec.runtime == "process" else "monitoring"
-    return Finding("alerts", "note", "no monitoring is set up", f"set {field}: docs/how-to/operate.md#monitoring")
+    return Finding("alerts", "note", "no monitoring is set up", f"set {field}: docs/how-to/monitoring.md")

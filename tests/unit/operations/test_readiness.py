@@ -32,6 +32,7 @@ def network_in(
     folder: Path,
     *,
     validators: int = 4,
+    silent: int = 0,
     admins: int = 2,
     days_left: float = 90,
     service: str | None = "vault",
@@ -43,7 +44,8 @@ def network_in(
     network.directory = NetworkDirectory(folder)
     network.directory.state.mkdir()
     network.directory.last_backup.touch()
-    chain = ValidatorSet(9, tuple(Validator(f"0x{number:040x}") for number in range(validators)), (), 3)
+    seats = (Validator(f"0x{number:040x}", signed=0 if number < silent else 99) for number in range(validators))
+    chain = ValidatorSet(900, tuple(seats), (), 3, blocks=100)
     roles = {f"0x{number:040x}": ["admin"] for number in range(admins)}
     rules = RulesState("0x", True, 9, "0x", [], [], {PERMISSIONS: int(admins > 0)}, roles, [], "osaka", 1)
     network.answers = {"node_validators": lambda *_: chain.to_json(), "node_rules": lambda *_: rules.to_json()}
@@ -64,6 +66,7 @@ async def notes(network: Any) -> dict[str, str]:
     [
         ({}, {}),
         ({"validators": 3}, {"validators": "3, so blocks stop if one fails"}),
+        ({"silent": 1}, {"validators": "4, but 1 signed none of the last 100 blocks"}),
         ({"admission": "secret"}, {"members": "everybody who has had the join secret can add a node"}),
         ({"service": None}, {"keys": "whoever gets a node's disk has its keys"}),
         ({"admins": 0}, {"roles": "every account may send transactions and deploy contracts"}),
