@@ -17,7 +17,7 @@ bin := .venv/bin
 compile := $(bin)/uv pip compile --quiet --universal --no-strip-extras --python-version 3.11 --generate-hashes \
 	--no-emit-index-url --no-emit-find-links --no-header
 
-.PHONY: help up down test test-all bench lint format lock contracts protocol docs clients release setup setup-dev
+.PHONY: help up down test test-all bench lint format lock contracts protocol docs site clients release setup setup-dev
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | awk -F '\t' '{ printf "  make %-12s %s\n", $$1, $$2 }'
@@ -52,10 +52,14 @@ format: setup-dev ## Format the code
 	@$(bin)/ruff format
 	@! command -v gofmt >/dev/null || gofmt -w rpc
 
-docs: setup-dev ## Regenerate the reference pages
+docs: setup-dev ## Regenerate the reference pages, and build the site
 	@$(bin)/python scripts/reference.py
 	@$(bin)/python scripts/surface.py --update
 	@$(bin)/python scripts/chart_readme.py
+	@$(MAKE) --no-print-directory site
+
+site: setup-dev ## Build the manual as a site in ./build/site; a broken link is an error
+	@$(bin)/mkdocs build
 
 lock: setup-dev ## Regenerate the lock files (LOCK_ARGS=--upgrade for newer versions)
 	@$(compile) $(LOCK_ARGS) pyproject.toml --group build --output-file requirements.lock

@@ -1,4 +1,4 @@
-"""Requests as GoQuorum's applications send them, with the answers in the table of docs/how-to/goquorum.md.
+"""Requests as GoQuorum's applications send them, with the answers in the table of docs/reference/goquorum.md.
 
 The tests run on `bft`, and on GoQuorum 24.4.1 if QUORUMKIT_GOQUORUM names its binary.
 """

@@ -1,4 +1,4 @@
-"""The code in docs/how-to/private-transactions.md and the console's `storage`, on the default engine, and on GoQuorum
+"""The code in docs/how-to/private-for.md and the console's `storage`, on the default engine, and on GoQuorum
 24.4.1 if QUORUMKIT_GOQUORUM names its binary. Downloads web3.py and web3js-quorum."""
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from support.networks import TIMEOUT, RunningNetwork, brought_up, eventually
 from support.ports import free_ports
 from support.private_requests import nothing_private_is_published
 
-PAGE = Path(__file__).parents[2] / "docs/how-to/private-transactions.md"
+PAGE = Path(__file__).parents[2] / "docs/how-to/private-for.md"
 FETCH_TIMEOUT = 300
 pytestmark = pytest.mark.network
 
@@ -121,7 +121,7 @@ def run_code(command: list[str], directory: Path, code: str, network: RunningNet
     return done.stdout.split()
 
 
-@pytest.mark.parametrize("title", ["With the node's account", "Step by step", "With a key of your own"])
+@pytest.mark.parametrize("title", ["With the node's account", "Step by step", "As GoQuorum's libraries do"])
 def test_from_python(python: Run, title: str) -> None:
     assert python(title, "python") == ["42", "42", "None"]
 
@@ -129,7 +129,7 @@ def test_from_python(python: Run, title: str) -> None:
 def test_from_python_with_a_signature_of_the_public_transaction(network: RunningNetwork, python: Run) -> None:
     if is_goquorum(network):
         pytest.skip("GoQuorum's private transactions have a signature of their own")
-    assert python("With a key of your own on `bft`", "python") == ["42", "42", "None"]
+    assert python("With a key of your own", "python") == ["42", "42", "None"]
 
 
 def is_goquorum(network: RunningNetwork) -> bool:

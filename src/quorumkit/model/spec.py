@@ -96,13 +96,13 @@ class NetworkSpec(Part):
     monitoring: bool = False
     """Prometheus with alerts, and Grafana with a dashboard. With runtime compose they are containers next to the nodes;
     with kubernetes they are resources that the Prometheus Operator and Grafana's sidecar pick up. See
-    docs/how-to/operate.md."""
+    docs/how-to/monitoring.md."""
     gateway: bool = False
     """One URL for all nodes, at `ports.gateway`: HAProxy forwards each client to a node that is ready, over HTTP and
-    WebSocket. With runtime process, `haproxy` must be on PATH. See docs/how-to/connect-your-tools.md."""
+    WebSocket. With runtime process, `haproxy` must be on PATH. See docs/how-to/serve-json-rpc.md."""
     dashboard: bool = False
     """A read-only `quorumkit dashboard` next to the nodes: a container at `ports.dashboard` of this machine with
-    runtime compose, a pod with kubernetes. See docs/how-to/operate.md."""
+    runtime compose, a pod with kubernetes. See docs/how-to/dashboard.md."""
     ports: PortsSpec = PortsSpec()
     compose: ComposeSpec = ComposeSpec()
     kubernetes: KubernetesSpec = KubernetesSpec()

@@ -501,7 +501,7 @@ class _Source:
         except CorruptFileError as error:
             reason = error.message.removeprefix(f"{path}: ")
             message = f"{self._name} does not know the whole state after block {header.block}: {reason}"
-            hint = "see `Export and compare the state` in docs/how-to/backup.md"
+            hint = "see docs/how-to/export-state.md"
             if isinstance(error, IncompleteStateError):
                 raise MissingPreimagesError(message, self._name, header, error.accounts, hint=hint) from None
             raise NodeError(message, hint=hint) from None

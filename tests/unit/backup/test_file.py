@@ -89,7 +89,7 @@ def test_file_opens_with_a_passphrase_and_with_age(tmp_path: Path, monkeypatch: 
     assert read(path, DecryptionKeys(lambda: ["correct horse"])) == FILES
     with pytest.raises(UsageError, match="wrong passphrase"):
         read(path, DecryptionKeys(lambda: ["battery staple"]))
-    # By hand, as docs/how-to/backup.md says.
+    # By hand, as docs/reference/backups.md says.
     with tarfile.open(path) as outer:
         parts = {member.name: outer.extractfile(member) for member in outer}
     assert [*parts] == ["backup.json", "identity.age", "contents.tar.zst.age"]

@@ -544,8 +544,7 @@ def _varint(number: int) -> bytes:
 
 
 def test_documentation_matches_the_contract() -> None:
-    whole = (ROOT / "docs/how-to/members.md").read_text(encoding="utf-8")
-    page = whole.split("\n## The validator contract\n")[1].split("\n## ")[0]
+    page = (ROOT / "docs/reference/validator-contract.md").read_text(encoding="utf-8")
     named = {name.rstrip("`") for name in re.findall(r"`(\w+\(\))` (?:is )?`0x[0-9a-f]{8}`", page.replace("\n", " "))}
 
     assert named == {"validators()", "votes()", "count()", "threshold()"}
