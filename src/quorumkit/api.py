@@ -187,7 +187,7 @@ class Network:
             write_owner(self._directory.state, temporary=self.path if self._temporary else None)
         work = partial(start_nodes, self._open, silent, timeout=timeout, notify=warnings.warn)
         started = _in_thread(work, stop=self._stop)
-        self._take(started.statuses)
+        self._update(started.statuses)
         self._stopped.clear()
 
     def add_party(self, node: Node | str, *contracts: str) -> None:
@@ -246,9 +246,9 @@ class Network:
         return status.ready if len(validators_up(statuses)) >= quorum else status.started
 
     def _look(self) -> None:
-        self._take(_run(self._open.status()))
+        self._update(_run(self._open.status()))
 
-    def _take(self, statuses: Sequence[NodeStatus]) -> None:
+    def _update(self, statuses: Sequence[NodeStatus]) -> None:
         self._statuses = {status.name: status for status in statuses}
         if [node.name for node in self.nodes] != list(self._statuses):
             self.nodes = tuple(Node(self, status) for status in statuses)

@@ -86,13 +86,13 @@ class Chain:
         return self.height
 
     def _count(self, about: str, admits: bool) -> None:
-        if [wish for (_, other), wish in self.votes.items() if other == about].count(admits) < self.needed:
+        if [vote for (_, other), vote in self.votes.items() if other == about].count(admits) < self.needed:
             return
         if self.passes_over:
             self.passes_over -= 1
             return
         (self.validators.append if admits else self.validators.remove)(about)
-        self.votes = {key: wish for key, wish in self.votes.items() if key[1] != about}
+        self.votes = {key: vote for key, vote in self.votes.items() if key[1] != about}
 
 
 class Client:

@@ -233,14 +233,14 @@ class _Reader:
                 part.name or str(index): value for index, (part, value) in enumerate(zip(parts, values, strict=True))
             }
         if kind in ("bytes", "string"):
-            content = self._take(position + WORD, self._number(position))
+            content = self._slice(position + WORD, self._number(position))
             return one_line(content if kind == "string" else "0x" + content.hex(), max_length=_MAX_TEXT_LENGTH)
-        return _word(kind, self._take(position, WORD))
+        return _word(kind, self._slice(position, WORD))
 
     def _number(self, position: int) -> int:
-        return int.from_bytes(self._take(position, WORD), "big")
+        return int.from_bytes(self._slice(position, WORD), "big")
 
-    def _take(self, position: int, length: int) -> bytes:
+    def _slice(self, position: int, length: int) -> bytes:
         if position + length > len(self._data):
             raise ValueError("the data is too short")
         return self._data[position : position + length]

@@ -245,7 +245,7 @@ async def _round(
         result.breaches.append(Violation("peers", error.message))
         return result
     result.healed_after = round(time.monotonic() - began, 1)
-    taken = background_load.take()
+    taken = background_load.drain()
     all_were_full = planned.fault.kind == "disk-full" and len(planned.nodes) == len(network.plan.nodes)
     if network.spec.engine_profile.keeps_when_all_disks_are_full or not all_were_full:
         checker.acknowledged(taken)
@@ -429,7 +429,7 @@ class BackgroundLoad:
         self._acknowledged: list[str] = []
         self._is_private_next = False
 
-    def take(self) -> list[str]:
+    def drain(self) -> list[str]:
         """Returns the hashes of transactions that nodes acknowledged since the last call."""
         taken, self._acknowledged = self._acknowledged, []
         return taken

@@ -44,6 +44,9 @@ class Consensus(Protocol):
     """Whether nodes store each other's addresses permanently, so that no node can change its address after the first
     start."""
 
+    keeps_member_list: bool
+    """Whether the clients keep their own list of all nodes, to which a member must admit each new node."""
+
     votes_on_addresses: bool
     """Whether validators vote other validators in and out by address."""
 

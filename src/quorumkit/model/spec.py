@@ -76,7 +76,7 @@ class NetworkSpec(Part):
     and `kind` and `always_for` of `transaction_manager`; a new member gets these and `admission` from the validator
     that invited it. All other fields are each member's own, and `ports` are those of its one node."""
     admission: Literal["secret", "invitation"] = "secret"
-    """What a new node needs before this node accepts it, with exchanged identities. `secret`: the join secret is
+    """Condition on which this node accepts a new node, with exchanged identities. `secret`: the join secret is
     enough. `invitation`: a validator must have invited it (`quorumkit members invite`); nodes that are members already
     stay. With generated identities nobody can join anyway. Networks that are founded with `--member` have
     `invitation`."""

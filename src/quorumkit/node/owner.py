@@ -30,7 +30,7 @@ class Owner:
 
     pid: int
     created: float
-    """When the process was created, in seconds since 1970: another one may get its pid later."""
+    """Creation time of the process, in seconds since 1970: another one may get its pid later."""
     temporary: Path | None = None
     """The network's directory, if it is to be removed with the process."""
 

@@ -199,8 +199,8 @@ class Process:
             if self.spec.ready is None:
                 self.ready.set()
             # After an error the same iterator is read on, so that only the failing line is lost.
-            take = functools.partial(self._take, lines_of(output))
-            read = restart_on_error(take, f"the log of its {self.spec.words}", self._reporter)
+            copy = functools.partial(self._copy_output, lines_of(output))
+            read = restart_on_error(copy, f"the log of its {self.spec.words}", self._reporter)
             reading = asyncio.create_task(read, name=f"log of {self.spec.name}")
             silent = asyncio.Event()
             watches = [asyncio.create_task(watch) for watch in self._watches(process.pid, silent)]
@@ -231,7 +231,7 @@ class Process:
         except OSError as error:
             raise EngineError(f"{self.spec.argv[0]}: cannot be run ({error.strerror or error})") from None
 
-    async def _take(self, lines: AsyncIterator[str]) -> None:
+    async def _copy_output(self, lines: AsyncIterator[str]) -> None:
         """Copies the process's output to the log. Detects from the lines when the process is ready and why it exits."""
         spec = self.spec
         noise = RepeatedLineFilter(spec.noise)
@@ -382,7 +382,7 @@ async def lines_of(stream: asyncio.StreamReader) -> AsyncIterator[str]:
     """Yields each line without its line end. Invalid UTF-8 is replaced."""
     kept, left_out = bytearray(), 0
 
-    def take(piece: bytes) -> int:
+    def keep(piece: bytes) -> int:
         room = MAX_LINE_LENGTH - len(kept)
         kept.extend(piece[:room])
         return max(0, len(piece) - room)
@@ -394,11 +394,11 @@ async def lines_of(stream: asyncio.StreamReader) -> AsyncIterator[str]:
     while chunk := await stream.read(_CHUNK):
         *ended, rest = chunk.split(b"\n")
         for piece in ended:
-            left_out += take(piece)
+            left_out += keep(piece)
             yield line()
             kept.clear()
             left_out = 0
-        left_out += take(rest)
+        left_out += keep(rest)
     if kept or left_out:
         yield line()
 

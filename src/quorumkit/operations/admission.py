@@ -1,5 +1,7 @@
-"""Adds nodes to the clients' own list of members (`MemberList`), and removes them. Only raft has such a list; with
-other consensus kinds these functions do nothing.
+"""Keeps the clients' own list of members (`MemberList`) up to date. Without such a list, these functions do nothing.
+
+Operations call `remove_from_member_list` when a node leaves, and `rejoin_member_list` when it may return. The functions
+that wait for nodes to start run `admit_newcomers` meanwhile.
 """
 
 from __future__ import annotations
@@ -10,10 +12,8 @@ from collections.abc import Sequence
 from quorumkit.errors import NodeError, QuorumkitError
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.network import Network, Node
-from quorumkit.operations.waiting import wait_until_status
 from quorumkit.platforms.handle import Nodes
-from quorumkit.util.reporting import Progress
-from quorumkit.util.tasks import background_tasks, poll
+from quorumkit.util.tasks import poll
 
 _ADMISSION_POLL = 0.3  # seconds; no status shows when a member can add a node
 
@@ -67,45 +67,21 @@ async def remove_from_member_list(network: Nodes, name: str) -> None:
     raise failure
 
 
-async def rejoin_member_list(network: Nodes, name: str) -> None:
+async def rejoin_member_list(network: Nodes, name: str) -> bool:
     """Makes a node that was removed from the member list join again at its next start, as an observer with its chain.
+    Returns whether there is a member list.
 
     Raises:
         QuorumkitError: the node program does not respond.
     """
-    if _keeps_list(network.plan):
-        await network.call(name, "node_dismissed", name)
-
-
-async def keep_as_observer(network: Nodes, name: str, progress: Progress) -> None:
-    """Makes a node rejoin the member list as an observer. Restarts it if it is running, and waits until it is in sync.
-
-    Raises:
-        QuorumkitError: the node program does not respond, or the node is not in sync in time.
-    """
     if not _keeps_list(network.plan):
-        return
-    runs = any(status.name == name and status.state != "stopped" for status in await network.status())
-    await rejoin_member_list(network, name)
-    if not runs:
-        return
-    await network.call(name, "node_restart", [name])
-    await wait_until_synced(network, name, progress)
-
-
-async def wait_until_synced(network: Nodes, name: str, progress: Progress) -> None:
-    """Waits until a node that has just started is in sync. Adds it to the member list if needed.
-
-    Raises:
-        NotRunningError, WaitTimeoutError: see `wait_until_status`.
-    """
-    progress(f"waiting until {name} is in sync")
-    async with background_tasks(admit_newcomers(network)):
-        await wait_until_status(network, name, lambda status: status.ready, "not in sync", progress)
+        return False
+    await network.call(name, "node_dismissed", name)
+    return True
 
 
 def _keeps_list(network: Network) -> bool:
-    return consensus_of(network.spec.consensus.kind).has_fixed_addresses
+    return consensus_of(network.spec.consensus.kind).keeps_member_list
 
 
 async def _ask(network: Nodes, members: Sequence[Node], newcomer: Node) -> str | None:

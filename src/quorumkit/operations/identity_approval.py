@@ -20,7 +20,6 @@ from quorumkit.ethereum.hashing import checksum_address
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.network import node_names
 from quorumkit.model.spec import NetworkSpec
-from quorumkit.operations.admission import wait_until_synced
 from quorumkit.operations.bootstrap import record_nodes, reported_identity
 from quorumkit.operations.members import check_not_denied, check_replaceable, replace_validator
 from quorumkit.operations.permissions import hand_over_roles
@@ -28,6 +27,7 @@ from quorumkit.operations.private_members import PartyUpdates, update_parties
 from quorumkit.operations.rules_votes import has_rules
 from quorumkit.operations.validators import WITNESSED, candidate_of, load_validators, with_peer_states
 from quorumkit.operations.voting import Decision, Motion, Tally, decide, short
+from quorumkit.operations.waiting import wait_until_synced
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import Progress, silent
 from quorumkit.util.tasks import until
@@ -49,7 +49,7 @@ class Collected:
     """Reasons why nodes did not sign, by node."""
     validates: bool = False
     """Whether the new identity is a validator, and no old one is."""
-    seated: tuple[str, ...] = ()
+    former: tuple[str, ...] = ()
     """Addresses of the node's old identities that are still validators."""
     parties: PartyUpdates = field(default_factory=PartyUpdates)
     """Changes of private contracts' parties."""
@@ -65,12 +65,12 @@ class Collected:
         """Whether enough have signed, so that the node is admitted."""
         return bool(self.answer["replaced"])
 
-    def seated_in(self, chain: ValidatorSet) -> tuple[str, ...]:
+    def former_validators(self, chain: ValidatorSet) -> tuple[str, ...]:
         """Returns the addresses of old identities that are still validators."""
         return tuple(address for address in self.answer.get("former", ()) if address in chain.addresses)
 
     def to_json(self) -> dict[str, Any]:
-        votes = {"failures": self.failures, "validates": self.validates, "former": self.seated}
+        votes = {"failures": self.failures, "validates": self.validates, "former": self.former}
         rest = {"open": [each.to_json() for each in self.waiting], "roles_left": self.roles_left}
         return {**self.answer, **votes, **rest, "parties": self.parties.to_json()}
 
@@ -130,7 +130,7 @@ async def approve_identity(
     former = collected.answer.get("former", ())  # node programs of an earlier version do not report it
     if not await _is_known(network, name, collected.answer.get("enode_key")):
         with contextlib.suppress(QuorumkitError):  # no client runs, but the nodes have signed
-            collected = replace(collected, seated=collected.seated_in((await load_validators(network)).chain))
+            collected = replace(collected, former=collected.former_validators((await load_validators(network)).chain))
         return replace(collected, is_early=has_rules(network.spec))
     if former:
         collected = await _move_seat(network, name, collected, progress)
@@ -170,13 +170,13 @@ async def _is_known(network: OpenNetwork, name: str, key: object) -> bool:
 async def _move_seat(network: OpenNetwork, name: str, collected: Collected, progress: Progress) -> Collected:
     """Votes an approved identity in and the old one out, if the old one is a validator."""
     overview = await load_validators(network)
-    old = collected.seated_in(overview.chain)
+    old = collected.former_validators(overview.chain)
     if not old:
         return replace(collected, validates=name in map(overview.names.get, overview.chain.addresses))
     if not any(map(overview.is_own, overview.chain.addresses)) and not network.controls_all:
-        return replace(collected, seated=old)
+        return replace(collected, former=old)
     waiting = await replace_validator(network, name, old, progress)
-    return replace(collected, validates=not waiting, seated=old if waiting else (), waiting=tuple(waiting))
+    return replace(collected, validates=not waiting, former=old if waiting else (), waiting=tuple(waiting))
 
 
 def nodes_to_ask(spec: NetworkSpec, name: str) -> list[str]:
@@ -248,7 +248,7 @@ def outcome(collected: Collected, label: Callable[[str], str] = str) -> str:
     name, needed = label(answer["name"]), answer["needed"]
     if collected.complete:
         now = "has replaced its old identity as a validator" if collected.validates else "is an observer"
-        left = ", ".join(checksum_address(address[2:]) for address in collected.seated)
+        left = ", ".join(checksum_address(address[2:]) for address in collected.former)
         todo = (
             f". Its old identity is still a validator: once {name} is in sync, vote it in, and then {left} out"
             if left and not collected.waiting and not collected.is_early

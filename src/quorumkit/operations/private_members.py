@@ -44,7 +44,7 @@ class Affected:
     unreachable: tuple[str, ...] = ()
     """Errors of other nodes, whose contracts are unknown."""
     removal_warnings: tuple[str, ...] = ()
-    """What removing the node from the contracts would do to their links and chain ids."""
+    """Effects of the node's removal on the contracts' links and chain ids."""
 
     @property
     def addresses(self) -> tuple[str, ...]:

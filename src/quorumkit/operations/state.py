@@ -122,7 +122,7 @@ def read_rows(path: Path) -> Iterator[Row]:
     proof = _Proof(read_header(path), path)
     for number, line in numbered_lines(path):
         try:
-            yield proof.take(orjson.loads(line))
+            yield proof.read_row(orjson.loads(line))
         except (ValueError, TypeError, LookupError, AttributeError, OverflowError, RecursionError) as error:
             raise CorruptFileError(f"{path}, line {number}: neither an account nor a slot ({error})") from None
     proof.finish()
@@ -140,7 +140,7 @@ class _Proof:
         """The account whose slots come."""
         self._incomplete: list[str] = []
 
-    def take(self, fields: Mapping[str, Any]) -> Row:
+    def read_row(self, fields: Mapping[str, Any]) -> Row:
         """Raises:
         ValueError, TypeError, LookupError: it is neither an account nor a slot, or in the wrong place.
         """
@@ -222,7 +222,7 @@ def _hash(digest: str, preimage: str | None, length: int) -> bytes:
     return found
 
 
-# What two exported states have different: `quorumkit diff`.
+# Differences between two exported states: `quorumkit diff`.
 
 
 MAX_LISTED = 1000
@@ -248,7 +248,7 @@ class AccountDifference:
     code: bool = False
     """Whether the code differs."""
     slots: int = 0
-    """How many slots of its storage differ."""
+    """Number of storage slots that differ."""
     some_slots: dict[str, _Values] = field(default_factory=dict)
     """The first of them, by key, or by its hash."""
 
@@ -265,9 +265,9 @@ class Comparison:
     first: StateHeader
     second: StateHeader
     accounts: int = 0
-    """How many there are in either."""
+    """Number of accounts that are in at least one of the states."""
     left_out: int = 0
-    """How many of them were not compared."""
+    """Number of accounts that were not compared."""
     different: int = 0
     differences: list[AccountDifference] = field(default_factory=list)
     """The first `MAX_LISTED`, by the hash of their address."""
@@ -311,7 +311,7 @@ _Pair = tuple[Row | None, Row | None]
 
 
 def _side_by_side(first: Iterator[Row], second: Iterator[Row]) -> Iterator[_Pair]:
-    """What is about the same account or slot in both, and None for what is missing; both are sorted."""
+    """Pairs the rows of two sorted states by account and slot. A missing row is None."""
     one, other = next(first, None), next(second, None)
     while one is not None or other is not None:
         place = min(row[:2] for row in (one, other) if row is not None)
@@ -324,7 +324,7 @@ def _side_by_side(first: Iterator[Row], second: Iterator[Row]) -> Iterator[_Pair
 
 
 def _difference(pairs: Iterator[_Pair]) -> AccountDifference:
-    """What differs in one account, whose rows these are."""
+    """Returns the differences in the rows of one account."""
     one, other = next(pairs)
     present = (one or other or Row("", "", {})).fields
     found = AccountDifference(str((_fields(one) | _fields(other)).get("address", present["account"])))
@@ -362,10 +362,10 @@ _BREATH = 256  # rows
 
 @dataclass(frozen=True)
 class Exported:
-    """What was written; field names are those of `export state --json`."""
+    """Result of an export; field names are those of `export state --json`."""
 
     node: str
-    """Who told it."""
+    """The node that reported the state."""
     block: int
     block_hash: str
     state_root: str
@@ -483,7 +483,7 @@ class _Source:
         return rows, following
 
     async def _prove(self, path: Path, header: StateHeader) -> tuple[int, int]:
-        """How many accounts and slots the file has. Ctrl-C ends it soon, however large it is.
+        """Returns the numbers of accounts and slots in the file. Ctrl-C ends it soon, however large the file is.
 
         Raises:
             NodeError: it is not the state after that block.

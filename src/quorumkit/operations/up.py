@@ -14,7 +14,6 @@ from quorumkit.model.node_directory import NodeDirectory
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import SPEC_NAME
-from quorumkit.operations.admission import admit_newcomers
 from quorumkit.operations.bootstrap import check_spec, start_exchange
 from quorumkit.operations.copies import reserve_start
 from quorumkit.operations.create import check_runtime, lost_nodes, write_network, write_spec
@@ -166,7 +165,6 @@ async def _complete(
         return await verify_network(network, silent, limit, starting=True)
 
     verification = asyncio.create_task(verify_early()) if verify else None
-    admission = asyncio.create_task(admit_newcomers(network))
     try:
         statuses = await wait_until_complete(
             network, progress, timeout=timeout, answering=None if had_blocks else answering
@@ -188,7 +186,6 @@ async def _complete(
                 ) from error
             raise
     finally:
-        others = [task for task in (admission, verification) if task is not None]
-        for task in others:
-            task.cancel()
-        await asyncio.gather(*others, return_exceptions=True)
+        if verification is not None:
+            verification.cancel()
+            await asyncio.gather(verification, return_exceptions=True)

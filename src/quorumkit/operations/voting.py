@@ -142,7 +142,7 @@ class _Casting:
     def __init__(self, motion: Motion) -> None:
         self._motion = motion
         self.cast_at: dict[str, float] = {}
-        """When each node last voted."""
+        """Time of each node's last vote."""
         self._failures: dict[str, QuorumkitError] = {}
 
     async def continue_from(self, tally: Tally) -> bool:

@@ -12,10 +12,12 @@ from quorumkit.errors import (
 )
 from quorumkit.model.node_status import HALTED, NodeStatus, SyncProgress
 from quorumkit.model.spec import NetworkSpec, gateway_url
+from quorumkit.operations.admission import admit_newcomers
 from quorumkit.platforms.handle import Nodes
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.platforms.remote import UrlNodes
 from quorumkit.util.reporting import Progress, silent
+from quorumkit.util.tasks import background_tasks
 
 SYNC_TIMEOUT = 180.0
 """Seconds that a restarted node may take to be in sync, or to make progress towards it."""
@@ -54,7 +56,11 @@ async def wait_until_complete(
     clock = asyncio.get_running_loop().time
     began = clock()
     try:
-        async with asyncio.timeout(limit) as end, contextlib.aclosing(network.watch()) as changes:
+        async with (
+            background_tasks(admit_newcomers(network)),
+            asyncio.timeout(limit) as end,
+            contextlib.aclosing(network.watch()) as changes,
+        ):
             async for statuses in changes:
                 if syncing.has_advanced(statuses) and timeout is None:
                     end.reschedule(clock() + limit)
@@ -86,6 +92,17 @@ async def wait_until_complete(
         hint=f"the network keeps running: see `quorumkit status{argument}` and `quorumkit logs NODE{option}`; "
         f"`quorumkit down{argument}` stops it",
     )
+
+
+async def wait_until_synced(network: Nodes, name: str, progress: Progress) -> None:
+    """Waits until a node that has just started is in sync. Adds it to the member list if needed.
+
+    Raises:
+        NotRunningError, WaitTimeoutError: see `wait_until_status`.
+    """
+    progress(f"waiting until {name} is in sync")
+    async with background_tasks(admit_newcomers(network)):
+        await wait_until_status(network, name, lambda status: status.ready, "not in sync", progress)
 
 
 async def wait_until_status(

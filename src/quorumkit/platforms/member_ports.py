@@ -17,7 +17,7 @@ from quorumkit.util.addresses import LOOPBACK, Endpoint, is_literal_address
 
 @dataclass(frozen=True)
 class MemberPorts:
-    """Where a member's node listens."""
+    """Endpoints of a member's node."""
 
     exchange: Endpoint
     endpoints: NodeEndpoints

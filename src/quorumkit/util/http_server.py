@@ -213,7 +213,7 @@ class RateLimiter:
         self._levels: OrderedDict[str, tuple[float, float]] = OrderedDict()
         """Remaining requests and time of the last request, by sender, the most recent last."""
 
-    def take(self, sender: str, now: float) -> bool:
+    def allow(self, sender: str, now: float) -> bool:
         """Returns whether the sender may make another request, and counts it if so. `now` is the time in seconds, from
         any monotonic clock."""
         level, last = self._levels.pop(sender, (self._burst, now))

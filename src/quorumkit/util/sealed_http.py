@@ -171,7 +171,7 @@ def check_ticket(
     skew = int(match["time"]) / 1000 - now
     if abs(skew) > CLOCK_TOLERANCE:
         raise Refusal("clock", f"{source}: its clock is {abs(skew):.0f} s {'ahead of' if skew > 0 else 'behind'} ours")
-    nonces.take(match["nonce"], now, source)
+    nonces.add(match["nonce"], now, source)
     return RequestToken(match["nonce"], match["body"])
 
 
@@ -211,7 +211,7 @@ class Nonces:
     def __init__(self) -> None:
         self._seen: dict[str, float] = {}
 
-    def take(self, nonce: str, now: float, source: str) -> None:
+    def add(self, nonce: str, now: float, source: str) -> None:
         """Raises:
         Refusal: replay, or too_many to remember.
         """

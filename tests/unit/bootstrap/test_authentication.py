@@ -113,7 +113,7 @@ def test_replayed_request_is_refused_while_fresh() -> None:
 def test_expired_nonces_are_forgotten() -> None:
     nonces = Nonces()
     for second in range(0, 1000, 10):
-        nonces.take(f"{second:032x}", float(second), "x")
+        nonces.add(f"{second:032x}", float(second), "x")
     assert len(nonces._seen) <= 2 * CLOCK_TOLERANCE / 10 + 1
 
 

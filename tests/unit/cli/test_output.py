@@ -71,9 +71,9 @@ def network(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Path:
 def test_colours_are_used_only_when_wanted(network: Path) -> None:
     assert "\x1b[" in on_a_terminal("status", network)
     assert "\x1b[" in on_a_terminal("status", "nowhere")
-    for wish in ({"NO_COLOR": "1"}, {"TERM": "dumb"}):
-        assert "\x1b[" not in on_a_terminal("status", network, **wish)
-        assert "\x1b[" not in on_a_terminal("status", "nowhere", **wish)
+    for variables in ({"NO_COLOR": "1"}, {"TERM": "dumb"}):
+        assert "\x1b[" not in on_a_terminal("status", network, **variables)
+        assert "\x1b[" not in on_a_terminal("status", "nowhere", **variables)
 
 
 def test_no_url_is_broken_at_60_columns(network: Path) -> None:

@@ -314,7 +314,7 @@ async def test_every_second_transaction_is_private_if_supported() -> None:
         asked.clear()
         for node in network.nodes[:2]:
             await load._send(node)
-        assert len(load.take()) == 2
+        assert len(load.drain()) == 2
         return [method for method, _ in asked]
 
     private = spec_of(3, consensus={"kind": "bft"}, transaction_manager={})

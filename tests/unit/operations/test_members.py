@@ -376,7 +376,7 @@ def test_nodes_with_own_keys_are_updated_one_by_one(
 
     platform.states["node3"] = "running"
     assert run(["members", "deny", "node5", "--json"]) == 0
-    unchanged = {"name": "node5", "allowed": False, "changed": False, "untold": [], "contracts": []}
+    unchanged = {"name": "node5", "allowed": False, "changed": False, "unreached": [], "untold": [], "contracts": []}
     assert json.loads(capsys.readouterr().out) == unchanged
     assert ("node3", "node5", False) in reports
     assert platform.calls.count(("restart", "node5")) == 1

@@ -377,10 +377,10 @@ async def test_copy_of_a_payload_is_refused_before_the_payload_itself_arrives(tm
         copy = second.manager.enclave.readdress(received, [keys[2]], sender=keys[1])
         assert copy.hash == sealed.hash
         with pytest.raises(RefusedError, match="did not seal this payload first"):
-            await third.manager.take(copy)
+            await third.manager.accept(copy)
         part = for_recipient(sealed, keys[2])
         assert part is not None
-        await third.manager.take(part)
+        await third.manager.accept(part)
         _, answer = await third.call("POST", "/receivemany", {"keys": [base64.b64encode(sealed.hash).decode()]})
         assert answer["payloads"][0]["sender"] == first.key
 

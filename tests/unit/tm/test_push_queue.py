@@ -86,14 +86,14 @@ async def test_refused_payload_fails_alone_and_with_its_reason(
     tmp_path: Path, served: list[api.Api], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with network(tmp_path, 2) as (first, second):
-        take = second.manager.take
+        accept = second.manager.accept
 
         async def choosy(payload: Any) -> bytes:
             if second.manager.enclave.open(payload) == b"7":
                 raise RefusedError("not this one")
-            return await take(payload)
+            return await accept(payload)
 
-        monkeypatch.setattr(second.manager, "take", choosy)
+        monkeypatch.setattr(second.manager, "accept", choosy)
 
         async def send(number: int) -> tuple[int, Any]:
             payload = base64.b64encode(b"%d" % number).decode()

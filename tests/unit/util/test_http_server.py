@@ -238,7 +238,7 @@ async def test_connection_during_shutdown_is_not_answered(
 @given(st.lists(st.floats(0, 10), max_size=200))
 def test_sender_gets_burst_and_rate_and_no_more(times: list[float]) -> None:
     limiter = RateLimiter(rate=2.0, burst=5.0)
-    granted = sum(limiter.take("x", moment) for moment in sorted(times))
+    granted = sum(limiter.allow("x", moment) for moment in sorted(times))
     assert granted <= 5 + 2 * 10
     assert granted >= min(len(times), 5)
 
@@ -246,11 +246,11 @@ def test_sender_gets_burst_and_rate_and_no_more(times: list[float]) -> None:
 def test_each_sender_has_its_own_limit_and_old_senders_are_forgotten() -> None:
     limiter = RateLimiter(rate=1.0, burst=2, max_senders=2)
 
-    assert [limiter.take("a", 0.0) for _ in range(3)] == [True, True, False]
-    assert limiter.take("b", 0.0)
-    assert not limiter.take("a", 0.5)
-    assert limiter.take("a", 1.5)
-    assert not limiter.take("a", 1.6)
-    assert [limiter.take("a", 100.0) for _ in range(3)] == [True, True, False]
-    limiter.take("b", 100.0), limiter.take("c", 100.0)
-    assert [limiter.take("a", 100.0) for _ in range(3)] == [True, True, False], "it was forgotten"
+    assert [limiter.allow("a", 0.0) for _ in range(3)] == [True, True, False]
+    assert limiter.allow("b", 0.0)
+    assert not limiter.allow("a", 0.5)
+    assert limiter.allow("a", 1.5)
+    assert not limiter.allow("a", 1.6)
+    assert [limiter.allow("a", 100.0) for _ in range(3)] == [True, True, False]
+    limiter.allow("b", 100.0), limiter.allow("c", 100.0)
+    assert [limiter.allow("a", 100.0) for _ in range(3)] == [True, True, False], "it was forgotten"

@@ -20,6 +20,7 @@ class Bft:
     kind = "bft"
     full_mesh = False
     has_fixed_addresses = False
+    keeps_member_list = False
     votes_on_addresses = False
     long_extra_data = False
     survives_full_disk = True

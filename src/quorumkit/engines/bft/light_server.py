@@ -101,7 +101,7 @@ class LightServer:
 
         if request.method != "POST" or request.path != "/":
             return web.Response(status=404)
-        if not self._rate_limiter.take(request.remote or "", time.monotonic()):
+        if not self._rate_limiter.allow(request.remote or "", time.monotonic()):
             return web.Response(status=429, headers={"Retry-After": "1"})
         number: Any = None
         try:

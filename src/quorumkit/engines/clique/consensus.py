@@ -20,6 +20,7 @@ class Clique:
     kind = "clique"
     full_mesh = False
     has_fixed_addresses = False
+    keeps_member_list = False
     votes_on_addresses = True
     long_extra_data = True
     survives_full_disk = True

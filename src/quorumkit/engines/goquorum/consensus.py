@@ -27,6 +27,7 @@ class IstanbulConsensus:
     kind: str
     full_mesh = False
     has_fixed_addresses = False
+    keeps_member_list = False
     votes_on_addresses = True
     long_extra_data = True
     survives_full_disk = True
@@ -128,6 +129,7 @@ class Raft:
     kind = "raft"
     full_mesh = True
     has_fixed_addresses = True
+    keeps_member_list = True
     votes_on_addresses = False
     long_extra_data = True
     survives_full_disk = False
