@@ -16,7 +16,7 @@ def confirm_members(local: LocalNode, membership: Membership) -> bool:
     welcomes = _missing_welcomes(local, membership)
     for ordinal, key, name in welcomes:
         signed = sign_welcome(local, membership, ordinal, key, name)
-        membership.welcomes.take(Welcome.model_validate_json(signed.text), signed, source=local.name)
+        membership.welcomes.add(Welcome.model_validate_json(signed.text), signed, source=local.name)
     steps = [step for step in membership.admissions.steps if own not in step.signatures and not step.by_operator]
     for step in steps:
         admission = Admission(

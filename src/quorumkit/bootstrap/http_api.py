@@ -339,7 +339,7 @@ class ExchangeServer:
             return await self._accept(request, source)
         except Refusal as refusal:
             self._handler.refused(refusal, source=source)
-            if not self._unknown_peers.take(source, time.monotonic()):
+            if not self._unknown_peers.allow(source, time.monotonic()):
                 self._guard.drop(request.protocol)
             return _plain(STATUS[refusal.code], refusal.code, refusal.message.removeprefix(f"{source}: "))
 
@@ -360,7 +360,7 @@ class ExchangeServer:
             status, content = 200, to_wire(await routes[path](keys, content, source))
         except Refusal as refusal:
             self._handler.refused(refusal, source=source)
-            if not self._refused.take(source, time.monotonic()):
+            if not self._refused.allow(source, time.monotonic()):
                 self._guard.drop(request.protocol)
             problem = {"error": refusal.code, "message": refusal.message, "hint": refusal.hint}
             status, content = STATUS[refusal.code], json.dumps(problem).encode()
@@ -383,7 +383,7 @@ class ExchangeServer:
         return await self._handler.state(parse(StateRequest, content, source=source))
 
     def _limit(self, sender: str, source: str) -> None:
-        if not self._members.take(sender, time.monotonic()):
+        if not self._members.allow(sender, time.monotonic()):
             raise Refusal("too_many", f"{source}: more requests than a node needs")
 
     def _invitation_keys(self, header: str, source: str) -> JoinKeys:
@@ -409,7 +409,7 @@ class ExchangeServer:
     def _refuse_path(self, status: int, text: str, request: web.BaseRequest, source: str) -> web.Response:
         refusal = Refusal("rubbish", f"{source}: a request for another path than {PULL_PATH}")
         self._handler.refused(refusal, source=source)
-        if not self._unknown_peers.take(source, time.monotonic()):
+        if not self._unknown_peers.allow(source, time.monotonic()):
             self._guard.drop(request.protocol)
         return _plain(status, "rubbish", text, {"Allow": "POST"} if status == 405 else {})
 

@@ -133,7 +133,7 @@ class Membership:
         holder = self.holder(welcome.ordinal)
         if holder is not None and welcome.enode_key not in (holder, *former):
             raise Refusal("ordinal_taken", f"{source}: a welcome gives {name} to another node than the one that has it")
-        return self.welcomes.take(welcome, signed, source=source)
+        return self.welcomes.add(welcome, signed, source=source)
 
     def add_invited(self, welcome: Signed, verified: VerifiedDocument, *, source: str, latest: int) -> None:
         """Adds a node with the welcome that this node has signed for it. Changes nothing if either is refused.
@@ -281,14 +281,14 @@ class Membership:
 
         Raises:
             Refusal: format, signature, clock; too_many: the ordinal is above `max_ordinal`; and see
-                `Replacements.take`.
+                `Replacements.add_signature`.
         """
         if is_rotation(signed):
             return self.rotate(signed, source=source)
         admission = check(Admission, signed, source=source, signers=self.admissions.validators)
         self._check_ordinal(admission.ordinal, source)
         check_revision(admission.revision, latest, source)
-        return self.admissions.take(
+        return self.admissions.add_signature(
             admission,
             signed,
             existing=self.holder(admission.ordinal),

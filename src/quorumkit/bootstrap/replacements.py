@@ -161,10 +161,10 @@ class Replacements:
         }
         return _counted(self.current_validators, signers)
 
-    def take(
+    def add_signature(
         self, admission: Admission, signed: Signed, *, existing: str | None, others: Collection[str], source: str
     ) -> bool:
-        """Takes one validator's verified signature. Returns whether anything changed. `existing` is the enode key of
+        """Adds one validator's verified signature. Returns whether anything changed. `existing` is the enode key of
         the ordinal's current holder, if any, and `others` are the enode keys of all other members.
 
         Raises:

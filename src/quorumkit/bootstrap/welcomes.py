@@ -58,8 +58,8 @@ class Welcomes:
         held = self.of(welcome.ordinal)
         return held is not None and (held.enode_key, held.name) == (welcome.enode_key, welcome.name)
 
-    def take(self, welcome: Welcome, signed: Signed, *, source: str) -> bool:
-        """Takes a verified welcome, or another signature for a known one. Returns whether the welcome is new.
+    def add(self, welcome: Welcome, signed: Signed, *, source: str) -> bool:
+        """Adds a verified welcome, or another signature for a known one. Returns whether the welcome is new.
 
         Raises:
             Refusal: ordinal_taken: another member has the ordinal or the name.

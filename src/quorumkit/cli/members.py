@@ -170,9 +170,11 @@ def _change(directory: NetworkDirectory, name: str, *, allowed: bool, dry_run: b
         print_line(f"{answer.name}: would be {'allowed again' if allowed else 'disconnected and denied'}")
     else:
         print_done(f"{answer.name}: {'allowed, and in sync' if allowed else 'disconnected and denied'}")
-    if answer.untold:
-        others = ", ".join(answer.untold)
-        warn(f"{others} not reached; start {'it' if len(answer.untold) == 1 else 'them'}, and run this command again")
+    if answer.unreached:
+        others = ", ".join(answer.unreached)
+        warn(
+            f"{others} not reached; start {'it' if len(answer.unreached) == 1 else 'them'}, and run this command again"
+        )
 
 
 # `quorumkit validators`.

@@ -271,7 +271,7 @@ def _key(text: str) -> tuple[str, str]:
 
 
 @click.command("vote")
-@click.argument("wish", metavar="add|remove|withdraw", type=click.Choice(["add", "remove", "withdraw"]))
+@click.argument("action", metavar="add|remove|withdraw", type=click.Choice(["add", "remove", "withdraw"]))
 @click.argument("address")
 @click.option(
     "--key",
@@ -282,7 +282,7 @@ def _key(text: str) -> tuple[str, str]:
 )
 @nodes_option
 @json_option
-def vote(wish: str, address: str, keys: tuple[str, ...], nodes: OpenNetwork, as_json: bool) -> None:
+def vote(action: str, address: str, keys: tuple[str, ...], nodes: OpenNetwork, as_json: bool) -> None:
     """Cast one node's vote on whether ADDRESS is to be a validator, without checks and without waiting.
 
     `quorumkit validators add` is the usual way: it takes a member's name, checks that blocks will continue, and exits
@@ -302,7 +302,7 @@ def vote(wish: str, address: str, keys: tuple[str, ...], nodes: OpenNetwork, as_
     except ValueError:
         hint = "0x and 40 digits: see `quorumkit node status --json` there"
         raise UsageError(f"{address}: not an address", hint=hint) from None
-    admits, named_keys = {"add": True, "remove": False, "withdraw": None}[wish], dict(map(_key, keys))
+    admits, named_keys = {"add": True, "remove": False, "withdraw": None}[action], dict(map(_key, keys))
     name = nodes.plan.nodes[0].name
     chain = asyncio.run(nodes.at(name).validators())
     voted = admits is None or (candidate in chain.addresses) != admits

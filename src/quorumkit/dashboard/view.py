@@ -129,7 +129,7 @@ class View(ABC):
         by_label = {label: name for name, label in self.labels.items()}
         return text.lower() if text.lower() in names else by_label.get(text.lower()) or self.party_names.get(text)
 
-    def _take(self, statuses: Sequence[NodeStatus]) -> None:
+    def _update(self, statuses: Sequence[NodeStatus]) -> None:
         # Nodes read the validators from the chain. The node with the highest block has the current number.
         counted = [status for status in statuses if status.started and status.figures.get("validators")]
         if counted:
@@ -172,7 +172,7 @@ class UrlView(View):
         async with contextlib.aclosing(self.nodes.watch()) as changes:
             async for statuses in changes:
                 if self.nodes.reported:
-                    self._take(statuses)
+                    self._update(statuses)
                 else:
                     reason = self.nodes.errors[self.nodes.own[0]]
                     self._fail(RpcError(f"no node program reports a status; --health names its URL ({reason})"))
@@ -235,24 +235,24 @@ class DirectoryView(View):
                     watching = watch_statuses(self.network)
                     async with contextlib.aclosing(watching) as changes:
                         async for statuses in changes:
-                            self._take(statuses)
+                            self._update(statuses)
                             if self._stamp() != read:
                                 break
                     continue
-                self._take(await statuses_of(self.network))
+                self._update(await statuses_of(self.network))
             except NotRunningError:  # it has just stopped; the next check shows it
                 pause = STOPPED_RETRY_DELAY
             except (QuorumkitError, OSError) as error:
                 self._fail(error)
             await asyncio.sleep(pause)
 
-    def _take(self, statuses: Sequence[NodeStatus]) -> None:
+    def _update(self, statuses: Sequence[NodeStatus]) -> None:
         if time.monotonic() - self._members_read > RETRY_DELAY:  # a member's directory has them in files
             self._members_read = time.monotonic()
             with contextlib.suppress(QuorumkitError):  # the nodes have not agreed on a genesis yet
                 self.members = self.network.members
         statuses = [status for status in statuses if self._only is None or status.name in self._only]
-        super()._take([*map(without_private_details, statuses)] if self._uses_key else statuses)
+        super()._update([*map(without_private_details, statuses)] if self._uses_key else statuses)
 
     def _stamp(self) -> object:
         """Returns a value that changes when the spec is written, or when nodes are added or removed."""

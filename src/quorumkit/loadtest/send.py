@@ -359,14 +359,14 @@ class Blocks:
             self._newest = head
             self._following.set()
         for number in range(self._newest + 1, head + 1):
-            if not await self._take(rpc, number):
+            if not await self._read_block(rpc, number):
                 return
             self._newest = number
             self.changed.set()
         if self._finality:
             await self._settle(rpc, head)
 
-    async def _take(self, rpc: Rpc, number: int) -> bool:
+    async def _read_block(self, rpc: Rpc, number: int) -> bool:
         """Reads a block, and earlier blocks again if another branch has replaced them. Returns False if the block is
         missing."""
         found = await rpc.call("eth_getBlockByNumber", hex(number), False)
@@ -376,7 +376,7 @@ class Blocks:
             before = self.found.get(number - 1)
             if before is not None and before.hash != found["parentHash"]:
                 self._forget(before)
-                await self._take(rpc, number - 1)
+                await self._read_block(rpc, number - 1)
             if number in self.found:
                 self._forget(self.found[number])
             hashes: list[str] = found["transactions"]
@@ -408,7 +408,7 @@ class Blocks:
             await asyncio.sleep(_SHORT_DELAY)
 
 
-# What a load consists of: how much, how fast, and each transaction. Pure.
+# The amount and rate of a load, and its transactions. Pure.
 
 
 Kind = Literal["transfer", "storage", "erc20", "private"]
@@ -441,7 +441,7 @@ class Load:
         return self.burst if self.rate is None else max(1, round(self.rate * self.seconds))
 
     def due(self, number: int) -> float:
-        """When a transaction is due, in seconds after the load began. The first is number 0."""
+        """Returns the time at which a transaction is due, in seconds after the load began. The first is number 0."""
         return 0.0 if self.rate is None else number / self.rate
 
 
@@ -456,7 +456,7 @@ class SentTransaction:
     account: int
     nonce: int
     due: float
-    """When it was to be sent: latency counts from here, however late it was sent."""
+    """Planned time of sending: latency counts from here, however late it was sent."""
     node: str = ""
     """Node that accepted the transaction, or was asked last."""
     sent: float | None = None

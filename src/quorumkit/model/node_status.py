@@ -105,7 +105,7 @@ class NodeStatus:
     version: str = ""
     """Version of Quorumkit that the node program runs; empty if it is stopped, or older than 0.3.0."""
     configured: float | None = None
-    """When the settings were read that the client runs with, in seconds since 1970; None if none runs, or if the node
+    """Time at which the client's settings were read, in seconds since 1970; None if none runs, or if the node
     program is older than 0.3.0."""
     consensus: str = ""
     """The consensus kind."""

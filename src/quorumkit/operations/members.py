@@ -22,7 +22,7 @@ from quorumkit.model.node_record import RECORD_NAME, read_record
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_sections import NodesSpec
-from quorumkit.operations.admission import rejoin_member_list, remove_from_member_list, wait_until_synced
+from quorumkit.operations.admission import rejoin_member_list, remove_from_member_list
 from quorumkit.operations.bootstrap import check_spec, start_exchange
 from quorumkit.operations.create import check_files, lost_nodes, write_network
 from quorumkit.operations.network import full_name, running_network
@@ -41,7 +41,7 @@ from quorumkit.operations.validators import (
     replacement_obstacle,
 )
 from quorumkit.operations.voting import Decision
-from quorumkit.operations.waiting import SYNC_TIMEOUT
+from quorumkit.operations.waiting import SYNC_TIMEOUT, wait_until_synced
 from quorumkit.platforms.handle import Nodes, no_such_node
 from quorumkit.platforms.nodes import OpenNetwork, open_nodes
 from quorumkit.util.files import private_directory
@@ -193,7 +193,7 @@ async def _take_out(
     if directory.node(name).exists() or not lost_nodes(directory, remaining):
         check_change(directory, remaining)
     overview = await load_validators(network)
-    candidate = seated_candidate(network, overview, name)
+    candidate = current_validator(network, overview, name)
     if candidate:
         await preview_change(network, [candidate], admits=False, force=force)
     affected = await affected_contracts(network, name)
@@ -298,20 +298,20 @@ async def replace_lost(
     network = await running_network(directory, spec)
     address_of = consensus_of(spec.consensus.kind).validator_address
     overview = await load_validators(network, blocks=WITNESSED)
-    seated = overview.chain.addresses
+    validators = overview.chain.addresses
     present = _recorded(directory.node(name))
     # From its peers' records, if its own is lost.
     known = [node.identity for node in network.plan.nodes if node.name == name]
     former = {address_of(one).lower() for one in (*_former(directory, spec, name), *known)}
     former |= {address_of(present).lower()} if present else set()
-    old = former & seated
+    old = former & validators
     affected = await affected_contracts(network, name)
     is_running = overview.states[name] == "running"
     # A killed command may have created the new keys already.
     earlier = former - {address_of(present).lower()} if present else former
     is_unfinished = affected.has_former_key or roles_of(await rules_if_any(network), earlier)
-    if present and (earlier & seated or (is_running and is_unfinished)):
-        former, old = earlier, earlier & seated
+    if present and (earlier & validators or (is_running and is_unfinished)):
+        former, old = earlier, earlier & validators
         result = RemovedNode(name, bool(old), None, present.account, affected.addresses)
     elif is_running:
         raise NodeError(
@@ -418,7 +418,7 @@ def without(nodes: NodesSpec, ordinal: int) -> NodesSpec:
     return NodesSpec(validators=nodes.validators, observers=observers, removed=tuple(sorted(removed)), denied=denied)
 
 
-def seated_candidate(network: Nodes, validator_overview: ValidatorOverview, name: str) -> Candidate | None:
+def current_validator(network: Nodes, validator_overview: ValidatorOverview, name: str) -> Candidate | None:
     """Returns the node as a candidate for removal; None if it is not a validator.
 
     Raises:

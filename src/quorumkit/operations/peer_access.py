@@ -21,8 +21,8 @@ from quorumkit.model.node_record import read_record, unknown_to_first_release
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.rules import EXPELLED
 from quorumkit.model.spec import NetworkSpec
-from quorumkit.operations.admission import rejoin_member_list, remove_from_member_list, wait_until_synced
-from quorumkit.operations.members import after_start, apply_nodes, check_change, seated_candidate, send_peer_access
+from quorumkit.operations.admission import rejoin_member_list, remove_from_member_list
+from quorumkit.operations.members import after_start, apply_nodes, check_change, current_validator, send_peer_access
 from quorumkit.operations.network import running_network
 from quorumkit.operations.private_members import Notify, affected_contracts, ignore
 from quorumkit.operations.rules_votes import rules_if_any
@@ -33,7 +33,7 @@ from quorumkit.operations.validators import (
     halt_reason,
     load_validators,
 )
-from quorumkit.operations.waiting import SYNC_TIMEOUT, wait_until_status
+from quorumkit.operations.waiting import SYNC_TIMEOUT, wait_until_status, wait_until_synced
 from quorumkit.platforms.handle import Nodes
 from quorumkit.platforms.nodes import OpenNetwork, open_nodes
 from quorumkit.util.reporting import Progress
@@ -50,13 +50,13 @@ class AccessChange:
     allowed: bool
     changed: bool
     """Whether the node was not already allowed or denied."""
-    untold: tuple[str, ...] = ()
+    unreached: tuple[str, ...] = ()
     """Nodes that were not reached, and treat the node as before."""
     contracts: tuple[str, ...] = ()
     """Private contracts that take no transactions while the node is denied."""
 
     def to_json(self) -> dict[str, Any]:
-        return asdict(self)
+        return asdict(self) | {"untold": self.unreached}  # the key of earlier releases
 
 
 @dataclass(frozen=True)
@@ -125,7 +125,7 @@ async def set_peer_access(
     if not allowed and await asyncio.to_thread(network.platform.needs_first_format):
         raise unknown_to_first_release(f"{name}: members deny")
     overview = await load_validators(network)
-    is_validator = not expelled and seated_candidate(network, overview, name) is not None
+    is_validator = not expelled and current_validator(network, overview, name) is not None
     if not allowed and is_validator:
         raise UsageError(
             f"{member.label} is a validator, and the others would miss its votes",
@@ -145,7 +145,7 @@ async def set_peer_access(
     if not already_applied:
         await remove_from_member_list(network, name)
     spec = _write_denied(directory, ordinal, allowed=allowed)
-    untold: tuple[str, ...] = ()
+    unreached: tuple[str, ...] = ()
     if spec.identities == "exchanged":
         progress("updating the other nodes")
         others = [node.name for node in network.plan.nodes if node.name != name]
@@ -153,12 +153,12 @@ async def set_peer_access(
         if len(failed) == len(others):
             raise NodeError(f"{name}: no other node was reached: {failed[others[0]].message}")
         await send_peer_access(network, [name], name, allowed=allowed)
-        untold = tuple(failed)
+        unreached = tuple(failed)
     elif not already_applied:
         network = await apply_nodes(directory, progress)
     if not already_applied:
         await _restart(network, name, progress, allowed=allowed)
-    return AccessChange(name, allowed, changed=not already_applied, untold=untold, contracts=contracts)
+    return AccessChange(name, allowed, changed=not already_applied, unreached=unreached, contracts=contracts)
 
 
 async def _restart(network: OpenNetwork, name: str, progress: Progress, *, allowed: bool) -> None:
@@ -222,8 +222,8 @@ def _check_access_change(
     """Checks that a node can be allowed or denied now."""
     spec = _write_denied(directory, int(name.removeprefix("node")), allowed=allowed, dry_run=True)
     check_change(directory, spec)
-    # An allowed node waits for a block, and raft changes its members with a block.
-    needs_blocks = allowed or consensus_of(spec.consensus.kind).has_fixed_addresses
+    # An allowed node waits for a block, and a member list changes only while blocks can be made.
+    needs_blocks = allowed or consensus_of(spec.consensus.kind).keeps_member_list
     expected = after_start(directory, overview) if allowed and spec.identities == "generated" else overview
     if needs_blocks and not is_validator and (reason := halt_reason(expected)):
         raise NodeError(f"{name} is not {'allowed' if allowed else 'denied'}: {reason}", hint=START_VALIDATORS)

@@ -19,11 +19,12 @@ from quorumkit.errors import NotRunningError, QuorumkitError, RpcError, WaitTime
 from quorumkit.ethereum.accounts import TRANSFER_GAS
 from quorumkit.ethereum.rpc import Rpc
 from quorumkit.model.consensus import consensus_of
-from quorumkit.operations.admission import keep_as_observer
+from quorumkit.operations.admission import rejoin_member_list
 from quorumkit.operations.rules_votes import has_rules
 from quorumkit.operations.senders import choose_sender
 from quorumkit.operations.validators import Candidate, ValidatorOverview, preview_change
 from quorumkit.operations.voting import Decision, Motion, Tally, decide, short
+from quorumkit.operations.waiting import wait_until_synced
 from quorumkit.platforms.handle import Nodes
 from quorumkit.util.reporting import Progress
 
@@ -82,7 +83,7 @@ async def change_validators(
 ) -> list[Change]:
     """Votes all candidates in, or out. Returns when each change is in effect and blocks continue, or, without `wait`,
     when it lacks only the votes of other operators. `timeout` is in seconds, for each candidate. Nodes that are voted
-    out continue as observers. With raft, they are therefore added to the cluster again, unless `stay` is False.
+    out continue as observers. They therefore rejoin the member list, if there is one, unless `stay` is False.
 
     Raises:
         NodeError: see `preview_change` and `decide`.
@@ -104,6 +105,19 @@ async def change_validators(
             with contextlib.suppress(NotRunningError):  # its status says how it can return
                 await keep_as_observer(nodes, candidate.name, progress)
     return changes
+
+
+async def keep_as_observer(nodes: Nodes, name: str, progress: Progress) -> None:
+    """Makes a node rejoin the member list, if there is one. Restarts it if it runs, and waits until it is in sync.
+
+    Raises:
+        QuorumkitError: the node program does not respond, or the node is not in sync in time.
+    """
+    if not await rejoin_member_list(nodes, name):
+        return
+    if any(status.name == name and status.state != "stopped" for status in await nodes.status()):
+        await nodes.call(name, "node_restart", [name])
+        await wait_until_synced(nodes, name, progress)
 
 
 async def _vote_on(nodes: Nodes, motion: ValidatorMotion, progress: Progress, *, wait: bool, timeout: float) -> Change:

@@ -24,7 +24,7 @@ _DOWN = frozenset({"stopped", "exchanging", "admitting", "failed", "removed"})
 _IN_SYNC = 5  # blocks that another operator's node may lack
 START_VALIDATORS = "see `quorumkit status`, and start the stopped validators"
 WITNESSED = 20
-"""How many recent blocks show whether another operator's validator runs."""
+"""Number of recent blocks that show whether another operator's validator runs."""
 LAST_BLOCKS = 100
 """Number of blocks for which `quorumkit validators` counts proposals and signatures."""
 
@@ -93,12 +93,12 @@ class ValidatorOverview:
 
     @property
     def quorum(self) -> int:
-        """How many validators must run for blocks to continue."""
+        """Number of validators that must run for blocks to continue."""
         return consensus_of(self.consensus).quorum(len(self.chain.validators))
 
     @property
     def tolerated(self) -> int:
-        """How many validators may fail."""
+        """Number of validators that may fail."""
         return consensus_of(self.consensus).tolerated_faults(len(self.chain.validators))
 
     @property
@@ -107,7 +107,7 @@ class ValidatorOverview:
         pending_votes: dict[tuple[str, bool], list[str]] = {}
         for vote in self.chain.votes:
             pending_votes.setdefault((self.name_of(vote.candidate), vote.admits), []).append(self.name_of(vote.voter))
-        return {wish: sorted(voters, key=in_order) for wish, voters in pending_votes.items()}
+        return {change: sorted(voters, key=in_order) for change, voters in pending_votes.items()}
 
     def changed(self, candidate: Candidate, *, admits: bool) -> ValidatorOverview:
         """Returns the overview after a change."""
@@ -223,8 +223,8 @@ def _size_limit(overview: ValidatorOverview, *, admits: bool) -> str | None:
 def replacement_obstacle(overview: ValidatorOverview, name: str, old: Collection[str]) -> str | None:
     """Returns the reason if the other validators cannot give the seat of the identities `old` to the node `name`, once
     that node runs with new keys; else None."""
-    seated = [address for address, each in overview.names.items() if each == name and address not in old]
-    newcomer = Candidate(name, seated[0] if seated else NO_ACCOUNT)
+    current = [address for address, each in overview.names.items() if each == name and address not in old]
+    newcomer = Candidate(name, current[0] if current else NO_ACCOUNT)
     lost = f"{name}'s old identity"
     overview = replace(
         overview,

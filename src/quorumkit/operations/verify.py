@@ -29,20 +29,20 @@ TIMEOUT = 60.0
 
 @dataclass
 class Verification:
-    """What was found; field names are those of `verify --json`."""
+    """Result of the verification; field names are those of `verify --json`."""
 
     ok: bool = False
     contract: str | None = None
     value: int = VALUE
     reads: dict[str, int | None] = field(default_factory=dict)
-    """What each node answered, by name; None where it could not be asked."""
+    """Each node's answer, by name; None if the node could not be asked."""
     block: int | None = None
     """The height at which all were read."""
     block_hash: str | None = None
     hashes_equal: bool = False
     seconds: float = 0.0
     errors: dict[str, str] = field(default_factory=dict)
-    """Why a node could not be asked, by name."""
+    """Reasons why nodes could not be asked, by name."""
     private: PrivateVerification | None = None
     """Of a private contract, where the network has transaction managers."""
 
@@ -220,12 +220,12 @@ _RETRY_DELAY = 0.3  # seconds between two tries
 
 @dataclass
 class PrivateVerification:
-    """What was found; field names are those of `verify --json`, under `private`."""
+    """Result of the verification; field names are those of `verify --json`, under `private`."""
 
     ok: bool = False
     parties: list[str] = field(default_factory=list)
     reads: dict[str, int | None] = field(default_factory=dict)
-    """What each node's contract answers; None where it has none, as every node but the parties should."""
+    """The contract's answer on each node; None if the node lacks the contract, as all but the parties should."""
     payloads: dict[str, bool] = field(default_factory=dict)
     """Whether a node's transaction manager hands the payload out."""
 
@@ -274,7 +274,7 @@ async def verify_private(
         return receipt
 
     receipt = await found_at_head(rpc, look)
-    # What is on the chain is the payload's hash; only a party's manager gives what it stands for.
+    # The chain has only the payload's hash; only a party's manager returns the payload.
     payload_hash = (await rpc.call("eth_getTransactionByHash", hash_))["input"]
     block, contract = int(receipt["blockNumber"], 16), receipt["contractAddress"]
     reads = await ask_each(lambda name: _read_private(connections[name], contract, block, payload_hash), connections)
@@ -288,7 +288,7 @@ async def verify_private(
 
 
 async def _read_private(rpc: Rpc, contract: str, block: int, payload_hash: str) -> tuple[int | None, bool]:
-    """What the contract answers at that block, once it is there; and whether the manager has the payload."""
+    """Waits for the block. Returns the contract's answer at it, and whether the manager has the payload."""
 
     async def is_there(number: int) -> bool:
         return number >= block

@@ -202,7 +202,7 @@ def no_such_node(network: str, text: str, names: Sequence[str]) -> UsageError:
 
 @dataclass(frozen=True)
 class Answers(Generic[T]):
-    """What several nodes answered, and why the others did not. Both are by name, in the order of the request."""
+    """Answers of several nodes, and the errors of the others. Both are by name, in the order of the request."""
 
     answers: dict[str, T] = field(default_factory=dict)
     failures: dict[str, QuorumkitError] = field(default_factory=dict)

@@ -507,17 +507,17 @@ class PublicCalls:
         self._manager = manager
 
     async def push(self, _: web.BaseRequest, body: bytes) -> web.Response:
-        return web.Response(text=to_base64(await self._manager.take(decode_payload(body))))
+        return web.Response(text=to_base64(await self._manager.accept(decode_payload(body))))
 
     async def push_many(self, _: web.BaseRequest, body: bytes) -> web.Response:
         """Stores payloads and returns their hashes. Leaves out a payload that is refused: the sender pushes it alone to
         get the reason."""
-        stored = await asyncio.gather(*map(self._take, decode_payloads(body)))
+        stored = await asyncio.gather(*map(self._accept_payload, decode_payloads(body)))
         return web.Response(body=encode_payloads(filter(None, stored)), content_type=OCTETS)
 
-    async def _take(self, payload: bytes) -> bytes | None:
+    async def _accept_payload(self, payload: bytes) -> bytes | None:
         try:
-            return await self._manager.take(decode_payload(payload))
+            return await self._manager.accept(decode_payload(payload))
         except TmError:
             return None
 
@@ -550,7 +550,7 @@ class PublicCalls:
         raise BadRequestError(f"type must be ALL or INDIVIDUAL, not {kind[:40]!r}")
 
     async def digests(self, _: web.BaseRequest, body: bytes) -> web.Response:
-        await self._manager.digests.take(body)
+        await self._manager.digests.accept(body)
         return web.Response(text="")
 
     async def compare(self, _: web.BaseRequest, body: bytes) -> web.Response:

@@ -117,7 +117,7 @@ class Digests:
         await self._store.withdraw_digests(before)
         self.begin()
 
-    async def take(self, message: bytes) -> None:
+    async def accept(self, message: bytes) -> None:
         """Stores digests from another member.
 
         Raises WireError, RefusedError (the message is not from a member), OverloadedError (some members' keys are still

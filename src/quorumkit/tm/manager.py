@@ -318,7 +318,7 @@ class TransactionManager:
 
     # --- for peers
 
-    async def take(self, payload: EncryptedPayload) -> bytes:
+    async def accept(self, payload: EncryptedPayload) -> bytes:
         """Stores a payload that a member pushed, and returns its hash. Raises the errors of `Sharing.accept`."""
         await self._sharing.accept(payload)
         return payload.hash

@@ -221,7 +221,7 @@ async def test_earlier_release_resends_at_each_start_and_has_version_1(tmp_path,
             async with running(new) as (manager,):
                 await compared(manager, old)
             key = await earlier.send(transaction(old, new))  # as if `new` were an old copy
-            await earlier.manager.take(earlier.manager.receive(base64.b64decode(key))[1])
+            await earlier.manager.accept(earlier.manager.receive(base64.b64decode(key))[1])
             async with running(new, current) as (manager, third):
                 await post(third, "/parties", {"version": 2})
                 answer = await post(manager, "/parties", {"version": 2, "ask": [old.key, current.key]})
@@ -248,7 +248,7 @@ async def test_payload_in_the_name_of_another_member_is_refused(tmp_path):
         for forger, content in ((outsider, transaction(first, second, third)), (second, unsigned), (second, ambiguous)):
             for recipient in (first, third):
                 with pytest.raises(RefusedError):
-                    await recipient.manager.take(forge(forger, first, recipient, content))
+                    await recipient.manager.accept(forge(forger, first, recipient, content))
 
 
 async def test_outsider_gets_no_bare_payload_by_writing_a_list_of_parties(tmp_path):
@@ -259,7 +259,7 @@ async def test_outsider_gets_no_bare_payload_by_writing_a_list_of_parties(tmp_pa
         content = encode_party_list(PartyList(key, TRANSACTION, everybody))
         for party, origin in itertools.product((first, second), (first, outsider)):
             forged = forge(outsider, origin, party, content)
-            await party.manager.take(forged)
+            await party.manager.accept(forged)
             assert party.manager._sharing.bundle_for(forged.hash, everybody[2]) == []
             assert party.manager._sharing.bundle_for(key, everybody[2]) == []
             assert party.manager._sharing.part_for(party.manager.receive(key)[1], everybody[2]) is None

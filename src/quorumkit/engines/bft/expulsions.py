@@ -87,12 +87,12 @@ class Expulsions:
                     and self._own in seats
                     and await self._lacks_vote(rpc, account, seats)
                 ):
-                    await self._take(vote_out(account))
+                    await self._attempt(vote_out(account))
                 roles = int(await _call(rpc, self._rules, rules_contract.call("rolesOf", int(account, 16))), 16)
                 if step := roles and role_step(await chain_rules(rpc, self._record.chain_id), self._own, account):
-                    await self._take(change_rules(rpc, self._directory, self._record, *step))
+                    await self._attempt(change_rules(rpc, self._directory, self._record, *step))
 
-    async def _take(self, step: Awaitable[object]) -> None:
+    async def _attempt(self, step: Awaitable[object]) -> None:
         try:
             await step
             await asyncio.sleep(self._record.consensus.period)  # lets a vote reach a block
