@@ -51,6 +51,11 @@ def on_config(config: MkDocsConfig) -> None:
     config.nav = sidebar()
 
 
+def on_page_content(html: str, **_: Any) -> str:
+    """Removes the backslash of `\\|` in table cells, which Python-Markdown keeps inside code."""
+    return re.sub(r"<t[dh]>.*</t[dh]>", lambda cell: cell[0].replace("\\|", "|"), html)
+
+
 def on_files(files: Files, config: MkDocsConfig) -> Files:
     theme = [file for file in files if file.src_dir != config.docs_dir]
     paths = sorted(path.relative_to(ROOT).as_posix() for path in site_files())

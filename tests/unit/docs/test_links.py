@@ -48,6 +48,13 @@ def test_links_of_a_page_exist(page: Path) -> None:
     assert broken_links(page) == []
 
 
+def test_index_lists_every_page() -> None:
+    """The index is also the site's sidebar, so no reader would find a page that it lacks."""
+    index = ROOT / "docs/README.md"
+    listed = {(index.parent / link["path"]).resolve() for link in LINK.finditer(index.read_text(encoding="utf-8"))}
+    assert set(ROOT.glob("docs/*/*.md")) - listed == set()
+
+
 def test_broken_links_are_found(tmp_path: Path) -> None:
     (tmp_path / "other.md").write_text("# A `first` page\n```\n# No heading\n```\n")
     page = tmp_path / "page.md"
