@@ -15,11 +15,10 @@ from quorumkit.model.network import Network, Node
 from quorumkit.platforms.handle import Nodes
 from quorumkit.util.tasks import poll
 
-_ADMISSION_POLL = 0.3  # seconds; no status shows when a member can add a node
 
-
-async def admit_newcomers(network: Nodes) -> None:
-    """Adds waiting nodes to the member list, one after the other, as soon as a member can.
+async def admit_newcomers(network: Nodes, *, every: float = 0.3) -> None:
+    """Adds waiting nodes to the member list, one after the other, as soon as a member can. No status shows when that
+    is, so the members are asked `every` so many seconds.
 
     Returns when no node waits, which may never happen, so the caller must cancel it. After an interruption, the next
     call continues.
@@ -27,7 +26,7 @@ async def admit_newcomers(network: Nodes) -> None:
     if not _keeps_list(network.plan) or network.plan.spec.identities == "exchanged":
         return  # these nodes ask each other
     waiting = {node.name: node for node in network.plan.nodes}
-    async for statuses in poll(network.status, every=_ADMISSION_POLL):
+    async for statuses in poll(network.status, every=every):
         for status in statuses:
             if status.started:
                 waiting.pop(status.name, None)

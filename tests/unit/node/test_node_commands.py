@@ -85,7 +85,7 @@ async def test_stop_returns_although_a_start_follows_at_once(tmp_path: Path) -> 
         await until(lambda: node.pid)
         first = node.pid
         stopping = asyncio.create_task(node.stop())
-        await asyncio.sleep(0.05)
+        await until(lambda: not node.is_to_run)
         node.start()
         async with asyncio.timeout(5):
             await stopping
@@ -98,7 +98,7 @@ async def test_two_stops_and_a_start_end_with_a_client_that_runs(tmp_path: Path)
         node.start()
         await until(lambda: node.pid)
         stops = [asyncio.create_task(node.stop()) for _ in range(2)]
-        await asyncio.sleep(0.05)
+        await until(lambda: not node.is_to_run)
         node.start()
         await asyncio.gather(*stops)
         await until(lambda: node.pid)

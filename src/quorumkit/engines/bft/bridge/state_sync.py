@@ -27,7 +27,6 @@ FORMAT: Final = 1
 SNAPSHOT_INTERVAL: Final = 16
 """Number of heights between two snapshots. geth's peers have the state of their last 128 blocks."""
 _KEPT_SNAPSHOTS = 3
-_SNAPSHOT_POLL = 1.0  # seconds
 _CHUNK = b"\x01"
 """The content of a snapshot. A snapshot is only a height and a block hash, and its data comes from geth's peers, but
 CometBFT requires at least one byte."""
@@ -63,9 +62,9 @@ async def no_newer() -> None:
     """A `Newer` for a chain without new blocks."""
 
 
-async def fetch_state(geth: Geth, block_hash: str, newer: Newer, *, timeout: float) -> Head:
+async def fetch_state(geth: Geth, block_hash: str, newer: Newer, *, timeout: float, every: float) -> Head:
     """Makes geth fetch a block, all earlier blocks, and the state at that block or a newer one, from its peers. Returns
-    the block; geth's head may be newer.
+    the block; geth's head may be newer. Checks the progress `every` so many seconds.
 
     Peers have the state of their last 128 blocks only. So geth is told about each new block: it then switches to a
     newer state automatically, and keeps the data that it has (eth/downloader/downloader.go, movePivotIfStale).
@@ -88,7 +87,7 @@ async def fetch_state(geth: Geth, block_hash: str, newer: Newer, *, timeout: flo
             return block
         if is_stuck:
             raise ExecutionError(f"no peer has the state of block {block_hash}, which a snapshot refers to")
-        await asyncio.sleep(_SNAPSHOT_POLL)
+        await asyncio.sleep(every)
         while block is None and (found := await newer()) is not None:
             newest = found
             await geth.forkchoice(newest, final=False)

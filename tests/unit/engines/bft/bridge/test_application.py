@@ -17,6 +17,7 @@ from quorumkit.engines.bft.bridge.idling import Idling
 from quorumkit.engines.bft.bridge.mempool import BUSY_BLOCK, wake_up
 from quorumkit.engines.bft.bridge.proposal import Instant, decode_proposal, encode_proposal
 from support.bft_payloads import payload
+from support.waiting import until
 
 START = 1_000_000
 MEMBER = "ab" * 20
@@ -30,6 +31,8 @@ def block_hash(number: int) -> str:
 class Geth:
     """Accepts every block, and builds blocks whose hash is their number."""
 
+    pool_checks = 0
+
     def __init__(self, head: Head | None = None) -> None:
         self.head = head or Head(0, block_hash(0), START - 100, 0)
         self.pool = 0
@@ -40,6 +43,7 @@ class Geth:
         self.none = False
 
     async def pending(self) -> int:
+        self.pool_checks += 1
         return self.pool
 
     def block(self, height: int, timestamp: int, transactions: int = 0) -> Payload:
@@ -357,16 +361,21 @@ async def test_height_gets_a_block_if_others_refuse_to_sleep(tmp_path: Path, mon
 
 async def test_empty_heights_are_rate_limited() -> None:
     node = Node(empty_blocks=False)
+
+    async def waits_for_transactions() -> None:
+        before = node.geth.pool_checks
+        await until(lambda: node.geth.pool_checks >= before + 2, "geth is asked again", timeout=5)
+
     await node.decided(1)
     preparing = asyncio.ensure_future(node.prepared(2))
-    await asyncio.sleep(0.1)
+    await waits_for_transactions()
     assert not preparing.done()
     node.clock.time += 1
     async with asyncio.timeout(5):
         assert await preparing == []
     await node.decided(2)
     preparing = asyncio.ensure_future(node.prepared(3))
-    await asyncio.sleep(0.1)
+    await waits_for_transactions()
     node.geth.pool = 1
     async with asyncio.timeout(5):
         assert len(await preparing) == 1

@@ -6,16 +6,17 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorumkit.engines.bft.bridge import mempool
 from quorumkit.engines.bft.bridge.mempool import (
     MARK,
     MAX_PACK_SIZE,
     Relay,
+    RelaySettings,
     pack_transactions,
     request_after,
     unpack_transactions,
@@ -61,14 +62,17 @@ def test_invalid_pack_is_empty(data: bytes) -> None:
 class Node:
     """A relay between a fake JSON-RPC server and a fake CometBFT mempool."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, **changes: Any) -> None:
         self.socket = directory / "geth.ipc"
         self.packs: list[bytes] = []
         self.queries: list[dict] = []
         self.answers: list[dict] = []
         self.received: list[str] = []
         self.arrived = asyncio.Event()
-        self.relay = Relay(self.socket, put=self._put, transaction=self.arrived.wait, now=lambda: 100.0)
+        settings = RelaySettings(spread=0.01, retry_delay=0.01, **changes)
+        self.relay = Relay(
+            self.socket, put=self._put, transaction=self.arrived.wait, now=lambda: 100.0, settings=settings
+        )
 
     async def _put(self, data: bytes) -> None:
         self.packs.append(data)
@@ -83,25 +87,16 @@ class Node:
         )
 
 
-@pytest.fixture(autouse=True)
-def _at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(mempool, "_SPREAD", 0.01)
-    monkeypatch.setattr(mempool, "_RETRY_DELAY", 0.01)
-
-
 @contextlib.asynccontextmanager
-async def relaying(directory: Path) -> AsyncIterator[Node]:
-    node = Node(directory)
+async def relaying(directory: Path, **changes: Any) -> AsyncIterator[Node]:
+    node = Node(directory, **changes)
     async with node.server(), background_tasks(node.relay.run()):
         yield node
 
 
-async def test_missed_transactions_are_relayed_within_the_limit_of_a_height(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(mempool, "_MAX_SENT", 3)
+async def test_missed_transactions_are_relayed_within_the_limit_of_a_height(tmp_path: Path) -> None:
 
-    async with relaying(tmp_path) as node:
+    async with relaying(tmp_path, max_sent=3) as node:
         node.answers += [{"transactions": raws, "askAgain": True} for raws in (["0x01", "0x02"], ["0x03"])]
         node.relay.decided(1, released=98.5)
         await until(lambda: len(node.packs) == 2)
@@ -135,9 +130,8 @@ def test_request_for_another_height_is_refused(tmp_path: Path) -> None:
     assert [relay.accept(request_after(height)) for height in (4, 5, 6, 7)] == [False, True, True, False]
 
 
-async def test_request_waits_for_the_first_transaction(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(mempool, "_REQUEST_TIMEOUT", 600.0)
-    node = Node(tmp_path)
+async def test_request_waits_for_the_first_transaction(tmp_path: Path) -> None:
+    node = Node(tmp_path, request_timeout=600.0)
     node.relay.decided(5, released=99.0, is_full=True)
     request = asyncio.create_task(node.relay.request())
     await until(lambda: node.packs)
@@ -147,9 +141,8 @@ async def test_request_waits_for_the_first_transaction(tmp_path: Path, monkeypat
     await until(request.done)
 
 
-async def test_unanswered_request_ends(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(mempool, "_REQUEST_TIMEOUT", 0.01)
-    node = Node(tmp_path)
+async def test_unanswered_request_ends(tmp_path: Path) -> None:
+    node = Node(tmp_path, request_timeout=0.01)
     async with asyncio.timeout(30):
         await node.relay.request()
     assert node.packs == [request_after(0)]

@@ -14,8 +14,8 @@ from quorumkit.errors import RpcError
 
 
 def test_wake_up_is_valid_for_two_heights() -> None:
-    rung = wake_up(10)
-    assert [is_wake_up(rung, height=height) for height in (8, 9, 10, 11, 12, 13)] == [False, True, True, True] + [
+    sent = wake_up(10)
+    assert [is_wake_up(sent, height=height) for height in (8, 9, 10, 11, 12, 13)] == [False, True, True, True] + [
         False
     ] * 2
 
@@ -26,12 +26,12 @@ def test_other_transactions_are_not_wake_ups(data: bytes) -> None:
 
 
 async def test_one_wake_up_is_sent_per_height_with_pending_transactions() -> None:
-    pool, rung, arrived, waiting = [0], list[bytes](), asyncio.Event(), asyncio.Event()
-    rang = asyncio.Event()
+    pool, sent, arrived, waiting = [0], list[bytes](), asyncio.Event(), asyncio.Event()
+    was_sent = asyncio.Event()
 
     async def put(data: bytes) -> None:
-        rung.append(data)
-        rang.set()
+        sent.append(data)
+        was_sent.set()
 
     async def pending() -> int:
         return pool[0]
@@ -44,34 +44,34 @@ async def test_one_wake_up_is_sent_per_height_with_pending_transactions() -> Non
     task = asyncio.create_task(waker.run())
     async with asyncio.timeout(10):
         await waiting.wait()
-        assert not rung
+        assert not sent
         pool[0] = 5
         arrived.set()
-        await rang.wait()
-        assert rung == [wake_up(0)]
-        rang.clear()
+        await was_sent.wait()
+        assert sent == [wake_up(0)]
+        was_sent.clear()
         waker.decided(1)
-        await rang.wait()
-        assert rung[1:] == [wake_up(1)]
+        await was_sent.wait()
+        assert sent[1:] == [wake_up(1)]
         waiting.clear()
         arrived.clear()
         pool[0] = 0
         waker.decided(2)
         await waiting.wait()
-        assert len(rung) == 2
+        assert len(sent) == 2
     task.cancel()
     with contextlib.suppress(asyncio.CancelledError):
         await task
 
 
 async def test_wake_ups_resume_after_cometbft_returns() -> None:
-    tries, rang = [0], asyncio.Event()
+    tries, was_sent = [0], asyncio.Event()
 
     async def put(_: bytes) -> None:
         tries[0] += 1
         if tries[0] == 1:
             raise RpcError("CometBFT: not there")
-        rang.set()
+        was_sent.set()
 
     async def pending() -> int:
         return 1
@@ -81,7 +81,7 @@ async def test_wake_ups_resume_after_cometbft_returns() -> None:
 
     task = asyncio.create_task(WakeUp(pending=pending, put=put, transaction=transaction).run())
     async with asyncio.timeout(10):
-        await rang.wait()
+        await was_sent.wait()
     task.cancel()
     with contextlib.suppress(asyncio.CancelledError):
         await task
