@@ -12,7 +12,7 @@ import pytest
 from quorumkit.errors import NodeError, NotRunningError, RpcError, WaitTimeoutError
 from quorumkit.model.network import Network
 from quorumkit.model.node_status import NodeStatus, State
-from quorumkit.operations import admission, waiting
+from quorumkit.operations import waiting
 from quorumkit.operations.admission import admit_newcomers, remove_from_member_list
 from quorumkit.operations.validator_votes import keep_as_observer
 from quorumkit.platforms.handle import Nodes
@@ -65,14 +65,9 @@ class Runtime:
         return str(10 + len(self.admitted))
 
 
-@pytest.fixture(autouse=True)
-def quickly(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(admission, "_ADMISSION_POLL", 0.001)
-
-
 async def admit(runtime: Runtime) -> None:
     async with asyncio.timeout(10):
-        await admit_newcomers(runtime)
+        await admit_newcomers(runtime, every=0.001)
 
 
 async def test_first_available_member_admits_a_waiting_node() -> None:

@@ -340,15 +340,15 @@ class Execution:
             self._remembered.drop_below(height)
         return height
 
-    async def adopt(self, block_hash: str) -> Head:
+    async def adopt(self, block_hash: str, *, timeout: float = _SNAPSHOT_TIMEOUT, every: float = 1.0) -> Head:
         """Makes geth fetch a decided block and its state from its peers (state sync), which may take long. The block
-        becomes `head`.
+        becomes `head`. See `fetch_state` for `timeout` and `every`.
 
         Raises:
             ExecutionError: no peer has the block.
         """
 
-        head = await self._query(lambda geth: fetch_state(geth, block_hash, self._newer, timeout=_SNAPSHOT_TIMEOUT))
+        head = await self._query(lambda geth: fetch_state(geth, block_hash, self._newer, timeout=timeout, every=every))
         self._remembered.commit(head.height, head.hash, base=head.height + 1)
         self._head = head
         if self._forks:

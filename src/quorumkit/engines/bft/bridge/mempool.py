@@ -23,6 +23,7 @@ import contextlib
 import random
 import struct
 from collections.abc import Awaitable, Callable, Iterator, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
@@ -31,18 +32,28 @@ from quorumkit.engines.bft.cometbft import comet_session
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import IpcRpc, expecting
 
-_SPREAD = 0.15  # seconds within which the nodes start, at random times
 BUSY_BLOCK: Final = 100
 """Number of transactions from which a block may have been full for its proposer."""
 _REQUEST_MARK = b"txs?"
-_REQUEST_TIMEOUT = 0.8  # seconds; the others wait 1.5 s longer than a period for a proposal
-_MAX_SENT = 500
-"""Maximum number of transactions that a node sends to the others at one height."""
-_MAX_RECEIVED = 4 * _MAX_SENT
+_MAX_RECEIVED = 2000
 """Maximum number of transactions that a node accepts from the others at one height, so that a malicious node cannot
 cause much work."""
+_RETRY_DELAY = 0.2  # seconds
 _MAX_WAITING_PACKS = 200
 _INVALID_PACK_COST = 100  # transactions; counts against the limit for an invalid pack
+
+
+@dataclass(frozen=True)
+class RelaySettings:
+    """Times of a relay in seconds, and its limit."""
+
+    spread: float = 0.15
+    """Time within which the nodes start to forward, at random moments."""
+    request_timeout: float = 0.8
+    """Time that a proposer waits for transactions. The others wait 1.5 s longer than a period for a proposal."""
+    retry_delay: float = _RETRY_DELAY
+    max_sent: int = _MAX_RECEIVED // 4
+    """Maximum number of transactions that a node sends to the others at one height."""
 
 
 class Relay:
@@ -55,11 +66,13 @@ class Relay:
         put: Callable[[bytes], Awaitable[None]],
         transaction: Callable[[], Awaitable[None]],
         now: Callable[[], float],
+        settings: RelaySettings | None = None,
     ) -> None:
         """Creates the relay. `server` is the socket of the JSON-RPC server. `put` adds data to CometBFT's mempool, and
         `transaction` waits until geth has a transaction; both may raise an RpcError. `now` returns the time of a
         monotonic clock."""
         self._server = server
+        self._settings = settings or RelaySettings()
         self._put = put
         self._transaction = transaction
         self._now = now
@@ -72,21 +85,21 @@ class Relay:
         """The last height after which a proposer requested transactions."""
         self._decided = asyncio.Event()
         self._received: asyncio.Queue[list[bytes]] = asyncio.Queue(_MAX_WAITING_PACKS)
-        self._room, self._to_give = _MAX_RECEIVED, _MAX_SENT
+        self._room, self._to_give = _MAX_RECEIVED, self._settings.max_sent
 
     def decided(self, height: int, *, released: float, is_full: bool = False) -> None:
         """Reports that a height is done and its block is geth's head. `released` is the time at which the last block
         was released. If that block `is_full`, its proposer had enough transactions, and none are forwarded."""
         if height != self._height:
             self._height, self._released = height, None if is_full else released
-            self._room, self._to_give = _MAX_RECEIVED, _MAX_SENT
+            self._room, self._to_give = _MAX_RECEIVED, self._settings.max_sent
             self._own.clear()
             self._decided.set()
 
     async def request(self) -> None:
         """Asks the other nodes for their transactions, and waits a moment for the first to arrive in geth's pool."""
         with contextlib.suppress(RpcError, TimeoutError):
-            async with asyncio.timeout(_REQUEST_TIMEOUT):
+            async with asyncio.timeout(self._settings.request_timeout):
                 await self._put(request_after(self._height))
                 await self._transaction()
 
@@ -120,7 +133,7 @@ class Relay:
                     both.create_task(self._pass_on(server))
             except* RpcError:
                 # the server, geth or CometBFT is starting or stopping, which the node program reports
-                await asyncio.sleep(_RETRY_DELAY)
+                await asyncio.sleep(self._settings.retry_delay)
 
     async def _pass_on(self, server: IpcRpc) -> None:
         while True:
@@ -130,9 +143,10 @@ class Relay:
         asks_again = False
         while True:
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(_SPREAD / 2 if asks_again and self._to_give > 0 else None):
+                async with asyncio.timeout(self._settings.spread / 2 if asks_again and self._to_give > 0 else None):
                     await self._decided.wait()
-            await asyncio.sleep(random.uniform(0, _SPREAD if self._decided.is_set() else _SPREAD / 2))  # noqa: S311
+            spread = self._settings.spread / (1 if self._decided.is_set() else 2)
+            await asyncio.sleep(random.uniform(0, spread))  # noqa: S311
             answer = await server.call("quorumkit_transactionsToRelay", self._query())
             with expecting("quorumkit_transactionsToRelay"):
                 raws, asks_again = [bytes.fromhex(raw[2:]) for raw in answer["transactions"]], answer["askAgain"]
@@ -176,7 +190,6 @@ _LATE = 1
 
 _WAKE_AGAIN = 1.0  # seconds until another wake-up is sent if no height follows
 _POOL_POLL = 5.0  # seconds between checks of a pool without notifications
-_RETRY_DELAY = 0.2  # seconds
 _TIMEOUT = 5.0  # seconds for a request to CometBFT
 
 

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from quorumkit.engines.bft import validator_contract
-from quorumkit.engines.bft.bridge import execution, recovery, state_sync
+from quorumkit.engines.bft.bridge import execution, recovery
 from quorumkit.engines.bft.bridge.engine_api import ExecutionError, Payload
 from quorumkit.engines.bft.bridge.execution import Execution, fitting_count
 from quorumkit.engines.bft.cometbft_files import CommittedFile
@@ -371,7 +371,7 @@ async def test_snapshot_is_adopted_from_peers_and_remembered(tmp_path: Path) -> 
         node.geth.fall_back(0)
         node.execution = node.anew()
         await node.execution.start()
-        assert (await node.execution.adopt(target)).number == 30
+        assert (await node.execution.adopt(target, timeout=0.2, every=0.02)).number == 30
         last = CommittedFile(tmp_path / "committed.json").last
         assert last is not None
         assert (last.height, last.hash, last.base) == (30, target, 31)
@@ -401,9 +401,8 @@ async def test_joining_node_gives_geth_newer_sync_targets(tmp_path: Path) -> Non
         assert node.geth.head == 30
 
 
-async def test_joining_node_fetches_every_announced_block(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_joining_node_fetches_every_announced_block(tmp_path: Path) -> None:
     """Otherwise its head would move back while CometBFT delivers the same blocks."""
-    monkeypatch.setattr(state_sync, "_SNAPSHOT_POLL", 0.02)
 
     async with running_node(tmp_path, blocks=30) as node:
         chain = list(node.geth.chain)
@@ -426,7 +425,7 @@ async def test_joining_node_fetches_every_announced_block(tmp_path: Path, monkey
         )
         await node.execution.start()
         node.geth.instead["eth_syncing"] = syncing
-        assert (await node.execution.adopt(chain[20])).number == 20
+        assert (await node.execution.adopt(chain[20], every=0.02)).number == 20
         assert node.geth.head == 28
 
 
@@ -439,9 +438,7 @@ async def test_geth_ahead_of_the_snapshot_continues_at_once(tmp_path: Path) -> N
         assert node.geth.head == 30
 
 
-async def test_growing_state_counts_as_progress(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(state_sync, "_SNAPSHOT_POLL", 0.02)
-    monkeypatch.setattr(execution, "_SNAPSHOT_TIMEOUT", 0.2)
+async def test_growing_state_counts_as_progress(tmp_path: Path) -> None:
 
     async with running_node(tmp_path, blocks=3) as node:
         target, accounts = node.geth.head_hash, 0
@@ -460,10 +457,10 @@ async def test_growing_state_counts_as_progress(tmp_path: Path, monkeypatch: pyt
             (tmp_path / "committed.json").unlink(missing_ok=True)
             await node.anew().start()
             if has_it:
-                assert (await node.execution.adopt(target)).number == 3
+                assert (await node.execution.adopt(target, timeout=0.2, every=0.02)).number == 3
             else:
                 with pytest.raises(ExecutionError, match="no peer has the state of block"):
-                    await node.execution.adopt(target)
+                    await node.execution.adopt(target, timeout=0.2, every=0.02)
             assert accounts == 20
 
 
