@@ -375,7 +375,7 @@ def _require_approval(changes: Sequence[PartyChange]) -> None:
         if change.missing:
             raise QuorumkitError(
                 f"the change of parties lacks the approval of {', '.join(map(str, change.missing))}",
-                hint=f"their operators run: quorumkit private approve {change.address}",
+                hint=f"their operators run: {change.approval}",
             )
 
 

@@ -12,7 +12,7 @@ from support.compose_projects import eventually, quorumkit
 pytestmark = [pytest.mark.compose, pytest.mark.slow]
 
 
-def test_member_joins_and_returns_after_a_stop(engine: None, tmp_path: Path) -> None:
+def test_member_joins_and_returns_from_its_backup(engine: None, tmp_path: Path) -> None:
     bank, insurer, invitation = tmp_path / "bank", tmp_path / "insurer", tmp_path / "invitation"
     subnet, compose = f"127.{1 + os.getpid() // 256 % 250}.{os.getpid() % 256}", ("--runtime", "compose")
     try:
@@ -21,10 +21,17 @@ def test_member_joins_and_returns_after_a_stop(engine: None, tmp_path: Path) -> 
         invitation.write_text(quorumkit("members", "invite", "insurer", "-d", bank).out)
         quorumkit("join", insurer, "--invitation-file", invitation, "--host", f"{subnet}.32", *compose)
         contract = quorumkit("console", "-d", bank, "--exec", "storage.deploy(7, ['insurer']).address").out.strip()
-        quorumkit("down", insurer)
+        (secret := tmp_path / "passphrase").write_text("correct horse")
+        backup = (tmp_path / "insurer.backup", "--passphrase-file", secret)
+        quorumkit("backup", insurer, "--output", *backup)
+        quorumkit("destroy", insurer, "--yes")
+        quorumkit("restore", *backup, insurer)
         quorumkit("up", insurer)
         read = ("console", "-d", insurer, "--exec", f"storage.at({contract}).get()")
         eventually(lambda: quorumkit(*read, code=None).out.strip() == "7", "the private contract", pause=1)
+        quorumkit("down", insurer)
+        quorumkit("up", insurer)
+        assert quorumkit("verify", insurer, "--json").json["others"]["same"] == ["bank"]
     finally:
         for directory in (insurer, bank):
             quorumkit("destroy", directory, "--yes", code=None)

@@ -102,6 +102,9 @@ def test_commands_in_a_pod(network: Network) -> None:
         return Result(done.returncode, done.stdout, done.stderr)
 
     check_commands(inside, "pod", "node3", "/tmp")  # a validator, whose account can pay for gas
+    assert inside(["restore", "/tmp/node.backup", "/tmp/restored"]).code == 0
+    listed = network.run("exec", "node3", "--", "ls", "/tmp/restored/launch").stdout
+    assert {"spec", "join-secret-file"} <= {*listed.split()}
 
 
 def test_recorded_genesis_matches_the_pods(network: Network) -> None:

@@ -157,6 +157,9 @@ class FakeNetwork(Nodes):
 
     require_running = OpenNetwork.require_running
 
+    def is_near(self, name: str) -> bool:
+        return self.spec.runtime == "process"
+
     async def look(self) -> list[NodeStatus]:
         return [self._status(node) for node in self.plan.nodes]
 

@@ -42,7 +42,7 @@ from quorumkit.operations.nodes import other_validators
 from quorumkit.operations.pins import PINS_NAME
 from quorumkit.operations.waiting import SYNC_TIMEOUT
 from quorumkit.platforms.identities import JOIN_SECRET
-from quorumkit.platforms.launch import COPIES, read_launch
+from quorumkit.platforms.launch import COPIES, read_launch, start_files
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.files import PARTIAL, file_exists_error, private_directory, to_json, write_atomic
 from quorumkit.util.reporting import Progress, silent
@@ -156,7 +156,7 @@ def back_up(
     if len(names) == len(network.plan.nodes):
         directory.last_backup.touch()
     warning = None
-    if backed_up.node_directory and read_launch(directory.path) is None:
+    if backed_up.node_directory and not (read_launch(directory.path) or start_files(directory.path)):
         warning = "the spec and the join secret are outside the node's directory, and not in the backup: keep a copy"
     try:
         if pauses.made:
@@ -169,8 +169,7 @@ def back_up(
 
 def _add_launch_files(writer: Writer, node: Path, place: PurePosixPath) -> None:
     """Adds the files outside a node's directory that the node is started with, such as the spec and the join secret."""
-    launch = read_launch(node)
-    for option, path in launch.files(node).items() if launch else ():
+    for option, path in start_files(node).items():
         if path != node / COPIES / option:  # a restored node has it among its own files
             with path.open("rb") as file:
                 writer.add_file(str(place / COPIES / option), file.fileno())

@@ -14,7 +14,15 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from quorumkit.cli.options import Renamed, WholeRange, directory_argument, json_option, nodes_option, refuse_unused
+from quorumkit.cli.options import (
+    Renamed,
+    WholeRange,
+    directory_argument,
+    directory_option,
+    json_option,
+    nodes_option,
+    refuse_unused,
+)
 from quorumkit.cli.output import print_json, print_line, replace_by, run_and_pass_on, run_for_output, warn
 from quorumkit.errors import QuorumkitError, UsageError
 from quorumkit.model.directory import NetworkDirectory
@@ -326,17 +334,19 @@ def exec_(name: str, arguments: tuple[str, ...], nodes: OpenNetwork, as_json: bo
 
 @click.command()
 @click.argument("names", metavar="NODE...", nargs=-1)
-@nodes_option
+@directory_option
 @click.option("-f", "--follow", is_flag=True, help="Print new lines as they appear, until Ctrl-C.")
 @click.option("--lines", type=WholeRange(min=0), default=100, show_default=True, help="How many past lines to print.")
 @json_option
-def logs(names: tuple[str, ...], nodes: OpenNetwork, follow: bool, lines: int, as_json: bool) -> None:
+def logs(names: tuple[str, ...], directory: NetworkDirectory, follow: bool, lines: int, as_json: bool) -> None:
     """Show the log of a node's client, or of all nodes' clients if none is named.
 
     \b
     quorumkit logs node2 -f
     """
-    chosen = nodes.chosen(names)
+    from quorumkit.operations.network import open_for_logs
+
+    nodes, chosen = open_for_logs(directory, names)
     command = nodes.logs(chosen, follow=follow, lines=lines)
     if not as_json:
         replace_by(command)

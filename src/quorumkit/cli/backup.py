@@ -276,6 +276,7 @@ def restore(
     quorumkit restore mynet.backup mynet --node node3
     """
     from quorumkit.backup.restore import restore_network, restore_nodes
+    from quorumkit.platforms.launch import COPIES, read_launch
 
     if names and runtime:
         raise UsageError("--runtime: a single node runs where its network does", hint="leave --runtime out")
@@ -301,6 +302,11 @@ def restore(
     print_done(f"{restored.spec.name}: {nodes} restored to {directory.path}, as of {backed_up.made}")
     for path in restored.copies:
         warn(f"{path} has the same network with the same keys: run only one of the two, and destroy the other first")
+    if backed_up.node_directory and read_launch(directory.path) is None:
+        files = directory.path / COPIES
+        kept = f"; its spec and join secret are in {files}" if files.is_dir() else ""
+        print_line(f"copy it to the node's volume, or start it with its `quorumkit node run` command{kept}")
+        return
     print_line(
         f"start {'it' if len(restored.nodes) == 1 or not names else 'them'}: quorumkit up{directory.as_argument}"
     )

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, BinaryIO
 
 import click
 
-from quorumkit.cli.display import show_verification
+from quorumkit.cli.display import show_other_chains, show_verification
 from quorumkit.cli.options import Seconds, directory_argument, given_on_command_line, json_option, refuse_unused
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table
 from quorumkit.errors import QuorumkitError
@@ -52,6 +52,9 @@ def check(
     nodes are connected, count the same validators and have clocks at most 5 s apart, that every listed transaction is
     in a block, and that only its parties can read private state. Exits with 1 if a check fails, and prints node, height
     and hashes. If the network has private transactions, each check creates a small private contract.
+
+    A member's node compares its chain with those that the other members show, and the command says what it could not
+    check.
 
     \b
     quorumkit check
@@ -99,6 +102,8 @@ def show_checked(name: str, checked: Checked) -> None:
         count = len(checked.nodes)
         who = f"{count} nodes have the same chain" if count > 1 else f"{next(iter(checked.nodes))} has the chain"
         print_done(f"{name}: consistent: {who} up to block {checked.block} ({checked.hash}){found}")
+        if checked.others:
+            show_other_chains(checked.others)
         return
     print_line(f"{name}: BROKEN" if checked.is_broken else f"{name}: some checks failed")
     for line in _lines(checked):
@@ -233,6 +238,9 @@ def verify(
     Deploys `storage` with the value 42, reads it from every node at the same block, and compares that block's hash on
     all. With transaction managers, also creates a private contract from node 1 to node 2, which only these two may be
     able to read. Exits with 1 if any result differs. Works under load, and does not disturb other users' transactions.
+
+    A member verifies its own node, with a private contract that it shares with nobody, and compares the block with
+    the other members.
 
     \b
     quorumkit verify mynet

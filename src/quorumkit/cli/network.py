@@ -38,15 +38,19 @@ from quorumkit.cli.options import (
     spec_options,
 )
 from quorumkit.cli.output import ProgressLine, is_terminal, print_done, print_json, print_line, warn
-from quorumkit.cli.votes import waiting_decisions
+from quorumkit.cli.votes import waiting_decisions, watch_with_decisions
 from quorumkit.errors import UsageError
 from quorumkit.model.directory import NetworkDirectory, with_last_runtime
 from quorumkit.model.node_directory import NodeDirectory
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from quorumkit.model.node_status import NodeStatus
     from quorumkit.model.spec import NetworkSpec
     from quorumkit.operations.restart import NeededRestart
     from quorumkit.operations.upgrade import UpgradeResult
+    from quorumkit.operations.voting import Decision
 
 
 @click.group()
@@ -298,25 +302,22 @@ def status(directory: NetworkDirectory, as_json: bool, watch: bool) -> None:
     quorumkit status mynet --watch
     quorumkit status --json
     """
-    from quorumkit.operations.network import statuses_of, watch_statuses
+    from quorumkit.operations.network import statuses_of
     from quorumkit.platforms.nodes import open_nodes
 
     network = open_nodes(directory, with_last_runtime(directory, directory.read_spec()))
 
-    async def show_changes() -> None:
-        async for statuses in watch_statuses(network):
-            show_statuses(network.spec, statuses, as_json=as_json, watched=True)
+    def show(statuses: Sequence[NodeStatus], waiting: Sequence[Decision]) -> None:
+        show_statuses(network.spec, statuses, as_json=as_json, watched=watch, waiting=waiting)
 
     if watch:
         try:
-            asyncio.run(show_changes())
+            asyncio.run(watch_with_decisions(network, show))
         except KeyboardInterrupt:  # the normal end; the exit code still reports the signal
             raise click.exceptions.Exit(128 + signal.SIGINT) from None
     else:
         statuses = asyncio.run(statuses_of(network))
-        running = next((each.name for each in statuses if each.ready), None)
-        waiting = asyncio.run(waiting_decisions(network, running)) if running else []
-        show_statuses(network.spec, statuses, as_json=as_json, waiting=waiting)
+        show(statuses, asyncio.run(waiting_decisions(network, statuses)))
 
 
 # `quorumkit up`.

@@ -295,7 +295,7 @@ def show_changes(changes: Sequence[PartyChange], *, dry_run: bool = False, has_w
             print_line(f"{contracts}: the parties would be {after} (now {listed(change.before)}){approval}")
         elif change.missing:
             print_line(f"{contracts}: the parties will be {after}; missing approvals: {listed(change.missing)}")
-            print_line(f"  each of their operators runs: quorumkit private approve {change.address}")
+            print_line(f"  each of their operators runs: {change.approval}")
         else:
             print_done(f"{contracts}: the parties are now {after}")
         if (group := change.group) and group.path:
@@ -313,7 +313,7 @@ def show_changes(changes: Sequence[PartyChange], *, dry_run: bool = False, has_w
 def approve(change: str, directory: NetworkDirectory, dry_run: bool, as_json: bool) -> None:
     """Approve a change of parties that another operator proposed. `quorumkit private list` shows its address.
 
-    The exit code is 3 while further approvals are missing.
+    `quorumkit votes approve` does the same by id. The exit code is 3 while further approvals are missing.
 
     \b
     quorumkit private approve 0x6c7e…

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -14,14 +14,19 @@ from quorumkit.cli.options import ListByDefault, json_option, nodes_argument, no
 from quorumkit.cli.output import ProgressLine, is_terminal, print_done, print_json, print_line, warn
 from quorumkit.cli.private import INCOMPLETE, show_changes
 from quorumkit.errors import QuorumkitError
+from quorumkit.model.rules import OPEN_VOTES
+from quorumkit.util.tasks import background_tasks, poll
 
 if TYPE_CHECKING:
+    from quorumkit.model.node_status import NodeStatus
     from quorumkit.operations.private_members import PartyUpdates
     from quorumkit.operations.rules_votes import Outcome
     from quorumkit.operations.voting import Decision
     from quorumkit.platforms.nodes import OpenNetwork
 
 _STATUS_TIMEOUT = 3.0  # seconds that `status` waits for the decisions
+_CONTAINERS_TIMEOUT = 30.0  # the same if the chain has votes, and each call needs a command in a container or pod
+_DECISIONS_POLL = 5.0  # seconds
 
 yes_option = click.option("--yes", is_flag=True, help="Do not ask before a change that cannot be undone.")
 
@@ -163,13 +168,20 @@ def confirm_final(subject: str) -> None:
     click.confirm(f"Vote to {subject}? There is no way back once the vote has passed", abort=True, err=True)
 
 
-async def waiting_decisions(nodes: OpenNetwork, running: str) -> list[Decision]:
+async def waiting_decisions(nodes: OpenNetwork, statuses: Sequence[NodeStatus]) -> list[Decision]:
     """Returns the decisions that wait for this operator, for `status`, which must stay quick and must not fail. The
-    owner of all nodes casts all votes at once, so there it first asks only the node `running` whether the chain has any
-    votes, and not even that through containers, where each call takes long."""
+    owner of all nodes casts all votes at once, so there it first checks whether the chain has any votes: by one node's
+    socket, or else by the statuses, as each call into a container or pod takes long."""
+    if not (ready := [status for status in statuses if status.ready]):
+        return []
+    is_near = nodes.is_near(ready[0].name)
     with contextlib.suppress(QuorumkitError, TimeoutError):
-        async with asyncio.timeout(_STATUS_TIMEOUT):
-            if not nodes.controls_all or (nodes.spec.runtime == "process" and await _has_votes(nodes, running)):
+        async with asyncio.timeout(_STATUS_TIMEOUT if is_near else _CONTAINERS_TIMEOUT):
+            if not nodes.controls_all or (
+                await _has_votes(nodes, ready[0].name)
+                if is_near
+                else any(each.figures.get(OPEN_VOTES) for each in ready)
+            ):
                 from quorumkit.operations.decisions import list_decisions
 
                 return [decision for decision in await list_decisions(nodes) if decision.waits_for]
@@ -178,3 +190,27 @@ async def waiting_decisions(nodes: OpenNetwork, running: str) -> list[Decision]:
 
 async def _has_votes(nodes: OpenNetwork, name: str) -> bool:
     return bool((await nodes.at(name).validators()).votes or (await nodes.at(name).rules()).votes)
+
+
+async def watch_with_decisions(
+    nodes: OpenNetwork, show: Callable[[Sequence[NodeStatus], Sequence[Decision]], None]
+) -> None:
+    """Calls `show` whenever the statuses or the waiting decisions change. The decisions are read in the background, so
+    that they delay no status. Raises like `watch_statuses`."""
+    from quorumkit.operations.network import watch_statuses
+
+    statuses: Sequence[NodeStatus] = ()
+    waiting: Sequence[Decision] = ()
+    has_statuses = asyncio.Event()
+
+    async def follow_decisions() -> None:
+        nonlocal waiting
+        await has_statuses.wait()
+        async for found in poll(lambda: waiting_decisions(nodes, statuses), every=_DECISIONS_POLL):
+            if found != [*waiting]:
+                show(statuses, waiting := found)
+
+    async with background_tasks(follow_decisions()):
+        async for statuses in watch_statuses(nodes):
+            show(statuses, waiting)
+            has_statuses.set()

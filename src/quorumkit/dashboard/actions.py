@@ -13,7 +13,7 @@ from quorumkit.faults.fault import Fault
 from quorumkit.faults.inject import heal, put_fault
 from quorumkit.operations.nodes import change_nodes, other_validators, would_stop_blocks
 from quorumkit.operations.validator_votes import change_validators
-from quorumkit.operations.validators import WITNESSED, candidate_of, load_validators, risk
+from quorumkit.operations.validators import WITNESSED, candidate_of, load_validators, risk, with_peer_states
 
 Action = Literal["stop", "start", "restart", "pause", "heal", "admit", "expel"]
 ACTIONS: tuple[Action, ...] = get_args(Action)
@@ -99,6 +99,8 @@ class Actions:
         network = self._view.network
         candidate = candidate_of(network, name, admits=admits)
         validator_overview = await load_validators(network, blocks=WITNESSED)
+        if admits and candidate.name not in validator_overview.states:
+            validator_overview = await with_peer_states(network, validator_overview)
         changes = (candidate.address in validator_overview.chain.addresses) != admits
         if changes and not confirmed and (reason := risk(validator_overview, candidate, admits=admits)):
             return {"confirm": f"Careful: {reason}."}

@@ -28,6 +28,10 @@ def checked_member_name(value: str) -> str:
     return value
 
 
+def _node_or_member(value: str) -> str:
+    return value if re.fullmatch(r"node[1-9]\d{0,3}", value) else checked_member_name(value)
+
+
 def checked_host(value: str) -> str:
     """Refuses text that is neither a host name nor an IP address."""
     if not _HOST.fullmatch(value) or ".." in value or (":" in value and not is_literal_address(value)):
@@ -48,6 +52,7 @@ def _literal(value: str) -> str:
 
 
 MemberName = Annotated[str, AfterValidator(checked_member_name)]
+NodeOrMember = Annotated[str, Field(pattern=f"^{_NAME.pattern}$"), AfterValidator(_node_or_member)]
 Host = Annotated[str, AfterValidator(checked_host)]
 
 

@@ -212,7 +212,8 @@ class NetworkSpec(Part):
     def public_parties(self) -> list[str]:
         """Names of the public nodes that are parties of every private contract."""
         names = self.transaction_manager.always_for if self.transaction_manager else ()
-        return [name for name in names if self.is_public(int(name.removeprefix("node")))]
+        own = {self.member.name: self.member.ordinal} if self.member else {}
+        return [name for name in names if self.is_public(own.get(name) or _ordinal_in(name))]
 
     def rpc_address(self, ordinal: int) -> str:
         """The address on which the node's JSON-RPC listens on this machine."""
@@ -435,6 +436,12 @@ def _private_problem(spec: NetworkSpec, profile: EngineProfile) -> str | None:
     return _manager_problem(spec, manager, support)
 
 
+def _ordinal_in(name: str) -> int:
+    """Returns the ordinal in a node's name; 0 for a member's name."""
+    number = name.removeprefix("node")
+    return int(number) if number.isdecimal() else 0
+
+
 def _manager_problem(spec: NetworkSpec, manager: TransactionManagerSpec, support: PrivateTransactions) -> str | None:
     kind, state = spec.engine.kind, spec.engine.state
     if manager.kind not in support.managers:
@@ -446,7 +453,8 @@ def _manager_problem(spec: NetworkSpec, manager: TransactionManagerSpec, support
     # A removed node may stay in auto_approve, where it has no effect.
     known = {"always_for": spec.nodes.ordinals, "auto_approve": (*spec.nodes.ordinals, *spec.nodes.removed)}
     for field, ordinals in known.items():
-        unknown = [name for name in getattr(manager, field) if int(name[4:]) not in ordinals]
+        allowed = (*ordinals, 0) if spec.identities == "exchanged" else ordinals  # only invited members have names
+        unknown = [name for name in getattr(manager, field) if _ordinal_in(name) not in allowed]
         if unknown and spec.member is None:  # a member's spec does not list the nodes that joined later
             return f"transaction_manager.{field}: there is no {unknown[0]}"
     if state in spec.engine_profile.states and state not in support.states:

@@ -77,7 +77,7 @@ _REQUIREMENTS = {
 _IMAGE = "the name of an image, such as registry.example/name:1.0"
 _FORMS = {
     "version": "three numbers, such as 1.17.11",
-    "always_for": "the name of a node, such as node4",
+    **dict.fromkeys(("always_for", "auto_approve"), "the name of a member or of a node, such as node4"),
     "namespace": "lower-case letters, digits and '-', such as my-chain",
     "storage": "a size such as 10Gi",
     **dict.fromkeys(("image", "gateway_image", "prometheus_image", "grafana_image"), _IMAGE),

@@ -20,6 +20,7 @@ from pydantic import (
 from quorumkit.ethereum.contracts import NAMES, predeploys
 from quorumkit.ethereum.hashing import checksum_address
 from quorumkit.model.engine import EngineProfile, engine_profile, kinds
+from quorumkit.model.membership_spec import NodeOrMember
 from quorumkit.model.rpc_access import MAX_LOGS, JwtSpec, PathPrefix, TlsSpec
 from quorumkit.model.values import (
     OneOf,
@@ -339,12 +340,12 @@ class TransactionManagerSpec(Part):
     `tessera` on PATH."""
     image: str | None = Field(default=None, pattern=IMAGE)
     """Tessera's image with runtime compose. Default: `quorumengineering/tessera:VERSION`."""
-    always_for: tuple[Annotated[str, Field(pattern=r"^node[1-9]\d{0,3}$")], ...] = Field(default=(), strict=False)
-    """Nodes that are parties of every new private contract, such as a regulator's: `[node4]`. Only with bft. With
-    goquorum, set `alwayssendto` in each node's tm.conf."""
-    auto_approve: tuple[Annotated[str, Field(pattern=r"^node[1-9]\d{0,3}$")], ...] = Field(default=(), strict=False)
-    """Nodes that approve without asking if another party adds a party to one of their private contracts. Only with
-    bft."""
+    always_for: tuple[NodeOrMember, ...] = Field(default=(), strict=False)
+    """Nodes that are parties of every new private contract, such as a regulator's: `[node4]`, or by a member's name
+    `[regulator]`. Only with bft. With goquorum, set `alwayssendto` in each node's tm.conf."""
+    auto_approve: tuple[NodeOrMember, ...] = Field(default=(), strict=False)
+    """Nodes or members that approve without asking if another party adds a party to one of their private contracts.
+    Only with bft."""
     callback_hosts: tuple[Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]*(:\d{1,5})?$")], ...] = Field(
         default=(), strict=False
     )

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
-from quorumkit.engines.base import VoteResumer, driver_of
+from quorumkit.engines.base import ChainComparer, VoteResumer, driver_of
 from quorumkit.node.declined import change_declined
 from quorumkit.node.node import Node
 from quorumkit.node.prepare import genesis_of
@@ -83,11 +84,20 @@ def voting_methods(node_of: Callable[[str], Node]) -> dict[str, Callable[..., Aw
                 node.start()
         return height
 
+    async def compare_chains(name: str) -> dict[str, Any] | None:
+        """See `ChainComparer`; None if the node's peers do not show their chains."""
+        node = node_of(name)
+        driver = driver_of(node.record.engine.kind, node.record.consensus.kind)
+        if not isinstance(driver, ChainComparer):
+            return None
+        return asdict(await driver.compare_chains(node.directory, node.record))
+
     async def declined(name: str, add: Sequence[str] = (), remove: Sequence[str] = ()) -> list[str]:
         """See `change_declined`."""
         return change_declined(node_of(name).directory, add, remove)
 
     return {
+        "node_compare_chains": compare_chains,
         "node_declined": declined,
         "node_validators": validators,
         "node_propose": propose,

@@ -15,6 +15,7 @@ from typing import Protocol
 
 from quorumkit import __version__
 from quorumkit.errors import QuorumkitError
+from quorumkit.model.last_role import last_role, note_role
 from quorumkit.model.node_record import NodeRecord, read_record
 from quorumkit.model.node_status import NodeStatus, State
 from quorumkit.model.seal import KeysSpec
@@ -85,7 +86,9 @@ class Node:
         self._preparation: Preparation | None = None
         self._group: Group | None = None
         self._watch: Watch | None = None
-        self._state = RunningState(self.status, self._set_state, log=self.log)
+        self._state = RunningState(
+            self.status, self._set_state, log=self.log, on_new_role=lambda role: note_role(self.directory, role)
+        )
 
     def set_waiting(self, text: str) -> None:
         """Shows in the status what the node waits for before its client can start."""
@@ -152,6 +155,7 @@ class Node:
         self._record = record.with_client(self.status.build) if self.status.build else record
         self.network = record.network
         self.status.describe(self._record)
+        self.status.role = last_role(self.directory) or self.status.role
 
     def start(self) -> None:
         """Makes the node run and restart after failures. If the node waits for a retry, starts it immediately and

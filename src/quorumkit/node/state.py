@@ -33,7 +33,9 @@ class RunningState:
         set_state: Callable[[State, str | None], None],
         *,
         log: LogFunction = lambda level, text: None,
+        on_new_role: Callable[[str], None] = lambda role: None,
     ) -> None:
+        self._on_new_role = on_new_role
         self.log = log
         self.refuse: Callable[[str], None] = lambda reason: None
         self._status = status
@@ -134,6 +136,8 @@ class RunningState:
         self.publish("validators", consensus.validators)
         if consensus.halted or HALTED in self._status.figures:
             self.publish(HALTED, consensus.trouble if consensus.halted else None)
+        if role != self._status.role:
+            self._on_new_role(role)
         self._status.role, self._status.expected_peers = role, peers
         self._update_state()
 

@@ -15,6 +15,7 @@ from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import Rpc, expecting, quantity
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.node_status import NodeStatus, clock_words, names_by_key, private_words, stuck_words
+from quorumkit.operations.other_chains import OtherChains, compare_with_others
 from quorumkit.operations.private_contracts import blocked_contracts, can_change_parties, counted, listed
 from quorumkit.operations.verify import PrivateVerification, verify_private
 from quorumkit.platforms.handle import Connections
@@ -49,6 +50,8 @@ class Checked:
     transactions: int | None = None
     """Number of acknowledged transactions in blocks; None if none were listed."""
     breaches: list[Violation] = field(default_factory=list)
+    others: OtherChains | None = None
+    """The comparison with other operators' nodes; None in a directory with all nodes."""
 
     @property
     def ok(self) -> bool:
@@ -67,6 +70,7 @@ class Checked:
             "nodes": self.nodes,
             "transactions": self.transactions,
             "breaches": [violation.to_json() for violation in self.breaches],
+            **({"others": asdict(self.others)} if self.others else {}),
         }
 
 
@@ -132,6 +136,8 @@ class Checker:
             statuses, _ = await asyncio.gather(self._network.status(), self._look_at_blocks(checked, found))
             if self._awaited and connections:
                 await self._look_for_transactions(checked, connections)
+            if not self._network.controls_all:
+                await self._look_at_others(checked)
             checked.breaches += peers_missing(statuses)
             silent = {status.name for status in statuses if status.complete} - {
                 name for name, final in checked.nodes.items() if final is not None
@@ -187,6 +193,18 @@ class Checker:
                 self._note(finals, finals[highest], await hash_at(highest, finals[highest]) or "")
         except RpcError as error:
             checked.breaches.append(Violation("blocks", f"not compared: {error.message}"))
+
+    async def _look_at_others(self, checked: Checked) -> None:
+        """Compares a member's chain with the other members', and notes what a member cannot check."""
+        others = checked.others = await compare_with_others(self._network)
+        checked.breaches += [
+            Violation(
+                "blocks", f"{name} has decided another block at consensus height {height}", (name,), for_good=True
+            )
+            for name, height in others.different.items()
+        ]
+        if self._network.tm_keys:
+            others.not_checked.append("that only parties can read a private contract: that needs the others' nodes")
 
     async def _fallen(self, finals: Mapping[str, int], highest: str, hash_at: Callable[..., Any]) -> list[Violation]:
         """Finds blocks that were final at an earlier check and have disappeared."""

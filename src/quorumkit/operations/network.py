@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Sequence
 
 from quorumkit.errors import NodeError, QuorumkitError, RpcError
 from quorumkit.ethereum.rpc import HttpRpc, Rpc
@@ -89,6 +89,15 @@ def load_network(directory: NetworkDirectory) -> OpenNetwork:
         asyncio.run(record_nodes(network))
     _ = network.plan  # raises if it cannot be read
     return network
+
+
+def open_for_logs(directory: NetworkDirectory, names: Sequence[str]) -> tuple[OpenNetwork, list[str]]:
+    """Opens a network, and finds the named nodes like `Nodes.chosen`. Also works for nodes that failed before they
+    wrote their records, as their logs say why."""
+    network = open_nodes(directory, with_last_runtime(directory, directory.read_spec()))
+    if directory.is_network(network.spec):
+        return network, network.chosen(names)
+    return network, [*dict.fromkeys(full_name(network.spec, name) for name in names or node_names(network.spec))]
 
 
 async def running_network(directory: NetworkDirectory, spec: NetworkSpec) -> OpenNetwork:

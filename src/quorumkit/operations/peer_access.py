@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
+from functools import partial
 from typing import Any
 
 from quorumkit.errors import NodeError, QuorumkitError, UsageError
@@ -24,6 +25,7 @@ from quorumkit.model.spec import NetworkSpec
 from quorumkit.operations.admission import rejoin_member_list, remove_from_member_list
 from quorumkit.operations.members import after_start, apply_nodes, check_change, current_validator, send_peer_access
 from quorumkit.operations.network import running_network
+from quorumkit.operations.nodes import wait_until_started
 from quorumkit.operations.private_members import Notify, affected_contracts, ignore
 from quorumkit.operations.rules_votes import rules_if_any
 from quorumkit.operations.validators import (
@@ -33,10 +35,10 @@ from quorumkit.operations.validators import (
     halt_reason,
     load_validators,
 )
-from quorumkit.operations.waiting import SYNC_TIMEOUT, wait_until_status, wait_until_synced
+from quorumkit.operations.waiting import wait_until_status, wait_until_synced
 from quorumkit.platforms.handle import Nodes
 from quorumkit.platforms.nodes import OpenNetwork, open_nodes
-from quorumkit.util.reporting import Progress
+from quorumkit.util.reporting import Progress, silent
 from quorumkit.util.tasks import until
 
 _FILES_TIMEOUT = 30.0  # seconds for a node to write its files again
@@ -80,7 +82,7 @@ async def list_members(nodes: Nodes) -> list[MemberInfo]:
     expelled = {ordinal for status in statuses.values() for ordinal in status.figures.get(EXPELLED) or ()}
     enodes = {peer.name: str(peer.enode) for peer in nodes.plan.peers_of(nodes.plan.nodes[0])}
     seats = None
-    if not nodes.controls_all:
+    if not all(member.own for member in nodes.members) or not nodes.controls_all:
         with contextlib.suppress(QuorumkitError):  # the node is stopped
             seats = (await load_validators(nodes)).chain.addresses
 
@@ -131,7 +133,7 @@ async def set_peer_access(
             f"{member.label} is a validator, and the others would miss its votes",
             hint=f"vote it out first: quorumkit validators remove {member.label}{directory.as_option}",
         )
-    if not network.controls_all:
+    if not (network.controls_all and member.own):
         return await _set_as_member(network, member, allowed=allowed, dry_run=dry_run, notify=notify)
     ordinal = int(name.removeprefix("node"))
     is_written = (ordinal not in spec.nodes.denied) == allowed
@@ -182,7 +184,7 @@ async def _check_not_expelled(nodes: Nodes, member: Member) -> None:
 async def _set_as_member(
     network: OpenNetwork, member: Member, *, allowed: bool, dry_run: bool, notify: Notify
 ) -> AccessChange:
-    """Has a member's own node allow or deny another operator's node. A denial restarts the own node, as consensus
+    """Has this operator's nodes allow or deny another operator's node. A denial restarts them in turn, as consensus
     checks a peer only when it connects."""
     if member.own:
         raise UsageError(
@@ -190,20 +192,20 @@ async def _set_as_member(
             hint=f"to leave the network, stop it: quorumkit down{network.directory.as_argument}",
         )
     contracts = () if allowed else await _announce_denial(network, member.name, notify)
-    changed, own = member.denied == allowed, network.plan.nodes[0].name
+    changed = member.denied == allowed
 
-    async def has_new_peers() -> bool:
+    async def has_new_peers(own: str) -> bool:
         return all(peer.name != member.name for peer in read_record(network.directory.node(own)).peers)
 
     if not dry_run:
-        for error in (await send_peer_access(network, [own], member.name, allowed=allowed)).values():
+        for error in (await send_peer_access(network, network.own, member.name, allowed=allowed)).values():
             raise error
-        if changed and not allowed:
+        for own in network.own if changed and not allowed else ():
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(_FILES_TIMEOUT):
-                    await until(has_new_peers)
+                    await until(partial(has_new_peers, own))
             await network.call(own, "node_restart", [own])
-            await network.until(lambda statuses: statuses[0].started, timeout=SYNC_TIMEOUT)
+            await wait_until_started(network, [own], silent)
     return AccessChange(member.label, allowed, changed, contracts=contracts)
 
 

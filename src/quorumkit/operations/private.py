@@ -102,8 +102,17 @@ class PartyChange:
     """Contracts that can no longer use another contract after the change, or that get another chain id."""
     group: GroupAfter | None = None
 
+    @property
+    def approval(self) -> str:
+        """The command with which the missing parties approve the change."""
+        return f"quorumkit votes approve {_id_of(self.address or '')}"
+
     def to_json(self) -> dict[str, Any]:
         return asdict(self)
+
+
+def _id_of(address: str) -> str:
+    return f"parties-{short(address)}"
 
 
 async def add_party(
@@ -320,7 +329,7 @@ async def _plan_change(
     for party in {*before} - {*after}:
         if party.name in clients.nodes.always_for and party.membership != "former":
             raise UsageError(
-                f"{party.name} must stay a party, as transaction_manager.always_for names it",
+                f"{party} must stay a party, as transaction_manager.always_for names it",
                 hint="take it out of that field in quorumkit.yaml first",
             )
     if departed := [party for party in after if party.membership != "member"]:
@@ -460,7 +469,7 @@ class PartyMotion(Motion):
     def __init__(self, clients: Connections, address: str, voters: Iterable[Party], subject: str = "") -> None:
         own = {key: name for name, key in clients.nodes.tm_keys.items()}
         self._voters = {own.get(party.key) or party.name or party.key: party for party in voters}
-        super().__init__(f"parties-{short(address)}", subject or "change the parties", self._party_label)
+        super().__init__(_id_of(address), subject or "change the parties", self._party_label)
         self._clients, self._address = clients, address
         self._own = _connected(clients, self._voters.values())
 

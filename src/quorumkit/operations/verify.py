@@ -16,6 +16,7 @@ from quorumkit.ethereum.contracts import storage_contract
 from quorumkit.ethereum.rpc import Rpc, expecting, found_at_head
 from quorumkit.ethereum.transaction_status import receipt_or_reason
 from quorumkit.model.node_status import NodeStatus
+from quorumkit.operations.other_chains import OtherChains, compare_with_others
 from quorumkit.operations.senders import DEPLOY_GAS, Sender, choose_sender, first_free, own_account
 from quorumkit.platforms.handle import Nodes, ask_each
 from quorumkit.platforms.nodes import OpenNetwork
@@ -25,6 +26,7 @@ from quorumkit.util.tasks import background_tasks, retry
 
 VALUE = 42
 TIMEOUT = 60.0
+_OTHERS_TIMEOUT = 10.0  # seconds for other operators' nodes to get a block
 
 
 @dataclass
@@ -45,12 +47,11 @@ class Verification:
     """Reasons why nodes could not be asked, by name."""
     private: PrivateVerification | None = None
     """Of a private contract, where the network has transaction managers."""
+    others: OtherChains | None = None
+    """Whether other operators' nodes have the block too; None in a directory with all nodes."""
 
     def to_json(self) -> dict[str, Any]:
-        value = asdict(self)
-        if self.private is None:
-            del value["private"]
-        return value
+        return {name: value for name, value in asdict(self).items() if value or name not in ("private", "others")}
 
 
 async def verify(
@@ -186,7 +187,30 @@ async def verify_network(
     """Verifies the nodes of a directory. Raises like `verify`, and `NotRunningError` if they do not run."""
     await network.require_running()
     look = f"`quorumkit status{network.directory.as_argument}` and `quorumkit logs NODE{network.option}`"
-    return await verify(network, progress, timeout=timeout, starting=starting, look=look)
+    result = await verify(network, progress, timeout=timeout, starting=starting, look=look)
+    if result.ok and not network.controls_all:
+        await _verify_as_member(network, result, progress, timeout, look)
+    return result
+
+
+async def _verify_as_member(nodes: Nodes, result: Verification, progress: Progress, timeout: float, look: str) -> None:
+    """Adds what one member can prove: that the others have decided the same block, and that its own node runs private
+    contracts. The contract has no other party, as a test must leave nothing on other organisations' nodes."""
+    began = time.monotonic()
+    progress("comparing the block with the other members")
+    others = result.others = await compare_with_others(nodes, wait=min(timeout, _OTHERS_TIMEOUT))
+    if nodes.tm_keys and nodes.spec.is_public(nodes.plan.nodes[0].ordinal):
+        others.not_checked.append("private contracts: the node's JSON-RPC is public, so its account is locked")
+    elif nodes.tm_keys:
+        progress("creating a private contract")
+        async with nodes.connections() as clients, _bounded(timeout, "the private transaction", hint=f"see {look}"):
+            with expecting(nodes.own[0]):
+                result.private = await verify_private(clients.of_all(), nodes.tm_keys, VALUE)
+        others.not_checked.append(
+            "that other members get private contracts, and only as parties: that needs their nodes"
+        )
+    result.ok = not others.different and (result.private is None or result.private.ok)
+    result.seconds = round(result.seconds + time.monotonic() - began, 3)
 
 
 async def verify_urls(
@@ -239,7 +263,7 @@ async def verify_private(
     sender: str | None = None,
 ) -> PrivateVerification:
     """Creates a private `storage` that holds `value`, from the node `sender` for the next one, and reads it from all.
-    Without `sender`, the first node sends whose account has no pending transactions.
+    A single node is the only party. Without `sender`, the first node sends whose account has no pending transactions.
 
     `tm_keys` are the nodes' TM public keys by name; both mappings are in the order of the nodes. `always` are
     nodes that are parties of every private contract.
@@ -258,11 +282,11 @@ async def verify_private(
         "gas": hex(DEPLOY_GAS),
         "data": storage_contract(marked=True).deploy_data(value),
         "privateFrom": tm_keys[first],
-        "privateFor": [tm_keys[second]],
+        "privateFor": [tm_keys[second]] if second != first else [],
     }
     # The sender's manager may not know the party yet. A refused transaction is stored neither there nor on the chain.
     send = partial(rpc.call, "eth_sendTransaction", transaction, timeout=30)
-    hash_ = await retry(send, every=_RETRY_DELAY, timeout=_MANAGERS_TIMEOUT)
+    hash_ = await retry(send, every=_RETRY_DELAY, timeout=_MANAGERS_TIMEOUT if second != first else 0)
     looks = itertools.count(1)
 
     async def look(_: int) -> Any:

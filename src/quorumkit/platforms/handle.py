@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Generic, TypeVar
 
-from quorumkit.engines.base import ValidatorSet
+from quorumkit.engines.base import ChainComparison, ValidatorSet
 from quorumkit.errors import QuorumkitError, UsageError
 from quorumkit.ethereum.rpc import Rpc, connect_when_up, expecting
 from quorumkit.model.api_keys import ApiKey
@@ -82,7 +82,8 @@ class Nodes(ABC):
     @property
     def always_for(self) -> Sequence[str]:
         """Names of the nodes that are parties of every private contract."""
-        return self.spec.transaction_manager.always_for if self.spec.transaction_manager else ()
+        named = self.spec.transaction_manager.always_for if self.spec.transaction_manager else ()
+        return [next((member.name for member in self.members if member.is_called(text)), text) for text in named]
 
     @property
     def controls_all(self) -> bool:
@@ -268,6 +269,10 @@ class NodeCalls:
 
     async def fork_support(self) -> list[ForkSupport]:
         return [ForkSupport(**each) for each in await self.ask("node_fork_support")]
+
+    async def compare_chains(self) -> ChainComparison | None:
+        answer = await self.ask("node_compare_chains")
+        return None if answer is None else ChainComparison(**answer)
 
     async def change_rules(self, action: str, arguments: Sequence[Any] = ()) -> int:
         return int(await self.ask("node_change_rules", action, arguments))

@@ -11,7 +11,9 @@ from typing import TYPE_CHECKING
 
 from quorumkit.errors import CorruptFileError
 from quorumkit.model.engine import named_ports
+from quorumkit.model.node_directory import NODE_VARIABLE
 from quorumkit.util.files import read_json, to_json, write_if_changed
+from quorumkit.util.text import read_path_variable
 
 if TYPE_CHECKING:
     import psutil
@@ -38,6 +40,20 @@ def variable_options() -> list[str]:
     return [option for option in (*_FLAGS, *_PATHS, *_VALUES, *ports) if option not in ("logs", "gateway")]
 
 
+def _variable(option: str) -> str:
+    return "QUORUMKIT_" + option.upper().replace("-", "_")
+
+
+def start_files(node: Path) -> dict[str, Path]:
+    """Returns the files that a node is started with, by option: those of its noted options, or in its container those
+    that the environment names, which a command there shares with the node program."""
+    if launch := read_launch(node):
+        return launch.files(node)
+    if read_path_variable(NODE_VARIABLE) != node.absolute():
+        return {}
+    return {option: path for option in _FILES if (path := read_path_variable(_variable(option))) and path.is_file()}
+
+
 @dataclass(frozen=True)
 class Launch:
     """The options of one node's program."""
@@ -51,7 +67,7 @@ class Launch:
     def of(cls, process: psutil.Process, node: Path) -> Launch:
         """Reads the options of a running node program from its environment and its command line."""
         environment, line, home = process.environ(), process.cmdline(), Path(process.cwd())
-        variables = {option: "QUORUMKIT_" + option.upper().replace("-", "_") for option in variable_options()}
+        variables = {option: _variable(option) for option in variable_options()}
         options = {option: value for option, name in variables.items() if (value := environment.get(name, "").strip())}
         for flag in _FLAGS:
             if options.get(flag, "").lower() in ("0", "false", "f", "no", "n", "off"):

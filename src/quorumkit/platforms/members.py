@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+import contextlib
+from dataclasses import replace
 from pathlib import Path
 
 from quorumkit.bootstrap.store import ExchangeStore
+from quorumkit.errors import CorruptFileError
+from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.members import Member
 from quorumkit.model.network import Network, node_name
+from quorumkit.model.node_record import read_record
 
 
 def members_known_to(node: Path, plan: Network) -> tuple[Member, ...]:
@@ -25,3 +30,19 @@ def members_known_to(node: Path, plan: Network) -> tuple[Member, ...]:
         Member(ordinal, identity, plan.aliases.get(node_name(ordinal)), ordinal == own.ordinal, ordinal in denied)
         for ordinal, identity in sorted(identities.items())
     )
+
+
+def invited_by(directory: NetworkDirectory, plan: Network) -> list[Member]:
+    """Returns the members that have joined a whole directory's network by invitation, as its first readable node knows
+    them. Only they have names."""
+    for node in (directory.node(each.name) for each in plan.nodes):
+        with contextlib.suppress(CorruptFileError, OSError):
+            if not (aliases := read_record(node).aliases):
+                return []
+            own = {each.ordinal for each in plan.nodes}
+            return [
+                each
+                for each in members_known_to(node, replace(plan, aliases=aliases))
+                if each.alias and each.ordinal not in own
+            ]
+    return []

@@ -26,6 +26,7 @@ from quorumkit.errors import (
 from quorumkit.ethereum.contracts import console_script
 from quorumkit.ethereum.rpc import HttpRpc, IpcRpc, KeySource, Rpc
 from quorumkit.model.directory import NetworkDirectory, not_running
+from quorumkit.model.last_role import last_role
 from quorumkit.model.members import Member
 from quorumkit.model.network import Network, Node, node_names
 from quorumkit.model.node_record import (
@@ -109,10 +110,12 @@ class OpenNetwork(Nodes):
 
     @property
     def members(self) -> tuple[Member, ...]:
-        if self.controls_all:
+        if self.controls_all and (self.spec.identities, self.spec.runtime) != ("exchanged", "process"):
             return super().members
-        from quorumkit.platforms.members import members_known_to  # `status` starts faster without it
+        from quorumkit.platforms.members import invited_by, members_known_to  # `status` starts faster without it
 
+        if self.controls_all:
+            return (*super().members, *invited_by(self.directory, self.plan))
         return members_known_to(self.directory.node(self.plan.nodes[0].name), self.plan)
 
     @property
@@ -251,6 +254,8 @@ class OpenNetwork(Nodes):
         status, route = reported or known, self.platform.route(known.name)
         # The node program may not be able to read the node's record.
         status.name, status.ordinal, status.role = known.name, known.ordinal, status.role or known.role
+        if reported is None:
+            status.role = last_role(self.directory.node(known.name)) or status.role
         if unit and reported is None:
             status.state, status.error, status.restarts = unit.state, unit.error, unit.restarts
         if unit and reported and not route.control_socket:
@@ -324,6 +329,10 @@ class OpenNetwork(Nodes):
         return builds
 
     # Calls and connections.
+
+    def is_near(self, name: str) -> bool:
+        """Whether calls reach a node's program over its socket, and need no command in a container or pod."""
+        return self.platform.route(name).control_socket is not None
 
     async def call(self, name: str, method: str, *params: Any) -> Any:
         try:

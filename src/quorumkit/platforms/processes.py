@@ -409,6 +409,10 @@ class ProcessPlatform:
 
     def logs(self, names: Sequence[str], *, follow: bool, lines: int) -> Command:
         files = [self._logs_of(name) / f"{name}.log" for name in names]
+        # A node that failed before its client started has only the log of its node program.
+        files = [
+            file if file.exists() else self._programs[name].log_path for name, file in zip(names, files, strict=True)
+        ]
         missing = [name for name, file in zip(names, files, strict=True) if not file.exists()]
         if missing:
             raise NotRunningError(
@@ -417,7 +421,7 @@ class ProcessPlatform:
             )
         # -F follows the new file when the log is rotated.
         arguments = ["tail", f"--lines={lines}", *(["-F"] if follow else [])]
-        return Command([*arguments, *(str(file.absolute()) for file in files)], self._directory.path)
+        return Command([*arguments, *(str(file.absolute()) for file in dict.fromkeys(files))], self._directory.path)
 
     def _logs_of(self, name: str) -> Path:
         return self._programs[name].state / "logs"

@@ -7,6 +7,7 @@ import json
 import textwrap
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -20,7 +21,9 @@ from quorumkit.bootstrap.messages import PullRequest, to_wire
 from quorumkit.bootstrap.settings import Resolver, member_spec, shared_spec
 from quorumkit.bootstrap.store import ExchangeStore, Joined
 from quorumkit.errors import GenesisMismatchError, NodeError, UsageError
+from quorumkit.model.members import MemberNetwork
 from quorumkit.model.membership_spec import checked_member_name
+from quorumkit.platforms.members import invited_by
 from quorumkit.util.sealed_http import read_join_secret
 from support.exchange_nodes import Chain, ExchangeNodes, Participant, form
 from support.exchange_samples import enode_key, proven_of, spec_of
@@ -114,6 +117,9 @@ async def test_invited_members_have_names_and_all_are_peers(exchange_nodes) -> N
         for each in (bank, *others):
             await until(lambda each=each: each.record.aliases == names, "the names")  # type: ignore[misc]
             assert each.genesis == bank.genesis
+        whole = SimpleNamespace(node=lambda _: bank.directory)
+        invited = invited_by(whole, MemberNetwork.of(bank.settings.spec, bank.record, bank.directory))
+        assert {(each.alias, each.own) for each in invited} == {(each.directory.name, False) for each in others}
         await asyncio.gather(bank.die(), others[0].die())
         assert peer_names(await started(others[0])) == {"bank", "port", "customs"}
         assert not others[0].logged("invalid")

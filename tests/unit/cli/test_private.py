@@ -149,7 +149,7 @@ def test_change_waits_for_other_operators_and_is_not_proposed_twice(bank: FakePa
     out = command(f"add-party node2 {contract}", 3).out
     (change,) = bank.changes
     assert "missing approvals: node5" in out
-    assert f"quorumkit private approve {change}" in out
+    assert f"quorumkit votes approve parties-{change[2:14]}" in out
     again = command(f"add-party node2 {contract} --json", 3).json
     assert (again["complete"], again["changes"][0]["address"], len(bank.changes)) == (False, change, 1)
 

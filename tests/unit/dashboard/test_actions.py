@@ -5,18 +5,20 @@ from __future__ import annotations
 import asyncio
 import json
 import re
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from aiohttp import ClientSession
 
 from quorumkit.dashboard.actions import Action, Actions
+from quorumkit.dashboard.changes import ChangeCounter
 from quorumkit.dashboard.live import LiveNetwork
 from quorumkit.dashboard.server import Server
 from quorumkit.errors import NodeError
 from quorumkit.model.directory import NetworkDirectory
 from support.dashboard import Fixture
-from support.voting_chain import Chain
+from support.voting_chain import Chain, operator_of
 from support.waiting import until
 
 TOKEN = "a-token"
@@ -140,6 +142,13 @@ async def test_validators_are_voted_in_and_out(fixture: Fixture) -> None:
         assert chain.names == ["node1", "node2"]
         answer = await actions.do("admit", "node4", confirmed=False)
         assert re.fullmatch("node4: validator as of block .*", answer["done"])
+
+
+async def test_running_node_of_another_member_is_voted_in_without_a_warning(fixture: Fixture) -> None:
+    Chain(fixture.platform, 3)
+    fixture.platform.answers["node_fork_support"] = lambda *_: [{"node": "node4", "validator": None, "has_fork": True}]
+    view = SimpleNamespace(network=operator_of(fixture.platform, "node1"), changes=ChangeCounter())
+    assert "the vote is open" in (await Actions(view, "token").do("admit", "node4", confirmed=False))["done"]
 
 
 async def test_pending_votes_are_shown(fixture: Fixture) -> None:

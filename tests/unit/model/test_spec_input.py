@@ -48,7 +48,7 @@ def test_short_form_equals_full_form(short, full):
         ("nodes: 4", "nodes: must be a section, such as `nodes: {validators: 4}`"),
         ("consensus: clique", "such as `consensus: {kind: clique}`"),
         ("transaction_manager: {always_for: 'node1, node2'}", "must be a list: write `always_for: [node1, node2]`"),
-        ("transaction_manager: {always_for: 2}", "must be the name of a node, such as node4, not 2"),
+        ("transaction_manager: {always_for: 2}", "must be the name of a member or of a node, such as node4, not 2"),
         ("engine: {version: 1.17}", "must be three numbers, such as 1.17.11, not 1.17"),
         ("gateway: yes", "gateway: must be true or false, not 'yes'"),
         ("chain_id:", "chain_id: must be a whole number, but has no value"),

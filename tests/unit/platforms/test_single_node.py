@@ -249,6 +249,21 @@ def test_backup_has_the_files_beside_the_node_and_does_not_let_it_vote(
         source = back
 
 
+def test_backup_in_a_pod_has_the_files_that_its_environment_names(
+    node: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Capture
+) -> None:
+    identity, file = pyrage.x25519.Identity.generate(), str(tmp_path / "pod.backup")
+    (tmp_path / "key").write_text(str(identity))
+    files = {"SPEC": "ledger.yaml", "JOIN_SECRET_FILE": "secret", "REMOTE_KEY_FILE": "not mounted", "NODE_DIR": node}
+    for variable, name in files.items():
+        monkeypatch.setenv(f"QUORUMKIT_{variable}", str(tmp_path / name))
+    assert run(["backup", "--to", file, "--recipient", str(identity.to_public())]) == 0
+    assert run(["restore", file, str(tmp_path / "back"), "--identity", str(tmp_path / "key")]) == 0
+    assert {path.name for path in (tmp_path / "back/launch").iterdir()} == {"spec", "join-secret-file"}
+    out, err = capsys.readouterr()
+    assert ("its spec and join secret are in" in out, "keep a copy" in err) == (True, False)
+
+
 def test_member_is_restored_whole_or_into_its_directory(node: Path, tmp_path: Path) -> None:
     identity, member = pyrage.x25519.Identity.generate(), NetworkDirectory(tmp_path / "member")
     (tmp_path / "key").write_text(str(identity))
