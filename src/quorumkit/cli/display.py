@@ -27,6 +27,7 @@ from quorumkit.model.spec import NetworkSpec, dashboard_access, dashboard_endpoi
 from quorumkit.model.values import format_ether
 
 if TYPE_CHECKING:
+    from quorumkit.operations.other_chains import OtherChains
     from quorumkit.operations.verify import Verification
     from quorumkit.operations.voting import Decision
 
@@ -258,7 +259,11 @@ def show_verification(verification: Verification) -> None:
             f"on {f'all {count} nodes' if count > 1 else 'its one node'} at block {verification.block}, "
             "with the same hash"
         )
-        if verification.private:
+        if verification.others:
+            if verification.private:
+                print_done(f"a private contract of this node reads {verification.value}")
+            show_other_chains(verification.others)
+        elif verification.private:
             *others, last = verification.private.parties
             parties = f"{', '.join(others)} and {last}"
             print_done(f"a private contract reads {verification.value} on {parties}, and nothing on any other node")
@@ -275,8 +280,18 @@ def show_verification(verification: Verification) -> None:
             print_line(f"  {name}: has not reached the block")
         elif value != verification.value:
             print_line(f"  {name}: reads {value}, not {verification.value}")
+    for name, height in verification.others.different.items() if verification.others else ():
+        print_line(f"  {name}: has decided another block at consensus height {height}")
     if not verification.hashes_equal and not verification.errors:
         print_line(f"  the nodes do not agree on block {verification.block}")
+
+
+def show_other_chains(others: OtherChains) -> None:
+    """Prints which other members have the same chain, and what a single member could not check."""
+    if others.same:
+        print_done(f"{', '.join(others.same)} {'have' if others.same[1:] else 'has'} decided the same blocks")
+    for text in others.not_checked:
+        print_line(f"not checked: {text}")
 
 
 def show_next_step(directory: NetworkDirectory, spec: NetworkSpec) -> None:

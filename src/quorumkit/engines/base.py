@@ -278,6 +278,27 @@ class ChainRecoverer(Protocol):
         ...
 
 
+@dataclass(frozen=True)
+class ChainComparison:
+    """A node's chain compared with its peers'. Heights are those of consensus. Silent peers are left out."""
+
+    height: int
+    """The node's own height."""
+    same: dict[str, int] = field(default_factory=dict)
+    """The height up to which a peer has the same chain, by name."""
+    different: dict[str, int] = field(default_factory=dict)
+    """A height at which a peer has another block, by name."""
+
+
+@runtime_checkable
+class ChainComparer(Protocol):
+    """A driver whose nodes show their chains to their peers."""
+
+    async def compare_chains(self, directory: Path, record: NodeRecord) -> ChainComparison:
+        """Compares the node's chain with its peers'. Raises RpcError if the node's own client does not answer."""
+        ...
+
+
 @runtime_checkable
 class VoteResumer(Protocol):
     """A driver whose validators can halt the chain rather than risk a second vote (`ConsensusStatus.halted`)."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path, PurePosixPath
 
@@ -120,12 +120,16 @@ def _transaction_manager(network: Network, node: Node) -> TmRecord | None:
     manager, endpoint, key = network.spec.transaction_manager, node.endpoints.tm, node.identity.tm_key
     if manager is None or endpoint is None or key is None:
         return None
-    always = [each.identity.tm_key for each in network.all_nodes if each.name in manager.always_for]
+
+    def is_among(one: Node, names: Sequence[str]) -> bool:
+        return one.name in names or network.aliases.get(one.name) in names
+
+    always = [each.identity.tm_key for each in network.all_nodes if is_among(each, manager.always_for)]
     return TmRecord(
         kind=manager.kind,
         apart=network.spec.manager_apart,
         always_for=tuple(filter(None, always)),
-        auto_approve=node.name in manager.auto_approve,
+        auto_approve=is_among(node, manager.auto_approve),
         callback_hosts=manager.callback_hosts,
     )
 

@@ -16,6 +16,9 @@ PERMISSIONS = "permissions"
 ADMIN = "admin:"
 """The start of the name of a vote on an admin. The account follows; the value is 1 to add it, and 0 to remove it."""
 
+OPEN_VOTES = "open_votes"
+"""Figure of a node: the number of votes on validators and rules that have had no effect yet."""
+
 EXPELLED = "expelled"
 """With a node's ordinal after it, the parameter that has the account of that member once it is expelled. Alone, the
 figure in a node's status with the ordinals of the members that the node refuses for that reason."""

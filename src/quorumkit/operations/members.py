@@ -90,13 +90,16 @@ def add_observers(directory: NetworkDirectory, count: int, *, dry_run: bool = Fa
 
 
 async def check_new_names(directory: NetworkDirectory, names: Sequence[str]) -> None:
-    """Checks that no private contract has a party with the name of a node that is about to be added. `node replace`
-    would later take the new node for that party's successor.
+    """Checks that no invited member, and no party of a private contract, has the name of a node that is about to be
+    added. `node replace` would later take the new node for that party's successor.
 
     Raises:
+        UsageError: an invitation has given out the name, or the network admits only invited nodes.
         NodeError: a contract has such a party.
     """
     spec = directory.read_spec()
+    if spec.identities == "exchanged" and directory.is_network(spec):
+        await _check_not_invited(open_nodes(directory, spec), names)
     if spec.identities != "generated" or not directory.is_network(spec) or not can_change_parties(spec):
         return
     network = open_nodes(directory, spec)
@@ -107,6 +110,17 @@ async def check_new_names(directory: NetworkDirectory, names: Sequence[str]) -> 
                 f"the new node would be {name}, but an earlier {name} is still a party of {addresses[0]}",
                 hint=f"quorumkit {way}{directory.as_option}",
             )
+
+
+async def _check_not_invited(network: OpenNetwork, names: Sequence[str]) -> None:
+    """Raises the `UsageError` of `check_new_names`. Such a directory cannot skip a number."""
+    aliases = {member.name: member.alias for member in network.members if member.alias}
+    aliases |= {name: alias for status in await network.status() for name, alias in status.aliases.items()}
+    hint = f"run `quorumkit members invite NAME{network.option}`, and `quorumkit join` in a new directory"
+    if taken := next((name for name in names if name in aliases), None):
+        raise UsageError(f"the new node would be {taken}, but {aliases[taken]} has joined with that number", hint=hint)
+    if network.spec.admission == "invitation":
+        raise UsageError(f"{network.spec.name} admits only invited nodes", hint=hint)
 
 
 def check_change(directory: NetworkDirectory, spec: NetworkSpec, *, replaced: str | None = None) -> None:

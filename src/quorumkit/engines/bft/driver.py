@@ -29,7 +29,9 @@ from quorumkit.engines.bft.expulsions import Expulsions
 from quorumkit.engines.bft.halts import resume_voting, voting_pause
 from quorumkit.engines.bft.light_client import FLAG_COMMIT
 from quorumkit.engines.bft.network_contracts import network_contracts
+from quorumkit.engines.bft.open_votes import publish_open_votes
 from quorumkit.engines.bft.own_transactions import send_as_node
+from quorumkit.engines.bft.peer_chains import compare_chains
 from quorumkit.engines.bft.rules_client import chain_rules, change_rules, fork_support, read_rules
 from quorumkit.engines.bft.rules_contract import DEPLOY, SEND
 from quorumkit.engines.bft.sync import has_caught_up_with_buffer
@@ -115,6 +117,7 @@ class BftDriver:
     async def resume_voting(self, directory: Path, record: NodeRecord, *, force: bool, dry_run: bool) -> int | None:
         return await resume_voting(directory, record, force=force, dry_run=dry_run)
 
+    compare_chains = staticmethod(compare_chains)
     plan_recovery = staticmethod(recovery_plans.plan)
     sign_recovery = staticmethod(recovery_plans.sign)
     accept_recovery = staticmethod(recovery_plans.accept)
@@ -186,6 +189,7 @@ class BftMonitor:
                 self._dialing.maintain(),
                 self._progress.follow(ipc, Geth(ipc).fetched),
                 self._publish_pool_size(ipc),
+                publish_open_votes(ipc, self._record.chain_id, self._report),
                 self._expulsions.follow(ipc, vote_out),
                 publish_stuck_transactions(self._directory, self._record, self._report),
             )
