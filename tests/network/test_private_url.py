@@ -34,6 +34,7 @@ INSTALL = {
     "hardhat": (*NPM, "hardhat@2", "@nomicfoundation/hardhat-ethers@3", "ethers@6"),
     "contracts": (
         *NPM,
+        "--force",  # Safe's package asks for ethers 5, but only its compiled contracts are used
         *("hardhat@2", "@nomicfoundation/hardhat-ethers@3", "ethers@6", "solc@0.8.30"),
         *("@openzeppelin/contracts@5.4", "@openzeppelin/hardhat-upgrades@3"),
         *("@uniswap/v2-core@1", "@safe-global/safe-contracts@1.4.1-2"),
@@ -80,7 +81,9 @@ def install(tmp_path_factory):
 
 
 def run_in(path, *command, **variables):
-    environment = os.environ | {"PYTHONPATH": str(path), "PATH": f"{path}/node_modules/.bin:{os.environ['PATH']}"}
+    # Foundry's own programs come first, because its wrappers in .bin exit with 0 after an error.
+    programs = [*path.glob("node_modules/@foundry-rs/*/bin"), path / "node_modules/.bin", os.environ["PATH"]]
+    environment = os.environ | {"PYTHONPATH": str(path), "PATH": os.pathsep.join(map(str, programs))}
     done = subprocess.run(
         command, cwd=path, env=environment | variables, capture_output=True, text=True, timeout=TIMEOUT, check=False
     )
