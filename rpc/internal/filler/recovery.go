@@ -7,8 +7,10 @@ import (
 	"path/filepath"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/rawdb"
 	"github.com/ethereum/go-ethereum/core/state"
+	"github.com/ethereum/go-ethereum/core/tracing"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/ethdb"
 	"github.com/ethereum/go-ethereum/triedb"
@@ -29,6 +31,8 @@ type Recovery struct {
 	Height   uint64
 	Contract common.Address
 	Storage  map[common.Hash]common.Hash
+	// Code has contracts without storage that the block adds, by address.
+	Code map[common.Address]hexutil.Bytes
 }
 
 // Recover adds the blocks of the recoveries to the chain in a directory, in order and as far as the chain has their
@@ -86,6 +90,10 @@ func (r Recovery) apply(db ethdb.Database, config *triedb.Config) (done bool, er
 	}
 	for slot, value := range r.Storage {
 		accounts.SetState(r.Contract, slot, value)
+	}
+	for address, code := range r.Code {
+		accounts.SetNonce(address, 1, tracing.NonceChangeNewContract)
+		accounts.SetCode(address, code, tracing.CodeChangeContractCreation)
 	}
 	rules := rawdb.ReadChainConfig(db, rawdb.ReadCanonicalHash(db, 0)).Rules(parent.Number, true, parent.Time)
 	root, err := accounts.Commit(rules, r.Number+1)

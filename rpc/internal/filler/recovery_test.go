@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/rawdb"
 	"github.com/ethereum/go-ethereum/core/state"
 	"github.com/ethereum/go-ethereum/triedb"
@@ -13,6 +14,7 @@ func TestRecoveryBlockChangesTheContractOnce(t *testing.T) {
 	db, genesis := newChain(t)
 	slot, value := common.Hash{1}, common.Hash{2}
 	first := Recovery{Parent: genesis.Hash(), Height: 7, Contract: contract, Storage: map[common.Hash]common.Hash{slot: value}}
+	first.Code = map[common.Address]hexutil.Bytes{{9}: {0xfe}}
 	later := Recovery{Number: 50, Height: 70}
 	for range 2 {
 		if count, err := recoverAll(db, triedb.HashDefaults, []Recovery{first, later}); count != 1 || err != nil {
@@ -26,6 +28,9 @@ func TestRecoveryBlockChangesTheContractOnce(t *testing.T) {
 	}
 	if head.NumberU64() != 1 || head.BeaconRoot().Big().Uint64() != 7 || accounts.GetState(contract, slot) != value {
 		t.Errorf("the head is block %d of height %v, and the slot has %v", head.NumberU64(), head.BeaconRoot(), accounts.GetState(contract, slot))
+	}
+	if code := accounts.GetCode(common.Address{9}); string(code) != "\xfe" {
+		t.Errorf("the added contract has the code %x", code)
 	}
 }
 

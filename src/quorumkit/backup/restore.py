@@ -31,7 +31,7 @@ from quorumkit.model.directory import (
     read_network_id,
     write_fields,
 )
-from quorumkit.model.network import node_names
+from quorumkit.model.network import node_name, node_names
 from quorumkit.model.node_directory import NodeDirectory
 from quorumkit.model.node_keys import load_identity
 from quorumkit.model.node_record import RECORD_NAME
@@ -225,11 +225,12 @@ def _check_lost(directory: NetworkDirectory, spec: NetworkSpec, names: Sequence[
             f"{still[0]} is still running, although its directory is gone",
             hint=f"quorumkit node stop {still[0]}{directory.as_option}",
         )
-    left = [name for name in node_names(spec)[: spec.nodes.validators] if directory.node(name).exists()]
-    quorum = consensus_of(spec.consensus.kind).quorum(spec.nodes.validators)
+    validators = [node_name(ordinal) for ordinal in spec.nodes.ordinals if ordinal <= spec.nodes.validators]
+    left = [name for name in validators if directory.node(name).exists()]
+    quorum = consensus_of(spec.consensus.kind).quorum(len(validators)) if validators else 0
     if engine_of(spec).backup_rules(spec.consensus.kind).shared and len(left) < quorum and not spec.member:
         raise UsageError(
-            f"{len(left)} of {spec.nodes.validators} validators are left, but blocks need {quorum}, and restored "
+            f"{len(left)} of {len(validators)} validators are left, but blocks need {quorum}, and restored "
             "validators do not know what they signed after the backup",
             hint="restore the whole network to a new directory: it continues from the backup",
         )

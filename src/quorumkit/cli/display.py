@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import time
 from collections.abc import Iterable, Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -229,9 +230,15 @@ def _show_overdue_blocks(statuses: Sequence[NodeStatus]) -> None:
 
 
 def _is_stuck(status: NodeStatus) -> bool:
-    """Whether consensus has waited for long, and no recovery of other nodes explains that."""
-    waited = status.figures.get("height_seconds") or 0
-    return bool(status.figures.get("waits_for")) and waited > _LONG_WAIT and not status.figures.get(MISSED_RECOVERY)
+    """Whether consensus has waited for long, and no recovery of other nodes explains that. A node that has found no
+    peer since its start does not take part in consensus yet."""
+    if status.figures.get("waits_for"):
+        waited = status.figures.get("height_seconds") or 0
+    elif status.state == "waiting" and "consensus_height" in status.figures and status.block_seen:
+        waited = time.time() - status.block_seen
+    else:
+        return False
+    return waited > _LONG_WAIT and not status.figures.get(MISSED_RECOVERY)
 
 
 def _overdue_blocks(statuses: Sequence[NodeStatus]) -> dict[str, list[str]]:

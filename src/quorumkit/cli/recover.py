@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shlex
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -48,16 +49,17 @@ def recover() -> None:
 @nodes_argument
 @json_option
 def plan(nodes: OpenNetwork, without: Sequence[str], output: Path, as_json: bool) -> None:
-    """Write the plan of a recovery, and say what it would do. Changes no node.
+    """Write the plan of a recovery, and say what it would do. Changes no node's files.
 
     \b
     quorumkit recover plan --without node3,node4
     """
-    from quorumkit.operations.recovery import label, plan_recovery, waiting_contracts
+    from quorumkit.operations.recovery import blocking_parties, label, plan_recovery, waiting_contracts
 
     names = [name.strip() for text in without for name in text.split(",") if name.strip()]
-    recovery = asyncio.run(plan_recovery(nodes, names, output))
-    contracts = asyncio.run(waiting_contracts(nodes, recovery))
+    with ProgressLine(quiet=as_json) as progress:
+        recovery = asyncio.run(plan_recovery(nodes, names, output, progress))
+        contracts = asyncio.run(waiting_contracts(nodes, recovery))
     if as_json:
         print_json({"file": str(output.absolute()), "recovery": recovery.to_json(), "waiting_contracts": contracts})
         return
@@ -65,7 +67,9 @@ def plan(nodes: OpenNetwork, without: Sequence[str], output: Path, as_json: bool
     print_done(f"{output}: the chain would continue after block {recovery.block} with {survivors} as its validators")
     print_line(f"{label(nodes, recovery.lost)} would lose their seats and roles, and be refused for good")
     _show_contracts(nodes, contracts)
-    print_line(f"next, each of {survivors} signs this file: quorumkit recover sign {output}")
+    for name in blocking_parties(nodes, recovery):
+        warn(f"no private contract can be created while transaction_manager.always_for names {name}")
+    print_line(f"next, {survivors} must sign this file: quorumkit recover sign {_quoted(output)}{nodes.option}")
 
 
 @recover.command()
@@ -82,7 +86,8 @@ def sign(nodes: OpenNetwork, path: Path, as_json: bool) -> None:
     """
     from quorumkit.operations.recovery import label, sign_recovery
 
-    recovery, doubtful = asyncio.run(sign_recovery(nodes, path))
+    with ProgressLine(quiet=as_json) as progress:
+        recovery, doubtful = asyncio.run(sign_recovery(nodes, path, progress))
     if as_json:
         print_json(
             {"recovery": recovery.to_json(), "missing": [*map(str, recovery.unsigned)], "may_lose_block": doubtful}
@@ -98,7 +103,8 @@ def sign(nodes: OpenNetwork, path: Path, as_json: bool) -> None:
         if recovery.unsigned:
             print_line(f"signed {what}; pass {path} on to {label(nodes, recovery.unsigned)} to sign it")
         else:
-            print_done(f"all survivors have signed {what}; each operator now runs: quorumkit recover apply {path}")
+            print_done(f"all survivors have signed {what}")
+            print_line(f"next, every operator applies this file: quorumkit recover apply {_quoted(path)}{nodes.option}")
     if recovery.unsigned:
         raise click.exceptions.Exit(_INCOMPLETE)
 
@@ -144,6 +150,10 @@ def apply(nodes: OpenNetwork, path: Path, timeout: float, as_json: bool) -> None
         warn(f"{nodes.label(name)} does not have the recovery: {reason}; run this command again for it")
     if applied.unreachable or not applied.continues:
         raise click.exceptions.Exit(_INCOMPLETE)
+
+
+def _quoted(path: Path) -> str:
+    return shlex.quote(str(path))
 
 
 def _show_contracts(nodes: OpenNetwork, contracts: Mapping[str, Sequence[str]]) -> None:

@@ -279,7 +279,6 @@ class NetworkDirectory:
             return self.load()
         peers = {peer.name: peer for record in records.values() for peer in record.peers}
         witness = next(iter(records.values())).node
-        unknown = PeerRecord(name=witness.name, enode=witness.enode, further_keys=witness.identity.further_keys)
         genesis_validators = {
             validator.enode_key: validator
             for validator in read_genesis_validators(self.genesis_validators, spec.nodes) or ()
@@ -289,17 +288,20 @@ class NetworkDirectory:
             [
                 records[ordinal].node
                 if ordinal in records
-                else _from_peer_record(ordinal, peers.get(node_name(ordinal), unknown), witness, genesis_validators)
+                else _from_peer_record(ordinal, peers.get(node_name(ordinal)), witness, genesis_validators)
                 for ordinal in spec.nodes.ordinals
             ],
         )
 
 
 def _from_peer_record(
-    ordinal: int, peer: PeerRecord, witness: Node, genesis_validators: Mapping[str, PublicIdentity]
+    ordinal: int, peer: PeerRecord | None, witness: Node, genesis_validators: Mapping[str, PublicIdentity]
 ) -> Node:
     """Builds a node from a peer's record of it. Other settings come from the node `witness`: RPC ports are in ordinal
-    order."""
+    order. A node that is nobody's peer, as it is denied, gets placeholders for its keys."""
+    if peer is None:
+        keys = dict.fromkeys(witness.identity.further_keys, f"{ordinal:064x}")
+        peer, genesis_validators = PeerRecord(name=witness.name, enode=witness.enode, further_keys=keys), {}
     url, enode = HttpUrl.parse(witness.endpoints.rpc_url), peer.enode
     endpoints = replace(
         witness.endpoints,

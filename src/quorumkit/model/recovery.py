@@ -13,7 +13,7 @@ from quorumkit.errors import CorruptFileError, NewerFormatError
 MISSED_RECOVERY = "missed_recovery"
 """Figure of a node whose peers have continued the chain by a recovery that it lacks: a text with advice."""
 
-_FORMAT = 1
+_FORMAT = 2
 _Number = Annotated[int, Field(ge=0, lt=2**62)]
 
 
@@ -27,6 +27,10 @@ class Seat(BaseModel):
     account: Annotated[str, Field(pattern=r"^0x[0-9a-f]{40}$")]
     key: Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
 
+    @property
+    def ordinal(self) -> int | None:
+        return int(self.node.removeprefix("node")) if self.node else None
+
     def __str__(self) -> str:
         return self.node or self.account
 
@@ -36,7 +40,8 @@ class Recovery(BaseModel):
 
     model_config = ConfigDict(frozen=True, extra="forbid")
 
-    format: Literal[1] = 1
+    format: Literal[1, 2] = 1
+    """2 only with `rules_contract`, so that releases without that field can follow all other plans."""
     chain: Annotated[str, Field(max_length=100)]
     """The id of the consensus that has stopped. It is unique to the network, and changes with each recovery."""
     number: Annotated[int, Field(ge=1, lt=1000)]
@@ -47,13 +52,15 @@ class Recovery(BaseModel):
     """The consensus height of the recovery block: above all heights at which a survivor has voted."""
     survivors: Annotated[tuple[Seat, ...], Field(min_length=1, max_length=100)]
     lost: Annotated[tuple[Seat, ...], Field(min_length=1, max_length=100)]
+    rules_contract: Annotated[str, Field(pattern=r"^0x[0-9a-f]{40}$")] | None = None
+    """The address at which the recovery block adds the rules contract, as no survivor could pay for its deployment."""
     signatures: dict[str, Annotated[str, Field(pattern=r"^[0-9a-f]{128}$")]] = {}
     """Signatures of `message` by the survivors' validator keys, by account."""
 
     @property
     def message(self) -> bytes:
         """The bytes that the survivors sign. No vote of consensus begins like this."""
-        fields = self.model_dump(mode="json", exclude={"signatures"})
+        fields = {name: value for name, value in self.to_json().items() if name != "signatures"}
         return b"quorumkit recovery\n" + json.dumps(fields, sort_keys=True, separators=(",", ":")).encode()
 
     @property
@@ -70,7 +77,7 @@ class Recovery(BaseModel):
         return self.model_copy(update={"signatures": self.signatures | signatures})
 
     def to_json(self) -> dict[str, Any]:
-        return self.model_dump(mode="json")
+        return self.model_dump(mode="json", exclude=None if self.rules_contract else {"rules_contract"})
 
     @classmethod
     def from_json(cls, value: Any, source: str) -> Recovery:

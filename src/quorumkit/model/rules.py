@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from datetime import UTC, datetime
 from typing import Any
 
@@ -144,6 +144,8 @@ class RulesState:
     blocks_on_demand: bool = False
     configured_empty_block_period: int = 0
     """`consensus.empty_block_period` of this node's spec."""
+    lost: dict[str, int | None] = field(default_factory=dict)
+    """The ordinals of the validators that a recovery has removed, by account; None if no member has the account."""
 
     @property
     def empty_block_period(self) -> int | None:
@@ -180,11 +182,13 @@ class RulesState:
 
     @property
     def expelled(self) -> dict[int, str]:
-        """The accounts of the expelled members, by ordinal."""
-        return expelled_in(self.parameters)
+        """The accounts of the expelled members, by ordinal. Lost validators count as expelled."""
+        return {ordinal: account for account, ordinal in self.lost.items() if ordinal} | expelled_in(self.parameters)
 
     def value_of(self, name: str) -> int:
         """Returns the present value of a parameter, or of the name of a vote on an admin."""
+        if account := self.expelled.get(expelled_ordinal(name) or 0):
+            return int(account, 16)
         return int(name.removeprefix(ADMIN) in self.admins) if name.startswith(ADMIN) else self.parameters.get(name, 0)
 
     def is_in_effect(self, name: str, value: int) -> bool:

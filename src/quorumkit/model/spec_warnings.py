@@ -35,7 +35,6 @@ def _conditions(spec: NetworkSpec) -> Iterator[tuple[str, bool, str]]:
     for runtime, section in (("compose", ComposeSpec), ("kubernetes", KubernetesSpec)):
         for field in section.model_fields:
             yield f"{runtime}.{field}", spec.runtime == runtime, f"runtime {runtime}"
-    yield "nodes.denied", spec.runtime != "kubernetes", "runtime process or compose"
     yield "compose.gateway_image", spec.gateway, "`gateway: true`"
     for field in ("prometheus_image", "grafana_image"):
         yield f"compose.{field}", spec.monitoring, "`monitoring: true`"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Any
 
 from quorumkit.engines.base import ChainRecoverer, driver_of
@@ -28,10 +28,11 @@ def recovery_methods(node_of: Callable[[str], Node]) -> dict[str, Callable[..., 
     async def connect(node: Node) -> Rpc:
         return await driver_of(node.record.engine.kind, node.record.consensus.kind).connect(node.directory, node.record)
 
-    async def plan(name: str, without: Sequence[str]) -> Any:
+    async def plan(name: str, without: Sequence[str], members: Mapping[str, str] | None = None) -> Any:
         node = node_of(name)
         async with await connect(node) as rpc:
-            return (await recoverer(node).plan_recovery(rpc, node.directory, node.record, without)).to_json()
+            recovery = await recoverer(node).plan_recovery(rpc, node.directory, node.record, without, members or {})
+        return recovery.to_json()
 
     async def sign(name: str, recovery: Any) -> Any:
         node = node_of(name)

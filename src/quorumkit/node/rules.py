@@ -24,7 +24,8 @@ def rules_methods(node_of: Callable[[str], Node]) -> dict[str, Callable[..., Awa
 
     async def rules(name: str) -> Any:
         """Returns `RulesState.to_json`."""
-        return (await with_keeper(name, lambda keeper, rpc, node: keeper.rules(rpc, node.record))).to_json()
+        state = await with_keeper(name, lambda keeper, rpc, node: keeper.rules(rpc, node.directory, node.record))
+        return state.to_json()
 
     async def fork_support(name: str) -> Any:
         """See `RulesKeeper.fork_support`."""

@@ -56,7 +56,7 @@ async def start_exchange(network: OpenNetwork, progress: Progress, timeout: floa
     await asyncio.to_thread(write_start_files, network)
     restored = await network.copy_restored(progress)
     is_new = await platform.start(None, progress)
-    raise_lost([name for name in inventory.lost if name not in restored])
+    raise_lost([name for name in inventory.lost if name not in (*restored, *_refused(network.directory, network.spec))])
     try:
         statuses = await _agreed(network, progress, timeout)
     except asyncio.CancelledError:  # Ctrl-C
@@ -97,8 +97,9 @@ async def _agreed(network: OpenNetwork, progress: Progress, timeout: float) -> l
     try:
         async with asyncio.timeout(timeout):
             async for statuses in poll(network.look, every=terms.poll_interval):
-                raise_failed(statuses)
-                if all(status.account for status in statuses):
+                needed = [status for status in statuses if status.name not in _refused(network.directory, network.spec)]
+                raise_failed(needed)
+                if all(status.account for status in needed):
                     await _record(network, statuses)
                     return statuses
                 if all(status.state == "stopped" for status in statuses):
@@ -121,12 +122,17 @@ async def _record(network: OpenNetwork, statuses: Sequence[NodeStatus]) -> None:
     """Records the network, unless its nodes are processes or a member's, which write their records here themselves."""
     directory = network.directory
     if network.spec.runtime == "process" or network.spec.member:
-        network.plan = directory.load()
+        network.plan = directory.load_available()
         if network.spec.member:  # it shows that the network exists, even if the node's directory gets lost
             write_if_changed(directory.genesis, (directory.node(statuses[0].name) / GENESIS_NAME).read_bytes())
     else:
         endpoints = await asyncio.to_thread(network.platform.endpoints, [])
         network.plan = await asyncio.to_thread(record_network, network.directory, network.spec, statuses, endpoints)
+
+
+def _refused(directory: NetworkDirectory, spec: NetworkSpec) -> list[str]:
+    """Returns the denied nodes of an existing network. Nothing waits for them, as they may be lost for good."""
+    return [*map(node_name, spec.nodes.denied)] if has_node_records(directory) else []
 
 
 def _stage(statuses: Sequence[NodeStatus], unit: str) -> tuple[str, int, int]:
@@ -275,7 +281,11 @@ def record_network(
             f"{directory.path}: the running nodes are not those recorded here, but another network's",
             hint="restore the disks from a backup; or, to keep the running nodes, remove nodes/ and genesis.json",
         )
-    network = plan(spec, [reported_identity(status) for status in statuses], endpoints)
+    identities = [  # a denied node may have lost its keys
+        reported_identity(status) if status.account else read_record(directory.node(status.name)).identity
+        for status in statuses
+    ]
+    network = plan(spec, identities, endpoints)
     with locked(directory):
         if not directory.genesis.exists():  # an existing genesis may name the old account of a replaced node
             write_atomic(directory.genesis, render_genesis(network))

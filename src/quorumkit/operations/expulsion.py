@@ -109,7 +109,7 @@ async def expel(network: OpenNetwork, name: str, progress: Progress) -> Expulsio
     if not decision.passed or (member.own and not network.controls_all):
         return Expulsion(member.label, decision)
     await _wait_until_refused(network, member, progress)
-    if member.own:  # the spec and the nodes' files must say it too
+    if member.own and account not in outcome.state.lost:  # the spec and the nodes' files must say it too
         await set_peer_access(network.directory, member.name, progress, allowed=False, expelled=True)
         network = open_nodes(network.directory)
     keeps_seat = account in (await current_rules(network)).validators

@@ -185,16 +185,17 @@ async def drop_nodes(network: OpenNetwork, names: Sequence[str], progress: Progr
     """Takes nodes that have no seat out of a directory with generated keys, all at once, as some may have lost their
     directories. Keeps the directories of the others, and changes no private contract."""
     directory = network.directory
-    if present := [node.name for node in network.plan.nodes if node.name in names]:
-        await network.platform.stop(present, progress)
+    if running := [each.name for each in await network.status() if each.name in names and each.state != "stopped"]:
+        await network.platform.stop(running, progress)
     with locked(directory):
         nodes = directory.read_spec().nodes
         for ordinal in {int(name.removeprefix("node")) for name in names} & {*nodes.ordinals}:
             nodes = without(nodes, ordinal)
-        write_nodes(directory, nodes)
+        spec = write_nodes(directory, nodes)
     for name in names:
         _move_to_removed(directory, name)
-    await apply_nodes(directory, progress)
+    if not lost_nodes(directory, spec):  # otherwise the command that removes or replaces the last of those does it
+        await apply_nodes(directory, progress)
 
 
 async def _take_out(

@@ -6,17 +6,22 @@ import asyncio
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import reduce
 from pathlib import Path
 
 from quorumkit.errors import CorruptFileError, NodeError, UsageError
 from quorumkit.ethereum.rpc import expecting
+from quorumkit.model.directory import locked, write_nodes
+from quorumkit.model.members import NO_ACCOUNT
+from quorumkit.model.network import node_names
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.recovery import Recovery, Seat
-from quorumkit.operations.members import drop_nodes
-from quorumkit.operations.peer_access import set_peer_access
+from quorumkit.operations.create import lost_nodes
+from quorumkit.operations.members import drop_nodes, without
 from quorumkit.operations.private_members import affected_contracts
 from quorumkit.operations.rules_votes import has_rules
-from quorumkit.platforms.nodes import OpenNetwork
+from quorumkit.operations.waiting import SYNC_TIMEOUT
+from quorumkit.platforms.nodes import OpenNetwork, open_nodes
 from quorumkit.util.files import to_json, write_atomic
 from quorumkit.util.reporting import Progress
 from quorumkit.util.text import read_text
@@ -36,11 +41,15 @@ class Applied:
 
 
 def read_plan(path: Path) -> Recovery:
-    """Raises CorruptFileError or NewerFormatError."""
+    """Reads a plan, or the newest one in a node's list of recoveries. Raises CorruptFileError or NewerFormatError."""
     try:
-        return Recovery.from_json(json.loads(read_text(path)), str(path))
+        value = json.loads(read_text(path))
     except (ValueError, RecursionError):
         raise CorruptFileError(f"{path}: not JSON", hint="`quorumkit recover plan` writes a plan") from None
+    match value:
+        case {"recoveries": [*_, newest]}:
+            value = newest
+    return Recovery.from_json(value, str(path))
 
 
 def write_plan(path: Path, recovery: Recovery) -> None:
@@ -52,7 +61,7 @@ def label(nodes: OpenNetwork, seats: Sequence[Seat]) -> str:
     return ", ".join(nodes.label(seat.node) if seat.node else seat.account for seat in seats)
 
 
-async def plan_recovery(nodes: OpenNetwork, without: Sequence[str], path: Path) -> Recovery:
+async def plan_recovery(nodes: OpenNetwork, names: Sequence[str], path: Path, progress: Progress) -> Recovery:
     """Writes the plan to continue the chain without these validators, given by name or by account. Keeps the file if it
     has this plan, with its signatures.
 
@@ -61,12 +70,16 @@ async def plan_recovery(nodes: OpenNetwork, without: Sequence[str], path: Path) 
         NodeError, RpcError: no node answers, or a lost validator does.
     """
     _check_engine(nodes)
-    lost = [text.lower() if text.lower().startswith("0x") else _name(nodes, text) for text in without]
+    lost = [text.lower() if text.lower().startswith("0x") else _name(nodes, text) for text in names]
+    await _start_survivors(nodes, progress)
     running = [status for status in await nodes.status() if status.block is not None]
     if not running:
         raise NodeError("no node of yours runs", hint=f"start one that has survived: quorumkit up{nodes.option}")
     name = max(running, key=lambda status: (status.name not in lost, status.block or 0)).name
-    recovery = Recovery.from_json(await nodes.at(name).ask("node_plan_recovery", lost), name)
+    members = {member.identity.account.lower(): member.name for member in nodes.members}
+    progress("asking the other nodes")
+    recovery = Recovery.from_json(await nodes.at(name).ask("node_plan_recovery", lost, members), name)
+    _check_can_leave(nodes, recovery)
     if path.exists():
         try:
             earlier = read_plan(path)
@@ -80,7 +93,7 @@ async def plan_recovery(nodes: OpenNetwork, without: Sequence[str], path: Path) 
     return recovery
 
 
-async def sign_recovery(nodes: OpenNetwork, path: Path) -> tuple[Recovery, list[str]]:
+async def sign_recovery(nodes: OpenNetwork, path: Path, progress: Progress) -> tuple[Recovery, list[str]]:
     """Adds the signatures of this operator's surviving validators to a plan. Also returns those of them whose last vote
     may have decided a block that no survivor has.
 
@@ -89,11 +102,13 @@ async def sign_recovery(nodes: OpenNetwork, path: Path) -> tuple[Recovery, list[
         NodeError, RpcError: one of them does not answer, or refuses the plan.
     """
     _check_engine(nodes)
-    recovery = read_plan(path)
+    recovery = _with_valid_signatures(nodes, read_plan(path))
     own = {node.identity.account.lower(): node.name for node in nodes.plan.members}
     if not own.keys() & {seat.account for seat in recovery.survivors}:
         raise UsageError(f"only the surviving validators sign: {label(nodes, recovery.survivors)}")
     accounts = {own[seat.account]: seat.account for seat in recovery.unsigned if seat.account in own}
+    await _start_survivors(nodes, progress)
+    progress("checking the plan")
     answers = await nodes.each(lambda name: nodes.at(name).ask("node_sign_recovery", recovery.to_json()), accounts)
     with expecting("the signature of a recovery"):
         signed = recovery.with_signatures({accounts[name]: each["signature"] for name, each in answers.answers.items()})
@@ -111,10 +126,12 @@ async def apply_recovery(nodes: OpenNetwork, recovery: Recovery, progress: Progr
         NodeError, RpcError: no node takes the plan.
     """
     _check_engine(nodes)
-    if recovery.unsigned:
-        hint = "they run `quorumkit recover sign` on the same file"
-        raise UsageError(f"the plan lacks the signature of {label(nodes, recovery.unsigned)}", hint=hint)
-    lost = [seat.node for seat in recovery.lost if seat.node]
+    if unsigned := _with_valid_signatures(nodes, recovery).unsigned:
+        hint = "each survivor runs `quorumkit recover sign` on the same file, and nobody edits it"
+        raise UsageError(f"the plan lacks a valid signature of {label(nodes, unsigned)}", hint=hint)
+    _check_can_leave(nodes, recovery)
+    await _start_survivors(nodes, progress)
+    lost = _lost_names(nodes, recovery)
     names = [name for name in nodes.own if name not in lost] or nodes.own
     progress("restarting the nodes with the recovery")
     answers = await nodes.each(lambda name: nodes.at(name).ask("node_apply_recovery", recovery.to_json()), names)
@@ -133,18 +150,77 @@ async def apply_recovery(nodes: OpenNetwork, recovery: Recovery, progress: Progr
     is_back = await nodes.until(continues, timeout=timeout)
     if is_back and nodes.spec.identities == "generated":
         await drop_nodes(nodes, lost, progress)
-    elif is_back and nodes.controls_all:  # the spec must say it too; a member's node refuses them by itself
-        for member in nodes.members:
-            if member.name in lost and not member.denied:
-                await set_peer_access(nodes.directory, member.name, progress, allowed=False, expelled=True)
+    elif is_back and nodes.controls_all:
+        _deny(nodes, lost)
     return Applied([*answers.answers], answers.reasons, any(answers.answers.values()), is_back)
 
 
 async def waiting_contracts(nodes: OpenNetwork, recovery: Recovery) -> dict[str, list[str]]:
     """Returns the private contracts of this operator's nodes that have a lost party, by the party's name."""
-    lost = [seat.node for seat in recovery.lost if seat.node]
-    found = await asyncio.gather(*(affected_contracts(nodes, name) for name in lost))
+    found = await asyncio.gather(*(affected_contracts(nodes, name) for name in _lost_names(nodes, recovery)))
     return {nodes.label(each.node): [*each.addresses] for each in found if each.contracts}
+
+
+def blocking_parties(nodes: OpenNetwork, recovery: Recovery) -> list[str]:
+    """Returns the lost members that the spec makes parties of every new private contract."""
+    return [name for name in _lost_names(nodes, recovery) if name in nodes.always_for]
+
+
+def _lost_names(nodes: OpenNetwork, recovery: Recovery) -> list[str]:
+    """Returns the names of the lost nodes, except those that new nodes have got since."""
+    accounts = {member.name: member.identity.account.lower() for member in nodes.members}
+    named = ((seat.node, seat.account) for seat in recovery.lost if seat.node)
+    return [name for name, account in named if accounts.get(name, NO_ACCOUNT) in (NO_ACCOUNT, account)]
+
+
+def _with_valid_signatures(nodes: OpenNetwork, recovery: Recovery) -> Recovery:
+    """Returns the plan without the signatures that an edit has made void."""
+    keys = nodes.spec.engine_profile.further_keys
+    valid = {
+        seat.account: signature
+        for seat in recovery.survivors
+        if keys and keys.is_proven(seat.key, recovery.message, signature := recovery.signatures.get(seat.account, ""))
+    }
+    return recovery.model_copy(update={"signatures": valid})
+
+
+def _check_can_leave(nodes: OpenNetwork, recovery: Recovery) -> None:
+    """Refuses a plan whose lost nodes could not be taken out of the spec."""
+    if nodes.spec.identities == "generated" and (names := blocking_parties(nodes, recovery)):
+        raise UsageError(
+            f"{names[0]} is a party of every new private contract",
+            hint=f"take it out of transaction_manager.always_for in {nodes.directory.spec} first",
+        )
+
+
+async def _start_survivors(nodes: OpenNetwork, progress: Progress) -> None:
+    """Starts a stopped network without the nodes whose directories are gone, which `up` refuses to do."""
+    spec = nodes.spec
+    gone = lost_nodes(nodes.directory, spec) if spec.identities == "generated" else []
+    if not gone or await nodes.is_running():
+        return
+    ordinals = (int(name.removeprefix("node")) for name in gone)
+    spec = spec.model_copy(update={"nodes": reduce(without, ordinals, spec.nodes)})
+    platform, names = open_nodes(nodes.directory, spec).platform, node_names(spec)
+    await asyncio.to_thread(platform.install, progress)
+    await platform.start(None if spec.runtime == "process" else names, progress)  # compose.yaml has all nodes
+
+    def have_chains(statuses: Sequence[NodeStatus]) -> bool:
+        return all(
+            "consensus_height" in each.figures or each.state == "failed" for each in statuses if each.name in names
+        )
+
+    progress(f"starting {', '.join(names)}")
+    await nodes.until(have_chains, timeout=SYNC_TIMEOUT)
+
+
+def _deny(nodes: OpenNetwork, names: Sequence[str]) -> None:
+    """Notes in the spec that nodes with their own keys are gone, so that no command waits for them. The other nodes
+    refuse them by themselves."""
+    with locked(nodes.directory):
+        listed = nodes.directory.read_spec().nodes
+        denied = {*listed.denied, *(member.ordinal for member in nodes.members if member.name in names)}
+        write_nodes(nodes.directory, listed.model_copy(update={"denied": tuple(sorted(denied))}))
 
 
 def _name(nodes: OpenNetwork, text: str) -> str:

@@ -50,7 +50,9 @@ async def wait_until_complete(
         WaitTimeoutError: the time is over; the message names the late nodes and what they lack.
     """
     statuses: list[NodeStatus] = []
-    total = len(network.plan.nodes)
+    # A denied node with its own keys may be lost for good, or may not know that it is denied.
+    denied = network.spec.nodes.denied if network.spec.identities == "exchanged" else ()
+    total = sum(node.ordinal not in denied for node in network.plan.nodes)
     argument, option = network.directory.as_argument, network.directory.as_option
     limit, syncing = timeout or startup_timeout(total) + total * _state_seconds(network), SyncProgress()
     clock = asyncio.get_running_loop().time
@@ -61,7 +63,8 @@ async def wait_until_complete(
             asyncio.timeout(limit) as end,
             contextlib.aclosing(network.watch()) as changes,
         ):
-            async for statuses in changes:
+            async for reported in changes:
+                statuses = [status for status in reported if status.ordinal not in denied]
                 if syncing.has_advanced(statuses) and timeout is None:
                     end.reschedule(clock() + limit)
                 ready = sum(_is_complete(status) or (status.ready and not network.controls_all) for status in statuses)
@@ -79,7 +82,7 @@ async def wait_until_complete(
                 if reason := next(filter(None, (status.figures.get(HALTED) for status in statuses)), None):
                     raise NodeError(reason, hint=f"the nodes keep running; `quorumkit down{argument}` stops them")
                 if ready == total:
-                    return statuses
+                    return reported
     except TimeoutError:
         pass
     missing: dict[str, list[str]] = {}

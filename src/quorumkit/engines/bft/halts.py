@@ -30,7 +30,7 @@ from quorumkit.engines.bft.cometbft_files import (
     validator_keys_by_url,
 )
 from quorumkit.engines.bft.light_client import Ask, Height, ask_by_http, heights_of
-from quorumkit.engines.bft.recovered_chain import consensus_genesis_of
+from quorumkit.engines.bft.recovered_chain import consensus_genesis_of, start_height
 from quorumkit.errors import NodeError, RpcError
 from quorumkit.ethereum.rpc import expecting
 from quorumkit.util.files import SECRET_MODE, write_atomic
@@ -119,7 +119,7 @@ async def voting_pause(directory: Path, record: NodeRecord, height: int) -> Voti
         RpcError: the node's CometBFT does not answer.
     """
     skipped = skips_up_to(directory)
-    if skipped <= height:
+    if skipped <= max(height, start_height(directory)):
         return None
     found = await survey(directory, record)
     if found.own in found.skipping and found.is_halted:

@@ -7,17 +7,21 @@ chain of its own after it, with another id, so that no vote of the old chain cou
 
 from __future__ import annotations
 
+import contextlib
 import json
+import os
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
+from quorumkit.engines.bft import rules_contract
 from quorumkit.engines.bft.cometbft_files import (
     COMMITTED_FILE,
     CONFIG,
     GENESIS,
     KEYS,
     NODE_KEY,
+    SIGNED,
     VALIDATOR_KEY,
     CommittedFile,
     named_validator,
@@ -33,8 +37,12 @@ IN_CHAIN: Final = Path("data/recovered")
 """File with the number of those whose blocks geth has. `quorumkit-rpc recover` writes it before each start."""
 RECOVERED_HOME: Final = Path("cometbft/recovered")
 """CometBFT's directory after a recovery: a genesis of its own, and links to the other files."""
+SIGNED_WITHOUT_RECORD: Final = SIGNED.with_name("signed-recovery")
+"""File with the digest of a plan that the validator signed while it did not know its last vote. It cannot have voted on
+the chain that this plan begins. No backup has the file."""
 
 _MAX_CHAIN_ID = 50  # characters (CometBFT: types/genesis.go)
+_WAL = SIGNED.with_name("cs.wal") / "wal"
 
 
 def read_recoveries(directory: Path) -> list[Recovery]:
@@ -106,10 +114,9 @@ def start_height(directory: Path) -> int:
     return max((each.height for each in in_chain(directory)), default=0)
 
 
-def lost_members(directory: Path) -> dict[int, str]:
-    """Returns the accounts of the members that the chain has continued without, by ordinal."""
-    seats = (seat for each in in_chain(directory) for seat in each.lost)
-    return {int(seat.node.removeprefix("node")): seat.account for seat in seats if seat.node}
+def lost_validators(directory: Path) -> dict[str, int | None]:
+    """Returns the ordinals of the validators that the chain has continued without, by account."""
+    return {seat.account: seat.ordinal for each in in_chain(directory) for seat in each.lost}
 
 
 def recover_arguments(directory: Path) -> list[str]:
@@ -125,6 +132,7 @@ def recover_arguments(directory: Path) -> list[str]:
             "height": each.height,
             "contract": ADDRESS,
             "storage": storage_without(validators(each.survivors), validators(each.lost), each.number),
+            "code": {each.rules_contract: rules_contract.deployed_code()} if each.rules_contract else {},
         }
         for each in read_recoveries(directory)
     ]
@@ -134,6 +142,29 @@ def recover_arguments(directory: Path) -> list[str]:
 def consensus_genesis_of(directory: Path) -> dict[str, Any]:
     """Returns the genesis of CometBFT's present chain."""
     return _genesis_after(directory, in_chain(directory))
+
+
+def is_first_validator(directory: Path, key: str) -> bool:
+    """Returns whether the newest consensus that the node knows of begins with this validator key."""
+    validators = _genesis_after(directory, read_recoveries(directory))["validators"]
+    return named_validator(key)["address"] in [each["address"] for each in validators]
+
+
+def reopen_first_height(directory: Path) -> None:
+    """Cuts CometBFT's log before the mark that a height has ended. With empty databases, CometBFT then decides the
+    first height again from the votes in its log. With the mark it would ignore them (consensus/replay.go), and wait for
+    ever, as no validator signs a vote again.
+
+    A record has a checksum, a length, and a `TimedWALMessage` (consensus/wal.go): the time, and then the message.
+    """
+    with contextlib.suppress(FileNotFoundError):
+        log, at = (directory / _WAL).read_bytes(), 0
+        while len(record := log[at + 8 : at + 8 + int.from_bytes(log[at + 4 : at + 8])]) > 2:
+            message = record[2 + record[1] :]
+            if message[2:3] == b"\x22" and 0 < message[1] - 2 == len(message) - 4:  # `EndHeight`, of a height above 0
+                os.truncate(directory / _WAL, at)
+                return
+            at += 8 + len(record)
 
 
 def _first_genesis(directory: Path) -> dict[str, Any]:

@@ -63,6 +63,11 @@ def address(chain_id: int) -> str:
     return deployment(chain_id).address
 
 
+def deployed_code() -> str:
+    """Returns the code that the deployment leaves at the address. It follows the compiler's RETURN and INVALID."""
+    return "0x" + str(artifact()["bytecode"]).partition("5ff3fe")[2]
+
+
 def call(function: str, *arguments: Argument) -> str:
     """Returns the data of a call of one of the contract's functions."""
     entry = next(each for each in artifact()["abi"] if each["type"] == "function" and each["name"] == function)

@@ -61,8 +61,18 @@ from quorumkit.engines.bft.light_client import (
     latest_blocks,
 )
 from quorumkit.engines.bft.light_server import LightServer
-from quorumkit.engines.bft.recovered_chain import consensus_genesis_of, recovery_to_fetch, start_height
-from quorumkit.engines.bft.recovery_plans import look_for_recoveries, shown_recoveries, watch_for_recoveries
+from quorumkit.engines.bft.recovered_chain import (
+    consensus_genesis_of,
+    recovery_to_fetch,
+    reopen_first_height,
+    start_height,
+)
+from quorumkit.engines.bft.recovery_plans import (
+    look_for_recoveries,
+    shown_recoveries,
+    skip_old_heights,
+    watch_for_recoveries,
+)
 from quorumkit.engines.bft.signing_height import (
     ASK_INTERVAL,
     find_last_signed_height,
@@ -359,12 +369,14 @@ async def leave_old_consensus(directory: Path, record: NodeRecord) -> None:
         RestartNeededError: see `look_for_recoveries`.
     """
     start, last = start_height(directory), read_committed(directory / COMMITTED_FILE)
+    skip_old_heights(directory)
     if last is not None and last.height < start:
         await asyncio.to_thread(forget_blocks, directory)
     elif start and last is not None and last.height == start and (last_signed(directory) or 0) <= start + 1:
         # CometBFT cannot start if it was killed while it stored the first block of a chain that begins above height 1
         # (consensus/replay.go). Its log stays, which has the node's own votes.
         await asyncio.to_thread(forget_blocks, directory, _STORES[1:])
+        await asyncio.to_thread(reopen_first_height, directory)
     is_restored = skips_up_to(directory) > 0
     if is_restored and (advice := await look_for_recoveries(directory, record)):
         raise NodeError(f"the node was restored from a backup, and {advice}")
