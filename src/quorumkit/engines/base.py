@@ -265,7 +265,9 @@ class ChainRecoverer(Protocol):
     """A driver whose chain can continue without validators that are lost. All methods raise UsageError or NodeError if
     the recovery does not fit the node's chain, or if a lost validator answers."""
 
-    async def plan_recovery(self, rpc: Rpc, directory: Path, record: NodeRecord, without: Sequence[str]) -> Recovery:
+    async def plan_recovery(
+        self, rpc: Rpc, directory: Path, record: NodeRecord, without: Sequence[str], members: Mapping[str, str]
+    ) -> Recovery:
         """Returns the plan to continue without these validators, given by node or by account."""
         ...
 
@@ -348,7 +350,7 @@ class ChainCopier(Protocol):
 class RulesKeeper(Protocol):
     """A driver whose network has rules that change by vote: account permissions, and parameters."""
 
-    async def rules(self, rpc: Rpc, record: NodeRecord) -> RulesState:
+    async def rules(self, rpc: Rpc, directory: Path, record: NodeRecord) -> RulesState:
         """Returns the rules at the client's latest block."""
         ...
 

@@ -97,8 +97,8 @@ class BftDriver:
     ) -> None:
         await propose(rpc, directory, record, candidate, keys, admits=admits)
 
-    async def rules(self, rpc: Rpc, record: NodeRecord) -> RulesState:
-        return await read_rules(rpc, record)
+    async def rules(self, rpc: Rpc, directory: Path, record: NodeRecord) -> RulesState:
+        return await read_rules(rpc, directory, record)
 
     async def chain_rules(self, client: Client, chain_id: int) -> RulesState:
         return await chain_rules(client, chain_id)

@@ -12,6 +12,7 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +20,7 @@ from quorumkit.engines.base import ClientEvents
 from quorumkit.engines.bft import rules_contract, validator_contract
 from quorumkit.engines.bft.cometbft import CometRpc
 from quorumkit.engines.bft.cometbft_files import peer_names_of
-from quorumkit.engines.bft.recovered_chain import lost_members
+from quorumkit.engines.bft.recovered_chain import lost_validators
 from quorumkit.engines.bft.rules_client import chain_rules, change_rules, read_parameters
 from quorumkit.errors import QuorumkitError, RpcError
 from quorumkit.ethereum.rpc import Rpc, expecting
@@ -44,8 +45,8 @@ class Expulsions:
         self._directory, self._report, self._comet = directory, report, comet
         self._own = record.identity.account.lower()
         self._rules = rules_contract.address(record.chain_id)
-        self._lost = lost_members(directory)
-        self._refused: set[int] = set()
+        self._lost = lost_validators(directory)
+        self._refused = {*filter(None, self._lost.values())}
         self._ever_peers: dict[str, str] = {}
         """Names of all nodes that were peers since CometBFT started, by id."""
         self._restart_at: float | None = None
@@ -58,6 +59,8 @@ class Expulsions:
 
     async def follow(self, rpc: Rpc, vote_out: VoteOut) -> None:
         """Runs until it is cancelled."""
+        if self._refused:
+            self._report.publish(EXPELLED, sorted(self._refused))
         while True:
             with contextlib.suppress(RpcError):  # a client is busy, or stops
                 await self.look(rpc, vote_out)
@@ -68,8 +71,7 @@ class Expulsions:
         once, and tried again."""
         with expecting("the rules contract"):
             expelled = expelled_in(read_parameters(await _call(rpc, self._rules, rules_contract.call("parameters"))))
-            expelled |= self._lost
-            if not expelled:
+            if not expelled and not self._lost:
                 return
             head = int(await rpc.call("eth_blockNumber"), 16)
             seats = await _seats(rpc, head)
@@ -80,7 +82,7 @@ class Expulsions:
                 self._refused |= {ordinal for ordinal, account in new.items() if account not in needed}
                 self._report.publish(EXPELLED, sorted(self._refused))
             await self._end_connections()
-            for account in () if self._record.public else expelled.values():
+            for account in () if self._record.public else (*expelled.values(), *self._lost):
                 if (
                     account in seats
                     and can_leave
@@ -89,7 +91,8 @@ class Expulsions:
                 ):
                     await self._attempt(vote_out(account))
                 roles = int(await _call(rpc, self._rules, rules_contract.call("rolesOf", int(account, 16))), 16)
-                if step := roles and role_step(await chain_rules(rpc, self._record.chain_id), self._own, account):
+                state = replace(await chain_rules(rpc, self._record.chain_id), lost=self._lost) if roles else None
+                if step := state and role_step(state, self._own, account):
                     await self._attempt(change_rules(rpc, self._directory, self._record, *step))
 
     async def _attempt(self, step: Awaitable[object]) -> None:
@@ -136,7 +139,7 @@ def role_step(state: RulesState, own: str, account: str) -> tuple[str, Sequence[
         return "revoke", [[account], ["send", "deploy"]]
     if "admin" not in roles or own not in state.validators:
         return None
-    heir = state.heir_of([*state.expelled.values()])
+    heir = state.heir_of([*state.expelled.values(), *state.lost])
     name, value = (f"{ADMIN}{heir}", 1) if heir else (f"{ADMIN}{account}", 0)
     voters = [vote.voter for vote in state.votes if (vote.name, vote.value) == (name, value)]
     return None if own in voters and len(voters) < state.needed else ("vote", [name, value])

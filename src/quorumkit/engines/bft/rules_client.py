@@ -16,6 +16,7 @@ from quorumkit.engines.bft.cometbft_files import LIGHT_PORT, RPC_SOCKET, VALIDAT
 from quorumkit.engines.bft.fork_time import NEVER, has_amsterdam
 from quorumkit.engines.bft.light_client import peer_heights
 from quorumkit.engines.bft.own_transactions import raise_if_dropped, send_as_node
+from quorumkit.engines.bft.recovered_chain import lost_validators
 from quorumkit.engines.bft.rules_contract import DEPLOYMENT_GAS, DEPLOYMENT_PRICE, ROLES, call, read_rows
 from quorumkit.errors import NodeError, RpcError, WaitTimeoutError
 from quorumkit.ethereum.accounts import TRANSFER_GAS
@@ -49,7 +50,7 @@ _REFUSALS = {
 }
 
 
-async def read_rules(rpc: Rpc, record: NodeRecord) -> RulesState:
+async def read_rules(rpc: Rpc, directory: Path, record: NodeRecord) -> RulesState:
     """Returns the rules at geth's latest block, and what this node supports."""
     state, fork_time = await chain_rules(rpc, record.chain_id), (await fork_times(rpc)).get(AMSTERDAM)
     return replace(
@@ -60,6 +61,7 @@ async def read_rules(rpc: Rpc, record: NodeRecord) -> RulesState:
         client_fork_time=None if fork_time == NEVER else fork_time,
         blocks_on_demand=record.consensus.blocks_on_demand,
         configured_empty_block_period=record.consensus.empty_block_period,
+        lost=lost_validators(directory),
     )
 
 
