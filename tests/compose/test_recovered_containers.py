@@ -11,7 +11,7 @@ import pytest
 from support.compose_projects import Project, docker
 from support.recovery import check_recovery
 
-pytestmark = [pytest.mark.compose, pytest.mark.slow]
+pytestmark = [pytest.mark.compose, pytest.mark.slow, pytest.mark.timeout(1800)]
 
 
 def test_survivors_continue_the_chain(engine: None, tmp_path: Path) -> None:

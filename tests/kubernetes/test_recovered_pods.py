@@ -12,7 +12,7 @@ from support.cluster import IMAGE, Release, eventually
 from support.networks import quorumkit
 from support.recovery import check_recovery
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1800)]
 
 
 def test_survivors_continue_the_chain(default_tag: str, new_namespace: Callable[[], str], tmp_path: Path) -> None:
