@@ -3,6 +3,9 @@
 A sealed key keeps its path. Its file then has an envelope: the key under the node's data key (`seal.py`), next to its
 public half, so that commands can identify a node without its key service. Each file is replaced in one step, and is
 readable in either form, so sealing and unsealing can stop at any point.
+
+geth overwrites a nodekey that it cannot read. So a sealed nodekey has a second file that geth does not know, which
+counts if geth was run by hand on the node's directory.
 """
 
 from __future__ import annotations
@@ -23,6 +26,8 @@ from quorumkit.util.files import SECRET_MODE, to_json, write_atomic
 INHERITED = "QUORUMKIT_KEY_FILES"
 """Variable of a node program's child: a JSON object with the path of each key's memory file, by the key's own path."""
 
+NODEKEY = Path("data/geth/nodekey")
+_SEALED_NODEKEY = "sealed-nodekey"
 _MARK = "quorumkit_sealed"
 _MAX_DEPTH = 3
 """Folders between a node's directory and a key."""
@@ -65,7 +70,7 @@ PAYLOADS_KEY = Path("tm/payloads.secret")
 KINDS = (
     KeyKind("validator", "*/config/priv_validator_key*.json", "votes on blocks", _ed25519_key),
     KeyKind("peer", "*/config/node_key*.json", "identifies the node in consensus", _ed25519_key),
-    KeyKind("node", "data/geth/nodekey*", "identifies the node to its peers", _enode_key),
+    KeyKind("node", f"{NODEKEY}*", "identifies the node to its peers", _enode_key),
     KeyKind("account", "data/keystore/*", "signs transactions and votes", _account),
     KeyKind("password", "password", "decrypts the account's keystore"),
     KeyKind("tm", "tm/*.key", "decrypts private transactions", _tm_key),
@@ -89,7 +94,7 @@ def read_key(path: Path) -> bytes:
         CorruptFileError: the file or the seal is damaged.
         KeyServiceError: the key service does not open the seal.
     """
-    content = path.read_bytes()
+    content = _stored(path)
     if (envelope := _envelope(content)) is None:
         return content
     if inherited := json.loads(os.environ.get(INHERITED, "{}")).get(os.path.realpath(path)):
@@ -117,13 +122,38 @@ def write_key(path: Path, content: bytes, write: Callable[..., None] = write_ato
     kind = next((kind for kind in KINDS if path.match(kind.pattern)), None)
     if kind and (seal := _seal_above(path)):
         content = _sealed(content, kind, seal)
+        if path.match(str(NODEKEY)):
+            write(path.with_name(_SEALED_NODEKEY), content, mode=SECRET_MODE)
     write(path, content, mode=SECRET_MODE)
+
+
+def guard_nodekey(directory: Path) -> None:
+    """Gives both files of a sealed nodekey its envelope, and removes the second file if the key is not sealed."""
+    path = directory / NODEKEY
+    with contextlib.suppress(FileNotFoundError):
+        if _envelope(content := _stored(path)) is None:
+            path.with_name(_SEALED_NODEKEY).unlink()
+            return
+        for each in (path.with_name(_SEALED_NODEKEY), path):
+            if not each.exists() or each.read_bytes() != content:
+                write_atomic(each, content, mode=SECRET_MODE)
+
+
+def _stored(path: Path) -> bytes:
+    """Returns the content of a key's file, or that of the sealed nodekey if geth has overwritten it."""
+    content = path.read_bytes()
+    if path.match(str(NODEKEY)) and _envelope(content) is None:
+        with contextlib.suppress(FileNotFoundError):
+            envelope = _envelope(sealed := path.with_name(_SEALED_NODEKEY).read_bytes())
+            if envelope and (seal := _seal_above(path)) and seal.id == envelope[_MARK]:
+                return sealed
+    return content
 
 
 def sealed_public_half(path: Path) -> str | None:
     """Returns the public half of a sealed key, without the key service; None if the file is missing or not sealed."""
     with contextlib.suppress(OSError):
-        if (envelope := _envelope(path.read_bytes())) is not None:
+        if (envelope := _envelope(_stored(path))) is not None:
             return str(envelope.get("public"))
     return None
 

@@ -25,6 +25,7 @@ from quorumkit.ethereum.keystores import (
     has_keystore,
     keystore_files,
 )
+from quorumkit.model import key_files
 from quorumkit.model.key_files import read_key, sealed_public_half, write_key
 from quorumkit.util.files import private_directory, write_atomic, write_new
 
@@ -32,7 +33,7 @@ if TYPE_CHECKING:
     from quorumkit.model.tm_keys import KeyPair
 
 
-NODEKEY = Path("data/geth/nodekey")
+NODEKEY = key_files.NODEKEY
 KEYSTORE = Path("data/keystore")
 PASSWORD = Path("password")
 TM_KEY = Path("tm/tm.key")
@@ -81,7 +82,7 @@ def complete_secrets(directory: Path, *, transaction_manager: bool, further: Ext
 def write_own_keys(directory: Path, accounts: Sequence[bytes], tm_key: KeyPair | None) -> None:
     """Writes keys that a new node is to keep (see `complete_secrets`). The first account becomes the node's own, as
     the name of its keystore is the first."""
-    password, files = generate_secrets().password, _tm_key_files(tm_key) if tm_key else {}
+    password, files = generate_secrets().password, tm_key_files(tm_key) if tm_key else {}
     for number, key in enumerate(accounts):
         address = account_of(key).removeprefix("0x")
         keystore = encrypt_key(key, password, address=address)
@@ -131,7 +132,7 @@ def _keystore_path(secrets: NodeSecrets) -> Path:
 
 def _other_files(secrets: NodeSecrets) -> dict[Path, bytes]:
     """Returns a node's secret files except its keystore. The nodekey is the last, as it shows that all are there."""
-    tm_key = _tm_key_files(secrets.tm_key) if secrets.tm_key else {}
+    tm_key = tm_key_files(secrets.tm_key) if secrets.tm_key else {}
     password = secrets.password.encode() + b"\n"
     return {PASSWORD: password, **tm_key, **secrets.further, NODEKEY: secrets.nodekey.hex().encode()}
 
@@ -144,7 +145,8 @@ def _write_files(directory: Path, files: Mapping[Path, bytes], write: Callable[.
         write_key(directory / path, content, write)
 
 
-def _tm_key_files(pair: KeyPair) -> dict[Path, bytes]:
+def tm_key_files(pair: KeyPair) -> dict[Path, bytes]:
+    """Returns the two files of a TM key, by path below the node's directory."""
     from quorumkit.model.tm_keys import encode_private_key
 
     # No line end: Tessera reads the whole file as the key (com.quorum.tessera.config FilesystemKeyPair).
@@ -168,7 +170,7 @@ def add_tm_key(directory: Path) -> None:
     except TmKeyError as error:
         hint = _UNLOCK if "is locked" in error.message else "move it away, and the node gets a new key"
         raise CorruptFileError(error.message, hint=hint) from None
-    files = {path: content for path, content in _tm_key_files(pair).items() if not (has_key and path == TM_KEY)}
+    files = {path: content for path, content in tm_key_files(pair).items() if not (has_key and path == TM_KEY)}
     _write_files(directory, files, write_atomic)
 
 

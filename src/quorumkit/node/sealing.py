@@ -19,6 +19,7 @@ from quorumkit.model.key_files import (
     INHERITED,
     PAYLOADS_KEY,
     PRIVATE_STATE_KEY,
+    guard_nodekey,
     is_sealed,
     key_files,
     read_key,
@@ -45,6 +46,7 @@ def seal_node(directory: Path, wanted: KeysSpec | None, *, rewrap: bool = False)
     if wanted is None and not (directory / SEAL_NAME).exists():
         return
     with _alone_in(private_directory(directory)):
+        guard_nodekey(directory)
         seal = read_seal(directory)
         if seal is None:
             for _, path in key_files(directory):
@@ -76,6 +78,7 @@ def unseal_node(directory: Path) -> None:
             if is_sealed(path):
                 _replace(path, lambda path, content: write_atomic(path, content, mode=SECRET_MODE))
         (directory / SEAL_NAME).unlink(missing_ok=True)
+        guard_nodekey(directory)
 
 
 def _has_settings(service: str, offline: str | None, wanted: KeysSpec) -> bool:

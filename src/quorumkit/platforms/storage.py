@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import hashlib
 import os
 import shutil
 import stat
@@ -21,10 +20,10 @@ from typing import IO, cast
 
 from quorumkit.errors import NodeError, UsageError
 from quorumkit.model.directory import NETWORK_ID_NAME, NetworkDirectory
-from quorumkit.model.node_keys import NODEKEY
+from quorumkit.model.key_files import KINDS, NODEKEY, key_files
 from quorumkit.model.node_record import RECORD_NAME
 from quorumkit.util.commands import not_on_path, reason_in, running, start
-from quorumkit.util.files import PARTIAL, remove_tree
+from quorumkit.util.files import PARTIAL, remove_tree, sha256_of
 from quorumkit.util.tar import DIGESTS, NoHeader, PathFilter, Tree, Writer, files_in, padding, read_header
 
 Inside = Callable[[Sequence[str]], Sequence[str]]
@@ -42,6 +41,13 @@ with tarfile.open(fileobj=sys.stdout.buffer, mode="w|", bufsize=1 << 20, format=
             tar.add(name, recursive=False)
 """
 _DIGEST = 'if [ -e "$0" ]; then busybox sha256sum "$0"; fi'
+# An interrupted copy may have left an empty file.
+_KEY_DIGESTS = f"""
+set -e; cd /node
+for file in {" ".join(kind.pattern for kind in KINDS)}; do
+    if [ -f "$file" ] && [ -s "$file" ]; then busybox sha256sum "$file"; fi
+done
+"""
 _GIVE = f"""
 set -e; cd /node
 busybox cat >"$0{PARTIAL}"
@@ -89,15 +95,23 @@ async def copy_to_storage(inside: Inside, directory: Path, *, name: str, volume:
     ends the copy.
 
     Raises:
-        NodeError: the volume has another node, or cannot be written.
+        NodeError: the volume has another node or other keys, or cannot be written.
     """
-    with _running(inside(["sh", "-c", _DIGEST, f"/node/{NODEKEY}"]), name) as process:
+    with _running(inside(["sh", "-c", _KEY_DIGESTS]), name) as process:
         _send_all(process, b"")
-        present = (await asyncio.to_thread(_output(process).read)).decode().partition(" ")[0].strip()
-    if present:
-        if present != hashlib.sha256((directory / NODEKEY).read_bytes()).hexdigest():
+        lines = (await asyncio.to_thread(_output(process).read)).decode(errors="replace").splitlines()
+    present = {file: digest for digest, _, file in (line.partition("  ") for line in lines)}
+    own = {str(path.relative_to(directory)): sha256_of(path) for _, path in key_files(directory)}
+    other = [file for file, digest in present.items() if own.get(file.removesuffix(PARTIAL)) != digest]
+    if str(NODEKEY) in present:
+        if str(NODEKEY) in other:
             raise NodeError(f"{name}: {volume} already has another node", hint="move that node's files away first")
         return
+    if other:
+        raise NodeError(
+            f"{name}: {volume} has keys that are not in the backup: {', '.join(other)}",
+            hint="move its files away first; nothing was overwritten",
+        )
     with _running(inside(["sh", "-c", _WRITE, str(NODEKEY)]), name) as process:
         await asyncio.to_thread(_send, process, directory)
 

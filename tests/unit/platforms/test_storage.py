@@ -98,6 +98,15 @@ async def test_existing_node_is_not_overwritten(inside: Inside, node: Path, volu
         await put(inside, node)
 
 
+@pytest.mark.parametrize("key", ["password", "tm/tm.key", "data/keystore/own", "cometbft/config/node_key.json"])
+async def test_keys_without_a_nodekey_are_not_overwritten(inside: Inside, node: Path, volume: Path, key: str) -> None:
+    (volume / key).parent.mkdir(parents=True, exist_ok=True)
+    (volume / key).write_text("the only copy")
+    with pytest.raises(NodeError, match=f"its volume has keys that are not in the backup: {key}"):
+        await put(inside, node)
+    assert [path.read_text() for path in volume.rglob("*") if path.is_file()] == ["the only copy"]
+
+
 async def test_interrupted_copy_is_not_a_node_and_is_repeated(inside: Inside, node: Path, volume: Path) -> None:
     def cut(command: Sequence[str]) -> list[str]:
         return ["sh", "-c", 'head -c 2000000 | "$@"', "sh", *inside(command)]
