@@ -19,6 +19,7 @@ import pytest
 
 from quorumkit.model.key_files import key_files, read_key
 from quorumkit.model.node_keys import load_account_keys
+from support.certificates import authority, certify
 from support.ports import free_ports
 from support.waiting import poll
 
@@ -34,6 +35,13 @@ PIN = "123456"
 class Vault:
     port: int
     token: str
+    host: str = "127.0.0.1"
+    authority: Path | None = None
+    """The file of the authority that has signed its certificate, if it has TLS."""
+
+    @property
+    def key(self) -> str:
+        return f"vault://{self.host}:{self.port}/transit/quorumkit"
 
     def post(self, path: str, body: Any = None, method: str = "POST") -> Any:
         url, headers = f"http://127.0.0.1:{self.port}/v1/{path}", {"X-Vault-Token": self.token}
@@ -43,10 +51,19 @@ class Vault:
 
 
 @contextlib.contextmanager
-def running_vault(home: Path) -> Iterator[Vault]:
-    """Runs Vault in memory, with the transit engine and its key `quorumkit`."""
+def running_vault(home: Path, host: str | None = None) -> Iterator[Vault]:
+    """Runs Vault in memory, with the transit engine and its key `quorumkit`. With `host`, an address of this machine
+    that containers reach, it also listens there, with TLS."""
     vault = Vault(free_ports(2)[0], secrets.token_hex(16))
     options = [f"-dev-listen-address=127.0.0.1:{vault.port}", f"-dev-root-token-id={vault.token}"]
+    if host:
+        vault.host, vault.authority = host, authority(home / "authority") / "ca.pem"
+        certify(home / "authority", home, "vault", address=host)
+        files = {"tls_cert_file": str(home / "vault.pem"), "tls_key_file": str(home / "vault.key")}
+        (home / "vault.json").write_text(
+            json.dumps({"listener": {"tcp": {"address": f"{host}:{vault.port}", **files}}})
+        )
+        options.append(f"-config={home / 'vault.json'}")
     # A library in Vault would otherwise probe the metadata addresses of clouds.
     environment = {"HOME": str(home), "PATH": os.defpath, "SNOWFLAKE_DISABLE_PLATFORM_DETECTION": "true"}
     command = [str(VAULT), "server", "-dev", "-dev-no-store-token", *options]

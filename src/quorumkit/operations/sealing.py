@@ -14,6 +14,7 @@ from quorumkit.model.spec import sealing_problem
 from quorumkit.node.sealing import manage_keys
 from quorumkit.platforms.handle import Answers
 from quorumkit.platforms.nodes import OpenNetwork
+from quorumkit.util.key_services import for_container
 from quorumkit.util.reporting import Progress
 from quorumkit.util.tasks import until
 
@@ -40,6 +41,11 @@ async def seal_keys(
     """
     if problem := sealing_problem(nodes.spec):
         raise UsageError(problem)
+    if nodes.spec.runtime == "compose" and not nodes.spec.keys:
+        raise UsageError(
+            "containers get the key service's credentials only if the spec names the service",
+            hint=f"add `keys: {{seal: '{wanted.seal}'}}` to {nodes.directory.spec}, and run `quorumkit up`",
+        )
     progress("sealing the keys")
     found = _all(await _ask(nodes, names, {"action": "seal", "wanted": wanted.model_dump(), "identity": identity}))
     running = {status.name for status in await nodes.status() if status.started}
@@ -81,6 +87,8 @@ async def _ask(nodes: OpenNetwork, names: Sequence[str], request: Mapping[str, A
     if spec.runtime == "process" and request["action"] != "list":
         # The next `up` passes this environment on too. A container must have credentials of its own.
         request = {**request, "credentials": own_credentials()}
+    elif spec.runtime == "compose" and request["action"] == "unseal":  # without `keys` in the spec it has none
+        request = {**request, "credentials": for_container(own_credentials())}
 
     async def ask(name: str) -> NodeKeys:
         try:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import os
 import re
 import shutil
 import subprocess
@@ -193,14 +194,18 @@ async def start(
     stdout: int = PIPE,
     stderr: int = PIPE,
     directory: Path | None = None,
+    variables: Mapping[str, str] | None = None,
 ) -> Process:
-    """Starts a command. The caller must call `end`.
+    """Starts a command, with `variables` in addition to this process's environment. The caller must call `end`.
 
     Raises:
         RuntimeUnavailableError: the program is not installed.
     """
+    environment = {**os.environ, **variables} if variables else None
     try:
-        return await asyncio.create_subprocess_exec(*command, stdin=stdin, stdout=stdout, stderr=stderr, cwd=directory)
+        return await asyncio.create_subprocess_exec(
+            *command, stdin=stdin, stdout=stdout, stderr=stderr, cwd=directory, env=environment
+        )
     except OSError:
         raise not_on_path(command[0]) from None
 

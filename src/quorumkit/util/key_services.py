@@ -22,10 +22,13 @@ TIMEOUT = 20.0
 """Seconds for one request to a service."""
 
 VARIABLES = (
-    *("VAULT_TOKEN", "VAULT_TOKEN_FILE", "VAULT_NAMESPACE", "VAULT_CACERT"),
+    *("VAULT_TOKEN", "VAULT_TOKEN_FILE", "VAULT_NAMESPACE", "VAULT_CACERT", "VAULT_CACERT_BYTES"),
     *("QUORUMKIT_PKCS11_MODULE", "QUORUMKIT_PKCS11_PIN"),
 )
 """Environment variables with the services' credentials and local settings."""
+
+FOR_CONTAINERS = ("VAULT_TOKEN", "VAULT_NAMESPACE", "VAULT_CACERT_BYTES", "QUORUMKIT_PKCS11_PIN")
+"""Those of `VARIABLES` that name no file."""
 
 Credentials = Mapping[str, str]
 """Values of `VARIABLES`."""
@@ -53,6 +56,15 @@ def key_service(address: str) -> KeyService:
     if (kind := address.partition(":")[0]) not in kinds:
         raise ValueError("a key service is vault://HOST/transit/KEY, pkcs11:token=…;object=… or command:PROGRAM")
     return kinds[kind](address)
+
+
+def for_container(credentials: Credentials) -> dict[str, str]:
+    """Returns credentials with the contents of their files, which a container cannot read. Raises KeyServiceError."""
+    found = {name: value for name, value in credentials.items() if name in FOR_CONTAINERS}
+    for name, file in (("VAULT_TOKEN", "VAULT_TOKEN_FILE"), ("VAULT_CACERT_BYTES", "VAULT_CACERT")):
+        if name not in found and file in credentials:
+            found[name] = _file_text(credentials[file], file)
+    return found
 
 
 def _options(text: str, known: tuple[str, ...], *, separator: str = "&") -> dict[str, str]:
@@ -130,13 +142,14 @@ class Vault:
         import ssl
 
         where, authority = f"Vault at {self.host}:{self.port}", credentials.get("VAULT_CACERT")
+        authority_text = credentials.get("VAULT_CACERT_BYTES")
         if namespace := credentials.get("VAULT_NAMESPACE"):
             headers = {**headers, "X-Vault-Namespace": namespace}
         try:
-            if _LOOPBACK.fullmatch(self.host) and not authority:
+            if _LOOPBACK.fullmatch(self.host) and not (authority or authority_text):
                 connection = http.client.HTTPConnection(self.host, self.port, timeout=TIMEOUT)
             else:
-                context = ssl.create_default_context(cafile=authority or None)
+                context = ssl.create_default_context(cafile=authority or None, cadata=authority_text or None)
                 connection = http.client.HTTPSConnection(self.host, self.port, timeout=TIMEOUT, context=context)
             try:
                 connection.request("POST", f"/v1/{path}", json.dumps(body), headers)
@@ -144,7 +157,7 @@ class Vault:
                 status, text = response.status, response.read(_MAX_RESPONSE)
             finally:
                 connection.close()
-        except (OSError, http.client.HTTPException) as error:
+        except (OSError, TypeError, http.client.HTTPException) as error:  # TypeError: `cadata` is not ASCII
             hint = "set VAULT_CACERT to its authority's file" if isinstance(error, ssl.SSLError) else None
             raise KeyServiceError(f"{where} cannot be reached: {one_line(error)}", hint=hint) from None
         try:
@@ -197,7 +210,8 @@ class Token:
         try:
             import pkcs11
         except ImportError:
-            raise KeyServiceError("PKCS#11 needs python-pkcs11", hint="pip install 'quorumkit[pkcs11]'") from None
+            hint = "pip install 'quorumkit[pkcs11]'; a container needs an image of your own with it"
+            raise KeyServiceError("PKCS#11 needs python-pkcs11", hint=hint) from None
 
         module = self.options.get("module-path") or credentials.get("QUORUMKIT_PKCS11_MODULE")
         if not module:

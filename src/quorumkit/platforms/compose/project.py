@@ -15,10 +15,11 @@ from typing import Any
 from filelock import FileLock, Timeout
 from ruamel.yaml.error import YAMLError
 
-from quorumkit.errors import PortError, RuntimeUnavailableError
+from quorumkit.errors import PortError, RuntimeUnavailableError, UsageError
 from quorumkit.model.directory import NetworkDirectory, not_running
 from quorumkit.model.node_record import ClientBuild
 from quorumkit.model.node_status import FAILED_AFTER
+from quorumkit.model.seal import own_credentials
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import SPEC_NAME
 from quorumkit.platforms.base import LOCK_POLL, Unit
@@ -27,6 +28,7 @@ from quorumkit.platforms.image import engine_version
 from quorumkit.platforms.subnets import Subnet, choose_subnet, clash, host_subnets, room
 from quorumkit.util.commands import compose_command, docker, refusal, run, running, start
 from quorumkit.util.files import cache_directory
+from quorumkit.util.key_services import FOR_CONTAINERS, for_container
 
 Container = dict[str, Any]
 """Output of `docker inspect` for one container."""
@@ -40,7 +42,7 @@ class Project:
     def __init__(self, directory: NetworkDirectory, spec: NetworkSpec) -> None:
         self.directory = directory.path
         self.name = project_name(spec)
-        self._file = directory.compose
+        self._file, self._spec = directory.compose, spec
 
     def command(self) -> list[str]:
         """Returns the Compose command for this project, whatever COMPOSE_FILE and COMPOSE_PROJECT_NAME the user has
@@ -90,8 +92,11 @@ class Project:
             RuntimeUnavailableError: the command failed; the message has its error output.
         """
         command = [*await asyncio.to_thread(self.command), *arguments]
+        variables = await asyncio.to_thread(self._key_credentials) if arguments[0] == "up" else None
         lines: list[str] = []
-        async with running(await start(command, stdout=DEVNULL, directory=self.directory)) as process:
+        async with running(
+            await start(command, stdout=DEVNULL, directory=self.directory, variables=variables)
+        ) as process:
             assert process.stderr is not None
             async for line in process.stderr:
                 lines.append(line.decode("utf-8", "replace"))
@@ -99,6 +104,24 @@ class Project:
             await process.wait()
         if process.returncode != 0:
             raise refusal(command, "".join(lines))
+
+    def _key_credentials(self) -> dict[str, str]:
+        """Returns the key service's credentials for the containers. They keep those that this command lacks, as Compose
+        would otherwise replace every container by one that cannot open its keys.
+
+        Raises:
+            UsageError: the node image cannot use the service.
+        """
+        if not self._spec.keys:
+            return {}
+        if self._spec.keys.seal.startswith("pkcs11:") and not self._spec.compose.image:
+            raise UsageError(
+                "keys.seal: the node image has no libraries for PKCS#11",
+                hint="add python-pkcs11 and your token's library in an image of your own, and set compose.image",
+            )
+        present = (line.partition("=") for each in self.containers().values() for line in each["Config"]["Env"] or ())
+        kept = {name: value for name, _, value in present if value and name in FOR_CONTAINERS}
+        return kept | for_container(own_credentials())
 
     def containers(self) -> dict[str, Container]:
         """Returns the project's containers by service, for both versions of Compose.

@@ -35,6 +35,7 @@ from quorumkit.platforms.addons import (
 from quorumkit.platforms.ports import HEALTH_PORT, RPC_PORT
 from quorumkit.util.addresses import Endpoint, HttpUrl
 from quorumkit.util.files import write_if_changed
+from quorumkit.util.key_services import FOR_CONTAINERS
 
 STOP_GRACE = "75s"
 """Slightly longer than the node program's own timeout for stopping the client."""
@@ -173,7 +174,7 @@ def project_name(spec: NetworkSpec) -> str:
 
 def _key_credentials(spec: NetworkSpec) -> dict[str, None]:
     """Returns variables without values, which Compose takes from the environment of the command that starts it."""
-    return dict.fromkeys(["VAULT_TOKEN", "VAULT_NAMESPACE", "QUORUMKIT_PKCS11_PIN"]) if spec.keys else {}
+    return dict.fromkeys(FOR_CONTAINERS) if spec.keys else {}
 
 
 def _own_image(images: Mapping[str, str] | None, name: str) -> dict[str, Any]:
