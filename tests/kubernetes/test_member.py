@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import re
 from collections.abc import Callable, Iterator
+from pathlib import Path
 from typing import Any
 
+import psutil
 import pytest
+from Crypto.PublicKey import RSA
 
 from support.cluster import CHART, Release, command, eventually
+from support.key_services import Vault, needs_vault, running_vault
 from support.rendered_chart import refused, rendered, spec_in
+from support.sealed_members import Run, replace_keys
 
 FOUNDER = {"replicaCount": 1, "member": {"name": "bank", "host": "bank.example"}}
 INVITED = {"replicaCount": 1, "member": {"host": "insurer.example", "invitation": {"existingSecret": "invitation"}}}
@@ -96,3 +102,64 @@ def test_release_joins_with_an_invitation_and_restarts_without_it(default_tag: s
     insurer.kubectl("delete", "secret", "invitation")
     insurer.delete_pods(0)
     assert insurer.running(peers=1)["enode"] == node["enode"]
+
+
+def trust_service_accounts(vault: Vault, namespace: str) -> None:
+    """Lets the service accounts of a namespace log in to Vault, at the mount `jwt` with the role `node`."""
+
+    def read(path: str) -> Any:
+        return json.loads(command("kubectl", "get", "--raw", path).stdout)
+
+    numbers = [
+        [int.from_bytes(base64.urlsafe_b64decode(key[name] + "==")) for name in "ne"]
+        for key in read("/openid/v1/jwks")["keys"]
+    ]
+    keys = [RSA.construct(tuple(each)).export_key() for each in numbers]
+    vault.post("sys/auth/jwt", {"type": "jwt"})
+    vault.post("auth/jwt/config", {"jwt_validation_pubkeys": [key.decode() for key in keys]})
+    vault.post("sys/policies/acl/node", {"policy": 'path "transit/+/quorumkit" {capabilities = ["update"]}'})
+    role = {"role_type": "jwt", "user_claim": "sub", "token_policies": ["node"]}
+    bounds = {"bound_audiences": [read("/.well-known/openid-configuration")["issuer"]]}
+    vault.post("auth/jwt/role/node", role | bounds | {"bound_claims": {"/kubernetes.io/namespace": namespace}})
+
+
+@pytest.mark.slow
+@needs_vault
+def test_sealed_member_replaces_its_keys(default_tag: str, members: list[Member], tmp_path: Path) -> None:
+    """The bank's token for Vault is in a Secret, and the insurer logs in with its service account. Vault listens on the
+    address of the cluster's node, which must be this machine."""
+    bank, insurer = members
+    host = bank.kubectl("get", "nodes", "-o", "jsonpath={.items[0].status.addresses[?(@.type=='InternalIP')].address}")
+    if host not in {each.address for addresses in psutil.net_if_addrs().values() for each in addresses}:
+        pytest.skip("the cluster's node is not this machine")
+
+    def in_pod(member: Member) -> Run:
+        def run(*words: str) -> str:
+            pod = ("kubectl", "-n", member.namespace, "exec", f"{member.name}-0", "--", "quorumkit")
+            done = command(*pod, *words, code=None)
+            assert done.returncode in (0, 3) or words[0] == "console", done
+            return done.stdout
+
+        return run
+
+    def restart() -> None:
+        insurer.delete_pods(0)
+        insurer.running(peers=1)
+
+    with running_vault(tmp_path, host) as vault:
+        assert vault.authority
+        trust_service_accounts(vault, insurer.namespace)
+        keys = {"seal": vault.key, "ca": vault.authority.read_text()}
+        bank.kubectl("create", "secret", "generic", "vault", "--from-file=VAULT_TOKEN=/dev/stdin", input=vault.token)
+        network = {"name": "ledger", "privateTransactions": True}
+        bank.start(default_tag, {"name": "bank"}, network=network, keys=keys | {"existingSecret": "vault"})
+        bank.running(peers=0)
+        invitation = json.loads(in_pod(bank)("members", "invite", "insurer", "--json"))["invitation"]
+        insurer.kubectl(
+            "create", "secret", "generic", "invitation", "--from-file=invitation=/dev/stdin", input=invitation
+        )
+        keys["seal"] += "?role=node&auth=jwt"
+        insurer.start(default_tag, {"invitation": {"existingSecret": "invitation"}}, keys=keys)
+        insurer.running(peers=1)
+
+        replace_keys(in_pod(bank), in_pod(insurer), restart)

@@ -2,69 +2,22 @@
 
 from __future__ import annotations
 
-import contextlib
-import os
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from quorumkit.errors import RpcError
 from support import cells
-from support.networks import RunningNetwork, destroy, eventually, quorumkit
+from support.members import NAMES, four_members, own_status, send, waiting_for
+from support.networks import RunningNetwork, eventually
 
 pytestmark = pytest.mark.network
-
-NAMES = ("bank", "insurer", "carrier", "auditor")
 
 
 @pytest.fixture
 def members(bft, tmp_path: Path) -> Iterator[list[RunningNetwork]]:
-    paths = [tmp_path / name / "ledger" for name in NAMES]
-    hosts = [f"127.{100 + os.getpid() % 100}.{os.getpid() // 100 % 250}.{number}" for number in range(11, 15)]
-    with contextlib.ExitStack() as stack:
-        for name, path, host in zip(NAMES, paths, hosts, strict=True):
-            path.parent.mkdir()
-            stack.callback(destroy, path)
-            if name == NAMES[0]:
-                started = quorumkit("up", path, "-n", "1", "--private", "--member", name, "--host", host)
-            else:
-                invitation = RunningNetwork(paths[0]).on_node("members invite", name, "--json").json["invitation"]
-                started = quorumkit("join", path, "--invitation-file", "-", "--host", host, input=invitation)
-            assert started.code == 0, started.err
-        yield [*map(RunningNetwork, paths)]
-
-
-def own_status(member: RunningNetwork) -> dict[str, Any]:
-    (status,) = member.status().values()
-    return status
-
-
-def send(member: RunningNetwork, parties: list[RunningNetwork], **fields: str) -> dict[str, Any]:
-    """Sends a private transaction, and returns its receipt."""
-    own, keys = own_status(member), [own_status(party)["tm_key"] for party in parties]
-    fields |= {"from": own["account"], "gas": cells.GAS}
-    sent = member.ask(own["ordinal"], "eth_sendTransaction", fields | {"privateFor": keys})
-
-    def look() -> Any:
-        with contextlib.suppress(RpcError):  # geth is indexing transactions after its start
-            return member.ask(own["ordinal"], "eth_getTransactionReceipt", sent)
-        return None
-
-    receipt: dict[str, Any] = eventually(look, "the receipt")
-    assert receipt["status"] == "0x1", receipt
-    return receipt
-
-
-def waiting_for(member: RunningNetwork, start: str) -> str:
-    """Waits until a decision whose id has that start waits for the member, and returns the id."""
-
-    def look() -> str | None:
-        decisions = member.on_node("votes", "--json").json["decisions"]
-        return next((each["id"] for each in decisions if each["id"].startswith(start) and each["waits_for"]), None)
-
-    return str(eventually(look, f"the decision {start}", pause=0.5))
+    with four_members(tmp_path) as found:
+        yield found
 
 
 def test_members_vote_at_different_times_and_expel_their_founder(members: list[RunningNetwork]) -> None:

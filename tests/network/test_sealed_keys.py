@@ -42,8 +42,10 @@ def test_runbook_with_vault(tmp_path, monkeypatch):
         secrets = [*secrets_of(network.node(1)), *secrets_of(network.node(2))]
         assert files_with(network.path, [before[1]]), "the search finds a value in the clear"
 
-        tutorial.follow("Seal a running network", "If the key service is away", tmp_path, here, PAGE)
+        tutorial.follow("Seal a running network", "Seal a node from its first start", tmp_path, here, PAGE)
 
+        network.on_node("keys rotate node1", "--key", "tm")
+        secrets += secrets_of(network.node(1))
         after = store_secret(network)
         stored = [form for _, secret in (before, after) for form in (secret, secret.hex().encode())]
         assert files_with(network.path, [*secrets, *stored, vault.token.encode()]) == []
@@ -56,11 +58,11 @@ def test_runbook_with_vault(tmp_path, monkeypatch):
 
         network.run("down")
         assert "waiting for its key service" in quorumkit("up", network.path, "--timeout", "5").err
-        tutorial.follow("If the service has lost its key", "Go back", tmp_path, here, PAGE)
+        tutorial.follow("If the service has lost its key", "If a disk was stolen", tmp_path, here, PAGE)
         network.up()
         assert_stored(network, before, after)
 
-        tutorial.follow("Go back", "If a disk was stolen", tmp_path, here, PAGE)
+        tutorial.follow("Go back", "If the key service is away", tmp_path, here, PAGE)
         monkeypatch.delenv("VAULT_TOKEN")
         network.run("down")
         network.up()

@@ -35,10 +35,10 @@ class Step:
         return all(re.search(rf"(?m)^ *{pattern} *$", output) for pattern in patterns)
 
 
-def steps(path: Path, first: str, end: str) -> Iterator[Step]:
-    """Yields the steps from the heading `first` up to the heading `end`."""
+def steps(path: Path, first: str, end: str | None) -> Iterator[Step]:
+    """Yields the steps from the heading `first` up to the heading `end`, or to the end of the page."""
     page = path.read_text(encoding="utf-8")
-    text = page[page.index(f"\n## {first}\n") : page.index(f"\n## {end}\n")]
+    text = page[page.index(f"\n## {first}\n") : page.index(f"\n## {end}\n") if end else None]
     for block in re.findall(r"```console\n(.*?)```", text, re.DOTALL):
         parts = re.split(r"(?m)^([a-z]*)\$ ", block)
         for who, entry in zip(parts[1::2], parts[2::2], strict=True):

@@ -80,11 +80,16 @@ func (h *handover) witnesses() []string {
 func (h *handover) provider(identity *tm.Identity) string {
 	witnesses := h.witnesses()
 	for _, party := range slices.Concat([]string{h.Proposer}, witnesses) {
-		if slices.Contains(witnesses, party) && identity.IsMember(party) {
+		if slices.Contains(witnesses, party) && h.canSend(identity, party) {
 			return party
 		}
 	}
 	return ""
+}
+
+// canSend reports whether the other parties take payloads of the handover from a key.
+func (h *handover) canSend(identity *tm.Identity, party string) bool {
+	return identity.IsMember(party) || h.renews(identity, party)
 }
 
 // combine returns the digest of all contracts, and of the nonces if the group moves.
@@ -214,6 +219,9 @@ func (c *Changes) sendHandover(
 	}
 	recipients = slices.DeleteFunc(recipients, func(party string) bool { return !identity.IsMember(party) })
 	for _, own := range identity.Keys {
+		if !h.canSend(identity, own) {
+			continue
+		}
 		to := without(recipients, own)
 		if len(to) == 0 && h.isImport() {
 			to = []string{own} // the only party needs the payloads too, to rebuild its state

@@ -178,7 +178,7 @@ func (c *Changes) changeState(state *privateState, address common.Address) (stri
 		return ChangeApproved, err
 	}
 	// A new party may have an old copy of a contract, which says nothing about the present parties.
-	if !overlaps(c.manager.LastIdentity().Keys, p.joining()) {
+	if own := c.manager.LastIdentity().Keys; overlaps(own, p.Before) || !overlaps(own, p.joining()) {
 		for _, contract := range p.Contracts {
 			if parties, ok := c.contracts[contract]; ok && !slices.Equal(parties, p.Before) {
 				return ChangeVoid, err

@@ -77,7 +77,7 @@ func (c *Changes) PlanChange(ctx context.Context, request ChangeRequest) (plan *
 	if err := c.checkVersions(ctx, p); err != nil {
 		return nil, err
 	}
-	plan = &Plan{Data: p.encode(), Voters: p.voters()}
+	plan = &Plan{Data: p.encode(), Voters: without(p.voters(), identity.Former...)}
 	open, err := c.openProposals()
 	if err != nil {
 		return nil, err
@@ -127,7 +127,8 @@ func (c *Changes) newProposal(identity *tm.Identity, request ChangeRequest) (*pr
 		if _, replaced := request.Replace[party]; replaced && slices.Contains(request.Remove, party) {
 			return nil, fmt.Errorf("%s cannot be both removed and replaced", party)
 		}
-		p.Leave = append(p.Leave, departure{party, request.Replace[party], !identity.IsMember(party)})
+		p.Leave = append(p.Leave, departure{Party: party, Successor: request.Replace[party]})
+		p.Leave[len(p.Leave)-1].Absent = !identity.IsMember(party) && !p.renews(identity, party)
 	}
 	for _, party := range p.joining() {
 		if slices.Contains(p.Before, party) {
@@ -165,6 +166,10 @@ func (c *Changes) checkApproval(ctx context.Context, identity *tm.Identity, p *p
 		return fmt.Errorf("the proposal removes %s without its approval, but it is a member of the network", members[0])
 	}
 	for _, party := range identity.Departed(p.voters()) {
+		// A replaced key proposes its own succession. That proves nothing, as it may be stolen: the other parties decide.
+		if party == p.Proposer && p.successorOf(party) != "" || p.Proposer == "" && p.renews(identity, party) {
+			continue
+		}
 		if slices.Contains(p.Before, party) {
 			return fmt.Errorf("%s cannot approve: remove or replace it in the same change", party)
 		}

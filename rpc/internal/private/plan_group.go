@@ -102,7 +102,8 @@ func (c *Changes) checkMove(identity *tm.Identity, p *proposal) error {
 	if !p.movesGroup() || !overlaps(identity.Keys, p.after()) {
 		return nil
 	}
-	if p.Proposer != "" && !slices.Contains(p.after(), p.Proposer) {
+	isRenewal := p.successorOf(p.Proposer) != "" && !identity.IsMember(p.Proposer) // its node stays, with a new key
+	if p.Proposer != "" && !slices.Contains(p.after(), p.Proposer) && !isRenewal {
 		a, err := c.affectedBy(p)
 		if err != nil {
 			return err

@@ -7,6 +7,8 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/rlp"
+
+	"quorumkit.invalid/rpc/internal/tm"
 )
 
 // proposal asks to change the parties of some contracts.
@@ -154,6 +156,22 @@ func (p *proposal) absent() (keys []string) {
 		}
 	}
 	return keys
+}
+
+// successorOf returns the key that takes a party's place, if there is one.
+func (p *proposal) successorOf(party string) string {
+	for _, d := range p.Leave {
+		if d.Party == party {
+			return d.Successor
+		}
+	}
+	return ""
+}
+
+// renews reports whether the change gives the place of one of this node's former keys to its present key. Only for such a change
+// does a former key still send anything: the present key is a party of it, and so can pass the payloads on.
+func (p *proposal) renews(identity *tm.Identity, party string) bool {
+	return slices.Contains(identity.Former, party) && p.successorOf(party) == identity.Keys[0]
 }
 
 // parties returns the parties of the proposal itself. They include absent parties, which so learn of their removal if they

@@ -114,6 +114,10 @@ func (s *Sender) complete(ctx context.Context, d *draft, from string, to []strin
 	if err != nil {
 		return err
 	}
+	if overlaps(d.Parties, d.identity.Former) {
+		return fmt.Errorf("a former key of this node is among the parties, and can only read: name the present key, %s, and "+
+			"give it the old key's contracts with `quorumkit private replace-party`", d.identity.Keys[0])
+	}
 	d.recipients = without(d.Parties, d.sender)
 	if departed := d.identity.Departed(d.recipients); contract != nil && len(departed) > 0 {
 		return fmt.Errorf("%v is private to %s: remove or replace each party that is no longer a member, with "+
@@ -179,7 +183,11 @@ func (s *Sender) completeVote(ctx context.Context, d *draft, p *proposal, from s
 // completeChange addresses a proposal or a vote, and refuses it if it would do nothing.
 func (s *Sender) completeChange(d *draft, p *proposal, from string) (err error) {
 	d.Parties, d.Version = p.parties(), p.version()
-	if d.sender, err = d.identity.Sender(from, d.Parties); err != nil {
+	senders := d.Parties
+	if d.To == nil {
+		senders = p.proposers()
+	}
+	if d.sender, err = d.identity.Sender(from, senders); err != nil {
 		return err
 	}
 	d.recipients = without(d.Parties, d.sender)

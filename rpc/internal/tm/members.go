@@ -44,7 +44,8 @@ func (m Member) label() string { return cmp.Or(m.Alias, m.Name) }
 
 // Identity describes the transaction manager and its network.
 type Identity struct {
-	Keys        []string // its own; the first is the default
+	Keys        []string // its own; the first is the default, and Former are the last
+	Former      []string // own keys that the node has replaced. They are no members, but still open their payloads
 	Always      []string // keys to which it sends every payload
 	AlwaysFor   []string // names of the nodes in the spec's always_for; nil if the manager does not know the spec
 	Members     []Member
@@ -74,6 +75,7 @@ func (m *Client) Refresh(ctx context.Context, askVersions []string) (*Identity, 
 	if len(answer.Keys) == 0 {
 		return nil, errors.New("the transaction manager has no key")
 	}
+	answer.Keys = append(answer.Keys, answer.Former...)
 	for _, member := range answer.Members {
 		if member.IsMember && member.Name != "" {
 			answer.Names[member.Key] = member.label()

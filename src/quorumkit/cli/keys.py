@@ -12,6 +12,7 @@ import click
 
 from quorumkit.cli.options import ListByDefault, json_option, nodes_argument
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table, warn
+from quorumkit.cli.rotation import rotate
 from quorumkit.errors import UsageError
 
 if TYPE_CHECKING:
@@ -149,3 +150,6 @@ def _warn_of_stores(nodes: OpenNetwork, found: Mapping[str, Mapping[str, Any]]) 
     for name, node in found.items():
         if stores := node["stores_in_clear"]:
             warn(f"{nodes.label(name)} encrypts {' and '.join(stores)} only at its next start")
+
+
+keys.add_command(rotate)

@@ -319,7 +319,8 @@ def _show(network: str, validator_overview: ValidatorOverview) -> None:
     if chain.blocks:
         print_line(f"proposed and signed: of the last {chain.blocks} blocks")
     for (candidate, admits), voters in validator_overview.pending_votes.items():
-        what = "to become a validator" if admits else "to be removed"
+        is_seated = candidate in map(validator_overview.name_of, chain.addresses)
+        what = "to be removed" if not admits else "to get a new key" if is_seated else "to become a validator"
         print_line(f"pending: {candidate} {what}, {len(voters)} of {chain.needed} votes: {', '.join(voters)}")
 
 

@@ -305,7 +305,8 @@ def vote(action: str, address: str, keys: tuple[str, ...], nodes: OpenNetwork, a
     admits, named_keys = {"add": True, "remove": False, "withdraw": None}[action], dict(map(_key, keys))
     name = nodes.plan.nodes[0].name
     chain = asyncio.run(nodes.at(name).validators())
-    voted = admits is None or (candidate in chain.addresses) != admits
+    new_key = admits and named_keys.get(chain.key_name or "") not in (None, chain.key_of(candidate))
+    voted = admits is None or (candidate in chain.addresses) != admits or bool(new_key)
     if voted:
         asyncio.run(nodes.at(name).propose(candidate, named_keys, admits=admits))
     if as_json:
@@ -315,6 +316,6 @@ def vote(action: str, address: str, keys: tuple[str, ...], nodes: OpenNetwork, a
     elif admits is None:
         print_done(f"{name}: no longer votes about {address}")
     else:
-        what = "becomes a validator" if admits else "is removed"
+        what = "is removed" if not admits else "gets the key" if candidate in chain.addresses else "becomes a validator"
         others = f"{chain.needed} validators have voted" if chain.needed > 1 else "the vote is in a block"
         print_done(f"{name}: voted; {address} {what} once {others}")

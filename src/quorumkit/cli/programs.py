@@ -206,6 +206,7 @@ def run_(
     from quorumkit.node.admission import Admissions
     from quorumkit.node.owner import OwnerWatch, read_owner
     from quorumkit.node.program import Extension, Options, run
+    from quorumkit.node.rotation import KeyRotation
 
     if not (exchange or given["invitation_file"]):
         refuse_unused("without --exchange", *given)
@@ -214,8 +215,8 @@ def run_(
     if health is None:
         refuse_unused("without --health", "health_names", "gateway")
     state = state or nodes[0] / ".state"
-    admissions = Admissions()
-    extensions: list[Extension] = [admissions, FaultInjection()]
+    admissions, rotation = Admissions(), KeyRotation()
+    extensions: list[Extension] = [admissions, FaultInjection(), rotation]
     if owner := read_owner(state):
         extensions.append(OwnerWatch(owner))
     if exchange or given["invitation_file"]:
@@ -229,7 +230,8 @@ def run_(
             settings = invited_settings(given, nodes[0], binary=engine_binary, log=warn)
         else:
             settings = settings_of(given, nodes[0], binary=engine_binary)
-        extensions.append(IdentityExchange(settings, admissions.of))
+        rotation.exchange = IdentityExchange(settings, admissions.of)
+        extensions.append(rotation.exchange)
 
     try:
         run(

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import asdict, dataclass, field
+from itertools import repeat
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
@@ -614,6 +615,8 @@ class Validator:
     """Number of the latest blocks (`ValidatorSet.blocks`) that it proposed."""
     signed: int | None = None
     """Number of the latest blocks that it signed; None if blocks have only their proposer's signature."""
+    key: str | None = None
+    """The key that signs its blocks, in hex, if it has one besides its address."""
 
 
 @dataclass(frozen=True)
@@ -624,6 +627,8 @@ class Vote:
     candidate: str
     admits: bool
     """Whether the vote is to add the candidate as a validator, or to remove it."""
+    key: str | None = None
+    """The key that the candidate is to have (`Validator.key`). For a validator, the vote is to change its key."""
 
 
 @dataclass(frozen=True)
@@ -638,17 +643,30 @@ class ValidatorSet:
     """Number of votes that a change needs now."""
     blocks: int = 0
     """Number of latest blocks that were checked for proposers and signatures."""
+    key_name: str | None = None
+    """The name of `Validator.key` in `PublicIdentity.further_keys`."""
 
     @property
     def addresses(self) -> frozenset[str]:
         return frozenset(one.address for one in self.validators)
 
-    def voters_for(self, candidate: str, *, admits: bool) -> frozenset[str]:
-        """Returns the validators that have voted for this change."""
-        return frozenset(vote.voter for vote in self.votes if (vote.candidate, vote.admits) == (candidate, admits))
+    def key_of(self, address: str) -> str | None:
+        """Returns a validator's key; None if it has none, or is no validator."""
+        return next((one.key for one in self.validators if one.address == address), None)
+
+    def voters_for(self, candidate: str, *, admits: bool, key: str | None = None) -> frozenset[str]:
+        """Returns the validators that have voted for this change; with `key`, not those that name another key."""
+        return frozenset(
+            vote.voter
+            for vote in self.votes
+            if (vote.candidate, vote.admits) == (candidate, admits) and (not key or vote.key in (None, key))
+        )
 
     def to_json(self) -> dict[str, Any]:
-        return asdict(self)
+        """Puts the keys into a field of their own, as earlier releases refuse unknown fields in the lists."""
+        value = asdict(self)
+        keys = {name: [each.pop("key") for each in value[name]] for name in ("validators", "votes")}
+        return value | {"keys": {"name": name, **keys}} if (name := value.pop("key_name")) else value
 
     @classmethod
     def from_json(cls, value: Mapping[str, Any]) -> ValidatorSet:
@@ -657,10 +675,16 @@ class ValidatorSet:
         Raises:
             KeyError, TypeError: `value` is something else.
         """
+        keys = dict(value.get("keys") or {})
+
+        def with_keys(name: str) -> Iterable[tuple[Any, Any]]:
+            return zip(value[name], keys.get(name) or repeat(None), strict=False)
+
         return cls(
             block=int(value["block"]),
-            validators=tuple(Validator(**each) for each in value["validators"]),
-            votes=tuple(Vote(**each) for each in value["votes"]),
+            validators=tuple(Validator(**each, key=key) for each, key in with_keys("validators")),
+            votes=tuple(Vote(**each, key=key) for each, key in with_keys("votes")),
             needed=int(value["needed"]),
             blocks=int(value["blocks"]),
+            key_name=keys.get("name"),
         )

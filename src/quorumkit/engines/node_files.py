@@ -89,10 +89,11 @@ def render_node(network: Network, node: Node, *, first_format: bool = False) -> 
 
 def keeping(network: Network, name: str, source: Path) -> Callable[[bytes, bytes], bytes] | None:
     """Returns the function that merges the existing file `name` at `source` with its newly rendered content. None for
-    most files, which are replaced; a transaction manager's configuration keeps its operator's additions.
+    most files, which are replaced; a transaction manager's configuration keeps its operator's additions, and its list
+    of members their former keys.
     """
     manager = network.spec.transaction_manager
-    if manager is None or name != manager_of(manager.kind).config:
+    if manager is None or name not in (manager_of(manager.kind).config, "tm/members.json"):
         return None
     return partial(manager_of(manager.kind).keep, source=source)
 

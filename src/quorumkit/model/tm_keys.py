@@ -24,6 +24,8 @@ from quorumkit.util.text import UnreadableTextError, decode_text
 
 KEY_BYTES = 32
 NONCE_BYTES = 24
+FORMER_KEYS = "former-*.key"
+"""Files beside a node's private key with the keys that it has replaced, which still open their payloads."""
 _SALT_BYTES = 32
 
 # RFC 9106's second recommended option. Constellation's 1 GiB would slow down each start of a node.
@@ -168,6 +170,11 @@ def pair_of_private_key(path: Path, password: bytes | None = None) -> KeyPair:
     except TmKeyError as error:
         raise _about(path, error) from error
     return KeyPair(crypto_scalarmult_base(private), private)
+
+
+def former_key_name(public: str) -> str:
+    """Returns the file name under which a node keeps a private key that it has replaced."""
+    return FORMER_KEYS.replace("*", parse_public_key(public)[:8].hex())
 
 
 def _unlock(data: Mapping[str, Any], password: bytes | None) -> bytes:

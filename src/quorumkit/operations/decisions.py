@@ -20,7 +20,15 @@ from quorumkit.operations.private_members import Notify, ignore
 from quorumkit.operations.rules import set_empty_block_period, set_fork, set_gas_limit
 from quorumkit.operations.rules_votes import RuleMotion, has_rules, newest, require_feature, rules_of_each, vote
 from quorumkit.operations.validator_votes import ValidatorMotion, change_validators
-from quorumkit.operations.validators import Candidate, ValidatorOverview, candidate_of, load_validators
+from quorumkit.operations.validators import (
+    START_VALIDATORS,
+    WITNESSED,
+    Candidate,
+    ValidatorOverview,
+    candidate_of,
+    changes_key,
+    load_validators,
+)
 from quorumkit.operations.voting import Decision, Motion, Tally
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import Progress, silent
@@ -138,17 +146,37 @@ class _Finder:
             yield found
 
     def _validators(self, overview: ValidatorOverview) -> list[_Open]:
-        found = []
-        for address, admits in dict.fromkeys((each.candidate, each.admits) for each in overview.chain.votes):
-            name = overview.names.get(address)
-            candidate = Candidate(name or overview.name_of(address), address, alias=overview.aliases.get(name or ""))
-            motion = ValidatorMotion(self._nodes, overview, candidate, admits=admits)
-            found.append(_open(motion, motion.last_tally, partial(self._change_validator, address, admits)))
-        return found
+        chain, found = overview.chain, {}
+        for each in chain.votes:
+            name, is_key = overview.names.get(each.candidate), changes_key(chain, each)
+            alias = overview.aliases.get(name or "")
+            # A member's key is the one that it has published, whatever a vote says.
+            keys = {chain.key_name: each.key} if chain.key_name and each.key and (is_key or not name) else {}
+            if not name and each.admits:
+                alias = f"{overview.name_of(each.candidate)} (no member's account yet)"
+            candidate = Candidate(name or overview.name_of(each.candidate), each.candidate, keys, alias, is_key)
+            motion = ValidatorMotion(self._nodes, overview, candidate, admits=each.admits)
+            approve = partial(self._change_validator, motion)
+            found[each.candidate, each.admits, *keys.values()] = _open(motion, motion.last_tally, approve)
+        return [*found.values()]
 
-    async def _change_validator(self, address: str, admits: bool) -> None:
-        candidate = candidate_of(self._nodes, address, admits=admits)
-        await change_validators(self._nodes, [candidate], self._progress, admits=admits, force=self._force)
+    async def _change_validator(self, motion: ValidatorMotion) -> None:
+        candidate, admits, force = motion.candidate, motion.admits, self._force
+        if candidate.changes_key and candidate.name not in motion.last_tally.approved:
+            raise NodeError(f"{candidate.label} itself has not voted for this key", hint="decline the decision")
+        if admits and candidate.keys and not candidate.changes_key:
+            # A validator's new account, which signs only once its old seat is gone.
+            overview = await load_validators(self._nodes, blocks=WITNESSED)
+            after = overview.changed(candidate, admits=True)
+            if len(after.running) < after.quorum and not force:
+                raise NodeError(
+                    f"the new seat may stay silent, and blocks would need {after.quorum} running validators",
+                    hint=f"{START_VALIDATORS}; --force skips this check",
+                )
+            force = True
+        elif not candidate.changes_key:
+            candidate = candidate_of(self._nodes, candidate.address, admits=admits)
+        await change_validators(self._nodes, [candidate], self._progress, admits=admits, force=force)
 
     def _rules(self, states: dict[str, RulesState]) -> list[_Open]:
         if not states:

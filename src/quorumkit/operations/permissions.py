@@ -141,17 +141,20 @@ def describe_loss(nodes: Nodes, name: str, roles: str, heir: str | None) -> str:
     return f"{name} loses its roles ({roles}){successor or ''}"
 
 
-async def hand_over_roles(nodes: Nodes, old: Collection[str], successor: str | None, progress: Progress) -> str | None:
-    """Gives the roles of the accounts `old` to their successor, and takes them away. Without a successor, a validator
-    follows the last admin. Roles are given first, so that a repeated call can finish. Returns what is left to do, if
-    other operators or an admin elsewhere must act."""
+async def hand_over_roles(
+    nodes: Nodes, old: Collection[str], successor: str | None, progress: Progress, *, only_give: bool = False
+) -> str | None:
+    """Gives the roles of the accounts `old` to their successor, and takes them away, unless `only_give`. Without a
+    successor, a validator follows the last admin. Roles are given first, so that a repeated call can finish. Returns
+    what is left to do, if other operators or an admin elsewhere must act."""
     state = await rules_if_any(nodes)
     if state is None or not (roles := roles_of(state, old)):
         return None
     heir = successor if successor and "admin" in roles else state.heir_of(old, _own_accounts(nodes))
     steps = [([heir], "admin", True)] if heir else []
     steps += [([successor], role, True) for role in roles if successor and role != "admin"]
-    steps += [([*old], "send", False), ([each for each in old if each in state.admins], "admin", False)]
+    if not only_give:
+        steps += [([*old], "send", False), ([each for each in old if each in state.admins], "admin", False)]
     try:
         for accounts, role, grant in steps:
             outcome = accounts and await change_role(nodes, accounts, role, grant=grant, progress=progress)

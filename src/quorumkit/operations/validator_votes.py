@@ -165,9 +165,15 @@ class ValidatorMotion(Motion):
     kind = "validators"
 
     def __init__(self, nodes: Nodes, overview: ValidatorOverview, candidate: Candidate, *, admits: bool) -> None:
-        name = candidate.label if candidate.address in overview.names else short(candidate.address)
-        subject = f"make {candidate.label} a validator" if admits else f"remove the validator {candidate.label}"
-        super().__init__(f"{'add' if admits else 'remove'}-{name}", subject, lambda n: overview.aliases.get(n, n))
+        self._key = candidate.keys.get(overview.chain.key_name or "") if admits else None
+        name = overview.name_of(candidate.address) if candidate.address in overview.names else short(candidate.address)
+        if candidate.changes_key:
+            name, subject = f"key-{name}-{short(self._key or '')}", f"give {name} the validator key {self._key}"
+        elif admits:
+            name, subject = f"add-{name}", f"make {candidate.label} a validator"
+        else:
+            name, subject = f"remove-{name}", f"remove the validator {candidate.label}"
+        super().__init__(name, subject, lambda voter: overview.aliases.get(voter, voter))
         self.patience = _VOTE_TIMEOUT + _PERIODS_WITHIN * nodes.spec.consensus.period * (
             len(overview.chain.addresses) + 2
         )
@@ -183,13 +189,14 @@ class ValidatorMotion(Motion):
     def last_tally(self) -> Tally:
         chain, overview = self.chain, self._overview
         voters = {one: overview.names.get(one) or overview.name_of(one) for one in chain.addresses}
-        approving = chain.voters_for(self.candidate.address, admits=self.admits)
+        approving = chain.voters_for(self.candidate.address, admits=self.admits, key=self._key)
+        has_key = not self.candidate.changes_key or chain.key_of(self.candidate.address) == self._key
         return Tally(
             voters=[*voters.values()],
             approved=[name for address, name in voters.items() if address in approving],
             needed=chain.needed,
             own=[name for name in self.witnesses if name in voters.values()],
-            passed=(self.candidate.address in chain.addresses) == self.admits,
+            passed=(self.candidate.address in chain.addresses) == self.admits and has_key,
         )
 
     async def tally(self) -> Tally:

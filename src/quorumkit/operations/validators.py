@@ -40,6 +40,8 @@ class Candidate:
     keys: Mapping[str, str] = field(default_factory=dict, hash=False)
     """Further public keys of the node, by name."""
     alias: str | None = None
+    changes_key: bool = False
+    """Whether the node is a validator, and the vote is on its new key."""
 
     @property
     def label(self) -> str:
@@ -329,10 +331,16 @@ def overview_from(
     )
 
 
+def changes_key(chain: ValidatorSet, vote: Vote) -> bool:
+    """Returns whether a vote is to give a validator another key."""
+    return vote.admits and vote.key is not None and chain.key_of(vote.candidate) not in (None, vote.key)
+
+
 def _pending(chain: ValidatorSet, votes: Sequence[Vote]) -> tuple[Vote, ...]:
     """Returns the votes that are still open. Nodes at an earlier block may report votes that are settled by now."""
     return tuple(
         vote
         for vote in dict.fromkeys([*chain.votes, *votes])
-        if vote.voter in chain.addresses and vote.admits != (vote.candidate in chain.addresses)
+        if vote.voter in chain.addresses
+        and (vote.admits != (vote.candidate in chain.addresses) or changes_key(chain, vote))
     )

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from quorumkit.engines.transaction_managers import TM_SOCKET, manager_process, tm_url
 from quorumkit.tm.config import DATABASE, OLD_NAMES
 from quorumkit.tm.errors import TmConfigError
-from quorumkit.tm.members import MEMBERS_FILE, render_members
+from quorumkit.tm.members import MEMBERS_FILE, keep_former, render_members
 
 if TYPE_CHECKING:
     from quorumkit.engines.process_spec import ProcessSpec
@@ -153,6 +153,8 @@ class Builtin:
         }
 
     def keep(self, present: bytes, rendered: bytes, *, source: Path) -> bytes:
+        if source.name == MEMBERS_FILE:
+            return keep_former(present, rendered)
         return keep_fields(present, rendered, source=source)
 
     def process(self, program: Path | None, *, apart: bool = False) -> ProcessSpec:

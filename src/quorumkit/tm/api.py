@@ -438,6 +438,7 @@ class PrivateCalls:
             {
                 "url": parties.own_url,
                 "keys": list(map(format_public_key, parties.own_keys)),
+                "former": list(map(format_public_key, self._manager.enclave.former_keys)),
                 "always": list(map(format_public_key, self._manager.always_send_to)),
                 "peers": [
                     {

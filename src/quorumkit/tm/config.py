@@ -17,10 +17,12 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from quorumkit.model.tm_keys import (
+    FORMER_KEYS,
     KeyPair,
     TmKeyError,
     load_key_pair,
     load_public_key,
+    pair_of_private_key,
     parse_public_key,
     password_lines,
 )
@@ -88,6 +90,10 @@ class TmConfig:
             return [load_key_pair(public, private, password) for public, private, password in triples]
         except TmKeyError as error:
             raise self._about("publickeys, privatekeys", error) from error
+
+    def load_former_keys(self) -> list[KeyPair]:
+        """Loads the key pairs that the node has replaced. Raises TmKeyError naming the file."""
+        return [*map(pair_of_private_key, sorted(self.private_keys[0].parent.glob(FORMER_KEYS)))]
 
     def load_always_send_to(self) -> tuple[bytes, ...]:
         """Loads the TM public keys that get a copy of every payload. Raises TmKeyError naming the field and file."""

@@ -87,7 +87,7 @@ class Digests:
         """
         for_parties = []
         for each in digests:
-            own = next((key for key in self._enclave.keys if key in each.parties), None)
+            own = next((key for key in (*self._enclave.keys, *self._enclave.former_keys) if key in each.parties), None)
             if own is None:
                 raise BadRequestError(f"no key of this node is among the parties of 0x{each.contract.hex()}")
             for_parties += [
@@ -165,7 +165,9 @@ class Digests:
                     content = b"".join(
                         _RECORD.pack(each.contract, each.block, each.digest, each.number) for each in now
                     )
-                    await self._peers.post_message(party, "digests", self._enclave.seal_message(own, party, content))
+                    if own in self._enclave.keys:  # the party would refuse a former key for ever
+                        message = self._enclave.seal_message(own, party, content)
+                        await self._peers.post_message(party, "digests", message)
                     await self._store.mark_delivered([each.number for each in now])
                     backoff.start_over()
                 return

@@ -44,20 +44,21 @@ _SENDER = b"quorumkit tm sender v1"
 class Enclave:
     """Encrypts and decrypts payloads with the node's TM keys."""
 
-    def __init__(self, key_pairs: Sequence[KeyPair]) -> None:
-        """`key_pairs` must not be empty; the first pair is used if a request names no sender."""
-        self._private = {pair.public: pair.private for pair in key_pairs}
-        self._signers = {pair.public: Signer(pair.private) for pair in key_pairs}
+    def __init__(self, key_pairs: Sequence[KeyPair], former: Sequence[KeyPair] = ()) -> None:
+        """`key_pairs` must not be empty; the first pair is used if a request names no sender. The node has replaced
+        the pairs in `former`."""
+        self._private = {pair.public: pair.private for pair in (*key_pairs, *former)}
+        self._signers = {key: Signer(private) for key, private in self._private.items()}
         self._shared: dict[tuple[bytes, bytes], bytes] = {}
         self.default_key = key_pairs[0].public
-
-    @property
-    def keys(self) -> tuple[bytes, ...]:
-        """The node's TM public keys, in the order of tm.conf."""
-        return tuple(self._private)
+        self.keys = tuple(dict.fromkeys(pair.public for pair in key_pairs))
+        """The node's present TM public keys, in the order of tm.conf."""
+        self.former_keys = tuple(key for key in self._private if key not in self.keys)
+        """Keys that open their payloads, and authenticate nothing: whoever has stolen one can also forge boxes that
+        seem to come from any member."""
 
     def holds(self, key: bytes) -> bool:
-        """Whether `key` is one of the node's TM public keys."""
+        """Whether `key` is one of the node's TM public keys, present or former."""
         return key in self._private
 
     def seal(self, payload: bytes, sender: bytes, parties: Sequence[bytes]) -> EncryptedPayload:
@@ -129,7 +130,7 @@ class Enclave:
         """
         sender, recipient, nonce, box = _split(message, KEY_BYTES, KEY_BYTES, NONCE_BYTES)
         opened = None
-        if len(box) >= MAC_BYTES and self.holds(recipient):
+        if len(box) >= MAC_BYTES and recipient in self.keys:
             opened = self._open_box(box, nonce, recipient, sender)
         if opened is None or not opened.startswith(purpose + sender):
             raise WireError("the message is not encrypted for this transaction manager")
@@ -156,7 +157,7 @@ class Enclave:
 
     def _master_key(self, payload: EncryptedPayload, to: bytes | None) -> tuple[bytes, bytes]:
         """Returns the master key and the recipient whose box contained it."""
-        readers = self.keys if to is None else (to,)
+        readers = self._private if to is None else (to,)
         if self.holds(payload.sender) and payload.recipient_keys:
             # Sender and recipient can both open a box, so the node reads its own payloads through any party's box.
             for recipient, box in zip(payload.recipient_keys, payload.recipient_boxes, strict=True):
@@ -276,7 +277,7 @@ class Challenges:
         own, mac, challenge = _split(content, KEY_BYTES, _MAC_BYTES)
         now = self._clock()
         self._answered = {used: expiry for used, expiry in self._answered.items() if expiry > now}
-        if not self._enclave.holds(own) or challenge in self._answered or not self._is_current(challenge, now):
+        if own not in self._enclave.keys or challenge in self._answered or not self._is_current(challenge, now):
             return False
         try:
             right = self._enclave.mac(own, key, _message(key, own, challenge, body))

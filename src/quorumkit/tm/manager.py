@@ -124,6 +124,7 @@ class TransactionManager:
         """
         _check_size(payload)
         sender = sender or self.enclave.default_key
+        self._require_present(sender)
         sealed = self.enclave.seal(payload, sender, [sender])
         while sealed.hash[0] < _MIN_FIRST_BYTE:
             sealed = self.enclave.seal(payload, sender, [sender])
@@ -145,6 +146,7 @@ class TransactionManager:
             sender = sealed.sender
             if not self.enclave.holds(sender):
                 raise BadRequestError("another node has sent this payload: store it again")
+            self._require_present(sender)
             recipients = self._recipients(sender, parties)
             everybody = frozenset((sender, *recipients))
             final = self._final_parties(sealed, is_sent=unsent is None)
@@ -184,6 +186,10 @@ class TransactionManager:
         sealed = self.enclave.seal(self._signed(encode_labelled(content), sender), sender, parties)
         await self._push(sealed)
         await self._store.put_named(sealed, content.name(sender), is_whole=True)
+
+    def _require_present(self, sender: bytes) -> None:
+        if sender in self.enclave.former_keys:
+            raise BadRequestError("this node has replaced the sender's key: store the payload with the present key")
 
     def _signed(self, content: bytes, sender: bytes) -> bytes:
         """Adds the sender's signature to content that needs it."""
@@ -352,7 +358,11 @@ class TransactionManager:
 
     async def _push(self, *sealed: EncryptedPayload) -> None:
         """Pushes payloads with the same parties to all of them concurrently; waits for all, then raises one error with
-        every failure."""
+        every failure. The parties refuse a former key, so the present key passes its payloads on."""
+        if sealed[0].sender in self.enclave.former_keys:
+            sealed = tuple(
+                self.enclave.readdress(each, each.recipient_keys, self.enclave.default_key) for each in sealed
+            )
         others = [key for key in sealed[0].recipient_keys if not self.enclave.holds(key)]
         outcomes = await asyncio.gather(*(self._peers.push(sealed, key) for key in others), return_exceptions=True)
         failures = [outcome for outcome in outcomes if outcome is not None]

@@ -1,7 +1,8 @@
 """The nodes' names and payload versions.
 
 Quorumkit writes the names to `members.json`, next to tm.conf, because transaction managers of earlier releases refuse
-unknown fields in tm.conf. The store keeps the names of keys that have left, for messages.
+unknown fields in tm.conf. The names of keys that have left stay in the store, for messages, and in that file: a node
+gets the payloads of its former keys by its name, also from a member that has lost its store.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ class MembersFile:
     """Content of `members.json`."""
 
     names: dict[bytes, str]
-    """Node names by TM public key, this node's and the denied nodes' included."""
+    """Node names by TM public key, with this node's, the denied nodes' and the former keys."""
     denied: frozenset[bytes]
     always_for: tuple[str, ...]
     """Names of the nodes that are parties of every new private contract."""
@@ -54,13 +55,31 @@ def render_members(
     return to_json({"members": members, "always_for": list(always_for), **by_name})
 
 
+def keep_former(present: bytes, rendered: bytes) -> bytes:
+    """Returns `rendered` with the keys of `present`, the file that it replaces, whose nodes now have other keys."""
+    document = json.loads(rendered)
+    members = {each["key"]: each["name"] for each in document["members"]}
+    try:
+        before = json.loads(present)
+        known = before.get("former", {}) | {each["key"]: each["name"] for each in before["members"]}
+        former = {
+            key: name
+            for key, name in known.items()
+            if key not in members and name in members.values() and parse_public_key(key)
+        }
+    except (ValueError, LookupError, TypeError, AttributeError, TmKeyError):  # the store has the names too
+        return rendered
+    return to_json(document | {"former": former}) if former else rendered
+
+
 def read_members(path: Path) -> MembersFile | None:
     """Reads `members.json`; returns None if there is no such file. Raises TmConfigError."""
     try:
         document = json.loads(read_text(path))
         members = {parse_public_key(each["key"]): each for each in document["members"]}
+        former = {parse_public_key(key): str(name) for key, name in document.get("former", {}).items()}
         return MembersFile(
-            names={key: str(each["name"]) for key, each in members.items()},
+            names=former | {key: str(each["name"]) for key, each in members.items()},
             denied=frozenset(key for key, each in members.items() if each["denied"]),
             always_for=tuple(map(str, document["always_for"])),
             aliases={name: str(alias) for name, alias in document.get("aliases", {}).items()},

@@ -495,6 +495,10 @@ class Parties:
         """Returns all known keys of the network, this transaction manager's first."""
         return (*self.own_keys, *self._url_of)
 
+    def is_same_node(self, key: bytes, other: bytes) -> bool:
+        """Whether two keys, present or former, are known to belong to one node."""
+        return key == other or (key in self.names and self.names[key] == self.names.get(other))
+
     def describe(self, key: bytes) -> str:
         """Formats a key for a message, after its node's name if that is known."""
         name = self.names.get(key)

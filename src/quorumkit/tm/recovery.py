@@ -6,6 +6,8 @@ costs only as much as the offers since then.
 
 A comparison runs at each start, when the executor finds a different digest, and every few minutes. Earlier releases and
 other programs have no offers; they resend all their payloads instead.
+
+A node that has replaced its key also asks for the offers to its former keys. Only these keys open what it then gets.
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from typing import Literal
 
-from quorumkit.model.tm_keys import KEY_BYTES
+from quorumkit.model.tm_keys import KEY_BYTES, format_public_key
 from quorumkit.tm.digests import MAX_BLOCK, Digests
 from quorumkit.tm.enclave import Enclave
 from quorumkit.tm.errors import BadRequestError, PayloadNotFoundError, RefusedError, WireError
@@ -184,10 +186,15 @@ class Recovery:
             if peer := self._parties.peer_of(member):
                 self.retry(peer)
             await self._digests.resend(member)
+        holder = member
+        if (former := request.key("former")) is not None:
+            if not self._parties.is_same_node(former, member):
+                return self._enclave.seal_message(own_key, member, json.dumps(response).encode(), _RESPONSE)
+            holder, response["former"] = former, 1
         if request.has("after"):
-            response |= await self._offers(member, request.number("after", MAX_BLOCK))
+            response |= await self._offers(holder, request.number("after", MAX_BLOCK))
         if request.has("fetch"):
-            response["bundles"] = self._bundles(member, request.octet_list("fetch", HASH_BYTES))
+            response["bundles"] = self._bundles(holder, request.octet_list("fetch", HASH_BYTES))
         return self._enclave.seal_message(own_key, member, json.dumps(response).encode(), _RESPONSE)
 
     async def _offers(self, member: bytes, after: int) -> dict[str, object]:
@@ -244,7 +251,7 @@ class Recovery:
         if comparison.state == "failed":
             comparison.state = "comparing"
         if comparison.has_offers:
-            for own_key in self._enclave.keys:
+            for own_key in (*self._enclave.keys, *self._enclave.former_keys):
                 for key in comparison.keys:
                     await self._take_offers(peer, own_key, key)
         else:
@@ -277,6 +284,8 @@ class Recovery:
         while True:
             after = self._store.cursor(own_key, key)
             response = await self._request(peer, own_key, key, {"after": after}, _TIMEOUT)
+            if own_key in self._enclave.former_keys and not response.has("former"):
+                return  # the member has joined later, or runs an earlier release
             hashes = list(dict.fromkeys(response.octet_list("hashes", HASH_BYTES)[:MAX_HASHES]))
             copies = zip(hashes, self._store.get_many(hashes), strict=True)
             wanted = [payload_hash for payload_hash, stored in copies if self._sharing.is_wanted(stored, key)]
@@ -293,21 +302,24 @@ class Recovery:
         bundles = response.octet_list("bundles")
         if not 1 <= len(bundles) <= len(hashes):
             raise WireError(f"{len(bundles)} payloads in the response to a request for {len(hashes)}")
-        await asyncio.gather(*(self._accept(peer, bundle) for bundle in bundles))
+        await asyncio.gather(*(self._accept(peer, key, bundle) for bundle in bundles))
         return len(bundles)
 
-    async def _accept(self, peer: Peer, bundle: bytes) -> None:
+    async def _accept(self, peer: Peer, key: bytes, bundle: bytes) -> None:
         """Skips an invalid payload, which must not block the payloads after it."""
         try:
             if payloads := list(map(decode_payload, decode_payloads(bundle))):
-                await self._sharing.accept_fetched(payloads)
+                await self._sharing.accept_fetched(payloads, key)
         except (RefusedError, BadRequestError, PayloadNotFoundError, WireError) as error:
             log.warning("%s offers an invalid payload: %s", peer.url, error.message)
 
     async def _request(
         self, peer: Peer, own_key: bytes, key: bytes, request: dict[str, object], timeout: float
     ) -> JsonObject:
-        """Sends an encrypted request. Its random id prevents the replay of an earlier response."""
+        """Sends an encrypted request. Its random id prevents the replay of an earlier response. The present key
+        asks on behalf of a former one."""
+        if own_key in self._enclave.former_keys:
+            own_key, request = self._enclave.default_key, request | {"former": format_public_key(own_key)}
         request_id = os.urandom(16).hex()
         message = self._enclave.seal_message(own_key, key, json.dumps(request | {"id": request_id}).encode(), _REQUEST)
         answer = await self._peers.request(peer, "compare", message, limit=_MAX_RESPONSE, timeout=timeout)

@@ -63,7 +63,7 @@ def run(config: TmConfig, *, recover: bool = False) -> None:
 @contextlib.asynccontextmanager
 async def serving(config: TmConfig) -> AsyncIterator[TransactionManager]:
     """Serves requests while the block runs; yields the transaction manager. Raises the errors of `run`."""
-    key_pairs = config.load_keys()
+    enclave = Enclave(config.load_keys(), config.load_former_keys())
     always_send_to = config.load_always_send_to()
     tls_server = _tls_server(config.tls) if config.tls else None
     tls_client = _tls_client(config.tls) if config.tls else None
@@ -71,7 +71,6 @@ async def serving(config: TmConfig) -> AsyncIterator[TransactionManager]:
         public_socket = stack.enter_context(_bind(config.interface, config.port, "port"))
         store = Store(config.database)
         stack.push_async_callback(store.close)
-        enclave = Enclave(key_pairs)
         parties = Parties(config.url, enclave.keys, config.other_nodes, config.other_keys)
         peers = PeerClient(parties, tls_client)
         stack.push_async_callback(peers.close)

@@ -6,6 +6,9 @@ member that sealed it first, and the content names the parties.
 
 A bare payload names no parties. It is relayed only together with a list of parties. Anybody can write such a list, as
 payload hashes are public, so a list counts only if it came from a member that had the payload.
+
+A key that a node has replaced may be stolen, so a box from or to such a key proves nothing by itself. It counts only in
+the answer to this node's own request, from the node at the box's other end.
 """
 
 from __future__ import annotations
@@ -85,9 +88,9 @@ class Sharing:
         """
         await self._put(await self._check(payload))
 
-    async def accept_fetched(self, bundle: Sequence[EncryptedPayload]) -> None:
-        """Stores the result of a member's `bundle_for`. Raises the errors of `accept`."""
-        first = await self._check(bundle[0])
+    async def accept_fetched(self, bundle: Sequence[EncryptedPayload], source: bytes) -> None:
+        """Stores the result of `bundle_for` at the member `source`. Raises the errors of `accept`."""
+        first = await self._check(bundle[0], source)
         party_list = first.content.party_list
         if party_list is None:
             await self._put(first)
@@ -111,13 +114,17 @@ class Sharing:
             return False
         return member not in self._store.holders(stored.hash) and self.open(stored).content.is_bare
 
-    async def _check(self, payload: EncryptedPayload) -> Opened:
+    async def _check(self, payload: EncryptedPayload, source: bytes | None = None) -> Opened:
+        """`source` is the member that this node has fetched the payload from."""
         if len(payload.recipient_boxes) != 1:
             raise BadRequestError("a payload is pushed with the box of one recipient")
         opened = self.open(payload, self._parties.keys())
         member, content = self._other_end(opened), opened.content
-        if not self._enclave.holds(member):
-            await self._peers.require_member(member)
+        if source is None or not self._parties.is_same_node(member, source):
+            if not opened.holders.isdisjoint(self._enclave.former_keys):
+                raise RefusedError("the payload is for a key that this node has replaced")
+            if not self._enclave.holds(member):
+                await self._peers.require_member(member)
         if member == opened.origin:
             return opened
         name = self._parties.describe(member)

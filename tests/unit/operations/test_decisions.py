@@ -6,68 +6,19 @@ Votes on validators and rules run in the real contracts.
 from __future__ import annotations
 
 import asyncio
-import json
-import shlex
 from dataclasses import dataclass, replace
 
 import pytest
 
 from quorumkit.cli import votes
-from quorumkit.cli.main import run
 from quorumkit.errors import NotRunningError
-from quorumkit.model.spec_file import spec_to_yaml
-from quorumkit.operations import expulsion, identity_approval
+from quorumkit.operations import identity_approval
 from support.fake_parties import FakeParties
-from support.fake_platform import FakeNetwork, open_with
-from support.rules_network import RulesNetwork
-from support.voting_chain import Chain, operator_of
+from support.operators import World, on_chain
+from support.voting_chain import Chain
 
 ADMIN = "0x" + "ad" * 20
 NEW_KEY = "5e" * 64
-
-
-class World:
-    """A network whose operators run commands."""
-
-    def __init__(self, network: FakeNetwork, monkeypatch, capsys, stopped=None):
-        self.network, self.stopped = network, set() if stopped is None else stopped
-        self._monkeypatch, self._capsys = monkeypatch, capsys
-
-    def run(self, operator, command, code=0):
-        """Runs a command as the operator of that node, or with None of all nodes. Returns its output."""
-        self.network.put(dict.fromkeys(self.stopped, "stopped"))
-        nodes = operator_of(self.network, *filter(None, [operator]))
-        if operator:
-            member = {"ordinal": nodes.plan.nodes[0].ordinal}
-            nodes.spec = type(nodes.spec).model_validate(
-                nodes.spec.model_dump(exclude_unset=True) | {"member": member, "identities": "exchanged"}
-            )
-        nodes.directory.path.mkdir(exist_ok=True)
-        nodes.directory.spec.write_bytes(spec_to_yaml(nodes.spec))
-        open_with(lambda *_, **__: nodes, self._monkeypatch)
-        self._monkeypatch.setattr("quorumkit.operations.network.load_network", lambda _: nodes)
-        result = run(shlex.split(command))
-        captured = self._capsys.readouterr()
-        assert result == code, captured
-        return json.loads(captured.out) if "--json" in command else captured.out + captured.err
-
-    def decisions(self, operator):
-        return {each["id"]: each for each in self.run(operator, "votes --json")["decisions"]}
-
-
-def on_chain(monkeypatch, capsys, path, validators=5):
-    for number in range(1, validators + 2):
-        (path / f"node{number}").mkdir()
-    chain = RulesNetwork(monkeypatch, validators=validators, observers=1, directory=path)
-    chain.follow_expulsions()
-
-    async def deny(*_, **__):
-        """The files of a network directory are not part of this test."""
-
-    monkeypatch.setattr(expulsion, "set_peer_access", deny)
-    world = World(chain.network, monkeypatch, capsys, chain.stopped)
-    world.chain = chain
-    return world
 
 
 def with_parties(monkeypatch, capsys, path):

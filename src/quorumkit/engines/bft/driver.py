@@ -451,16 +451,20 @@ async def validators_of(rpc: Rpc, directory: Path, *, blocks: int) -> ValidatorS
     if blocks:
         since = await _since(rpc, directory, current)
         made, signed, checked = await _who_signed(CometRpc(directory / RPC_SOCKET), blocks)
-    names = {seat.account.lower(): validator_address(seat.key.hex()) for seat in current}
+    keys = {seat.account.lower(): seat.key.hex() for seat in current}
+    names = {account: validator_address(key) for account, key in keys.items()}
     return ValidatorSet(
         block=quantity(head, "eth_blockNumber", "geth"),
         validators=tuple(
-            Validator(account, since.get(account), made[name], signed[name] if blocks else None)
+            Validator(account, since.get(account), made[name], signed[name] if blocks else None, keys[account])
             for account, name in names.items()
         ),
-        votes=tuple(Vote(vote.voter.lower(), vote.account.lower(), vote.key != NO_KEY) for vote in pending),
+        votes=tuple(
+            Vote(vote.voter.lower(), vote.account.lower(), vote.key != NO_KEY, vote.key.hex()) for vote in pending
+        ),
         needed=threshold,
         blocks=checked,
+        key_name=VALIDATOR,
     )
 
 

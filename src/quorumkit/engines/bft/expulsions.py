@@ -70,6 +70,7 @@ class Expulsions:
         """Publishes the members to refuse, and takes this node's next step, if it has one. A step that fails is logged
         once, and tried again."""
         with expecting("the rules contract"):
+            await self._end_connections()
             expelled = expelled_in(read_parameters(await _call(rpc, self._rules, rules_contract.call("parameters"))))
             if not expelled and not self._lost:
                 return
@@ -81,7 +82,6 @@ class Expulsions:
                 needed = just_left | {*(seats if can_leave else ())}
                 self._refused |= {ordinal for ordinal, account in new.items() if account not in needed}
                 self._report.publish(EXPELLED, sorted(self._refused))
-            await self._end_connections()
             for account in () if self._record.public else (*expelled.values(), *self._lost):
                 if (
                     account in seats
@@ -116,11 +116,13 @@ class Expulsions:
         return self._own not in voters or 2 * len(voters) > len(seats)
 
     async def _end_connections(self) -> None:
-        """Restarts the node if it is still connected to an expelled node, as CometBFT checks a peer only when it
-        connects, and cannot be told to drop one. The expelled node goes first, which spares the others their turns."""
+        """Restarts the node if it is still connected to an expelled node, or to a replaced key, as CometBFT checks a
+        peer only when it connects, and cannot be told to drop one. An expelled node goes first, which spares the others
+        their turns."""
         record, names = self._record, {*map(node_name, self._refused)}
         peers = peer_names_of(record)
-        former = {each for each, name in self._ever_peers.items() if each not in peers and {name, record.name} & names}
+        gone = {each: name for each, name in self._ever_peers.items() if each not in peers}
+        former = {each for each, name in gone.items() if {name, record.name} & names or name in peers.values()}
         connected = former and {str(peer["node_info"]["id"]) for peer in (await self._comet.call("net_info"))["peers"]}
         if not former & connected:
             self._restart_at = None
@@ -128,7 +130,7 @@ class Expulsions:
             turn = 0 if record.name in names else _FIRST_TURN + record.ordinal % _TURNS
             self._restart_at = time.monotonic() + RESTART_TURN * turn
         elif time.monotonic() >= self._restart_at:
-            self._report.refuse("only a restart ends the connections of an expelled member")
+            self._report.refuse("only a restart ends the connections of an expelled member, or of a replaced key")
 
 
 def role_step(state: RulesState, own: str, account: str) -> tuple[str, Sequence[Any]] | None:

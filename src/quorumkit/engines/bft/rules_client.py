@@ -171,7 +171,7 @@ async def change_rules(rpc: Rpc, directory: Path, record: NodeRecord, action: st
         if name := error.data and rules_contract.error_name(error.data):
             raise NodeError(f"{record.name}: {_REFUSALS.get(name, f'the rules contract refused: {name}')}") from None
         raise
-    return await _succeeded(rpc, directory, record, await send_as_node(rpc, directory, record, request))
+    return await succeeded(rpc, directory, record, await send_as_node(rpc, directory, record, request))
 
 
 async def _check_fork_order(rpc: Rpc, time: int) -> None:
@@ -211,7 +211,7 @@ async def _deploy(rpc: Rpc, directory: Path, record: NodeRecord) -> int:
                 hint=f"send that amount to {deployment.sender}, and repeat the command",
             )
         payment = {"from": own, "to": deployment.sender, "value": hex(missing), "gas": hex(20 * TRANSFER_GAS)}
-        await _succeeded(rpc, directory, record, await send_as_node(rpc, directory, record, payment | {"data": "0x"}))
+        await succeeded(rpc, directory, record, await send_as_node(rpc, directory, record, payment | {"data": "0x"}))
 
     async def deployed(number: int) -> int | None:
         if await rpc.call("eth_getCode", deployment.address, hex(number)) != "0x":
@@ -224,7 +224,7 @@ async def _deploy(rpc: Rpc, directory: Path, record: NodeRecord) -> int:
         return await found_at_head(rpc, deployed)
 
 
-async def _succeeded(rpc: Rpc, directory: Path, record: NodeRecord, transaction: str) -> int:
+async def succeeded(rpc: Rpc, directory: Path, record: NodeRecord, transaction: str) -> int:
     """Waits for a transaction, and returns the number of its block."""
 
     async def receipt(_: int) -> Any:

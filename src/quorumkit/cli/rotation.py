@@ -1,0 +1,74 @@
+"""Command: keys rotate."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING
+
+import click
+
+from quorumkit.cli.options import dry_run_option, json_option, nodes_option
+from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, warn
+from quorumkit.cli.votes import end_if_open
+from quorumkit.errors import UsageError
+
+if TYPE_CHECKING:
+    from quorumkit.model.rotation import KeyKind
+    from quorumkit.platforms.nodes import OpenNetwork
+
+
+@click.command()
+@click.argument("name", metavar="[NODE]", required=False)
+@click.option("--key", type=click.Choice(["validator", "account", "node", "tm"]), required=True, help="Which key.")
+@click.option("--stolen", is_flag=True, help="Somebody else has the old key, so its signature proves nothing.")
+@click.option("--cancel", is_flag=True, help="Give up a change whose vote has not passed.")
+@nodes_option
+@dry_run_option
+@json_option
+def rotate(
+    name: str | None, key: KeyKind, stolen: bool, cancel: bool, nodes: OpenNetwork, dry_run: bool, as_json: bool
+) -> None:
+    """Replace one key of a running node, which keeps its name, seat, roles, ether and private contracts.
+
+    `validator` signs blocks, `account` sends transactions and votes, `node` identifies the node to its peers, and `tm`
+    opens its private transactions. The node restarts once. If other operators must vote, the exit code is 3: run the
+    command again after they have.
+
+    \b
+    quorumkit keys rotate --key validator
+    quorumkit keys rotate node2 --key account --stolen
+    """
+    from quorumkit.operations import rotation
+
+    names = nodes.chosen([name] if name else [])
+    if len(names) > 1:
+        raise UsageError("which node?", hint=f"quorumkit keys rotate {names[0]} --key {key}{nodes.option}")
+    if cancel and (stolen or dry_run):
+        raise UsageError("--cancel takes neither --stolen nor --dry-run", hint="leave them out")
+    name, notes = names[0], list[str]()
+    label = nodes.label(name)
+    if cancel:
+        cancelled = asyncio.run(rotation.cancel_rotation(nodes, name, key))
+        if as_json:
+            print_json({"node": label, "key": key, "cancelled": cancelled})
+        else:
+            print_done(f"{label}: keeps its {key} key{'' if cancelled else '; no change of it was open'}")
+        return
+    notify = notes.append if as_json else warn
+    asyncio.run(rotation.check_rotation(nodes, name, key, notify))
+    if dry_run:
+        if as_json:
+            print_json({"node": label, "key": key, "notes": notes})
+        else:
+            print_line(f"{label}: would get a new {key} key, and restart once")
+        return
+    with ProgressLine(quiet=as_json) as progress:
+        result = asyncio.run(rotation.rotate(nodes, name, key, progress, stolen=stolen, notify=notify))
+    if as_json:
+        print_json(result.to_json() | {"notes": notes})
+    elif result.complete:
+        account = f", {result.rotation.new.account}" if key == "account" else ""
+        print_done(f"{label}: has a new {key} key{account}; earlier backups have the old one, so make a new backup")
+    else:
+        print_line(f"{label}: run this command again when others have acted{f': {result.left}' if result.left else ''}")
+    end_if_open(result.waiting, as_json=as_json, complete=result.complete)
