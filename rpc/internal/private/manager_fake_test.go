@@ -29,6 +29,7 @@ type fakeManager struct {
 	digests     []tm.Digest
 	failure     string // what each request for payloads ends in
 	always      []string
+	former      []string            // keys that the party has replaced
 	withheld    []string            // parties that get nothing from this one
 	forge       func([]byte) []byte // changes what this one hands over
 	asked       int
@@ -85,7 +86,9 @@ func (m *fakeManager) parties(*http.Request) (any, error) {
 			Key: party, IsMember: !other.hasLeft, Version: cmp.Or(other.version, latestVersion), Comparison: m.comparisons[party],
 		})
 	}
-	return map[string]any{"keys": []string{m.party}, "always": m.always, "members": members, "fetched": len(m.arrivals)}, nil
+	return map[string]any{
+		"keys": []string{m.party}, "former": m.former, "always": m.always, "members": members, "fetched": len(m.arrivals),
+	}, nil
 }
 
 func (m *fakeManager) send(request *http.Request) (any, error) {
@@ -100,7 +103,7 @@ func (m *fakeManager) send(request *http.Request) (any, error) {
 	var hashes [][]byte
 	for _, payload := range sent.Payloads {
 		hash := sha512.Sum512(payload)
-		for _, party := range append(sent.To, sent.From) {
+		for _, party := range append(sent.To, m.party) {
 			if party == m.party || !slices.Contains(m.withheld, party) {
 				m.network.managers[party].take(hash[:], &tm.Sealed{Payload: payload, Sender: sent.From})
 			}
@@ -143,7 +146,7 @@ func (m *fakeManager) sendLabelled(request *http.Request) (any, error) {
 	if m.forge != nil {
 		sent.Payload = m.forge(sent.Payload)
 	}
-	for _, party := range append(sent.To, sent.From) {
+	for _, party := range append(sent.To, m.party) {
 		name := tm.NameOf(sent.From, common.BytesToHash(sent.Label))
 		m.network.managers[party].take(name, &tm.Sealed{Payload: sent.Payload, Sender: sent.From})
 	}

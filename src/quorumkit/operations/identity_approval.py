@@ -131,7 +131,7 @@ async def approve_identity(
     if not await _is_known(network, name, collected.answer.get("enode_key")):
         with contextlib.suppress(QuorumkitError):  # no client runs, but the nodes have signed
             collected = replace(collected, former=collected.former_validators((await load_validators(network)).chain))
-        return replace(collected, is_early=has_rules(network.spec))
+        return replace(collected, is_early=has_rules(network.spec) and former != [])
     if former:
         collected = await _move_seat(network, name, collected, progress)
     if network.controls_all and has_rules(network.spec):
@@ -246,6 +246,8 @@ def outcome(collected: Collected, label: Callable[[str], str] = str) -> str:
     """Describes the result in one line. `label` returns the name to show for a node."""
     answer = collected.answer
     name, needed = label(answer["name"]), answer["needed"]
+    if collected.complete and answer.get("former") == [] and not collected.parties.changes:
+        return f"{name}: has its new node key, and keeps its account {answer['account']}"
     if collected.complete:
         now = "has replaced its old identity as a validator" if collected.validates else "is an observer"
         left = ", ".join(checksum_address(address[2:]) for address in collected.former)

@@ -137,7 +137,9 @@ class PartyUpdates:
         return {"complete": self.complete, "changes": changes, "failures": self.failures}
 
 
-async def update_parties(network: OpenNetwork, name: str, progress: Progress, *, gone: bool = False) -> PartyUpdates:
+async def update_parties(
+    network: OpenNetwork, name: str, progress: Progress, *, gone: bool = False, keep_chain_id: bool | None = None
+) -> PartyUpdates:
     """Takes the former keys of a node out of all contracts. If the node is still in the network, and not `gone`, its
     new key gets their places. A contract that cannot be changed does not stop the others. Safe to repeat."""
     if not can_change_parties(network.spec):
@@ -159,7 +161,7 @@ async def update_parties(network: OpenNetwork, name: str, progress: Progress, *,
                 groups.setdefault(contract.parties, []).append(contract)
             for group in groups.values():
                 try:
-                    steps += await plan_changes(clients, overview, request, group)
+                    steps += await plan_changes(clients, overview, request, group, keep_chain_id)
                 except QuorumkitError as error:
                     failures.append(error.message)
             failures += [f"not checked: {error}" for error in overview.unreachable.values()]
