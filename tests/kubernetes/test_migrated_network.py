@@ -1,4 +1,4 @@
-"""A network that began with an exported state, and continues its block numbers, moves to pods and grows there."""
+"""A network that began with an exported state, and continues its block numbers, runs on pods and grows there."""
 
 from __future__ import annotations
 
@@ -6,31 +6,67 @@ import json
 
 import pytest
 
-from support.consortium_migration import RAFT_EXPORTS
+from quorumkit.operations.state import read_header
+from quorumkit.util.files import sha256_of
+from support.cluster import CHART, IMAGE, Release, command, eventually
+from support.migration import EXPORTS
 from support.networks import RunningNetwork, destroy, quorumkit
 
 pytestmark = pytest.mark.slow
 
+STATE = EXPORTS / "raft/bank/public.state"
+READ = "eth.getStorageAt('{timelock}', 0)".format(**json.loads((EXPORTS / "raft/contracts.json").read_text()))
 
-def test_migrated_network_moves_to_pods(image, new_namespace, tmp_path):
-    timelock = json.loads((RAFT_EXPORTS / "contracts.json").read_text())["timelock"]
+
+def test_migrated_network_moves_to_pods(default_tag, new_namespace, tmp_path):
     network, backup = RunningNetwork(tmp_path / "moved"), tmp_path / "backup"
     secret = {"QUORUMKIT_PASSPHRASE": "a test"}
     try:
-        network.up("-n", "1", "--exchange", "--alloc", RAFT_EXPORTS / "bank/public.state")
-        stored = network.ask(1, "eth_getStorageAt", timelock, "0x0", "latest")
+        network.up("-n", "1", "--exchange", "--alloc", STATE)
+        stored = network.on_node("console", "--exec", READ).out
+        assert int(json.loads(stored), 16)
         assert quorumkit("backup", network.path, "--to", backup, env=secret).code == 0
         destroy(network.path)
         restored = quorumkit("restore", backup, network.path, "--runtime", "kubernetes", env=secret)
         assert restored.code == 0, restored.err
+        cluster = {"namespace": new_namespace(), "image": f"{IMAGE}:{default_tag}", "storage": "1Gi"}
         with (network.path / "quorumkit.yaml").open("a") as spec:
-            spec.write(f"kubernetes: {json.dumps({'namespace': new_namespace(), 'image': image, 'storage': '1Gi'})}\n")
+            spec.write(f"kubernetes: {json.dumps(cluster)}\n")
 
         network.up()
         network.on_node("node add")
 
-        code = f"eth.getStorageAt('{timelock}', 0)"
-        assert json.loads(network.on_node("console", "node2", "--exec", code).out) == stored
+        assert network.on_node("console", "node2", "--exec", READ).out == stored
         network.verify()
     finally:
         destroy(network.path)
+
+
+def test_invited_pod_fetches_the_state_that_the_founder_was_given(default_tag, new_namespace):
+    bank, insurer = (Release(new_namespace(), name) for name in ("bank", "insurer"))
+    old = read_header(STATE)
+
+    def install(release, member, **values):
+        values |= {"replicaCount": 1, "image": {"tag": default_tag}, "consortium": {"service": {"type": "ClusterIP"}}}
+        values["member"] = {"host": f"{release.name}-0-peer.{release.namespace}.svc", **member}
+        command("helm", "install", "-n", release.namespace, release.name, CHART, "--values=-", input=json.dumps(values))
+
+    def run(release, *words):
+        eventually(lambda: (release.node(0) or {}).get("state") == "running", f"{release.name} runs")
+        return release.kubectl("exec", f"{release.name}-0", "--", "quorumkit", *words)
+
+    try:
+        genesis = {"state_sha256": sha256_of(STATE), "first_block": old.block + 1}
+        install(bank, {"name": "bank"}, network={"chainId": old.chain_id}, spec={"genesis": genesis})
+        eventually(lambda: "/node/genesis.state" in str((bank.node(0) or {}).get("error")), "the request for the file")
+        bank.kubectl("cp", str(STATE), "bank-0:/node/genesis.state")
+        invitation = json.loads(run(bank, "members", "invite", "insurer", "--json"))["invitation"]
+        insurer.kubectl("create", "secret", "generic", "invited", "--from-file=invitation=/dev/stdin", input=invitation)
+
+        install(insurer, {"invitation": {"existingSecret": "invited"}})
+
+        assert int(json.loads(run(insurer, "console", "--exec", READ)), 16)
+        assert insurer.node(0)["block"] > old.block
+    finally:
+        bank.abandon()
+        insurer.abandon()

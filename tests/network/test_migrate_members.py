@@ -11,10 +11,13 @@ from pathlib import Path
 import pytest
 
 from quorumkit.errors import RpcError
+from quorumkit.model.node_record import read_record
+from quorumkit.model.tm_keys import pair_of_private_key
 from quorumkit.operations.state import read_header
-from support.consortium_migration import MEMBERS, RAFT_EXPORTS, export_members, old_consortium, run_application
+from support.consortium_migration import MEMBERS, SECOND_ACCOUNT, export_members, old_consortium, run_application
 from support.goquorum import needs_goquorum
-from support.migration import STORAGE, values
+from support.governed_application import Governed, compile_contracts
+from support.migration import EXPORTS, STORAGE, key, values
 from support.networks import TIMEOUT, RunningNetwork, begin, destroy, eventually, quorumkit
 
 pytestmark = pytest.mark.network
@@ -34,11 +37,10 @@ class Member:
         keys = ("--keystore", self.files / "keystore", "--tm-key", self.files / "tm.key")
         return ("--host", f"127.0.0.{30 + MEMBERS[self.name]}", *keys, "--password-file", self.files / "passwords")
 
-    def join(self, founder):
+    def join(self, founder, *options):
         invitation = self.files / "invitation"
         invitation.write_text(founder.network.on_node("members invite", self.name, "--json").json["invitation"])
-        joining = ("--invitation-file", invitation, *self.options)
-        self.network.run("join", *joining, "--alloc", self.files / "public.state")
+        self.network.run("join", "--invitation-file", invitation, *self.options, *options)
 
     def migrate(self, *options):
         return ("migrate", self.files / "ours.state", self.network.path, "--timeout", str(TIMEOUT), "--json", *options)
@@ -51,10 +53,9 @@ class Member:
 
     def send(self, **fields):
         """Sends from the member's old account, as the application did, and returns the status."""
-        (keystore,) = (self.files / "keystore").iterdir()
-        account = "0x" + json.loads(keystore.read_text())["address"]
-        assert self.ask("eth_accounts") == [account]
-        sent = self.ask("eth_sendTransaction", {"from": account, "gas": hex(1_000_000), **fields})
+        accounts = ["0x" + json.loads(each.read_text())["address"] for each in sorted(self.files.glob("keystore/*"))]
+        assert self.ask("eth_accounts") == accounts
+        sent = self.ask("eth_sendTransaction", {"from": accounts[0], "gas": hex(1_000_000), **fields})
         return eventually(lambda: self.ask("eth_getTransactionReceipt", sent), "the receipt")["status"]
 
 
@@ -68,10 +69,14 @@ def members_of(folder):
             destroy(member.network.path)
 
 
-def move_members(folder, *, is_raft):
+@contextlib.contextmanager
+def moved_members(folder, *, is_raft, timelocks=()):
+    """Moves the members, and yields their nodes' URLs. `timelocks` are further options for private times."""
     contracts = json.loads((folder / "contracts.json").read_text())
     names = {address: name for name, address in contracts.items()}
-    times = ("--convert-times", f"{contracts['private_timelock']}=0") if is_raft else ()
+    times = ("--convert-times", f"{contracts['private_timelock']}=0", *timelocks) if is_raft else ()
+    keys = [pair_of_private_key(folder / name / "tm.key").public_base64 for name in ("bank", "auditor")]
+    parties = ("--parties", f"{contracts['passed_on']}={','.join(keys)}")
 
     def statuses(output):
         return {names[each["address"]]: each["status"] for each in json.loads(output)["contracts"]}
@@ -86,13 +91,16 @@ def move_members(folder, *, is_raft):
 
         waiting = [commands.enter_context(begin(*bank.migrate(*times)))]  # before its parties have joined
         commands.callback(lambda: [command.kill() for command in waiting])
-        insurer.join(bank), auditor.join(bank)
-        waiting.append(commands.enter_context(begin(*insurer.migrate(*times))))
+        insurer.join(bank, "--alloc", insurer.files / "public.state")
+        auditor.join(bank)  # it gets the public state from the bank
+        waiting.append(commands.enter_context(begin(*insurer.migrate(*times, *parties))))
 
         # The auditor missed the transaction that created the child, so only its factory needs a decision.
         first = quorumkit(*auditor.migrate())
         assert [command.communicate() for command in waiting if command.poll() is not None] == []
-        moved = dict.fromkeys(contracts.keys() & {"shared", "extended", "marked", "extender"}, "moved")
+        moved = dict.fromkeys(
+            [name for name in contracts if name.startswith(("shared", "extended", "marked", "passed_on"))], "moved"
+        )
         assert (first.code, statuses(first.out)) == (1, {"factory": "differs", **moved}), first.err
         assert contracts["child"][2:] not in json.dumps(auditor.ask("quorumkit_partyChanges")).lower()
         second = quorumkit(*auditor.migrate("--use", f"{contracts['factory']}={folder / 'factory.state'}"))
@@ -105,24 +113,54 @@ def move_members(folder, *, is_raft):
             return [member.value(contracts[name]) for member in (bank, insurer, auditor)]
 
         assert [read(name) for name in ("child", "extended", "marked")] == [[12, 12, None], [7] * 3, [None, 23, 23]]
+        assert read("passed_on") == [23] * 3
         assert not [each for each in bank.ask("quorumkit_partyChanges") if each["state"] == "open"]
         assert bank.send(to=contracts["checkpoints"]) == insurer.send(to=contracts["timelock"]) == "0x1"
         insurer_key = (insurer.network.node(2) / "tm/tm.pub").read_text()
         assert bank.send(to=contracts["private_timelock"], privateFor=[insurer_key]) == "0x1"
         assert bank.send(to=contracts["child"], data=STORAGE.set_data(13), privateFor=[insurer_key]) == "0x1"
         eventually(lambda: read("child") == [13, 13, None], "the new value")
+        second = {"from": SECOND_ACCOUNT, "to": contracts["child"], "privateFor": [insurer_key]}
+        assert bank.send(**second, data=STORAGE.set_data(14)) == "0x1"
+        yield [_url(member.network, MEMBERS[member.name]) for member in (bank, insurer)]
 
 
-def test_members_move_from_raft_with_one_run_each(tmp_path):
-    move_members(shutil.copytree(RAFT_EXPORTS, tmp_path / "members"), is_raft=True)
+def _url(network, number):
+    return read_record(network.node(number)).endpoints.rpc_url
+
+
+@pytest.mark.parametrize("consensus", ["raft", pytest.param("qbft", marks=pytest.mark.slow)])
+def test_members_move_with_one_run_each(tmp_path, consensus):
+    with moved_members(shutil.copytree(EXPORTS / consensus, tmp_path / "members"), is_raft=consensus == "raft") as urls:
+        assert len({*urls}) == 2
+
+
+@pytest.fixture(scope="module")
+def compiled(tmp_path_factory):
+    return compile_contracts(tmp_path_factory.mktemp("solc"))
 
 
 @pytest.mark.slow
 @needs_goquorum
 @pytest.mark.parametrize("consensus", ["qbft", "raft"])
-def test_members_move_from_a_running_goquorum(tmp_path, consensus):
+def test_application_continues_with_only_its_urls_changed(tmp_path, compiled, consensus):
+    is_raft = consensus == "raft"
     with old_consortium(tmp_path / "old", consensus) as old:
         contracts = run_application(old)
-        times = ("--convert-times", f"{contracts['timelock']}=0") if consensus == "raft" else ()
-        export_members(old, contracts, tmp_path / "members", *times)
-    move_members(tmp_path / "members", is_raft=consensus == "raft")
+        public, private = (Governed(compiled, [_url(old, 1), _url(old, 2)], each) for each in (None, [key(old, 2)]))
+        for kind, application in {"public": public, "private": private}.items():
+            application.deploy(ticks=10**9 if is_raft else 1)
+            application.use()
+            contracts |= {f"{kind}{name}": address.lower() for name, address in application.addresses.items()}
+        # Slot 2 of a TimelockController has its delay.
+        times = {
+            name: ("--convert-times", f"{contracts[name]}=all,2") for name in ("publicTimelock", "privateTimelock")
+        }
+        options = ("--convert-times", f"{contracts['timelock']}=0", *times["publicTimelock"]) if is_raft else ()
+        export_members(old, contracts, tmp_path / "members", *options)
+
+    with moved_members(tmp_path / "members", is_raft=is_raft, timelocks=times["privateTimelock"]) as urls:
+        for application in (public, private):
+            application.urls = urls
+            application.use()
+            application.use()  # with an operation that was scheduled on the new chain

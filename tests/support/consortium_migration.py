@@ -1,6 +1,7 @@
 """Three members of a GoQuorum network, whose application has all that makes a migration hard.
 
-tests/data/migration/raft has the members' files from GoQuorum 24.4.1. Their keys protect nothing. To write them again:
+tests/data/migration/qbft and raft have the members' files from GoQuorum 24.4.1. Their keys protect nothing. To write
+them again:
 
     QUORUMKIT_GOQUORUM=/path/to/geth PYTHONPATH=tests python -m support.consortium_migration
 """
@@ -13,14 +14,18 @@ import shutil
 import tempfile
 from pathlib import Path
 
+from quorumkit.ethereum.keystores import encrypt_key
+from quorumkit.model.node_keys import account_of
 from quorumkit.model.tm_keys import encode_private_key, pair_of_private_key
 from support.goquorum import GOQUORUM
 from support.migration import EXPORTS, FACTORY, STORAGE, deploy, key, send, values
-from support.networks import RunningNetwork, begin, destroy, eventually, kill_all, quorumkit
+from support.networks import RunningNetwork, begin, destroy, eventually, kill_all
 
-RAFT_EXPORTS = EXPORTS / "raft"
 MEMBERS = {"bank": 1, "insurer": 2, "auditor": 3}
-TM_PASSWORD = "this key guards nothing"
+PASSWORD = "this key guards nothing"
+_SECOND_KEY = bytes([7]) * 32
+SECOND_ACCOUNT = account_of(_SECOND_KEY)
+"""A further account of the bank, whose keystore has another password."""
 _PRUNED = "{name: old, nodes: {validators: 3}, engine: {kind: goquorum, state: pruned, binary: %s}, %s}"
 
 
@@ -71,21 +76,28 @@ def run_application(old):
     send(old, 1, [2], to=contracts["factory"], data=STORAGE.deploy_data(12))  # the auditor's factory differs now
     contracts["child"] = "0x" + old.ask(1, "eth_getStorageAt", contracts["factory"], "0x0", "latest")[-40:]
 
-    marker = send(old, 2, [3], data=STORAGE.deploy_data(23))["transactionHash"]
-    contracts["marked"] = old.ask(2, "eth_getPrivateTransactionReceipt", marker)["contractAddress"].lower()
+    for name, party in (("marked", 3), ("passed_on", 1)):
+        marker = send(old, 2, [party], data=STORAGE.deploy_data(23))["transactionHash"]
+        contracts[name] = old.ask(2, "eth_getPrivateTransactionReceipt", marker)["contractAddress"].lower()
 
-    bank, auditor = (old.ask(number, "eth_accounts")[0] for number in (1, 3))
-    asking = {"from": bank, "gas": hex(4_000_000), "privateFor": [key(old, 3)]}
-    sent = old.ask(1, "quorumExtension_extendContract", contracts["extended"], key(old, 3), auditor, asking)
-    receipt = eventually(lambda: old.ask(3, "eth_getTransactionReceipt", sent), "the extension's proposal")
-    contracts["extender"] = receipt["contractAddress"].lower()
-    eventually(lambda: old.ask(3, "quorumExtension_activeExtensionContracts"), "the auditor to see the proposal")
-    voting = {"from": auditor, "gas": hex(4_000_000), "privateFor": [key(old, 1)]}
-    old.ask(3, "quorumExtension_approveExtension", contracts["extender"], True, voting)
-    eventually(lambda: values(old, contracts["extended"]) == [7, 7, 7], "the extension")
-    eventually(lambda: not old.ask(1, "quorumExtension_activeExtensionContracts"), "the end of the extension")
+    for name in ("extended", "passed_on"):  # the insurer, which created the second, does not learn of its extension
+        contracts[f"{name}_extender"] = _extend(old, contracts[name])
     send(old, 1, to=contracts["checkpoints"])
     return contracts
+
+
+def _extend(old, contract):
+    """Has the bank extend a contract to the auditor, and returns the contract that GoQuorum creates for that."""
+    bank, auditor = (old.ask(number, "eth_accounts")[0] for number in (1, 3))
+    asking = {"from": bank, "gas": hex(4_000_000), "privateFor": [key(old, 3)]}
+    sent = old.ask(1, "quorumExtension_extendContract", contract, key(old, 3), auditor, asking)
+    extender = eventually(lambda: old.ask(3, "eth_getTransactionReceipt", sent), "the proposal")["contractAddress"]
+    eventually(lambda: old.ask(3, "quorumExtension_activeExtensionContracts"), "the auditor to see the proposal")
+    voting = {"from": auditor, "gas": hex(4_000_000), "privateFor": [key(old, 1)]}
+    old.ask(3, "quorumExtension_approveExtension", extender, True, voting)
+    eventually(lambda: values(old, contract, [3]) != [None], "the extension")
+    eventually(lambda: not any(old.ask(n, "quorumExtension_activeExtensionContracts") for n in (1, 3)), "its end")
+    return extender.lower()
 
 
 def export_members(old, contracts, folder, *public_options, only=False):
@@ -93,29 +105,37 @@ def export_members(old, contracts, folder, *public_options, only=False):
     locked. With `only`, the private exports have no other contracts than these."""
     height = old.height(1)
     eventually(lambda: min(map(old.height, MEMBERS.values())) >= height, "the last block")
+    commands = []  # they run at once, as QBFT goes on, and a pruned node has only the last 128 states
     for name, number in MEMBERS.items():
         own, node = folder / name, old.node(number)
         shutil.copytree(node / "data/keystore", own / "keystore")
-        (own / "passwords").write_text(f"{(node / 'password').read_text().strip()}\n{TM_PASSWORD}\n")
+        if number == 1:
+            second = encrypt_key(_SECOND_KEY, PASSWORD, address=SECOND_ACCOUNT[2:])
+            (own / "keystore/second").write_text(json.dumps(second))
+        (own / "passwords").write_text(f"{(node / 'password').read_text().strip()}\n{PASSWORD}\n")
         private = pair_of_private_key(node / "tm/tm.key").private
-        (own / "tm.key").write_bytes(encode_private_key(private, TM_PASSWORD.encode() if number == 2 else None))
+        (own / "tm.key").write_bytes(encode_private_key(private, PASSWORD.encode() if number == 2 else None))
         held = [each for each in contracts.values() if old.ask(number, "eth_getCode", each, "latest") != "0x"]
         public = (contracts["checkpoints"], contracts["timelock"])
         chosen = [word for each in held if only and each not in public for word in ("--contract", each)]
-        source = ("export", "state", "--url", node / "data/geth.ipc", "--height", str(height))
+        source = ("export", "state", "--rpc", node / "data/geth.ipc", "--height", str(height))
+        factory = ("--output", folder / "factory.state", "--private", "--contract", contracts["factory"])
         for options in (
-            ("--to", own / "public.state", *public_options),
-            ("--to", own / "ours.state", "--private", "--tm", node / "tm/tm.ipc", *chosen),
-            *([("--to", folder / "factory.state", "--private", "--contract", contracts["factory"])] * (number == 1)),
+            ("--output", own / "public.state", *public_options),
+            ("--output", own / "ours.state", "--private", "--tm", node / "tm/tm.ipc", *chosen),
+            *([factory] if number == 1 else []),
         ):
-            result = quorumkit(*source, *options)
-            assert result.code == 0, result.err
+            commands.append(begin(*source, *options))
+    errors = [command.communicate()[1] for command in commands]
+    assert not any(command.returncode for command in commands), errors
     (folder / "contracts.json").write_text(json.dumps(contracts, indent=2) + "\n")
 
 
 if __name__ == "__main__":
-    shutil.rmtree(RAFT_EXPORTS, ignore_errors=True)
-    with tempfile.TemporaryDirectory() as temporary, old_consortium(Path(temporary) / "old", "raft") as network:
-        deployed = run_application(network)
-        del deployed["extender"]  # its code is GoQuorum's
-        export_members(network, deployed, RAFT_EXPORTS, "--convert-times", f"{deployed['timelock']}=0", only=True)
+    for kind in ("qbft", "raft"):
+        shutil.rmtree(EXPORTS / kind, ignore_errors=True)
+        with tempfile.TemporaryDirectory() as temporary, old_consortium(Path(temporary) / "old", kind) as network:
+            # The extenders' code is GoQuorum's.
+            deployed = {name: each for name, each in run_application(network).items() if "extender" not in name}
+            times = ("--convert-times", f"{deployed['timelock']}=0") if kind == "raft" else ()
+            export_members(network, deployed, EXPORTS / kind, *times, only=True)

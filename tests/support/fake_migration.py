@@ -10,15 +10,19 @@ import contextlib
 import json
 import socketserver
 import threading
+from asyncio import sleep
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 from urllib.parse import unquote
 
 from eth_hash.auto import keccak
 
 from quorumkit.errors import RpcError
+from quorumkit.migration.importer import Importer
+from quorumkit.platforms.handle import Connections
 from quorumkit.util.unix_sockets import short_socket_path
 from support.states import BLOCK_HASH, Account, DebugApi, address, state_root
 
@@ -239,6 +243,12 @@ class FakeImporter:
 
     def _own(self, state: str | None = None) -> list[dict[str, Any]]:
         return [each for each in self.changes if self.key in each["add"] and state in (None, each["state"])]
+
+
+def importer_of(node: FakeImporter) -> Importer:
+    """Connects to a fake node, whose name is its key. Each wait for a block takes a moment."""
+    nodes = SimpleNamespace(tm_keys={node.key: node.key}, label=str, option="", until=lambda *_, **__: sleep(0.005))
+    return Importer(Connections({node.key: node}, nodes=nodes), node.key)
 
 
 def _answer(node: object, line: bytes) -> bytes:

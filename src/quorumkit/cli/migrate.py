@@ -182,6 +182,17 @@ def print_findings(findings: Sequence[Finding]) -> None:
         print_line(" ".join(filter(None, ("note:", finding.address, finding.message))))
 
 
+def filler_words(first_block: int) -> str:
+    """Says what it costs to continue the block numbers."""
+    from quorumkit.migration.new_network import filler_cost
+
+    size, seconds = filler_cost(first_block)
+    return (
+        f"block numbers continue with {first_block}: each node first writes filler blocks, which takes about "
+        f"{max(1, seconds)} s and {max(1, size // 10**6)} MB"
+    )
+
+
 def _print_details(report: Report) -> None:
     """Prints the contracts, findings and problems. Contracts that need attention are never cut off."""
     plain = [each for each in report.contracts if each.status in ("ready", "moved") and not each.detail]
@@ -196,11 +207,8 @@ def _print_details(report: Report) -> None:
     for contract in shown:
         _print_contract(contract)
     print_findings(report.findings)
-    if report.dry_run and report.filler_bytes:
-        print_line(
-            f"block numbers continue with {report.first_block}: each node first writes filler blocks, which takes "
-            f"about {max(1, report.filler_seconds)} s and {max(1, report.filler_bytes // 10**6)} MB"
-        )
+    if report.dry_run and report.first_block and report.filler_bytes:
+        print_line(filler_words(report.first_block))
     for problem in report.problems:
         print_line(f"problem: {problem}")
 
@@ -226,9 +234,9 @@ def _print_summary(report: Report, new: Path) -> None:
     if report.state_root:
         what = f"{report.accounts} accounts, {report.slots} public storage slots and {what}"
     if counts["differs"]:
-        source = "NODE" if report.state_root else "FILE"
+        choices = "NODE" if report.state_root else "FILE, --parties ADDRESS=PARTY,PARTY"
         print_line(
-            f"the parties of {counts['differs']} contract(s) disagree: run again with --use ADDRESS={source} or "
+            f"the parties of {counts['differs']} contract(s) disagree: run again with --use ADDRESS={choices} or "
             "--leave ADDRESS for each"
         )
     elif counts["waiting"]:

@@ -416,7 +416,7 @@ def spec_options(command: Callable[..., Any]) -> Callable[..., Any]:
 def network_from_options(directory: NetworkDirectory, given: dict[str, Any]) -> OpenNetwork:
     """Opens the network that the values of `spec_options` describe. Writes only the mnemonic, `genesis.state`, and
     the keys that a member brings."""
-    from quorumkit.migration.first_state import default_fields, warnings_about
+    from quorumkit.migration.first_state import default_fields, warnings_about, warnings_about_alloc
     from quorumkit.model.directory import locked
     from quorumkit.model.network import node_names
     from quorumkit.model.spec_warnings import cautions, ignored_fields
@@ -450,7 +450,7 @@ def network_from_options(directory: NetworkDirectory, given: dict[str, Any]) -> 
         if is_new:
             raise SpecError(problem)
         warn(problem)
-    for caution in cautions(spec):
+    for caution in [*cautions(spec), *(warnings_about_alloc(spec) if alloc and is_new else ())]:
         warn(caution)
     if state:
         with ProgressLine(quiet=not is_terminal(sys.stderr)) as progress:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from quorumkit.cli.migrate import parse_address, print_findings, time_choices, time_options
+from quorumkit.cli.migrate import filler_words, parse_address, print_findings, time_choices, time_options
 from quorumkit.cli.options import Renamed, WholeRange, directory_argument, json_option, refuse_unused
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, warn
 from quorumkit.errors import CorruptFileError, UsageError
@@ -301,6 +301,8 @@ async def _export_url(
     print_findings(findings)
     if undecided := sum(bool(finding.slots) for finding in findings):
         warn(f"no network can begin with this file yet, as {undecided_words(undecided)}")
+    if not private and form == "state":
+        print_line(filler_words(exported.block + 1))
     if private and not tm and not contracts:
         warn("without --tm the file has no parties, so `quorumkit migrate` needs --parties for your contracts")
     if later:

@@ -14,14 +14,15 @@ from collections.abc import Awaitable, Collection, Mapping, Sequence
 from dataclasses import replace
 from itertools import groupby
 
-from quorumkit.errors import RpcError
+from quorumkit.errors import NodeError
 from quorumkit.migration.contracts import Contract
 from quorumkit.migration.importer import MAX_CONTRACTS, Import, Importer, batches
 from quorumkit.migration.report import ContractResult
+from quorumkit.model.node_status import NodeStatus
 from quorumkit.util.reporting import Progress
 
-POLL_INTERVAL = 0.5  # seconds
-_RETRY_POLLS = 6  # between two attempts to send, which stage the contracts again
+MAX_PAUSE = 3.0
+"""Seconds after which a waiting member looks again without a new block, as a party may have become reachable."""
 _OTHER_STATE = "this node has staged"  # rpc/internal/private/import.go
 
 
@@ -45,11 +46,13 @@ class Agreement:
         self._refusals: dict[str, str] = {}
         """Reasons why this member did not approve a contract, by address."""
         self._obstacles: dict[str, str] = {}
-        """Reasons why the node did not send its last proposal or vote on a contract, by address."""
+        """Reasons why the node did not send a proposal or vote in the last step, by address."""
         self._answered: set[str] = set()
         """Open imports that this run has dealt with."""
         self._earlier: set[str] = set()
         """Imports that ended before this run, or that it withdrew. Their parties may have changed their minds."""
+        self._seen: list[tuple[int | None, int | None]] = []
+        """The node's block and number of peers before the last step."""
 
     async def run(self, timeout: float) -> None:
         """Does this member's part until no contract waits for another member, or `timeout` seconds are over."""
@@ -57,22 +60,28 @@ class Agreement:
         deadline = clock() + timeout
         self._earlier = {change.address for change in await self._node.imports() if change.state != "open"}
         while True:
-            acted = await self._step()
+            if await self._step():
+                continue
             waiting = Counter(each.detail for each in await self.results() if each.status == "waiting")
-            if not acted and (not waiting or clock() >= deadline):
+            if not waiting or (left := deadline - clock()) <= 0:
                 break
-            if waiting and not acted:
-                self._progress("; ".join(f"{count} contract(s) wait {what}" for what, count in waiting.most_common(2)))
-                await asyncio.sleep(POLL_INTERVAL * (_RETRY_POLLS if self._obstacles else 1))
+            self._progress("; ".join(f"{count} contract(s) wait {what}" for what, count in waiting.most_common(2)))
+            await self._node.clients.nodes.until(self._has_news, timeout=min(left, MAX_PAUSE))
         if self._wanted.keys() <= (await self._node.present()).keys():
             await self._node.discard()
 
+    def _has_news(self, statuses: Sequence[NodeStatus]) -> bool:
+        """Whether another member may have acted. A refused step waits longer, as it stages its contracts again."""
+        seen, self._seen = self._seen, [(status.block, status.peers) for status in statuses]
+        return seen != self._seen and not self._obstacles
+
     async def _step(self) -> bool:
         """Answers the open imports, and proposes what is left. Returns whether it did anything."""
+        self._obstacles.clear()
         acted, present = False, await self._node.present()
         for change in await self._node.imports():
             if change.state == "approved":
-                await self._node.wait_until_done(change.address)
+                await self._node.approve(change.address, change.parties)
                 acted = True
             elif change.state == "open" and present.keys() & change.contracts:  # another import has replaced it
                 acted |= await self._try(change.contracts, self._withdraw(change))
@@ -87,22 +96,18 @@ class Agreement:
         """Returns False if the node refuses to send a transaction now, as it does while a party cannot be reached."""
         try:
             await step
-        except RpcError as error:
-            if error.code is None:
-                raise
+        except NodeError as error:
             self._obstacles |= dict.fromkeys(contracts, error.message)
             return False
-        for address in contracts:
-            self._obstacles.pop(address, None)
         return True
 
     async def _withdraw(self, change: Import) -> None:
         self._earlier.add(change.address)
-        await self._node.decline(change.address)
+        await self._node.decline(change)
 
     async def _review(self, change: Import) -> None:
         """Withdraws an import of an earlier run if the member has chosen otherwise since."""
-        if not self._objections(change):
+        if not await self._objections(change):
             contracts = self._as_proposed(change)
             await self._node.stage(contracts)
             if (address := await self._node.propose(contracts)) == change.address:  # the node finds an equal one
@@ -112,27 +117,27 @@ class Agreement:
 
     async def _answer(self, change: Import) -> None:
         """Approves another member's import if this member has the same contracts."""
-        objections = self._objections(change)
+        objections = await self._objections(change)
         if not objections:
             self._progress("approving private contracts")
             await self._node.stage(self._as_proposed(change))
             try:
-                await self._node.approve(change.address)
-            except RpcError as error:
+                await self._node.approve(change.address, change.parties)
+            except NodeError as error:
                 if _OTHER_STATE not in error.message:
                     raise
-                reason = error.message.rpartition("quorumkit_votePartyChange: ")[2]
+                reason = error.message[error.message.index(_OTHER_STATE) :]
                 named = [address for address in change.contracts if address in reason.lower()]
                 objections = dict.fromkeys(named or change.contracts, reason)
         if len(change.contracts) == 1:
             self._refusals.pop(change.contracts[0], None)
             self._refusals |= objections
         if objections and (len(change.contracts) > 1 or change.contracts[0] in self._leave):
-            await self._node.decline(change.address)
+            await self._node.decline(change)
 
-    def _objections(self, change: Import) -> dict[str, str]:
+    async def _objections(self, change: Import) -> dict[str, str]:
         """Returns the reasons against an import that need no comparison of states, by address."""
-        reasons = {}
+        reasons, names = {}, await self._node.members()
         for address in change.contracts:
             if address in self._leave or address in self._undecided:
                 reasons[address] = "this member has not chosen to move it"
@@ -140,6 +145,11 @@ class Agreement:
                 reasons[address] = "another party has it, and your export does not"
             elif self._wanted[address].parties not in ((), change.parties):
                 reasons[address] = "it was proposed for other parties than yours: agree on its --parties"
+            elif left_out := {*self._wanted[address].extended_to} - {*change.parties}:
+                reasons[address] = (
+                    f"you extended it to {names.get(min(left_out), min(left_out))}, and the proposal leaves that party "
+                    f"out: {names.get(change.proposer, change.proposer)} must name all parties with --parties"
+                )
         return reasons
 
     def _as_proposed(self, change: Import) -> list[Contract]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import asdict, dataclass, fields
 from pathlib import Path
 from typing import Any
@@ -57,6 +57,8 @@ class Contract:
     """Keys of the parties; empty if they are unknown, or if the contract is public."""
     path: Path
     offset: int
+    extended_to: tuple[str, ...] = ()
+    """Keys of the parties that this node added to a contract whose other parties it does not know."""
 
     @property
     def version(self) -> tuple[str, bytes, int]:
@@ -100,11 +102,16 @@ def each_contract(path: Path) -> Iterator[Contract]:
                     int(row["nonce"], 16),
                     keccak256(bytes.fromhex(row["code"][2:])),
                     row.get("storage_root", "0x" + EMPTY_ROOT.hex()),
-                    tuple(sorted(format_public_key(parse_public_key(key)) for key in row.get("parties", ()))),
+                    _keys(row.get("parties", ())),
                     path,
                     offset,
+                    _keys(row.get("extended_to", ())),
                 )
             offset += len(line)
+
+
+def _keys(texts: Iterable[str]) -> tuple[str, ...]:
+    return tuple(sorted(format_public_key(parse_public_key(text)) for text in texts))
 
 
 def read_private_export(path: Path, progress: Progress) -> StateHeader:
@@ -124,14 +131,13 @@ def read_private_export(path: Path, progress: Progress) -> StateHeader:
         if ("key" if row.slot else "address") not in row.fields:
             raise CorruptFileError(f"{path}: an address or storage key is missing", hint="export the state again")
         if not row.slot:
-            _check_parties(row.fields.get("parties", ()), path)
+            _check_parties(row.fields, path)
             progress(f"checking {path}", int(row.account[2:4], 16) * 100 // 256, 100)
     return header
 
 
-def _check_parties(keys: Any, path: Path) -> None:
+def _check_parties(account: Mapping[str, Any], path: Path) -> None:
     try:
-        for key in keys:
-            parse_public_key(key)
+        _keys([*account.get("parties", ()), *account.get("extended_to", ())])
     except (TmKeyError, TypeError, AttributeError, ValueError):
         raise CorruptFileError(f"{path}: the parties of a contract are not TM public keys") from None

@@ -1,7 +1,7 @@
 """Exports the public or private state of a GoQuorum node that is known only by its URL.
 
 Both files have the format of `operations/state.py`. The first line also has the fields of `Origin`. The state root of a
-private export is that of the node's private state, and a contract's line has `parties` if they are known.
+private export is that of the node's private state, and a contract's line has the fields of `find_parties`.
 """
 
 from __future__ import annotations
@@ -94,7 +94,7 @@ async def export_private(
     path = to or Path(f"chain{header.chain_id}-{header.block}.private.state")
     if path.exists():
         raise file_exists_error(path)
-    parties: Mapping[str, Sequence[str]] = {}
+    parties: Mapping[str, Mapping[str, Any]] = {}
     if manager:
         await check_manager(manager)
         codes = await node.private_codes(header.block)
@@ -139,7 +139,7 @@ async def _write(
     origin: Origin,
     accounts: AsyncIterator[tuple[str, Dump]],
     progress: Progress,
-    parties: Mapping[str, Sequence[str]] | None = None,
+    parties: Mapping[str, Mapping[str, Any]] | None = None,
     roots: StorageRoots | None = None,
 ) -> Exported:
     """Writes a state, and checks it against its root."""
@@ -152,7 +152,7 @@ async def _write(
         async for address, dump in accounts:
             account, rows = _account_row(address, dump), [*_slot_rows(dump)]
             if parties and address in parties:
-                account["parties"] = parties[address]
+                account |= parties[address]
             file.writelines(orjson.dumps(row) + b"\n" for row in (account, *rows))
             trie.add(bytes.fromhex(account["account"][2:]), encode_account(account))
             count, slots = count + 1, slots + len(rows)

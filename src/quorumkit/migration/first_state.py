@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
 
@@ -40,17 +41,32 @@ def warnings_about(export: Path, spec: NetworkSpec) -> list[str]:
             f"{export} is of chain {header.chain_id}, not {spec.chain_id}: signatures for the old chain are void, and "
             "`quorumkit migrate` refuses its private contracts"
         )
-    if spec.genesis.first_block <= header.block:
-        codes = ((each["address"], each["code"]) for each in accounts_in(export) if "code" in each)
-        built_in = spec.engine_profile.built_in_contracts()
-        readers = [
-            address
-            for address, code in codes
-            if address.lower() not in built_in and NUMBER in analyse(bytes.fromhex(code[2:])).opcodes
-        ]
-        if readers:
-            warnings.append(
-                f"block numbers go back from {header.block} to {spec.genesis.first_block}, and these contracts read "
-                f"them: {', '.join(readers)}; to continue the numbers, give --first-block {header.block + 1}"
-            )
+    codes = ((each["address"], each["code"]) for each in accounts_in(export) if "code" in each)
+    if spec.genesis.first_block <= header.block and (readers := _number_readers(codes, spec)):
+        warnings.append(
+            f"block numbers go back from {header.block} to {spec.genesis.first_block}, and these contracts read "
+            f"them: {readers}; to continue the numbers, give --first-block {header.block + 1}"
+        )
     return warnings
+
+
+def warnings_about_alloc(spec: NetworkSpec) -> list[str]:
+    """Names the contracts in `genesis.alloc` that may have stored a block number. A list of accounts does not say which
+    block it is from."""
+    codes = ((address, each.code) for address, each in spec.genesis.alloc.items() if each.code and each.storage)
+    if spec.genesis.first_block > 1 or not (readers := _number_readers(codes, spec)):
+        return []
+    return [
+        f"block numbers start again at 1, and these contracts read them: {readers}; if they are from another chain, "
+        "continue its numbers with --first-block, on bft"
+    ]
+
+
+def _number_readers(codes: Iterable[tuple[str, str]], spec: NetworkSpec) -> str:
+    """Lists the contracts whose code reads the block number, without the engine's own."""
+    built_in = spec.engine_profile.built_in_contracts()
+    return ", ".join(
+        address
+        for address, code in codes
+        if address.lower() not in built_in and NUMBER in analyse(bytes.fromhex(code[2:])).opcodes
+    )

@@ -20,6 +20,7 @@ from quorumkit.migration.times import TimeChoices, time_findings, write_converte
 from quorumkit.model.tm_keys import TmKeyError, format_public_key, parse_public_key
 from quorumkit.node.prepare import read_genesis
 from quorumkit.operations.state import StateHeader
+from quorumkit.platforms.handle import Connections
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.files import new_file
 from quorumkit.util.reporting import Progress
@@ -70,8 +71,10 @@ def import_member(export: Path, network: OpenNetwork, options: MemberOptions, pr
             report.findings = time_findings(wanted, options.times)
 
         async def run() -> None:
+            # Only the socket stages contracts, and the handle would reach a container by HTTP.
             async with await IpcRpc.connect(own / spec.engine_profile.ipc, where=name) as rpc:
-                await _agree(Importer(name, key, rpc, network.label), contracts, options, report, progress)
+                importer = Importer(Connections({node.name: rpc}, nodes=network), node.name)
+                await _agree(importer, contracts, options, report, progress)
 
         asyncio.run(run())
         moving = {
@@ -92,12 +95,13 @@ async def _agree(
     members, proposed = await node.members(), {each for change in await node.imports() for each in change.contracts}
     check_choices(contracts, {*options.use, *options.parties}, {*options.leave} - (proposed - contracts.keys()))
     wanted = {address: contract for address, contract in contracts.items() if address not in options.leave}
+    label = node.clients.nodes.label
     for address, others in options.parties.items():
-        keys = {node.key, *(_key_of(node.label(text.strip()), members) for text in others)}
-        wanted[address] = replace(wanted[address], parties=tuple(sorted(keys)))
+        keys = {node.key, *(_key_of(label(text.strip()), members) for text in others)}
+        wanted[address] = replace(wanted[address], parties=tuple(sorted(keys)), extended_to=())
     if foreign := [each.address for each in wanted.values() if each.parties and node.key not in each.parties]:
         raise UsageError(
-            f"the key of {node.name}, {node.key}, is not a party of {foreign[0]}",
+            f"the key of {label(node.name)}, {node.key}, is not a party of {foreign[0]}",
             hint="import your own export, into a node that has your old transaction manager's key (--tm-key)",
         )
     undecided = {finding.address for finding in report.findings if finding.slots}
@@ -137,7 +141,8 @@ def _with_versions(
         for address in chosen:
             if address not in versions:
                 raise UsageError(f"{path} does not have {address}")
-            contracts[address] = replace(versions[address], parties=own[address].parties if address in own else ())
+            parties, extended_to = (own[address].parties, own[address].extended_to) if address in own else ((), ())
+            contracts[address] = replace(versions[address], parties=parties, extended_to=extended_to)
     return header, contracts
 
 

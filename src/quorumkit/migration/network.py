@@ -40,15 +40,12 @@ from quorumkit.operations.alloc import copy_state
 from quorumkit.operations.create import write_spec
 from quorumkit.operations.state import MissingPreimagesError, StateHeader, export_state, read_header
 from quorumkit.operations.up import start_network
-from quorumkit.operations.waiting import startup_timeout
 from quorumkit.platforms.nodes import OpenNetwork, open_nodes
 from quorumkit.util.files import PARTIAL, mark_in_use, private_directory, read_json, remove_tree, to_json, write_atomic
 from quorumkit.util.reporting import Progress
 
 _RECORD = "migration.json"
 _EXPORTS = "migration"
-_ROWS_PER_SECOND = 2000  # accounts and slots that a slow machine writes to a new chain
-_SLOW_MACHINE = 4  # how many times the estimate a busy machine needs for the filler blocks
 
 
 @dataclass(frozen=True)
@@ -162,7 +159,7 @@ def migrate_network(old: OpenNetwork, new: NetworkDirectory, options: Options, p
 
         progress("checking the new network" if earlier else "creating the new network")
         replace(complete, is_complete=report.already_moved).write(new)
-        network = _start(old, new, spec, public, report, progress)
+        network = _start(old, new, spec, public, progress)
         if plan.moving:
             report.already_moved &= asyncio.run(_import(network, plan.moving.values(), progress)) == 0
         complete.write(new)
@@ -185,18 +182,15 @@ def _findings(public: Path, plan: Plan, old_block: int, first_block: int, times:
     ]
 
 
-def _start(
-    old: OpenNetwork, new: NetworkDirectory, spec: NetworkSpec, public: Path, report: Report, progress: Progress
-) -> OpenNetwork:
+def _start(old: OpenNetwork, new: NetworkDirectory, spec: NetworkSpec, public: Path, progress: Progress) -> OpenNetwork:
     """Creates what the new network lacks, starts it, and checks its public state."""
     write_spec(new, spec)
     with locked(new):
         if spec.genesis.state_sha256:
             copy_state(public, new)
         copy_keys(old, new, spec)
-    network, nodes = open_nodes(new, spec), len(old.plan.nodes)
-    writing = (report.accounts + report.slots) / _ROWS_PER_SECOND + _SLOW_MACHINE * report.filler_seconds
-    start_network(network, progress, timeout=startup_timeout(nodes) + nodes * writing)
+    network = open_nodes(new, spec)
+    start_network(network, progress)
     progress("comparing the state root")
     asyncio.run(check_first_block(network, public))
     return network
@@ -349,16 +343,13 @@ async def _check_later_transactions(old: OpenNetwork, node: Node, report: Report
 
 async def _import(network: OpenNetwork, contracts: Collection[Contract], progress: Progress) -> int:
     """Imports the contracts that their parties do not have yet, one change after the other. Returns their number."""
-    async with contextlib.AsyncExitStack() as stack:
-        nodes: dict[str, Importer] = {}
-        for node in network.plan.members:
-            rpc = await stack.enter_async_context(await network.connect(node))
-            nodes[str(node.identity.tm_key)] = Importer(node.name, str(node.identity.tm_key), rpc)
+    async with network.connections() as clients:
+        nodes = {network.tm_keys[name]: Importer(clients, name) for name in clients.of_all()}
         present: set[str] = set()
         for importer in nodes.values():
             for change in await importer.imports():
                 if change.state == "approved":  # a killed run left it
-                    await importer.wait_until_done(change.address)
+                    await importer.approve(change.address, change.parties)
             present.update(await importer.present())
         missing = [contract for contract in contracts if contract.address not in present]
         done = len(contracts) - len(missing)
@@ -368,9 +359,11 @@ async def _import(network: OpenNetwork, contracts: Collection[Contract], progres
                 raise NodeError(f"a party of {batch[0].address} is no longer a member of {network.spec.name}")
             parties = [nodes[key] for key in batch[0].parties]
             await asyncio.gather(*(party.stage(batch) for party in parties))
-            address = await parties[0].propose(batch)
-            await asyncio.gather(*(party.approve(address) for party in parties[1:]))
-            await asyncio.gather(*(party.wait_until_done(address) for party in parties))
+            await parties[0].approve(await parties[0].propose(batch), batch[0].parties)
             done += len(batch)
-        await asyncio.gather(*(importer.discard() for importer in nodes.values()))
+        for importer in nodes.values():
+            for change in await importer.imports():
+                if change.state == "open" and change.proposer == importer.key:  # of a killed run with other choices
+                    await importer.decline(change)
+            await importer.discard()
     return len(missing)

@@ -51,9 +51,10 @@ class _Private:
 
 async def find_parties(
     node: OldNode, manager: str | Path, height: int, codes: Mapping[str, bytes], progress: Progress, *, children: bool
-) -> dict[str, list[str]]:
-    """Returns the parties of the contracts that this node created, and of those it has extended. `codes` has the node's
-    contracts by address. With `children`, also searches for the contracts that contracts created.
+) -> dict[str, dict[str, list[str]]]:
+    """Returns further fields for the contracts' lines in an export, by address: `parties` if this node created the
+    contract, and `extended_to` if it has extended another node's. `codes` has the node's contracts by address. With
+    `children`, also searches for the contracts that contracts created.
 
     Raises:
         RpcError: the node or its transaction manager does not answer.
@@ -79,10 +80,11 @@ async def find_parties(
     if children:
         sent.sort(key=lambda each: not each[2])  # a creation usually logs the child, so try those first
         parties |= await _children(node, [each[:2] for each in sent], unexplained, height, progress)
-    for contract, key in extended:
-        if parties.get(contract):
-            parties[contract].add(key)
-    return {address: sorted(keys) for address, keys in parties.items() if keys}
+    fields = {address: {"parties": keys} for address, keys in parties.items() if keys}
+    for contract, key in extended:  # any party can extend a contract, and its creator need not learn of that
+        for keys in fields.setdefault(contract, {"extended_to": set()}).values():
+            keys.add(key)
+    return {address: {name: sorted(keys) for name, keys in each.items()} for address, each in fields.items()}
 
 
 async def _private_transactions(

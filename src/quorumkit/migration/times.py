@@ -32,6 +32,7 @@ _TIMES = range(1_451_606_400 * NANOSECONDS, 4_102_444_800 * NANOSECONDS)  # 2016
 _PACKED_TIMES = range(_TIMES.start, 2_208_988_800 * NANOSECONDS)  # to 2040, as more bytes match by chance
 _OFFSETS = (0, 8, 16, 20, 24)
 """Bytes at which Solidity usually packs a `uint64`: after other such numbers, or after an address."""
+_ADDRESSES = range(2**144, 2**160)
 _FIELD = 2**64 - 1
 _SHOWN = 4
 
@@ -123,8 +124,9 @@ def _candidates(contract: Contract) -> Iterator[tuple[Place, int]]:
         if word in _TIMES:
             yield Place(slot), word
         elif word > _FIELD and word.to_bytes(32).count(0) >= 4:  # a hash has hardly any zeros
-            places = (Place(slot, offset) for offset in _OFFSETS)
-            yield from ((place, place.read(word)) for place in places if place.read(word) in _PACKED_TIMES)
+            places = [place for offset in _OFFSETS if (place := Place(slot, offset)).read(word) in _PACKED_TIMES]
+            if len(places) > 1 or word not in _ADDRESSES:  # one address in twelve has bytes that look like a time
+                yield from ((place, place.read(word)) for place in places)
 
 
 def _date(time: int) -> str:

@@ -7,15 +7,16 @@ import contextlib
 import pytest
 
 from quorumkit.cli.main import run
-from quorumkit.migration import agreement, importer
+from quorumkit.operations import private, voting
 from support.commands import Result
 from support.fake_migration import serving
 
 
 @pytest.fixture(autouse=True)
 def quick_polls(monkeypatch):
-    monkeypatch.setattr(importer, "_POLL_INTERVAL", 0)
-    monkeypatch.setattr(agreement, "POLL_INTERVAL", 0.01)
+    monkeypatch.setattr(private, "_POLL_INTERVAL", 0.001)
+    monkeypatch.setattr(private, "_RETRY_DELAY", 0.001)
+    monkeypatch.setattr(voting, "_POLL", 0.001)
 
 
 @pytest.fixture

@@ -9,9 +9,8 @@ from unittest.mock import Mock
 from quorumkit.errors import RpcError
 from quorumkit.migration.agreement import Agreement
 from quorumkit.migration.contracts import contracts_in
-from quorumkit.migration.importer import Importer
 from quorumkit.util.reporting import silent
-from support.fake_migration import FakeImporter
+from support.fake_migration import FakeImporter, importer_of
 from support.states import Account, address, write_export
 
 STATE = {address(number): Account(nonce=1, code=b"\0", storage={0: number}) for number in range(1, 10)}
@@ -25,7 +24,7 @@ def member(tmp_path, key, changes, state, *, parties=(), leave=()):
     }
     node = FakeImporter(key, changes)
     node.members = {"A": "bank", "B": "insurer"}
-    return Agreement(Importer(key, key, node), wanted, leave, (), silent)
+    return Agreement(importer_of(node), wanted, leave, (), silent)
 
 
 async def unmoved(agreement):
@@ -63,7 +62,6 @@ async def test_proposer_stops_waiting_for_a_contract_that_a_party_leaves_behind(
 
 async def test_party_that_cannot_be_reached_is_waited_for(tmp_path, monkeypatch):
     changes, refusal = [], RpcError("insurer cannot be reached")
-    refusal.code = -32000
     proposer = member(tmp_path, "A", changes, STATE, parties=("A", "B"))
     with monkeypatch.context() as patch:
         patch.setattr(FakeImporter, "quorumkit_proposePartyChange", Mock(side_effect=refusal))

@@ -156,3 +156,8 @@ def test_parties_of_children_markers_and_extensions_are_found_over_http(export, 
 
     parties = {name: {*contracts_in(Path("ours"))[CONTRACTS[name]].parties} for name in ("child", "child2", "factory2")}
     assert parties == {"child": {KEYS[0]}, "child2": set(), "factory2": {*KEYS, new_party}}
+
+    node.deployments[CONTRACTS["factory2"]] = None  # another node created it
+    assert export("--private", "--tm", "tm.ipc", "--to", "theirs").code == 0
+    extended = contracts_in(Path("theirs"))[CONTRACTS["factory2"]]
+    assert (extended.parties, extended.extended_to) == ((), (new_party,))

@@ -13,6 +13,7 @@ from quorumkit.model.node_keys import TM_KEY, TM_PUBLIC_KEY, generate_secrets, w
 from quorumkit.operations.create import generate
 from quorumkit.util.reporting import silent
 from support.fake_migration import FakeImporter, accounts_of
+from support.fake_platform import FakeNetwork, open_with
 from support.migration import EXPORTS
 from support.samples import bft_addresses, spec_of
 from support.states import address
@@ -23,7 +24,7 @@ DISPUTED = CONTRACTS["disputed"]
 
 
 @pytest.fixture
-def nodes(serve, tmp_path):
+def nodes(serve, tmp_path, monkeypatch):
     """Three running nodes in new/nodes, with the old transaction managers' keys."""
     directory = NetworkDirectory(tmp_path / "new")
     spec = spec_of(1, 2, consensus={"kind": "bft"}, transaction_manager=True)
@@ -33,6 +34,7 @@ def nodes(serve, tmp_path):
         shutil.copyfile(EXPORTS / f"node{number}.key", node / TM_KEY)
         shutil.copyfile(EXPORTS / f"node{number}.pub", node / TM_PUBLIC_KEY)
     generate(directory, spec, bft_addresses(spec), silent)
+    open_with(lambda at, spec, **_: FakeNetwork(at.load_available(), running=True).opened(at, spec), monkeypatch)
     changes = []
     nodes = {number: FakeImporter(key, changes) for number, key in KEYS.items()}
     for number, node in nodes.items():

@@ -6,6 +6,7 @@ import io
 import json
 import os
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -226,6 +227,18 @@ def test_interrupted_import_continues(migrate, networks):
 
     assert migrate().code == 0
     assert [change["state"] for change in networks.importers["node1"].changes] == ["done", "done"]
+
+
+def test_proposal_of_a_killed_run_does_not_stay_open(migrate, networks):
+    networks.nodes["node1"].private[SAFE] = networks.nodes["node2"].private[SAFE] = contract(1)
+    for importer in networks.importers.values():
+        importer.quorumkit_votePartyChange = Mock(side_effect=RpcError("connection lost"))
+    assert migrate("--leave", SAFE, "--leave", ALL).code == 1
+    for importer in networks.importers.values():
+        del importer.quorumkit_votePartyChange
+
+    assert migrate("--use", f"{SAFE}=node1").code == 0
+    assert [change["state"] for change in networks.importers["node1"].changes] == ["declined", "done"]
 
 
 def test_later_transactions_need_consent(migrate, networks):

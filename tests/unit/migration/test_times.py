@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
 
 import pytest
@@ -17,7 +18,7 @@ LOCK, PROXY, WALLET, VOTES = (address(number) for number in range(0x101, 0x105))
 OWNER = int("12" * 20, 16)
 PUBLIC = {
     LOCK: Account(nonce=1, code=b"\x42", storage={0: TIME, 1: TIME << 160 | OWNER, 2: 3600 * 10**9, 3: 7}),
-    PROXY: Account(nonce=1, code=b"\xf4", storage={5: TIME}),
+    PROXY: Account(nonce=1, code=b"\xf4", storage={5: TIME, 6: OWNER >> 64 << 64 | TIME}),
     WALLET: Account(nonce=1, code=b"\x00", storage={0: TIME}),  # 1.79 ether
     VOTES: Account(nonce=1, code=b"\x43"),
 }
@@ -53,7 +54,7 @@ def test_named_times_and_durations_become_seconds(export):
     converted = accounts_of(Path("public"))
     assert converted[LOCK].storage == {0: SECONDS, 1: SECONDS << 160 | OWNER, 2: 3600, 3: 7}
     assert converted | {LOCK: PUBLIC[LOCK]} == PUBLIC
-    assert len([*read_rows(Path("public"))]) == 10  # the roots fit
+    assert len([*read_rows(Path("public"))]) == 11  # the roots fit
 
 
 @pytest.mark.parametrize(
@@ -75,6 +76,15 @@ def test_wrong_choice_is_refused_and_leaves_no_file(export, options, reason):
     assert (result.code, reason in result.err, Path("public").exists()) == (2, True, False)
 
 
+@pytest.mark.parametrize(("options", "is_named"), [((), True), (("--first-block", "6"), False)])
+def test_list_of_accounts_names_the_contracts_that_may_have_stored_a_number(command, options, is_named):
+    Path("alloc").write_text(json.dumps({VOTES: {"code": "0x43", "storage": {"0x0": "0x5"}}, LOCK: {"code": "0x43"}}))
+
+    result = command("init", "new", "-n", "1", "--alloc", "alloc", *options)
+
+    assert (result.code, f"read them: {VOTES};" in result.err) == (0, is_named)
+
+
 @pytest.mark.parametrize(
     ("options", "chain_id", "first_block", "warnings"),
     [
@@ -86,7 +96,7 @@ def test_new_network_takes_chain_id_and_numbers_from_the_export(
     export, node, command, options, chain_id, first_block, warnings
 ):
     node.timestamp = SECONDS
-    export()
+    assert "block numbers continue with 6: each node first writes filler blocks" in export().out
 
     result = command("init", "new", "-n", "1", "--runtime", "kubernetes", "--alloc", "public", *options)
 
