@@ -110,7 +110,7 @@ def _show(overview: Overview) -> None:
     for proposal in overview.pending:
         awaited = f"the approval of {listed(proposal.missing)}" if proposal.missing else "the state to arrive"
         print_line(f"change {proposal.address} waits for {awaited}")
-        print_line(f"  parties: {listed(proposal.after)} (now {listed(proposal.before)})")
+        print_line(f"  parties: {listed(proposal.after)} (now {listed(proposal.before) or 'none: it is an import'})")
         print_line(f"  contracts: {', '.join(proposal.contracts)}")
         for warning in proposal.warnings:
             warn(warning)

@@ -483,6 +483,8 @@ class PartyMotion(Motion):
         voters = [party for party in parties if party.membership == "member"]
         contracts = proposal.contracts[0] if len(proposal.contracts) == 1 else f"{len(proposal.contracts)} contracts"
         subject = f"change the parties of {contracts} from {listed(proposal.before)} to {listed(proposal.after)}"
+        if not proposal.before:
+            subject = f"import {contracts} for {listed(proposal.after)} (`quorumkit migrate` approves that)"
         return cls(clients, proposal.address, [*voters, *proposal.missing], subject)
 
     async def tally(self) -> Tally:
