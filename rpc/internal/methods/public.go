@@ -28,7 +28,9 @@ func NewTable(client *geth.Client, freeGas bool) *Table {
 		t.Add(name, method)
 	}
 	if freeGas {
-		for _, name := range []string{"eth_createAccessList", "eth_fillTransaction", "eth_sendTransaction", "personal_sendTransaction"} {
+		for _, name := range []string{
+			"eth_createAccessList", "eth_fillTransaction", "eth_resend", "eth_sendTransaction", "personal_sendTransaction",
+		} {
 			t.Add(name, Method{Route: omitZeroPrice})
 		}
 	}

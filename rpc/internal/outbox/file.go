@@ -25,7 +25,8 @@ import (
 const (
 	fileName = "outbox.jsonl"
 	// maxGrowth is how much the file may grow beyond twice its content before it is written anew.
-	maxGrowth = 16 << 20
+	maxGrowth  = 16 << 20
+	flushDelay = 5 * time.Millisecond // records that no client waits for share a write within this time
 )
 
 // A file has one record on each line; a later record replaces an earlier one with its hash. A transaction that gets into a block
@@ -40,8 +41,12 @@ type file struct {
 	err           error // set while records are missing in the file
 }
 
-func (f *file) append(r *record) {
-	if f.out != nil && f.err == nil {
+// store appends a record to the file, with the next flush. The caller holds o.mu.
+func (o *Outbox) store(r *record) {
+	if f := &o.file; f.out != nil && f.err == nil {
+		if f.buffer.Len() == 0 {
+			time.AfterFunc(flushDelay, o.tidy)
+		}
 		json.NewEncoder(&f.buffer).Encode(r)
 	}
 }

@@ -1,9 +1,14 @@
 package outbox
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"reflect"
+	"slices"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -19,11 +24,11 @@ import (
 // later see a request first.
 func (o *Outbox) Register(table *methods.Table) {
 	for name, method := range map[string]methods.Method{
-		"eth_sendRawTransaction":     {Sends: o.Sends(signedDraft)},
-		"eth_sendTransaction":        {Sends: o.Sends(unsignedDraft)},
+		"eth_sendRawTransaction":     {Sends: o.sends(signedDraft)},
+		"eth_sendTransaction":        {Sends: o.sends(unsignedDraft)},
 		"eth_sendRawTransactionSync": {Route: o.sendRawSync},
-		"eth_resend":                 {Route: o.keepFromGeth},
-		"personal_sendTransaction":   {Route: o.keepFromGeth},
+		"eth_resend":                 {Route: o.resend},
+		"personal_sendTransaction":   {Sends: o.sends(draftWithPassword)},
 		"eth_getTransactionCount":    {Amend: o.countKept},
 
 		"quorumkit_transactionStatus": {Route: o.transactionStatus, Right: auth.Read, Module: "eth"},
@@ -37,21 +42,17 @@ func (o *Outbox) Register(table *methods.Table) {
 	}
 }
 
-// Sends returns the field Sends of a method whose request is a draft, and whose result is the hash.
-func (o *Outbox) Sends(decode func(*jsonrpc.Request) (*Draft, error)) methods.Sender {
+// sends returns the field Sends of a method whose request is a draft, and whose result is the hash.
+func (o *Outbox) sends(decode func(*jsonrpc.Request) (*Draft, error)) methods.Sender {
 	return func(ctx context.Context, reqs []*jsonrpc.Request) [][]byte {
-		responses := make([][]byte, len(reqs))
-		var drafts []*Draft
-		var indexes []int
+		parcels, responses := make([]*parcel, len(reqs)), make([][]byte, len(reqs))
 		for i, req := range reqs {
-			if d, err := decode(req); err != nil {
-				responses[i] = req.Response(nil, err)
-			} else {
-				drafts, indexes = append(drafts, d), append(indexes, i)
-			}
+			d, err := decode(req)
+			parcels[i] = &parcel{Draft: d, err: err}
 		}
-		for i, outcome := range o.SendAll(ctx, drafts) {
-			responses[indexes[i]] = reqs[indexes[i]].Response(outcome.Hash, outcome.Err)
+		o.sendAll(ctx, parcels)
+		for i, p := range parcels {
+			responses[i] = reqs[i].Response(p.hash, p.err)
 		}
 		return responses
 	}
@@ -88,23 +89,48 @@ func unsignedDraft(req *jsonrpc.Request) (*Draft, error) {
 	return d, nil
 }
 
-// keepFromGeth is the route of the methods with which geth signs and sends in one step, by a password or in place of a pending
-// transaction.
-func (o *Outbox) keepFromGeth(req *jsonrpc.Request) (methods.Handler, error) {
+func draftWithPassword(req *jsonrpc.Request) (*Draft, error) {
+	d, err := unsignedDraft(req)
+	if err != nil {
+		return nil, err
+	}
+	d.Password = new(string)
+	return d, req.DecodeParams(new(json.RawMessage), d.Password)
+}
+
+// resend answers eth_resend, which replaces a transaction of the node's by one with another gas price or gas limit.
+func (o *Outbox) resend(req *jsonrpc.Request) (methods.Handler, error) {
+	var price *hexutil.Big
+	var gas *hexutil.Uint64
+	d, err := unsignedDraft(req)
+	if err = cmp.Or(err, req.DecodeParams(new(json.RawMessage), &price, &gas)); err != nil {
+		return nil, err
+	}
+	if !d.hasNonce() {
+		return nil, errors.New("missing transaction nonce in transaction spec") // geth's text
+	}
 	return func(ctx context.Context) (any, error) {
-		p, arrived := parcel{tx: new(types.Transaction), outcome: new(Outcome)}, time.Now()
-		if err := o.checkSpace(len(req.Params) / 2); err != nil {
+		old, fields, err := o.fill(ctx, d.Fields)
+		if err != nil {
 			return nil, err
 		}
-		if err := o.geth.Forward(ctx, &p.outcome.Hash, req); err != nil {
-			return nil, err
+		var from common.Address
+		json.Unmarshal(fields["from"], &from) // unsignedDraft has written it
+		if !slices.ContainsFunc(o.byAccount(0)[from], func(e entry) bool {
+			tx, err := e.decode()
+			return err == nil && tx.Nonce() == old.Nonce() && reflect.DeepEqual(tx.To(), old.To()) &&
+				tx.Value().Cmp(old.Value()) == 0 && bytes.Equal(tx.Data(), old.Data())
+		}) {
+			return nil, fmt.Errorf("transaction %v not found: no such transaction is pending; nothing was sent", old.Hash())
 		}
-		var raw hexutil.Bytes
-		if o.geth.Call(ctx, &raw, "eth_getRawTransactionByHash", p.outcome.Hash) != nil || p.tx.UnmarshalBinary(raw) != nil {
-			return nil, fmt.Errorf("geth accepted the transaction %v, but does not return it: send it again", p.outcome.Hash)
+		if price != nil && price.ToInt().Sign() > 0 {
+			d.Fields["gasPrice"], _ = json.Marshal(price)
+			d.Fields["maxFeePerGas"], d.Fields["maxPriorityFeePerGas"] = nil, nil
 		}
-		o.keep([]parcel{p}, []hexutil.Bytes{raw}, arrived)
-		return p.outcome.Hash, p.outcome.Err
+		if gas != nil && *gas > 0 {
+			d.Fields["gas"], _ = json.Marshal(gas)
+		}
+		return o.Send(ctx, d)
 	}, nil
 }
 
@@ -157,7 +183,7 @@ func (o *Outbox) Sync(
 		}
 		for expired := time.After(timeout); ; {
 			o.mu.Lock()
-			nextBlock := o.chain.next
+			nextBlock := o.nextBlock
 			dropped, _ := o.dropped.Peek(inChain)
 			o.mu.Unlock()
 			if found, err := receipt(ctx, hash); found != nil && err == nil { // geth may still be indexing

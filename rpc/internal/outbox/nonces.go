@@ -1,50 +1,10 @@
 package outbox
 
 import (
-	"context"
 	"sync"
 
 	"github.com/ethereum/go-ethereum/common"
-
-	"quorumkit.invalid/rpc/internal/geth"
 )
-
-// maxAttempts is how many nonces are tried for one transaction.
-const maxAttempts = 10
-
-// sendInTurn calls send with the account's next nonce.
-//
-// The nonce is part of a payload, which takes a while to reach the parties. So prepare is called at once
-// with the expected nonce, and only the calls of send wait for each other.
-func (o *Outbox) sendInTurn(
-	ctx context.Context, account common.Address, prepare func(nonce uint64) error, send func(nonce uint64) (common.Hash, error),
-) (common.Hash, error) {
-	pendingNonce := func() (uint64, error) { return o.NextNonce(ctx, account) }
-	turn, err := o.turns.begin(account, pendingNonce)
-	if err != nil {
-		return common.Hash{}, err
-	}
-	defer o.turns.end(account, turn)
-	if err := prepare(turn.nonce); err != nil {
-		return common.Hash{}, err
-	}
-	turn.wait()
-	for attempt := 1; ; attempt++ {
-		hash, err := send(turn.nonce)
-		if err == nil {
-			turn.nonce++
-		}
-		if attempt == maxAttempts || !geth.IsNonceTaken(err) {
-			return hash, err
-		}
-		// A transaction outside the queue took the nonce.
-		next, err := pendingNonce()
-		if err != nil {
-			return common.Hash{}, err
-		}
-		turn.nonce = max(next, turn.nonce+1)
-	}
-}
 
 // nonceQueues orders the transactions that each account is sending.
 type nonceQueues struct {

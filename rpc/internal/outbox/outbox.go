@@ -20,7 +20,6 @@ import (
 	"github.com/ethereum/go-ethereum/core/types"
 
 	"quorumkit.invalid/rpc/internal/geth"
-	"quorumkit.invalid/rpc/internal/overload"
 	"quorumkit.invalid/rpc/internal/permissions"
 )
 
@@ -30,6 +29,8 @@ const DefaultLifetime = 3 * time.Hour
 const (
 	maxEntries = 50_000 // copies get half of them
 	maxReasons = 10_000 // dropped transactions that are remembered
+	// maxIncluded hashes of the newest blocks are remembered, as news of a transaction can come after its block.
+	maxIncluded = 20_000
 
 	// Only large transactions count against the limits in bytes, so that they cannot keep small ones out.
 	largeSize    = 8 << 10
@@ -41,7 +42,7 @@ const (
 type Settings struct {
 	Directory string
 	FreeGas   bool
-	Pool      overload.Limits
+	Pool      Limits
 	Roles     *permissions.Checker // nil if the chain has no roles
 	// Lifetime is how long geth keeps a transaction that waits for an earlier nonce.
 	Lifetime time.Duration
@@ -102,11 +103,11 @@ type entry struct {
 	call    permissions.Call
 	arrived time.Time
 
-	offeredAt  time.Time // when it was last looked for in geth's pool
+	isPooled   bool      // geth has it, and it can run
+	checkedAt  time.Time // when it was last looked for in geth's pool, or run
 	refusal    string    // geth's answer when it got the transaction again, if it did not take it
 	refusedAt  time.Time // since when that answer is one that waiting does not change
-	examineAt  time.Time // when to ask whether a block can take it
-	relayAt    time.Time // zero until it can run
+	relayAt    time.Time // zero until it can run for the first time
 	relayPause time.Duration
 }
 
@@ -119,19 +120,29 @@ type slot struct {
 type Outbox struct {
 	Settings
 	geth     *geth.Client
-	room     *overload.Guard
 	turns    nonceQueues
 	accounts sync.Map // the accounts that geth signs for
-	chain    chain
+	newest   atomic.Pointer[header]
 
 	newAccountWaits atomic.Int32
 
-	mu            sync.Mutex
-	file          file
-	entries       map[common.Hash]*entry
-	slots         map[slot]*entry // the entries with a known sender
-	bytes         int
-	dropped       lru.BasicLRU[common.Hash, record] // of the transactions that this node accepted
+	reading  sync.Mutex // held while blocks are read
+	lastRead uint64
+
+	mu      sync.Mutex
+	file    file
+	entries map[common.Hash]*entry
+	slots   map[slot]*entry                   // the entries with a known sender
+	dropped lru.BasicLRU[common.Hash, record] // of the transactions that this node accepted
+
+	bytes           int       // of the entries
+	queued, waiting int       // entries that are not pooled, and those that wait for an earlier nonce
+	reserved        int       // transactions on their way to geth
+	fullSince       time.Time // zero if the pool has room for a transaction that can run
+
+	included      lru.BasicLRU[common.Hash, struct{}]
+	blockSize     int           // transactions in the newest block
+	nextBlock     chan struct{} // closed at the next block
 	relayAllUntil time.Time
 }
 
@@ -141,10 +152,9 @@ func Open(client *geth.Client, settings Settings) (*Outbox, error) {
 		settings.Lifetime = DefaultLifetime
 	}
 	o := &Outbox{
-		Settings: settings, geth: client, room: overload.NewGuard(client, settings.Pool, settings.FreeGas),
-		entries: map[common.Hash]*entry{}, slots: map[slot]*entry{}, dropped: lru.NewBasicLRU[common.Hash, record](maxReasons),
+		Settings: settings, geth: client, entries: map[common.Hash]*entry{}, slots: map[slot]*entry{}, nextBlock: make(chan struct{}),
+		dropped: lru.NewBasicLRU[common.Hash, record](maxReasons), included: lru.NewBasicLRU[common.Hash, struct{}](maxIncluded),
 	}
-	o.chain.next = make(chan struct{})
 	if err := o.load(); err != nil {
 		return nil, fmt.Errorf("pending transactions: %w", err)
 	}
@@ -192,17 +202,22 @@ func (o *Outbox) hasExpired(e *entry) bool {
 	return e.WaitingSince != 0 && time.Since(time.Unix(e.WaitingSince, 0)) > o.Lifetime
 }
 
-// checkSpace returns an error if a further transaction cannot be stored.
-func (o *Outbox) checkSpace(size int) error {
+func (o *Outbox) count() int {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.file.err != nil {
-		return fmt.Errorf("the node cannot store transactions: %w; nothing was sent", o.file.err)
+	return len(o.entries)
+}
+
+// snapshot returns copies of the entries that match.
+func (o *Outbox) snapshot(matches func(*entry) bool) (found []entry) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for _, e := range o.entries {
+		if matches(e) {
+			found = append(found, *e)
+		}
 	}
-	if len(o.entries) >= maxEntries || size > largeSize && o.bytes > maxBytes {
-		return overload.ErrFull
-	}
-	return nil
+	return found
 }
 
 // update changes an entry, unless it is gone.
@@ -222,8 +237,9 @@ func (o *Outbox) put(e *entry) {
 		o.remove(known)
 	}
 	o.dropped.Remove(e.Hash)
-	o.entries[e.Hash], o.bytes = e, o.bytes+e.size()
-	o.file.append(&e.record)
+	o.entries[e.Hash] = e
+	o.tally(e, 1)
+	o.store(&e.record)
 	if e.hasSender() {
 		o.setSender(e, e.From)
 	}
@@ -248,7 +264,49 @@ func (o *Outbox) remove(e *entry) {
 	if key := (slot{e.From, e.Nonce}); o.slots[key] == e {
 		delete(o.slots, key)
 	}
-	o.bytes -= e.size()
+	o.tally(e, -1)
+}
+
+// tally adds an entry to the totals, or with the sign -1 takes it out.
+func (o *Outbox) tally(e *entry, sign int) {
+	o.bytes += sign * e.size()
+	if !e.isPooled {
+		o.queued += sign
+	}
+	if e.WaitingSince != 0 {
+		o.waiting += sign
+	}
+}
+
+// setPooled notes that geth has a transaction, and that it can run.
+func (o *Outbox) setPooled(e *entry) {
+	if e.relayAt.IsZero() {
+		e.relayAt = time.Now().Add(gossipTime)
+	}
+	if !e.isPooled {
+		e.checkedAt, e.refusal, e.refusedAt = time.Time{}, "", time.Time{}
+		o.setState(e, true, 0)
+	}
+}
+
+// setUnpooled notes that a transaction is lost, or waits for an earlier nonce.
+func (o *Outbox) setUnpooled(e *entry, isWaiting bool) {
+	since := e.WaitingSince
+	if isWaiting && since == 0 {
+		if since = time.Now().Unix(); e.relayAt.IsZero() { // it has never been able to run, and must not expire later than in geth
+			since = e.arrived.Unix()
+		}
+	}
+	o.setState(e, false, since)
+}
+
+func (o *Outbox) setState(e *entry, isPooled bool, waitingSince int64) {
+	o.tally(e, -1)
+	if e.isPooled = isPooled; e.WaitingSince != waitingSince {
+		e.WaitingSince = waitingSince
+		o.store(&e.record)
+	}
+	o.tally(e, 1)
 }
 
 // drop gives a transaction up for good.
@@ -256,7 +314,7 @@ func (o *Outbox) drop(e *entry, reason string) {
 	o.remove(e)
 	r := e.record
 	r.Raw, r.Fields, r.WaitingSince, r.Dropped = nil, nil, 0, reason
-	o.file.append(&r)
+	o.store(&r)
 	if r.Accepted != 0 {
 		o.dropped.Add(r.Hash, r)
 		if r.ReplacedBy == nil {

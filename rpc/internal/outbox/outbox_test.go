@@ -24,7 +24,6 @@ import (
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
-	"quorumkit.invalid/rpc/internal/overload"
 )
 
 func init() {
@@ -129,7 +128,8 @@ func (n *testNode) want(tx *types.Transaction, state, text string) {
 }
 
 func (n *testNode) inGeth(tx *types.Transaction) bool {
-	return !n.missingInGeth(n.Context(), []common.Hash{tx.Hash()})[0]
+	found, _ := n.lookUp(n.Context(), []common.Hash{tx.Hash()})
+	return found[0] != nil
 }
 
 // mine makes blocks until the transactions are in one.
@@ -196,7 +196,7 @@ func TestLostTransactionKeepsItsNonce(t *testing.T) {
 	tx := transfer(aliceKey, 0)
 	n.send(tx)
 	n.want(tx, "pending", strings.ToLower(alice.Hex()))
-	n.identify(time.Now())
+	n.byAccount(0)
 	n.stop()
 	n.callGeth("debug_clearTxpool")
 	if count := n.call("eth_getTransactionCount", alice, "pending").Get("result").Str; count != "0x1" {
@@ -337,15 +337,16 @@ func TestLongBatchIsSentInOrder(t *testing.T) {
 }
 
 func TestBatchWaitsForRoomWithoutOverfillingThePool(t *testing.T) {
-	n := newNode(t, Settings{Pool: overload.Limits{Pending: 16, Queued: 64}, FreeGas: true})
+	n := newNode(t, Settings{Pool: Limits{Pending: 16, Queued: 64}, FreeGas: true})
 	var txs []*types.Transaction
 	for nonce := range uint64(20) {
 		txs = append(txs, transfer(aliceKey, nonce))
 	}
 	response := make(chan string)
 	go func() { response <- n.batch(txs...) }()
-	n.until("the pool is full", func() bool { return n.room.IsFull(t.Context()) })
-	if count := n.count(); count > 16 {
+	n.until("the pool is full", func() bool { return n.count() >= 14 })
+	time.Sleep(2 * roomInterval)
+	if count := n.count(); count > 14 {
 		t.Error(count)
 	}
 	n.chain.Commit()

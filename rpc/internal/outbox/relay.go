@@ -82,12 +82,11 @@ func (o *Outbox) chooseLate(q relayQuery) (chosen []record, relaysAll bool) {
 	}
 	var late []*entry
 	for _, e := range o.entries {
-		if !e.relayAt.IsZero() && !e.relayAt.After(due) && e.WaitingSince == 0 && e.refusal == "" {
+		if e.isPooled && !e.relayAt.After(due) {
 			late = append(late, e)
 		}
 	}
-	blockSize := len(o.chain.included[0])
-	if len(late) > maxLate && blockSize >= busyBlock && q.After != "request" {
+	if len(late) > maxLate && o.blockSize >= busyBlock && q.After != "request" {
 		late = nil
 	}
 	slices.SortFunc(late, func(a, b *entry) int { return a.arrived.Compare(b.arrived) })
@@ -96,7 +95,7 @@ func (o *Outbox) chooseLate(q relayQuery) (chosen []record, relaysAll bool) {
 		e.relayAt = now.Add(e.relayPause)
 		chosen = append(chosen, e.record)
 	}
-	if q.After != "pause" && float64(len(chosen)) > relayAllShare*float64(blockSize) {
+	if q.After != "pause" && float64(len(chosen)) > relayAllShare*float64(o.blockSize) {
 		o.relayAllUntil = now.Add(relayAllFor)
 	}
 	return chosen, now.Before(o.relayAllUntil)
@@ -110,24 +109,21 @@ func (o *Outbox) takeRelayed(req *jsonrpc.Request) (methods.Handler, error) {
 	}
 	return func(ctx context.Context) (any, error) {
 		var hashes []common.Hash
-		raws = slices.DeleteFunc(raws, func(raw hexutil.Bytes) bool {
+		var unknown, missing []hexutil.Bytes
+		o.mu.Lock()
+		for _, raw := range raws {
 			hash := crypto.Keccak256Hash(raw)
-			o.mu.Lock()
-			defer o.mu.Unlock()
-			e := o.entries[hash]
-			if e != nil && !e.relayAt.IsZero() {
+			if e := o.entries[hash]; e != nil && e.isPooled {
 				e.relayAt = time.Now().Add(firstRelayPause)
+			} else if e == nil && !o.included.Contains(hash) {
+				hashes, unknown = append(hashes, hash), append(unknown, raw)
 			}
-			if e != nil || o.chain.hasIncluded(hash) {
-				return true
-			}
-			hashes = append(hashes, hash)
-			return false
-		})
-		var missing []hexutil.Bytes
-		for i, isMissing := range o.missingInGeth(ctx, hashes) {
-			if isMissing {
-				missing = append(missing, raws[i])
+		}
+		o.mu.Unlock()
+		found, errs := o.lookUp(ctx, hashes)
+		for i, raw := range unknown {
+			if isMissing(found[i], errs[i]) {
+				missing = append(missing, raw)
 			}
 		}
 		geth.CallEach[common.Hash](ctx, o.geth, "eth_sendRawTransaction", missing) // a refusal concerns only the sender

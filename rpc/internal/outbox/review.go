@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -23,10 +22,10 @@ var (
 	reviewInterval = 500 * time.Millisecond
 	lateAfter      = 1500 * time.Millisecond // most transactions are in a block by then, and cost no review
 	// examineAfter is how long an account's first transaction stays out of blocks before it is run, to find out why.
-	examineAfter = 2 * time.Second
+	examineAfter = 3 * time.Second
 	// refusedFor is how long geth must keep refusing a transaction before it is dropped.
 	refusedFor = 10 * time.Second
-	// offerPause is the time between two attempts to return a transaction to geth. One that waits for a nonce gets slowPause.
+	// A transaction that can run is looked for in geth's pool again after offerPause; all other checks have slowPause.
 	offerPause = time.Second
 	slowPause  = 15 * time.Second
 )
@@ -44,16 +43,18 @@ func (o *Outbox) Start(ctx context.Context, isCaughtUp func() bool) (stop func()
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() { o.follow(ctx, o.onPending, "newPendingTransactions", true) })
-	wg.Go(func() { o.follow(ctx, o.onHead, "newHeads") })
+	wg.Go(func() { o.follow(ctx, func(event json.RawMessage) { o.onHead(ctx, event) }, "newHeads") })
 	wg.Go(func() {
-		var r reviewer
-		for sleep(ctx, reviewInterval) {
-			if isCaughtUp() {
-				ctx, cancel := context.WithTimeout(ctx, geth.RequestTimeout)
-				r.review(ctx, o) // after an error geth is stopping or busy, and the next review does the work
-				cancel()
+		// What peers sent while this program was down has passed no check of its role or its gas. They will relay the rest again.
+		var pool struct{ Pending hexutil.Uint }
+		mustClear := o.Roles != nil && o.geth.Call(ctx, &pool, "txpool_status") == nil && pool.Pending > 0
+		for pause := reviewInterval; sleep(ctx, pause); {
+			start := time.Now()
+			if isCaughtUp() && (mustClear || o.count() > 0) {
+				mustClear = o.review(ctx, mustClear)
 			}
 			o.tidy()
+			pause = min(max(reviewInterval, idleFactor*time.Since(start)), maxReviewPause)
 		}
 	})
 	return func() {
@@ -63,243 +64,139 @@ func (o *Outbox) Start(ctx context.Context, isCaughtUp func() bool) (stop func()
 	}
 }
 
-// A reviewer holds what one review leaves for the next.
-type reviewer struct {
-	accountsAt, strangersAt time.Time // when these are looked at next
-	mustClear               bool      // geth's pool has a transaction that was dropped
-}
-
-func (r *reviewer) review(ctx context.Context, o *Outbox) error {
-	if time.Now().After(r.strangersAt) {
-		r.strangersAt = time.Now().Add(slowPause)
-		r.mustClear = r.mustClear || o.poolHasStrangers(ctx)
-	}
-	if o.count() == 0 && !r.mustClear {
-		return nil
-	}
+// review settles the late transactions. geth cannot remove a single one that was dropped, so its pool is cleared, and it gets all
+// others again. review reports whether that remains to be done; after an error the next review does the work.
+func (o *Outbox) review(ctx context.Context, mustClear bool) bool {
+	ctx, cancel := context.WithTimeout(ctx, geth.RequestTimeout)
+	defer cancel()
 	var progress struct{ CurrentBlock, HighestBlock hexutil.Uint64 }
 	if o.geth.Call(ctx, &progress, "eth_syncing"); progress.CurrentBlock < progress.HighestBlock { // the answer false is no object
-		return nil
+		return mustClear
 	}
-	if err := o.removeIncluded(ctx); err != nil {
-		return err
+	if !o.reviewAccounts(ctx, lateAfter) && !mustClear {
+		return false
 	}
-	r.mustClear = o.dropForbidden(ctx) || r.mustClear
-	if start := time.Now(); start.After(r.accountsAt) && !r.mustClear {
-		r.mustClear = o.reviewAccounts(ctx, false)
-		r.accountsAt = time.Now().Add(min(idleFactor*time.Since(start), maxReviewPause))
+	if o.geth.Call(ctx, new(json.RawMessage), "debug_clearTxpool") != nil {
+		return true
 	}
-	if r.mustClear { // geth cannot remove one transaction, so it gets all others again
-		if err := o.geth.Call(ctx, new(json.RawMessage), "debug_clearTxpool"); err != nil {
-			return err
-		}
-		r.mustClear = o.reviewAccounts(ctx, true)
-	}
-	return nil
+	o.reviewAccounts(ctx, 0)
+	return false
 }
 
-func (o *Outbox) count() int {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return len(o.entries)
-}
-
-// snapshot returns copies of the entries that match.
-func (o *Outbox) snapshot(matches func(*entry) bool) (found []entry) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	for _, e := range o.entries {
-		if matches(e) {
-			found = append(found, *e)
-		}
-	}
-	return found
-}
-
-// identify recovers the senders that geth has not reported, as of transactions that wait for an earlier nonce.
-func (o *Outbox) identify(before time.Time) {
+// byAccount returns copies of the entries that have reached an age, in the order of their nonces. It recovers the senders that geth
+// has not reported, as of transactions that wait for an earlier nonce.
+func (o *Outbox) byAccount(age time.Duration) map[common.Address][]entry {
+	before := time.Now().Add(-age)
 	for _, e := range o.snapshot(func(e *entry) bool { return !e.hasSender() && e.arrived.Before(before) }) {
 		if tx, err := e.decode(); err == nil {
 			from, _ := geth.Sender(tx) // geth has accepted the signature
 			o.update(e.Hash, func(e *entry) { o.setSender(e, from) })
 		}
 	}
-}
-
-func (o *Outbox) dropNow(hash common.Hash, reason string) {
-	o.update(hash, func(e *entry) { o.drop(e, reason) })
-}
-
-// dropForbidden drops the transactions whose senders lack their role: from before a revocation, or from a peer that does not
-// filter. It reports whether there were any.
-func (o *Outbox) dropForbidden(ctx context.Context) (found bool) {
-	if !o.Roles.AreEnforced() {
-		return false
+	found := map[common.Address][]entry{}
+	for _, e := range o.snapshot(func(e *entry) bool { return e.hasSender() && e.arrived.Before(before) }) {
+		found[e.From] = append(found[e.From], e)
 	}
-	o.identify(time.Now().Add(-reviewInterval))
-	for _, e := range o.snapshot((*entry).hasSender) {
-		if missing := o.Roles.Missing(ctx, e.From, e.call); missing != nil {
-			o.dropNow(e.Hash, missing.Error())
-			found = true
-		}
+	for _, entries := range found {
+		slices.SortFunc(entries, func(a, b entry) int { return cmp.Compare(a.Nonce, b.Nonce) })
 	}
 	return found
 }
 
-// poolHasStrangers reports whether geth's pool has transactions of accounts without any role that geth has not reported, such as
-// those that wait for an earlier nonce.
-func (o *Outbox) poolHasStrangers(ctx context.Context) bool {
-	var status struct{ Pending, Queued hexutil.Uint }
-	var pool map[string]map[common.Address]struct{}
-	if !o.Roles.AreEnforced() || o.geth.Call(ctx, &status, "txpool_status") != nil || int(status.Pending+status.Queued) <= o.count() ||
-		o.geth.Call(ctx, &pool, "txpool_inspect") != nil {
-		return false
-	}
-	for _, accounts := range pool {
-		for account := range accounts {
-			if o.Roles.HasNone(ctx, account) {
-				return true
-			}
-		}
-	}
-	return false
+// A suspect is a transaction that geth's nonces do not show in its pool.
+type suspect struct {
+	entry
+	isNonceUsed, isWaiting, hasExpired bool
 }
 
-// reviewAccounts compares the late transactions, or all after the pool was cleared, with their accounts' nonces. It reports
-// whether it dropped one that geth still has.
-func (o *Outbox) reviewAccounts(ctx context.Context, isCleared bool) (mustClear bool) {
-	now := time.Now()
-	before := now.Add(-lateAfter)
-	if isCleared {
-		before = now
-	}
-	o.identify(before)
-	byAccount := map[common.Address][]entry{}
-	for _, e := range o.snapshot(func(e *entry) bool { return e.hasSender() && e.arrived.Before(before) }) {
-		byAccount[e.From] = append(byAccount[e.From], e)
-	}
+// reviewAccounts compares the transactions of an age with their accounts' nonces and roles; the age 0 is for a cleared pool. It
+// reports whether it dropped a transaction that geth still has.
+func (o *Outbox) reviewAccounts(ctx context.Context, age time.Duration) (hasDropped bool) {
+	byAccount := o.byAccount(age)
 	accounts := slices.Collect(maps.Keys(byAccount))
 	// The pool's nonces come first, so that a transaction that gets into a block meanwhile does not count as lost.
 	pooled, errs := geth.CallEach[hexutil.Uint64](ctx, o.geth, "eth_getTransactionCount", accounts, "pending")
 	used, moreErrs := geth.CallEach[hexutil.Uint64](ctx, o.geth, "eth_getTransactionCount", accounts, "latest")
-	if cmp.Or(append(errs, moreErrs...)...) != nil {
+	if cmp.Or(append(errs, moreErrs...)...) != nil || o.removeIncluded(ctx) != nil {
 		return false
 	}
-	var done, first []entry
-	var unsure []candidate
-	isFull := o.room.IsFull(ctx)
+	var suspects []suspect
+	inPool, examined := 0, 0
 	for i, account := range accounts {
-		entries := byAccount[account]
-		slices.SortFunc(entries, func(a, b entry) int { return cmp.Compare(a.Nonce, b.Nonce) })
-		gap, hasExpired := o.skipKept(account, uint64(max(pooled[i], used[i]))), false
-		for _, e := range entries {
-			switch {
-			case e.Nonce < uint64(used[i]):
-				done = append(done, e)
-			case e.Nonce < uint64(pooled[i]):
-				o.update(e.Hash, o.setPooled)
-				if e.Nonce == uint64(used[i]) {
-					first = append(first, e)
+		used, pooled := uint64(used[i]), uint64(max(pooled[i], used[i]))
+		gap, hasExpired := o.skipKept(account, pooled), false
+		inPool += int(pooled - used)
+		for _, e := range byAccount[account] {
+			reason := ""
+			if e.Nonce < used {
+				if e.Accepted == 0 { // a copy needs no reason
+					o.update(e.Hash, o.remove)
+				} else if o.Has(e.Hash) {
+					suspects = append(suspects, suspect{entry: e, isNonceUsed: true})
 				}
-			default:
+			} else if missing := o.Roles.Missing(ctx, account, e.call); missing != nil { // revoked, or from a peer that does not filter
+				reason = missing.Error()
+			} else if e.Nonce >= pooled {
 				// geth evicts all waiting transactions of an account at once (core/txpool/legacypool/queue.go, evictList).
 				hasExpired = hasExpired || o.hasExpired(&e)
-				c, pause := candidate{e, e.Nonce > gap, hasExpired && e.WaitingSince != 0}, offerPause
-				if c.isWaiting {
-					o.update(e.Hash, o.setWaiting)
-					pause = slowPause
+				s := suspect{entry: e, isWaiting: e.Nonce > gap, hasExpired: hasExpired && e.WaitingSince != 0}
+				o.update(e.Hash, func(e *entry) { o.setUnpooled(e, s.isWaiting) })
+				if pause := time.Since(e.checkedAt); age == 0 || pause > slowPause || pause > offerPause && !s.isWaiting {
+					suspects = append(suspects, s)
 				}
-				// Copies would push the node's own transactions out of a full pool.
-				if isCleared || now.Sub(e.offeredAt) > pause && (e.Accepted != 0 || !isFull) {
-					unsure = append(unsure, c)
+			} else if o.update(e.Hash, o.setPooled); e.Nonce == used && examined < maxExamined &&
+				time.Since(e.arrived) > examineAfter && time.Since(e.checkedAt) > slowPause {
+				examined++
+				o.update(e.Hash, func(e *entry) { e.checkedAt = time.Now() })
+				if tx, err := e.decode(); err == nil {
+					reason = o.whyNoBlockTakes(ctx, tx, account)
 				}
+			}
+			if reason != "" {
+				o.update(e.Hash, func(e *entry) { o.drop(e, reason) })
+				hasDropped = true
 			}
 		}
 	}
-	o.settle(ctx, done)
-	o.offer(ctx, unsure)
-	return o.examine(ctx, first)
+	if reaches(inPool, o.Pool.Pending) { // copies would push the node's own transactions out of the pool
+		suspects = slices.DeleteFunc(suspects, func(s suspect) bool { return s.Accepted == 0 })
+	}
+	o.settle(ctx, suspects)
+	return hasDropped
 }
 
-// setWaiting notes that a transaction waits for an earlier nonce. The caller holds o.mu.
-func (o *Outbox) setWaiting(e *entry) {
-	if e.WaitingSince == 0 {
-		since := time.Now()
-		if e.relayAt.IsZero() { // it has never been able to run, and must not expire later than in geth
-			since = e.arrived
-		}
-		e.WaitingSince = since.Unix()
-		o.file.append(&e.record)
+// settle looks for transactions in geth. It ends those whose nonces are used, and returns the lost ones to geth unless they have
+// expired: their sender has given them up, and may use the missing nonce at any later time.
+func (o *Outbox) settle(ctx context.Context, suspects []suspect) {
+	hashes := make([]common.Hash, len(suspects))
+	for i, s := range suspects {
+		hashes[i] = s.Hash
 	}
-}
-
-// settle removes transactions whose nonces are used.
-func (o *Outbox) settle(ctx context.Context, entries []entry) {
-	if len(entries) == 0 || o.removeIncluded(ctx) != nil { // most are in a block that came a moment ago
-		return
-	}
-	var own []common.Hash
-	for _, e := range entries {
-		if e.Accepted == 0 {
-			o.update(e.Hash, o.remove)
-		} else if o.Has(e.Hash) {
-			own = append(own, e.Hash)
-		}
-	}
-	receipts, errs := geth.CallEach[*struct{}](ctx, o.geth, "eth_getTransactionReceipt", own)
-	for i, hash := range own {
-		o.update(hash, func(e *entry) {
-			if receipts[i] != nil {
+	var lost []suspect
+	var raws []hexutil.Bytes
+	found, errs := o.lookUp(ctx, hashes)
+	for i, s := range suspects {
+		o.update(s.Hash, func(e *entry) {
+			switch e.checkedAt = time.Now(); {
+			case found[i] != nil && found[i].BlockNumber != nil:
 				o.remove(e)
-			} else if errs[i] == nil {
+			case s.isNonceUsed && errs[i] == nil:
 				o.drop(e, fmt.Sprintf("another transaction with the nonce %d is in a block", e.Nonce))
+			case s.isNonceUsed || !isMissing(found[i], errs[i]):
+			case s.hasExpired:
+				o.drop(e, fmt.Sprintf("it waited for %v for a transaction with an earlier nonce", o.Lifetime))
+			case e.size() == 0:
+				o.drop(e, "the node kept no copy of it")
+			default:
+				lost = append(lost, s)
 			}
 		})
 	}
-}
-
-// missingInGeth reports for each transaction whether geth lacks it. geth would log a warning for each that it gets twice.
-func (o *Outbox) missingInGeth(ctx context.Context, hashes []common.Hash) []bool {
-	raws, errs := geth.CallEach[string](ctx, o.geth, "eth_getRawTransactionByHash", hashes)
-	missing := make([]bool, len(raws))
-	for i, raw := range raws {
-		_, isIndexing := errs[i].(*jsonrpc.Error) // geth gives this error only after it has looked into its pool
-		missing[i] = isIndexing || errs[i] == nil && len(raw) <= len("0x")
+	for _, s := range lost {
+		raws = append(raws, s.encode())
 	}
-	return missing
-}
-
-// A candidate is a transaction that geth may have lost.
-type candidate struct {
-	entry
-	isWaiting, hasExpired bool
-}
-
-// offer returns to geth the transactions that it has lost, except those that have expired: their sender has given them up, and
-// may use the missing nonce at any later time.
-func (o *Outbox) offer(ctx context.Context, candidates []candidate) {
-	hashes := make([]common.Hash, len(candidates))
-	for i := range candidates {
-		hashes[i] = candidates[i].Hash
-	}
-	var lost []candidate
-	var raws []hexutil.Bytes
-	for i, isMissing := range o.missingInGeth(ctx, hashes) {
-		c := candidates[i]
-		o.update(c.Hash, func(e *entry) { e.offeredAt = time.Now() })
-		if !isMissing || !o.Has(c.Hash) {
-			continue
-		}
-		if c.hasExpired {
-			o.dropNow(c.Hash, fmt.Sprintf("it waited for %v for a transaction with an earlier nonce", o.Lifetime))
-		} else if raw := c.encode(); raw == nil {
-			o.dropNow(c.Hash, "the node kept no copy of it")
-		} else {
-			lost, raws = append(lost, c), append(raws, raw)
-		}
-	}
-	_, errs := geth.CallEach[common.Hash](ctx, o.geth, "eth_sendRawTransaction", raws)
 	taken := 0
+	_, errs = geth.CallEach[common.Hash](ctx, o.geth, "eth_sendRawTransaction", raws)
 	for i, err := range errs {
 		if err == nil {
 			taken++
@@ -313,9 +210,8 @@ func (o *Outbox) offer(ctx context.Context, candidates []candidate) {
 
 // noteAnswer drops a transaction that geth keeps refusing. The caller holds o.mu.
 func (o *Outbox) noteAnswer(e *entry, err error, isWaiting bool) {
-	var refusal *jsonrpc.Error
-	switch {
-	case !errors.As(err, &refusal):
+	switch refusal, isRefused := err.(*jsonrpc.Error); {
+	case !isRefused:
 		e.refusal, e.refusedAt = "", time.Time{}
 	case isWaiting || geth.IsNonceTaken(err) || geth.IsInFlightLimit(err) || geth.IsPoolFull(err):
 		e.refusal, e.refusedAt = refusal.Message, time.Time{}
@@ -326,25 +222,21 @@ func (o *Outbox) noteAnswer(e *entry, err error, isWaiting bool) {
 	}
 }
 
-// examine drops those of the accounts' first transactions that no block can take. It reports whether there were any.
-func (o *Outbox) examine(ctx context.Context, entries []entry) (found bool) {
-	now, examined := time.Now(), 0
-	for _, e := range entries {
-		if e.examineAt.IsZero() {
-			o.update(e.Hash, func(e *entry) { e.examineAt = now.Add(examineAfter) })
-			continue
-		}
-		if now.Before(e.examineAt) || examined == maxExamined {
-			continue
-		}
-		examined++
-		o.update(e.Hash, func(e *entry) { e.examineAt = now.Add(slowPause) })
-		if tx, err := e.decode(); err == nil {
-			if reason := o.whyNoBlockTakes(ctx, tx, e.From); reason != "" {
-				o.dropNow(e.Hash, reason)
-				found = true
-			}
-		}
-	}
-	return found
+// A report is geth's description of a transaction that is in its pool or in a block.
+type report struct {
+	From        common.Address
+	Nonce       hexutil.Uint64
+	BlockNumber *hexutil.Uint64
+	GasPrice    *hexutil.Big // the fee cap, while it is in no block
+}
+
+// lookUp asks geth for transactions, before they are sent again: geth would log a warning for each that it gets twice.
+func (o *Outbox) lookUp(ctx context.Context, hashes []common.Hash) ([]*report, []error) {
+	return geth.CallEach[*report](ctx, o.geth, "eth_getTransactionByHash", hashes)
+}
+
+// isMissing reports whether a result of lookUp shows that geth's pool lacks the transaction.
+func isMissing(found *report, err error) bool {
+	_, isIndexing := err.(*jsonrpc.Error) // geth gives this error only after it has looked into its pool
+	return isIndexing || err == nil && found == nil
 }

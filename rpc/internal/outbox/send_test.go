@@ -12,6 +12,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"quorumkit.invalid/rpc/internal/geth"
+	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
 	"quorumkit.invalid/rpc/internal/permissions"
 	"quorumkit.invalid/rpc/internal/rpctest"
@@ -29,8 +30,8 @@ func withFakeGeth(t *testing.T, results func(method, params string) string) (*Ou
 			return fmt.Sprintf(`"result":["%v"]`, alice)
 		case "eth_getTransactionCount":
 			return `"result":"0x5"`
-		case "eth_fillTransaction", "eth_signTransaction":
-			return rpctest.Completed(params)
+		case "eth_fillTransaction", "eth_signTransaction", "personal_signTransaction":
+			return rpctest.Completed(gjson.Get(params, "[0]").Raw)
 		case "eth_sendRawTransaction":
 			return fmt.Sprintf(`"result":"%v"`, crypto.Keccak256Hash(common.FromHex(gjson.Get(params, "0").Str)))
 		}
@@ -125,6 +126,36 @@ func TestPayloadIsNotDeliveredForARefusedTransaction(t *testing.T) {
 	roles = "01"
 	refuses(Draft{Signed: transfer(aliceKey, 4)}, "nonce too low")
 	refuses(Draft{Signed: transfer(aliceKey, 5)}, "insufficient funds")
+}
+
+func TestPasswordsAndResendingPassTheChecks(t *testing.T) {
+	roles := "01"
+	o, fake, table := withFakeGeth(t, func(method, _ string) string {
+		return map[string]string{"eth_call": `"result":"0x` + strings.Repeat("00", 64) + roles + `"`}[method]
+	})
+	call := func(method, params, expected string) {
+		t.Helper()
+		req := &jsonrpc.Request{Version: "2.0", ID: jsonrpc.Null, Method: method, Params: []byte(params)}
+		if got := table.Answer(t.Context(), req, []string{"eth", "personal"}); !strings.Contains(string(got), expected) {
+			t.Errorf("%s: %s", params, got)
+		}
+	}
+	tx := func(more string) string { return fmt.Sprintf(`{"from":"%v","to":"%v"%s}`, alice, bob, more) }
+	call("personal_sendTransaction", `[`+tx("")+`,"secret"]`, "result")
+	if params := fake.ParamsOf("personal_signTransaction"); len(params) != 1 || gjson.Get(params[0], "1").Str != "secret" {
+		t.Error(params)
+	}
+	call("eth_resend", `[`+tx("")+`,"0x7"]`, "missing transaction nonce")
+	call("eth_resend", `[`+tx(`,"nonce":"0x6"`)+`,"0x7"]`, "not found")
+	call("eth_resend", `[`+tx(`,"nonce":"0x5","data":"0x01"`)+`,"0x7"]`, "not found")
+	call("eth_resend", `[`+tx(`,"nonce":"0x5"`)+`,"0x7","0x9000"]`, "result")
+	if fills := fake.ParamsOf("eth_fillTransaction"); gjson.Get(fills[len(fills)-1], "0.[gasPrice,gas]").Raw != `["0x7","0x9000"]` {
+		t.Error(fills)
+	}
+
+	roles, o.Roles = "00", permissions.Start(t.Context(), o.geth, common.Address{1})
+	call("personal_sendTransaction", `[`+tx("")+`,"secret"]`, "may not send")
+	call("eth_resend", `[`+tx(`,"nonce":"0x5"`)+`,"0x8"]`, "may not send")
 }
 
 func TestBlobTransactionsAreRefused(t *testing.T) {

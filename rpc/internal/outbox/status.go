@@ -53,12 +53,7 @@ func (o *Outbox) status(ctx context.Context, hash common.Hash) (*status, error) 
 		e.record, _ = o.dropped.Peek(hash)
 	}
 	o.mu.Unlock()
-	var inGeth *struct {
-		From        common.Address
-		Nonce       hexutil.Uint64
-		BlockNumber *hexutil.Uint64
-		GasPrice    *hexutil.Big // the fee cap, while it is in no block
-	}
+	var inGeth *report
 	isKnown := e.Hash == hash && hash != (common.Hash{}) // the empty entry has the zero hash
 	if err := o.geth.Call(ctx, &inGeth, "eth_getTransactionByHash", hash); err != nil && !isKnown {
 		return nil, err
@@ -68,7 +63,7 @@ func (o *Outbox) status(ctx context.Context, hash common.Hash) (*status, error) 
 	} else if !isKnown {
 		return &status{Hash: hash, State: "unknown"}, nil
 	} else if !e.hasSender() {
-		o.identify(time.Now())
+		o.byAccount(0)
 		o.update(hash, func(kept *entry) { e.From = kept.From })
 	}
 	s := &status{Hash: hash, State: "pending", From: e.From, Nonce: (*hexutil.Uint64)(&e.Nonce), Since: e.Accepted}

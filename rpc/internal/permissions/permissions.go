@@ -158,11 +158,6 @@ func (c *Checker) Missing(ctx context.Context, from common.Address, call Call) *
 	return nil
 }
 
-// HasNone reports whether an account can send no transaction at all.
-func (c *Checker) HasNone(ctx context.Context, account common.Address) bool {
-	return c.Missing(ctx, account, Call{To: &c.contract}) != nil // any role allows this call
-}
-
 // read asks geth for an account's roles, and remembers them.
 func (c *Checker) read(ctx context.Context, account common.Address) (roles Roles, enforced bool, err error) {
 	known := c.known.Load()

@@ -15,7 +15,7 @@ import asyncio
 import contextlib
 import time
 from collections.abc import Awaitable, Callable, Sequence
-from itertools import accumulate, takewhile
+from itertools import accumulate
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -39,7 +39,7 @@ from quorumkit.engines.bft.bridge.engine_api import (
 from quorumkit.engines.bft.bridge.fork_schedule import ForkSchedule
 from quorumkit.engines.bft.bridge.gas_limit import follow_voted_gas_limit
 from quorumkit.engines.bft.bridge.permissions import Permissions
-from quorumkit.engines.bft.bridge.pool_content import allowed_pending, raw_of
+from quorumkit.engines.bft.bridge.pool_content import usable_pending
 from quorumkit.engines.bft.bridge.recovery import BlockStore, activate_head, check_geth, first_head, is_ahead, restore
 from quorumkit.engines.bft.bridge.state_sync import PROVABLE_AFTER, Newer, fetch_state, no_newer
 from quorumkit.engines.bft.cometbft_files import CommittedFile
@@ -552,14 +552,18 @@ async def build(
         if envelope is None or envelope["executionPayload"]["transactions"] or not await geth.pending():
             break
         envelope = await geth.build_now(parent.hash, attributes) or envelope
-    if envelope is not None and permissions:
-        envelope = await _without_forbidden(envelope, geth, parent, attributes, permissions)
-    if envelope is not None:
-        had_transactions = bool(envelope["executionPayload"]["transactions"])
-        envelope = await _within_limits(envelope, geth, parent, attributes, size, free_gas=free_gas)
-        if envelope is not None and had_transactions and not envelope["executionPayload"]["transactions"]:
-            envelope = await _without_oversized(envelope, geth, parent, attributes, permissions)
-            envelope = envelope and await _within_limits(envelope, geth, parent, attributes, size, free_gas=free_gas)
+    chosen = envelope["executionPayload"]["transactions"] if envelope else []
+    if permissions and await permissions.first_problem(geth, parent.hash, chosen):
+        # Forbidden transactions may have displaced allowed ones.
+        chosen = await usable_pending(geth, parent.hash, permissions)
+        envelope = await _built_from(chosen, geth, parent, attributes)
+    envelope = envelope and await _within_limits(envelope, geth, parent, attributes, size, free_gas=free_gas)
+    if envelope and chosen and not envelope["executionPayload"]["transactions"]:
+        # The pool's first transaction alone would end free gas, and keep all others out of every block.
+        max_gas = max_gas_for_free(int(envelope["executionPayload"]["gasLimit"], 16))
+        chosen = await usable_pending(geth, parent.hash, permissions, max_gas)
+        envelope = await _built_from(chosen, geth, parent, attributes)
+        envelope = envelope and await _within_limits(envelope, geth, parent, attributes, size, free_gas=free_gas)
     if envelope is None:
         return None
     fields = envelope["executionPayload"] | {BEACON_ROOT: root}
@@ -569,38 +573,13 @@ async def build(
     return payload
 
 
-async def _without_forbidden(
-    envelope: dict[str, Any], geth: Geth, parent: Head, attributes: dict[str, Any], permissions: Permissions
-) -> dict[str, Any] | None:
-    """Returns the block if all its transactions are allowed, and otherwise a block of the pool's allowed transactions,
-    which forbidden ones may have displaced."""
-    if await permissions.first_problem(geth, parent.hash, envelope["executionPayload"]["transactions"]) is None:
-        return envelope
-    return await _built_from(await allowed_pending(geth, permissions.rules), geth, parent, attributes, permissions)
-
-
-async def _without_oversized(
-    empty: dict[str, Any], geth: Geth, parent: Head, attributes: dict[str, Any], permissions: Permissions | None
-) -> dict[str, Any] | None:
-    """Returns a block of the pool's transactions that cannot end free gas. Needed if the pool's first transaction alone
-    uses too much gas for that, as it would keep all others out of every block."""
-    max_gas = max_gas_for_free(int(empty["executionPayload"]["gasLimit"], 16))
-    transactions = []
-    with expecting("geth: txpool_content"):
-        for by_nonce in (await geth.call("txpool_content"))["pending"].values():
-            in_order = (by_nonce[nonce] for nonce in sorted(by_nonce, key=int))
-            transactions += [raw_of(each) for each in takewhile(lambda each: int(each["gas"], 16) <= max_gas, in_order)]
-    return await _built_from(transactions, geth, parent, attributes, permissions)
-
-
 async def _built_from(
-    transactions: list[str], geth: Geth, parent: Head, attributes: dict[str, Any], permissions: Permissions | None
+    transactions: list[str], geth: Geth, parent: Head, attributes: dict[str, Any]
 ) -> dict[str, Any] | None:
-    """Returns a block with these transactions, or with as many of the first ones as are allowed and can run."""
+    """Returns a block with these transactions, or with as many of the first ones as can run."""
     while True:
         try:
-            if not permissions or await permissions.first_problem(geth, parent.hash, transactions) is None:
-                return await geth.build_now(parent.hash, attributes, transactions)
+            return await geth.build_now(parent.hash, attributes, transactions)
         except RpcError as error:  # one transaction that cannot run, or does not fit, fails the whole call
             if isinstance(error, GethGoneError) or not transactions:
                 raise

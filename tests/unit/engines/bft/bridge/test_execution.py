@@ -522,12 +522,9 @@ async def test_free_gas_blocks_stay_below_the_base_fee_threshold(tmp_path: Path)
         assert used <= GAS_LIMIT // 2 < used + 2 * GAS_OF_EACH
 
 
-async def test_transaction_with_too_much_gas_for_a_free_block_keeps_no_other_out(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(execution, "raw_of", lambda fields: fields["raw"])
+async def test_transaction_with_too_much_gas_for_a_free_block_keeps_no_other_out(tmp_path: Path) -> None:
     oversized, its_next, small = (
-        {"raw": raw, "gas": hex(gas)} for raw, gas in (("0x01", GAS_LIMIT), ("0x02", 21_000), ("0x04", 21_000))
+        {"hash": raw, "gas": hex(gas)} for raw, gas in (("0x01", GAS_LIMIT), ("0x02", 21_000), ("0x04", 21_000))
     )
     async with running_node(tmp_path) as node:
 
@@ -538,6 +535,11 @@ async def test_transaction_with_too_much_gas_for_a_free_block_keeps_no_other_out
                 envelope["executionPayload"]["gasUsed"] = hex(GAS_LIMIT // 2 + 1)
             return envelope
 
-        pool = {"pending": {"0xa": {"10": its_next, "9": oversized}, "0xb": {"0": small}}}
-        node.geth.instead |= {"testing_buildBlockV1": build, "txpool_content": lambda: pool}
+        pool = {"0xa": {"10": its_next, "9": oversized}, "0xb": {"0": small}}
+        node.geth.instead |= {
+            "testing_buildBlockV1": build,
+            "txpool_inspect": lambda: {"pending": pool},
+            "txpool_contentFrom": lambda sender: {"pending": pool[sender]},
+            "eth_getRawTransactionByHash": lambda name: name,
+        }
         assert (await node.build()).fields["transactions"] == ["0x04"]

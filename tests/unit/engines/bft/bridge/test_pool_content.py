@@ -5,12 +5,12 @@ from __future__ import annotations
 from types import SimpleNamespace
 from typing import Any
 
-import pytest
 from eth_account import Account
 
+from quorumkit.engines.bft.bridge import permissions as permissions_module
 from quorumkit.engines.bft.bridge import pool_content
 from quorumkit.engines.bft.bridge.permissions import Permissions
-from quorumkit.engines.bft.bridge.pool_content import allowed_pending, follow_senders, raw_of
+from quorumkit.engines.bft.bridge.pool_content import follow_senders, usable_pending
 from quorumkit.engines.bft.rules_contract import SEND, VALIDATOR
 from quorumkit.ethereum.signed import Addresses
 from quorumkit.util.tasks import background_tasks
@@ -19,48 +19,21 @@ from support.waiting import until
 
 ALICE, BOB, CAROL = (Account.from_key(bytes([number]) * 32) for number in (1, 2, 3))
 TO = "0x" + "11" * 20
-ACCESS = [{"address": TO, "storageKeys": ["0x" + "22" * 32]}]
 
 
-def signed(nonce: int, account: Any = ALICE, **fields: Any) -> tuple[dict[str, Any], str]:
-    """Returns a transaction in geth's JSON form (internal/ethapi, RPCTransaction) and in raw form."""
-    asked: dict[str, Any] = {"chainId": 1337, "nonce": nonce, "gas": 21000, "value": 7, "data": "0x", "to": TO}
-    asked |= fields if "maxFeePerGas" in fields else {"gasPrice": 0} | fields
-    one = account.sign_transaction(asked)
-    kind = 4 if "authorizationList" in asked else 2 if "maxFeePerGas" in asked else 1 if "accessList" in asked else 0
-    reported = {name: hex(value) if type(value) is int else value for name, value in asked.items()}
-    reported["input"] = reported.pop("data")
-    reported |= {"hash": "0x" + one.hash.hex(), "from": account.address.lower(), "type": hex(kind)}
-    reported |= {"v": hex(one.v), "r": hex(one.r), "s": hex(one.s), "to": asked["to"] or None}
-    return reported, "0x" + one.raw_transaction.hex()
-
-
-@pytest.mark.parametrize(
-    "fields",
-    [
-        {},
-        {"to": "", "data": "0x6000", "gas": 60000},
-        {"accessList": ACCESS},
-        {"maxFeePerGas": 5, "maxPriorityFeePerGas": 0},
-        {"maxFeePerGas": 5, "maxPriorityFeePerGas": 1, "accessList": ACCESS, "data": "0x" + "ab" * 100},
-    ],
-)
-def test_raw_transaction_is_rebuilt_from_json(fields: dict[str, Any]) -> None:
-    reported, raw = signed(3, **fields)
-    assert raw_of(reported) == raw
-
-
-def test_set_code_transaction_is_rebuilt_too() -> None:
-    allowed = BOB.sign_authorization({"chainId": 1337, "address": TO, "nonce": 0})
-    reported, raw = signed(0, maxFeePerGas=1, maxPriorityFeePerGas=0, gas=90000, authorizationList=[allowed])
-    signature = {"yParity": hex(allowed.y_parity), "r": hex(allowed.r), "s": hex(allowed.s)}
-    reported["authorizationList"] = [{"chainId": "0x539", "address": TO, "nonce": "0x0", **signature}]
-    assert raw_of(reported) == raw
+def signed(nonce: int, account: Any = ALICE, to: str = TO) -> tuple[dict[str, Any], str]:
+    """Returns a transaction in geth's JSON form, as far as it is read, and in raw form."""
+    one = account.sign_transaction({"chainId": 1337, "nonce": nonce, "gas": 60000, "gasPrice": 0, "to": to})
+    fields = {"hash": "0x" + one.hash.hex(), "from": account.address.lower(), "to": to or None, "type": "0x0"}
+    return fields | {"nonce": hex(nonce), "gas": hex(60000)}, "0x" + one.raw_transaction.hex()
 
 
 async def test_allowed_transactions_end_before_an_accounts_first_forbidden_one(monkeypatch) -> None:
-    creation = signed(10, to="", data="0x00", gas=60000)
-    pool = {ALICE: [signed(11), creation, signed(9)], BOB: [signed(0, BOB)], CAROL: [signed(0, CAROL)]}
+    creation = signed(10, to="")
+    pool = {ALICE: [signed(11), creation, signed(9)], BOB: [signed(0, BOB)]}
+    pool[CAROL] = [signed(nonce, CAROL) for nonce in range(3)]
+    raws = {fields["hash"]: raw for own in pool.values() for fields, raw in own}
+    raws[signed(1, CAROL)[0]["hash"]] = "0x"  # it is replaced meanwhile
     roles = {ALICE.address.lower(): SEND, BOB.address.lower(): 0, CAROL.address.lower(): SEND | VALIDATOR}
 
     async def read_roles(geth, rules, accounts, block):
@@ -69,12 +42,16 @@ async def test_allowed_transactions_end_before_an_accounts_first_forbidden_one(m
     async def call(method, sender=None):
         if method == "txpool_inspect":
             return {"pending": {account.address: {} for account in pool}}
+        if method == "eth_getRawTransactionByHash":
+            return raws[sender]
         assert sender != BOB.address.lower(), "the transactions of an account without a role are not read"
         [own] = [found for account, found in pool.items() if account.address.lower() == sender]
         return {"pending": {str(int(fields["nonce"], 16)): fields for fields, _ in own}}
 
     monkeypatch.setattr(pool_content, "read_roles", read_roles)
-    assert await allowed_pending(SimpleNamespace(call=call), "0x01") == [signed(0, CAROL)[1], signed(9)[1]]
+    monkeypatch.setattr(permissions_module, "read_roles", read_roles)
+    usable = await usable_pending(SimpleNamespace(call=call), "0x01", Permissions(1337))
+    assert usable == [signed(0, CAROL)[1], signed(9)[1]]
 
 
 async def test_senders_are_followed_while_roles_are_enforced(tmp_path, monkeypatch) -> None:
