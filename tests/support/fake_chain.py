@@ -29,6 +29,8 @@ class FakeChain:
         """Returns a node's reason to refuse a transaction, given the number sent before it."""
         self.drops: Callable[[int], bool] = lambda count: False
         """Whether an accepted transaction is lost."""
+        self.drop_reason: str | None = None
+        """Reason that nodes give for a lost transaction; None if they lack the method, as GoQuorum does."""
         self.fails: Callable[[str, str], bool] = lambda node, method: False
         """Whether a node answers a batch of this method with an HTTP error."""
         self.delay = 0.0  # seconds before an answer
@@ -51,6 +53,12 @@ class FakeChain:
             return hex(len(self.blocks) - 1)
         if method == "eth_getTransactionByHash":
             return {"hash": params[0]} if params[0] in self.pool else None
+        if method == "quorumkit_transactionStatus":
+            if self.drop_reason is None:
+                raise ValueError("the method does not exist")
+            if any(params[0] in block["transactions"] for block in self.blocks):
+                return {"state": "included"}
+            return {"state": "pending" if params[0] in self.pool else "dropped", "reason": self.drop_reason}
         if method == "eth_getHeaderByNumber":
             return self.blocks[-1] if self.finality else None
         if method == "eth_getBlockByNumber":

@@ -13,10 +13,8 @@ import (
 	"quorumkit.invalid/rpc/internal/permissions"
 )
 
-// maxBlocksRead limits the blocks that are read at once. The review finds the transactions of earlier ones by their nonces.
-const maxBlocksRead = 8
-
 type header struct {
+	Number        hexutil.Uint64
 	GasLimit      hexutil.Uint64
 	BaseFeePerGas *hexutil.Big
 }
@@ -33,27 +31,15 @@ func (o *Outbox) follow(ctx context.Context, notify func(json.RawMessage), param
 
 func (o *Outbox) onHead(ctx context.Context, event json.RawMessage) {
 	if head := new(header); json.Unmarshal(event, head) == nil {
-		o.newest.Store(head)
-	}
-	if o.count() > 0 {
-		o.removeIncluded(ctx)
+		if o.head.Store(head); o.count() > 0 {
+			o.removeIncluded(ctx, head.Number)
+		}
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.noteFullness()
 	close(o.nextBlock)
 	o.nextBlock = make(chan struct{})
-}
-
-// head returns geth's newest header, or an empty one if geth does not answer.
-func (o *Outbox) head(ctx context.Context) *header {
-	head := o.newest.Load()
-	if head == nil {
-		if head = new(header); o.geth.Call(ctx, head, "eth_getHeaderByNumber", "latest") == nil {
-			o.newest.CompareAndSwap(nil, head)
-		}
-	}
-	return head
 }
 
 // onPending notes a transaction that can run now, and keeps a copy if it is a peer's.
@@ -103,28 +89,19 @@ func (o *Outbox) onPending(fields json.RawMessage) {
 	}
 }
 
-// removeIncluded removes the transactions of geth's new blocks.
-func (o *Outbox) removeIncluded(ctx context.Context) error {
-	o.reading.Lock()
-	defer o.reading.Unlock()
-	head, err := o.geth.BlockNumber(ctx)
-	if err != nil {
+// removeIncluded removes the transactions of a block. Those who must not be a block behind call it with "latest".
+func (o *Outbox) removeIncluded(ctx context.Context, number any) error {
+	var block struct{ Transactions []common.Hash }
+	if err := o.geth.Call(ctx, &block, "eth_getBlockByNumber", number, false); err != nil {
 		return err
 	}
-	for number := max(o.lastRead, head-min(head, maxBlocksRead)) + 1; number <= head; number++ {
-		var block struct{ Transactions []common.Hash }
-		if err := o.geth.Call(ctx, &block, "eth_getBlockByNumber", hexutil.Uint64(number), false); err != nil {
-			return err
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.blockSize = len(block.Transactions)
+	for _, hash := range block.Transactions {
+		if o.included.Add(hash, struct{}{}); o.entries[hash] != nil {
+			o.remove(o.entries[hash])
 		}
-		o.mu.Lock()
-		o.blockSize = len(block.Transactions)
-		for _, hash := range block.Transactions {
-			if o.included.Add(hash, struct{}{}); o.entries[hash] != nil {
-				o.remove(o.entries[hash])
-			}
-		}
-		o.mu.Unlock()
 	}
-	o.lastRead = head
 	return nil
 }

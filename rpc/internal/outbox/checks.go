@@ -31,7 +31,7 @@ func (o *Outbox) admit(ctx context.Context, p *parcel, beforeWaiting func()) err
 			return err
 		}
 	}
-	if p.tx.Gas() > o.maxGasOfBlock(ctx) {
+	if p.tx.Gas() > o.maxGasOfBlock() {
 		if reason := o.whyNoBlockTakes(ctx, p.tx, p.sender()); reason != "" {
 			return fmt.Errorf("%s; nothing was sent", reason)
 		}
@@ -69,11 +69,9 @@ func (o *Outbox) CheckRole(ctx context.Context, from common.Address, call permis
 
 // maxGasOfBlock returns the gas that proposers fill a block with, if that is less than its limit. Gas stays free only as long as
 // no block is more than half full (EIP-1559).
-func (o *Outbox) maxGasOfBlock(ctx context.Context) uint64 {
-	if o.FreeGas {
-		if head := o.head(ctx); head.BaseFeePerGas != nil {
-			return uint64(head.GasLimit) / 2
-		}
+func (o *Outbox) maxGasOfBlock() uint64 {
+	if head := o.head.Load(); o.FreeGas && head.BaseFeePerGas != nil {
+		return uint64(head.GasLimit) / 2
 	}
 	return math.MaxUint64
 }
@@ -98,7 +96,7 @@ func (o *Outbox) whyNoBlockTakes(ctx context.Context, tx *types.Transaction, fro
 			return fmt.Sprintf("%v: its gas limit of %d does not cover the present prices of gas", final, tx.Gas())
 		}
 	}
-	if limit := o.maxGasOfBlock(ctx); len(simulated) > 0 && uint64(simulated[0].GasUsed) > limit {
+	if limit := o.maxGasOfBlock(); len(simulated) > 0 && uint64(simulated[0].GasUsed) > limit {
 		return fmt.Sprintf("the transaction uses %d gas, and with free gas a block has room for %d, half of its gas limit: use less, "+
 			"or raise the limit with \"quorumkit rules set --gas-limit\"", simulated[0].GasUsed, limit)
 	}

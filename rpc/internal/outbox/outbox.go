@@ -122,12 +122,9 @@ type Outbox struct {
 	geth     *geth.Client
 	turns    nonceQueues
 	accounts sync.Map // the accounts that geth signs for
-	newest   atomic.Pointer[header]
+	head     atomic.Pointer[header]
 
 	newAccountWaits atomic.Int32
-
-	reading  sync.Mutex // held while blocks are read
-	lastRead uint64
 
 	mu      sync.Mutex
 	file    file
@@ -155,6 +152,7 @@ func Open(client *geth.Client, settings Settings) (*Outbox, error) {
 		Settings: settings, geth: client, entries: map[common.Hash]*entry{}, slots: map[slot]*entry{}, nextBlock: make(chan struct{}),
 		dropped: lru.NewBasicLRU[common.Hash, record](maxReasons), included: lru.NewBasicLRU[common.Hash, struct{}](maxIncluded),
 	}
+	o.head.Store(new(header))
 	if err := o.load(); err != nil {
 		return nil, fmt.Errorf("pending transactions: %w", err)
 	}

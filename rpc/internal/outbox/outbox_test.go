@@ -224,7 +224,7 @@ func TestNonceUsedElsewhereIsAReason(t *testing.T) {
 	n.send(included)
 	n.stop()
 	n.callGeth("eth_sendRawTransaction", rawOf(transfer(aliceKey, 0, payingMore)))
-	for range maxBlocksRead + 2 {
+	for range 2 {
 		n.chain.Commit()
 	}
 	n.restart()

@@ -52,7 +52,7 @@ func (o *Outbox) transactionsToRelay(req *jsonrpc.Request) (methods.Handler, err
 	}
 	return func(ctx context.Context) (any, error) {
 		if q.After != "pause" && o.count() > 0 {
-			if err := o.removeIncluded(ctx); err != nil {
+			if err := o.removeIncluded(ctx, "latest"); err != nil {
 				return nil, err
 			}
 		}

@@ -32,7 +32,8 @@ var (
 
 const (
 	maxExamined = 10 // transactions in one review
-	// idleFactor times the duration of a review passes before the next one, up to maxReviewPause: consensus needs the processor.
+	// Consensus needs the processor. So idleFactor times the duration of a review passes before the next one, up to maxReviewPause,
+	// which is also the pause while blocks are busy and most late transactions only wait for their turn.
 	idleFactor     = 10
 	maxReviewPause = 5 * time.Second
 )
@@ -41,6 +42,7 @@ const (
 // is executing old blocks again has old nonces, balances and roles.
 func (o *Outbox) Start(ctx context.Context, isCaughtUp func() bool) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
+	o.geth.Call(ctx, o.head.Load(), "eth_getHeaderByNumber", "latest")
 	var wg sync.WaitGroup
 	wg.Go(func() { o.follow(ctx, o.onPending, "newPendingTransactions", true) })
 	wg.Go(func() { o.follow(ctx, func(event json.RawMessage) { o.onHead(ctx, event) }, "newHeads") })
@@ -54,7 +56,9 @@ func (o *Outbox) Start(ctx context.Context, isCaughtUp func() bool) (stop func()
 				mustClear = o.review(ctx, mustClear)
 			}
 			o.tidy()
-			pause = min(max(reviewInterval, idleFactor*time.Since(start)), maxReviewPause)
+			if pause = max(reviewInterval, idleFactor*time.Since(start)); pause > maxReviewPause || o.isBusy() {
+				pause = maxReviewPause
+			}
 		}
 	})
 	return func() {
@@ -62,6 +66,12 @@ func (o *Outbox) Start(ctx context.Context, isCaughtUp func() bool) (stop func()
 		wg.Wait()
 		o.tidy()
 	}
+}
+
+func (o *Outbox) isBusy() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.blockSize >= busyBlock && len(o.entries) >= busyBlock
 }
 
 // review settles the late transactions. geth cannot remove a single one that was dropped, so its pool is cleared, and it gets all
@@ -117,7 +127,7 @@ func (o *Outbox) reviewAccounts(ctx context.Context, age time.Duration) (hasDrop
 	// The pool's nonces come first, so that a transaction that gets into a block meanwhile does not count as lost.
 	pooled, errs := geth.CallEach[hexutil.Uint64](ctx, o.geth, "eth_getTransactionCount", accounts, "pending")
 	used, moreErrs := geth.CallEach[hexutil.Uint64](ctx, o.geth, "eth_getTransactionCount", accounts, "latest")
-	if cmp.Or(append(errs, moreErrs...)...) != nil || o.removeIncluded(ctx) != nil {
+	if len(accounts) == 0 || cmp.Or(append(errs, moreErrs...)...) != nil || o.removeIncluded(ctx, "latest") != nil {
 		return false
 	}
 	var suspects []suspect

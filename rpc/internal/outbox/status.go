@@ -75,7 +75,7 @@ func (o *Outbox) status(ctx context.Context, hash common.Hash) (*status, error) 
 		s.State, s.Reason, s.ReplacedBy = "dropped", e.Dropped, e.ReplacedBy
 		return s, nil
 	}
-	if baseFee := o.head(ctx).BaseFeePerGas; e.refusal != "" {
+	if baseFee := o.head.Load().BaseFeePerGas; e.refusal != "" {
 		s.Reason = "geth does not accept it at present: " + e.refusal
 	} else if inGeth != nil && inGeth.GasPrice != nil && baseFee != nil && inGeth.GasPrice.ToInt().Cmp(baseFee.ToInt()) < 0 {
 		s.Reason = fmt.Sprintf("it offers %v wei for gas, less than the base fee of %v", inGeth.GasPrice.ToInt(), baseFee.ToInt())

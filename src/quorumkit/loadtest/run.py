@@ -12,6 +12,7 @@ from quorumkit.errors import NodeError, RpcError, UsageError
 from quorumkit.ethereum.accounts import FUNDING_GAS, TRANSFER_GAS, AccountKey, contract_address
 from quorumkit.ethereum.contracts import storage_contract, token_contract
 from quorumkit.ethereum.rpc import HttpRpc, Rpc, final_block
+from quorumkit.ethereum.transaction_status import drop_reason
 from quorumkit.loadtest.report import Generator, Names, Report, at, build_report
 from quorumkit.loadtest.send import CALL_GAS, Blocks, Load, SenderDelay, Senders, Sending, SentTransaction
 from quorumkit.model.directory import not_running
@@ -198,6 +199,7 @@ async def _fund(network: OpenNetwork, accounts: Sequence[str], wei: int, progres
 _PROGRESS_INTERVAL = 0.25  # seconds
 _SHORT_DELAY = 0.05  # seconds
 _AFTER_STOP = 5.0  # seconds without new inclusions after which to give up, once the user has stopped the test
+_ASK_AFTER = 2.0  # seconds without new inclusions after which the nodes are asked whether more can come
 
 
 @dataclass
@@ -243,7 +245,7 @@ async def run(
         async with background_tasks(_report_progress(sending, progress, what, total)):
             await sending.run(timeout)
             busy, pace.late = pace.late, []
-            await _all_there(sending, blocks, timeout, finality=nodes.finality)
+            await _all_there(nodes, sending, blocks, timeout)
     late = at(sorted(busy), 0.95) if busy else 0.0
     return Run(list(sending.sent.values()), Generator(round(pace.cpu, 3), round(late, 4)))
 
@@ -258,26 +260,37 @@ async def _report_progress(sending: Sending, progress: Progress, what: str, tota
         await asyncio.sleep(_PROGRESS_INTERVAL)
 
 
-async def _all_there(sending: Sending, blocks: Blocks, timeout: float, *, finality: bool) -> None:
-    """Waits until all accepted transactions are in (final) blocks, or none has been included for `timeout` seconds."""
+async def _all_there(nodes: Nodes, sending: Sending, blocks: Blocks, timeout: float) -> None:
+    """Waits until all accepted transactions are in (final) blocks, the accounts of the others are blocked, or none has
+    been included for `timeout` seconds."""
     missing, since = -1, sending.now()
     while True:
         blocks.changed.clear()
-        left = sum(
-            (one.final if finality else one.included) is None
-            for one in sending.sent.values()
-            if one.accepted is not None
-        )
-        if left == 0:
+        accepted = (one for one in sending.sent.values() if one.accepted is not None)
+        left = [one for one in accepted if (one.final if nodes.finality else one.included) is None]
+        if len(left) != missing:
+            missing, since = len(left), sending.now()
+        waited = sending.now() - since
+        bound = min(timeout, _AFTER_STOP) if sending.stopping.is_set() else timeout
+        if not left or waited >= bound or (waited >= _ASK_AFTER and await _are_blocked(nodes, sending, left)):
             return
-        if left != missing:
-            missing, since = left, sending.now()
-        try:
-            bound = min(timeout, _AFTER_STOP) if sending.stopping.is_set() else timeout
-            async with asyncio.timeout(bound - (sending.now() - since)):
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(min(bound - waited, _ASK_AFTER)):
                 await blocks.changed.wait()
-        except TimeoutError:
-            return
+
+
+async def _are_blocked(nodes: Nodes, sending: Sending, left: Sequence[SentTransaction]) -> bool:
+    """Returns whether each of these transactions, or an earlier one of its account, was refused or dropped."""
+    firsts: dict[int, SentTransaction] = {}
+    for one in sending.sent.values():
+        if one.included is None and one.nonce <= firsts.get(one.account, one).nonce:
+            firsts[one.account] = one
+    if any(one.included is not None for one in left):
+        return False
+    for first in (firsts[account] for account in {one.account for one in left}):
+        if first.accepted is not None and not await drop_reason(nodes.to[first.node], first.hash):
+            return False
+    return True
 
 
 async def _forward(stop: asyncio.Event, *others: asyncio.Event) -> None:
@@ -309,7 +322,10 @@ async def why_lost(nodes: Nodes, transactions: list[SentTransaction]) -> dict[st
         except RpcError:
             count(f"accepted by {first.node}, which no longer answers")
         else:
-            count(f"still waiting at {first.node}" if known else f"accepted by {first.node}, and dropped")
+            if reason := await drop_reason(nodes.to[first.node], first.hash):
+                count(f"accepted by {first.node}, and dropped: {reason}")
+            else:
+                count(f"still waiting at {first.node}" if known else f"accepted by {first.node}, and dropped")
         if behind:
             count("blocked by an earlier transaction of the account", behind)
     return reasons

@@ -134,6 +134,14 @@ def test_losses_are_reported_by_reason(network: Network) -> None:
     assert report.lost["intrinsic gas too low"] == 1
 
 
+def test_load_does_not_wait_for_a_dropped_transaction(network: Network, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("quorumkit.loadtest.run._ASK_AFTER", 0.05)
+    chain = FakeChain()
+    chain.drops, chain.drop_reason = lambda count: count == 2, "its role was revoked"
+    report = run_load(network, chain, Load(rate=None, burst=6, accounts=2, to=("node1",), timeout=600)).report
+    assert report.lost == {"accepted by node1, and dropped: its role was revoked": 1}
+
+
 def test_load_that_is_stopped_reports_what_was_sent(network: Network) -> None:
     report = run_load(network, FakeChain(), Load(rate=100.0, seconds=60.0, accounts=4), stop_after=20).report
     assert report.interrupted
