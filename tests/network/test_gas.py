@@ -125,6 +125,14 @@ def test_underpriced_transaction_is_refused_everywhere(priced: RunningNetwork) -
     assert priced.ask(1, "txpool_status") == {"pending": "0x0", "queued": "0x0"}
 
 
+def test_transaction_with_a_password_is_signed_only_with_the_right_one(priced: RunningNetwork) -> None:
+    fields = {"from": priced.ask(1, "eth_accounts")[0], "to": rich.address}
+    with pytest.raises(RpcError, match="could not decrypt key"):
+        priced.ask(1, "personal_sendTransaction", fields, "wrong")
+    sent = priced.ask(1, "personal_sendTransaction", fields, (priced.node(1) / "password").read_text().strip())
+    assert mined(priced, sent)
+
+
 def test_accepted_transaction_is_mined_after_full_blocks(priced: RunningNetwork) -> None:
     fill_blocks(priced, price=10**9)
     for node in NODES:

@@ -7,22 +7,24 @@ import contextlib
 import time
 from concurrent.futures import ThreadPoolExecutor
 
+import aiohttp
 import pytest
 
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.accounts import TRANSFER_GAS, AccountKey, Transaction, sign
 from quorumkit.ethereum.rpc import IpcRpc
 from support.networks import brought_up, eventually, quorumkit
-from support.private_client import GAS, STORAGE, Client, clients_of
+from support.private_client import GAS, STORAGE, Client, clients_of, keys_of
 
 pytestmark = [pytest.mark.network, pytest.mark.usefixtures("bft")]
 
-FUNDED = [AccountKey.fresh() for _ in range(5)]
+FUNDED = [AccountKey.fresh() for _ in range(6)]
 SPEC = f"""\
 name: bank
 nodes: {{validators: 1, observers: 1}}
 consensus: {{empty_blocks: false}}
 transaction_manager: {{}}
+engine: {{client_arguments: [--graphql]}}
 genesis: {{gas_limit: 30000000, alloc: {{{", ".join(f'"{key.account}": 1000000000' for key in FUNDED)}}}}}
 """
 
@@ -93,6 +95,31 @@ def test_transaction_that_no_block_can_take_blocks_nobody(network, node):
     assert runs(node, transfer(FUNDED[1], 0))
 
 
+def test_graphql_takes_the_same_path(node):
+    async def send(transaction):
+        query = {"query": f'mutation {{sendRawTransaction(data: "{transaction.raw}")}}'}
+        async with aiohttp.ClientSession() as session, session.post(f"{node.url}/graphql", json=query) as answer:
+            return await answer.json(content_type=None)
+
+    assert "nothing was sent" in asyncio.run(send(burning_gas(FUNDED[5])))["errors"][0]["message"]
+    accepted = transfer(FUNDED[5], 1)
+    assert asyncio.run(send(accepted)) == {"data": {"sendRawTransaction": accepted.hash}}
+    assert node("quorumkit_transactionStatus", accepted.hash)["since"], "the node has stored it"
+    assert runs(node, transfer(FUNDED[5], 0))
+
+
+def test_resending_takes_the_same_path(node):
+    nonce = node.nonce()
+    fields = {"from": node.account, "nonce": hex(nonce + 1), "data": "0xfe", "gas": hex(GAS), "gasPrice": "0x0"}
+    waiting = node("eth_sendTransaction", fields)
+    with pytest.raises(RpcError, match="uses 16000000 gas"):
+        node("eth_resend", fields, "0x1", hex(16_000_000))
+    replacement = node("eth_resend", fields, "0x1")
+    assert replacement in reason_for(node, waiting)
+    node.send(to=node.account)
+    assert node.receipt(replacement)["effectiveGasPrice"] == "0x1"
+
+
 def test_replacement_wakes_a_chain_with_blocks_on_demand(network, node):
     send_as_a_peer(network, burning_gas(FUNDED[2]))
     time.sleep(1.5)  # the proposer finds it unusable, and the node has not dropped it yet
@@ -137,18 +164,26 @@ def test_status_and_check_name_a_stuck_transaction(network, node, forgotten):
 
 @pytest.fixture(scope="module")
 def with_roles(network, node):
-    """Only node1 and one user may send. Returns a private contract of node2's."""
+    """Only node1 and one user may send. Returns a private contract of node2's, and one of both nodes."""
     second = clients_of(network)[1]
-    contract = second.deploy(7, privateFor=["node2"], gas=hex(4 * GAS))["contractAddress"]
+    contracts = [second.deploy(7, privateFor=[name], gas=hex(4 * GAS)) for name in ("node2", "node1")]
     network.on_node("permissions enable", "--allow", "node1", "--allow", FUNDED[4].account)
-    return contract
+    return [each["contractAddress"] for each in contracts]
 
 
-def test_own_command_reports_a_missing_role_at_once(network, with_roles):
+def assert_reports_missing_role(network, *command, code=1):
     began = time.monotonic()
-    result = network.on_node("private add-party", "node1", with_roles, code=1)
-    assert "may not send transactions" in result.err
-    assert time.monotonic() - began < 60
+    result = network.on_node(*command, code=code)
+    assert "may not send transactions" in " ".join((result.out + result.err).split())
+    assert time.monotonic() - began < 150, "the command does not wait for its time limit of 180 s"
+
+
+def test_own_commands_report_a_missing_role_at_once(network, node, with_roles):
+    assert_reports_missing_role(network, "private add-party", "node1", with_roles[0])
+    change = {"contracts": [with_roles[1]], "remove": [keys_of(network)[1]]}
+    proposed = network.ask(1, "quorumkit_proposePartyChange", change)
+    node.receipt(proposed["transaction"])
+    assert_reports_missing_role(network, "private approve", proposed["address"])
 
 
 def test_transaction_dropped_for_a_missing_role_stays_dropped(network, node, with_roles):
@@ -162,6 +197,12 @@ def test_transaction_dropped_for_a_missing_role_stays_dropped(network, node, wit
     assert runs(node, transfer(key, 0))
     assert runs(node, transfer(key, 1, data=b"\x01", gas=GAS)), "its nonce is free"
     assert "may not send" in reason_for(node, waiting)
+
+
+@pytest.mark.slow
+def test_node_replace_reports_a_missing_role_at_once(network, with_roles):
+    network.on_node("node stop", "node2")
+    assert_reports_missing_role(network, "node replace", "node2", code=3)
 
 
 def test_private_url_loses_nothing_to_a_small_pool(new_network):

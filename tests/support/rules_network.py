@@ -91,6 +91,7 @@ class RulesNetwork:
 
         monkeypatch.setattr(BftDriver, "connect", connect)
         monkeypatch.setattr(rules_client, "send_as_node", self._send)
+        monkeypatch.setattr(rules_client, "send_signed", self._deploy)
         monkeypatch.setattr(rules_client, "peer_heights", self._peer_heights)
         monkeypatch.setattr(rules, "time", SimpleNamespace(time=lambda: self.now))
         monkeypatch.setattr(rules, "until", self._until)
@@ -171,6 +172,13 @@ class RulesNetwork:
         signed = Counter(dict.fromkeys(map(validator_address, keys), blocks))
         return signed, signed, blocks
 
+    async def _deploy(self, directory, record, raw):
+        deployment = rules_contract.deployment(1337)
+        assert raw == deployment.raw
+        assert self.balances[deployment.sender] >= rules_contract.DEPLOYMENT_GAS * rules_contract.DEPLOYMENT_PRICE
+        self.new_block()
+        self.is_deployed = True
+
     async def _send(self, rpc, directory, record, call):
         if call["to"] == validator_contract.ADDRESS:
             self._seats[self.evm.number] = self.evm.read(call["to"], validator_contract.validators_call())
@@ -248,15 +256,6 @@ class _Geth:
 
     def eth_getBalance(self, account, _):
         return hex(self._network.balances.get(account.lower(), 0))
-
-    def eth_sendRawTransaction(self, raw):
-        deployment = rules_contract.deployment(1337)
-        assert raw == deployment.raw
-        assert (
-            self._network.balances[deployment.sender] >= rules_contract.DEPLOYMENT_GAS * rules_contract.DEPLOYMENT_PRICE
-        )
-        self._network.new_block()
-        self._network.is_deployed = True
 
     def eth_getTransactionReceipt(self, sent):
         return {"status": hex(self._network._statuses[int(sent, 16)]), "blockNumber": self.eth_blockNumber()}

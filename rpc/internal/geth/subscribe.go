@@ -51,6 +51,9 @@ func (c *Client) Subscribe(ctx context.Context, req *jsonrpc.Request) (*Subscrip
 // Close ends the subscription.
 func (s *Subscription) Close() { s.conn.Close() }
 
+// HasMore reports whether a further event has arrived. Only the function that Run notifies may call it.
+func (s *Subscription) HasMore() bool { return s.conn.reader.Buffered() > 0 }
+
 // Run calls notify with each event, until ctx is done or an event may have been lost. Then it closes the subscription.
 // notify must not block.
 func (s *Subscription) Run(ctx context.Context, notify func(event any)) error {

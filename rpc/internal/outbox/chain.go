@@ -13,6 +13,9 @@ import (
 	"quorumkit.invalid/rpc/internal/permissions"
 )
 
+// gatherTime is the pause after each group of events. In a burst, waking up for each transaction costs more than keeping it.
+const gatherTime = 20 * time.Millisecond
+
 type header struct {
 	Number        hexutil.Uint64
 	GasLimit      hexutil.Uint64
@@ -24,7 +27,12 @@ func (o *Outbox) follow(ctx context.Context, notify func(json.RawMessage), param
 	req, _ := jsonrpc.NewRequest("eth_subscribe", params...)
 	for ok := true; ok; ok = sleep(ctx, reviewInterval) {
 		if events, err := o.geth.Subscribe(ctx, req); err == nil {
-			events.Run(ctx, func(event any) { notify(event.(json.RawMessage)) })
+			events.Run(ctx, func(event any) {
+				if notify(event.(json.RawMessage)); !events.HasMore() {
+					o.tidy()
+					time.Sleep(gatherTime)
+				}
+			})
 		}
 	}
 }

@@ -25,8 +25,7 @@ import (
 const (
 	fileName = "outbox.jsonl"
 	// maxGrowth is how much the file may grow beyond twice its content before it is written anew.
-	maxGrowth  = 16 << 20
-	flushDelay = 5 * time.Millisecond // records that no client waits for share a write within this time
+	maxGrowth = 16 << 20
 )
 
 // A file has one record on each line; a later record replaces an earlier one with its hash. A transaction that gets into a block
@@ -41,13 +40,21 @@ type file struct {
 	err           error // set while records are missing in the file
 }
 
-// store appends a record to the file, with the next flush. The caller holds o.mu.
-func (o *Outbox) store(r *record) {
-	if f := &o.file; f.out != nil && f.err == nil {
-		if f.buffer.Len() == 0 {
-			time.AfterFunc(flushDelay, o.tidy)
-		}
-		json.NewEncoder(&f.buffer).Encode(r)
+// append adds a record with the next flush.
+func (f *file) append(r *record) {
+	if f.out != nil && f.err == nil {
+		writeLine(&f.buffer, *r)
+	}
+}
+
+// writeLine encodes a record. geth's fields are copied as they are, as encoding/json would parse them once more.
+func writeLine(out io.Writer, r record) {
+	fields := r.Fields
+	r.Fields = nil
+	if text, _ := json.Marshal(&r); len(fields) == 0 {
+		fmt.Fprintf(out, "%s\n", text)
+	} else {
+		fmt.Fprintf(out, `{"fields":%s,%s`+"\n", []byte(fields), text[1:])
 	}
 }
 
@@ -82,7 +89,7 @@ func (f *file) rewrite(records iter.Seq[*record]) (err error) {
 	}
 	buffered := bufio.NewWriter(out)
 	for r := range records {
-		json.NewEncoder(buffered).Encode(r) // Flush returns the error
+		writeLine(buffered, *r) // Flush returns the error
 	}
 	if err = buffered.Flush(); err == nil {
 		err = os.Rename(out.Name(), f.path)

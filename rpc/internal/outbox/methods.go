@@ -27,7 +27,7 @@ func (o *Outbox) Register(table *methods.Table) {
 		"eth_sendRawTransaction":     {Sends: o.sends(signedDraft)},
 		"eth_sendTransaction":        {Sends: o.sends(unsignedDraft)},
 		"eth_sendRawTransactionSync": {Route: o.sendRawSync},
-		"eth_resend":                 {Route: o.resend},
+		"eth_resend":                 {Sends: o.sends(o.draftToResend)},
 		"personal_sendTransaction":   {Sends: o.sends(draftWithPassword)},
 		"eth_getTransactionCount":    {Amend: o.countKept},
 
@@ -43,11 +43,11 @@ func (o *Outbox) Register(table *methods.Table) {
 }
 
 // sends returns the field Sends of a method whose request is a draft, and whose result is the hash.
-func (o *Outbox) sends(decode func(*jsonrpc.Request) (*Draft, error)) methods.Sender {
+func (o *Outbox) sends(decode func(context.Context, *jsonrpc.Request) (*Draft, error)) methods.Sender {
 	return func(ctx context.Context, reqs []*jsonrpc.Request) [][]byte {
 		parcels, responses := make([]*parcel, len(reqs)), make([][]byte, len(reqs))
 		for i, req := range reqs {
-			d, err := decode(req)
+			d, err := decode(ctx, req)
 			parcels[i] = &parcel{Draft: d, err: err}
 		}
 		o.sendAll(ctx, parcels)
@@ -58,7 +58,7 @@ func (o *Outbox) sends(decode func(*jsonrpc.Request) (*Draft, error)) methods.Se
 	}
 }
 
-func signedDraft(req *jsonrpc.Request) (*Draft, error) {
+func signedDraft(_ context.Context, req *jsonrpc.Request) (*Draft, error) {
 	var raw hexutil.Bytes
 	if err := req.DecodeParams(&raw); err != nil {
 		return nil, err
@@ -70,7 +70,7 @@ func signedDraft(req *jsonrpc.Request) (*Draft, error) {
 	return d, d.Signed.UnmarshalBinary(raw)
 }
 
-func unsignedDraft(req *jsonrpc.Request) (*Draft, error) {
+func unsignedDraft(_ context.Context, req *jsonrpc.Request) (*Draft, error) {
 	// geth matches the names of fields in any letter case, and a map loses their order. So those that were checked are
 	// written again.
 	var known struct {
@@ -89,8 +89,8 @@ func unsignedDraft(req *jsonrpc.Request) (*Draft, error) {
 	return d, nil
 }
 
-func draftWithPassword(req *jsonrpc.Request) (*Draft, error) {
-	d, err := unsignedDraft(req)
+func draftWithPassword(ctx context.Context, req *jsonrpc.Request) (*Draft, error) {
+	d, err := unsignedDraft(ctx, req)
 	if err != nil {
 		return nil, err
 	}
@@ -98,40 +98,38 @@ func draftWithPassword(req *jsonrpc.Request) (*Draft, error) {
 	return d, req.DecodeParams(new(json.RawMessage), d.Password)
 }
 
-// resend answers eth_resend, which replaces a transaction of the node's by one with another gas price or gas limit.
-func (o *Outbox) resend(req *jsonrpc.Request) (methods.Handler, error) {
+// draftToResend is for eth_resend, which replaces a transaction of the node's by one with another gas price or gas limit.
+func (o *Outbox) draftToResend(ctx context.Context, req *jsonrpc.Request) (*Draft, error) {
 	var price *hexutil.Big
 	var gas *hexutil.Uint64
-	d, err := unsignedDraft(req)
+	d, err := unsignedDraft(ctx, req)
 	if err = cmp.Or(err, req.DecodeParams(new(json.RawMessage), &price, &gas)); err != nil {
 		return nil, err
 	}
 	if !d.hasNonce() {
 		return nil, errors.New("missing transaction nonce in transaction spec") // geth's text
 	}
-	return func(ctx context.Context) (any, error) {
-		old, fields, err := o.fill(ctx, d.Fields)
-		if err != nil {
-			return nil, err
-		}
-		var from common.Address
-		json.Unmarshal(fields["from"], &from) // unsignedDraft has written it
-		if !slices.ContainsFunc(o.byAccount(0)[from], func(e entry) bool {
-			tx, err := e.decode()
-			return err == nil && tx.Nonce() == old.Nonce() && reflect.DeepEqual(tx.To(), old.To()) &&
-				tx.Value().Cmp(old.Value()) == 0 && bytes.Equal(tx.Data(), old.Data())
-		}) {
-			return nil, fmt.Errorf("transaction %v not found: no such transaction is pending; nothing was sent", old.Hash())
-		}
-		if price != nil && price.ToInt().Sign() > 0 {
-			d.Fields["gasPrice"], _ = json.Marshal(price)
-			d.Fields["maxFeePerGas"], d.Fields["maxPriorityFeePerGas"] = nil, nil
-		}
-		if gas != nil && *gas > 0 {
-			d.Fields["gas"], _ = json.Marshal(gas)
-		}
-		return o.Send(ctx, d)
-	}, nil
+	old, fields, err := o.fill(ctx, d.Fields)
+	if err != nil {
+		return nil, err
+	}
+	var from common.Address
+	json.Unmarshal(fields["from"], &from) // unsignedDraft has written it
+	if !slices.ContainsFunc(o.byAccount(0)[from], func(e entry) bool {
+		tx, err := e.decode()
+		return err == nil && tx.Nonce() == old.Nonce() && reflect.DeepEqual(tx.To(), old.To()) &&
+			tx.Value().Cmp(old.Value()) == 0 && bytes.Equal(tx.Data(), old.Data())
+	}) {
+		return nil, fmt.Errorf("transaction %v not found: no such transaction is pending; nothing was sent", old.Hash())
+	}
+	if price != nil && price.ToInt().Sign() > 0 {
+		d.Fields["gasPrice"], _ = json.Marshal(price)
+		d.Fields["maxFeePerGas"], d.Fields["maxPriorityFeePerGas"] = nil, nil
+	}
+	if gas != nil && *gas > 0 {
+		d.Fields["gas"], _ = json.Marshal(gas)
+	}
+	return d, nil
 }
 
 // countKept amends eth_getTransactionCount, so that a client does not take the nonce of a transaction that geth lacks for a moment.
@@ -146,7 +144,7 @@ func (o *Outbox) countKept(_ context.Context, req *jsonrpc.Request, response []b
 }
 
 func (o *Outbox) sendRawSync(req *jsonrpc.Request) (methods.Handler, error) {
-	d, err := signedDraft(req)
+	d, err := signedDraft(context.Background(), req)
 	if err != nil {
 		return nil, err
 	}

@@ -104,6 +104,7 @@ type entry struct {
 	arrived time.Time
 
 	isPooled   bool      // geth has it, and it can run
+	firstAt    time.Time // since when it is its account's next transaction
 	checkedAt  time.Time // when it was last looked for in geth's pool, or run
 	refusal    string    // geth's answer when it got the transaction again, if it did not take it
 	refusedAt  time.Time // since when that answer is one that waiting does not change
@@ -237,7 +238,7 @@ func (o *Outbox) put(e *entry) {
 	o.dropped.Remove(e.Hash)
 	o.entries[e.Hash] = e
 	o.tally(e, 1)
-	o.store(&e.record)
+	o.file.append(&e.record)
 	if e.hasSender() {
 		o.setSender(e, e.From)
 	}
@@ -302,7 +303,7 @@ func (o *Outbox) setState(e *entry, isPooled bool, waitingSince int64) {
 	o.tally(e, -1)
 	if e.isPooled = isPooled; e.WaitingSince != waitingSince {
 		e.WaitingSince = waitingSince
-		o.store(&e.record)
+		o.file.append(&e.record)
 	}
 	o.tally(e, 1)
 }
@@ -312,7 +313,7 @@ func (o *Outbox) drop(e *entry, reason string) {
 	o.remove(e)
 	r := e.record
 	r.Raw, r.Fields, r.WaitingSince, r.Dropped = nil, nil, 0, reason
-	o.store(&r)
+	o.file.append(&r)
 	if r.Accepted != 0 {
 		o.dropped.Add(r.Hash, r)
 		if r.ReplacedBy == nil {

@@ -22,7 +22,7 @@ var (
 	reviewInterval = 500 * time.Millisecond
 	lateAfter      = 1500 * time.Millisecond // most transactions are in a block by then, and cost no review
 	// examineAfter is how long an account's first transaction stays out of blocks before it is run, to find out why.
-	examineAfter = 3 * time.Second
+	examineAfter = 2 * time.Second
 	// refusedFor is how long geth must keep refusing a transaction before it is dropped.
 	refusedFor = 10 * time.Second
 	// A transaction that can run is looked for in geth's pool again after offerPause; all other checks have slowPause.
@@ -154,8 +154,9 @@ func (o *Outbox) reviewAccounts(ctx context.Context, age time.Duration) (hasDrop
 				if pause := time.Since(e.checkedAt); age == 0 || pause > slowPause || pause > offerPause && !s.isWaiting {
 					suspects = append(suspects, s)
 				}
-			} else if o.update(e.Hash, o.setPooled); e.Nonce == used && examined < maxExamined &&
-				time.Since(e.arrived) > examineAfter && time.Since(e.checkedAt) > slowPause {
+			} else if o.update(e.Hash, o.setPooled); e.Nonce == used && e.firstAt.IsZero() {
+				o.update(e.Hash, func(e *entry) { e.firstAt = time.Now() })
+			} else if e.Nonce == used && time.Since(e.firstAt) > examineAfter && time.Since(e.checkedAt) > slowPause && examined < maxExamined {
 				examined++
 				o.update(e.Hash, func(e *entry) { e.checkedAt = time.Now() })
 				if tx, err := e.decode(); err == nil {

@@ -148,8 +148,9 @@ func TestPasswordsAndResendingPassTheChecks(t *testing.T) {
 	call("eth_resend", `[`+tx("")+`,"0x7"]`, "missing transaction nonce")
 	call("eth_resend", `[`+tx(`,"nonce":"0x6"`)+`,"0x7"]`, "not found")
 	call("eth_resend", `[`+tx(`,"nonce":"0x5","data":"0x01"`)+`,"0x7"]`, "not found")
-	call("eth_resend", `[`+tx(`,"nonce":"0x5"`)+`,"0x7","0x9000"]`, "result")
-	if fills := fake.ParamsOf("eth_fillTransaction"); gjson.Get(fills[len(fills)-1], "0.[gasPrice,gas]").Raw != `["0x7","0x9000"]` {
+	call("eth_resend", `[`+tx(`,"nonce":"0x5","gasPrice":"0x0"`)+`,"0x7","0x9000"]`, "result")
+	if fills := fake.ParamsOf("eth_fillTransaction"); gjson.Get(fills[len(fills)-1], "0.[gasPrice,gas]").Raw != `["0x7","0x9000"]` ||
+		strings.Contains(fmt.Sprint(fills), `"gasPrice":"0x0"`) {
 		t.Error(fills)
 	}
 

@@ -43,6 +43,7 @@ type Client struct {
 	http    http.Client
 	version int // the highest payload version that this node runs
 	cached  atomic.Pointer[Identity]
+	asking  chan struct{} // has an element while Identity asks
 	sends   combine.Queue[outgoing, []byte]
 }
 
@@ -59,7 +60,7 @@ func NewClient(socket string, version int) *Client {
 		return new(net.Dialer).DialContext(ctx, "unix", socket)
 	}
 	transport := &http.Transport{DialContext: dial, MaxIdleConnsPerHost: maxIdleConns, IdleConnTimeout: idleConnTimeout}
-	m := &Client{http: http.Client{Transport: transport, Timeout: requestTimeout}, version: version}
+	m := &Client{http: http.Client{Transport: transport, Timeout: requestTimeout}, version: version, asking: make(chan struct{}, 1)}
 	m.sends = combine.Queue[outgoing, []byte]{Send: m.sendAll, MaxInFlight: concurrentSends, MaxSize: maxSendBatch, Timeout: requestTimeout}
 	return m
 }

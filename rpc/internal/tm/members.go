@@ -56,9 +56,18 @@ type Identity struct {
 	expires     time.Time
 }
 
-// Identity returns the cached identity, or asks for it.
+// Identity returns the cached identity, or asks for it. Of the requests of a burst, only one asks.
 func (m *Client) Identity(ctx context.Context) (*Identity, error) {
-	if cached := m.cached.Load(); cached != nil && time.Now().Before(cached.expires) {
+	if cached := m.LastIdentity(); time.Now().Before(cached.expires) {
+		return cached, nil
+	}
+	select {
+	case m.asking <- struct{}{}:
+		defer func() { <-m.asking }()
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	if cached := m.LastIdentity(); time.Now().Before(cached.expires) {
 		return cached, nil
 	}
 	return m.Refresh(ctx, nil)
@@ -67,7 +76,7 @@ func (m *Client) Identity(ctx context.Context) (*Identity, error) {
 // Refresh asks for the identity, and declares this executor's payload version. The transaction manager first asks the members
 // in `askVersions` for theirs.
 func (m *Client) Refresh(ctx context.Context, askVersions []string) (*Identity, error) {
-	answer := &Identity{Names: map[string]string{}, expires: time.Now().Add(identityTTL)}
+	answer := &Identity{Names: map[string]string{}}
 	request := map[string]any{"version": m.version, "ask": askVersions}
 	if err := m.ask(ctx, http.MethodPost, "/parties", request, answer); err != nil {
 		return nil, err
@@ -81,6 +90,7 @@ func (m *Client) Refresh(ctx context.Context, askVersions []string) (*Identity, 
 			answer.Names[member.Key] = member.label()
 		}
 	}
+	answer.expires = time.Now().Add(identityTTL)
 	m.cached.Store(answer)
 	return answer, nil
 }

@@ -136,6 +136,21 @@ class Client:
             answer = error
         self.model.note(self.node, transaction.data, answer)
 
+    async def send_over_graphql(self):
+        transaction = await self.next_transaction()
+        query = {"query": f'mutation {{sendRawTransaction(data: "{sign(transaction, self.key).raw}")}}'}
+        async with (
+            aiohttp.ClientSession() as session,
+            session.post(f"{self.model.urls[self.node]}/graphql", json=query) as response,
+        ):
+            answer = await response.json()
+        if errors := answer.get("errors"):
+            refusal = RpcError(errors[0]["message"])
+            refusal.code = -32000
+            self.model.note(self.node, transaction.data, refusal)
+        else:
+            self.model.note(self.node, transaction.data, answer["data"]["sendRawTransaction"])
+
     async def send_and_wait(self):
         transaction = await self.next_transaction()
         signed = sign(transaction, self.key)
@@ -174,6 +189,13 @@ class Client:
         [account], data = await rpc.call("eth_accounts"), self.model.new_data()
         fields = {"from": account, "to": account, "gas": hex(GAS), "data": f"0x{data.hex()}", **more}
         self.model.note(node, data, await answer_of(rpc.call("eth_sendTransaction", fields, timeout=40)))
+
+    async def send_again_with_a_price(self):
+        [account], data = await self.rpc.call("eth_accounts"), self.model.new_data()
+        nonce = await self.rpc.call("eth_getTransactionCount", account, "pending")
+        fields = {"from": account, "to": account, "nonce": nonce, "gas": hex(GAS), "data": f"0x{data.hex()}"}
+        if self.model.note(self.node, data, await answer_of(self.rpc.call("eth_sendTransaction", fields, timeout=40))):
+            self.model.accepted[await self.rpc.call("eth_resend", fields, "0x1", timeout=40)] = self.node
 
     async def send_filled_marker(self):
         call = await self.next_transaction()
@@ -243,6 +265,7 @@ async def send_while_disturbed(model, keys, chance):
             async with asyncio.timeout(120 + COUNT / 20):
                 while model.sent < COUNT * number // (len(steps) + 1):  # noqa: ASYNC110
                     await asyncio.sleep(0.1)
+            print(f"step {number} of {len(steps) + 1} after {model.sent} transactions", flush=True)
             await asyncio.to_thread(step)
         for task in running:
             task.cancel()
@@ -321,7 +344,8 @@ nodes: {{validators: 2, observers: 1}}
 consensus: {{empty_blocks: false}}
 transaction_manager: {{}}
 genesis: {{gas_limit: 30000000, alloc: {{{", ".join(f'"{key.account}": {10**18}' for key in keys)}}}}}
-engine: {{client_arguments: [--txpool.globalslots={POOL}, --txpool.accountslots=16, --txpool.globalqueue={POOL}]}}
+engine:
+  client_arguments: [--graphql, --txpool.globalslots={POOL}, --txpool.accountslots=16, --txpool.globalqueue={POOL}]
 """)
     urls = {number: node["rpc_url"] for number, node in zip(NODES, network.up(), strict=True)}
 

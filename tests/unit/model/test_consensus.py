@@ -22,6 +22,7 @@ from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.engine import engine_profile
 from quorumkit.model.network import plan
 from quorumkit.platforms import processes
+from support.json_rpc_socket import json_rpc_socket
 from support.samples import endpoints_number, identity_number, planned, spec_of
 
 ADDRESSES = ["0x" + digit * 40 for digit in "9b3a"]
@@ -129,7 +130,6 @@ class OneBranch:
         self.own, self.theirs, self.weights, self.directory = own, theirs, weights, directory
         self.kept: list[str] = []
         self.connected = True
-        self.sent: list[str] = []
 
     async def call(self, method: str, *params: Any, timeout: float = 10) -> Any:
         return getattr(self, method)(*params)
@@ -142,9 +142,6 @@ class OneBranch:
 
     def eth_getRawTransactionByHash(self, transaction: str) -> str:
         return f"raw {transaction}"
-
-    def eth_sendRawTransaction(self, raw: str) -> None:
-        self.sent.append(raw)
 
     def clique_getSigners(self) -> list[str]:
         return ["0x1", "0x2"]
@@ -191,12 +188,14 @@ async def test_node_switches_only_to_a_winning_branch(
     weights = {"0x00": 1, "0xc1": 2, "0xb1": 2, "0xd1": 1, "0xd2": 1}
     network = planned(spec_of(2))
     client = OneBranch(own, theirs, weights, tmp_path)
-    search = CliqueDriver().fork_search(cast("Rpc", client), record_of(network, network.node(1)), tmp_path)
+    record, sent = record_of(network, network.node(1)), list[str]()
+    search = CliqueDriver().fork_search(cast("Rpc", client), record, tmp_path)
     assert search is not None
 
-    found = await search.search(str(network.node(2).enode))
+    async with json_rpc_socket(tmp_path / record.engine_profile.ipc, eth_sendRawTransaction=sent.append):
+        found = await search.search(str(network.node(2).enode))
     await search.finish()
     assert client.chain == (theirs if goes_over else own)
     assert (found is not None) is goes_over
-    assert client.sent == (["raw tx 0xc1"] if goes_over else [])
+    assert sent == (["raw tx 0xc1"] if goes_over else [])
     assert not search.is_unfinished

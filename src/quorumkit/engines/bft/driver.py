@@ -30,7 +30,7 @@ from quorumkit.engines.bft.halts import resume_voting, voting_pause
 from quorumkit.engines.bft.light_client import FLAG_COMMIT
 from quorumkit.engines.bft.network_contracts import network_contracts
 from quorumkit.engines.bft.open_votes import publish_open_votes
-from quorumkit.engines.bft.own_transactions import send_as_node
+from quorumkit.engines.bft.own_transactions import send_as_node, send_signed
 from quorumkit.engines.bft.peer_chains import compare_chains
 from quorumkit.engines.bft.rules_client import chain_rules, change_rules, fork_support, read_rules
 from quorumkit.engines.bft.rules_contract import DEPLOY, SEND
@@ -347,7 +347,7 @@ async def _send_free_transaction(rpc: IpcRpc, directory: Path, record: NodeRecor
         if roles is None:
             key = AccountKey.fresh()
             transfer = Transaction(record.chain_id, 0, TRANSFER_GAS, key.address, 0, b"", gas_price=0)
-            await rpc.call("eth_sendRawTransaction", sign(transfer, key).raw)
+            await send_signed(directory, record, sign(transfer, key).raw)
         elif roles[own] & (SEND | DEPLOY) and not record.public and not await _has_pending(rpc, own):
             call = {"from": own, "to": own, "gas": hex(TRANSFER_GAS), "data": "0x"}
             await send_as_node(rpc, directory, record, call, free=True)

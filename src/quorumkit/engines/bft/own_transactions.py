@@ -18,6 +18,7 @@ from quorumkit.ethereum.rpc import IpcRpc, Rpc, expecting
 from quorumkit.ethereum.transaction_status import drop_reason
 from quorumkit.model.node_keys import load_account_key
 from quorumkit.model.node_record import NodeRecord
+from quorumkit.util.tasks import until
 
 _SEND_TIMEOUT = 5.0  # seconds
 _ANSWER = 30.0  # seconds; the server holds a transaction back while the pool is full
@@ -36,7 +37,7 @@ async def send_as_node(
     deadline = asyncio.get_running_loop().time() + _SEND_TIMEOUT
     while True:
         try:
-            async with await _server(directory, record) as server:
+            async with await _server(directory, record, _SEND_TIMEOUT) as server:
                 nonce = await server.call("eth_getTransactionCount", call["from"], "pending")
                 filled = await rpc.call("eth_fillTransaction", call)
                 with expecting("geth: eth_fillTransaction"):
@@ -46,10 +47,15 @@ async def send_as_node(
                     )
                 return str(await server.call("eth_sendRawTransaction", sign(transaction, key).raw, timeout=_ANSWER))
         except RpcError as error:
-            is_starting = not (directory / record.engine_profile.ipc).exists()
-            if not (is_starting or is_one_of(error, NONCE_TAKEN)) or asyncio.get_running_loop().time() >= deadline:
+            if not is_one_of(error, NONCE_TAKEN) or asyncio.get_running_loop().time() >= deadline:
                 raise
         await asyncio.sleep(_SHORT_DELAY)
+
+
+async def send_signed(directory: Path, record: NodeRecord, raw: str) -> None:
+    """Sends a transaction that another account has signed."""
+    async with await _server(directory, record, _SEND_TIMEOUT) as server:
+        await server.call("eth_sendRawTransaction", raw, timeout=_ANSWER)
 
 
 async def raise_if_dropped(directory: Path, record: NodeRecord, transaction: str) -> None:
@@ -60,5 +66,10 @@ async def raise_if_dropped(directory: Path, record: NodeRecord, transaction: str
                 raise NodeError(f"{record.name}: the transaction {transaction} was dropped: {reason}")
 
 
-async def _server(directory: Path, record: NodeRecord) -> IpcRpc:
-    return await IpcRpc.connect(directory / record.engine_profile.ipc, where=record.name)
+async def _server(directory: Path, record: NodeRecord, wait: float = 0.0) -> IpcRpc:
+    """Connects to the node's JSON-RPC server, which gets `wait` seconds if it is starting."""
+    socket = directory / record.engine_profile.ipc
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(wait):
+            await until(lambda: asyncio.sleep(0, socket.exists()), every=_SHORT_DELAY)
+    return await IpcRpc.connect(socket, where=record.name)

@@ -15,7 +15,7 @@ from quorumkit.engines.bft.cometbft import CometRpc
 from quorumkit.engines.bft.cometbft_files import LIGHT_PORT, RPC_SOCKET, VALIDATOR, endpoint_of
 from quorumkit.engines.bft.fork_time import NEVER, has_amsterdam
 from quorumkit.engines.bft.light_client import peer_heights
-from quorumkit.engines.bft.own_transactions import raise_if_dropped, send_as_node
+from quorumkit.engines.bft.own_transactions import raise_if_dropped, send_as_node, send_signed
 from quorumkit.engines.bft.recovered_chain import lost_validators
 from quorumkit.engines.bft.rules_contract import DEPLOYMENT_GAS, DEPLOYMENT_PRICE, ROLES, call, read_rows
 from quorumkit.errors import NodeError, RpcError, WaitTimeoutError
@@ -217,7 +217,7 @@ async def _deploy(rpc: Rpc, directory: Path, record: NodeRecord) -> int:
         if await rpc.call("eth_getCode", deployment.address, hex(number)) != "0x":
             return number
         with contextlib.suppress(RpcError):  # known already, or the pool has not seen the payment yet
-            await rpc.call("eth_sendRawTransaction", deployment.raw)
+            await send_signed(directory, record, deployment.raw)
         return None
 
     async with _time_limit(record):

@@ -26,6 +26,7 @@ from quorumkit.engines.base import ClientEvents, ConsensusStatus
 from quorumkit.engines.geth_common.peers import PeeringClient
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.client_errors import IMPORT_STOPPED, is_one_of
+from quorumkit.ethereum.rpc import IpcRpc
 from quorumkit.util.addresses import Enode
 
 if TYPE_CHECKING:
@@ -80,6 +81,7 @@ class ForkSearch:
         self._client = client
         self._record = record
         self._saved_blocks = directory / SAVED_BRANCH
+        self._server = directory / record.engine_profile.ipc
         self._fetch_timeout = fetch_timeout
 
     async def must_wait_for_others(self) -> bool:
@@ -209,10 +211,12 @@ class ForkSearch:
 
     async def _send_again(self, transactions: list[str]) -> None:
         """Sends transactions again, because a client drops the transactions of blocks that it leaves. The client
-        rejects those that are in the new branch too."""
-        for raw in transactions:
-            with contextlib.suppress(RpcError):
-                await self._rpc.call("eth_sendRawTransaction", raw)
+        rejects those that are in the new branch too, and the node's JSON-RPC server stores the others."""
+        if transactions:
+            async with await IpcRpc.connect(self._server, where=self._record.name) as server:
+                for raw in transactions:
+                    with contextlib.suppress(RpcError):
+                        await server.call("eth_sendRawTransaction", raw)
 
 
 class SealingClient(PeeringClient, Protocol):

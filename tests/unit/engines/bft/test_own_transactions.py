@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 from types import SimpleNamespace
 
 import pytest
 from eth_account import Account
 
 from quorumkit.engines.bft import own_transactions
-from quorumkit.engines.bft.own_transactions import raise_if_dropped, send_as_node
+from quorumkit.engines.bft.own_transactions import raise_if_dropped, send_as_node, send_signed
 from quorumkit.engines.node_files import record_of
 from quorumkit.errors import NodeError, RpcError
 from quorumkit.ethereum.accounts import AccountKey
@@ -48,6 +49,14 @@ async def test_vote_takes_another_nonce_but_no_other_refusal(tmp_path, record):
             await send_as_node(SimpleNamespace(call=fill), tmp_path, record, CALL)
     assert len(set(sent)) == 3
     assert Account.recover_transaction(sent[1]).lower() == KEY.account.lower()
+
+
+async def test_signed_transaction_waits_for_a_server_that_starts(tmp_path, record):
+    sent, sending = [], asyncio.create_task(send_signed(tmp_path, record, "0x01"))
+    await asyncio.sleep(0.01)
+    async with json_rpc_socket(tmp_path / record.engine_profile.ipc, eth_sendRawTransaction=sent.append):
+        await sending
+    assert sent == ["0x01"]
 
 
 async def test_dropped_transaction_ends_the_wait(tmp_path, record):
