@@ -197,7 +197,7 @@ func run(ctx context.Context, o options) error {
 	defer socket.Close()
 	go server.ServeSocket(socket, table, append(splitList(o.modules), "quorumkit"))
 	if o.graphQL {
-		if err := port.EnableGraphQL(ctx, client); err != nil {
+		if err := port.EnableGraphQL(ctx, client, idle.Clock(o.idleFile).Now); err != nil {
 			return err
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"context"
 	"encoding/json"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/ethereum/go-ethereum/common/hexutil"
@@ -43,6 +44,8 @@ func (c Clock) Register(table *methods.Table, client *geth.Client) {
 	for _, name := range []string{"eth_call", "eth_estimateGas"} {
 		table.Add(name, methods.Method{Route: c.overrideTime})
 	}
+	table.Add("debug_traceCall", methods.Method{Route: c.overrideTraceTime})
+	table.Add("eth_createAccessList", methods.Method{Route: c.usePendingBlock})
 	for _, name := range []string{"eth_fillTransaction", "eth_sendTransaction"} {
 		table.Add(name, methods.Method{Route: func(req *jsonrpc.Request) (methods.Handler, error) { return c.fillGas(req, client), nil }})
 	}
@@ -58,6 +61,42 @@ func (c Clock) overrideTime(req *jsonrpc.Request) (methods.Handler, error) {
 	block := "latest"
 	if req.DecodeParams(&call, &block, &state, &overrides) == nil && overrides == nil && (block == "latest" || block == "pending") {
 		req.Params, _ = json.Marshal([]any{call, block, state, at(now)})
+	}
+	return nil, nil
+}
+
+// overrideTraceTime is overrideTime for debug_traceCall, which has the overrides among its options. A call between the
+// transactions of the latest block keeps that block's time.
+func (c Clock) overrideTraceTime(req *jsonrpc.Request) (methods.Handler, error) {
+	now, ok := c.Now()
+	var call *json.RawMessage
+	var block string
+	var given map[string]*json.RawMessage
+	if !ok || req.NumParams() > 3 || req.DecodeParams(&call, &block, &given) != nil || block != "latest" {
+		return nil, nil
+	}
+	options := map[string]any{"blockOverrides": at(now)}
+	for name, value := range given {
+		if value == nil {
+			continue
+		}
+		if strings.EqualFold(name, "blockOverrides") || strings.EqualFold(name, "txIndex") { // geth ignores the case
+			return nil, nil
+		}
+		options[name] = value
+	}
+	req.Params, _ = json.Marshal([]any{call, block, options})
+	return nil, nil
+}
+
+// usePendingBlock moves eth_createAccessList, which takes no block overrides, from the latest block to the pending one. That
+// has the present time, and the same state, as the chain sleeps only while no transaction is pending.
+func (c Clock) usePendingBlock(req *jsonrpc.Request) (methods.Handler, error) {
+	var call, state *json.RawMessage
+	block := "latest"
+	if _, ok := c.Now(); ok && req.NumParams() > 0 && req.NumParams() <= 3 && req.DecodeParams(&call, &block, &state) == nil &&
+		block == "latest" {
+		req.Params, _ = json.Marshal([]any{call, "pending", state})
 	}
 	return nil, nil
 }

@@ -1,6 +1,7 @@
 package idle
 
 import (
+	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -9,6 +10,7 @@ import (
 	"time"
 
 	"quorumkit.invalid/rpc/internal/geth"
+	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
 	"quorumkit.invalid/rpc/internal/rpctest"
 )
@@ -44,16 +46,24 @@ func TestOnlyRequestsAtTheLatestBlockGetThePresentTime(t *testing.T) {
 	port := rpctest.Serve(t, rpctest.Config(table))
 	sleep(t, clock, 30)
 
-	for params, want := range map[string]string{
-		`[{}]`:                              `[{},"latest",null,{"time":"0x`,
-		`[{},"pending",{"0x01":{}}]`:        `[{},"pending",{"0x01":{}},{"time":"0x`,
-		`[{},"0x5"]`:                        `[{},"0x5"]`,
-		`[{},{"blockHash":"0x05"}]`:         `[{},{"blockHash":"0x05"}]`,
-		`[{},"latest",null,{"time":"0x1"}]`: `[{},"latest",null,{"time":"0x1"}]`,
+	for _, each := range []struct{ method, params, want string }{
+		{"eth_call", `[{}]`, `[{},"latest",null,{"time":"0x`},
+		{"eth_call", `[{},"pending",{"0x01":{}}]`, `[{},"pending",{"0x01":{}},{"time":"0x`},
+		{"eth_call", `[{},"0x5"]`, `[{},"0x5"]`},
+		{"eth_call", `[{},{"blockHash":"0x05"}]`, `[{},{"blockHash":"0x05"}]`},
+		{"eth_call", `[{},"latest",null,{"time":"0x1"}]`, `[{},"latest",null,{"time":"0x1"}]`},
+		{"debug_traceCall", `[{},"latest"]`, `[{},"latest",{"blockOverrides":{"time":"0x`},
+		{"debug_traceCall", `[{},"latest",{"a":1,"blockOverrides":null}]`, `[{},"latest",{"a":1,"blockOverrides":{"time":"0x`},
+		{"debug_traceCall", `[{},"latest",{"BlockOverrides":{}}]`, `[{},"latest",{"BlockOverrides":{}}]`},
+		{"debug_traceCall", `[{},"latest",{"txIndex":"0x0"}]`, `[{},"latest",{"txIndex":"0x0"}]`},
+		{"debug_traceCall", `[{},"0x5"]`, `[{},"0x5"]`},
+		{"eth_createAccessList", `[{}]`, `[{},"pending",null]`},
+		{"eth_createAccessList", `[{},"0x5"]`, `[{},"0x5"]`},
 	} {
-		rpctest.Call(t, port, "eth_call", params)
-		if sent := fake.ParamsOf("eth_call"); !strings.HasPrefix(sent[len(sent)-1], want) {
-			t.Errorf("%s: geth got %s", params, sent[len(sent)-1])
+		request := &jsonrpc.Request{Version: "2.0", ID: json.RawMessage("1"), Method: each.method, Params: json.RawMessage(each.params)}
+		table.Answer(t.Context(), request, []string{"eth", "debug"})
+		if sent := fake.ParamsOf(each.method); !strings.HasPrefix(sent[len(sent)-1], each.want) {
+			t.Errorf("%s %s: geth got %s", each.method, each.params, sent[len(sent)-1])
 		}
 	}
 

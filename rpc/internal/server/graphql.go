@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/http/httputil"
@@ -39,11 +40,12 @@ const mutationSchema = `
 	type Mutation { sendRawTransaction(data: Bytes!): Bytes32! }
 `
 
-// EnableGraphQL serves geth's GraphQL. It must be called before [Server.Open].
+// EnableGraphQL serves geth's GraphQL. It must be called before [Server.Open]. idleTime returns the present time while
+// the chain makes no blocks.
 //
 // geth serves GraphQL only on a TCP port, which can require no secret (graphql/service.go, node/rpcstack.go). So it is told to
 // open one on loopback. Every program on the machine can query and send signed transactions there; SECURITY.md lists the port.
-func (s *Server) EnableGraphQL(ctx context.Context, client *geth.Client) error {
+func (s *Server) EnableGraphQL(ctx context.Context, client *geth.Client, idleTime func() (uint64, bool)) error {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return err
@@ -60,10 +62,11 @@ func (s *Server) EnableGraphQL(ctx context.Context, client *geth.Client) error {
 	if s.config.Auth != nil && s.config.Auth.Keys != nil {
 		fmt.Printf("WARN geth serves GraphQL at %s without an API key, to every program on this machine\n", address)
 	}
-	s.graphQL = newGraphQLProxy(&url.URL{Scheme: "http", Host: address.String()}, func(key *auth.Key) *methods.Table {
+	proxy := newGraphQLProxy(&url.URL{Scheme: "http", Host: address.String()}, func(key *auth.Key) *methods.Table {
 		table, _ := s.tableFor(key, "/")
 		return table
 	})
+	proxy.idleTime, s.graphQL = idleTime, proxy
 	return nil
 }
 
@@ -91,6 +94,7 @@ type graphQLProxy struct {
 	target    *url.URL
 	table     tableOfKey
 	mutations *graphql.Schema
+	idleTime  func() (seconds uint64, ok bool)
 }
 
 type graphQLRequest struct {
@@ -101,7 +105,7 @@ type graphQLRequest struct {
 
 func newGraphQLProxy(target *url.URL, table tableOfKey) *graphQLProxy {
 	mutations := graphql.MustParseSchema(mutationSchema, &mutationResolver{table}, graphql.MaxDepth(maxGraphQLDepth))
-	return &graphQLProxy{target, table, mutations}
+	return &graphQLProxy{target, table, mutations, func() (uint64, bool) { return 0, false }}
 }
 
 func (p *graphQLProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -143,9 +147,17 @@ func (p *graphQLProxy) route(ctx context.Context, req graphQLRequest) (graphQLRe
 	if err != nil {
 		return empty, func(response *http.Response) error { return refuseQuery(response, err) }
 	}
-	if replaced := replacePrivateFields(doc); len(replaced) > 0 {
+	replaced := p.replacePrivateFields(doc)
+	if now, isIdle := p.idleTime(); isIdle {
+		calls, err := replaceCalls(doc, req, p.table, now)
+		if err != nil {
+			return empty, func(response *http.Response) error { return refuseQuery(response, err) }
+		}
+		maps.Copy(replaced, calls)
+	}
+	if len(replaced) > 0 {
 		req.Query = doc.String()
-		return req, func(response *http.Response) error { return p.fillPrivateFields(ctx, replaced, response) }
+		return req, func(response *http.Response) error { return p.fillFields(ctx, replaced, response) }
 	}
 	// geth does not know block strings, and would read their content as a part of the document. Other queries keep their text, so
 	// that the positions in geth's errors are right.

@@ -25,24 +25,27 @@ const payloadHashLength = 64
 // placeholder matches a member of geth's response that may answer a replaced field: the alias, and the transaction.
 var placeholder = regexp.MustCompile(`"(quorumkit_\w+)":"(0x[0-9a-f]*)"`)
 
-// A replacedField is a private field as the client asked for it.
-type replacedField struct{ name, alias string }
+// A replacedField is a field that geth cannot answer, with the client's name for it. value gets geth's answer in its place.
+type replacedField struct {
+	alias string
+	value func(ctx context.Context, answer []byte) (any, error)
+}
 
 // replacePrivateFields replaces the private fields of a document, and returns them by their new aliases.
-func replacePrivateFields(doc *document) map[string]replacedField {
+func (p *graphQLProxy) replacePrivateFields(doc *document) map[string]replacedField {
 	replaced := map[string]replacedField{}
 	for _, field := range doc.fields {
-		if field.Name == "isPrivate" || field.Name == "privateInputData" {
+		if name := field.Name; name == "isPrivate" || name == "privateInputData" {
 			alias := fmt.Sprintf("quorumkit_%s_%s", field.Name, field.Alias)
-			replaced[alias] = replacedField{field.Name, field.Alias}
+			replaced[alias] = replacedField{field.Alias, func(ctx context.Context, raw []byte) (any, error) { return p.privateField(ctx, name, raw) }}
 			field.Alias, field.Name = alias, "raw"
 		}
 	}
 	return replaced
 }
 
-// fillPrivateFields puts the values of the private fields into geth's response.
-func (p *graphQLProxy) fillPrivateFields(ctx context.Context, replaced map[string]replacedField, response *http.Response) error {
+// fillFields puts the values of the replaced fields into geth's response.
+func (p *graphQLProxy) fillFields(ctx context.Context, replaced map[string]replacedField, response *http.Response) error {
 	body, err := io.ReadAll(response.Body)
 	if err != nil {
 		return err
@@ -57,7 +60,7 @@ func (p *graphQLProxy) fillPrivateFields(ctx context.Context, replaced map[strin
 		}
 		var value any
 		if err == nil {
-			value, err = p.privateField(ctx, field.name, common.FromHex(string(match[2])))
+			value, err = field.value(ctx, common.FromHex(string(match[2])))
 		}
 		encoded, _ := json.Marshal(value)
 		return fmt.Appendf(nil, `"%s":%s`, field.alias, encoded)

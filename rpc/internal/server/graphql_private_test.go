@@ -39,7 +39,7 @@ func TestOnlyPrivateFieldsAreReplacedInQueries(t *testing.T) {
 		"query # a comment\n isPrivate{isPrivate,:hash a(b:isPrivate)}":                                               "",
 	} {
 		doc := parse(query)
-		replacePrivateFields(doc)
+		new(graphQLProxy).replacePrivateFields(doc)
 		if doc.String() != parse(cmp.Or(expected, query)).String() {
 			t.Errorf("%s: %s", query, doc)
 		}
