@@ -16,7 +16,7 @@ POLL_INTERVAL = 5.0
 
 _LIMITS = (Path("/sys/fs/cgroup/memory.max"), Path("/sys/fs/cgroup/memory/memory.limit_in_bytes"))
 """Files with a container's own memory limit, for both versions of control groups."""
-_CLIENTS_SHARE = 0.4
+CLIENTS_SHARE = 0.4
 
 
 def clients_limit(limits: Iterable[Path] = _LIMITS) -> str | None:
@@ -25,7 +25,7 @@ def clients_limit(limits: Iterable[Path] = _LIMITS) -> str | None:
     memory."""
     for path in limits:
         with contextlib.suppress(OSError, ValueError):
-            return str(int(int(path.read_text()) * _CLIENTS_SHARE))
+            return str(int(int(path.read_text()) * CLIENTS_SHARE))
     return None
 
 

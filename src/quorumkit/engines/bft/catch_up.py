@@ -7,6 +7,7 @@ without the buffer before it counts as in sync.
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Mapping
 from pathlib import Path
@@ -23,13 +24,22 @@ MIN_BUFFERED_BLOCKS: Final = 3000
 _BUFFER = 4
 """Size of the buffer in MiB. A crash loses its blocks, and empty blocks would never fill a much larger one."""
 
+_DATABASE_CACHE = 256
+"""Least size of geth's database cache in MiB while it catches up. An eighth of it is a table of new entries
+(ethdb/pebble), and the larger these tables are, the less often the database rewrites its files."""
+
 _RATE_WINDOW = 60.0  # seconds over which the rate is measured
 _MIN_MEASURED = 3.0  # seconds
 
 
 def buffer_flags(directory: Path, cache: int) -> list[str]:
     """Returns geth's flags for the write buffer, if the node catches up. `cache` is geth's `--cache` in MiB."""
-    return [f"--cache.gc={-(-100 * _BUFFER // cache)}"] if (directory / CATCHING_UP).exists() else []
+    if not (directory / CATCHING_UP).exists():
+        return []
+    flags = [f"--cache.gc={math.ceil(100 * _BUFFER / cache)}"]  # geth takes percentages of `cache`
+    if cache / 2 < _DATABASE_CACHE:  # geth's default is half
+        flags.append(f"--cache.database={math.ceil(100 * _DATABASE_CACHE / cache)}")
+    return flags
 
 
 class Fetching:

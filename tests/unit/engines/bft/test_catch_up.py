@@ -21,7 +21,8 @@ async def test_buffer_is_used_until_consensus_has_a_block(tmp_path: Path) -> Non
     assert buffer_flags(tmp_path, 128) == []
     (tmp_path / CATCHING_UP).parent.mkdir()
     (tmp_path / CATCHING_UP).touch()
-    assert [buffer_flags(tmp_path, cache) for cache in (128, 4096)] == [["--cache.gc=4"], ["--cache.gc=1"]]
+    assert buffer_flags(tmp_path, 128) == ["--cache.gc=4", "--cache.database=200"]
+    assert buffer_flags(tmp_path, 4096) == ["--cache.gc=1"]
     committed = CommittedFile(tmp_path / COMMITTED_FILE)
     committed.commit(9000, "0x" + "11" * 32, base=9001)
     (tmp_path / COMMITTED_FILE.with_name("blockstore.db")).mkdir()

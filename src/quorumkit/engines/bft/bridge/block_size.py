@@ -1,12 +1,17 @@
-"""Limits the size of a proposal by the time that this node needed to check recent blocks. Pure.
+"""Limits the size of a proposal by the time that this node needed to check recent blocks, and by geth's memory.
 
 geth builds a block several times as fast as the validators check it, because the pool has already verified the
 signatures. Without a limit, blocks under overload grow until a height takes many periods. The limit is the proposer's
 own choice and no rule of consensus.
+
+geth also keeps the changes of its last 128 blocks in memory, about 1.3 KB for each new account, and has no setting for
+that (triedb/pathdb/config.go). Full blocks of new accounts would exceed a container's memory after two minutes. So
+blocks get smaller as geth approaches its `GOMEMLIMIT`, until the large ones have left its memory. Pure.
 """
 
 from __future__ import annotations
 
+import re
 import sys
 from collections import deque
 from typing import Final
@@ -21,16 +26,29 @@ _CHECK_SHARE = 0.5  # of a period
 _TOLERANCE = 1.25
 """Factor by which a block may exceed the limit, as a smaller block must be built a second time."""
 
+_ROOMY_HEAP, _FULL_HEAP = 0.5, 0.85
+"""Shares of geth's memory limit between which the limit for blocks falls to `MIN_GAS`."""
+
 
 def check_time(period: float) -> float:
     """Returns the time in seconds that checking a block should take at most."""
     return _CHECK_SHARE * max(period, 1.0)
 
 
-class BlockSize:
-    """Gas that this node's geth can check within `check_time`."""
+def go_memory_limit(text: str) -> int | None:
+    """Returns the bytes in a value of `GOMEMLIMIT` (see Go's package runtime); None if it sets no limit."""
+    found = re.fullmatch(r"([0-9]+)(?:([KMGT])iB|B)?", text)
+    return int(found[1]) << 10 * " KMGT".index(found[2] or " ") if found else None
 
-    def __init__(self, period: float) -> None:
+
+class BlockSize:
+    """Gas that this node's geth can check within `check_time`, and keep within `memory_limit` bytes."""
+
+    def __init__(self, period: float, memory_limit: int | None = None) -> None:
+        self._memory_limit = memory_limit
+        self._collections = 0
+        self._room = 1.0
+        """Share of the gas that geth's memory allows."""
         self._seconds = check_time(period)
         self._measured: deque[tuple[int, float]] = deque(maxlen=_MEASURED_BLOCKS)
 
@@ -39,13 +57,24 @@ class BlockSize:
         if gas >= _MIN_MEASURED_GAS and seconds > 0:
             self._measured.append((gas, seconds))
 
+    def needs_heap(self, gas: int) -> bool:
+        """Returns whether to call `measure_heap` after a block that used `gas`."""
+        return bool(self._memory_limit) and gas >= _MIN_MEASURED_GAS
+
+    def measure_heap(self, size: int, collections: int) -> None:
+        """Records the bytes in geth's heap, and its number of garbage collections. Only the first size after a
+        collection counts, as later ones are mostly garbage."""
+        if self._memory_limit and collections != self._collections:
+            self._collections = collections
+            self._room = min(1.0, (_FULL_HEAP - size / self._memory_limit) / (_FULL_HEAP - _ROOMY_HEAP))
+
     @property
     def limit(self) -> int:
         """Gas that the next block should use at most. There is no limit until a block has been measured."""
         if not self._measured:
             return sys.maxsize
         gas_per_second = sum(gas for gas, _ in self._measured) / sum(seconds for _, seconds in self._measured)
-        return max(MIN_GAS, int(gas_per_second * self._seconds))
+        return max(MIN_GAS, int(gas_per_second * self._seconds * self._room))
 
     def fitting_count(self, count: int, gas: int) -> int:
         """Returns how many of a block's `count` transactions to keep, if together they use `gas`."""

@@ -13,13 +13,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import os
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import accumulate
 from pathlib import Path
 from typing import Any, TypeVar
 
-from quorumkit.engines.bft.bridge.block_size import BlockSize
+from quorumkit.engines.bft.bridge.block_size import BlockSize, go_memory_limit
 from quorumkit.engines.bft.bridge.engine_api import (
     ACCESS_LIST,
     BEACON_ROOT,
@@ -74,7 +75,7 @@ class Execution:
     ) -> None:
         """Creates the interface. `remembered` is a file in CometBFT's data directory (see `cometbft_files.py`).
         `period` is the time between blocks in seconds."""
-        self._size = BlockSize(period)
+        self._size = BlockSize(period, go_memory_limit(os.environ.get("GOMEMLIMIT", "")))  # geth inherits it
         self._permissions = permissions
         self._forks = forks
         self._start_height = start_height
@@ -403,6 +404,10 @@ class Execution:
         if verdict.valid:
             self._valid = geth, payload
             self._size.measure(payload.gas_used, time.monotonic() - began)
+            if self._size.needs_heap(payload.gas_used):
+                with contextlib.suppress(RpcError), expecting("geth: debug_memStats"):  # the block is valid anyway
+                    memory = await geth.call("debug_memStats")
+                    self._size.measure_heap(memory["HeapAlloc"], memory["NumGC"])
         return verdict
 
     def _has_more(self) -> bool:

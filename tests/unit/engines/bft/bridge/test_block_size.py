@@ -74,3 +74,19 @@ async def test_empty_block_is_built_again_if_transactions_wait(tmp_path):
 
         geth.pool, geth.instead["testing_buildBlockV1"] = 5, interrupted
         assert len((await build(execution)).fields["transactions"]) == 5
+
+
+def test_blocks_shrink_while_geth_is_short_of_memory():
+    size = BlockSize(period=2, memory_limit=1000)
+    size.measure(700_000_000, 1.0)
+    limits = []
+    for heap, collections in ((500, 1), (990, 1), (750, 2), (900, 3), (300, 4)):
+        size.measure_heap(heap, collections)
+        limits.append(round(size.limit, -3))
+    assert limits == [700_000_000, 700_000_000, 200_000_000, round(MIN_GAS, -3), 700_000_000]
+    assert (size.needs_heap(MIN_GAS), size.needs_heap(21_000), BlockSize(2).needs_heap(MIN_GAS)) == (True, False, False)
+
+
+def test_memory_limit_is_read_as_go_does():
+    texts = ("644245094", "5B", "900MiB", "2GiB", "off", "")
+    assert [block_size.go_memory_limit(text) for text in texts] == [644245094, 5, 900 << 20, 2 << 30, None, None]
