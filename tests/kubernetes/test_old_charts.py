@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from ruamel.yaml import YAML
 
-from support.cluster import CHART, IMAGE, NEXT_TAG, TAG, Release, command, template
+from support.cluster import CHART, IMAGE, NEXT_TAG, TAG, Release, command, eventually, template
 from support.earlier import unpack
 
 MAY_CHANGE = {
@@ -79,6 +79,38 @@ def test_pods_with_the_old_image_read_the_same_config_after_an_upgrade(
     for values in ("--reuse-values", "--reset-then-reuse-values"):
         command("helm", "upgrade", *namespace, "mynet", CHART, values)
         assert spec() == before
+
+
+@pytest.mark.slow
+def test_volumes_keep_their_size_until_the_stateful_set_is_created_again(
+    cluster: None, new_namespace: Callable[[], str], tmp_path: Path
+) -> None:
+    """Follows docs/how-to/disks.md. No pod runs: the image does not exist."""
+    release = Release(new_namespace())
+    settings = "replicaCount=1,image.repository=quorumkit/no-such,image.tag=x,image.pullPolicy=Never"
+
+    def helm(action: str, name: str, chart: Path, *options: str) -> str:
+        return command("helm", action, "--namespace", release.namespace, name, chart, *options).stdout
+
+    def size(name: str = "mynet") -> str:
+        [claim] = release.get("statefulset", name)["spec"]["volumeClaimTemplates"]
+        return claim["spec"]["resources"]["requests"]["storage"]
+
+    helm("install", "mynet", unpack("chart-0.2.0", tmp_path, into="quorumkit"), "--set", settings)
+    pod = eventually(lambda: release.pods().get("mynet-0"), "the pod")["metadata"]["uid"]
+    helm("upgrade", "mynet", CHART, "--reset-then-reuse-values")
+    assert size() == "10Gi"
+    larger = ("--reuse-values", "--set", "persistence.size=100Gi")
+    assert "The volumes keep their size of 10Gi" in helm("upgrade", "mynet", CHART, *larger)
+
+    release.kubectl("delete", "statefulset", "mynet", "--cascade=orphan")
+    helm("upgrade", "mynet", CHART, *larger)
+    assert size() == "100Gi"
+    assert release.get("pvc", "data-mynet-0")["spec"]["resources"]["requests"]["storage"] == "10Gi"
+    assert release.pod(0)["metadata"]["uid"] == pod
+
+    helm("install", "new", CHART, "--set", settings)
+    assert size("new") == "40Gi"
 
 
 @pytest.mark.slow

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import time
+from urllib.request import Request, urlopen
 
 import pytest
 
 from quorumkit.engines.bft.cometbft_files import IDLE, SIGNED, skips_up_to
+from quorumkit.model.node_record import read_record
 from support.networks import eventually
 
 pytestmark = [pytest.mark.network, pytest.mark.usefixtures("bft")]
@@ -16,6 +19,7 @@ RETURN_TIME = "0x425f5260205ff3"
 CLOCK = "0x66" + RETURN_TIME[2:] + "5f5260076019f3"
 """Creates a contract with that code."""
 SPEC = "name: bank\nnodes: {validators: 4}\nconsensus: {empty_block_period: 1h}\ntransaction_manager: true\n"
+SPEC += "engine: {client_arguments: [--graphql]}\n"
 
 
 def test_idle_chain_serves_transactions_calls_restarts_and_votes(new_network):
@@ -43,6 +47,16 @@ def test_idle_chain_serves_transactions_calls_restarts_and_votes(new_network):
         assert int(network.ask(1, "eth_call", {"to": contract}, block["number"]), 16) == int(block["timestamp"], 16)
     # Reverts at the time of the last block, so the transaction is sent only if its gas is estimated at the present.
     after_deadline = f"0x63{int(block['timestamp'], 16) + 10:08x}4211600d575f5ffd5b"
+    assert "error" not in network.ask(1, "eth_createAccessList", {"data": after_deadline})
+    assert not network.ask(1, "debug_traceCall", {"data": after_deadline}, "latest")["failed"]
+    data = f'(data: {{data: "{after_deadline}"}})'
+    query = f"{{block {{call{data} {{status}} estimateGas{data}}} pending {{estimateGas{data}}}}}"
+    url = read_record(network.node(1)).endpoints.rpc_url + "/graphql"
+    request = Request(url, json.dumps({"query": query}).encode(), {"Content-Type": "application/json"})
+    with urlopen(request) as response:
+        gas = network.ask(1, "eth_estimateGas", {"data": after_deadline})
+        expected = {"block": {"call": {"status": "0x1"}, "estimateGas": gas}, "pending": {"estimateGas": gas}}
+        assert json.load(response) == {"data": expected}
     assert receipt(data=after_deadline)["status"] == "0x1"
 
     # A validator that does not know its last vote skips heights, which only its own wake-up brings about.

@@ -128,8 +128,8 @@ class FakeParties:
         return FakeRpc(
             quorumkit_privateMembers=lambda: self.members,
             quorumkit_privateContracts=partial(self._contracts_of, name),
-            quorumkit_privateGroups=lambda: [{"parties": [*keys]} for keys in self.contracts.values() if key in keys],
-            quorumkit_partyChanges=lambda: [each for each in self.changes.values() if key in each["voters"]],
+            quorumkit_privateGroups=lambda: [each for each in self._contracts_of(name) if key in each["parties"]],
+            quorumkit_partyChanges=lambda _: [each for each in self.changes.values() if key in each["voters"]],
             quorumkit_proposePartyChange=partial(self.propose, name),
             quorumkit_votePartyChange=partial(self.vote, name),
             eth_getStorageAt=lambda at, slot, _: MARK if at in self.marked and slot == MARK_SLOT else "0x" + "00" * 32,
@@ -138,7 +138,8 @@ class FakeParties:
             eth_gasPrice="0x0",
         )
 
-    def _contracts_of(self, name: str) -> Sequence[dict[str, Any]]:
+    def _contracts_of(self, name: str, page: object = None) -> Sequence[dict[str, Any]]:
+        """Ignores the page, like an earlier release."""
         return [
             {"address": at, "parties": [*keys], "mandatory": None, "state": self.states.get((name, at), "active")}
             | {"chainId": hex(chain_id) if (chain_id := self.chain_ids.get(frozenset(keys))) else None}

@@ -24,7 +24,7 @@ from quorumkit.engines.bft.sync import TRUSTED_DISTANCE, forget_blocks, mark_off
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import IpcRpc
 from quorumkit.util.tasks import until
-from support.networks import RunningNetwork, eventually, quorumkit
+from support.networks import TIMEOUT, RunningNetwork, eventually, quorumkit
 
 SPEC = """\
 name: bank
@@ -83,7 +83,7 @@ async def _add_blocks(geth: Path, node: Path, count: int) -> tuple[int, str]:
             for start in range(1, count + 1, _BATCH):
                 numbers = range(start, min(start + _BATCH, count + 1))
                 calls = [(_attributes(head.timestamp + n, height + n), [], None) for n in numbers]
-                last = (await rpc.call_each("testing_commitBlockV1", calls))[-1]
+                last = (await rpc.call_each("testing_commitBlockV1", calls, timeout=TIMEOUT))[-1]
                 assert isinstance(last, str), last
                 assert await Geth(rpc).moves_to(last)
             return height + count, last

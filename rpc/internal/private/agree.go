@@ -56,6 +56,8 @@ type agreement struct {
 	held      map[common.Address]bool            // such contracts that wait for the payloads of a party
 	wake      chan struct{}                      // of sendDigests
 	recovery  recovery
+
+	shared *sharedDigests // nil unless the transaction manager has all digests but the unsent ones; only sendDigests uses it
 }
 
 // checker is the part of the agreement that guards reads and writes of contracts.
@@ -139,82 +141,6 @@ func (a *agreement) run(ctx context.Context) {
 	tasks.Go(func() { a.sendDigests(ctx) })
 	tasks.Go(func() { a.receiveDigests(ctx) })
 	tasks.Wait()
-}
-
-// sendDigests gives new digests to the transaction manager. After a start it sends the digests of all contracts, and then
-// withdraws the digests of an earlier run whose contracts this node no longer has.
-func (a *agreement) sendDigests(ctx context.Context) {
-	a.lockAll()
-	for contract := range a.contracts {
-		a.changed(contract)
-	}
-	a.unlockAll()
-	hasWithdrawn := false
-	for {
-		select {
-		case <-a.wake: // at least once in membersPoll, which also repeats failed requests
-		case <-ctx.Done():
-			return
-		}
-		a.rLockAll()
-		isCurrent, startClock := a.recovery.isCurrent(), a.recovery.startClock
-		a.rUnlockAll()
-		if a.sendUnsent(ctx) && isCurrent && !hasWithdrawn {
-			hasWithdrawn = a.manager.WithdrawDigests(ctx, startClock) == nil
-		}
-	}
-}
-
-// sendUnsent sends all digests that are due, and reports whether it succeeded.
-func (a *agreement) sendUnsent(ctx context.Context) bool {
-	for {
-		digests, err := a.takeUnsent()
-		if err == nil && len(digests) > 0 {
-			err = a.manager.SendDigests(ctx, digests)
-		}
-		if err != nil {
-			a.lockAll()
-			defer a.unlockAll()
-			for _, each := range digests {
-				a.unsent[each.Contract] = true
-			}
-			return false
-		}
-		if len(digests) < maxDigestsPerRequest {
-			return true
-		}
-	}
-}
-
-// takeUnsent removes and returns the next digests to send. It holds back the digest of a contract whose payloads this node may
-// lack, because a wrong digest would stop the contract on the other parties, too.
-func (a *agreement) takeUnsent() ([]tm.Digest, error) {
-	a.lockAll()
-	defer a.unlockAll()
-	r := &a.recovery
-	var digests []tm.Digest
-	for contract := range a.unsent {
-		parties := a.contracts[contract]
-		if !r.isCurrentWith(parties) {
-			a.held[contract] = true
-			delete(a.unsent, contract)
-			continue
-		}
-		// Extensions are not compared: a new party knows those that the other parties have refused.
-		if len(parties) > 1 && a.extensions[contract] == nil && a.isParty(contract) {
-			value, block, err := versionAt(a.store.db, key(digestKey, contract[:]), a.head.Number)
-			if err != nil {
-				return digests, err
-			}
-			digests = append(digests, tm.Digest{Contract: contract, Block: block, Digest: common.BytesToHash(value), Parties: parties})
-		}
-		delete(a.unsent, contract)
-		if len(digests) == maxDigestsPerRequest {
-			return digests, nil
-		}
-	}
-	a.unsent = map[common.Address]bool{} // an empty map is as slow to visit as it was when it was full
-	return digests, nil
 }
 
 // receiveDigests takes the digests of other parties from the transaction manager.

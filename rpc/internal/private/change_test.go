@@ -78,7 +78,7 @@ func (n *network) change(nodes map[string]*Node, proposer string, request Change
 
 func (n *network) wantContract(x *Node, address common.Address, state string, parties ...string) {
 	n.Helper()
-	contracts, err := x.Contracts(n.Context())
+	contracts, err := x.Contracts(n.Context(), Page{})
 	i := slices.IndexFunc(contracts, func(c ContractInfo) bool { return c.Address == address })
 	if err != nil || i < 0 || contracts[i].State != state || !slices.Equal(contracts[i].Parties, parties) {
 		n.Errorf("got %+v and %v, want %v to be %s with %v", contracts, err, address, state, parties)

@@ -61,8 +61,14 @@ func orEmpty[T any](list []T) []T {
 	return list
 }
 
-// Contracts returns this node's private contracts, sorted by address.
-func (c *Changes) Contracts(ctx context.Context) ([]ContractInfo, error) {
+// Page selects a part of a list that is sorted by address. The zero value selects all.
+type Page struct {
+	After *common.Address `json:"after"`
+	Limit uint            `json:"limit"`
+}
+
+// Contracts returns a page of this node's private contracts.
+func (c *Changes) Contracts(ctx context.Context, page Page) ([]ContractInfo, error) {
 	identity, err := c.manager.Refresh(ctx, c.allParties())
 	if err != nil {
 		return nil, err
@@ -87,13 +93,17 @@ func (c *Changes) Contracts(ctx context.Context) ([]ContractInfo, error) {
 	defer c.lock.RUnlock()
 	state, all := newState(c.store.db, c.head.Number), []ContractInfo{}
 	chainIDs := map[common.Hash]*hexutil.Big{}
-	for _, address := range slices.SortedFunc(maps.Keys(c.contracts), common.Address.Cmp) {
+	addresses := slices.DeleteFunc(slices.Collect(maps.Keys(c.contracts)), func(address common.Address) bool {
+		return c.extensions[address] != nil || page.After != nil && address.Cmp(*page.After) <= 0
+	})
+	slices.SortFunc(addresses, common.Address.Cmp)
+	if page.Limit > 0 {
+		addresses = addresses[:min(page.Limit, uint(len(addresses)))]
+	}
+	for _, address := range addresses {
 		contract, err := state.account(address)
 		if err != nil {
 			return nil, err
-		}
-		if contract.isProposal() {
-			continue
 		}
 		if chainIDs[contract.Parties] == nil {
 			g, err := c.chain.groupOf(state, c.contracts[address])

@@ -27,6 +27,7 @@ type fakeManager struct {
 	payloads    map[string]*tm.Sealed
 	arrivals    [][]byte
 	digests     []tm.Digest
+	posted      int    // number of digests that the executor has sent
 	failure     string // what each request for payloads ends in
 	always      []string
 	former      []string            // keys that the party has replaced
@@ -194,7 +195,8 @@ func (m *fakeManager) postDigests(request *http.Request) (any, error) {
 			}
 		}
 	}
-	return map[string]any{}, nil
+	m.posted += len(sent.Digests)
+	return map[string]any{"last": m.posted}, nil
 }
 
 func (m *fakeManager) getDigests(request *http.Request) (any, error) {

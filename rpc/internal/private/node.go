@@ -40,6 +40,10 @@ func Open(settings Settings) (*Node, error) {
 	manager := tm.NewClient(settings.Manager, latestVersion)
 	public := &chain{geth: geth, manager: manager, rulesContract: settings.RulesContract, idleTime: settings.IdleTime}
 	agreed := newAgreement(l, manager)
+	if err := agreed.loadShared(settings.Store); err != nil {
+		geth.Close()
+		return nil, errors.Join(err, l.store.close())
+	}
 	handing := make(chan struct{}, 1)
 	handOver := func() { wake(handing) }
 	x := &Executor{
@@ -77,5 +81,5 @@ func (n *Node) Run(ctx context.Context) error {
 // Close closes the store. Run must have returned.
 func (n *Node) Close() error {
 	n.chain.geth.Close()
-	return errors.Join(n.closeStaging(), n.store.close())
+	return errors.Join(n.agreement.saveShared(), n.closeStaging(), n.store.close())
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/common/lru"
+	"github.com/ethereum/go-ethereum/rpc"
 
 	"quorumkit.invalid/rpc/internal/tm"
 )
@@ -195,6 +196,8 @@ func (c *Changes) checkApproval(ctx context.Context, identity *tm.Identity, p *p
 	return c.agreement.check(p.Contracts...)
 }
 
+const codesPerBatch = 100
+
 // checkJoining refuses to let a handover replace a public contract, or a private one whose parties were not all asked.
 func (c *Changes) checkJoining(ctx context.Context, identity *tm.Identity, p *proposal) error {
 	for _, contract := range p.Contracts {
@@ -203,12 +206,17 @@ func (c *Changes) checkJoining(ctx context.Context, identity *tm.Identity, p *pr
 				return fmt.Errorf("this node has %v already, with %s", contract, tm.JoinWithAnd(unasked))
 			}
 		}
-		var code hexutil.Bytes
-		if err := c.chain.geth.CallContext(ctx, &code, "eth_getCode", contract, "latest"); err != nil {
+	}
+	for contracts := range slices.Chunk(p.Contracts, codesPerBatch) {
+		codes, batch := make([]hexutil.Bytes, len(contracts)), make([]rpc.BatchElem, len(contracts))
+		for i, contract := range contracts {
+			batch[i] = rpc.BatchElem{Method: "eth_getCode", Args: []any{contract, "latest"}, Result: &codes[i]}
+		}
+		if err := callAll(ctx, c.chain.geth, batch); err != nil {
 			return err
 		}
-		if len(code) > 0 {
-			return fmt.Errorf("%v is a public contract", contract)
+		if i := slices.IndexFunc(codes, func(code hexutil.Bytes) bool { return len(code) > 0 }); i >= 0 {
+			return fmt.Errorf("%v is a public contract", contracts[i])
 		}
 	}
 	return nil

@@ -48,6 +48,7 @@ const (
 	formatKey  = 'F'
 	headKey    = 'H'
 	arrivalKey = 'A' // cursor of the transaction manager's arrivals
+	sharedKey  = 'S' // sharedDigests; exists only between a clean stop and the next start
 )
 
 // contractKinds are the kinds of keys that make up a contract's state, and so its digest.

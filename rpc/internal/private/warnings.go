@@ -2,11 +2,13 @@ package private
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/rlp"
 )
 
 // Warning names two contracts that seem to belong together and that a change of parties would separate.
@@ -39,7 +41,12 @@ func errNoChange(address common.Address) error {
 	return fmt.Errorf("%v is no party change that this node knows", address)
 }
 
-const maxCachedWarnings = 100
+const (
+	maxCachedWarnings = 100 // proposals
+	maxWarnings       = 100 // of one proposal; a registry can refer to very many contracts
+)
+
+var errEnoughWarnings = errors.New("enough warnings")
 
 // Warnings returns the warnings for an open proposal, as of the first time that they were asked for. A new party gets none,
 // as it does not have the contracts.
@@ -73,19 +80,26 @@ func (c *Changes) warnings(ctx context.Context, p *proposal) ([]Warning, error) 
 	}
 	state, done := c.latestState()
 	defer done()
-	warnings := []Warning{}
-	for _, user := range slices.SortedFunc(maps.Keys(before), common.Address.Cmp) {
-		if !isSubset(before[user], p.Before) { // it can neither be changed nor use a contract that is
-			continue
+	warnings, search := []Warning{}, referenceSearch{state, candidates, map[common.Hash]codeReferences{}}
+	// One pass over the accounts, in the order of their addresses, is much faster than looking up each.
+	err := eachAt(state.from, key(accountKey), state.block, func(key, value []byte) error {
+		user, _ := contractOf(key)
+		if before[user] == nil || !isSubset(before[user], p.Before) { // it can neither be changed nor use a contract that is
+			return nil
 		}
-		uses, err := state.references(ctx, user, candidates)
-		if err != nil {
-			return nil, err
+		var contract account
+		if err := rlp.DecodeBytes(value, &contract); err != nil {
+			return err
 		}
+		uses, err := search.references(ctx, user, contract.Code)
 		for _, used := range uses {
 			remaining := accessOf(after[user], after[used])
 			if remaining >= accessOf(before[user], before[used]) {
 				continue
+			}
+			if len(warnings) == maxWarnings {
+				warnings[maxWarnings-1].Message += "; there are more such contracts"
+				return errEnoughWarnings
 			}
 			loss, other := "no longer call it", used
 			if remaining == readAccess {
@@ -98,30 +112,56 @@ func (c *Changes) warnings(ctx context.Context, p *proposal) ([]Warning, error) 
 				user, used, loss, other)
 			warnings = append(warnings, Warning{user, used, message})
 		}
+		return err
+	})
+	if errors.Is(err, errEnoughWarnings) {
+		err = nil
 	}
-	return warnings, nil
+	return warnings, err
 }
 
 // addressEnd is an address without its first bytes, as compilers and the store both leave out leading zeros.
 type addressEnd [common.AddressLength - 4]byte
 
+// referenceSearch finds the addresses of candidates in contracts. It reads each code once, as a factory's contracts share theirs.
+type referenceSearch struct {
+	state      *privateState
+	candidates map[addressEnd]common.Address
+	codes      map[common.Hash]codeReferences
+}
+
+// codeReferences are the candidates in a code, or nil if the code cannot call other contracts.
+type codeReferences map[common.Address]bool
+
 // references returns the candidates whose addresses occur in a contract's code or storage, if the code can call them.
-func (s *privateState) references(ctx context.Context, contract common.Address, candidates map[addressEnd]common.Address) ([]common.Address, error) {
-	_, code, err := s.contractWithCode(contract)
-	if err != nil || !reachesOthers(code) {
-		return nil, err
-	}
-	found := map[common.Address]bool{}
-	scan := func(_, data []byte) error {
-		for ; len(data) >= len(addressEnd{}); data = data[1:] {
-			if address, ok := candidates[addressEnd(data)]; ok {
-				found[address] = true
-			}
+func (s referenceSearch) references(ctx context.Context, contract common.Address, codeHash common.Hash) ([]common.Address, error) {
+	inCode, isKnown := s.codes[codeHash]
+	if !isKnown {
+		_, code, err := s.state.contractWithCode(contract)
+		if err != nil {
+			return nil, err
 		}
+		if reachesOthers(code) {
+			inCode = codeReferences{}
+			s.scan(code, inCode)
+		}
+		s.codes[codeHash] = inCode
+	}
+	if inCode == nil {
+		return nil, ctx.Err()
+	}
+	found := maps.Clone(inCode)
+	err := eachAt(s.state.from, key(slotKey, contract[:]), s.state.block, func(_, value []byte) error {
+		s.scan(value, found)
 		return ctx.Err()
-	}
-	if err = scan(nil, code); err == nil {
-		err = eachAt(s.from, key(slotKey, contract[:]), s.block, scan)
-	}
+	})
 	return slices.SortedFunc(maps.Keys(found), common.Address.Cmp), err
+}
+
+func (s referenceSearch) scan(data []byte, found map[common.Address]bool) {
+	for ; len(data) >= len(addressEnd{}); data = data[1:] {
+		if address, ok := s.candidates[addressEnd(data)]; ok {
+			found[address] = true
+		}
+	}
 }

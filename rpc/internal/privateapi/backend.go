@@ -82,7 +82,7 @@ type sealer interface {
 
 // changer lists and changes parties; see [private.Changes].
 type changer interface {
-	Contracts(ctx context.Context) ([]private.ContractInfo, error)
+	Contracts(ctx context.Context, page private.Page) ([]private.ContractInfo, error)
 	PartyChanges() ([]private.PartyChange, error)
 	Extensions() ([]private.Extension, error)
 	PlanChange(ctx context.Context, request private.ChangeRequest) (*private.Plan, error)

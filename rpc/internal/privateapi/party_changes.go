@@ -62,8 +62,12 @@ func (api *API) privateMembers(*jsonrpc.Request) (methods.Handler, error) {
 	}, nil
 }
 
-func (api *API) privateContracts(*jsonrpc.Request) (methods.Handler, error) {
-	return api.afterLatestBlock(func(ctx context.Context) (any, error) { return api.Contracts(ctx) }), nil
+func (api *API) privateContracts(req *jsonrpc.Request) (methods.Handler, error) {
+	var page private.Page
+	if err := req.DecodeParams(&page); err != nil {
+		return nil, err
+	}
+	return api.afterLatestBlock(func(ctx context.Context) (any, error) { return api.Contracts(ctx, page) }), nil
 }
 
 func (api *API) privateParties(req *jsonrpc.Request) (methods.Handler, error) {
@@ -80,7 +84,16 @@ func (api *API) privateParties(req *jsonrpc.Request) (methods.Handler, error) {
 	}), nil
 }
 
-func (api *API) partyChanges(*jsonrpc.Request) (methods.Handler, error) {
+// partyChanges answers quorumkit_partyChanges. The option pending leaves out the changes that have ended. The option progressOf
+// selects one change and omits its contracts, warnings and group, so that a client can ask often.
+func (api *API) partyChanges(req *jsonrpc.Request) (methods.Handler, error) {
+	var options struct {
+		Pending    bool
+		ProgressOf *common.Address
+	}
+	if err := req.DecodeParams(&options); err != nil {
+		return nil, err
+	}
 	type withWarnings struct {
 		private.PartyChange
 		Warnings []private.Warning   `json:"warnings,omitempty"`
@@ -88,13 +101,21 @@ func (api *API) partyChanges(*jsonrpc.Request) (methods.Handler, error) {
 	}
 	return api.afterLatestBlock(func(ctx context.Context) (any, error) {
 		changes, err := api.PartyChanges()
-		all := make([]withWarnings, len(changes))
-		for i, change := range changes {
-			if all[i].PartyChange = change; err == nil && change.State == private.ChangeOpen {
-				if all[i].Warnings, err = api.Warnings(ctx, change.Address); err == nil {
-					all[i].Group, err = api.GroupAfter(change.Address)
+		all := []withWarnings{}
+		for _, change := range changes {
+			described := withWarnings{PartyChange: change}
+			switch {
+			case options.Pending && change.State != private.ChangeOpen && change.State != private.ChangeApproved,
+				options.ProgressOf != nil && change.Address != *options.ProgressOf:
+				continue
+			case options.ProgressOf != nil:
+				described.Contracts = []common.Address{}
+			case err == nil && change.State == private.ChangeOpen:
+				if described.Warnings, err = api.Warnings(ctx, change.Address); err == nil {
+					described.Group, err = api.GroupAfter(change.Address)
 				}
 			}
+			all = append(all, described)
 		}
 		return all, err
 	}), nil

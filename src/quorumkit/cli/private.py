@@ -22,6 +22,7 @@ if TYPE_CHECKING:
 INCOMPLETE = 3
 """Exit code while other operators must still approve a change."""
 
+_PAGE = 100  # contracts in the table
 _ADDRESS = re.compile(r"0[xX][0-9a-zA-Z]*|[0-9a-fA-F]{40}")  # a TM public key ends with "="
 
 T = TypeVar("T")
@@ -64,9 +65,16 @@ def _with_nodes(directory: NetworkDirectory, work: Callable[[Connections], Await
 
 @private.command("list")
 @click.argument("name", metavar="[NODE]", required=False)
+@click.option(
+    "--limit",
+    type=click.IntRange(min=0),
+    metavar="N",
+    help=f"Show at most N contracts; 0 shows all.  [default: {_PAGE}, and all with --json]",
+)
+@click.option("--after", metavar="CONTRACT", help="Begin after this address, which ended the previous page.")
 @directory_option
 @json_option
-def list_(name: str | None, directory: NetworkDirectory, as_json: bool) -> None:
+def list_(name: str | None, limit: int | None, after: str | None, directory: NetworkDirectory, as_json: bool) -> None:
     """Show the private contracts of one node or of all nodes, with their parties, states and pending changes.
 
     A contract is `active`; `waiting` while a party cannot be reached; `blocked` while a party is not a member; `behind`
@@ -79,21 +87,27 @@ def list_(name: str | None, directory: NetworkDirectory, as_json: bool) -> None:
     \b
     quorumkit private list
     quorumkit private list node2 --json
+    quorumkit private list --limit 1000 --after 0x5aae…
     """
-    from quorumkit.operations.private_contracts import label_contracts, load_overview
+    from quorumkit.operations.private import parse_address
+    from quorumkit.operations.private_contracts import Page, label_contracts, load_overview
+
+    if limit is None and not as_json:
+        limit = _PAGE
+    page = Page(None if after is None else parse_address(after), limit or None)
 
     async def load(nodes: Connections) -> Overview:
-        return await label_contracts(nodes, await load_overview(nodes))
+        return await label_contracts(nodes, await load_overview(nodes, page=page))
 
     overview = _with_nodes(directory, load, name)
     if as_json:
         print_json(overview.to_json())
     else:
-        _show(overview)
+        _show(overview, is_first_page=after is None)
 
 
-def _show(overview: Overview) -> None:
-    from quorumkit.operations.private_contracts import listed
+def _show(overview: Overview, *, is_first_page: bool) -> None:
+    from quorumkit.operations.private_contracts import first_of, listed
 
     contracts = overview.contracts.values()
     rows = [[each.address, listed(each.parties), _state(each)] for each in contracts]
@@ -103,7 +117,9 @@ def _show(overview: Overview) -> None:
     elif rows:
         print_table(["CONTRACT", "PARTIES", "STATE"], rows)
     else:
-        print_line("no private contracts")
+        print_line("no private contracts" if is_first_page else "no more private contracts")
+    if overview.next:
+        print_line(f"more contracts follow: add --after {overview.next} for the next page, or --limit 0 for all")
     if groups := [[listed(group.parties), str(group.chain_id), group.path] for group in overview.groups]:
         print_line("")
         print_table(["GROUP", "CHAIN ID", "PATH OF ITS URL"], groups)
@@ -111,7 +127,7 @@ def _show(overview: Overview) -> None:
         awaited = f"the approval of {listed(proposal.missing)}" if proposal.missing else "the state to arrive"
         print_line(f"change {proposal.address} waits for {awaited}")
         print_line(f"  parties: {listed(proposal.after)} (now {listed(proposal.before) or 'none: it is an import'})")
-        print_line(f"  contracts: {', '.join(proposal.contracts)}")
+        print_line(f"  contracts: {first_of(proposal.contracts)}")
         for warning in proposal.warnings:
             warn(warning)
     for error in overview.unreachable.values():
@@ -284,10 +300,10 @@ def _report(changes: Sequence[PartyChange], *, dry_run: bool, as_json: bool, has
 
 def show_changes(changes: Sequence[PartyChange], *, dry_run: bool = False, has_warned: bool = False) -> None:
     """Prints a line for each change and for its group, and its warnings unless they were shown beforehand."""
-    from quorumkit.operations.private_contracts import listed
+    from quorumkit.operations.private_contracts import first_of, listed
 
     for change in changes:
-        contracts, after = ", ".join(change.contracts), listed(change.after)
+        contracts, after = first_of(change.contracts), listed(change.after)
         if dry_run:
             approval = (
                 f", if {listed(change.missing)} approve{'s' * (len(change.missing) == 1)}" if change.missing else ""

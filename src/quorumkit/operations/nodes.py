@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
-from quorumkit.errors import NodeError, NotRunningError, RpcError, WaitTimeoutError
+from quorumkit.errors import NodeError, NotRunningError, QuorumkitError, RpcError, WaitTimeoutError
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.operations.waiting import SYNC_TIMEOUT
@@ -68,7 +69,7 @@ class OtherValidators:
 
     total: int = 0
     active: int = 0
-    """Those that signed one of the latest blocks."""
+    """Those that signed one of the latest blocks, and still answer if these are old."""
 
 
 async def other_validators(network: Nodes) -> OtherValidators:
@@ -84,7 +85,21 @@ async def other_validators(network: Nodes) -> OtherValidators:
         return OtherValidators()
     own = consensus_of(network.spec.consensus.kind).validator_address(node.identity).lower()
     others = [each for each in chain.validators if each.address.lower() != own]
-    return OtherValidators(len(others), sum(bool(each.signed or each.proposed or not chain.blocks) for each in others))
+    active = [each.address.lower() for each in others if each.signed or each.proposed or not chain.blocks]
+    return OtherValidators(len(others), await _still_up(network, active))
+
+
+async def _still_up(network: Nodes, signers: Sequence[str]) -> int:
+    """Returns how many of the validators that signed the latest blocks can be up. On a chain that sleeps, these blocks
+    may be minutes old, so the node asks its peers."""
+    node = network.plan.nodes[0]
+    with contextlib.suppress(QuorumkitError):  # only `bft` can ask
+        (status,) = await network.status()
+        if status.idle_period or not network.spec.consensus.empty_blocks:
+            answering = {peer.validator for peer in await network.at(node.name).fork_support()}
+            not_asked = sum(not each.denied for each in network.members) - 1 - len(network.plan.peers_of(node))
+            return min(len(signers), len(answering.intersection(signers)) + max(0, not_asked))
+    return len(signers)
 
 
 def would_stop_blocks(

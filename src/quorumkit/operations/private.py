@@ -21,6 +21,7 @@ from quorumkit.ethereum.transaction_status import receipt_or_reason
 from quorumkit.model.tm_keys import TmKeyError, format_public_key, parse_public_key
 from quorumkit.model.values import account_address
 from quorumkit.operations.private_contracts import (
+    SLOW_CALL,
     Contract,
     GroupAfter,
     Overview,
@@ -48,7 +49,7 @@ from quorumkit.util.reporting import Progress, silent
 from quorumkit.util.tasks import retry, until
 
 TIMEOUT = 180.0
-"""Seconds that the changes of one command may take."""
+"""Seconds that one change, or one part of a large change, may take."""
 MAX_CONTRACTS = 10_000
 """Contracts in one proposal, which must fit into a transaction, and whose state a new party holds in memory."""
 _PASSING = (*NOT_READY, *NONCE_TAKEN, *ONE_AT_A_TIME, "try again in a moment")  # the last: privateapi/blocks.go
@@ -209,7 +210,8 @@ def _leaving(overview: Overview, text: str) -> list[Party]:
     return found
 
 
-def _address(text: str) -> str:
+def parse_address(text: str) -> str:
+    """Returns the address of a contract or a change, with its checksum. Raises UsageError."""
     try:
         return with_checksum(account_address(text.strip()))
     except ValueError as error:
@@ -217,7 +219,7 @@ def _address(text: str) -> str:
 
 
 def _select(overview: Overview, selection: Selection, option: str) -> list[Contract]:
-    addresses = [*dict.fromkeys(map(_address, selection.addresses))]
+    addresses = [*dict.fromkeys(map(parse_address, selection.addresses))]
     if unknown := [address for address in addresses if address not in overview.contracts]:
         silent = f"; {', '.join(overview.unreachable)} did not answer" if overview.unreachable else ""
         raise UsageError(
@@ -260,8 +262,8 @@ async def change_parties(
     for warning in (warning for step in steps for warning in step.change.warnings):
         if notify:
             notify(warning)
+    changes = await carry_out(clients, steps, progress)
     async with time_limit(clients):
-        changes = await carry_out(clients, steps, progress)
         # A killed command may have left a change whose new party still waits for the state.
         addresses = {contract.address for contract in contracts}
         for proposal in overview.pending:
@@ -392,13 +394,14 @@ async def carry_out(clients: Connections, steps: Sequence[Step], progress: Progr
 
     async def run(parties: str) -> None:
         for step in groups[parties]:  # the parts of a large change, one after the other
-            changes.append(await _propose_and_approve(clients, step))
+            async with time_limit(clients):
+                changes.append(await _propose_and_approve(clients, step))
             progress("changing the parties of private contracts", len(changes), len(steps))
 
     progress("changing the parties of private contracts", 0, len(steps))
     async with time_limit(clients):
         await _fund(clients, [party for step in steps for party in step.voters])
-        (await ask_each(run, groups)).of_all()
+    (await ask_each(run, groups)).of_all()
     return sorted(changes, key=lambda change: change.contracts[0].lower())
 
 
@@ -434,7 +437,7 @@ async def vote(
         NodeError: the change has ended with the other outcome.
         WaitTimeoutError: the change did not take effect in time.
     """
-    address = _address(address)
+    address = parse_address(address)
     overview = await load_overview(clients)
     proposal = overview.proposals.get(address)
     if proposal is None:
@@ -526,7 +529,7 @@ class PartyMotion(Motion):
         """Returns the change once the node knows it, and it meets the condition."""
 
         async def look() -> dict[str, Any] | None:
-            changes = await call_party(self._clients, name, "quorumkit_partyChanges")
+            changes = await call_party(self._clients, name, "quorumkit_partyChanges", {"progressOf": self._address})
             with expecting(name):
                 return next(
                     (c for c in changes if c["address"].lower() == self._address.lower() and condition(c)), None
@@ -548,7 +551,7 @@ def _connected(clients: Connections, parties: Iterable[Party]) -> list[str]:
 async def call_party(clients: Connections, name: str, method: str, *params: Any, **options: float) -> Any:
     """Calls a node, and reports its refusal without the method's name. Waits while the node's account is busy: geth
     takes only one transaction from an account that has sent none yet. `options` are those of `Rpc.call`."""
-    call = partial(clients.answers[name].call, method, *params, **options)
+    call = partial(clients.answers[name].call, method, *params, **{"timeout": SLOW_CALL} | options)
     try:
         return await retry(call, every=_RETRY_DELAY, when=lambda error: is_one_of(error, _PASSING))
     except RpcError as error:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import sys
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from typing import Any, Literal
@@ -21,6 +22,9 @@ from quorumkit.platforms.nodes import OpenNetwork
 _STATES = ("stopped", "behind", "blocked", "waiting", "active", "left")
 """States of a contract on a node. If nodes differ, the first state in this order is shown."""
 _CONCURRENT_READS = 32
+_PER_REQUEST = 10_000  # contracts; all at once could exceed the size of a response
+SLOW_CALL = 120.0
+"""Seconds for a request that visits all contracts of a node."""
 _NAMED = 10  # contracts that a message lists
 
 
@@ -126,6 +130,14 @@ class Proposal:
 
 
 @dataclass(frozen=True)
+class Page:
+    """Part of the list of contracts, which is sorted by address."""
+
+    after: str | None = None
+    limit: int | None = None
+
+
+@dataclass(frozen=True)
 class Overview:
     """Private contracts of some nodes."""
 
@@ -136,6 +148,10 @@ class Overview:
     """All keys that the nodes know, by key."""
     unreachable: Mapping[str, str]
     """Errors of the nodes whose contracts are missing, by node."""
+    next: str | None = None
+    """Address after which the next page begins; None if no contracts follow."""
+    all_groups: tuple[Group, ...] = ()
+    """Groups without their contracts, for a page that may have no contract of some groups."""
 
     def to_json(self) -> dict[str, Any]:
         return {
@@ -143,6 +159,7 @@ class Overview:
             "groups": [asdict(group) for group in self.groups],
             "changes": [asdict(proposal) for proposal in self.pending],
             "unreachable": dict(self.unreachable),
+            "next": self.next,
         }
 
     @property
@@ -156,7 +173,8 @@ class Overview:
             Group(chain_id, group_path(chain_id), contracts[0].parties, tuple(each.address for each in contracts))
             for chain_id, contracts in members.items()
         )
-        return sorted(groups, key=lambda group: listed(group.parties))
+        others = (group for group in self.all_groups if group.chain_id not in members)
+        return sorted([*groups, *others], key=lambda group: listed(group.parties))
 
     @property
     def pending(self) -> list[Proposal]:
@@ -203,16 +221,18 @@ async def list_contracts(network: OpenNetwork, node: str | None = None) -> Overv
         return await load_overview(clients)
 
 
-async def load_overview(clients: Connections, statuses: Sequence[NodeStatus] | None = None) -> Overview:
+async def load_overview(
+    clients: Connections, statuses: Sequence[NodeStatus] | None = None, page: Page | None = None
+) -> Overview:
     """Asks the nodes for their contracts, and for their `statuses` unless the caller has them. If nodes differ, the
-    parties are those of the most current node.
+    parties are those of the most current node. With a `page`, changes that have ended may be left out.
 
     Raises:
         NodeError: no node answers.
     """
     statuses = await clients.nodes.status() if statuses is None else statuses
     behind = {status.name for status in statuses if status.figures.get(CATCHING_UP)}
-    found = await clients.each(lambda name, rpc: _ask(name, rpc, is_behind=name in behind))
+    found = await clients.each(lambda name, rpc: _ask(name, rpc, page, is_behind=name in behind))
     answers, unreachable = found.answers, clients.reasons | found.reasons
     for name, error in found.failures.items():
         if isinstance(error, RpcError) and error.code == METHOD_NOT_FOUND:
@@ -221,7 +241,21 @@ async def load_overview(clients: Connections, statuses: Sequence[NodeStatus] | N
         raise NodeError(next(iter(unreachable.values())), hint="see `quorumkit status`; `up --restart` updates nodes")
     order = sorted(answers, key=lambda name: (answers[name].is_behind, -answers[name].block, len(name), name))
     with expecting("private contracts"):
-        return _combine({name: answers[name] for name in order}, unreachable)
+        overview = _combine({name: answers[name] for name in order}, unreachable)
+        return _only_page(overview, page.limit if page else None, answers.values())
+
+
+def _only_page(overview: Overview, limit: int | None, answers: Iterable[_Answers]) -> Overview:
+    """Keeps the first contracts of those that the nodes have listed, and adds the groups of the others."""
+    groups = {
+        chain_id: Group(chain_id, group_path(chain_id), overview.parties_of(each["parties"]), ())
+        for answer in answers
+        for each in answer.groups
+        if (chain_id := _number(each.get("chainId"))) is not None
+    }
+    contracts = dict([*overview.contracts.items()][:limit])
+    last = next(reversed(contracts)) if len(contracts) < len(overview.contracts) else None
+    return replace(overview, contracts=contracts, next=last, all_groups=tuple(groups.values()))
 
 
 async def label_contracts(clients: Connections, overview: Overview) -> Overview:
@@ -263,9 +297,14 @@ async def blocked_contracts(clients: Connections) -> list[Contract]:
 
 def counted(contracts: Sequence[Contract]) -> str:
     """Describes contracts for a message, with the first addresses."""
-    addresses = [contract.address for contract in contracts[:_NAMED]]
-    more = f" and {len(contracts) - _NAMED} more" if len(contracts) > _NAMED else ""
-    return f"{len(contracts)} private contract{'s' if len(contracts) > 1 else ''} ({', '.join(addresses)}{more})"
+    addresses = first_of([contract.address for contract in contracts])
+    return f"{len(contracts)} private contract{'s' if len(contracts) > 1 else ''} ({addresses})"
+
+
+def first_of(addresses: Sequence[str]) -> str:
+    """Joins the first addresses, and counts the others."""
+    more = f" and {len(addresses) - _NAMED} more" if len(addresses) > _NAMED else ""
+    return ", ".join(addresses[:_NAMED]) + more
 
 
 async def members_seen_by(rpc: Rpc) -> list[Party]:
@@ -290,19 +329,41 @@ class _Answers:
     members: list[Party]
     contracts: list[dict[str, Any]]
     proposals: list[dict[str, Any]]
+    groups: list[dict[str, Any]]
+    """Empty if all contracts were asked for."""
     block: int
     is_behind: bool
 
 
-async def _ask(name: str, rpc: Rpc, *, is_behind: bool) -> _Answers:
+async def _ask(name: str, rpc: Rpc, page: Page | None, *, is_behind: bool) -> _Answers:
     members = await members_seen_by(rpc)
-    proposals = await rpc.call("quorumkit_partyChanges")
-    contracts = await rpc.call("quorumkit_privateContracts")
+    proposals = await rpc.call("quorumkit_partyChanges", {"pending": page is not None}, timeout=SLOW_CALL)
+    page, groups = page or Page(), []
+    with expecting(name):
+        # One more than the limit shows whether another page follows.
+        contracts = await _contracts_of(rpc, page.after, page.limit + 1 if page.limit else sys.maxsize)
+    if page.after or page.limit:
+        with contextlib.suppress(RpcError):  # earlier releases have no groups
+            groups = await rpc.call("quorumkit_privateGroups", timeout=SLOW_CALL)
     block = quantity(await rpc.call("eth_blockNumber"), "eth_blockNumber", name)
     if isinstance(rpc, IpcRpc):  # only the socket has this method, whose answer is more recent than the node's status
         with expecting(name):
             is_behind = bool((await rpc.call("quorumkit_privateStatus")).get("behind"))
-    return _Answers(members, contracts, proposals, block, is_behind)
+    return _Answers(members, contracts, proposals, groups, block, is_behind)
+
+
+async def _contracts_of(rpc: Rpc, after: str | None, count: int) -> list[dict[str, Any]]:
+    """Returns a node's first contracts after an address. Earlier releases ignore the page, and answer with all."""
+    found: list[dict[str, Any]] = []
+    while len(found) < count:
+        limit = min(count - len(found), _PER_REQUEST)
+        answer = await rpc.call("quorumkit_privateContracts", {"after": after, "limit": limit}, timeout=SLOW_CALL)
+        following = [each for each in answer if each["address"].lower() > (after or "").lower()]
+        found += following
+        if len(following) != limit:
+            break
+        after = found[-1]["address"]
+    return found[:count]
 
 
 def _combine(answers: Mapping[str, _Answers], unreachable: Mapping[str, str]) -> Overview:

@@ -328,7 +328,7 @@ class PrivateCalls:
         await self._manager.digests.send(digests_in(fields))
         if fields.has("withdraw"):
             await self._manager.digests.withdraw(fields.number("withdraw", MAX_BLOCK))
-        return json_answer({})
+        return json_answer({"last": self._manager.digests.last_sent()})
 
     async def recipients(self, _: web.BaseRequest, body: bytes) -> web.Response:
         """Returns all parties of a payload, or null. GoQuorum does not call this."""

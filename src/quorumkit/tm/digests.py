@@ -4,7 +4,8 @@ The node's executor computes the digests. A party that is away gets the latest d
 transaction manager of an earlier version answers 404, which counts as a party that is away.
 
 Each digest has a number that rises with time. So it has no effect if somebody on the network records digests and sends
-them again.
+them again. Digests travel in the order of their numbers, so a party that starts asks only for those after its last
+one.
 """
 
 from __future__ import annotations
@@ -63,6 +64,7 @@ class Digests:
         self._store = store
         self._peers = peers
         self._delivering: dict[bytes, asyncio.Task[None]] = {}
+        self._asked: set[bytes] = set()
         self._news = asyncio.Event()
         self._ending = False
 
@@ -98,12 +100,21 @@ class Digests:
         await self._store.put_digests_to_send(for_parties)
         self._deliver({party for party, *_ in for_parties})
 
-    async def resend(self, party: bytes) -> None:
-        """Sends all digests to a party that may have lost some. Raises StoreError."""
-        await self._store.forget_delivery(party)
+    async def resend(self, party: bytes, after: int = 0) -> None:
+        """Sends the digests after a number again, to a party that may have lost them. Raises StoreError."""
+        await self._store.forget_delivery(party, after)
         if pausing := self._delivering.pop(party, None):
             pausing.cancel()
         self._deliver([party])
+
+    def expect_rest(self, party: bytes) -> None:
+        """Notes that a party has been asked to `resend` what this store lacks. Until then its digests may follow a gap,
+        as the store may be an old copy."""
+        self._asked.add(party)
+
+    def last_sent(self) -> int:
+        """Returns a number that changes whenever the digests for other parties do. Raises StoreError."""
+        return self._store.last_digest_to_send()
 
     def clock(self) -> int:
         """Returns a value for `withdraw` that spares all digests from now on."""
@@ -130,7 +141,7 @@ class Digests:
         if any(max(each.number, each.block) > MAX_BLOCK for each in digests):
             raise WireError("digests: a number is too high")
         await self._peers.require_member(sender)
-        await self._store.put_received_digests(digests)
+        await self._store.put_received_digests(digests, has_earlier=sender in self._asked)
         self._news.set()
         self._news = asyncio.Event()
 

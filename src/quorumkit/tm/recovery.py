@@ -185,7 +185,8 @@ class Recovery:
         if request.has("started"):
             if peer := self._parties.peer_of(member):
                 self.retry(peer)
-            await self._digests.resend(member)
+            # Earlier releases do not say which digests they have.
+            await self._digests.resend(member, request.number("digests", MAX_BLOCK) if request.has("digests") else 0)
         holder = member
         if (former := request.key("former")) is not None:
             if not self._parties.is_same_node(former, member):
@@ -271,13 +272,17 @@ class Recovery:
         comparison.needs_resend = False
 
     async def _hello(self, peer: Peer, key: bytes, *, has_started: bool = False) -> None:
-        """Learns a member's payload version. With `has_started`, the member sends its digests again."""
-        request: dict[str, object] = {"started": True} if has_started else {}
+        """Learns a member's payload version. With `has_started`, the member sends the digests that are missing here."""
+        request: dict[str, object] = {}
+        if has_started:
+            request = {"started": True, "digests": self._store.digests_complete_until(key)}
         try:
             response = await self._request(peer, self._enclave.default_key, key, request, _HELLO_TIMEOUT)
         except NoSuchEndpointError:
             await self._members.set_version(key, 1)
             raise
+        if has_started:
+            self._digests.expect_rest(key)
         await self._members.set_version(key, response.number("version", MAX_VERSION))
 
     async def _take_offers(self, peer: Peer, own_key: bytes, key: bytes) -> None:

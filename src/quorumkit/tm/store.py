@@ -37,6 +37,7 @@ _SHORT = 65_536
 _PUT = "INSERT INTO payload (id, hash, awaits_parties, encoded) VALUES (?, ?, ?, ?) ON CONFLICT (hash) DO NOTHING"
 _PUT_WHOLE = _PUT.replace("NOTHING", "UPDATE SET id = excluded.id, encoded = excluded.encoded")
 _PUT_RENUMBERED = _PUT.replace("NOTHING", "UPDATE SET id = excluded.id")
+_PUT_SETTING = "REPLACE INTO setting (name, value) VALUES (?, ?)"
 _IS_SENT = "(awaits_parties = 0 OR EXISTS (SELECT 1 FROM holder WHERE holder.hash = payload.hash))"
 """A store from an old backup learns from a recipient that a payload was sent."""
 
@@ -105,9 +106,9 @@ COMMIT;
 """
 """Tables that stores of earlier versions lack. Earlier versions ignore them, so the format stays the same."""
 
-MAX_CONTRACTS = 100_000
-"""Contracts of each party whose digests are kept, some 20 MB. The latest digests stay."""
-_TRIM_INTERVAL = 1000
+MAX_CONTRACTS = 1_000_000
+"""Contracts of each party whose digests are kept, some 200 MB. The latest digests stay."""
+_TRIM_INTERVAL = 10_000
 """Digests of a party after which the excess is deleted again. Finding it reads all that are kept."""
 
 
@@ -329,7 +330,7 @@ class Store:
         return int(rows[0][0]) if rows else 0
 
     async def put_setting(self, name: str, value: int) -> None:
-        await self._write("REPLACE INTO setting (name, value) VALUES (?, ?)", (name, value))
+        await self._write(_PUT_SETTING, (name, value))
 
     async def put_digests_to_send(self, digests: Iterable[tuple[bytes, bytes, bytes, int, bytes]]) -> None:
         """Stores digests, each as party, own key, contract, block and digest. They replace earlier digests for the same
@@ -366,21 +367,32 @@ class Store:
         """Records that a party has received these digests, except those replaced meanwhile. Raises StoreError."""
         await self._write("UPDATE digest_to_send SET delivered = 1 WHERE id = ?", *((number,) for number in numbers))
 
-    async def forget_delivery(self, party: bytes) -> None:
-        """Records that a party has no digests any more. Raises StoreError."""
-        await self._write("UPDATE digest_to_send SET delivered = 0 WHERE party = ?", (party,))
+    def last_digest_to_send(self) -> int:
+        """Returns the number of the latest digest for other parties, 0 if there is none. Raises StoreError."""
+        return int(self._select("SELECT coalesce(max(id), 0) FROM digest_to_send", ())[0][0])
 
-    async def put_received_digests(self, digests: Sequence[StoredDigest]) -> None:
-        """Stores digests, except those that are older than the stored ones. Raises StoreError."""
+    async def forget_delivery(self, party: bytes, after: int) -> None:
+        """Records that a party lacks the digests with higher numbers. Raises StoreError."""
+        # The plus keeps SQLite from visiting all rows of the party by its index.
+        await self._write("UPDATE digest_to_send SET delivered = 0 WHERE +party = ? AND id > ?", (party, after))
+
+    def digests_complete_until(self, party: bytes) -> int:
+        """Returns the party's number up to which the store has all its digests. Raises StoreError."""
+        return self.setting(_complete_until(party))
+
+    async def put_received_digests(self, digests: Sequence[StoredDigest], *, has_earlier: bool = False) -> None:
+        """Stores digests, except those that are older than the stored ones. With `has_earlier` they are of one party,
+        whose earlier digests are all here. Raises StoreError."""
         rows = [
             (self.next_number(), each.party, each.contract, each.block, each.digest, each.number) for each in digests
         ]
-        await self._write(
+        put = (
             "INSERT INTO digest_received (id, party, contract, block, digest, number) VALUES (?, ?, ?, ?, ?, ?) "
             "ON CONFLICT (party, contract) DO UPDATE SET id = excluded.id, block = excluded.block, "
-            "digest = excluded.digest, number = excluded.number WHERE excluded.number > digest_received.number",
-            *rows,
+            "digest = excluded.digest, number = excluded.number WHERE excluded.number > digest_received.number"
         )
+        last = [(_complete_until(each.party), each.number) for each in digests[-1:] if has_earlier]
+        await self._write_all((put, rows), (_PUT_SETTING, last))
         for party, count in Counter(each.party for each in digests).items():
             self._until_trim[party] -= count
             if self._until_trim[party] < 0:
@@ -467,6 +479,10 @@ class Store:
         except sqlite3.Error as error:
             return StoreError(f"{self.path}: cannot be written: {error}")
         return None
+
+
+def _complete_until(party: bytes) -> str:
+    return f"digests of {party.hex()}"
 
 
 def _connect(path: Path) -> sqlite3.Connection:

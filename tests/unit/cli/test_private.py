@@ -12,7 +12,7 @@ from quorumkit.cli.main import run
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.client_errors import NONCE_TAKEN
 from quorumkit.model.node_status import CATCHING_UP
-from quorumkit.operations import private
+from quorumkit.operations import private, private_contracts
 from support.commands import Result
 from support.fake_parties import FakeParties
 from support.fake_rpc import refusal
@@ -54,6 +54,29 @@ def test_list_shows_contracts_of_all_nodes_or_of_one(bank: FakeParties, command:
     first, second = bank.deploy("node2", "node1"), bank.deploy("node3", "node4")
     assert rows(command("list")) == [[first, "node1, node2", "active"], [second, "node3, node4", "active"]]
     assert [each["address"] for each in command("list 3 --json").json["contracts"]] == [second]
+
+
+@pytest.mark.parametrize("has_pages", [True, False])
+def test_list_has_pages(bank: FakeParties, command: Command, monkeypatch: pytest.MonkeyPatch, has_pages: bool) -> None:
+    monkeypatch.setattr(private_contracts, "_PER_REQUEST", 2)
+    contracts = [*(bank.found(77, "node1", "node2") for _ in range(101)), bank.found(78, "node3", "node4")]
+    for node in bank.nodes.values() if has_pages else ():
+        own = node.answers["quorumkit_privateContracts"]()
+        node.answers["quorumkit_privateContracts"] = lambda page, own=own: [
+            each for each in own if each["address"] > (page["after"] or "")
+        ][: page["limit"]]
+
+    def page(options: str) -> tuple[list[str], str | None]:
+        answer = command(f"list --json {options}").json
+        return [each["address"] for each in answer["contracts"]], answer["next"]
+
+    assert page("") == page("--limit 0") == page("--limit 102") == (contracts, None)
+    assert page(f"--limit 3 --after {contracts[0]}") == (contracts[1:4], contracts[3])
+    table = command("list").out
+    assert f"add --after {contracts[99]} for the next page" in table
+    assert (contracts[100] in table, "/private/group/78" in table) == (False, True)
+    assert command(f"list --after {contracts[-1]}").out.startswith("no more private contracts")
+    assert "0x12" in command("list --after 0x12", code=2).err
 
 
 def test_list_marks_the_contracts_of_verify(bank: FakeParties, command: Command) -> None:

@@ -11,7 +11,9 @@ from quorumkit.engines.base import Validator, ValidatorSet
 from quorumkit.errors import NodeError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.members import Member
+from quorumkit.model.network import Network
 from quorumkit.model.node_record import ClientBuild
+from quorumkit.model.node_status import IDLE_PERIOD
 from quorumkit.operations.nodes import OtherValidators, other_validators, would_stop_blocks
 from quorumkit.operations.restart import Rolling
 from quorumkit.util.reporting import silent
@@ -44,6 +46,18 @@ async def test_stop_warns_only_if_another_validator_is_away() -> None:
         assert (found and found.partition(",")[0]) == warning
     network.put({"node1": "stopped"})
     assert await other_validators(network) == OtherValidators()
+
+
+@pytest.mark.parametrize(("idle_period", "active"), [(None, 3), (60, 2)])
+async def test_old_signatures_count_only_for_validators_that_answer(
+    idle_period: int | None, active: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    network = member_among(5, 5, 5)
+    monkeypatch.setattr(Network, "peers_of", lambda *_: network.others)
+    network.figures["node1"] = {IDLE_PERIOD: idle_period}
+    answering = [{"node": f"node{n}", "validator": f"0x{n:040x}", "has_fork": True} for n in (2, 4)]
+    network.answers["node_fork_support"] = lambda *_: answering
+    assert await other_validators(network) == OtherValidators(3, active)
 
 
 async def test_upgrade_waits_for_the_other_operators_validators() -> None:

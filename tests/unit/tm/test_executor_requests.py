@@ -6,6 +6,7 @@ import asyncio
 import base64
 import hashlib
 import json
+import shutil
 import struct
 from pathlib import Path
 from typing import Any
@@ -20,6 +21,7 @@ from quorumkit.tm import manager as manager_module
 from quorumkit.tm.content import PartyList, encode_party_list
 from quorumkit.tm.enclave import Enclave, for_recipient
 from quorumkit.tm.errors import RefusedError
+from quorumkit.tm.store import Store, StoredDigest
 from support.transaction_managers import ManagerSite, Running, configure, network, places
 from support.waiting import until
 
@@ -178,7 +180,10 @@ async def test_digests_reach_the_other_parties_only(tmp_path: Path, monkeypatch:
     async with network(tmp_path, 3) as (first, second, third):
         waiting = asyncio.create_task(received_digests(second))
         sent = [digest(1, 7, 70, first, second), digest(2, 7, 71, second, first), digest(3, 7, 72, third, first)]
-        assert await first.call("POST", "/digests", {"digests": sent}) == (200, {})
+        assert await first.call("POST", "/digests", {"digests": []}) == (200, {"last": 0})
+        status, answer = await first.call("POST", "/digests", {"digests": sent})
+        assert (status, answer["last"] > 0) == (200, True)
+        assert await first.call("POST", "/digests", {"digests": []}) == (200, answer)
         cursor, found = await waiting
         assert found == {(first.key, 1, 7, 70), (first.key, 2, 7, 71)}
         assert (await received_digests(third))[1] == {(first.key, 3, 7, 72)}
@@ -214,6 +219,40 @@ async def test_party_that_was_away_gets_the_latest_digest_of_each_contract(
                 assert found == {(here.key, 1, 2, 2), (here.key, 2, 3, 3)}
             for file in there.directory.glob("payloads.sqlite*"):
                 file.unlink()
+
+
+async def test_party_that_starts_gets_only_the_digests_that_its_store_lacks(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    arrived: list[int] = []
+    put = Store.put_received_digests
+
+    async def counting(store: Store, digests: list[StoredDigest], **options: bool) -> None:
+        await put(store, digests, **options)
+        arrived.extend(each.contract[-1] for each in digests)
+
+    monkeypatch.setattr(Store, "put_received_digests", counting)
+    here, there = places(tmp_path, 2)
+    async with here.running() as first:
+
+        async def start_and_send(contract: int) -> list[int]:
+            async def has_compared() -> bool:
+                members = (await second.call("POST", "/parties", {"version": 2}))[1]["members"]
+                return any(each["key"] == here.key and each["comparison"] == "done" for each in members)
+
+            arrived.clear()
+            async with there.running() as second:
+                await until(has_compared)
+                await first.call("POST", "/digests", {"digests": [digest(contract, 1, 1, here, there)]})
+                await until(lambda: asyncio.sleep(0, contract in arrived))
+            return arrived
+
+        assert await start_and_send(1) == [1]
+        shutil.copytree(there.directory, tmp_path / "old")
+        assert await start_and_send(2) == [2]
+        shutil.rmtree(there.directory)
+        (tmp_path / "old").rename(there.directory)
+        assert await start_and_send(3) == [2, 3]
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,143 @@
+package private
+
+import (
+	"context"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/ethereum/go-ethereum/common"
+
+	"quorumkit.invalid/rpc/internal/tm"
+)
+
+// sharedDigests describes the digests that the transaction manager has. A clean stop stores it, so that the next start need not
+// send the digests of all contracts again.
+type sharedDigests struct {
+	Last   uint64           // the manager's number of the last digest
+	Block  uint64           // head at the stop
+	Unsent []common.Address // contracts whose latest digest was not sent by then
+}
+
+// loadShared takes the sharedDigests out of the store, so that a run that is killed leaves none behind.
+func (a *agreement) loadShared(directory string) error {
+	shared := new(sharedDigests)
+	if found, err := a.store.load(key(sharedKey), shared); err != nil || !found {
+		return err
+	}
+	// After a restore, the other parties may have digests of blocks that are lost. A higher head is an earlier release's work.
+	if _, err := os.Stat(filepath.Join(directory, restoredFile)); err != nil && a.head.Number <= shared.Block {
+		a.shared = shared
+	}
+	return a.store.db.Delete(key(sharedKey), pebble.Sync)
+}
+
+// saveShared stores the sharedDigests after run has returned. Undone blocks may have removed contracts, whose digests the next
+// start withdraws only if it finds nothing stored.
+func (a *agreement) saveShared() error {
+	if a.shared == nil || a.recovery.rewinds > 0 {
+		return nil
+	}
+	unsent := slices.Concat(a.shared.Unsent, slices.Collect(maps.Keys(a.unsent)), slices.Collect(maps.Keys(a.held)))
+	return save(a.store.db, key(sharedKey), sharedDigests{a.shared.Last, a.head.Number, unsent}, pebble.Sync)
+}
+
+// resume schedules the digests that the transaction manager lacks at a start, and reports whether the manager has answered.
+func (a *agreement) resume(ctx context.Context) bool {
+	last, err := a.manager.SendDigests(ctx)
+	if err != nil {
+		return false
+	}
+	a.lockAll()
+	defer a.unlockAll()
+	contracts := maps.Keys(a.contracts)
+	if a.shared != nil && a.shared.Last == last && a.recovery.rewinds == 0 {
+		contracts, a.shared.Unsent = slices.Values(a.shared.Unsent), nil
+	} else {
+		a.shared = nil
+	}
+	for contract := range contracts {
+		a.changed(contract)
+	}
+	return true
+}
+
+// sendDigests gives new digests to the transaction manager. If a start cannot tell which digests the manager has, it sends those
+// of all contracts, and then withdraws the digests of an earlier run whose contracts this node no longer has.
+func (a *agreement) sendDigests(ctx context.Context) {
+	for hasResumed := false; ; {
+		select {
+		case <-a.wake: // at least once in membersPoll, which also repeats failed requests
+		case <-ctx.Done():
+			return
+		}
+		if hasResumed = hasResumed || a.resume(ctx); !hasResumed {
+			continue
+		}
+		a.rLockAll()
+		isCurrent, startClock := a.recovery.isCurrent(), a.recovery.startClock
+		a.rUnlockAll()
+		if a.sendUnsent(ctx) && isCurrent && a.shared == nil {
+			if last, err := a.manager.WithdrawDigests(ctx, startClock); err == nil {
+				a.shared = &sharedDigests{Last: last}
+			}
+		}
+	}
+}
+
+// sendUnsent sends all digests that are due, and reports whether it succeeded.
+func (a *agreement) sendUnsent(ctx context.Context) bool {
+	for {
+		digests, err := a.takeUnsent()
+		if err == nil && len(digests) > 0 {
+			var last uint64
+			if last, err = a.manager.SendDigests(ctx, digests...); err == nil && a.shared != nil {
+				a.shared.Last = last
+			}
+		}
+		if err != nil {
+			a.lockAll()
+			defer a.unlockAll()
+			for _, each := range digests {
+				a.unsent[each.Contract] = true
+			}
+			return false
+		}
+		if len(digests) < maxDigestsPerRequest {
+			return true
+		}
+	}
+}
+
+// takeUnsent removes and returns the next digests to send. It holds back the digest of a contract whose payloads this node may
+// lack, because a wrong digest would stop the contract on the other parties, too.
+func (a *agreement) takeUnsent() ([]tm.Digest, error) {
+	a.lockAll()
+	defer a.unlockAll()
+	r := &a.recovery
+	var digests []tm.Digest
+	for contract := range a.unsent {
+		parties := a.contracts[contract]
+		if !r.isCurrentWith(parties) {
+			a.held[contract] = true
+			delete(a.unsent, contract)
+			continue
+		}
+		// Extensions are not compared: a new party knows those that the other parties have refused.
+		if len(parties) > 1 && a.extensions[contract] == nil && a.isParty(contract) {
+			value, block, err := versionAt(a.store.db, key(digestKey, contract[:]), a.head.Number)
+			if err != nil {
+				return digests, err
+			}
+			digests = append(digests, tm.Digest{Contract: contract, Block: block, Digest: common.BytesToHash(value), Parties: parties})
+		}
+		delete(a.unsent, contract)
+		if len(digests) == maxDigestsPerRequest {
+			return digests, nil
+		}
+	}
+	a.unsent = map[common.Address]bool{} // an empty map is as slow to visit as it was when it was full
+	return digests, nil
+}

@@ -1,0 +1,88 @@
+package private
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/ethereum/go-ethereum/common"
+)
+
+func TestStartSendsAllDigestsOnlyIfTheManagerMayLackSome(t *testing.T) {
+	n, store := newNetwork(t, "A", "B"), t.TempDir()
+	manager := n.managers["A"]
+	count := func(number *int) int {
+		n.Lock()
+		defer n.Unlock()
+		return *number
+	}
+	// run starts A, which creates a contract, and checks the number of digests that it sends for older contracts.
+	run := func(what string, want int) {
+		t.Helper()
+		before, a := count(&manager.posted), n.node("A", store)
+		defer n.start(a)()
+		n.commit(a)
+		_, contract := n.private(a, 0, nil, box, "B")
+		n.commit(a)
+		n.until("the digests are sent", func() bool {
+			n.Lock()
+			defer n.Unlock()
+			return n.managers["B"].has(contract) && manager.posted >= before+want+1
+		})
+		// Two further rounds, so that the executor has read all answers.
+		for range 2 {
+			n.private(a, 0, nil, box) // no other party needs its digest
+			n.commit(a)
+			n.until("nothing is unsent", func() bool {
+				a.agreement.rLockAll()
+				defer a.agreement.rUnlockAll()
+				return len(a.agreement.unsent) == 0
+			})
+		}
+		if got := count(&manager.posted) - before - 1; got != want {
+			t.Errorf("%s: %d digests were sent again, want %d", what, got, want)
+		}
+	}
+	run("first start", 0)
+	run("after a clean stop", 0)
+
+	manager.posted = 100
+	run("with another store of the manager", 2)
+
+	if err := n.node("A", store).store.close(); err != nil {
+		t.Fatal(err)
+	}
+	run("after a kill", 3)
+
+	head, err := n.chain.Client().HeaderByNumber(t.Context(), nil)
+	if err == nil {
+		err = os.WriteFile(filepath.Join(store, restoredFile), []byte(head.Hash().Hex()), 0o600)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	run("after a restore", 4)
+}
+
+// has reports whether the manager has received a digest of the contract.
+func (m *fakeManager) has(contract common.Address) bool {
+	for _, each := range m.digests {
+		if each.Contract == contract {
+			return true
+		}
+	}
+	return false
+}
+
+func TestContractsComeInPages(t *testing.T) {
+	n, a, _, _, _ := contractOfAAndB(t, 0)
+	n.private(a, 0, nil, box, "B")
+	n.private(a, 0, nil, box, "B")
+	n.commit(a)
+	all, _ := a.Contracts(t.Context(), Page{})
+	first, _ := a.Contracts(t.Context(), Page{Limit: 2})
+	rest, err := a.Contracts(t.Context(), Page{After: &first[1].Address, Limit: 2})
+	if err != nil || len(all) != 3 || len(first) != 2 || len(rest) != 1 || rest[0].Address != all[2].Address {
+		t.Error(all, first, rest, err)
+	}
+}
