@@ -25,7 +25,7 @@ from quorumkit.backup.file import DecryptionKeys, key_for_recipients
 from quorumkit.backup.restore import restore_network
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.spec_file import parse_spec
-from quorumkit.operations.create import generate
+from quorumkit.operations.lifecycle.create import generate
 from quorumkit.platforms.base import open_platform
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import silent

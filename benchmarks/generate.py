@@ -26,7 +26,7 @@ from Crypto.Hash import keccak
 from measuring import Table, options, ratios, rounds_of, spread
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.spec_file import parse_spec
-from quorumkit.operations.create import generate
+from quorumkit.operations.lifecycle.create import generate
 from quorumkit.platforms.base import open_platform
 from quorumkit.util.reporting import silent
 from support.clique import on_clique

@@ -28,7 +28,7 @@ from quorumkit.model.engine import all_engine_profiles, engine_profile, kinds
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import spec_to_yaml
 from quorumkit.model.values import OneOf
-from quorumkit.operations.connect import TOOLS, connection_to, snippet
+from quorumkit.operations.applications.connect import TOOLS, connection_to, snippet
 from spec_schema import schema_text
 
 DOCS = Path(__file__).resolve().parent.parent / "docs"

@@ -27,14 +27,18 @@ from quorumkit.model.consensus import consensus_of
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_status import NodeStatus, State
 from quorumkit.node.owner import write_owner
-from quorumkit.operations.connect import connection_to, private_path
-from quorumkit.operations.developer_accounts import AccountOptions, add_developer_accounts, developer_accounts
-from quorumkit.operations.down import destroy_network
+from quorumkit.operations.applications.connect import connection_to, private_path
+from quorumkit.operations.applications.developer_accounts import (
+    AccountOptions,
+    add_developer_accounts,
+    developer_accounts,
+)
+from quorumkit.operations.lifecycle.down import destroy_network
+from quorumkit.operations.lifecycle.nodes import change_nodes, validators_up
+from quorumkit.operations.lifecycle.requested_spec import requested_spec
+from quorumkit.operations.lifecycle.up import start_network as start_nodes
 from quorumkit.operations.network import load_network
-from quorumkit.operations.nodes import change_nodes, validators_up
-from quorumkit.operations.private import PartyChange, add_party, remove_party
-from quorumkit.operations.requested_spec import requested_spec
-from quorumkit.operations.up import start_network as start_nodes
+from quorumkit.operations.privacy.private import PartyChange, add_party, remove_party
 from quorumkit.operations.waiting import SYNC_TIMEOUT
 from quorumkit.platforms.nodes import OpenNetwork, open_nodes
 from quorumkit.util.files import PRIVATE_DIRECTORY_MODE, remove_tree

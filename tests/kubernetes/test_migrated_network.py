@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from quorumkit.operations.state import read_header
+from quorumkit.operations.exports.state import read_header
 from quorumkit.util.files import sha256_of
 from support.cluster import CHART, IMAGE, Release, command, eventually
 from support.migration import EXPORTS

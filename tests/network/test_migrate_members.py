@@ -13,7 +13,7 @@ import pytest
 from quorumkit.errors import RpcError
 from quorumkit.model.node_record import read_record
 from quorumkit.model.tm_keys import pair_of_private_key
-from quorumkit.operations.state import read_header
+from quorumkit.operations.exports.state import read_header
 from support.consortium_migration import MEMBERS, SECOND_ACCOUNT, export_members, old_consortium, run_application
 from support.goquorum import needs_goquorum
 from support.governed_application import Governed, compile_contracts

@@ -22,8 +22,8 @@ from quorumkit.ethereum.rpc import IpcRpc
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_record import read_record
 from quorumkit.operations.network import load_network
-from quorumkit.operations.private import add_party, remove_party
-from quorumkit.operations.private_contracts import group_path
+from quorumkit.operations.privacy.private import add_party, remove_party
+from quorumkit.operations.privacy.private_contracts import group_path
 from quorumkit.util.reporting import silent
 from support import cells
 from support.networks import RunningNetwork, begin, brought_up, eventually, quorumkit

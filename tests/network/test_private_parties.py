@@ -15,9 +15,9 @@ from quorumkit.faults import rehearse
 from quorumkit.faults.fault import Fault
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_record import read_record
-from quorumkit.operations import members
+from quorumkit.operations.membership import members
 from quorumkit.operations.network import load_network
-from quorumkit.operations.private import add_party, remove_party
+from quorumkit.operations.privacy.private import add_party, remove_party
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import silent
 from support import cells

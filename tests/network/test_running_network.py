@@ -22,7 +22,7 @@ from eth_account import Account
 
 from quorumkit.engines.base import Binary
 from quorumkit.errors import RpcError
-from quorumkit.operations.state import read_rows
+from quorumkit.operations.exports.state import read_rows
 from support.clique import CLIQUE
 from support.networks import RunningNetwork, begin, destroy, eventually, quorumkit
 from support.private_requests import nothing_private_is_published

@@ -13,9 +13,10 @@ import pytest
 from quorumkit.ethereum.contracts import MARK, MARK_SLOT
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.spec_file import parse_spec
-from quorumkit.operations import private, voting
-from quorumkit.operations.create import generate
-from quorumkit.operations.private_contracts import group_path
+from quorumkit.operations.governance import voting
+from quorumkit.operations.lifecycle.create import generate
+from quorumkit.operations.privacy import private
+from quorumkit.operations.privacy.private_contracts import group_path
 from quorumkit.util.reporting import silent
 from support.fake_platform import FakeNetwork
 from support.fake_rpc import FakeRpc, refusal

@@ -7,7 +7,7 @@ import shlex
 
 from quorumkit.cli.main import run
 from quorumkit.model.spec_file import spec_to_yaml
-from quorumkit.operations import expulsion
+from quorumkit.operations.membership import expulsion
 from support.fake_platform import FakeNetwork, open_with
 from support.rules_network import RulesNetwork
 from support.voting_chain import operator_of

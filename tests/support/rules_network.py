@@ -25,7 +25,7 @@ from quorumkit.model.rules import AMSTERDAM
 from quorumkit.model.spec_file import parse_spec
 from quorumkit.node.methods import voting_methods
 from quorumkit.node.rules import rules_methods
-from quorumkit.operations import rules, voting
+from quorumkit.operations.governance import rules, voting
 from support.evm import Evm
 from support.fake_platform import FakeNetwork
 from support.rules import rules_account

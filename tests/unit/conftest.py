@@ -18,7 +18,7 @@ import pytest
 from quorumkit.ethereum.keystores import encrypt_key
 from quorumkit.model import node_keys, tm_keys
 from quorumkit.model.directory import NetworkDirectory
-from quorumkit.operations.create import generate
+from quorumkit.operations.lifecycle.create import generate
 from quorumkit.platforms import ports
 from quorumkit.util.addresses import is_literal_address
 from quorumkit.util.commands import compose_command

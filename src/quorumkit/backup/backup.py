@@ -38,8 +38,8 @@ from quorumkit.model.node_record import read_record
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec_file import SPEC_NAME
 from quorumkit.node.prepare import read_genesis
-from quorumkit.operations.nodes import other_validators
-from quorumkit.operations.pins import PINS_NAME
+from quorumkit.operations.lifecycle.nodes import other_validators
+from quorumkit.operations.lifecycle.pins import PINS_NAME
 from quorumkit.operations.waiting import SYNC_TIMEOUT
 from quorumkit.platforms.identities import JOIN_SECRET
 from quorumkit.platforms.launch import COPIES, read_launch, start_files

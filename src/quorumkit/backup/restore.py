@@ -37,7 +37,7 @@ from quorumkit.model.node_keys import load_identity
 from quorumkit.model.node_record import RECORD_NAME
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import SPEC_NAME
-from quorumkit.operations.chain_copies import copy_chain, is_worth_copying
+from quorumkit.operations.lifecycle.chain_copies import copy_chain, is_worth_copying
 from quorumkit.operations.network import full_name
 from quorumkit.platforms.copies import copies_of
 from quorumkit.platforms.launch import read_launch

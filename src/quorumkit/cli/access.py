@@ -26,11 +26,11 @@ from quorumkit.cli.options import (
 from quorumkit.cli.output import print_json, print_line, replace_by, run_and_pass_on, run_for_output, warn
 from quorumkit.errors import QuorumkitError, UsageError
 from quorumkit.model.directory import NetworkDirectory
-from quorumkit.operations.connect import TOOLS
+from quorumkit.operations.applications.connect import TOOLS
 from quorumkit.util.addresses import LOOPBACK
 
 if TYPE_CHECKING:
-    from quorumkit.operations.connect import Connecting
+    from quorumkit.operations.applications.connect import Connecting
     from quorumkit.platforms.nodes import OpenNetwork
 
 
@@ -188,8 +188,8 @@ def connect(
     quorumkit connect --private-for node2,node4 --tool hardhat
     eval "$(quorumkit connect --tool env)"
     """
-    from quorumkit.operations.connect import NO_API_KEY, NO_KEY, how_to_connect, snippet
-    from quorumkit.operations.developer_accounts import has_well_known_keys
+    from quorumkit.operations.applications.connect import NO_API_KEY, NO_KEY, how_to_connect, snippet
+    from quorumkit.operations.applications.developer_accounts import has_well_known_keys
     from quorumkit.operations.network import load_network
 
     network = load_network(directory)
@@ -244,7 +244,7 @@ def _show(way: Connecting, *, has_public_key: bool) -> None:
 
 def _as_json(way: Connecting, tool: str | None) -> dict[str, Any]:
     """The connection for `--json`. The private key appears only in the snippet, if `--tool` requests one."""
-    from quorumkit.operations.connect import snippet
+    from quorumkit.operations.applications.connect import snippet
 
     to = asdict(way.connection)
     shown = {field: to[field] for field in ("chain_id", "url", "ws_url", "account", "evm_version")}
@@ -283,7 +283,7 @@ def console(name: str | None, nodes: OpenNetwork, execute: str | None, as_json: 
     quorumkit console node2
     quorumkit console node2 --exec 'storage.last().get()'
     """
-    from quorumkit.operations.connect import console_command
+    from quorumkit.operations.applications.connect import console_command
 
     if name is None and nodes.controls_all:
         raise UsageError("which node?", hint="quorumkit console node1")

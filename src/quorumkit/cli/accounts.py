@@ -17,11 +17,11 @@ from quorumkit.errors import QuorumkitError, UsageError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.values import account_address, format_ether, parse_wei
-from quorumkit.operations.faucet import TIMEOUT
+from quorumkit.operations.applications.faucet import TIMEOUT
 from quorumkit.util.text import read_text
 
 if TYPE_CHECKING:
-    from quorumkit.operations.developer_accounts import DeveloperAccount
+    from quorumkit.operations.applications.developer_accounts import DeveloperAccount
 
 
 @click.group(cls=DirectoryFirst, invoke_without_command=True)
@@ -39,7 +39,7 @@ def accounts(context: click.Context, directory: NetworkDirectory, show_keys: boo
     quorumkit accounts --show-keys
     quorumkit accounts --json -d mynet
     """
-    from quorumkit.operations.developer_accounts import developer_accounts
+    from quorumkit.operations.applications.developer_accounts import developer_accounts
 
     if context.invoked_subcommand is not None:
         refuse_unused(f"in front of `{context.invoked_subcommand}`", "show_keys", "as_json")
@@ -79,7 +79,7 @@ def accounts(context: click.Context, directory: NetworkDirectory, show_keys: boo
 
 def _balances(directory: NetworkDirectory, addresses: Sequence[str]) -> tuple[Mapping[str, int], str | None]:
     """Reads the balances. Returns a reason as well if they cannot be read."""
-    from quorumkit.operations.developer_accounts import balances_now
+    from quorumkit.operations.applications.developer_accounts import balances_now
     from quorumkit.operations.network import load_network
 
     if not addresses:
@@ -136,7 +136,7 @@ def export(directory: NetworkDirectory, folder: Path, form: str, password_file: 
     \b
     quorumkit accounts export keys
     """
-    from quorumkit.operations.developer_accounts import developer_accounts, export_keystores
+    from quorumkit.operations.applications.developer_accounts import developer_accounts, export_keystores
 
     known = developer_accounts(directory)
     if not known:
@@ -189,7 +189,7 @@ def faucet(address: str, amount: tuple[str, ...], directory: NetworkDirectory, t
     \b
     quorumkit faucet 0x70997970C51812dc3A010C7d01b50e0d17dc79C8 10 ether
     """
-    from quorumkit.operations.faucet import send_ether
+    from quorumkit.operations.applications.faucet import send_ether
     from quorumkit.operations.network import load_network
 
     to, wei = _address(address), _wei(" ".join(amount))

@@ -54,7 +54,7 @@ def add(
     quorumkit api-key add app --node node1 --rights read,send,sign,private
     quorumkit api-key add explorer --node node5 --rate 200 --json
     """
-    from quorumkit.operations.api_keys import add_key
+    from quorumkit.operations.keys.api_keys import add_key
 
     name, parsed = parse_name(name), parse_rights(rights)
     with ProgressLine(quiet=as_json) as progress:
@@ -80,7 +80,7 @@ def list_(named: tuple[str, ...], nodes: OpenNetwork, as_json: bool) -> None:
     \b
     quorumkit api-key list
     """
-    from quorumkit.operations.api_keys import change_keys_of
+    from quorumkit.operations.keys.api_keys import change_keys_of
 
     found = asyncio.run(change_keys_of(nodes, nodes.chosen(named)))
     keys = [(node, key) for node, keys in found.answers.items() for key in keys]
@@ -115,7 +115,7 @@ def remove(name: str, named: tuple[str, ...], nodes: OpenNetwork, as_json: bool)
     \b
     quorumkit api-key remove app
     """
-    from quorumkit.operations.api_keys import remove_key
+    from quorumkit.operations.keys.api_keys import remove_key
 
     name = parse_name(name)
     with ProgressLine(quiet=as_json) as progress:

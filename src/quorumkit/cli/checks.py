@@ -21,7 +21,7 @@ from quorumkit.operations.verify import TIMEOUT
 from quorumkit.util.text import MAX_DATA_SIZE, read_stream
 
 if TYPE_CHECKING:
-    from quorumkit.operations.check import Checked, Checker
+    from quorumkit.operations.checks.check import Checked, Checker
     from quorumkit.util.reporting import Finding
 
 
@@ -61,7 +61,7 @@ def check(
     quorumkit check mynet --watch
     quorumkit check --transactions sent.txt --timeout 60
     """
-    from quorumkit.operations.check import Checker
+    from quorumkit.operations.checks.check import Checker
     from quorumkit.operations.network import load_network
 
     hashes = _hashes(transactions) if transactions else []
@@ -160,7 +160,7 @@ def doctor(directory: NetworkDirectory, as_json: bool) -> None:
     quorumkit doctor
     quorumkit doctor ledger
     """
-    from quorumkit.operations.doctor import run_checks
+    from quorumkit.operations.checks.doctor import run_checks
 
     readiness, findings = _readiness(directory), run_checks(directory)
     missing = [finding for finding in findings if finding.verdict == "missing"]
@@ -177,8 +177,8 @@ def doctor(directory: NetworkDirectory, as_json: bool) -> None:
 
 def _readiness(directory: NetworkDirectory) -> list[Finding]:
     """Checks the network. One that the user has named must run; the default one is left out if it does not."""
+    from quorumkit.operations.checks.readiness import check_readiness
     from quorumkit.operations.network import load_network
-    from quorumkit.operations.readiness import check_readiness
 
     try:
         if found := asyncio.run(check_readiness(load_network(directory))):

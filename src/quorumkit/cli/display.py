@@ -28,9 +28,9 @@ from quorumkit.model.spec import NetworkSpec, dashboard_access, dashboard_endpoi
 from quorumkit.model.values import format_ether
 
 if TYPE_CHECKING:
+    from quorumkit.operations.governance.voting import Decision
     from quorumkit.operations.other_chains import OtherChains
     from quorumkit.operations.verify import Verification
-    from quorumkit.operations.voting import Decision
 
 _LONG_WAIT = 600  # seconds
 
@@ -149,7 +149,7 @@ def show_beside(spec: NetworkSpec) -> None:
 
 def show_accounts(directory: NetworkDirectory, spec: NetworkSpec) -> None:
     """Prints how to get the keys of the developer accounts, if there are any."""
-    from quorumkit.operations.developer_accounts import has_well_known_keys
+    from quorumkit.operations.applications.developer_accounts import has_well_known_keys
 
     if accounts := spec.genesis.accounts:
         count = len(accounts.addresses)

@@ -42,7 +42,7 @@ def invite(nodes: OpenNetwork, name: str, expires: float, replace: bool, as_json
     \b
     quorumkit members invite insurer > invitation
     """
-    from quorumkit.operations.invitations import issue_invitation
+    from quorumkit.operations.membership.invitations import issue_invitation
 
     issued = asyncio.run(issue_invitation(nodes, name, expires, replaces=replace))
     if as_json:
@@ -65,7 +65,7 @@ def invitations(nodes: OpenNetwork, as_json: bool) -> None:
     \b
     quorumkit members invitations
     """
-    from quorumkit.operations.invitations import list_invitations
+    from quorumkit.operations.membership.invitations import list_invitations
 
     found = asyncio.run(list_invitations(nodes))
     if as_json:
@@ -87,7 +87,7 @@ def revoke(nodes: OpenNetwork, which: str, as_json: bool) -> None:
     \b
     quorumkit members revoke insurer
     """
-    from quorumkit.operations.invitations import revoke_invitations
+    from quorumkit.operations.membership.invitations import revoke_invitations
 
     revoked = asyncio.run(revoke_invitations(nodes, which))
     if as_json:
@@ -163,7 +163,7 @@ def join(
     quorumkit join ledger --invitation-file invitation --host node.insurer.example
     """
     from quorumkit.bootstrap.joining import read_invitation
-    from quorumkit.operations.join import OwnSettings, join_network
+    from quorumkit.operations.lifecycle.join import OwnSettings, join_network
 
     invitation, directory = read_invitation(invitation_file), NetworkDirectory(path.expanduser())
     keys = pop_own_keys(fields)

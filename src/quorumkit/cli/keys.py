@@ -47,7 +47,7 @@ def list_(named: tuple[str, ...], nodes: OpenNetwork, as_json: bool) -> None:
     \b
     quorumkit keys list
     """
-    from quorumkit.operations.sealing import list_keys
+    from quorumkit.operations.keys.sealing import list_keys
     from quorumkit.util.amounts import duration_words
 
     found = asyncio.run(list_keys(nodes, nodes.chosen(named)))
@@ -97,7 +97,7 @@ def seal(
     quorumkit keys seal --with 'pkcs11:token=nodes;object=quorumkit'
     """
     from quorumkit.model.seal import KeysSpec, checked_recipient, checked_service
-    from quorumkit.operations.sealing import seal_keys
+    from quorumkit.operations.keys.sealing import seal_keys
 
     for option, value, check in (("--with", service, checked_service), ("--offline", offline, checked_recipient)):
         try:
@@ -129,7 +129,7 @@ def unseal(identity: Path | None, named: tuple[str, ...], nodes: OpenNetwork, as
     quorumkit keys unseal
     quorumkit keys unseal --identity offline.key
     """
-    from quorumkit.operations.sealing import unseal_keys
+    from quorumkit.operations.keys.sealing import unseal_keys
 
     with ProgressLine(quiet=as_json) as progress:
         progress("unsealing the keys")

@@ -24,7 +24,7 @@ from quorumkit.ethereum.hashing import checksum_address
 from quorumkit.model.directory import NetworkDirectory
 
 if TYPE_CHECKING:
-    from quorumkit.operations.validators import ValidatorOverview
+    from quorumkit.operations.governance.validators import ValidatorOverview
     from quorumkit.platforms.nodes import OpenNetwork
 
 
@@ -54,7 +54,7 @@ def list_(nodes: OpenNetwork, as_json: bool) -> None:
     \b
     quorumkit members list
     """
-    from quorumkit.operations.peer_access import list_members
+    from quorumkit.operations.membership.peer_access import list_members
 
     found = asyncio.run(list_members(nodes))
     if as_json:
@@ -94,7 +94,7 @@ def expel(name: str, nodes: OpenNetwork, force: bool, dry_run: bool, yes: bool, 
     \b
     quorumkit members expel node5
     """
-    from quorumkit.operations import expulsion
+    from quorumkit.operations.membership import expulsion
 
     label, notes = nodes.member(name).label, list[str]()
     is_member = asyncio.run(expulsion.check_expulsion(nodes, name, force=force, notify=notes.append))
@@ -152,8 +152,8 @@ def allow(name: str, directory: NetworkDirectory, dry_run: bool, as_json: bool) 
 
 
 def _change(directory: NetworkDirectory, name: str, *, allowed: bool, dry_run: bool, as_json: bool) -> None:
-    from quorumkit.operations.peer_access import set_peer_access
-    from quorumkit.operations.private_members import ignore
+    from quorumkit.operations.membership.peer_access import set_peer_access
+    from quorumkit.operations.privacy.private_members import ignore
 
     with ProgressLine(quiet=as_json) as progress:
         answer = asyncio.run(
@@ -200,7 +200,7 @@ def list_validators(nodes: OpenNetwork, as_json: bool) -> None:
     quorumkit validators
     quorumkit validators list --json
     """
-    from quorumkit.operations.validators import LAST_BLOCKS, load_validators
+    from quorumkit.operations.governance.validators import LAST_BLOCKS, load_validators
 
     validator_overview = asyncio.run(load_validators(nodes, blocks=LAST_BLOCKS))
     if as_json:
@@ -234,8 +234,8 @@ def _command(name: str, about: str, *, admits: bool) -> click.Command:
         timeout: float | None,
         as_json: bool,
     ) -> None:
-        from quorumkit.operations.validator_votes import change_validators
-        from quorumkit.operations.validators import candidate_of, preview_change
+        from quorumkit.operations.governance.validator_votes import change_validators
+        from quorumkit.operations.governance.validators import candidate_of, preview_change
 
         candidates = [candidate_of(nodes, name, admits=admits) for name in names]
         if dry_run:
@@ -278,7 +278,7 @@ def resume(nodes: OpenNetwork, dry_run: bool, force: bool, as_json: bool) -> Non
     \b
     quorumkit validators resume
     """
-    from quorumkit.operations.resume import resume_validators
+    from quorumkit.operations.governance.resume import resume_validators
 
     with ProgressLine(quiet=as_json) as progress:
         resumed = asyncio.run(resume_validators(nodes, progress, force=force, dry_run=dry_run))
@@ -301,7 +301,7 @@ def _describe(validator_overview: ValidatorOverview) -> str:
 
 
 def _show(network: str, validator_overview: ValidatorOverview) -> None:
-    from quorumkit.operations.voting import in_order
+    from quorumkit.operations.governance.voting import in_order
 
     chain = validator_overview.chain
     print_line(f"{network}: {_describe(validator_overview)}")

@@ -48,9 +48,9 @@ if TYPE_CHECKING:
 
     from quorumkit.model.node_status import NodeStatus
     from quorumkit.model.spec import NetworkSpec
-    from quorumkit.operations.restart import NeededRestart
-    from quorumkit.operations.upgrade import UpgradeResult
-    from quorumkit.operations.voting import Decision
+    from quorumkit.operations.governance.voting import Decision
+    from quorumkit.operations.lifecycle.restart import NeededRestart
+    from quorumkit.operations.lifecycle.upgrade import UpgradeResult
 
 
 @click.group()
@@ -112,7 +112,7 @@ def build(
     quorumkit image build --base debian:12-slim --tag registry.example/quorumkit:1
     quorumkit image build --engine goquorum --engine-binary /path/to/geth
     """
-    from quorumkit.operations.image import build_node_image, default_project
+    from quorumkit.operations.lifecycle.image import build_node_image, default_project
 
     if as_json:
         refuse_unused("with --json", "quiet")
@@ -158,7 +158,7 @@ def check(engine: str, consensus: str, name: str, engine_binary: Path) -> None:
     \b
     quorumkit image check --engine geth --consensus clique --name quorumkit/node:2
     """
-    from quorumkit.operations.image import check_client
+    from quorumkit.operations.lifecycle.image import check_client
 
     version = check_client(engine_binary, engine=engine, consensus=consensus, image=name)
     print_done(f"{name}: {engine} {version} runs {consensus}")
@@ -182,7 +182,7 @@ def destroy(path: Path | None, named: Path | None, as_json: bool, yes: bool, lin
     \b
     quorumkit destroy mynet --yes
     """
-    from quorumkit.operations.down import destroy_network, external_paths, load_for_stop
+    from quorumkit.operations.lifecycle.down import destroy_network, external_paths, load_for_stop
     from quorumkit.platforms.nodes import open_nodes
 
     directory = NetworkDirectory(_named_directory(path, named))
@@ -232,7 +232,7 @@ def down(directory: NetworkDirectory, as_json: bool) -> None:
     \b
     quorumkit down mynet
     """
-    from quorumkit.operations.down import load_for_stop
+    from quorumkit.operations.lifecycle.down import load_for_stop
     from quorumkit.platforms.nodes import open_nodes
 
     what = load_for_stop(directory)
@@ -263,7 +263,7 @@ def init(directory: NetworkDirectory, as_json: bool, **options: Any) -> None:
     quorumkit init -n 5 mynet
     quorumkit init -n 4 --observers 2 --period 5 bank
     """
-    from quorumkit.operations.create import write_before_start
+    from quorumkit.operations.lifecycle.create import write_before_start
 
     if isinstance(directory, NodeDirectory):
         raise UsageError(f"{directory.path}: the directory of a single node", hint="name a new directory as DIR")
@@ -345,9 +345,9 @@ def up(
     quorumkit up -n 5 --verify
     quorumkit up mynet --json
     """
-    from quorumkit.operations.restart import restart_in_turn
-    from quorumkit.operations.up import start_network
-    from quorumkit.operations.url_changes import describe_moves
+    from quorumkit.operations.lifecycle.restart import restart_in_turn
+    from quorumkit.operations.lifecycle.up import start_network
+    from quorumkit.operations.lifecycle.url_changes import describe_moves
 
     network = network_from_options(directory, options)
     spec = network.spec
@@ -450,7 +450,7 @@ def upgrade(
     quorumkit upgrade
     quorumkit upgrade --engine-binary ./geth --dry-run
     """
-    from quorumkit.operations.upgrade import RequestedClient, upgrade_network
+    from quorumkit.operations.lifecycle.upgrade import RequestedClient, upgrade_network
 
     with ProgressLine(quiet=as_json) as progress:
         upgraded = upgrade_network(

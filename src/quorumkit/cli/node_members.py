@@ -52,10 +52,15 @@ def replace(name: str, directory: NetworkDirectory, dry_run: bool, as_json: bool
     quorumkit node replace node3
     docker compose exec node1 quorumkit node replace node3
     """
-    from quorumkit.operations.identity_approval import approve_identity, check_approval, nodes_to_ask, outcome
+    from quorumkit.operations.governance.permissions import describe_handover
+    from quorumkit.operations.membership.identity_approval import (
+        approve_identity,
+        check_approval,
+        nodes_to_ask,
+        outcome,
+    )
     from quorumkit.operations.network import full_name
-    from quorumkit.operations.permissions import describe_handover
-    from quorumkit.operations.private_members import affected_contracts, ignore
+    from quorumkit.operations.privacy.private_members import affected_contracts, ignore
     from quorumkit.platforms.nodes import open_nodes
 
     spec = directory.read_spec()
@@ -100,8 +105,8 @@ def _warn_of_roles(left: str | None, *, as_json: bool) -> None:
 
 
 def _replace_lost(directory: NetworkDirectory, name: str, *, dry_run: bool, as_json: bool) -> None:
-    from quorumkit.operations.members import replace_lost
-    from quorumkit.operations.private_members import ignore
+    from quorumkit.operations.membership.members import replace_lost
+    from quorumkit.operations.privacy.private_members import ignore
 
     with ProgressLine(quiet=as_json) as progress:
         left = asyncio.run(replace_lost(directory, name, progress, dry_run=dry_run, notify=ignore if as_json else warn))
@@ -141,7 +146,7 @@ def vote_out(keep: int, total: int, peer_prefix: str, peer_suffix: str, spec: Pa
     quorumkit node vote-out --keep 4 --of 6 --peer-prefix mynet- --peer-suffix .mynet-peers --spec … --keys …
     """
     from quorumkit.model.spec_file import read_spec
-    from quorumkit.operations.scaling_down import vote_out_last_nodes
+    from quorumkit.operations.membership.scaling_down import vote_out_last_nodes
     from quorumkit.platforms.remote import RemoteNodes
 
     hosts = {node_name(index + 1): f"{peer_prefix}{index}{peer_suffix}" for index in range(total)}
@@ -171,9 +176,9 @@ def add(directory: NetworkDirectory, count: int, dry_run: bool, as_json: bool) -
     quorumkit node add
     quorumkit node add --count 2
     """
-    from quorumkit.operations.members import add_observers, check_new_names
-    from quorumkit.operations.peer_access import allow_again
-    from quorumkit.operations.up import start_network
+    from quorumkit.operations.lifecycle.up import start_network
+    from quorumkit.operations.membership.members import add_observers, check_new_names
+    from quorumkit.operations.membership.peer_access import allow_again
     from quorumkit.platforms.nodes import open_nodes
 
     open_nodes(directory).require_all(
@@ -202,7 +207,7 @@ def add(directory: NetworkDirectory, count: int, dry_run: bool, as_json: bool) -
 
 def _offer_role(network: OpenNetwork, names: list[str]) -> None:
     """Offers new nodes the role that their accounts need, if the network has account permissions."""
-    from quorumkit.operations.permissions import change_role, enforces_roles
+    from quorumkit.operations.governance.permissions import change_role, enforces_roles
 
     if not asyncio.run(enforces_roles(network)):
         return
@@ -236,8 +241,8 @@ def remove(name: str, directory: NetworkDirectory, force: bool, dry_run: bool, a
     \b
     quorumkit node remove node5
     """
-    from quorumkit.operations.members import remove_node
-    from quorumkit.operations.private_members import ignore
+    from quorumkit.operations.membership.members import remove_node
+    from quorumkit.operations.privacy.private_members import ignore
     from quorumkit.platforms.nodes import open_nodes
 
     why = "it stops the node; members decide with `quorumkit members expel`"

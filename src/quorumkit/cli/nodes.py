@@ -20,7 +20,7 @@ from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_status import NodeStatus
 
 if TYPE_CHECKING:
-    from quorumkit.operations.nodes import Change
+    from quorumkit.operations.lifecycle.nodes import Change
     from quorumkit.platforms.nodes import OpenNetwork
 
 
@@ -74,8 +74,8 @@ def node() -> None:
 
 
 def _command(change: Change, past: str) -> click.Command:
+    from quorumkit.operations.lifecycle.nodes import change_nodes, wait_until_started
     from quorumkit.operations.network import load_network
-    from quorumkit.operations.nodes import change_nodes, wait_until_started
 
     @click.command(
         change, help=f"{change.capitalize()} nodes of a running network.\n\n\b\nquorumkit node {change} node3"
@@ -106,7 +106,7 @@ def _command(change: Change, past: str) -> click.Command:
 
 
 def _why_blocks_stop(network: OpenNetwork, names: Sequence[str]) -> str | None:
-    from quorumkit.operations.nodes import other_validators, would_stop_blocks
+    from quorumkit.operations.lifecycle.nodes import other_validators, would_stop_blocks
 
     chosen = network.chosen(names)
     try:

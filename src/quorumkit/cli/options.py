@@ -420,9 +420,9 @@ def network_from_options(directory: NetworkDirectory, given: dict[str, Any]) -> 
     from quorumkit.model.directory import locked
     from quorumkit.model.network import node_names
     from quorumkit.model.spec_warnings import cautions, ignored_fields
-    from quorumkit.operations.alloc import alloc_in, check_export, copy_state, is_export
-    from quorumkit.operations.developer_accounts import AccountOptions, add_developer_accounts
-    from quorumkit.operations.requested_spec import requested_spec
+    from quorumkit.operations.applications.developer_accounts import AccountOptions, add_developer_accounts
+    from quorumkit.operations.exports.alloc import alloc_in, check_export, copy_state, is_export
+    from quorumkit.operations.lifecycle.requested_spec import requested_spec
     from quorumkit.platforms.nodes import open_nodes
     from quorumkit.util.files import sha256_of
 

@@ -12,7 +12,7 @@ import click
 from quorumkit.cli.output import ProgressLine, is_terminal
 
 if TYPE_CHECKING:
-    from quorumkit.operations.own_keys import OwnKeys
+    from quorumkit.operations.lifecycle.own_keys import OwnKeys
 
 _FILE = click.Path(path_type=Path, exists=True, dir_okay=False)
 
@@ -46,7 +46,7 @@ def own_keys_options(command: Callable[..., Any]) -> Callable[..., Any]:
 
 def pop_own_keys(given: dict[str, Any]) -> OwnKeys:
     """Removes the values of `own_keys_options` from a command's options, and returns the decrypted keys."""
-    from quorumkit.operations.own_keys import read_own_keys
+    from quorumkit.operations.lifecycle.own_keys import read_own_keys
 
     with ProgressLine(quiet=not is_terminal(sys.stderr)) as progress:
         return read_own_keys(

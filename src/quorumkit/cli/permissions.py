@@ -18,7 +18,7 @@ from quorumkit.model.rules import ADMIN, PERMISSIONS, RulesState, describe_vote
 from quorumkit.model.values import account_address
 
 if TYPE_CHECKING:
-    from quorumkit.operations.rules_votes import Outcome
+    from quorumkit.operations.governance.rules_votes import Outcome
     from quorumkit.platforms.handle import Nodes
     from quorumkit.platforms.nodes import OpenNetwork
 
@@ -49,7 +49,7 @@ def list_(nodes: OpenNetwork, as_json: bool) -> None:
     \b
     quorumkit permissions
     """
-    from quorumkit.operations.rules_votes import current_rules
+    from quorumkit.operations.governance.rules_votes import current_rules
 
     state = asyncio.run(current_rules(nodes))
     shown = _as_json(nodes, state)
@@ -94,8 +94,8 @@ def enable(admins: tuple[str, ...], allowed: tuple[str, ...], nodes: OpenNetwork
     quorumkit permissions enable
     quorumkit permissions enable --admin 0x70997970C51812dc3A010C7d01b50e0d17dc79C8
     """
-    from quorumkit.operations import permissions
-    from quorumkit.operations.developer_accounts import developer_accounts
+    from quorumkit.operations.applications.developer_accounts import developer_accounts
+    from quorumkit.operations.governance import permissions
 
     named = _addresses(nodes, admins), _addresses(nodes, allowed)
     has_defaults = nodes.controls_all and not allowed
@@ -118,7 +118,7 @@ def disable(nodes: OpenNetwork, as_json: bool) -> None:
     \b
     quorumkit permissions disable
     """
-    from quorumkit.operations import permissions
+    from quorumkit.operations.governance import permissions
 
     with ProgressLine(quiet=as_json) as progress:
         outcome = asyncio.run(permissions.disable(nodes, progress))
@@ -157,7 +157,7 @@ def revoke(accounts: tuple[str, ...], role: str, nodes: OpenNetwork, as_json: bo
 
 
 def _change(nodes: Nodes, given: Sequence[str], role: str, *, grant: bool, as_json: bool) -> None:
-    from quorumkit.operations.permissions import change_role
+    from quorumkit.operations.governance.permissions import change_role
 
     accounts = _addresses(nodes, given)
     with ProgressLine(quiet=as_json) as progress:
@@ -191,7 +191,7 @@ def _addresses(nodes: Nodes, given: Sequence[str]) -> list[str]:
 
 
 def _as_json(nodes: Nodes, state: RulesState) -> dict[str, Any]:
-    from quorumkit.operations.rules_votes import labels_by_account
+    from quorumkit.operations.governance.rules_votes import labels_by_account
 
     labels = labels_by_account(nodes)
     votes: dict[tuple[str, int], list[str]] = {}

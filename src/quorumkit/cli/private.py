@@ -15,8 +15,8 @@ from quorumkit.errors import UsageError
 from quorumkit.model.directory import NetworkDirectory
 
 if TYPE_CHECKING:
-    from quorumkit.operations.private import Intent, PartyChange
-    from quorumkit.operations.private_contracts import Contract, Overview
+    from quorumkit.operations.privacy.private import Intent, PartyChange
+    from quorumkit.operations.privacy.private_contracts import Contract, Overview
     from quorumkit.platforms.handle import Connections
 
 INCOMPLETE = 3
@@ -52,7 +52,7 @@ def private() -> None:
 def _with_nodes(directory: NetworkDirectory, work: Callable[[Connections], Awaitable[T]], only: str | None = None) -> T:
     """Runs `work` with connections to this operator's nodes."""
     from quorumkit.operations.network import load_network
-    from quorumkit.operations.private_contracts import nodes_of
+    from quorumkit.operations.privacy.private_contracts import nodes_of
 
     connecting = nodes_of(load_network(directory), only)
 
@@ -89,8 +89,8 @@ def list_(name: str | None, limit: int | None, after: str | None, directory: Net
     quorumkit private list node2 --json
     quorumkit private list --limit 1000 --after 0x5aae…
     """
-    from quorumkit.operations.private import parse_address
-    from quorumkit.operations.private_contracts import Page, label_contracts, load_overview
+    from quorumkit.operations.privacy.private import parse_address
+    from quorumkit.operations.privacy.private_contracts import Page, label_contracts, load_overview
 
     if limit is None and not as_json:
         limit = _PAGE
@@ -107,7 +107,7 @@ def list_(name: str | None, limit: int | None, after: str | None, directory: Net
 
 
 def _show(overview: Overview, *, is_first_page: bool) -> None:
-    from quorumkit.operations.private_contracts import first_of, listed
+    from quorumkit.operations.privacy.private_contracts import first_of, listed
 
     contracts = overview.contracts.values()
     rows = [[each.address, listed(each.parties), _state(each)] for each in contracts]
@@ -136,7 +136,7 @@ def _show(overview: Overview, *, is_first_page: bool) -> None:
 
 def _state(contract: Contract) -> str:
     """Describes a contract's state; with the nodes' names if their states differ."""
-    from quorumkit.operations.private_contracts import listed
+    from quorumkit.operations.privacy.private_contracts import listed
 
     names: dict[str, list[str]] = {}
     for name, state in contract.nodes.items():
@@ -172,7 +172,7 @@ def add_party(
     quorumkit private add-party node3 0x5aae… 0xfb69…
     quorumkit private add-party node3 --parties node1,node2
     """
-    from quorumkit.operations.private import adding
+    from quorumkit.operations.privacy.private import adding
 
     _change(adding, words, parties, None, keep_chain_id, directory, dry_run=dry_run, as_json=as_json)
 
@@ -203,7 +203,7 @@ def remove_party(
     quorumkit private remove-party node3 0x5aae…
     quorumkit private remove-party node3 --all
     """
-    from quorumkit.operations.private import removing
+    from quorumkit.operations.privacy.private import removing
 
     _change(removing, words, parties, is_all, keep_chain_id, directory, dry_run=dry_run, as_json=as_json)
 
@@ -242,7 +242,7 @@ def replace_party(
     quorumkit private replace-party node3 --all
     quorumkit private replace-party node3 0x5aae… --successor node4
     """
-    from quorumkit.operations.private import replacing
+    from quorumkit.operations.privacy.private import replacing
 
     def intent(names: Sequence[str]) -> Intent:
         return replacing(names, successor)
@@ -262,7 +262,7 @@ def _change(
     as_json: bool,
 ) -> None:
     """Runs a change of parties. `is_all` is None if the command has no such option."""
-    from quorumkit.operations.private import Selection, change_parties
+    from quorumkit.operations.privacy.private import Selection, change_parties
 
     words = _split(words)
     addresses = [word for word in words if _ADDRESS.fullmatch(word)]
@@ -300,7 +300,7 @@ def _report(changes: Sequence[PartyChange], *, dry_run: bool, as_json: bool, has
 
 def show_changes(changes: Sequence[PartyChange], *, dry_run: bool = False, has_warned: bool = False) -> None:
     """Prints a line for each change and for its group, and its warnings unless they were shown beforehand."""
-    from quorumkit.operations.private_contracts import first_of, listed
+    from quorumkit.operations.privacy.private_contracts import first_of, listed
 
     for change in changes:
         contracts, after = first_of(change.contracts), listed(change.after)
@@ -335,7 +335,7 @@ def approve(change: str, directory: NetworkDirectory, dry_run: bool, as_json: bo
     quorumkit private approve 0x6c7e…
     kubectl exec mynet-2 -- quorumkit private approve 0x6c7e…
     """
-    from quorumkit.operations.private import vote
+    from quorumkit.operations.privacy.private import vote
 
     with ProgressLine(quiet=as_json) as progress:
         result = _with_nodes(directory, lambda nodes: vote(nodes, change, progress, approves=True, dry_run=dry_run))
@@ -353,7 +353,7 @@ def decline(change: str, directory: NetworkDirectory, dry_run: bool, as_json: bo
     \b
     quorumkit private decline 0x6c7e…
     """
-    from quorumkit.operations.private import vote
+    from quorumkit.operations.privacy.private import vote
 
     with ProgressLine(quiet=as_json) as progress:
         result = _with_nodes(directory, lambda nodes: vote(nodes, change, progress, approves=False, dry_run=dry_run))

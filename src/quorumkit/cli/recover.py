@@ -54,7 +54,7 @@ def plan(nodes: OpenNetwork, without: Sequence[str], output: Path, as_json: bool
     \b
     quorumkit recover plan --without node3,node4
     """
-    from quorumkit.operations.recovery import blocking_parties, label, plan_recovery, waiting_contracts
+    from quorumkit.operations.membership.recovery import blocking_parties, label, plan_recovery, waiting_contracts
 
     names = [name.strip() for text in without for name in text.split(",") if name.strip()]
     with ProgressLine(quiet=as_json) as progress:
@@ -84,7 +84,7 @@ def sign(nodes: OpenNetwork, path: Path, as_json: bool) -> None:
     \b
     quorumkit recover sign recovery.json
     """
-    from quorumkit.operations.recovery import label, sign_recovery
+    from quorumkit.operations.membership.recovery import label, sign_recovery
 
     with ProgressLine(quiet=as_json) as progress:
         recovery, doubtful = asyncio.run(sign_recovery(nodes, path, progress))
@@ -130,8 +130,8 @@ def apply(nodes: OpenNetwork, path: Path, timeout: float, as_json: bool) -> None
     \b
     quorumkit recover apply recovery.json
     """
+    from quorumkit.operations.membership.recovery import apply_recovery, label, read_plan, waiting_contracts
     from quorumkit.operations.network import load_network
-    from quorumkit.operations.recovery import apply_recovery, label, read_plan, waiting_contracts
 
     recovery = read_plan(path)
     with ProgressLine(quiet=as_json) as progress:

@@ -74,7 +74,7 @@ def list_(nodes: OpenNetwork, as_json: bool) -> None:
     \b
     quorumkit rules
     """
-    from quorumkit.operations.rules_votes import current_rules
+    from quorumkit.operations.governance.rules_votes import current_rules
 
     state = asyncio.run(current_rules(nodes))
     shown = _as_json(nodes, state)
@@ -134,7 +134,7 @@ def set_(
     quorumkit rules set --gas-limit 2000000000
     quorumkit rules set --empty-block-period 60s
     """
-    from quorumkit.operations.rules import plan_fork, set_empty_block_period, set_fork, set_gas_limit
+    from quorumkit.operations.governance.rules import plan_fork, set_empty_block_period, set_fork, set_gas_limit
 
     if [fork, gas_limit, empty_block_period].count(None) != 2:
         raise UsageError(
@@ -174,7 +174,7 @@ def _describe_fork(state: RulesState) -> str:
 
 
 def _describe_gas_limit(state: RulesState) -> str:
-    from quorumkit.operations.rules import blocks_until
+    from quorumkit.operations.governance.rules import blocks_until
 
     text, target = f"gas limit: {state.gas_limit:,}", state.voted_gas_limit
     if target is None or target == state.gas_limit:
@@ -187,7 +187,7 @@ def _describe_empty_blocks(state: RulesState) -> str:
 
 
 def _as_json(nodes: Nodes, state: RulesState) -> dict[str, Any]:
-    from quorumkit.operations.rules_votes import labels_by_account
+    from quorumkit.operations.governance.rules_votes import labels_by_account
 
     labels = labels_by_account(nodes)
     votes: dict[str, dict[int, list[str]]] = {GAS_LIMIT: {}, AMSTERDAM: {}, EMPTY_BLOCK_PERIOD: {}}

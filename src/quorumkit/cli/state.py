@@ -22,7 +22,7 @@ from quorumkit.model.values import format_ether
 if TYPE_CHECKING:
     from quorumkit.migration.report import Finding
     from quorumkit.migration.times import TimeChoices
-    from quorumkit.operations.state import AccountDifference, Form
+    from quorumkit.operations.exports.state import AccountDifference, Form
 
 
 @click.command()
@@ -43,7 +43,7 @@ def diff(first: Path, second: Path, *, everything: bool, as_json: bool) -> None:
     quorumkit diff before.state after.state
     quorumkit diff oldnet newnet
     """
-    from quorumkit.operations.state import built_in_addresses, compare_states
+    from quorumkit.operations.exports.state import built_in_addresses, compare_states
 
     without = frozenset[str]() if everything else built_in_addresses()
     try:
@@ -78,8 +78,8 @@ def diff(first: Path, second: Path, *, everything: bool, as_json: bool) -> None:
 
 def _export(directory: Path, to: Path, progress: ProgressLine) -> Path:
     """Exports the current state of the network in the directory."""
+    from quorumkit.operations.exports.state import export_state
     from quorumkit.operations.network import load_network
-    from quorumkit.operations.state import export_state
 
     network = load_network(directory_at(directory))
     asyncio.run(export_state(network, to, progress))
@@ -148,7 +148,7 @@ def chain(directory: NetworkDirectory, *, to: Path, as_json: bool) -> None:
     \b
     quorumkit export chain --output ledger-chain
     """
-    from quorumkit.operations.chain_copies import export_chain
+    from quorumkit.operations.lifecycle.chain_copies import export_chain
 
     spec = directory.read_spec()
     with ProgressLine(quiet=as_json) as progress:
@@ -230,8 +230,8 @@ def state(
     quorumkit export state mynet --height 1200 --output before.state
     quorumkit export state --rpc data/geth.ipc --private --tm tm.ipc --height 1200
     """
+    from quorumkit.operations.exports.state import export_state
     from quorumkit.operations.network import load_network
-    from quorumkit.operations.state import export_state
 
     if (tm or contracts) and not private:
         raise UsageError("--tm and --contract: only with --private")

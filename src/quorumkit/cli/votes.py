@@ -19,9 +19,9 @@ from quorumkit.util.tasks import background_tasks, poll
 
 if TYPE_CHECKING:
     from quorumkit.model.node_status import NodeStatus
-    from quorumkit.operations.private_members import PartyUpdates
-    from quorumkit.operations.rules_votes import Outcome
-    from quorumkit.operations.voting import Decision
+    from quorumkit.operations.governance.rules_votes import Outcome
+    from quorumkit.operations.governance.voting import Decision
+    from quorumkit.operations.privacy.private_members import PartyUpdates
     from quorumkit.platforms.nodes import OpenNetwork
 
 _STATUS_TIMEOUT = 3.0  # seconds that `status` waits for the decisions
@@ -52,7 +52,7 @@ def list_(nodes: OpenNetwork, as_json: bool) -> None:
     \b
     quorumkit votes
     """
-    from quorumkit.operations.decisions import list_decisions
+    from quorumkit.operations.membership.decisions import list_decisions
 
     decisions = asyncio.run(list_decisions(nodes))
     if as_json:
@@ -81,8 +81,8 @@ def approve(name: str, nodes: OpenNetwork, force: bool, yes: bool, as_json: bool
     \b
     quorumkit votes approve add-node5
     """
-    from quorumkit.operations.decisions import answer
-    from quorumkit.operations.private_members import ignore
+    from quorumkit.operations.membership.decisions import answer
+    from quorumkit.operations.privacy.private_members import ignore
 
     notify, confirm = ignore if as_json else warn, confirm_final if asks(yes=yes, as_json=as_json) else ignore
     with ProgressLine(quiet=as_json) as progress:
@@ -106,8 +106,8 @@ def decline(name: str, nodes: OpenNetwork, as_json: bool) -> None:
     \b
     quorumkit votes decline add-node5
     """
-    from quorumkit.operations.decisions import answer
-    from quorumkit.operations.private_members import ignore
+    from quorumkit.operations.membership.decisions import answer
+    from quorumkit.operations.privacy.private_members import ignore
 
     with ProgressLine(quiet=as_json) as progress:
         decision = asyncio.run(
@@ -182,7 +182,7 @@ async def waiting_decisions(nodes: OpenNetwork, statuses: Sequence[NodeStatus]) 
                 if is_near
                 else any(each.figures.get(OPEN_VOTES) for each in ready)
             ):
-                from quorumkit.operations.decisions import list_decisions
+                from quorumkit.operations.membership.decisions import list_decisions
 
                 return [decision for decision in await list_decisions(nodes) if decision.waits_for]
     return []

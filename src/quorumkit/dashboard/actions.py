@@ -11,9 +11,9 @@ from quorumkit.dashboard.view import DirectoryView
 from quorumkit.errors import NodeError
 from quorumkit.faults.fault import Fault
 from quorumkit.faults.inject import heal, put_fault
-from quorumkit.operations.nodes import change_nodes, other_validators, would_stop_blocks
-from quorumkit.operations.validator_votes import change_validators
-from quorumkit.operations.validators import WITNESSED, candidate_of, load_validators, risk, with_peer_states
+from quorumkit.operations.governance.validator_votes import change_validators
+from quorumkit.operations.governance.validators import WITNESSED, candidate_of, load_validators, risk, with_peer_states
+from quorumkit.operations.lifecycle.nodes import change_nodes, other_validators, would_stop_blocks
 
 Action = Literal["stop", "start", "restart", "pause", "heal", "admit", "expel"]
 ACTIONS: tuple[Action, ...] = get_args(Action)

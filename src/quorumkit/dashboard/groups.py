@@ -13,7 +13,7 @@ from quorumkit.dashboard.health import Reason
 from quorumkit.dashboard.view import About, View
 from quorumkit.model.engine import engine_profile
 from quorumkit.model.node_status import NodeStatus
-from quorumkit.operations.private_contracts import Contract, Overview, Party, load_overview
+from quorumkit.operations.privacy.private_contracts import Contract, Overview, Party, load_overview
 
 MAX_GROUPS = 20
 """Number of groups on the start page; those with problems come first."""

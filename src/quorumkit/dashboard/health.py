@@ -20,7 +20,7 @@ from quorumkit.model.node_status import (
     private_words,
     stuck_words,
 )
-from quorumkit.operations.nodes import validators_up
+from quorumkit.operations.lifecycle.nodes import validators_up
 from quorumkit.util.reporting import one_line
 
 Level = Literal["good", "fair", "bad", "off"]

@@ -25,7 +25,7 @@ from quorumkit.model.consensus import consensus_of
 from quorumkit.model.members import NO_ACCOUNT, Member
 from quorumkit.model.node_status import NodeStatus, fault_words
 from quorumkit.node.log import ErrorReporter, restart_on_error
-from quorumkit.operations.nodes import validators_up
+from quorumkit.operations.lifecycle.nodes import validators_up
 from quorumkit.util.reporting import one_line
 from quorumkit.util.tasks import background_tasks
 

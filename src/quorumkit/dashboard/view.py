@@ -25,10 +25,10 @@ from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.members import NO_ACCOUNT, Member
 from quorumkit.model.node_status import NodeStatus, names_by_key, without_private_details
 from quorumkit.model.spec import NetworkSpec
-from quorumkit.operations.decisions import list_decisions
+from quorumkit.operations.governance.validators import ValidatorOverview, load_validators, overview_from
+from quorumkit.operations.governance.voting import Decision
+from quorumkit.operations.membership.decisions import list_decisions
 from quorumkit.operations.network import statuses_of, watch_statuses
-from quorumkit.operations.validators import ValidatorOverview, load_validators, overview_from
-from quorumkit.operations.voting import Decision
 from quorumkit.platforms.handle import Nodes
 from quorumkit.platforms.nodes import open_nodes
 from quorumkit.platforms.remote import UrlNodes, port_of

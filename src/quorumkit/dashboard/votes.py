@@ -8,7 +8,7 @@ from typing import Any
 from quorumkit.dashboard.health import Reason
 from quorumkit.dashboard.view import View
 from quorumkit.model.rules import RulesState, describe_vote
-from quorumkit.operations.voting import Decision
+from quorumkit.operations.governance.voting import Decision
 
 
 async def load_votes(view: View) -> dict[str, Any]:

@@ -25,10 +25,10 @@ from quorumkit.faults.inject import heal, hold_fault, put_fault
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.network import Network, Node
 from quorumkit.model.node_status import NodeStatus
-from quorumkit.operations.check import INVARIANTS, Checker, Invariant, Violation
+from quorumkit.operations.checks.check import INVARIANTS, Checker, Invariant, Violation
+from quorumkit.operations.governance.permissions import enforces_roles
 from quorumkit.operations.network import connect_as_user
-from quorumkit.operations.permissions import enforces_roles
-from quorumkit.operations.private_contracts import can_change_parties, list_contracts
+from quorumkit.operations.privacy.private_contracts import can_change_parties, list_contracts
 from quorumkit.operations.senders import DEPLOY_GAS, own_account
 from quorumkit.operations.waiting import startup_timeout, wait_until_complete
 from quorumkit.platforms.nodes import OpenNetwork

@@ -17,8 +17,8 @@ from quorumkit.loadtest.report import Generator, Names, Report, at, build_report
 from quorumkit.loadtest.send import CALL_GAS, Blocks, Load, SenderDelay, Senders, Sending, SentTransaction
 from quorumkit.model.directory import not_running
 from quorumkit.model.network import Network
+from quorumkit.operations.governance.permissions import temporary_roles
 from quorumkit.operations.network import connect_as_user
-from quorumkit.operations.permissions import temporary_roles
 from quorumkit.operations.senders import DEPLOY_GAS, find_payer, wait_for_balance
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import Progress

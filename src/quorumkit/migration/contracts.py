@@ -15,7 +15,7 @@ from quorumkit.ethereum.hashing import EMPTY_ROOT, keccak256
 from quorumkit.migration.bytecode import analyse
 from quorumkit.model.genesis_state import first_line
 from quorumkit.model.tm_keys import TmKeyError, format_public_key, parse_public_key
-from quorumkit.operations.state import StateHeader, is_private, read_header, read_rows
+from quorumkit.operations.exports.state import StateHeader, is_private, read_header, read_rows
 from quorumkit.util.reporting import Progress
 
 

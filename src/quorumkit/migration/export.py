@@ -1,7 +1,7 @@
 """Exports the public or private state of a GoQuorum node that is known only by its URL.
 
-Both files have the format of `operations/state.py`. The first line also has the fields of `Origin`. The state root of a
-private export is that of the node's private state, and a contract's line has the fields of `find_parties`.
+Both files have the format of `operations/exports/state.py`. The first line also has the fields of `Origin`. The state
+root of a private export is that of the node's private state, and a contract's line has the fields of `find_parties`.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from quorumkit.migration.old_node import Dump, OldNode
 from quorumkit.migration.parties import check_manager, find_parties
 from quorumkit.migration.report import Finding
 from quorumkit.migration.times import TimeChoices, convert_file, time_findings
-from quorumkit.operations.state import (
+from quorumkit.operations.exports.state import (
     MAX_LISTED,
     Exported,
     Form,

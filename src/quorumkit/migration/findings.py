@@ -9,7 +9,7 @@ from quorumkit.ethereum.hashing import keccak256
 from quorumkit.migration.bytecode import NUMBER, SELFDESTRUCT, Code, analyse
 from quorumkit.migration.contracts import Contract
 from quorumkit.migration.report import Finding
-from quorumkit.operations.state import MissingPreimagesError
+from quorumkit.operations.exports.state import MissingPreimagesError
 
 MAX_CODE_SIZE = 24_576  # bytes; EIP-170
 

@@ -12,7 +12,7 @@ from quorumkit.migration.contracts import origin_of
 from quorumkit.migration.times import undecided_words
 from quorumkit.model.genesis_state import accounts_in
 from quorumkit.model.spec import NetworkSpec
-from quorumkit.operations.state import read_header
+from quorumkit.operations.exports.state import read_header
 
 
 def default_fields(export: Path, *, is_member: bool) -> dict[str, Any]:

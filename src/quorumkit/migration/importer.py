@@ -9,8 +9,8 @@ from typing import Any
 
 from quorumkit.errors import CorruptFileError
 from quorumkit.migration.contracts import Contract
-from quorumkit.operations.private import TIMEOUT, PartyMotion, call_party, propose, time_limit
-from quorumkit.operations.private_contracts import Party
+from quorumkit.operations.privacy.private import TIMEOUT, PartyMotion, call_party, propose, time_limit
+from quorumkit.operations.privacy.private_contracts import Party
 from quorumkit.platforms.handle import Connections
 
 MAX_SLOTS = 100_000

@@ -19,7 +19,7 @@ from quorumkit.migration.report import ContractResult, Report
 from quorumkit.migration.times import TimeChoices, time_findings, write_converted
 from quorumkit.model.tm_keys import TmKeyError, format_public_key, parse_public_key
 from quorumkit.node.prepare import read_genesis
-from quorumkit.operations.state import StateHeader
+from quorumkit.operations.exports.state import StateHeader
 from quorumkit.platforms.handle import Connections
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.files import new_file

@@ -36,10 +36,10 @@ from quorumkit.migration.times import TimeChoices, convert_file, time_findings
 from quorumkit.model.directory import NetworkDirectory, locked
 from quorumkit.model.network import Node
 from quorumkit.model.spec import NetworkSpec
-from quorumkit.operations.alloc import copy_state
-from quorumkit.operations.create import write_spec
-from quorumkit.operations.state import MissingPreimagesError, StateHeader, export_state, read_header
-from quorumkit.operations.up import start_network
+from quorumkit.operations.exports.alloc import copy_state
+from quorumkit.operations.exports.state import MissingPreimagesError, StateHeader, export_state, read_header
+from quorumkit.operations.lifecycle.create import write_spec
+from quorumkit.operations.lifecycle.up import start_network
 from quorumkit.platforms.nodes import OpenNetwork, open_nodes
 from quorumkit.util.files import PARTIAL, mark_in_use, private_directory, read_json, remove_tree, to_json, write_atomic
 from quorumkit.util.reporting import Progress

@@ -26,10 +26,10 @@ from quorumkit.model.node_keys import (
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import parse_spec
 from quorumkit.model.tm_keys import load_key_pair
-from quorumkit.operations.alloc import check_built_in
+from quorumkit.operations.exports.alloc import check_built_in
+from quorumkit.operations.exports.state import Exported, MissingPreimagesError, lacking_preimages, name_of, read_header
+from quorumkit.operations.lifecycle.requested_spec import name_from
 from quorumkit.operations.network import any_client
-from quorumkit.operations.requested_spec import name_from
-from quorumkit.operations.state import Exported, MissingPreimagesError, lacking_preimages, name_of, read_header
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.files import SECRET_MODE, private_directory, sha256_of, staged_directory, sync_trees, write_atomic
 

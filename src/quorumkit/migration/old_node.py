@@ -15,7 +15,7 @@ from typing import Any
 from quorumkit.errors import NodeError, RpcError, UsageError
 from quorumkit.ethereum.hashing import EMPTY_ROOT, keccak256
 from quorumkit.ethereum.rpc import HttpRpc, IpcRpc, Rpc, expecting, parse_answer, quantity, result_of
-from quorumkit.operations.state import StateHeader
+from quorumkit.operations.exports.state import StateHeader
 from quorumkit.util.unix_sockets import short_socket_path
 
 Dump = Mapping[str, Any]

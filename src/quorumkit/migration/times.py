@@ -21,7 +21,7 @@ from quorumkit.ethereum.hashing import TrieRoot, encode_account, rlp_encode
 from quorumkit.migration.bytecode import CALLCODE, DELEGATECALL, TIMESTAMP
 from quorumkit.migration.contracts import Contract, Origin, first_row, origin_of
 from quorumkit.migration.report import Finding
-from quorumkit.operations.state import MAX_LISTED, read_header, read_rows
+from quorumkit.operations.exports.state import MAX_LISTED, read_header, read_rows
 from quorumkit.util.files import new_file
 
 NANOSECONDS = 10**9

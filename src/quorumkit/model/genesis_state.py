@@ -1,6 +1,6 @@
 """Adds the accounts of `genesis.state` to a genesis, one line at a time.
 
-That file is an exported state (`operations/state.py`) that is too large for `genesis.alloc`. The spec and
+That file is an exported state (`operations/exports/state.py`) that is too large for `genesis.alloc`. The spec and
 `genesis.json` have only its digest, so commands never read it, and nodes that agree on the genesis agree on the file.
 """
 

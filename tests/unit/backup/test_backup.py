@@ -20,7 +20,7 @@ from quorumkit.errors import CorruptFileError, NodeError, NotANetworkError, Quor
 from quorumkit.model.directory import NetworkDirectory, read_network_id
 from quorumkit.model.network import NodeEndpoints
 from quorumkit.model.spec_file import parse_spec
-from quorumkit.operations.create import generate
+from quorumkit.operations.lifecycle.create import generate
 from quorumkit.platforms.copies import copies_of
 from quorumkit.platforms.storage import restored_nodes
 from quorumkit.util.reporting import silent

@@ -18,7 +18,7 @@ from quorumkit.bootstrap.messages import Admission, PullAnswer, PullRequest, sig
 from quorumkit.bootstrap.store import ExchangeStore
 from quorumkit.errors import NodeError, UsageError
 from quorumkit.model.node_keys import KEYSTORE, PASSWORD, generate_secrets, write_secrets
-from quorumkit.operations.identity_approval import Collected, collect, outcome
+from quorumkit.operations.membership.identity_approval import Collected, collect, outcome
 from quorumkit.util.sealed_http import Refusal
 from support.exchange_nodes import ExchangeNodes, Participant, form
 from support.exchange_samples import proven_of, spec_of

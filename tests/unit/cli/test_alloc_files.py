@@ -14,8 +14,8 @@ from quorumkit.errors import CorruptFileError, SpecError
 from quorumkit.model.genesis_state import accounts_in, rows_in
 from quorumkit.model.spec_file import read_spec
 from quorumkit.model.spec_sections import AccountSpec
-from quorumkit.operations.alloc import alloc_in, is_export
-from quorumkit.operations.state import read_rows
+from quorumkit.operations.exports.alloc import alloc_in, is_export
+from quorumkit.operations.exports.state import read_rows
 from support.states import Account, address, hash_of, state_root, write_export
 
 RICH = "fe3B557E8fB62b89F4916B721be55cEb828dBd73"

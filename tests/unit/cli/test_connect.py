@@ -17,9 +17,9 @@ from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_status import State
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import parse_spec
-from quorumkit.operations.connect import NO_KEY, TOOLS, connection_to, snippet
-from quorumkit.operations.create import generate
-from quorumkit.operations.developer_accounts import AccountOptions, add_developer_accounts
+from quorumkit.operations.applications.connect import NO_KEY, TOOLS, connection_to, snippet
+from quorumkit.operations.applications.developer_accounts import AccountOptions, add_developer_accounts
+from quorumkit.operations.lifecycle.create import generate
 from quorumkit.platforms.base import Tunnel
 from quorumkit.util.reporting import silent
 from support.fake_platform import FakeNetwork

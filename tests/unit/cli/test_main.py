@@ -368,7 +368,7 @@ def test_os_errors_are_explained(number: int, expected: str, capsys: Capture, mo
 
         raise OSError(number, os.strerror(number), "/some/file")
 
-    monkeypatch.setattr("quorumkit.operations.create.generate", fail)
+    monkeypatch.setattr("quorumkit.operations.lifecycle.create.generate", fail)
     text = refused(capsys, "init", "bank", code=1)
     assert f"/some/file: {expected}" in text
 
@@ -377,7 +377,7 @@ def test_ctrl_c_prints_no_traceback(capsys: Capture, monkeypatch: pytest.MonkeyP
     def interrupt(*arguments: Any, **options: Any) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("quorumkit.operations.create.generate", interrupt)
+    monkeypatch.setattr("quorumkit.operations.lifecycle.create.generate", interrupt)
     assert run(["init", "bank"]) == 130
     assert capsys.readouterr().err.splitlines()[-1] == "interrupted"
 
@@ -389,7 +389,7 @@ def test_dropped_ctrl_c_is_raised_again() -> None:
     script = """
 import signal, sys, time
 from quorumkit.cli import main
-from quorumkit.operations import create
+from quorumkit.operations.lifecycle import create
 
 class Lock:
     def __del__(self):
@@ -426,7 +426,9 @@ def test_commands_load_only_what_they_need() -> None:
 
 
 def test_slow_libraries_are_imported_on_first_use() -> None:
-    modules = "quorumkit.cli.network, quorumkit.operations.network, quorumkit.operations.up, quorumkit.node.program"
+    modules = (
+        "quorumkit.cli.network, quorumkit.operations.network, quorumkit.operations.lifecycle.up, quorumkit.node.program"
+    )
     script = f"import sys, {modules}; print(*sys.modules)"
     loaded = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True).stdout.split()
     assert not {"aiohttp", "Crypto", "pycparser"} & set(loaded)

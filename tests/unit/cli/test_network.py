@@ -14,8 +14,9 @@ from quorumkit.cli import display, nodes
 from quorumkit.cli.main import run
 from quorumkit.errors import RpcError
 from quorumkit.model.directory import NetworkDirectory
-from quorumkit.operations import image, up, verify
-from quorumkit.operations.url_changes import UrlChange
+from quorumkit.operations import verify
+from quorumkit.operations.lifecycle import image, up
+from quorumkit.operations.lifecycle.url_changes import UrlChange
 from quorumkit.operations.verify import VALUE, PrivateVerification, Verification
 from quorumkit.platforms.base import Command
 from support.clique import CLIQUE
@@ -133,7 +134,7 @@ def test_up_exits_with_1_where_verification_fails(platform: FakeNetwork, capsys:
 def test_up_reports_changes(platform: FakeNetwork, capsys: Capture, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(up, "check_programs", lambda *arguments, **options: ["geth is another one"])
     moved = [UrlChange("node1", "http://a", "http://b", "port 1 is taken")]
-    monkeypatch.setattr("quorumkit.operations.up.changed_urls", lambda *arguments: moved)
+    monkeypatch.setattr("quorumkit.operations.lifecycle.up.changed_urls", lambda *arguments: moved)
     out = printed(capsys, "up", "bank")
     assert "geth is another one\nRPC URLs changed: node1 had http://a and has http://b: port 1 is taken\n" in out
     answer = json.loads(printed(capsys, "up", "bank", "--json"))
@@ -323,7 +324,7 @@ def exchanged(platform: FakeNetwork, monkeypatch: pytest.MonkeyPatch) -> FakeNet
     """A network whose nodes made their own keys; all run."""
     spec = platform.spec.model_copy(update={"identities": "exchanged"})
     monkeypatch.setattr(NetworkDirectory, "read_spec", lambda directory: spec)
-    monkeypatch.setattr("quorumkit.operations.identity_approval._RECORD_TIMEOUT", 0.01)
+    monkeypatch.setattr("quorumkit.operations.membership.identity_approval._RECORD_TIMEOUT", 0.01)
     platform.put(dict.fromkeys(platform.states, "running"))
     return platform
 

@@ -12,7 +12,7 @@ from quorumkit.cli.main import run
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.client_errors import NONCE_TAKEN
 from quorumkit.model.node_status import CATCHING_UP
-from quorumkit.operations import private, private_contracts
+from quorumkit.operations.privacy import private, private_contracts
 from support.commands import Result
 from support.fake_parties import FakeParties
 from support.fake_rpc import refusal

@@ -12,7 +12,7 @@ from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.engine import engine_profile, engine_profiles, kinds
 from quorumkit.model.node_record import read_record
 from quorumkit.model.spec_file import parse_spec, read_spec
-from quorumkit.operations.create import generate
+from quorumkit.operations.lifecycle.create import generate
 from quorumkit.util.reporting import silent
 from support import fake_engine
 from support.paths import ROOT

@@ -20,13 +20,13 @@ from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import read_spec
 from quorumkit.model.spec_sections import AccountSpec
-from quorumkit.operations.create import generate
-from quorumkit.operations.developer_accounts import (
+from quorumkit.operations.applications.developer_accounts import (
     AccountOptions,
     add_developer_accounts,
     developer_accounts,
     has_well_known_keys,
 )
+from quorumkit.operations.lifecycle.create import generate
 from quorumkit.util.reporting import silent
 from support.samples import fixed_addresses, spec_of
 

@@ -22,7 +22,7 @@ from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.network import Network
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
-from quorumkit.operations.private_contracts import Contract, Overview, Party
+from quorumkit.operations.privacy.private_contracts import Contract, Overview, Party
 from quorumkit.util.reporting import silent
 from support.fake_platform import FakeNetwork
 from support.forking_client import Client

@@ -7,7 +7,8 @@ import contextlib
 import pytest
 
 from quorumkit.cli.main import run
-from quorumkit.operations import private, voting
+from quorumkit.operations.governance import voting
+from quorumkit.operations.privacy import private
 from support.commands import Result
 from support.fake_migration import serving
 

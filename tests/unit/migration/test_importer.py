@@ -12,7 +12,7 @@ from quorumkit.migration import importer, old_node
 from quorumkit.migration.contracts import contracts_in
 from quorumkit.migration.export import export_private
 from quorumkit.migration.importer import batches
-from quorumkit.operations import private
+from quorumkit.operations.privacy import private
 from quorumkit.util.reporting import silent
 from support.fake_migration import FakeGoQuorum, FakeImporter, importer_of
 from support.states import Account, address

@@ -10,7 +10,7 @@ import pytest
 
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_keys import TM_KEY, TM_PUBLIC_KEY, generate_secrets, write_secrets
-from quorumkit.operations.create import generate
+from quorumkit.operations.lifecycle.create import generate
 from quorumkit.util.reporting import silent
 from support.fake_migration import FakeImporter, accounts_of
 from support.fake_platform import FakeNetwork, open_with

@@ -19,7 +19,7 @@ from quorumkit.errors import RpcError
 from quorumkit.migration import new_network
 from quorumkit.model.directory import NetworkDirectory, write_fields
 from quorumkit.model.genesis_state import write_whole_genesis
-from quorumkit.operations.create import generate
+from quorumkit.operations.lifecycle.create import generate
 from quorumkit.platforms.base import Route
 from quorumkit.util.files import mark_in_use
 from quorumkit.util.reporting import silent

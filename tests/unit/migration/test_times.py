@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from quorumkit.model.directory import NetworkDirectory
-from quorumkit.operations.state import read_rows
+from quorumkit.operations.exports.state import read_rows
 from support.fake_migration import FakeGoQuorum, accounts_of
 from support.states import Account, address
 

@@ -21,7 +21,7 @@ from quorumkit.model.node_record import read_record
 from quorumkit.model.spec_file import changed_spec
 from quorumkit.node.log import ErrorReporter, StandardOutput
 from quorumkit.node.prepare import Preparation, read_genesis
-from quorumkit.operations.state import read_rows, write_alloc
+from quorumkit.operations.exports.state import read_rows, write_alloc
 from support.fake_migration import accounts_of_genesis
 from support.migration import EXPORTS
 from support.states import Account, address, hash_of, write_export

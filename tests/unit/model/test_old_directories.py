@@ -23,8 +23,8 @@ from quorumkit.model.node_keys import check_identity, load_identity
 from quorumkit.model.node_record import read_record
 from quorumkit.model.spec_file import read_spec
 from quorumkit.model.tm_keys import format_public_key
-from quorumkit.operations.create import generate
-from quorumkit.operations.state import read_rows
+from quorumkit.operations.exports.state import read_rows
+from quorumkit.operations.lifecycle.create import generate
 from quorumkit.tm.config import read_config
 from quorumkit.tm.store import Store
 from quorumkit.util.reporting import silent

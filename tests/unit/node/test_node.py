@@ -27,7 +27,7 @@ from quorumkit.node.group import NodeTask, TaskServices
 from quorumkit.node.log import ErrorReporter
 from quorumkit.node.node import Node
 from quorumkit.node.prepare import companion_parts, read_genesis
-from quorumkit.operations.create import generate
+from quorumkit.operations.lifecycle.create import generate
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.reporting import silent
 from support import fake_engine

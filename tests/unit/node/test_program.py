@@ -30,7 +30,7 @@ from quorumkit.node.control import INFO_NAME, LOCK_NAME, SOCKET_NAME, read_info
 from quorumkit.node.log import ErrorReporter, StandardOutput
 from quorumkit.node.prepare import Preparation
 from quorumkit.node.program import Options, Program
-from quorumkit.operations.create import generate
+from quorumkit.operations.lifecycle.create import generate
 from quorumkit.util.reporting import silent
 from support import fake_engine
 from support.samples import fixed_addresses, spec_of

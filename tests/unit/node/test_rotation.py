@@ -23,7 +23,7 @@ from quorumkit.model.tm_keys import FORMER_KEYS, pair_of_private_key
 from quorumkit.node import rotation
 from quorumkit.node.rotation import KeyRotation, forget, prepare, read_rotation, switch_files
 from quorumkit.node.sealing import seal_node, unseal_node
-from quorumkit.operations.create import generate
+from quorumkit.operations.lifecycle.create import generate
 from quorumkit.util.reporting import silent
 from quorumkit.util.tasks import background_tasks, until
 from support.fake_rpc import FakeRpc

@@ -21,7 +21,7 @@ from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_status import IDLE_PERIOD, NodeStatus, State
 from quorumkit.node.http_api import HealthServer
 from quorumkit.node.state import RunningState
-from quorumkit.operations.check import clocks_off
+from quorumkit.operations.checks.check import clocks_off
 from quorumkit.operations.waiting import startup_timeout, wait_until_complete
 from quorumkit.util.reporting import silent
 from support.samples import planned, spec_of

@@ -14,7 +14,7 @@ from quorumkit.model.network import Network
 from quorumkit.model.node_status import NodeStatus, State
 from quorumkit.operations import waiting
 from quorumkit.operations.admission import admit_newcomers, remove_from_member_list
-from quorumkit.operations.validator_votes import keep_as_observer
+from quorumkit.operations.governance.validator_votes import keep_as_observer
 from quorumkit.platforms.handle import Nodes
 from quorumkit.util.reporting import silent
 from quorumkit.util.tasks import poll

@@ -15,7 +15,7 @@ from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import SCHEMA_NAME, spec_to_yaml
 from quorumkit.operations.bootstrap import check_spec, record_nodes, start_exchange
-from quorumkit.operations.create import write_before_start, write_network
+from quorumkit.operations.lifecycle.create import write_before_start, write_network
 from quorumkit.platforms.identities import has_node_records
 from quorumkit.util.reporting import silent
 from support.fake_exchange_platform import ExchangingNetwork

@@ -22,10 +22,11 @@ from quorumkit.model.last_role import note_role
 from quorumkit.model.members import Member
 from quorumkit.model.rules import OPEN_VOTES
 from quorumkit.model.spec_file import parse_spec
-from quorumkit.operations import decisions, other_chains, verify
-from quorumkit.operations.check import Checker
-from quorumkit.operations.create import generate
-from quorumkit.operations.members import _check_not_invited
+from quorumkit.operations import other_chains, verify
+from quorumkit.operations.checks.check import Checker
+from quorumkit.operations.lifecycle.create import generate
+from quorumkit.operations.membership import decisions
+from quorumkit.operations.membership.members import _check_not_invited
 from quorumkit.operations.other_chains import compare_with_others
 from quorumkit.operations.verify import PrivateVerification, verify_network
 from quorumkit.platforms.nodes import open_nodes

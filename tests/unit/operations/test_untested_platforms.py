@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from quorumkit.operations import doctor as tested
+from quorumkit.operations.checks import doctor as tested
 
 
 def subjects() -> dict[str, str]:

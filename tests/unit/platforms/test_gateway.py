@@ -25,7 +25,7 @@ from quorumkit.model.spec_file import parse_spec
 from quorumkit.node.control import HEALTH_PORT_VARIABLE
 from quorumkit.node.gateway import Gateway
 from quorumkit.operations import waiting
-from quorumkit.operations.create import generate
+from quorumkit.operations.lifecycle.create import generate
 from quorumkit.platforms.addons import CONFIG, gateway_config
 from quorumkit.platforms.base import open_platform
 from quorumkit.platforms.compose.render import render_compose, render_exchanged_compose

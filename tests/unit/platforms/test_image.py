@@ -19,7 +19,7 @@ from quorumkit.engines.base import Binary
 from quorumkit.engines.binaries import GoModule
 from quorumkit.errors import EngineError, RuntimeUnavailableError
 from quorumkit.model.engine import engine_profile
-from quorumkit.operations import image as build_image_stage
+from quorumkit.operations.lifecycle import image as build_image_stage
 from quorumkit.platforms import image as build
 from quorumkit.platforms.image import BASE, Base, Image, image_tag, inputs_digest, needed_requirements
 from quorumkit.util.reporting import silent

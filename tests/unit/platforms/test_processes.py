@@ -23,7 +23,7 @@ from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import changed_spec
 from quorumkit.node.control import METHOD_NOT_FOUND
-from quorumkit.operations.create import generate
+from quorumkit.operations.lifecycle.create import generate
 from quorumkit.platforms import processes
 from quorumkit.platforms.base import Command, Route, open_platform
 from quorumkit.platforms.node_program import NodeProgram

@@ -26,7 +26,7 @@ from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_directory import NodeDirectory
 from quorumkit.model.node_record import ClientBuild, read_record
 from quorumkit.model.spec_file import parse_spec
-from quorumkit.operations.create import generate
+from quorumkit.operations.lifecycle.create import generate
 from quorumkit.operations.network import load_network
 from quorumkit.platforms import single_node
 from quorumkit.platforms.launch import LAUNCH_NAME, read_launch, variable_options

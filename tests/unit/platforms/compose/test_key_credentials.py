@@ -9,7 +9,7 @@ from quorumkit.errors import UsageError
 from quorumkit.model import seal
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.spec_file import parse_spec
-from quorumkit.operations.create import generate
+from quorumkit.operations.lifecycle.create import generate
 from quorumkit.platforms.compose.project import Project
 from quorumkit.util.key_services import VARIABLES
 from quorumkit.util.reporting import silent

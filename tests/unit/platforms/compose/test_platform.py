@@ -23,7 +23,7 @@ from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import spec_to_yaml
 from quorumkit.operations.bootstrap import start_exchange
-from quorumkit.operations.create import generate, write_before_start, write_network
+from quorumkit.operations.lifecycle.create import generate, write_before_start, write_network
 from quorumkit.platforms import nodes
 from quorumkit.platforms.base import open_platform
 from quorumkit.platforms.compose import platform as platform_module

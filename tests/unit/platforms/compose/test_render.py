@@ -13,7 +13,7 @@ from ruamel.yaml import YAML
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.network import Network, NodeEndpoints, node_name, plan
 from quorumkit.model.spec import NetworkSpec
-from quorumkit.operations.create import generate
+from quorumkit.operations.lifecycle.create import generate
 from quorumkit.platforms.compose import project as compose_subnet
 from quorumkit.platforms.compose.platform import ComposePlatform
 from quorumkit.platforms.compose.render import render_compose, services_of

@@ -1,0 +1,1 @@
+"""Gives applications their URLs, accounts and ether."""

@@ -1,0 +1,154 @@
+"""Checks what a program can check of docs/how-to/before-production.md, on a running network."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Sequence
+
+from quorumkit.errors import QuorumkitError
+from quorumkit.model.consensus import consensus_of
+from quorumkit.model.node_directory import NodeDirectory
+from quorumkit.model.node_status import NodeStatus, certificate_words, disk_words
+from quorumkit.model.spec import NetworkSpec
+from quorumkit.operations.applications.developer_accounts import has_well_known_keys
+from quorumkit.operations.governance.rules_votes import has_rules
+from quorumkit.operations.keys.sealing import list_keys
+from quorumkit.platforms.nodes import OpenNetwork
+from quorumkit.util.amounts import duration_words, size_words
+from quorumkit.util.reporting import Finding
+
+_BACKUP_DAYS = 7
+"""Age of the last backup from which it is noted."""
+_DAY = 86_400  # seconds
+_TELLING_BLOCKS = 10
+"""Number of blocks from which a validator without a signature counts as away; a running one can miss a few."""
+
+
+async def check_readiness(nodes: OpenNetwork) -> list[Finding]:
+    """Returns a finding for each item of the checklist; none if no node runs. All are `ok` or notes, as a network for
+    tests needs none of them."""
+    statuses = [status for status in await nodes.status() if status.started]
+    if not statuses:
+        return []
+    spec = nodes.spec
+    # A node's own directory has no spec, and its record does not have these settings.
+    has_spec = not isinstance(nodes.directory, NodeDirectory)
+    return [
+        await _validators(nodes, statuses[0].name),
+        *([_members(spec), await _keys(nodes)] if has_spec else []),
+        await _roles(nodes, statuses[0].name),
+        _api_keys(spec),
+        _tls(spec, statuses),
+        _backups(nodes),
+        *_disks(nodes, statuses),
+        *([_alerts(spec)] if has_spec else []),
+    ]
+
+
+async def _validators(nodes: OpenNetwork, witness: str) -> Finding:
+    with contextlib.suppress(QuorumkitError):
+        chain = await nodes.at(witness).validators()
+        count = len(chain.validators)
+        silent = sum(validator.signed == 0 for validator in chain.validators)
+        if silent and chain.blocks >= _TELLING_BLOCKS:
+            text = f"{count}, but {silent} signed none of the last {chain.blocks} blocks"
+            return Finding("validators", "note", text, f"start or replace them: quorumkit validators{nodes.option}")
+        spare = consensus_of(nodes.spec.consensus.kind).tolerated_faults(count)
+        if spare:
+            return Finding("validators", "ok", f"{count}, of which {spare} may fail")
+        advice = f"have at least four: quorumkit validators add NODE{nodes.option}"
+        return Finding("validators", "note", f"{count}, so blocks stop if one fails", advice)
+    return _unknown("validators", nodes, witness)
+
+
+def _unknown(subject: str, nodes: OpenNetwork, witness: str) -> Finding:
+    text = f"not checked, as {nodes.label(witness)} does not answer"
+    return Finding(subject, "note", text, f"see quorumkit status{nodes.option}")
+
+
+def _members(spec: NetworkSpec) -> Finding:
+    if spec.member is None:
+        advice = "let each organisation run its own node: docs/how-to/several-organisations.md"
+        return Finding("members", "note", "one operator controls all nodes", advice)
+    if spec.admission == "secret":
+        advice = "set `admission: invitation` on every node"
+        return Finding("members", "note", "everybody who has had the join secret can add a node", advice)
+    return Finding("members", "ok", "new nodes need an invitation")
+
+
+async def _keys(nodes: OpenNetwork) -> Finding:
+    spec = nodes.spec
+    if spec.genesis.accounts:
+        where = "are public" if has_well_known_keys(spec) else "come from an unencrypted mnemonic"
+        advice = "give these accounts no roles and nothing of value, or create the network with --accounts 0"
+        return Finding("keys", "note", f"the keys of the developer accounts {where}", advice)
+    if spec.identities == "generated":
+        advice = "protect this directory and its copies, or create the network with --exchange or --member"
+        return Finding("keys", "note", "one command created the keys of all nodes", advice)
+    found = await list_keys(nodes, nodes.own)
+    if found.failures:
+        return _unknown("keys", nodes, next(iter(found.failures)))
+    if not all(node["service"] for node in found.answers.values()):
+        return Finding("keys", "note", "whoever gets a node's disk has its keys", "seal them: docs/how-to/seal-keys.md")
+    return Finding("keys", "ok", "each node created its own, and they are sealed")
+
+
+async def _roles(nodes: OpenNetwork, witness: str) -> Finding:
+    if not has_rules(nodes.spec):
+        text = f"{nodes.spec.consensus.kind} has no account permissions, and its client gets no fixes"
+        return Finding("roles", "note", text, "move to bft: docs/how-to/leave-goquorum.md")
+    with contextlib.suppress(QuorumkitError):
+        rules = await nodes.at(witness).rules()
+        if not rules.has_permissions:
+            advice = f"quorumkit permissions enable{nodes.option}"
+            return Finding("roles", "note", "every account may send transactions and deploy contracts", advice)
+        if len(rules.admins) < 2:
+            advice = f"add a second: quorumkit permissions grant ACCOUNT --role admin{nodes.option}"
+            return Finding("roles", "note", "permissions are on, but depend on one admin's key", advice)
+        return Finding("roles", "ok", f"permissions are on, with {len(rules.admins)} admins")
+    return _unknown("roles", nodes, witness)
+
+
+def _api_keys(spec: NetworkSpec) -> Finding:
+    if spec.rpc.api_keys:
+        return Finding("API keys", "ok", "JSON-RPC requires them")
+    text = "everybody who reaches JSON-RPC can use the node's account"
+    return Finding("API keys", "note", text, "set rpc.api_keys: docs/how-to/api-keys.md")
+
+
+def _tls(spec: NetworkSpec, statuses: Sequence[NodeStatus]) -> Finding:
+    if not spec.rpc.tls:
+        advice = "set rpc.tls before JSON-RPC leaves the machine, unless a proxy encrypts it: docs/how-to/tls.md"
+        return Finding("TLS", "note", "JSON-RPC is not encrypted", advice)
+    if problem := next((text for status in statuses for text in certificate_words(status)), None):
+        return Finding("TLS", "note", problem, "replace the certificate's files: docs/how-to/tls.md")
+    return Finding("TLS", "ok", "JSON-RPC is encrypted, and no certificate expires soon")
+
+
+def _backups(nodes: OpenNetwork) -> Finding:
+    advice = f"make one every day, and keep it elsewhere: quorumkit backup --output DIR{nodes.option}"
+    try:
+        age = time.time() - nodes.directory.last_backup.stat().st_mtime
+    except FileNotFoundError:
+        return Finding("backups", "note", "none is known in this directory", advice)
+    text = f"the last one is {duration_words(age)} old"
+    return Finding("backups", "ok", text) if age < _BACKUP_DAYS * _DAY else Finding("backups", "note", text, advice)
+
+
+def _disks(nodes: OpenNetwork, statuses: Sequence[NodeStatus]) -> list[Finding]:
+    for status in statuses:
+        if warning := disk_words(status):
+            text, _, advice = warning.partition(": ")
+            return [Finding("disks", "note", f"{nodes.label(status.name)}: {text}", advice)]
+    free = [status.disk.free_bytes for status in statuses if status.disk]  # earlier releases do not report it
+    return [Finding("disks", "ok", f"{size_words(min(free))} free, and none is known to fill up soon")] if free else []
+
+
+def _alerts(spec: NetworkSpec) -> Finding:
+    if spec.monitoring:
+        return Finding("alerts", "ok", "monitoring is on")
+    if spec.ports.health:
+        return Finding("alerts", "ok", f"metrics are at port {spec.ports.health}, for your Prometheus")
+    field = "ports.health" if spec.runtime == "process" else "monitoring"
+    return Finding("alerts", "note", "no monitoring is set up", f"set {field}: docs/how-to/monitoring.md")

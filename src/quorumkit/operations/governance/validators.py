@@ -1,0 +1,346 @@
+"""Shows the validators, and judges whether blocks would continue after a change: `quorumkit validators`."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from quorumkit.engines.base import Validator, ValidatorSet, Vote
+from quorumkit.errors import NodeError, NotRunningError, QuorumkitError, UsageError
+from quorumkit.ethereum.hashing import checksum_address
+from quorumkit.model.consensus import consensus_of
+from quorumkit.model.members import NO_ACCOUNT, Member
+from quorumkit.model.node_status import NodeStatus
+from quorumkit.model.values import account_address
+from quorumkit.operations.governance.voting import in_order
+from quorumkit.platforms.handle import Nodes
+
+_ON_THE_WAY = frozenset({"starting", "waiting", "syncing", "restarting"})
+"""States of a node that will soon run without help."""
+_DOWN = frozenset({"stopped", "exchanging", "admitting", "failed", "removed"})
+"""States of a node that takes no part in consensus."""
+_IN_SYNC = 5  # blocks that another operator's node may lack
+START_VALIDATORS = "see `quorumkit status`, and start the stopped validators"
+WITNESSED = 20
+"""Number of recent blocks that show whether another operator's validator runs."""
+LAST_BLOCKS = 100
+"""Number of blocks for which `quorumkit validators` counts proposals and signatures."""
+
+
+@dataclass(frozen=True)
+class Candidate:
+    """Node or address to vote on."""
+
+    name: str
+    """The node's name, or its address if the node is unknown here."""
+    address: str
+    """See `engines.base`."""
+    keys: Mapping[str, str] = field(default_factory=dict, hash=False)
+    """Further public keys of the node, by name."""
+    alias: str | None = None
+    changes_key: bool = False
+    """Whether the node is a validator, and the vote is on its new key."""
+
+    @property
+    def label(self) -> str:
+        """The name to show to users."""
+        return self.alias or self.name
+
+
+@dataclass(frozen=True)
+class ValidatorOverview:
+    """Validators on the chain, and states of this network's nodes."""
+
+    consensus: str
+    chain: ValidatorSet
+    names: Mapping[str, str]
+    """Names of all members' nodes, by address."""
+    states: Mapping[str, str]
+    """States of this operator's nodes, by name."""
+    aliases: Mapping[str, str] = field(default_factory=dict)
+    """The names that users know, by node."""
+    peer_states: Mapping[str, str] = field(default_factory=dict)
+    """States of other operators' nodes, if they were asked."""
+
+    def name_of(self, address: str) -> str:
+        """Returns the name to show for the member with this address, or the address if the member is unknown."""
+        name = self.names.get(address) or checksum_address(address[2:])
+        return self.aliases.get(name, name)
+
+    def is_own(self, address: str) -> bool:
+        """Whether this operator controls the node with that address."""
+        return self.names.get(address) in self.states
+
+    def state_of(self, name: str) -> str | None:
+        """Returns the state of any member's node, if it is known."""
+        return self.states.get(name) or self.peer_states.get(name)
+
+    @property
+    def witnesses(self) -> list[str]:
+        """This operator's running nodes."""
+        return [name for name, state in self.states.items() if state == "running"]
+
+    def runs(self, address: str) -> bool:
+        """Whether a validator is running. For other operators' nodes, recent blocks show it."""
+        if state := self.state_of(self.names.get(address, "")):
+            return state == "running"
+        return any(one.address == address and (one.signed or one.proposed) for one in self.chain.validators)
+
+    @property
+    def running(self) -> list[str]:
+        """Addresses of the running validators."""
+        return [one.address for one in self.chain.validators if self.runs(one.address)]
+
+    @property
+    def quorum(self) -> int:
+        """Number of validators that must run for blocks to continue."""
+        return consensus_of(self.consensus).quorum(len(self.chain.validators))
+
+    @property
+    def tolerated(self) -> int:
+        """Number of validators that may fail."""
+        return consensus_of(self.consensus).tolerated_faults(len(self.chain.validators))
+
+    @property
+    def pending_votes(self) -> dict[tuple[str, bool], list[str]]:
+        """Names of the voters for each pending change: a candidate, and whether it is to become a validator."""
+        pending_votes: dict[tuple[str, bool], list[str]] = {}
+        for vote in self.chain.votes:
+            pending_votes.setdefault((self.name_of(vote.candidate), vote.admits), []).append(self.name_of(vote.voter))
+        return {change: sorted(voters, key=in_order) for change, voters in pending_votes.items()}
+
+    def changed(self, candidate: Candidate, *, admits: bool) -> ValidatorOverview:
+        """Returns the overview after a change."""
+        others = tuple(one for one in self.chain.validators if one.address != candidate.address)
+        added = (Validator(candidate.address),) if admits else ()
+        return replace(self, chain=replace(self.chain, validators=(*others, *added)))
+
+    def to_json(self) -> dict[str, Any]:
+        return {
+            "consensus": self.consensus,
+            "block": self.chain.block,
+            "validators": [
+                {
+                    "node": self.names.get(one.address),
+                    "member": self.aliases.get(self.names.get(one.address, "")),
+                    "address": checksum_address(one.address[2:]),
+                    "running": self.runs(one.address),
+                    "since": one.since,
+                    "proposed": one.proposed,
+                    "signed": one.signed,
+                }
+                for one in self.chain.validators
+            ],
+            "blocks": self.chain.blocks,
+            "votes": [
+                {"voter": self.name_of(vote.voter), "candidate": self.name_of(vote.candidate), "admits": vote.admits}
+                for vote in self.chain.votes
+            ],
+            "votes_needed": self.chain.needed,
+            "running": len(self.running),
+            "quorum": self.quorum,
+            "tolerated_faults": self.tolerated,
+        }
+
+
+async def preview_change(
+    nodes: Nodes, candidates: Sequence[Candidate], *, admits: bool, force: bool = False
+) -> tuple[ValidatorOverview, ValidatorOverview]:
+    """Returns the current validators, and those after the change. Changes nothing.
+
+    Raises:
+        NodeError: the change cannot succeed; or blocks would stop, or fewer validators could fail than now, which
+            `force` allows.
+        NotRunningError, RpcError: see `load_validators`.
+    """
+    before = await load_validators(nodes, blocks=WITNESSED)
+    if admits and any(candidate.name not in before.states for candidate in candidates):
+        before = await with_peer_states(nodes, before)
+    after = before
+    for candidate in candidates:
+        if (candidate.address in after.chain.addresses) == admits:
+            continue
+        which = "added" if admits else "removed"
+        if not admits and len(after.chain.validators) == 1:
+            raise NodeError(f"{candidate.label} is the last validator; without it no blocks are made")
+        if reason := _missing_votes(after, candidate, admits=admits) or halt_reason(after):
+            raise NodeError(f"{candidate.label} is not {which}: {reason}", hint=START_VALIDATORS)
+        if reason := _size_limit(after, admits=admits):
+            hint = (
+                "remove a validator first" if admits else "add another validator first: quorumkit validators add NODE"
+            )
+            raise NodeError(f"{candidate.label} is not {which}: {reason}", hint=hint)
+        reason = None if force else risk(after, candidate, admits=admits)
+        if reason is not None:
+            comes = admits and before.state_of(candidate.name) in _ON_THE_WAY
+            wait = "try again when `quorumkit status` shows it running; " if comes else ""
+            raise NodeError(f"{candidate.label} is not {which}: {reason}", hint=f"{wait}--force skips this check")
+        after = after.changed(candidate, admits=admits)
+    return before, after
+
+
+def risk(before: ValidatorOverview, candidate: Candidate, *, admits: bool) -> str | None:
+    """Returns the reason if a change would probably harm the network; else None."""
+    after = before.changed(candidate, admits=admits)
+    count, runs = len(after.chain.validators), len(after.running)
+    if admits and not before.runs(candidate.address):
+        state = before.state_of(candidate.name) or "not known to run"
+        return f"{candidate.label} is {state}, and a stopped validator counts against the quorum"
+    if runs < after.quorum:
+        return f"then {runs} of {count} validators would be running, but blocks need {after.quorum}"
+    if after.tolerated < 1 <= before.tolerated:
+        return f"with {count} validators none may fail; now {before.tolerated} may"
+    return None
+
+
+def halt_reason(overview: ValidatorOverview) -> str | None:
+    """Returns the reason if too many validators are known to be down for any block; else None."""
+    count = len(overview.chain.validators)
+    up = sum(overview.states.get(overview.names.get(one, "")) not in _DOWN for one in overview.chain.addresses)
+    return f"{up} of {count} validators are up, but blocks need {overview.quorum}" if up < overview.quorum else None
+
+
+def _missing_votes(overview: ValidatorOverview, candidate: Candidate, *, admits: bool) -> str | None:
+    """Returns the reason if a change cannot get enough votes, even if all other operators vote; else None."""
+    chain = overview.chain
+    voters = {*overview.running, *(address for address in chain.addresses if not overview.is_own(address))}
+    voters |= chain.voters_for(candidate.address, admits=admits)
+    if len(voters) >= chain.needed:
+        return None
+    return f"a change needs {chain.needed} votes, but only {len(voters)} of {len(chain.addresses)} validators can vote"
+
+
+def _size_limit(overview: ValidatorOverview, *, admits: bool) -> str | None:
+    """Returns the reason if the consensus kind allows no validator more, or no validator less; else None."""
+    consensus, count = consensus_of(overview.consensus), len(overview.chain.validators)
+    if admits and count == consensus.max_validators:
+        return f"{consensus.kind} allows at most {count} validators"
+    if not admits and count == consensus.protected_size:
+        return f"with {count - 1} validators none may fail, so {consensus.kind} keeps at least {count}"
+    return None
+
+
+def replacement_obstacle(overview: ValidatorOverview, name: str, old: Collection[str]) -> str | None:
+    """Returns the reason if the other validators cannot give the seat of the identities `old` to the node `name`, once
+    that node runs with new keys; else None."""
+    current = [address for address, each in overview.names.items() if each == name and address not in old]
+    newcomer = Candidate(name, current[0] if current else NO_ACCOUNT)
+    lost = f"{name}'s old identity"
+    overview = replace(
+        overview,
+        names={**overview.names, **dict.fromkeys(old, lost), newcomer.address: name},
+        states={**overview.states, lost: "stopped", name: "running"},
+    )
+    if reason := halt_reason(overview):
+        return reason
+    if not old or newcomer.address in overview.chain.addresses:
+        return None
+    return (
+        _missing_votes(overview, newcomer, admits=True)
+        or _size_limit(overview, admits=True)
+        or risk(overview, newcomer, admits=True)
+    )
+
+
+def address_of(nodes: Nodes, member: Member) -> str:
+    """Returns the address by which votes name a member; `NO_ACCOUNT` if it is not known here."""
+    return consensus_of(nodes.spec.consensus.kind).validator_address(member.identity).lower()
+
+
+def candidate_of(nodes: Nodes, text: str, *, admits: bool) -> Candidate:
+    """Finds a candidate by name, number or address. The address works even if the node is gone.
+
+    Raises:
+        UsageError: there is no such member.
+    """
+    if text.lower().startswith("0x") and len(text) == 42:
+        try:
+            address = account_address(text.lower()).lower()
+        except ValueError as error:
+            raise UsageError(str(error)) from None
+        member = next((each for each in nodes.members if address_of(nodes, each) == address), None)
+        if member is None and admits:
+            raise UsageError(
+                f"{text}: not a node of {nodes.spec.name} that is known here",
+                hint="name a running node; `quorumkit node vote` takes any address and key",
+            )
+        if member is None:
+            return Candidate(checksum_address(address[2:]), address)
+    else:
+        member = nodes.member(text)
+    if address_of(nodes, member) == NO_ACCOUNT:
+        raise UsageError(
+            f"{member.label}: its record is {'lost' if member.own else 'not here'}, and with it its validator address",
+            hint="`quorumkit validators` lists it without a name: remove it by its address, 0x…",
+        )
+    if admits and member.denied:
+        raise UsageError(
+            f"{member.label} is denied: no other node would receive its votes",
+            hint=f"quorumkit members allow {member.label}{nodes.option}",
+        )
+    return Candidate(member.name, address_of(nodes, member), dict(member.identity.further_keys), member.alias)
+
+
+async def load_validators(nodes: Nodes, *, blocks: int = 0) -> ValidatorOverview:
+    """Loads the validators and pending votes from all of this operator's running nodes, as some votes are not in a
+    block yet. Also counts proposals and signatures of the last `blocks` blocks.
+
+    Raises:
+        NotRunningError: no node runs.
+        RpcError: no node answers.
+    """
+    statuses = await nodes.status()
+    started = [status.name for status in statuses if status.started]
+    if not started:
+        raise NotRunningError(f"{nodes.spec.name}: no node runs", hint="start it: quorumkit up")
+    found = await nodes.each(lambda name: nodes.at(name).validators(), started)
+    if not (sets := found.answers):
+        raise found.failures[started[0]]
+    if blocks:
+        best = max(sets, key=lambda name: sets[name].block)
+        sets[best] = await nodes.at(best).validators(blocks)
+    members = nodes.members
+    names = {address_of(nodes, member): member.name for member in members}
+    aliases = {member.name: member.alias for member in members if member.alias}
+    return replace(overview_from(nodes.spec.consensus.kind, sets, statuses, names), aliases=aliases)
+
+
+async def with_peer_states(nodes: Nodes, overview: ValidatorOverview) -> ValidatorOverview:
+    """Adds the states of other operators' nodes, as far as a running node can ask them."""
+    for name in overview.witnesses:
+        with contextlib.suppress(QuorumkitError):  # only `bft` has this method
+            peers = await nodes.at(name).fork_support()
+            states = {peer.node: "syncing" if (peer.behind or 0) > _IN_SYNC else "running" for peer in peers}
+            return replace(overview, peer_states=states)
+    return overview
+
+
+def overview_from(
+    consensus: str, sets: Mapping[str, ValidatorSet], statuses: Sequence[NodeStatus], names: Mapping[str, str]
+) -> ValidatorOverview:
+    """Combines the nodes' answers: the validators of the node with the highest block, and the votes known to all.
+    `names` as in `ValidatorOverview`."""
+    chain = max(sets.values(), key=lambda each: each.block)
+    return ValidatorOverview(
+        consensus=consensus,
+        chain=replace(chain, votes=_pending(chain, [vote for each in sets.values() for vote in each.votes])),
+        names=names,
+        states={status.name: status.state for status in statuses},
+    )
+
+
+def changes_key(chain: ValidatorSet, vote: Vote) -> bool:
+    """Returns whether a vote is to give a validator another key."""
+    return vote.admits and vote.key is not None and chain.key_of(vote.candidate) not in (None, vote.key)
+
+
+def _pending(chain: ValidatorSet, votes: Sequence[Vote]) -> tuple[Vote, ...]:
+    """Returns the votes that are still open. Nodes at an earlier block may report votes that are settled by now."""
+    return tuple(
+        vote
+        for vote in dict.fromkeys([*chain.votes, *votes])
+        if vote.voter in chain.addresses
+        and (vote.admits != (vote.candidate in chain.addresses) or changes_key(chain, vote))
+    )

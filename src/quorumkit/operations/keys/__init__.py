@@ -1,0 +1,1 @@
+"""Manages the API keys and private keys of an operator's nodes."""

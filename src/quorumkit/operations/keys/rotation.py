@@ -1,0 +1,261 @@
+"""Replaces one key of a node, which keeps its name, seat, roles, ether and private contracts: `quorumkit keys rotate`.
+
+The node program creates the key and remembers the rotation (`node/rotation.py`). This module leads through the votes,
+and can be run again at any step: after a kill, or after other operators have voted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from dataclasses import dataclass, replace
+from typing import Any
+
+from quorumkit.errors import NodeError, QuorumkitError, UsageError, WaitTimeoutError
+from quorumkit.model.consensus import consensus_of
+from quorumkit.model.rotation import KeyKind, Rotation
+from quorumkit.operations.bootstrap import record_nodes
+from quorumkit.operations.governance.permissions import hand_over_roles
+from quorumkit.operations.governance.rules_votes import has_rules
+from quorumkit.operations.governance.validator_votes import ValidatorMotion, change_validators
+from quorumkit.operations.governance.validators import START_VALIDATORS, WITNESSED, Candidate, load_validators
+from quorumkit.operations.governance.voting import Decision, short
+from quorumkit.operations.lifecycle.create import write_network
+from quorumkit.operations.membership.decisions import list_decisions
+from quorumkit.operations.membership.identity_approval import approve_identity
+from quorumkit.operations.privacy.private_contracts import can_change_parties, counted, listed
+from quorumkit.operations.privacy.private_members import Notify, affected_contracts, ignore, update_parties
+from quorumkit.operations.waiting import SYNC_TIMEOUT, wait_until_synced
+from quorumkit.platforms.nodes import OpenNetwork
+from quorumkit.util.reporting import Progress
+from quorumkit.util.tasks import until
+
+_APPROVAL_WAIT = 10.0  # seconds in which a node whose new key is approved gets in sync
+_NEWS_WAIT, _RETRY_DELAY = 20.0, 1.0  # seconds in which the other members learn of a new TM key
+_RESCUED = 99
+"""Percent of a stolen account's ether that is moved at once. The rest pays for its votes."""
+
+
+@dataclass(frozen=True)
+class Rotated:
+    """Result of one run of the command."""
+
+    node: str
+    rotation: Rotation
+    waiting: tuple[Decision, ...] = ()
+    """Votes that wait for other operators."""
+    left: str | None = None
+    """What else somebody must do before the command can finish."""
+
+    @property
+    def complete(self) -> bool:
+        return not self.waiting and self.left is None
+
+    def to_json(self) -> dict[str, Any]:
+        identities = {name: value for name, value in self.rotation.to_json().items() if name in ("key", "old", "new")}
+        rest = {"open": [each.to_json() for each in self.waiting], "left": self.left}
+        return {"node": self.node, "complete": self.complete, **identities, **rest}
+
+
+async def check_rotation(nodes: OpenNetwork, name: str, key: KeyKind, notify: Notify = ignore) -> None:
+    """Checks that a node's key can be replaced now, and tells the effects.
+
+    Raises:
+        UsageError: the network cannot change such a key.
+        NodeError: the node does not run, or blocks would stop.
+    """
+    spec, label = nodes.spec, nodes.label(name)
+    if not has_rules(spec):
+        raise UsageError(
+            f"a node with consensus kind {spec.consensus.kind} cannot change one key",
+            hint=f"`quorumkit node replace {label}` gives the node new keys of all kinds",
+        )
+    if key == "tm" and not can_change_parties(spec):
+        raise UsageError(f"{label} has no such key, as the network has no private transactions")
+    if (begun := await _rotation(nodes, name)) and begun.key == key:
+        return
+    overview = await load_validators(nodes, blocks=WITNESSED)
+    if overview.states[name] != "running":
+        raise NodeError(f"{label} is {overview.states[name]}, and must be running", hint="see `quorumkit status`")
+    if key == "account":
+        notify(f"contracts that know {label}'s old address, such as its owner, do not follow; its keystore is kept")
+    if key == "tm":
+        await _announce_contracts(nodes, name, notify)
+    if nodes.member(name).identity.account.lower() not in overview.chain.addresses:
+        return
+    count, running = len(overview.chain.validators), len(overview.running)
+    if key == "validator" and count == 1:
+        raise NodeError("the only validator cannot change its key", hint="add a validator first")
+    if key == "account" and running < (quorum := consensus_of(spec.consensus.kind).quorum(count + 1)):
+        raise NodeError(
+            f"the new account has a second seat for a while, so blocks need {quorum} running validators, not {running}",
+            hint=START_VALIDATORS if count >= quorum else "add validators first; four are enough",
+        )
+    if key == "account" and count + 1 == consensus_of(spec.consensus.kind).protected_size:
+        raise NodeError("the old account could not leave a set of four validators", hint="add a validator first")
+    if running <= overview.quorum:
+        notify(f"blocks pause while {label} restarts, as they need {overview.quorum} validators, and {running} run")
+
+
+async def _announce_contracts(nodes: OpenNetwork, name: str, notify: Notify) -> None:
+    """Names the private contracts that must wait for other parties."""
+    contracts = (await affected_contracts(nodes, name)).contracts
+    others = dict.fromkeys(party for each in contracts for party in each.parties if party.name != name)
+    if shared := [each for each in contracts if not others.keys().isdisjoint(each.parties)]:
+        notify(f"no transactions can go to {counted(shared)} until the new key is approved by {listed(others)}")
+
+
+async def rotate(
+    nodes: OpenNetwork, name: str, key: KeyKind, progress: Progress, *, stolen: bool = False, notify: Notify = ignore
+) -> Rotated:
+    """Replaces a key, after `check_rotation`. Returns early if other operators must act; the next call continues.
+
+    Raises:
+        NodeError, WaitTimeoutError: see `change_validators`; or the node is not in sync again in time.
+    """
+    node, label = nodes.at(name), nodes.label(name)
+    progress("creating the new key")
+    rotation = Rotation.from_json(await node.ask("node_prepare_keys", key, stolen))
+    if rotation.stage == "prepared":
+        result = await _before_switch(nodes, name, rotation, progress, notify)
+        if not result.complete:
+            return result
+    if not await _tell_others(nodes, name, rotation, progress):
+        left = f"more than half of the validators approve the new key with `quorumkit node replace {label}`"
+        return Rotated(label, rotation, left=left)
+    await wait_until_synced(nodes, name, progress)
+    if key == "account":
+        accounts = [rotation.old.account.lower()], rotation.new.account.lower()
+        if left_roles := await hand_over_roles(nodes, *accounts, progress):
+            return Rotated(
+                label, rotation, left=f"the old account {rotation.old.account} still has roles: {left_roles}"
+            )
+    if key == "tm" and not (result := await _move_contracts(nodes, name, rotation, progress)).complete:
+        return result
+    await node.ask("node_end_rotation")
+    return Rotated(label, rotation)
+
+
+async def _move_contracts(nodes: OpenNetwork, name: str, rotation: Rotation, progress: Progress) -> Rotated:
+    """Gives the new TM key the places of the old one in all private contracts, as far as the parties approve."""
+    label, deadline = nodes.label(name), time.monotonic() + _NEWS_WAIT
+    while (updates := await update_parties(nodes, name, progress, keep_chain_id=True)).failures:
+        if time.monotonic() >= deadline:
+            return Rotated(label, rotation, left=f"private contracts still have the old key: {updates.failures[0]}")
+        await asyncio.sleep(_RETRY_DELAY)
+    if not (open_ := {f"parties-{short(each.address or '')}" for each in updates.changes if each.missing}):
+        return Rotated(label, rotation)
+    return Rotated(label, rotation, tuple(each for each in await list_decisions(nodes) if each.id in open_))
+
+
+async def _before_switch(
+    nodes: OpenNetwork, name: str, rotation: Rotation, progress: Progress, notify: Notify
+) -> Rotated:
+    """Holds the votes that the new key needs, and restarts the node with it once they have passed."""
+    node, label = nodes.at(name), nodes.label(name)
+    old, new = rotation.old.account.lower(), rotation.new.account.lower()
+    seats = (await load_validators(nodes)).chain.addresses
+    steps: list[tuple[Candidate, bool]] = []
+    if rotation.key == "account":
+        if rotation.stolen:
+            await _move_ether(nodes, name, _RESCUED, notify)
+        if left := await hand_over_roles(nodes, [old], new, progress, only_give=True):
+            return Rotated(label, rotation, left=f"the new account {rotation.new.account} lacks roles: {left}")
+    if old in seats and rotation.key in ("validator", "account"):
+        steps.append((_candidate(nodes, name, rotation), True))
+        steps += [(Candidate(name, old, alias=f"{label}'s old account"), False)] if old != new else []
+    for candidate, admits in steps:
+        (change,) = await change_validators(nodes, [candidate], progress, admits=admits, force=True)
+        if change.open:
+            return Rotated(label, rotation, (change.open,))
+    if rotation.key == "account":
+        progress("moving the ether")
+        await _move_ether(nodes, name, 100, notify)
+    progress(f"restarting {label} with the new key")
+    if steps and rotation.key == "validator":
+        await _wait_for_own_switch(nodes, name)
+    else:
+        await node.ask("node_switch_keys")
+    return Rotated(label, rotation)
+
+
+async def _move_ether(nodes: OpenNetwork, name: str, percent: int, notify: Notify) -> None:
+    """Sends the old account's ether to the new one. A failure must not stop the change, as the seat may have moved."""
+    try:
+        await nodes.at(name).ask("node_move_ether", percent)
+    except QuorumkitError as error:
+        notify(f"the ether stays in the old account, from which the node can still send it: {error.message}")
+
+
+def _candidate(nodes: OpenNetwork, name: str, rotation: Rotation) -> Candidate:
+    """Returns the node with its new keys, as the subject of a vote."""
+    account, keys, label = rotation.new.account, dict(rotation.new.further_keys), nodes.label(name)
+    if rotation.key == "account":
+        return Candidate(account, account.lower(), keys, f"{label}'s new account")
+    return Candidate(name, account.lower(), keys, label, changes_key=True)
+
+
+async def _wait_for_own_switch(nodes: OpenNetwork, name: str) -> None:
+    """Waits until the node has switched to its new validator key, as only it knows when consensus expects that."""
+
+    async def has_switched() -> bool:
+        return (rotation := await _rotation(nodes, name)) is None or rotation.stage == "switched"
+
+    try:
+        async with asyncio.timeout(SYNC_TIMEOUT):
+            await until(has_switched)
+    except TimeoutError:
+        raise WaitTimeoutError(
+            f"{nodes.label(name)} has not switched to its new key after {SYNC_TIMEOUT:g} s",
+            hint="see `quorumkit status`; it switches by itself once it is in sync, and this command then finishes",
+        ) from None
+
+
+async def _tell_others(nodes: OpenNetwork, name: str, rotation: Rotation, progress: Progress) -> bool:
+    """Makes the other nodes, and the network directory, know the new key. Returns False if the validators of other
+    operators must still approve it."""
+    if nodes.spec.identities == "generated":
+        await asyncio.to_thread(write_network, nodes, progress)
+        await nodes.each(lambda each: nodes.call(each, "node_reload", [each]))
+        return True
+    needs_approval = rotation.key == "node" and rotation.stolen
+
+    async def is_recorded() -> bool:
+        return await record_nodes(nodes) and nodes.member(name).identity == rotation.new
+
+    if not nodes.controls_all:
+        own = replace(nodes.node(name), identity=rotation.new)
+        nodes.plan = replace(nodes.plan, nodes=(own,))
+        return not needs_approval or await nodes.until(lambda statuses: statuses[0].ready, timeout=_APPROVAL_WAIT)
+    if needs_approval and not (await approve_identity(nodes, name, progress)).complete:
+        return False
+    with contextlib.suppress(TimeoutError):  # the next `up` records it
+        async with asyncio.timeout(SYNC_TIMEOUT):
+            await until(is_recorded, every=0.5)
+    return True
+
+
+async def cancel_rotation(nodes: OpenNetwork, name: str, key: KeyKind) -> bool:
+    """Withdraws this operator's votes for a node's new key, and deletes that key. Returns False if there is none.
+
+    Raises:
+        NodeError: the node or the chain has the new key already.
+    """
+    rotation = await _rotation(nodes, name)
+    if rotation is None or rotation.key != key:
+        return False
+    overview = await load_validators(nodes)
+    motion = ValidatorMotion(nodes, overview, _candidate(nodes, name, rotation), admits=True)
+    is_voted_on = key in ("validator", "account")
+    if rotation.stage != "prepared" or (is_voted_on and motion.last_tally.passed):
+        raise NodeError("the new key is in use already", hint="finish the change: run the command without --cancel")
+    if is_voted_on:
+        await motion.decline(motion.last_tally)
+    await nodes.at(name).ask("node_end_rotation")
+    return True
+
+
+async def _rotation(nodes: OpenNetwork, name: str) -> Rotation | None:
+    found = await nodes.at(name).ask("node_rotation")
+    return Rotation.from_json(found) if found else None

@@ -1,0 +1,1 @@
+"""Creates, starts, stops and upgrades a network."""

@@ -1,0 +1,264 @@
+"""Restarts running nodes one after the other, after changes of the spec and for upgrades."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import asdict, dataclass
+from pathlib import Path
+
+from quorumkit import __version__
+from quorumkit.errors import NodeError, NotRunningError, QuorumkitError
+from quorumkit.model.consensus import consensus_of
+from quorumkit.model.directory import Edits, NetworkDirectory, edits_of
+from quorumkit.model.node_record import ClientBuild
+from quorumkit.model.node_status import NodeStatus
+from quorumkit.model.spec import NetworkSpec
+from quorumkit.operations.lifecycle.nodes import OtherValidators, other_validators
+from quorumkit.operations.waiting import SYNC_TIMEOUT
+from quorumkit.platforms.nodes import OpenNetwork
+from quorumkit.util.reporting import Progress
+from quorumkit.util.tasks import until
+
+OUTDATED_PROGRAM = "a newer Quorumkit"
+"""Restart reason of nodes whose node program is of another build than this code."""
+
+_OF_ALL = {"consensus", "genesis"}
+"""Parts of the spec that all nodes must change together, as they affect the validity of blocks."""
+
+_OF_THE_PROGRAM = {"ports", "gateway", OUTDATED_PROGRAM}
+"""Reasons that concern the node program, which runs all nodes of this machine."""
+
+
+@dataclass(frozen=True)
+class NeededRestart:
+    """Running nodes that do not match the spec, and need a restart."""
+
+    nodes: Sequence[str]
+    reasons: Sequence[str]
+    """Fields of the spec that were edited, by dotted path; or `OUTDATED_PROGRAM`."""
+    at_once: bool
+    """Whether all nodes must stop before they start again."""
+
+    def __str__(self) -> str:
+        needs = "needs" if len(self.nodes) == 1 else "need"
+        return f"{', '.join(self.nodes)} {needs} a restart for {', '.join(self.reasons)}"
+
+    def to_json(self, *, done: bool) -> dict[str, object]:
+        return asdict(self) | {"done": done}
+
+
+def needed_restart(
+    directory: NetworkDirectory, spec: NetworkSpec, statuses: Sequence[NodeStatus]
+) -> NeededRestart | None:
+    """Returns the restart that changes of the spec need; None if all nodes match the spec."""
+    if spec.runtime == "kubernetes":  # the cluster restarts pods when their release changes
+        return None
+    edits = edits_of(directory, spec)
+    # A container's image comes from the spec, so its restart does not update Quorumkit.
+    earlier = [OUTDATED_PROGRAM] if spec.runtime == "process" else []
+    reasons = {
+        status.name: _edits_since(status.configured, edits) + (earlier if _is_of_other_build(status) else [])
+        for status in statuses
+        if status.started
+    }
+    needed = {name: fields for name, fields in reasons.items() if fields}
+    if not needed:
+        return None
+    every = [*dict.fromkeys(field for fields in needed.values() for field in fields)]
+    together = _OF_ALL | (_OF_THE_PROGRAM if spec.runtime == "process" else set())
+    at_once = any(field.split(".")[0] in together for field in every)
+    return NeededRestart([*needed], every, at_once)
+
+
+def _is_of_other_build(status: NodeStatus) -> bool:
+    return (
+        status.configured is None
+        or status.version not in ("", __version__)
+        or status.configured < _last_source_change()
+    )
+
+
+def _last_source_change() -> float:
+    """Returns when this code was last edited; 0 for a release, whose version says enough."""
+    if ".dev" not in __version__:
+        return 0.0
+    package = Path(__file__).parents[1]
+    return max(path.stat().st_mtime for kind in ("py", "go") for path in package.rglob(f"*.{kind}"))
+
+
+def _edits_since(configured: float | None, edits: Edits) -> list[str]:
+    """Returns the edited fields; none for nodes older than 0.3.0, which do not report when they were configured."""
+    return [] if configured is None else edits.since(configured)
+
+
+async def restart_in_turn(network: OpenNetwork, names: Sequence[str], progress: Progress) -> None:
+    """Restarts these nodes with their current clients, from the last to the first, each when the others are in sync.
+
+    Raises:
+        NodeError: blocks would stop without a node, or a node did not start again.
+        NotRunningError: see `OpenNetwork.builds`.
+    """
+    builds = await network.builds()
+    for name in reversed(names):
+        rolling = Rolling(network, builds, builds[name], progress, timeout=SYNC_TIMEOUT, word="restarting")
+        await rolling.run([name], begins=lambda name: None, settled=lambda: None)
+
+
+# Moves nodes to another client build one after the other, so that blocks continue.
+
+
+class PutBackError(NodeError):
+    """A node did not start with the new build, and runs its old build again."""
+
+
+class Rolling:
+    """Moves the nodes of a network to another build, one after the other."""
+
+    def __init__(
+        self,
+        network: OpenNetwork,
+        builds: Mapping[str, ClientBuild],
+        wanted: ClientBuild,
+        progress: Progress,
+        *,
+        timeout: float,
+        word: str = "upgrading",
+    ) -> None:
+        """`builds` are the nodes' current builds; `timeout` is in seconds, for each node to be in sync again; `word` is
+        the verb in progress messages."""
+        self._network = network
+        self._builds = builds
+        self._wanted = wanted
+        self._progress = progress
+        self._timeout = timeout
+        self._word = word
+        self.stood_still = False
+        """Whether blocks stop while a validator restarts, as there are too few."""
+
+    async def run(self, names: Sequence[str], *, begins: Callable[[str], None], settled: Callable[[], None]) -> None:
+        """Moves these nodes to the new build, in this order. Calls `begins` before each node's change, and `settled`
+        once the first node is in sync.
+
+        Raises:
+            NodeError: blocks would stop without a node, or a node did not start with the new build (PutBackError).
+            QuorumkitError: the platform does not respond.
+        """
+        for place, name in enumerate(names):
+            await self._wait_until_expendable(name)
+            self._progress(f"{self._word}: {name}", place, len(names))
+            begins(name)
+            await self._move(name)
+            if place == 0:
+                settled()
+
+    async def _move(self, name: str) -> None:
+        """Moves one node, and restores its old build if it is not in sync in time.
+
+        Raises:
+            PutBackError: the old build was restored.
+        """
+        try:
+            await self._network.platform.restart([name], self._wanted)
+            failure = await self._sync_problem(name)
+            if failure is None:
+                await self._check_runs(name)
+                return
+        except asyncio.CancelledError:  # Ctrl-C
+            self._progress(f"interrupted: restoring the client of {name}")
+            await self._network.platform.restart([name], self._builds[name])
+            raise
+        except QuorumkitError as error:
+            failure = error.message
+        if self._builds[name] == self._wanted:
+            raise NodeError(f"{name} did not start again: {failure}", hint=f"see `quorumkit logs {name}`")
+        self._progress(f"restoring the previous client: {name} did not start")
+        await self._network.platform.restart([name], self._builds[name])
+        client = self._wanted.title(self._network.spec.engine.kind)
+        hint = f"see `quorumkit logs {name}`"
+        if still := await self._sync_problem(name):
+            raise NodeError(
+                f"{name} started neither with {client} ({failure}) nor with its previous client ({still})", hint=hint
+            )
+        raise PutBackError(
+            f"{name} did not start with {client} ({failure}); its previous client is running again", hint=hint
+        )
+
+    async def _check_runs(self, name: str) -> None:
+        now = (await self._network.builds()).get(name)
+        if now is None or now.digest != self._wanted.digest:
+            raise NodeError("the node was restarted, but runs a different client than requested")
+
+    async def _wait_until_expendable(self, name: str) -> None:
+        """Waits until enough other validators are in sync for blocks to continue without this node. In a small network,
+        waits until all others are in sync.
+
+        Raises:
+            NodeError: too few validators are in sync in time.
+        """
+        if not self._network.controls_all:
+            await self._wait_for_other_operators(name)
+            return
+        present: list[NodeStatus] = []
+
+        def is_spared(statuses: Sequence[NodeStatus]) -> bool:
+            nonlocal present
+            present = [status for status in statuses if status.role == "validator"]
+            if all(status.name != name for status in present):
+                return True
+            quorum = consensus_of(self._network.spec.consensus.kind).quorum(len(present))
+            others = [status for status in present if status.name != name]
+            self.stood_still |= quorum > len(others)
+            return sum(status.ready for status in others) >= min(quorum, len(others))
+
+        if not await self._wait_for(is_spared):
+            away = ", ".join(status.name for status in present if not status.ready and status.name != name)
+            raise NodeError(
+                f"{name} cannot be restarted now: {away} not in sync, so blocks would stop",
+                hint=f"see `quorumkit logs {away.partition(',')[0]}`; run the same command again to continue",
+            )
+
+    async def _wait_for_other_operators(self, name: str) -> None:
+        """Like `_wait_until_expendable`, for a member's node, which sees the others' signatures in the blocks."""
+        (status,) = await self._network.status()
+        if status.role != "validator" or not status.ready:
+            return
+        others = OtherValidators()
+
+        async def is_spared() -> bool:
+            nonlocal others
+            others = await other_validators(self._network)
+            quorum = consensus_of(self._network.spec.consensus.kind).quorum(others.total + 1)
+            self.stood_still = quorum > others.total
+            return others.active >= min(quorum, others.total)
+
+        try:
+            async with asyncio.timeout(self._timeout):
+                await until(is_spared, every=1.0)
+        except TimeoutError:
+            raise NodeError(
+                f"{self._network.label(name)} cannot be restarted now: only {others.active} of the {others.total} "
+                "other validators sign blocks, so blocks would stop",
+                hint=f"see `quorumkit validators{self._network.option}`; run the command again when they are back",
+            ) from None
+
+    async def _sync_problem(self, name: str) -> str | None:
+        """Waits until the node is in sync. Returns None then, or the problem after the time limit."""
+        last: NodeStatus | None = None
+
+        def is_decided(statuses: Sequence[NodeStatus]) -> bool:
+            nonlocal last
+            last = next(status for status in statuses if status.name == name)
+            return last.ready or last.state == "failed"
+
+        await self._wait_for(is_decided)
+        if last is None:
+            return "it reported nothing"
+        return None if last.ready else last.error or f"{last.state} for {self._timeout:g} s"
+
+    async def _wait_for(self, condition: Callable[[Sequence[NodeStatus]], bool]) -> bool:
+        """Whether the nodes' statuses meet a condition in time."""
+        with contextlib.suppress(NotRunningError):
+            return await self._network.until(condition, timeout=self._timeout)
+        return False

@@ -1,0 +1,1 @@
+"""Lists private contracts, and changes their parties."""
