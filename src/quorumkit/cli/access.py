@@ -285,7 +285,7 @@ def console(name: str | None, nodes: OpenNetwork, execute: str | None, as_json: 
     """
     from quorumkit.operations.applications.connect import console_command
 
-    if name is None and nodes.controls_all:
+    if name is None and nodes.controls_all and len(nodes.plan.nodes) > 1:
         raise UsageError("which node?", hint="quorumkit console node1")
     command = console_command(nodes, nodes.node(name) if name else nodes.plan.nodes[0], execute=execute)
     if not as_json and command.failure is None:

@@ -279,6 +279,8 @@ def init(directory: NetworkDirectory, as_json: bool, **options: Any) -> None:
     if is_planned:
         print_done(f"{summary(spec)}, in {directory.path}")
         show_nodes(network.plan)
+    elif spec.member:
+        print_done(f"{spec.name}: your node creates its keys when it starts; its settings are in {directory.spec}")
     else:
         print_done(
             f"{spec.name}: {spec.nodes.total} nodes, which create their own keys when they start, in {directory.path}"

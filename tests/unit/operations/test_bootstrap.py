@@ -228,6 +228,12 @@ def test_init_is_refused_if_there_is_nothing_to_prepare(case: Case) -> None:
     assert not case.directory.path.exists()
 
 
+def test_init_writes_the_spec_of_a_founder(case: Case) -> None:
+    case = Case(case.directory.path, spec_of(1, identities="exchanged", member={"name": "bank", "host": "127.0.0.11"}))
+    write_before_start(case.fake, silent)
+    assert case.directory.read_spec() == case.spec and not has_node_records(case.directory)
+
+
 async def test_manually_started_nodes_are_recorded_once_all_report(case: Case) -> None:
     write_before_start(case.fake, silent)
     case.exchanging()
