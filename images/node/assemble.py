@@ -44,9 +44,10 @@ NOT_LINKED = re.compile(r"(_(ctypes_test|curses.*|dbm|gdbm|test.*|tkinter|xx.*)|
 # Math, PublicKey and Signature belong to pycryptodome, of which a node needs only a cipher and a hash.
 NOT_OF_SITE = {"Math", "PublicKey", "SelfTest", "Signature", "__pycache__", "bin", "test", "tests"}
 NOT_SUFFIXES = {".a", ".c", ".h", ".pxd", ".pyi", ".pyx"}
+# `kubectl cp` needs tar.
 COMMANDS = """
     cat cp df du env find grep head hostname id ip kill less ls mkdir mv nc netstat nslookup ping ps pwd rm sed sh sleep
-    sort stat tail top touch vi wc wget which
+    sort stat tail tar top touch vi wc wget which
 """.split()  # noqa: SIM905
 USER = 10001
 EPOCH = int(os.environ.get("SOURCE_DATE_EPOCH", "0"))
