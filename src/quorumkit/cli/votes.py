@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from quorumkit.operations.privacy.private_members import PartyUpdates
     from quorumkit.platforms.nodes import OpenNetwork
 
-_STATUS_TIMEOUT = 3.0  # seconds that `status` waits for the decisions
+_STATUS_TIMEOUT = 15.0  # seconds that `status` waits for the decisions; a busy machine needs several
 _CONTAINERS_TIMEOUT = 30.0  # the same if the chain has votes, and each call needs a command in a container or pod
 _DECISIONS_POLL = 5.0  # seconds
 
