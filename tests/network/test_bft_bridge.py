@@ -191,14 +191,14 @@ async def test_proposer_without_gossip_makes_no_empty_block_after_a_full_block(
     bft: Binary, binaries: dict[str, Any], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(BlockSize, "limit", mempool.BUSY_BLOCK * TRANSFER_GAS)
-    monkeypatch.setattr(mempool, "_MAX_SENT", mempool.BUSY_BLOCK)  # so that a full block empties the others' pools
-    monkeypatch.setattr(mempool, "_REQUEST_TIMEOUT", 30.0)  # the machine may be busy
+    # A full block empties the others' pools, and the machine may be busy.
+    relay = mempool.RelaySettings(max_sent=mempool.BUSY_BLOCK, request_timeout=30.0)
     key, server = AccountKey.fresh(), bft.helpers["quorumkit-rpc"].path
     network = BftNetwork(tmp_path, **binaries, server=server, alloc={key.account: {"balance": "0x1"}})
     network.config["mempool"] = {"broadcast": True}
     network.write_files()
     for node in network.nodes:
-        node.geth.peers = []
+        node.geth.peers, node.settings = [], dataclasses.replace(node.settings, relay=relay)
     holder, count = network.nodes[0], 6 * mempool.BUSY_BLOCK
     transfers = [sign(Transaction(CHAIN_ID, nonce, TRANSFER_GAS, key.address, 0, b""), key) for nonce in range(count)]
 

@@ -14,6 +14,7 @@ import shutil
 import tempfile
 from pathlib import Path
 
+from quorumkit.errors import RpcError
 from quorumkit.ethereum.keystores import encrypt_key
 from quorumkit.model.node_keys import account_of
 from quorumkit.model.tm_keys import encode_private_key, pair_of_private_key
@@ -38,6 +39,12 @@ def _clock(opcode):
 CHECKPOINTS, TIMELOCK = _clock("43"), _clock("42")
 
 
+def _is_complete(network):
+    with contextlib.suppress(RpcError):  # the node program does not listen yet
+        return network.complete()
+    return False
+
+
 @contextlib.contextmanager
 def old_consortium(path, consensus):
     """Runs a pruned GoQuorum network in which node2 sends privacy markers. Quorumkit's own networks have no markers,
@@ -55,7 +62,7 @@ def old_consortium(path, consensus):
     nodes = [network.node(number) for number in MEMBERS.values()]
     with begin("node", "run", *nodes, "--state", path / ".state", "--logs", path / ".state/logs") as program:
         try:
-            eventually(lambda: (path / ".state/control.sock").exists() and network.complete(), "the old network")
+            eventually(lambda: _is_complete(network), "the old network")
             yield network
         finally:
             kill_all(path)

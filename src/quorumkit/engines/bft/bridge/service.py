@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Set
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -15,7 +15,7 @@ from quorumkit.engines.bft.bridge.engine_api import NewStartError
 from quorumkit.engines.bft.bridge.execution import Execution
 from quorumkit.engines.bft.bridge.fork_schedule import ForkSchedule, PeerTimes, no_peer_times
 from quorumkit.engines.bft.bridge.idling import Idling
-from quorumkit.engines.bft.bridge.mempool import Mempool, Relay, WakeUp, first_transaction
+from quorumkit.engines.bft.bridge.mempool import Mempool, Relay, RelaySettings, WakeUp, first_transaction
 from quorumkit.engines.bft.bridge.metrics import BridgeMetrics
 from quorumkit.engines.bft.bridge.permissions import Permissions
 from quorumkit.engines.bft.bridge.pool_content import follow_senders
@@ -84,6 +84,7 @@ class BridgeSettings:
     peer_fork_times: PeerTimes = no_peer_times
     empty_block_period: int = 0
     """Seconds between blocks without transactions, unless the validators have voted for another time."""
+    relay: RelaySettings = field(default_factory=RelaySettings)
 
 
 async def run_bridge(
@@ -131,7 +132,13 @@ async def run_bridge(
         directory, chain_id=settings.chain_id, period=settings.period, configured=settings.empty_block_period
     )
     transaction = partial(first_transaction, directory / GETH_IPC, execution.pending)
-    relay = Relay(directory / GethEngine.ipc, put=mempool.put, transaction=transaction, now=lambda: instant().steady)
+    relay = Relay(
+        directory / GethEngine.ipc,
+        put=mempool.put,
+        transaction=transaction,
+        now=lambda: instant().steady,
+        settings=settings.relay,
+    )
     wake_up = WakeUp(
         pending=partial(idling.wanted, execution.pending) if settings.empty_blocks else execution.pending,
         put=mempool.put,
