@@ -129,6 +129,8 @@ class NodeStatus:
     ends with, texts, and numbers by label."""
     aliases: dict[str, str] = field(default_factory=dict)
     """The names of all members that have one, by the name of their node: `{"node2": "insurer"}`."""
+    opening: bool = False
+    """Whether a part of the node, such as its JSON-RPC port, is not ready yet after a start. The client may be."""
 
     def describe(self, record: NodeRecord) -> None:
         """Copies the facts that are in the node's record."""

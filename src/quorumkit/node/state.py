@@ -46,7 +46,6 @@ class RunningState:
         self._first_block: int | None = None
         self._highest = -1
         self._account_open = False
-        self._all_ready = True
         self._was_ready = False
         self._is_stalled = False
         self._is_held = False
@@ -60,7 +59,7 @@ class RunningState:
         """Notes that a client starts. `refuse` stops the client again. `all_ready` is False if other parts of the node
         must also become ready; `on_all_ready` reports that they are."""
         self._record = record
-        self._all_ready = all_ready
+        self._status.opening = not all_ready
         self.refuse = refuse
 
     def forget(self) -> None:
@@ -73,7 +72,7 @@ class RunningState:
         status = self._status
         status.pid = status.peers = status.block = status.block_hash = status.block_seen = status.checkpoint = None
         status.processes, status.memory = {}, {}
-        status.figures = {}
+        status.figures, status.opening = {}, False
 
     @property
     def was_ready(self) -> bool:
@@ -121,7 +120,7 @@ class RunningState:
 
     def on_all_ready(self) -> None:
         """Notes that all parts of the node are ready, such as the JSON-RPC server."""
-        self._all_ready = True
+        self._status.opening = False
         self._update_state()
 
     def on_consensus_status(self, consensus: ConsensusStatus) -> None:
@@ -209,7 +208,7 @@ class RunningState:
             self._set_state("removed", problem)
         elif (self._is_stalled and not is_joining) or (problem and self._was_ready) or (consensus and consensus.halted):
             self._set_state("stalled", problem)
-        elif in_sync and self._account_open and self._all_ready and not problem:
+        elif in_sync and self._account_open and not status.opening and not problem:
             self._was_ready = True
             progress = status.figures.get(PRIVATE_SYNCING)
             self._set_state("syncing" if progress else "running", progress)

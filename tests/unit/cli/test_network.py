@@ -14,6 +14,7 @@ from quorumkit.cli import display, nodes
 from quorumkit.cli.main import run
 from quorumkit.errors import RpcError
 from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.node_status import NodeStatus
 from quorumkit.operations import verify
 from quorumkit.operations.lifecycle import image, up
 from quorumkit.operations.lifecycle.url_changes import UrlChange
@@ -179,6 +180,22 @@ def test_nodes_are_stopped_started_and_restarted(platform: FakeNetwork, capsys: 
     answer = json.loads(printed(capsys, "node", "restart", "1", "-d", "bank", "--json"))
     assert answer == {"network": "bank", "nodes": ["node1"], "done": "restarted"}
     assert printed(capsys, "node", "start", "2", "-d", "bank") == "node2: started\n"
+
+
+def test_restart_returns_once_the_port_is_open(
+    platform: FakeNetwork, capsys: Capture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    look, opening = platform.look, [False, True, True]
+
+    async def look_while_it_opens() -> list[NodeStatus]:
+        statuses = await look()
+        statuses[0].state, statuses[0].opening = "syncing", opening.pop()
+        platform.put({})
+        return statuses
+
+    monkeypatch.setattr(platform, "look", look_while_it_opens)
+    assert printed(capsys, "node", "restart", "1", "-d", "bank") == "node1: restarted\n"
+    assert not opening
 
 
 @pytest.mark.parametrize("change", ["start", "restart"])

@@ -20,6 +20,10 @@ from quorumkit.util.reporting import Progress, silent
 
 Change = Literal["stop", "start", "restart"]
 
+_OPENING_TIMEOUT = 60.0
+"""Seconds to wait for the JSON-RPC port of a client that runs. A node that has lost blocks opens it only when it has
+them again, perhaps from nodes that are stopped, so it counts as started after this time."""
+
 
 async def change_nodes(change: Change, network: OpenNetwork, names: Sequence[str]) -> list[str]:
     """Stops, starts or restarts nodes, and returns their full names. Skips nodes that are already in that state.
@@ -40,7 +44,7 @@ async def change_nodes(change: Change, network: OpenNetwork, names: Sequence[str
 
 
 async def wait_until_started(network: Nodes, names: Sequence[str], progress: Progress) -> None:
-    """Waits until the clients of these nodes answer, which need not be in sync yet.
+    """Waits until these nodes answer, which need not be in sync yet.
 
     Raises:
         NodeError: a node cannot run, or exits again and again.
@@ -58,6 +62,9 @@ async def wait_until_started(network: Nodes, names: Sequence[str], progress: Pro
         problems = "; ".join(f"{network.label(each.name)} did not start: {each.error or each.state}" for each in late)
         hint = f"see `quorumkit logs {network.label(late[0].name)}{network.option}`"
         raise (NodeError if is_decided else WaitTimeoutError)(problems, hint=hint)
+    await network.until(
+        lambda statuses: not any(each.opening for each in statuses if each.name in names), timeout=_OPENING_TIMEOUT
+    )
 
 
 _RECENT_BLOCKS = 5
