@@ -50,10 +50,8 @@ func (o *Outbox) onHead(ctx context.Context, event json.RawMessage) {
 	o.nextBlock = make(chan struct{})
 }
 
-// onPending notes a transaction that can run now, and keeps a copy if it is a peer's.
-func (o *Outbox) onPending(fields json.RawMessage) {
-	var r record
-	var call permissions.Call
+// copyOf reads geth's description of a transaction, without decoding all of it.
+func copyOf(fields json.RawMessage) (r record, call permissions.Call) {
 	for name, value := range gjson.ParseBytes(fields).ForEach {
 		switch name.Str {
 		case "hash":
@@ -75,7 +73,12 @@ func (o *Outbox) onPending(fields json.RawMessage) {
 			call = permissions.CallOf(tx)
 		}
 	}
+	return r, call
+}
 
+// onPending notes a transaction that can run now, and keeps a copy if it is a peer's.
+func (o *Outbox) onPending(fields json.RawMessage) {
+	r, call := copyOf(fields)
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	e := o.entries[r.Hash]

@@ -43,18 +43,16 @@ type file struct {
 // append adds a record with the next flush.
 func (f *file) append(r *record) {
 	if f.out != nil && f.err == nil {
-		writeLine(&f.buffer, *r)
+		writeLine(&f.buffer, r)
 	}
 }
 
-// writeLine encodes a record. geth's fields are copied as they are, as encoding/json would parse them once more.
-func writeLine(out io.Writer, r record) {
-	fields := r.Fields
-	r.Fields = nil
-	if text, _ := json.Marshal(&r); len(fields) == 0 {
-		fmt.Fprintf(out, "%s\n", text)
+// writeLine encodes a record. Most are plain copies, for which geth's fields say everything, and encoding/json is too slow.
+func writeLine(out io.Writer, r *record) {
+	if r.Fields != nil && r.Accepted == 0 && r.WaitingSince == 0 {
+		fmt.Fprintf(out, `{"fields":%s}`+"\n", []byte(r.Fields))
 	} else {
-		fmt.Fprintf(out, `{"fields":%s,%s`+"\n", []byte(fields), text[1:])
+		json.NewEncoder(out).Encode(r) // the writer keeps the error
 	}
 }
 
@@ -89,7 +87,7 @@ func (f *file) rewrite(records iter.Seq[*record]) (err error) {
 	}
 	buffered := bufio.NewWriter(out)
 	for r := range records {
-		writeLine(buffered, *r) // Flush returns the error
+		writeLine(buffered, r)
 	}
 	if err = buffered.Flush(); err == nil {
 		err = os.Rename(out.Name(), f.path)
@@ -124,7 +122,7 @@ func (o *Outbox) load() error {
 	journal = append([]string{filepath.Join(o.Directory, "kept")}, journal...)
 	records, err := readJournal(journal)
 	err = errors.Join(err, eachLine(o.file.path, func(line []byte) {
-		var r record
+		r, _ := copyOf(json.RawMessage(gjson.GetBytes(line, "fields").Raw))
 		if json.Unmarshal(line, &r) == nil { // a crash can cut off the last line
 			records = append(records, r)
 		}
@@ -158,7 +156,7 @@ func readJournal(paths []string) (records []record, err error) {
 	for _, path := range paths {
 		err = errors.Join(err, eachLine(path, func(line []byte) {
 			list, fields := gjson.ParseBytes(line), gjson.GetBytes(line, "params.result")
-			r := record{Fields: json.RawMessage(fields.Raw), From: common.HexToAddress(fields.Get("from").Str)}
+			r, _ := copyOf(json.RawMessage(fields.Raw))
 			if list.IsArray() {
 				r = record{Raw: common.FromHex(list.Get("4").Str), From: common.HexToAddress(list.Get("1").Str), WaitingSince: list.Get("5").Int()}
 			}

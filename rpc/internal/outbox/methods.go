@@ -115,7 +115,7 @@ func (o *Outbox) draftToResend(ctx context.Context, req *jsonrpc.Request) (*Draf
 	}
 	var from common.Address
 	json.Unmarshal(fields["from"], &from) // unsignedDraft has written it
-	if !slices.ContainsFunc(o.byAccount(0)[from], func(e entry) bool {
+	if !slices.ContainsFunc(o.byAccount(0)[from], func(e *entry) bool {
 		tx, err := e.decode()
 		return err == nil && tx.Nonce() == old.Nonce() && reflect.DeepEqual(tx.To(), old.To()) &&
 			tx.Value().Cmp(old.Value()) == 0 && bytes.Equal(tx.Data(), old.Data())

@@ -208,12 +208,13 @@ func (o *Outbox) count() int {
 }
 
 // snapshot returns copies of the entries that match.
-func (o *Outbox) snapshot(matches func(*entry) bool) (found []entry) {
+func (o *Outbox) snapshot(matches func(*entry) bool) (found []*entry) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, e := range o.entries {
 		if matches(e) {
-			found = append(found, *e)
+			clone := *e
+			found = append(found, &clone)
 		}
 	}
 	return found

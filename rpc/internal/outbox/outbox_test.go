@@ -7,6 +7,7 @@ import (
 	"math/big"
 	"os"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"testing"
 	"time"
@@ -189,6 +190,29 @@ func TestAcceptedTransactionsAndCopiesSurviveACrash(t *testing.T) {
 	n.mine(own, peers, waiting)
 	n.until("an empty outbox", func() bool { return n.count() == 0 })
 	n.want(transfer(aliceKey, 9), "unknown", "")
+}
+
+func TestEachKindOfRecordIsReadAgain(t *testing.T) {
+	settings := Settings{Directory: t.TempDir()}
+	o, _ := Open(nil, settings)
+	for nonce, change := range []func(*record){
+		func(*record) {}, func(r *record) { r.WaitingSince = 7 }, func(r *record) { r.Accepted, r.Alias = 7, &Alias{ChainID: 9} },
+	} {
+		fields, _ := transfer(bobKey, uint64(nonce)).MarshalJSON()
+		r, _ := copyOf(fmt.Appendf(nil, `{"from":"%v",%s`, bob, fields[1:]))
+		change(&r)
+		o.put(&entry{record: r})
+	}
+	o.tidy()
+	again, _ := Open(nil, settings)
+	for key, e := range o.slots {
+		if found := again.slots[key]; found == nil || !reflect.DeepEqual(found.record, e.record) {
+			t.Error(e.record, found)
+		}
+	}
+	if len(again.slots) != 3 {
+		t.Error(again.slots)
+	}
 }
 
 func TestLostTransactionKeepsItsNonce(t *testing.T) {

@@ -95,7 +95,7 @@ func (o *Outbox) review(ctx context.Context, mustClear bool) bool {
 
 // byAccount returns copies of the entries that have reached an age, in the order of their nonces. It recovers the senders that geth
 // has not reported, as of transactions that wait for an earlier nonce.
-func (o *Outbox) byAccount(age time.Duration) map[common.Address][]entry {
+func (o *Outbox) byAccount(age time.Duration) map[common.Address][]*entry {
 	before := time.Now().Add(-age)
 	for _, e := range o.snapshot(func(e *entry) bool { return !e.hasSender() && e.arrived.Before(before) }) {
 		if tx, err := e.decode(); err == nil {
@@ -103,19 +103,19 @@ func (o *Outbox) byAccount(age time.Duration) map[common.Address][]entry {
 			o.update(e.Hash, func(e *entry) { o.setSender(e, from) })
 		}
 	}
-	found := map[common.Address][]entry{}
+	found := map[common.Address][]*entry{}
 	for _, e := range o.snapshot(func(e *entry) bool { return e.hasSender() && e.arrived.Before(before) }) {
 		found[e.From] = append(found[e.From], e)
 	}
 	for _, entries := range found {
-		slices.SortFunc(entries, func(a, b entry) int { return cmp.Compare(a.Nonce, b.Nonce) })
+		slices.SortFunc(entries, func(a, b *entry) int { return cmp.Compare(a.Nonce, b.Nonce) })
 	}
 	return found
 }
 
 // A suspect is a transaction that geth's nonces do not show in its pool.
 type suspect struct {
-	entry
+	*entry
 	isNonceUsed, isWaiting, hasExpired bool
 }
 
@@ -148,7 +148,7 @@ func (o *Outbox) reviewAccounts(ctx context.Context, age time.Duration) (hasDrop
 				reason = missing.Error()
 			} else if e.Nonce >= pooled {
 				// geth evicts all waiting transactions of an account at once (core/txpool/legacypool/queue.go, evictList).
-				hasExpired = hasExpired || o.hasExpired(&e)
+				hasExpired = hasExpired || o.hasExpired(e)
 				s := suspect{entry: e, isWaiting: e.Nonce > gap, hasExpired: hasExpired && e.WaitingSince != 0}
 				o.update(e.Hash, func(e *entry) { o.setUnpooled(e, s.isWaiting) })
 				if pause := time.Since(e.checkedAt); age == 0 || pause > slowPause || pause > offerPause && !s.isWaiting {

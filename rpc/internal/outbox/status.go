@@ -95,15 +95,20 @@ func (o *Outbox) summary(req *jsonrpc.Request) (methods.Handler, error) {
 		return nil, err
 	}
 	return func(ctx context.Context) (any, error) {
-		own := o.snapshot(func(e *entry) bool { return e.Accepted != 0 })
-		first := map[common.Address]entry{}
-		for _, e := range own {
-			known, isKnown := first[e.From]
-			if e.hasSender() && time.Since(time.Unix(e.Accepted, 0)).Seconds() > stuckAfter && (!isKnown || e.Nonce < known.Nonce) {
-				first[e.From] = e
+		own, first, now := 0, map[common.Address]record{}, float64(time.Now().UnixMilli())/1000
+		o.mu.Lock()
+		for _, e := range o.entries {
+			if e.Accepted == 0 {
+				continue
+			}
+			if own++; e.hasSender() && now-float64(e.Accepted) >= stuckAfter {
+				if known, isKnown := first[e.From]; !isKnown || e.Nonce < known.Nonce {
+					first[e.From] = e.record
+				}
 			}
 		}
-		oldest := slices.SortedFunc(maps.Values(first), func(a, b entry) int { return cmp.Compare(a.Accepted, b.Accepted) })
+		o.mu.Unlock()
+		oldest := slices.SortedFunc(maps.Values(first), func(a, b record) int { return cmp.Compare(a.Accepted, b.Accepted) })
 		stuck := []*status{}
 		for _, e := range oldest[:min(len(oldest), maxStuckListed)] {
 			s, err := o.status(ctx, e.Hash)
@@ -114,6 +119,6 @@ func (o *Outbox) summary(req *jsonrpc.Request) (methods.Handler, error) {
 				stuck = append(stuck, s)
 			}
 		}
-		return map[string]any{"count": len(own), "stuck": stuck}, nil
+		return map[string]any{"count": own, "stuck": stuck}, nil
 	}, nil
 }
