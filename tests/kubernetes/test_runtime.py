@@ -18,6 +18,7 @@ from support.clique import CLIQUE, on_clique
 from support.cluster import TIMEOUT, Release, command, eventually
 from support.command_table import check_commands
 from support.commands import COMMAND, Result
+from support.forked import run_command
 from support.node_files import read_node_file
 
 pytestmark = [pytest.mark.slow]
@@ -43,9 +44,7 @@ class Network:
 
     def run(self, *words: str, code: int = 0) -> subprocess.CompletedProcess[str]:
         environment = os.environ | {"QUORUMKIT_NETWORK": str(self.path), "QUORUMKIT_PASSPHRASE": "correct horse"}
-        done = subprocess.run(
-            [*COMMAND, *words], capture_output=True, text=True, check=False, timeout=3 * TIMEOUT, env=environment
-        )
+        done = run_command(words, env=environment, timeout=3 * TIMEOUT)
         assert done.returncode == code, f"{words}: {done.returncode}\n{done.stdout}\n{done.stderr}"
         return done
 

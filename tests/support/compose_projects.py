@@ -16,6 +16,7 @@ from typing import Any
 from quorumkit.model.node_record import NodeRecord, read_record
 from support.clique import CLIQUE
 from support.commands import COMMAND, Result, check_fields
+from support.forked import run_command
 from support.waiting import poll
 
 TIMEOUT = 240.0
@@ -44,8 +45,19 @@ def run(
     return Result(done.returncode, done.stdout, done.stderr)
 
 
-def quorumkit(*arguments: str | Path, other_user: bool = False, **options: Any) -> Result:
-    result = run(*(as_other_user() if other_user else []), *COMMAND, *arguments, **options)
+def quorumkit(
+    *arguments: str | Path,
+    other_user: bool = False,
+    code: int | None = 0,
+    env: dict[str, str] | None = None,
+    cwd: Path | None = None,
+) -> Result:
+    if other_user:
+        result = run(*as_other_user(), *COMMAND, *arguments, code=code, env=env, cwd=cwd)
+    else:
+        done = run_command(arguments, env=os.environ | (env or {}), cwd=cwd, timeout=3 * TIMEOUT)
+        assert code is None or done.returncode == code, f"{arguments}: {done.returncode}\n{done.stdout}{done.stderr}"
+        result = Result(done.returncode, done.stdout, done.stderr)
     assert "Traceback" not in result.err, result.err
     check_fields(arguments, result)
     return result

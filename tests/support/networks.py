@@ -21,6 +21,7 @@ from quorumkit.ethereum.rpc import HttpRpc, IpcRpc
 from quorumkit.model.node_record import read_record
 from quorumkit.node.control import INFO_NAME, SOCKET_NAME
 from support.commands import COMMAND, Result, check_fields
+from support.forked import run_command
 from support.waiting import poll
 
 TIMEOUT = 120.0
@@ -33,15 +34,7 @@ def eventually(check: Callable[[], Any], what: str, *, timeout: float = TIMEOUT,
 
 
 def quorumkit(*arguments: str | Path, env: dict[str, str] | None = None, input: str | None = None) -> Result:
-    done = subprocess.run(
-        [*COMMAND, *map(str, arguments)],
-        capture_output=True,
-        text=True,
-        timeout=3 * TIMEOUT,
-        check=False,
-        env=os.environ | (env or {}),
-        input=input,
-    )
+    done = run_command(arguments, env=os.environ | (env or {}), input=input, timeout=3 * TIMEOUT)
     assert "Traceback" not in done.stderr, done.stderr
     result = Result(done.returncode, done.stdout, done.stderr)
     check_fields(arguments, result)
