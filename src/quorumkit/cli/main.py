@@ -215,6 +215,7 @@ def cli() -> None:
 def main() -> None:
     """Runs the command line. Exit codes: 0 done, 1 failed, 2 misuse, 130 interrupted."""
     sys.unraisablehook = _interrupt_again
+    gc.set_threshold(20_000)  # with the default of 700 objects, collections take a tenth of the start
     atexit.register(gc.freeze)  # skips Python's last garbage collection, which goes through all imported modules
     sys.exit(run(sys.argv[1:]))
 

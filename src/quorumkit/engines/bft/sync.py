@@ -60,7 +60,6 @@ from quorumkit.engines.bft.light_client import (
     heights_of,
     latest_blocks,
 )
-from quorumkit.engines.bft.light_server import LightServer
 from quorumkit.engines.bft.recovered_chain import (
     consensus_genesis_of,
     recovery_to_fetch,
@@ -390,6 +389,7 @@ async def serve(context: TaskContext) -> None:
         QuorumkitError: members show two chains, or too few report their height (`find_last_signed_height`); no node has
             the blocks that this node lost (`find_blocks`); or the port is not available.
     """
+    from quorumkit.engines.bft.light_server import LightServer  # commands load this module, and need no aiohttp
 
     record = context.record()
     await leave_old_consensus(context.directory, record)
