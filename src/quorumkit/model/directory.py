@@ -200,8 +200,9 @@ class NetworkDirectory:
 
     def is_network(self, spec: NetworkSpec) -> bool:
         """Whether the nodes' identities are known here. Nodes that create their own keys must first agree on a
-        genesis."""
-        return spec.identities == "generated" or (self.node(node_names(spec)[0]) / RECORD_NAME).exists()
+        genesis. A denied node may be lost for good, so its record does not count."""
+        first = min(own_ordinals(spec), key=lambda ordinal: (ordinal in spec.nodes.denied, ordinal))
+        return spec.identities == "generated" or (self.node(node_name(first)) / RECORD_NAME).exists()
 
     def load(self) -> Network:
         """Loads the network from the spec and the nodes' records.

@@ -230,7 +230,7 @@ def _check_can_enter(directory: NetworkDirectory, spec: NetworkSpec) -> None:
                 f"invitation from `quorumkit members invite {member.name or node.name} --replace`",
             )
     elif spec.admission == "invitation" and spec.identities == "exchanged":
-        known = _recorded_names(_records(directory))
+        known = _recorded_names(_records(directory), spec)
         if known and (new := [name for name in node_names(spec) if name not in known]):
             raise NodeError(
                 f"{new[0]}: with `admission: invitation`, the nodes accept no new node without an invitation",
@@ -247,9 +247,10 @@ def _records(directory: NetworkDirectory) -> dict[str, NodeRecord]:
     return records
 
 
-def _recorded_names(records: Mapping[str, NodeRecord]) -> set[str]:
-    """Returns the names of these nodes and of their peers."""
-    return {peer.name for record in records.values() for peer in record.peers} | set(records)
+def _recorded_names(records: Mapping[str, NodeRecord], spec: NetworkSpec) -> set[str]:
+    """Returns the names of these nodes, of their peers, and of the denied nodes, which are nobody's peers."""
+    denied = map(node_name, spec.nodes.denied if records else ())
+    return {*records, *denied, *(peer.name for record in records.values() for peer in record.peers)}
 
 
 def _genesis_validators(directory: NetworkDirectory, spec: NetworkSpec) -> int | None:
@@ -259,7 +260,7 @@ def _genesis_validators(directory: NetworkDirectory, spec: NetworkSpec) -> int |
     records = _records(directory)
     validators = {name for name, record in records.items() if record.role == "validator"}
     first = {node_name(ordinal) for ordinal in range(1, spec.nodes.validators + 1)}
-    return len(validators | (first & _recorded_names(records))) or None
+    return len(validators | (first & _recorded_names(records, spec))) or None
 
 
 def reported_identity(status: NodeStatus) -> PublicIdentity:

@@ -16,7 +16,7 @@ from typing import Any
 from quorumkit.errors import CorruptFileError, NodeError, QuorumkitError, UsageError
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.directory import NetworkDirectory, locked, read_genesis_validators, write_nodes
-from quorumkit.model.network import node_name, node_names
+from quorumkit.model.network import node_name, node_names, own_ordinals
 from quorumkit.model.node_keys import PublicIdentity
 from quorumkit.model.node_record import RECORD_NAME, read_record
 from quorumkit.model.node_status import NodeStatus
@@ -85,7 +85,8 @@ def add_observers(directory: NetworkDirectory, count: int, *, dry_run: bool = Fa
     with locked(directory):
         spec = directory.read_spec()
         is_known = directory.is_network(spec)
-        unmade = [name for name in node_names(spec) if is_known and not directory.node(name).exists()]
+        allowed = [node_name(each) for each in own_ordinals(spec) if each not in spec.nodes.denied]
+        unmade = [name for name in allowed if is_known and not directory.node(name).exists()]
         further = max(0, count - len(unmade))
         nodes = spec.nodes
         wanted = nodes.model_copy(update={"observers": nodes.observers + further})

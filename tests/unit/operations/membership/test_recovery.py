@@ -34,8 +34,10 @@ from quorumkit.model.node_record import read_record
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.rules import RulesState
 from quorumkit.node.recovery import recovery_methods
+from quorumkit.operations.bootstrap import check_spec
 from quorumkit.operations.lifecycle.create import generate
 from quorumkit.operations.membership import recovery as operation
+from quorumkit.operations.membership.members import add_observers
 from quorumkit.util.reporting import silent
 from support.commands import Result
 from support.fake_platform import FakeNetwork
@@ -404,3 +406,19 @@ def test_other_engines_refuse_with_the_way_out(chain, recover, signed):
     for words in (["plan", "--without", "node2"], ["sign", str(PLAN)], ["apply", str(PLAN)]):
         refused = recover(*words, directory="other")
         assert (refused.code, "only one with bft" in refused.err, "export state" in refused.err) == (2, True, True)
+
+
+@pytest.mark.parametrize("admission", ["secret", "invitation"])
+def test_lost_node_with_its_own_keys_does_not_block_its_directory(tmp_path, admission):
+    directory, spec = NetworkDirectory(tmp_path / "net"), spec_of(3, consensus={"kind": "bft"})
+    generate(directory, spec, bft_addresses(spec), silent)
+    spec = write_fields(directory, {"nodes.denied": [1]})
+    generate(directory, spec, bft_addresses(spec), silent)  # the others forget it as a peer
+    shutil.rmtree(directory.node("node1"))
+    spec = write_fields(directory, {"identities": "exchanged", "admission": admission})
+
+    check_spec(directory, spec)
+
+    assert directory.is_network(spec)
+    if admission == "secret":
+        assert add_observers(directory, 1) == ["node4"]
