@@ -11,7 +11,7 @@ import pytest
 from support.compose_projects import Project, docker
 from support.recovery import check_recovery
 
-pytestmark = [pytest.mark.compose, pytest.mark.slow, pytest.mark.timeout(1800)]
+pytestmark = [pytest.mark.compose, pytest.mark.slow]
 
 
 def test_survivors_continue_the_chain(engine: None, tmp_path: Path) -> None:
@@ -23,6 +23,6 @@ def test_survivors_continue_the_chain(engine: None, tmp_path: Path) -> None:
 
     try:
         project.up("-n", "3", "--runtime", "compose", "--name", project.name, "--timeout", "240")
-        check_recovery(project.path, lose_container)
+        check_recovery(project.path, "node3", lose_container)
     finally:
         project.remove()

@@ -49,7 +49,7 @@ def reads(network, contract, numbers):
         return values(network, contract, numbers)
 
 
-def test_survivors_continue_the_chain(tmp_path):
+def test_survivors_continue_the_chain(tmp_path, monkeypatch):
     with brought_up(tmp_path / "net", "-n", "4", "--private") as network:
         public, shared = (
             deploy(network, 1, None, STORAGE.deploy_data(1)),
@@ -62,8 +62,8 @@ def test_survivors_continue_the_chain(tmp_path):
 
         lose(network, 3, 4)
         shutil.rmtree(network.node(4))
-        in_network = {"quorumkit ": f"QUORUMKIT_NETWORK={network.path} quorumkit "}
-        tutorial.follow("Too many validators are gone", "A disk is stolen", tmp_path, in_network, PAGE)
+        monkeypatch.setenv("QUORUMKIT_NETWORK", str(network.path))
+        tutorial.follow("Too many validators are gone", "A key is stolen", tmp_path, {}, PAGE)
         applied = network.on_node("recover apply", tmp_path / "recovery.json", "--json").json
         assert applied["is_new"] is False
         assert [address.lower() for address in applied["waiting_contracts"]["node3"]] == [shared]
@@ -183,10 +183,10 @@ def test_nodes_with_their_own_keys_in_one_directory(tmp_path):
 
         def lose_disk():
             network.down()
-            shutil.rmtree(network.node(3))
+            shutil.rmtree(network.node(1))
             assert quorumkit("up", network.path, "--timeout", "20").code == 1
 
-        check_recovery(network.path, lose_disk)
+        check_recovery(network.path, "node1", lose_disk)
 
 
 @pytest.fixture
