@@ -90,12 +90,15 @@ func (a *agreement) blockRan(changed []common.Address) {
 	a.compare()
 }
 
-// undone makes the claims about the blocks after a block pending again, as those blocks were undone.
-func (a *agreement) undone(after uint64) {
+// undone makes the claims about the blocks after a block pending again, as those blocks were undone. It schedules the digests
+// of the contracts that they had changed.
+func (a *agreement) undone(after uint64, changed []common.Address) {
 	a.lockAll()
 	defer a.unlockAll()
-	for contract := range a.contracts {
-		a.changed(contract)
+	for _, contract := range changed {
+		if _, exists := a.contracts[contract]; exists {
+			a.changed(contract)
+		}
 	}
 	a.next = 0
 	a.recovery.rewinds++

@@ -46,22 +46,45 @@ func (a *agreement) saveShared() error {
 
 // resume schedules the digests that the transaction manager lacks at a start, and reports whether the manager has answered.
 func (a *agreement) resume(ctx context.Context) bool {
-	last, err := a.manager.SendDigests(ctx)
+	numbers, err := a.manager.SendDigests(ctx)
 	if err != nil {
 		return false
 	}
 	a.lockAll()
 	defer a.unlockAll()
-	contracts := maps.Keys(a.contracts)
-	if a.shared != nil && a.shared.Last == last && a.recovery.rewinds == 0 {
-		contracts, a.shared.Unsent = slices.Values(a.shared.Unsent), nil
-	} else {
-		a.shared = nil
+	if a.shared == nil || a.shared.Last != numbers.Last || a.recovery.rewinds > 0 {
+		a.startOver()
+		return true
 	}
-	for contract := range contracts {
+	for _, contract := range a.shared.Unsent {
 		a.changed(contract)
 	}
+	a.shared.Unsent = nil
 	return true
+}
+
+// startOver schedules the digests of all contracts. The caller holds the locks.
+func (a *agreement) startOver() {
+	a.shared = nil
+	for contract := range a.contracts {
+		a.changed(contract)
+	}
+}
+
+// noteSent records the manager's answer to a request with digests. It starts over and returns false if the manager has another
+// store than before, as it can restart alone.
+func (a *agreement) noteSent(numbers tm.DigestNumbers) bool {
+	if a.shared == nil {
+		return true
+	}
+	if numbers.Previous == a.shared.Last {
+		a.shared.Last = numbers.Last
+		return true
+	}
+	a.lockAll()
+	defer a.unlockAll()
+	a.startOver()
+	return false
 }
 
 // sendDigests gives new digests to the transaction manager. If a start cannot tell which digests the manager has, it sends those
@@ -80,8 +103,8 @@ func (a *agreement) sendDigests(ctx context.Context) {
 		isCurrent, startClock := a.recovery.isCurrent(), a.recovery.startClock
 		a.rUnlockAll()
 		if a.sendUnsent(ctx) && isCurrent && a.shared == nil {
-			if last, err := a.manager.WithdrawDigests(ctx, startClock); err == nil {
-				a.shared = &sharedDigests{Last: last}
+			if numbers, err := a.manager.WithdrawDigests(ctx, startClock); err == nil {
+				a.shared = &sharedDigests{Last: numbers.Last}
 			}
 		}
 	}
@@ -92,9 +115,9 @@ func (a *agreement) sendUnsent(ctx context.Context) bool {
 	for {
 		digests, err := a.takeUnsent()
 		if err == nil && len(digests) > 0 {
-			var last uint64
-			if last, err = a.manager.SendDigests(ctx, digests...); err == nil && a.shared != nil {
-				a.shared.Last = last
+			var numbers tm.DigestNumbers
+			if numbers, err = a.manager.SendDigests(ctx, digests...); err == nil && !a.noteSent(numbers) {
+				continue
 			}
 		}
 		if err != nil {

@@ -29,17 +29,7 @@ func TestStartSendsAllDigestsOnlyIfTheManagerMayLackSome(t *testing.T) {
 			defer n.Unlock()
 			return n.managers["B"].has(contract) && manager.posted >= before+want+1
 		})
-		// Two further rounds, so that the executor has read all answers.
-		for range 2 {
-			n.private(a, 0, nil, box) // no other party needs its digest
-			n.commit(a)
-			n.until("nothing is unsent", func() bool {
-				a.agreement.rLockAll()
-				defer a.agreement.rUnlockAll()
-				return len(a.agreement.unsent) == 0
-			})
-		}
-		if got := count(&manager.posted) - before - 1; got != want {
+		if got := n.awaitSent(a, "A") - before - 1; got != want {
 			t.Errorf("%s: %d digests were sent again, want %d", what, got, want)
 		}
 	}
@@ -62,6 +52,52 @@ func TestStartSendsAllDigestsOnlyIfTheManagerMayLackSome(t *testing.T) {
 		t.Fatal(err)
 	}
 	run("after a restore", 4)
+}
+
+// awaitSent returns the number of digests that a node has sent, once the manager has answered all requests for them.
+func (n *network) awaitSent(x *Node, party string) int {
+	n.Helper()
+	for range 3 { // rounds of sendDigests, so that it has also withdrawn the digests of an earlier run
+		n.private(x, 0, nil, box) // no other party needs its digest
+		n.commit(x)
+		n.until("nothing is unsent", func() bool {
+			x.agreement.rLockAll()
+			defer x.agreement.rUnlockAll()
+			return len(x.agreement.unsent) == 0 && x.agreement.recovery.isCurrent()
+		})
+	}
+	n.Lock()
+	defer n.Unlock()
+	return n.managers[party].posted
+}
+
+func TestAllDigestsAreSentAgainIfTheManagerAloneLosesItsStore(t *testing.T) {
+	n, a, b, _, contract := contractOfAAndB(t, 0)
+	n.awaitSent(a, "A")
+	n.Lock()
+	n.managers["A"].posted = 100
+	n.Unlock()
+	n.private(a, 0, nil, box, "B")
+	n.commit(a, b)
+	if got := n.awaitSent(a, "A") - 100; got != 3 {
+		t.Errorf("%d digests were sent instead of the new one, and then that and the one of %v", got, contract)
+	}
+}
+
+func TestUndoingBlocksSendsOnlyTheDigestsThatTheyChanged(t *testing.T) {
+	n, a, b, _, _ := contractOfAAndB(t, 0)
+	_, later := n.private(a, 0, nil, box, "B")
+	block := n.commit(a, b)
+	before := n.awaitSent(a, "A")
+	a.Executor.rerun(block)
+	n.until("the block is undone", func() bool {
+		a.agreement.rLockAll()
+		defer a.agreement.rUnlockAll()
+		return a.agreement.recovery.rewinds > 0
+	})
+	if got := n.awaitSent(a, "A") - before; got != 1 || !a.isPrivate(later) {
+		t.Errorf("%d digests were sent again", got)
+	}
 }
 
 // has reports whether the manager has received a digest of the contract.

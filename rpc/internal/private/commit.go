@@ -102,8 +102,10 @@ func (s *store) addDigests(batch *pebble.Batch, after *privateState) (map[common
 var maxUndoneKeys = 200_000
 
 // undo returns to the state after an earlier block. The list of blocks with payloads is kept, unless the chain itself has
-// changed. After an error it returns the head that the store has then.
-func (s *store) undo(from head, block uint64, isNewChain bool) (head, error) {
+// changed. It also returns the contracts that the undone blocks had changed. After an error it returns the head that the store
+// has then.
+func (s *store) undo(from head, block uint64, isNewChain bool) (head, []common.Address, error) {
+	all := map[common.Address]bool{}
 	for {
 		to, keys := head{Number: block}, 0
 		err := s.records(from.Number, func(number uint64, found *record) (bool, error) {
@@ -114,19 +116,21 @@ func (s *store) undo(from head, block uint64, isNewChain bool) (head, error) {
 			return number > block && to.Number == block, nil
 		})
 		if err == nil {
-			from, err = s.undoAtOnce(from, to, isNewChain)
+			touched := map[common.Address]bool{}
+			from, err = s.undoAtOnce(from, to, isNewChain, touched)
+			maps.Copy(all, touched)
 		}
 		if err != nil || to.Number == block {
-			return from, err
+			return from, slices.Collect(maps.Keys(all)), err
 		}
 	}
 }
 
-func (s *store) undoAtOnce(from, to head, isNewChain bool) (head, error) {
+// undoAtOnce undoes blocks in one batch, and fills touched with the contracts that they had changed.
+func (s *store) undoAtOnce(from, to head, isNewChain bool, touched map[common.Address]bool) (head, error) {
 	block := to.Number
 	batch := s.db.NewBatch()
 	defer batch.Close()
-	touched := map[common.Address]bool{}
 	err := each(s.db, key(blockKey), key(blockKey, number(block+1)), func(at, value []byte) (bool, error) {
 		var undone record
 		if err := rlp.DecodeBytes(value, &undone); err != nil {

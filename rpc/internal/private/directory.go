@@ -26,11 +26,17 @@ func (s *store) directory() (directory, error) {
 	return d, err
 }
 
-// update copies the entry of an account from the state.
+// update copies the entry of an account from the state, or deletes it if the account's creation was undone.
 func (d *directory) update(state *privateState, address common.Address) error {
 	found, err := state.account(address)
 	if err != nil {
 		return err
+	}
+	if found == nil {
+		delete(d.contracts, address)
+		delete(d.extensions, address)
+		delete(d.left, address)
+		return nil
 	}
 	parties := d.groups[found.Parties]
 	if parties == nil {

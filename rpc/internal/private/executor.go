@@ -43,7 +43,7 @@ type Executor struct {
 // observer is the part of the agreement that the executor reports to and asks. The caller must not hold the ledger's lock.
 type observer interface {
 	blockRan(changed []common.Address)
-	undone(after uint64)
+	undone(after uint64, changed []common.Address)
 	allStopped() []Stopped
 	recoveryStatus() Recovery
 }
@@ -152,15 +152,15 @@ func (x *Executor) setHead(to head, latest *types.Header) {
 
 // rollBack undoes the blocks after the given one.
 func (x *Executor) rollBack(block uint64, isNewChain bool) error {
-	err := x.undo(block, isNewChain)
+	changed, err := x.undo(block, isNewChain)
 	if err == nil {
-		x.agreement.undone(block)
+		x.agreement.undone(block, changed)
 	}
 	return err
 }
 
-// undo is the part of rollBack that changes the ledger.
-func (x *Executor) undo(block uint64, isNewChain bool) error {
+// undo is the part of rollBack that changes the ledger. It returns the contracts that have changed.
+func (x *Executor) undo(block uint64, isNewChain bool) ([]common.Address, error) {
 	x.lock.Lock()
 	defer x.lock.Unlock()
 	var undone []Block
@@ -172,22 +172,25 @@ func (x *Executor) undo(block uint64, isNewChain bool) error {
 			return number > block, nil
 		})
 		if err != nil {
-			return err
+			return nil, err
 		}
 	}
-	to, err := x.store.undo(x.head, block, isNewChain)
+	to, changed, err := x.store.undo(x.head, block, isNewChain)
 	if err != nil && to != x.head {
-		return fatal{err} // some blocks are undone, so the cache is ahead of the store
+		return nil, fatal{err} // some blocks are undone, so the cache is ahead of the store
 	} else if err != nil {
-		return err
+		return nil, err
 	}
-	if x.directory, err = x.store.directory(); err != nil {
-		return fatal{err} // the cache is ahead of the store
+	state := newState(x.store.db, block)
+	for _, contract := range changed {
+		if err := x.directory.update(state, contract); err != nil {
+			return nil, fatal{err} // the cache is ahead of the store
+		}
 	}
 	for _, each := range undone {
 		x.publish(each)
 	}
 	x.synced = x.synced && block+syncedWithin >= x.head.Number
 	x.setHead(to, nil)
-	return nil
+	return changed, nil
 }

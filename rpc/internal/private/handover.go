@@ -35,6 +35,10 @@ type handover struct {
 	block     uint64         // with the last approval; the state is that of its end
 	rerunFor  common.Hash    // digest for which that block has been run again
 	isLeaving bool           // this node is no party afterwards, so it has only the group from before
+
+	// A node looks at all its handovers after each approval, and a digest of thousands of contracts takes long to read.
+	ownDigest common.Hash
+	digestFor *proposal // ownDigest is valid for this value, which the directory replaces if the approval is undone
 }
 
 // statement is what a witness says about the state.
@@ -184,10 +188,16 @@ func (c *Changes) handOverOne(ctx context.Context, h *handover) error {
 	if err != nil || common.BytesToHash(outcome) != approved {
 		return err
 	}
+	wasLeaving := h.isLeaving
 	h.block, state.block, h.isLeaving = block, block, !overlaps(identity.Keys, h.after())
-	digest, known, err := h.digest(state)
-	if err != nil {
-		return err
+	digest, known := h.ownDigest, true
+	if h.digestFor != h.proposal || h.isLeaving != wasLeaving {
+		if digest, known, err = h.digest(state); err != nil {
+			return err
+		}
+		if h.digestFor = nil; known {
+			h.ownDigest, h.digestFor = digest, h.proposal
+		}
 	}
 	statements, _, err := h.statements(ctx, c.manager)
 	if err != nil {

@@ -196,7 +196,7 @@ func (m *fakeManager) postDigests(request *http.Request) (any, error) {
 		}
 	}
 	m.posted += len(sent.Digests)
-	return map[string]any{"last": m.posted}, nil
+	return map[string]any{"previous": m.posted - len(sent.Digests), "last": m.posted}, nil
 }
 
 func (m *fakeManager) getDigests(request *http.Request) (any, error) {

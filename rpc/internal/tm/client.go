@@ -177,21 +177,23 @@ type Digest struct {
 	Party    string         `json:"party,omitempty"`   // sender
 }
 
-// SendDigests sends digests to their contracts' other parties. It returns the manager's number of the last digest that it was
-// ever given, so a call without digests tells whether the manager's store has changed.
-func (m *Client) SendDigests(ctx context.Context, digests ...Digest) (last uint64, err error) {
+// DigestNumbers are the manager's numbers of the last digest that it was given, before and after a request. Previous differs from
+// the Last of the request before if the manager's store was lost or replaced.
+type DigestNumbers struct{ Previous, Last uint64 }
+
+// SendDigests sends digests to their contracts' other parties.
+func (m *Client) SendDigests(ctx context.Context, digests ...Digest) (DigestNumbers, error) {
 	return m.postDigests(ctx, map[string]any{"digests": append([]Digest{}, digests...)})
 }
 
-// WithdrawDigests cancels the digests that were sent before the manager's clock had this value. It returns like SendDigests.
-func (m *Client) WithdrawDigests(ctx context.Context, before uint64) (last uint64, err error) {
+// WithdrawDigests cancels the digests that were sent before the manager's clock had this value.
+func (m *Client) WithdrawDigests(ctx context.Context, before uint64) (DigestNumbers, error) {
 	return m.postDigests(ctx, map[string]any{"withdraw": before})
 }
 
-func (m *Client) postDigests(ctx context.Context, request map[string]any) (uint64, error) {
-	var answer struct{ Last uint64 }
-	err := m.ask(ctx, http.MethodPost, "/digests", request, &answer)
-	return answer.Last, err
+func (m *Client) postDigests(ctx context.Context, request map[string]any) (numbers DigestNumbers, err error) {
+	err = m.ask(ctx, http.MethodPost, "/digests", request, &numbers)
+	return numbers, err
 }
 
 // Compare makes the transaction manager compare its payloads with those of these members.

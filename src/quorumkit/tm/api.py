@@ -324,11 +324,11 @@ class PrivateCalls:
 
     async def send_digests(self, _: web.BaseRequest, body: bytes) -> web.Response:
         """Takes digests of private contracts for the other parties. GoQuorum does not call this."""
-        fields = json_body(body)
+        fields, previous = json_body(body), self._manager.digests.last_sent()
         await self._manager.digests.send(digests_in(fields))
         if fields.has("withdraw"):
             await self._manager.digests.withdraw(fields.number("withdraw", MAX_BLOCK))
-        return json_answer({"last": self._manager.digests.last_sent()})
+        return json_answer({"previous": previous, "last": self._manager.digests.last_sent()})
 
     async def recipients(self, _: web.BaseRequest, body: bytes) -> web.Response:
         """Returns all parties of a payload, or null. GoQuorum does not call this."""

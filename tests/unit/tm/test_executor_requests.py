@@ -180,10 +180,10 @@ async def test_digests_reach_the_other_parties_only(tmp_path: Path, monkeypatch:
     async with network(tmp_path, 3) as (first, second, third):
         waiting = asyncio.create_task(received_digests(second))
         sent = [digest(1, 7, 70, first, second), digest(2, 7, 71, second, first), digest(3, 7, 72, third, first)]
-        assert await first.call("POST", "/digests", {"digests": []}) == (200, {"last": 0})
+        assert await first.call("POST", "/digests", {"digests": []}) == (200, {"previous": 0, "last": 0})
         status, answer = await first.call("POST", "/digests", {"digests": sent})
-        assert (status, answer["last"] > 0) == (200, True)
-        assert await first.call("POST", "/digests", {"digests": []}) == (200, answer)
+        assert (status, answer["previous"], answer["last"] > 0) == (200, 0, True)
+        assert await first.call("POST", "/digests", {"digests": []}) == (200, answer | {"previous": answer["last"]})
         cursor, found = await waiting
         assert found == {(first.key, 1, 7, 70), (first.key, 2, 7, 71)}
         assert (await received_digests(third))[1] == {(first.key, 3, 7, 72)}
