@@ -28,6 +28,7 @@ _TOLERANCE = 1.25
 
 _ROOMY_HEAP, _FULL_HEAP = 0.5, 0.85
 """Shares of geth's memory limit between which the limit for blocks falls to `MIN_GAS`."""
+_LITTLE_ROOM = 0.5
 
 
 def check_time(period: float) -> float:
@@ -49,6 +50,7 @@ class BlockSize:
         self._collections = 0
         self._room = 1.0
         """Share of the gas that geth's memory allows."""
+        self._was_short = False
         self._seconds = check_time(period)
         self._measured: deque[tuple[int, float]] = deque(maxlen=_MEASURED_BLOCKS)
 
@@ -61,12 +63,15 @@ class BlockSize:
         """Returns whether to call `measure_heap` after a block that used `gas`."""
         return bool(self._memory_limit) and gas >= _MIN_MEASURED_GAS
 
-    def measure_heap(self, size: int, collections: int) -> None:
+    def measure_heap(self, size: int, collections: int) -> bool:
         """Records the bytes in geth's heap, and its number of garbage collections. Only the first size after a
-        collection counts, as later ones are mostly garbage."""
+        collection counts, as later ones are mostly garbage. Returns True the first time that memory halves blocks."""
         if self._memory_limit and collections != self._collections:
             self._collections = collections
             self._room = min(1.0, (_FULL_HEAP - size / self._memory_limit) / (_FULL_HEAP - _ROOMY_HEAP))
+        is_news = self._room < _LITTLE_ROOM and not self._was_short
+        self._was_short |= is_news
+        return is_news
 
     @property
     def limit(self) -> int:

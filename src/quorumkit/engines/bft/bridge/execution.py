@@ -407,7 +407,8 @@ class Execution:
             if self._size.needs_heap(payload.gas_used):
                 with contextlib.suppress(RpcError), expecting("geth: debug_memStats"):  # the block is valid anyway
                     memory = await geth.call("debug_memStats")
-                    self._size.measure_heap(memory["HeapAlloc"], memory["NumGC"])
+                    if self._size.measure_heap(memory["HeapAlloc"], memory["NumGC"]):
+                        self._log("WARN", "geth is near its memory limit: proposing smaller blocks while that lasts")
         return verdict
 
     def _has_more(self) -> bool:

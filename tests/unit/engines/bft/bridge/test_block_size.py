@@ -79,12 +79,21 @@ async def test_empty_block_is_built_again_if_transactions_wait(tmp_path):
 def test_blocks_shrink_while_geth_is_short_of_memory():
     size = BlockSize(period=2, memory_limit=1000)
     size.measure(700_000_000, 1.0)
-    limits = []
+    limits, reported = [], []
     for heap, collections in ((500, 1), (990, 1), (750, 2), (900, 3), (300, 4)):
-        size.measure_heap(heap, collections)
+        reported.append(size.measure_heap(heap, collections))
         limits.append(round(size.limit, -3))
     assert limits == [700_000_000, 700_000_000, 200_000_000, round(MIN_GAS, -3), 700_000_000]
+    assert reported == [False, False, True, False, False]
     assert (size.needs_heap(MIN_GAS), size.needs_heap(21_000), BlockSize(2).needs_heap(MIN_GAS)) == (True, False, False)
+
+
+def test_full_memory_neither_empties_a_block_nor_keeps_a_large_transaction_out():
+    size = BlockSize(period=2, memory_limit=1000)
+    size.measure(700_000_000, 1.0)
+    size.measure_heap(5000, 1)
+    assert size.fitting_count(10_000, 10_000 * 21_000) == MIN_GAS // 21_000
+    assert [size.fitting_count(count, count * 101_000_000) for count in (1, 5)] == [1, 1]
 
 
 def test_memory_limit_is_read_as_go_does():
