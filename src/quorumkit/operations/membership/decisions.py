@@ -35,7 +35,7 @@ from quorumkit.operations.governance.voting import Decision, Motion, Tally
 from quorumkit.operations.membership.expulsion import check_expulsion, expel
 from quorumkit.operations.membership.identity_approval import ReplacementMotion, approve_identity, ask_to_sign
 from quorumkit.operations.privacy import private
-from quorumkit.operations.privacy.private_contracts import can_change_parties, load_overview, nodes_of
+from quorumkit.operations.privacy.private_contracts import Page, can_change_parties, load_overview, nodes_of
 from quorumkit.operations.privacy.private_members import Notify, ignore
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import Progress, silent
@@ -262,9 +262,11 @@ class _Finder:
         """Returns the open changes of parties, and the removals of expelled members that nobody has proposed yet."""
         if not can_change_parties(self._nodes.spec):
             return []
+        expelled = newest(states).expelled if states else {}
         try:
             parties = await stack.enter_async_context(nodes_of(self._nodes))
-            overview = await load_overview(parties)
+            # Open changes come with any page, and a node may have very many contracts.
+            overview = await load_overview(parties, page=None if expelled else Page(limit=1))
         except NodeError:  # the nodes are starting, or run a release that cannot change parties
             return []
         found, proposals = [], [each for each in overview.pending if each.state == "open"]
@@ -274,7 +276,6 @@ class _Finder:
             answer = partial(private.vote, parties, proposal.address, self._progress)
             found.append(_Open(motion.decision(tally), partial(answer, approves=True), partial(answer, approves=False)))
         changing = {address for proposal in proposals for address in proposal.contracts}
-        expelled = newest(states).expelled if states else {}
         for member in self._nodes.members:
             holders = {
                 self._nodes.label(name)
