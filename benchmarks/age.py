@@ -53,8 +53,8 @@ _MADE = 250
 _GAS = hex(16_000_000)
 _CONTAINER = 1536 * 2**20
 _PATIENCE = 3600.0  # seconds
-_QUIET = 0.04
-"""Share of a processor below which nodes count as idle."""
+_QUIET = 0.2
+"""Share of a processor below which the nodes count as idle; three nodes at rest use about 0.08."""
 _BATCH = 50
 _CALLS = 20
 _BLOCKS_A_YEAR = 365 * 24 * 60
