@@ -38,6 +38,8 @@ class Replacement:
     """Whether the signature of the node that ran the command counts, because it is a current validator."""
     former: tuple[str, ...] = ()
     """Validator addresses of the node's previous identities, as far as this node knows them."""
+    keeps_account: bool = False
+    """Whether the node has replaced only its nodekey, so that nothing has to be passed on."""
 
     def to_json(self) -> dict[str, Any]:
         return {
@@ -48,6 +50,7 @@ class Replacement:
             **self.standing.to_json(),
             "counts": self.counts,
             "former": list(self.former),
+            **({"keeps_account": True} if self.keeps_account else {}),
         }
 
 
@@ -85,12 +88,13 @@ async def replace(local: LocalNode, updater: MembershipUpdater | None, name: str
             hint="restore them from a backup; or empty the node's directory, start the node and try again",
         )
     address_of = consensus_of(local.settings.spec.consensus.kind).validator_address
-    held = {address_of(each).lower() for each in (current.identity, *members.former.get(ordinal, ()))}
-    former = tuple(sorted(held - {address_of(new.identity).lower()}))
+    held = (current.identity, *members.former.get(ordinal, ()))
+    former = tuple(sorted({address_of(each).lower() for each in held} - {address_of(new.identity).lower()}))
+    keeps_account = any((each.enode_key, each.account) == (old, new.identity.account) for each in held)
     counts = local.own.document.enode_key in members.admissions.current_validators
     before = members.approvals(ordinal, old, new.enode_key)
     if step is not None and old == step.old and before.complete:  # lets an interrupted command finish
-        return Replacement(name, new.identity, before, counts, former)
+        return Replacement(name, new.identity, before, counts, former, keeps_account)
     if counts:
         last = max(members.admissions.revision_of(local.own.document.enode_key, ordinal), step.latest if step else 0)
         admission = Admission(
@@ -115,7 +119,7 @@ async def replace(local: LocalNode, updater: MembershipUpdater | None, name: str
             f"{new.enode_key[:16]}…",
         )
     updater.members_changed()
-    return Replacement(name, new.identity, approvals, counts, former)
+    return Replacement(name, new.identity, approvals, counts, former, keeps_account)
 
 
 async def _new_document(local: LocalNode, members: Membership, ordinal: int) -> VerifiedDocument:

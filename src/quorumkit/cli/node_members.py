@@ -72,10 +72,15 @@ def replace(name: str, directory: NetworkDirectory, dry_run: bool, as_json: bool
     name = full_name(spec, name) if network.controls_all else network.member(name).name
     asyncio.run(check_approval(network, name))
     affected = asyncio.run(affected_contracts(network, name))
-    affected.announce("replace", directory.as_option, notify)
-    if note := asyncio.run(describe_handover(network, name, replaced=True)):
-        notify(note)
+    handover = asyncio.run(describe_handover(network, name, replaced=True))
+
+    def announce() -> None:
+        affected.announce("replace", directory.as_option, notify)
+        if handover:
+            notify(handover)
+
     if dry_run:
+        announce()
         signers = nodes_to_ask(spec, name)
         if as_json:
             print_json({"node": name, "asked": signers, "contracts": affected.addresses})
@@ -84,6 +89,8 @@ def replace(name: str, directory: NetworkDirectory, dry_run: bool, as_json: bool
         return
     with ProgressLine(quiet=as_json) as progress:
         collected = asyncio.run(approve_identity(network, name, progress))
+    if not collected.keeps_account:
+        announce()
     if as_json:
         print_json(collected.to_json())
     else:

@@ -47,15 +47,15 @@ def rotate(
         raise UsageError("--cancel takes neither --stolen nor --dry-run", hint="leave them out")
     name, notes = names[0], list[str]()
     label = nodes.label(name)
-    if cancel:
-        cancelled = asyncio.run(rotation.cancel_rotation(nodes, name, key))
-        if as_json:
-            print_json({"node": label, "key": key, "cancelled": cancelled})
-        else:
-            print_done(f"{label}: keeps its {key} key{'' if cancelled else '; no change of it was open'}")
-        return
     notify = notes.append if as_json else warn
-    asyncio.run(rotation.check_rotation(nodes, name, key, notify))
+    if cancel:
+        cancelled = asyncio.run(rotation.cancel_rotation(nodes, name, key, notify))
+        if as_json:
+            print_json({"node": label, "key": key, "cancelled": cancelled, "notes": notes})
+        else:
+            print_done(f"{label}: keeps its present {key} key{'' if cancelled else '; no change of it was open'}")
+        return
+    asyncio.run(rotation.check_rotation(nodes, name, key, stolen=stolen, notify=notify))
     if dry_run:
         if as_json:
             print_json({"node": label, "key": key, "notes": notes})

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict, dataclass
+import time
+from dataclasses import asdict, dataclass, field
 from typing import Any, Literal
 
+from quorumkit.errors import NodeError
 from quorumkit.model.node_keys import PublicIdentity
 
 KeyKind = Literal["validator", "account", "node", "tm"]
@@ -20,6 +22,22 @@ class Rotation:
     new: PublicIdentity
     stage: Literal["prepared", "switching", "switched"] = "prepared"
     """`switching` while the key files are being renamed, which the node program finishes after a kill."""
+    began: float = field(default_factory=time.time)
+
+    def check_continues(self, key: KeyKind, *, stolen: bool) -> None:
+        """Checks that a command with these options may continue this unfinished change.
+
+        Raises:
+            NodeError: it is for another key, or the new key may be stolen too.
+        """
+        way_out = f"run `quorumkit keys rotate --key {self.key}` to finish it, or add --cancel"
+        if key != self.key:
+            raise NodeError(f"the change of the {self.key} key is not finished", hint=way_out)
+        if stolen and not self.stolen:
+            raise NodeError(
+                f"a change of the {key} key began without --stolen, so the thief may have its new key too",
+                hint=f"{way_out}; then run this command again",
+            )
 
     def to_json(self) -> dict[str, Any]:
         return asdict(self)
@@ -28,4 +46,4 @@ class Rotation:
     def from_json(cls, value: Any) -> Rotation:
         """Raises KeyError, TypeError or ValueError if the value is something else."""
         old, new = PublicIdentity(**value["old"]), PublicIdentity(**value["new"])
-        return cls(value["key"], bool(value["stolen"]), old, new, value["stage"])
+        return cls(value["key"], bool(value["stolen"]), old, new, value["stage"], float(value.get("began", 0)))

@@ -87,17 +87,11 @@ def prepare(directory: Path, key: KeyKind, *, stolen: bool) -> Rotation:
     """Creates a new key beside the old one. Returns an unfinished rotation of that key instead, if there is one.
 
     Raises:
-        NodeError: another key is being changed, or the engine cannot change keys.
+        NodeError: see `Rotation.check_continues`; or the engine cannot change keys.
     """
-    rotation = read_rotation(directory)
-    # A party that does not approve the new TM key must not hold up the change of another key.
-    if rotation and (key == "tm" or (rotation.key, rotation.stage) != ("tm", "switched")):
-        if rotation.key != key:
-            raise NodeError(
-                f"the change of the {rotation.key} key is not finished",
-                hint=f"run `quorumkit keys rotate --key {rotation.key}` again, to finish it or with --cancel",
-            )
-        return _store(directory, replace(rotation, stolen=rotation.stolen or stolen))
+    if rotation := read_rotation(directory):
+        rotation.check_continues(key, stolen=stolen)
+        return rotation
     record = read_record(directory)
     made, old = _engine(record).make(key), record.identity
     files = {_next(path): content for path, content in made.files.items()}
@@ -225,6 +219,7 @@ class KeyRotation:
                 forget(node_of(name).directory)
 
         return {
+            "node_has_exchange": lambda name: self.exchange is not None,
             "node_rotation": rotation,
             "node_prepare_keys": prepare_keys,
             "node_switch_keys": switch_keys,
@@ -249,7 +244,7 @@ class KeyRotation:
             if rotation.stage == "prepared":
                 await self._tell_exchange("node_announce_keys", node.status.name, asdict(rotation.new), rotation.stolen)
         except QuorumkitError:
-            if before is None or before.key != key:  # the other members could not follow
+            if before is None:  # the other members could not follow
                 forget(node.directory)
             raise
         self._watch(node, rotation)

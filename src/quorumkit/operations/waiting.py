@@ -103,7 +103,7 @@ async def wait_until_synced(network: Nodes, name: str, progress: Progress) -> No
     Raises:
         NotRunningError, WaitTimeoutError: see `wait_until_status`.
     """
-    progress(f"waiting until {name} is in sync")
+    progress(f"waiting until {network.label(name)} is in sync")
     async with background_tasks(admit_newcomers(network)):
         await wait_until_status(network, name, lambda status: status.ready, "not in sync", progress)
 

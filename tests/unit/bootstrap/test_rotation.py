@@ -101,7 +101,9 @@ async def test_stolen_nodekey_signs_nothing_and_the_validators_approve(exchange_
         identity = await change_files(three, "enode_key", stolen=True)
         assert not await exchange_of(three).apply_keys()
         await until(lambda: "node replace" in three.waits_for, "the refusal")
-        assert [(await exchange_of(each).replace("node3")).standing.complete for each in (one, two)] == [False, True]
+        answers = [(await exchange_of(each).replace("node3")).to_json() for each in (one, two, two)]
+        assert [each["replaced"] for each in answers] == [False, True, True]
+        assert all(each["keeps_account"] for each in answers)
         await three.locked()
         assert three.record.identity == identity
         await until_all_are_peers(one, two, three)

@@ -97,18 +97,13 @@ def test_one_key_changes_at_a_time_and_a_cancelled_one_is_deleted(directory):
     prepare(directory, "node", stolen=False)
     with pytest.raises(NodeError, match="the change of the node key is not finished"):
         prepare(directory, "validator", stolen=False)
-    assert prepare(directory, "node", stolen=True).stolen
+    with pytest.raises(NodeError, match="the thief may have its new key too"):
+        prepare(directory, "node", stolen=True)
     forget(directory)
     assert {*directory.rglob("*")} == before
     (directory / rotation.STATE).write_text("{}")
     with pytest.raises(CorruptFileError, match="not the state of a key rotation"):
         read_rotation(directory)
-
-
-def test_parties_that_have_not_approved_a_tm_key_hold_up_no_other_key(directory):
-    switched = switch_files(directory, prepare(directory, "tm", stolen=False))
-    assert prepare(directory, "tm", stolen=False) == switched
-    assert prepare(directory, "node", stolen=True).old == switched.new
 
 
 @pytest.mark.parametrize("key", KINDS)

@@ -145,7 +145,8 @@ async def _vote_on(nodes: Nodes, motion: ValidatorMotion, progress: Progress, *,
     if not decision.passed:
         return Change(name, not admits, changed=False, block=block, voters=decision.voted, open=decision)
     await motion.withdraw(motion.asked)
-    progress(f"{name} is voted {'in' if admits else 'out'} since block {block}: waiting for further blocks")
+    result = "has its new key" if motion.candidate.changes_key else f"is voted {'in' if admits else 'out'}"
+    progress(f"{name} {result} since block {block}: waiting for further blocks")
     seconds = _NEXT_BLOCKS_TIMEOUT + 5.0 * nodes.spec.consensus.period
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(seconds), contextlib.aclosing(new_blocks(nodes, motion.witnesses)) as heads:

@@ -19,7 +19,13 @@ from quorumkit.operations.bootstrap import record_nodes
 from quorumkit.operations.governance.permissions import hand_over_roles
 from quorumkit.operations.governance.rules_votes import has_rules
 from quorumkit.operations.governance.validator_votes import ValidatorMotion, change_validators
-from quorumkit.operations.governance.validators import START_VALIDATORS, WITNESSED, Candidate, load_validators
+from quorumkit.operations.governance.validators import (
+    START_VALIDATORS,
+    WITNESSED,
+    Candidate,
+    ValidatorOverview,
+    load_validators,
+)
 from quorumkit.operations.governance.voting import Decision, short
 from quorumkit.operations.lifecycle.create import write_network
 from quorumkit.operations.membership.decisions import list_decisions
@@ -33,6 +39,7 @@ from quorumkit.util.tasks import until
 
 _APPROVAL_WAIT = 10.0  # seconds in which a node whose new key is approved gets in sync
 _NEWS_WAIT, _RETRY_DELAY = 20.0, 1.0  # seconds in which the other members learn of a new TM key
+_FORGOTTEN_AFTER = 24 * 3600.0  # seconds
 _RESCUED = 99
 """Percent of a stolen account's ether that is moved at once. The rest pays for its votes."""
 
@@ -58,12 +65,12 @@ class Rotated:
         return {"node": self.node, "complete": self.complete, **identities, **rest}
 
 
-async def check_rotation(nodes: OpenNetwork, name: str, key: KeyKind, notify: Notify = ignore) -> None:
+async def check_rotation(nodes: OpenNetwork, name: str, key: KeyKind, *, stolen: bool, notify: Notify) -> None:
     """Checks that a node's key can be replaced now, and tells the effects.
 
     Raises:
-        UsageError: the network cannot change such a key.
-        NodeError: the node does not run, or blocks would stop.
+        UsageError: the network cannot change such a key, or not from here.
+        NodeError: the node does not run, another change is open, or blocks would stop.
     """
     spec, label = nodes.spec, nodes.label(name)
     if not has_rules(spec):
@@ -73,7 +80,16 @@ async def check_rotation(nodes: OpenNetwork, name: str, key: KeyKind, notify: No
         )
     if key == "tm" and not can_change_parties(spec):
         raise UsageError(f"{label} has no such key, as the network has no private transactions")
-    if (begun := await _rotation(nodes, name)) and begun.key == key:
+    if not nodes.controls_all and not await nodes.at(name).ask("node_has_exchange"):
+        raise UsageError(
+            f"{label} cannot tell the other nodes of a new key, as one directory has the keys of all",
+            hint=f"run `quorumkit keys rotate {name} --key {key}` in the network's directory",
+        )
+    if begun := await _rotation(nodes, name):
+        begun.check_continues(key, stolen=stolen)
+        if begun.stage == "switched" and time.time() - begun.began > _FORGOTTEN_AFTER:
+            day = time.strftime("%Y-%m-%d", time.gmtime(begun.began))
+            notify(f"this run only finishes the change that began on {day}; the run after it creates a newer key")
         return
     overview = await load_validators(nodes, blocks=WITNESSED)
     if overview.states[name] != "running":
@@ -82,20 +98,39 @@ async def check_rotation(nodes: OpenNetwork, name: str, key: KeyKind, notify: No
         notify(f"contracts that know {label}'s old address, such as its owner, do not follow; its keystore is kept")
     if key == "tm":
         await _announce_contracts(nodes, name, notify)
-    if nodes.member(name).identity.account.lower() not in overview.chain.addresses:
-        return
+    if nodes.member(name).identity.account.lower() in overview.chain.addresses:
+        _check_seat(nodes, overview, label, key, stolen=stolen, notify=notify)
+
+
+def _check_seat(
+    nodes: OpenNetwork, overview: ValidatorOverview, label: str, key: KeyKind, *, stolen: bool, notify: Notify
+) -> None:
+    """Checks that the other validators are enough while a validator changes a key. Raises NodeError."""
+    consensus = consensus_of(nodes.spec.consensus.kind)
     count, running = len(overview.chain.validators), len(overview.running)
     if key == "validator" and count == 1:
         raise NodeError("the only validator cannot change its key", hint="add a validator first")
-    if key == "account" and running < (quorum := consensus_of(spec.consensus.kind).quorum(count + 1)):
+    if key == "account" and running < (quorum := consensus.quorum(count + 1)):
         raise NodeError(
             f"the new account has a second seat for a while, so blocks need {quorum} running validators, not {running}",
             hint=START_VALIDATORS if count >= quorum else "add validators first; four are enough",
         )
-    if key == "account" and count + 1 == consensus_of(spec.consensus.kind).protected_size:
+    if key == "account" and count + 1 == consensus.protected_size:
         raise NodeError("the old account could not leave a set of four validators", hint="add a validator first")
+    needs_approval = _needs_approval(nodes, key, stolen=stolen)
+    if needs_approval and 2 * (count - 1) <= count:
+        raise NodeError(
+            f"more than half of the validators must approve the new key, and {label} is one of only {count}",
+            hint="leave out --stolen: the old key then signs for the new one, and is refused from then on",
+        )
     if running <= overview.quorum:
-        notify(f"blocks pause while {label} restarts, as they need {overview.quorum} validators, and {running} run")
+        when = "until the new key is approved" if needs_approval else f"while {label} restarts"
+        notify(f"blocks pause {when}, as they need {overview.quorum} validators, and {running} run")
+
+
+def _needs_approval(nodes: OpenNetwork, key: KeyKind, *, stolen: bool) -> bool:
+    """Returns whether the node is refused until the other validators have signed for its new key."""
+    return key == "node" and stolen and nodes.spec.identities == "exchanged"
 
 
 async def _announce_contracts(nodes: OpenNetwork, name: str, notify: Notify) -> None:
@@ -115,14 +150,17 @@ async def rotate(
         NodeError, WaitTimeoutError: see `change_validators`; or the node is not in sync again in time.
     """
     node, label = nodes.at(name), nodes.label(name)
-    progress("creating the new key")
+    progress("preparing the new key")
     rotation = Rotation.from_json(await node.ask("node_prepare_keys", key, stolen))
     if rotation.stage == "prepared":
         result = await _before_switch(nodes, name, rotation, progress, notify)
         if not result.complete:
             return result
+    elif rotation.stage == "switching":  # a file could not be renamed
+        await node.ask("node_switch_keys")
     if not await _tell_others(nodes, name, rotation, progress):
-        left = f"more than half of the validators approve the new key with `quorumkit node replace {label}`"
+        shown = f"the new key {rotation.new.enode_key[:16]}…"
+        left = f"more than half of the validators approve {shown} with `quorumkit node replace {label}`"
         return Rotated(label, rotation, left=left)
     await wait_until_synced(nodes, name, progress)
     if key == "account":
@@ -164,7 +202,7 @@ async def _before_switch(
             return Rotated(label, rotation, left=f"the new account {rotation.new.account} lacks roles: {left}")
     if old in seats and rotation.key in ("validator", "account"):
         steps.append((_candidate(nodes, name, rotation), True))
-        steps += [(Candidate(name, old, alias=f"{label}'s old account"), False)] if old != new else []
+        steps += [(Candidate(name, old, alias=f"{label} (old account)"), False)] if old != new else []
     for candidate, admits in steps:
         (change,) = await change_validators(nodes, [candidate], progress, admits=admits, force=True)
         if change.open:
@@ -219,7 +257,7 @@ async def _tell_others(nodes: OpenNetwork, name: str, rotation: Rotation, progre
         await asyncio.to_thread(write_network, nodes, progress)
         await nodes.each(lambda each: nodes.call(each, "node_reload", [each]))
         return True
-    needs_approval = rotation.key == "node" and rotation.stolen
+    needs_approval = _needs_approval(nodes, rotation.key, stolen=rotation.stolen)
 
     async def is_recorded() -> bool:
         return await record_nodes(nodes) and nodes.member(name).identity == rotation.new
@@ -236,8 +274,9 @@ async def _tell_others(nodes: OpenNetwork, name: str, rotation: Rotation, progre
     return True
 
 
-async def cancel_rotation(nodes: OpenNetwork, name: str, key: KeyKind) -> bool:
-    """Withdraws this operator's votes for a node's new key, and deletes that key. Returns False if there is none.
+async def cancel_rotation(nodes: OpenNetwork, name: str, key: KeyKind, notify: Notify) -> bool:
+    """Withdraws this operator's votes for a node's new key, and deletes that key. Returns False if there is none. A new
+    TM key stays if the node has it already: a party that never approves it must not hold up other changes.
 
     Raises:
         NodeError: the node or the chain has the new key already.
@@ -245,13 +284,18 @@ async def cancel_rotation(nodes: OpenNetwork, name: str, key: KeyKind) -> bool:
     rotation = await _rotation(nodes, name)
     if rotation is None or rotation.key != key:
         return False
-    overview = await load_validators(nodes)
-    motion = ValidatorMotion(nodes, overview, _candidate(nodes, name, rotation), admits=True)
-    is_voted_on = key in ("validator", "account")
-    if rotation.stage != "prepared" or (is_voted_on and motion.last_tally.passed):
-        raise NodeError("the new key is in use already", hint="finish the change: run the command without --cancel")
-    if is_voted_on:
+    in_use = NodeError("the new key is in use already", hint="finish the change: run the command without --cancel")
+    if (key, rotation.stage) == ("tm", "switched"):
+        notify("the node has switched to its new key already; the parties can still approve it for their contracts")
+    elif rotation.stage != "prepared":
+        raise in_use
+    elif key in ("validator", "account"):
+        motion = ValidatorMotion(nodes, await load_validators(nodes), _candidate(nodes, name, rotation), admits=True)
+        if motion.last_tally.passed:
+            raise in_use
         await motion.decline(motion.last_tally)
+    if key == "account":
+        notify(f"{rotation.new.account} keeps any ether and roles that it has got; the node can still send from it")
     await nodes.at(name).ask("node_end_rotation")
     return True
 

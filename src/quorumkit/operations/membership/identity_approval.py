@@ -65,6 +65,11 @@ class Collected:
         """Whether enough have signed, so that the node is admitted."""
         return bool(self.answer["replaced"])
 
+    @property
+    def keeps_account(self) -> bool:
+        """Whether the node has replaced only its node key (`quorumkit keys rotate --key node --stolen`)."""
+        return bool(self.answer.get("keeps_account"))
+
     def former_validators(self, chain: ValidatorSet) -> tuple[str, ...]:
         """Returns the addresses of old identities that are still validators."""
         return tuple(address for address in self.answer.get("former", ()) if address in chain.addresses)
@@ -131,7 +136,7 @@ async def approve_identity(
     if not await _is_known(network, name, collected.answer.get("enode_key")):
         with contextlib.suppress(QuorumkitError):  # no client runs, but the nodes have signed
             collected = replace(collected, former=collected.former_validators((await load_validators(network)).chain))
-        return replace(collected, is_early=has_rules(network.spec) and former != [])
+        return replace(collected, is_early=has_rules(network.spec) and not collected.keeps_account)
     if former:
         collected = await _move_seat(network, name, collected, progress)
     if network.controls_all and has_rules(network.spec):
@@ -246,7 +251,7 @@ def outcome(collected: Collected, label: Callable[[str], str] = str) -> str:
     """Describes the result in one line. `label` returns the name to show for a node."""
     answer = collected.answer
     name, needed = label(answer["name"]), answer["needed"]
-    if collected.complete and answer.get("former") == [] and not collected.parties.changes:
+    if collected.complete and collected.keeps_account and not collected.parties.changes:
         return f"{name}: has its new node key, and keeps its account {answer['account']}"
     if collected.complete:
         now = "has replaced its old identity as a validator" if collected.validates else "is an observer"

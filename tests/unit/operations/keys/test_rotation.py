@@ -38,10 +38,12 @@ class Keys:
 
     def __init__(self, world):
         self._world, self._call = world, world.network.call
-        self.rotation, self.moved = None, []
+        self.rotation, self.moved, self.has_exchange = None, [], True
         world.network.call = self.call
 
     async def call(self, name, method, *params):
+        if method == "node_has_exchange":
+            return self.has_exchange
         if not hasattr(self, method):
             return await self._call(name, method, *params)
         await getattr(self, method)(*params[1:])
@@ -121,6 +123,29 @@ def test_cancelled_change_leaves_no_vote(create):
     assert "no change of it was open" in world.run("node2", "keys rotate --key validator --cancel")
 
 
+def test_forgotten_change_does_not_pass_for_a_new_one(create):
+    world, command = create(), "keys rotate --key validator"
+    world.run("node2", command, code=3)
+    approve(world, "key-node2")
+    world.keys.rotation = replace(world.keys.rotation, began=86400)
+    assert "the thief may have its new key too" in world.run("node2", f"{command} --stolen --dry-run", code=1)
+    assert "only finishes the change that began on 1970-01-02" in world.run("node2", command)
+
+
+def test_cancelled_account_is_named_as_it_may_have_ether(create):
+    world = create()
+    world.run("node2", "keys rotate --key account --stolen", code=3)
+    assert f"{NEW_ACCOUNT} keeps any ether" in world.run("node2", "keys rotate --key account --cancel")
+
+
+def test_node_that_could_not_reach_its_peers_with_a_new_key_keeps_the_old_one(create):
+    world = create(validators=2)
+    assert "is one of only 2" in world.run("node2", "keys rotate --key node --stolen", code=1)
+    world.keys.has_exchange = False
+    assert "in the network's directory" in world.run("node2", "keys rotate --key node", code=2)
+    assert world.keys.rotation is None
+
+
 def test_node_key_needs_no_vote(create):
     world = create(validators=2)
     assert "blocks pause while node2 restarts" in world.run(None, "keys rotate node2 --key node --dry-run")
@@ -143,7 +168,11 @@ def test_tm_key_is_finished_when_the_parties_have_approved(create, monkeypatch):
     assert "is approved by node3" in world.run(None, "keys rotate node2 --key tm --dry-run")
     assert "still have the old key: node3 is away" in world.run(None, "keys rotate node2 --key tm", code=3)
     assert "votes approve parties-abababababab" in world.run(None, "keys rotate node2 --key tm", code=3)
+    waiting = world.keys.rotation
     assert "has a new tm key" in world.run(None, "keys rotate node2 --key tm")
+    world.keys.rotation = waiting
+    assert "the parties can still approve it" in world.run(None, "keys rotate node2 --key tm --cancel")
+    assert world.keys.rotation is None
 
 
 @pytest.mark.parametrize(
