@@ -45,7 +45,7 @@ def test_sealed_member_replaces_its_keys(vault: Vault, tmp_path: Path) -> None:
     try:
         founder = ("--name", f"qk{os.getpid()}-sealed", "--private", "--member", "bank", "--host", f"{subnet}.33")
         quorumkit("up", bank, *founder, *compose)
-        refused = quorumkit("keys", "seal", bank, "--with", vault.key, code=1)
+        refused = quorumkit("keys", "seal", bank, "--with", vault.key, code=2)
         assert "only if the spec names the service" in refused.err
         with (bank / "quorumkit.yaml").open("a") as file:
             file.write(f"keys:\n  seal: {vault.key}\n")

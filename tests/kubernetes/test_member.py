@@ -11,7 +11,7 @@ from typing import Any
 
 import psutil
 import pytest
-from Crypto.PublicKey import RSA
+from Crypto.PublicKey import ECC, RSA
 
 from support.cluster import CHART, Release, command, eventually
 from support.key_services import Vault, needs_vault, running_vault
@@ -110,13 +110,16 @@ def trust_service_accounts(vault: Vault, namespace: str) -> None:
     def read(path: str) -> Any:
         return json.loads(command("kubectl", "get", "--raw", path).stdout)
 
-    numbers = [
-        [int.from_bytes(base64.urlsafe_b64decode(key[name] + "==")) for name in "ne"]
-        for key in read("/openid/v1/jwks")["keys"]
-    ]
-    keys = [RSA.construct(tuple(each)).export_key() for each in numbers]
+    def as_pem(key: dict[str, str]) -> str:
+        def number(name: str) -> int:
+            return int.from_bytes(base64.urlsafe_b64decode(key[name] + "=="))
+
+        if key["kty"] == "RSA":
+            return RSA.construct((number("n"), number("e"))).export_key().decode()
+        return ECC.construct(curve=key["crv"], point_x=number("x"), point_y=number("y")).export_key(format="PEM")
+
     vault.post("sys/auth/jwt", {"type": "jwt"})
-    vault.post("auth/jwt/config", {"jwt_validation_pubkeys": [key.decode() for key in keys]})
+    vault.post("auth/jwt/config", {"jwt_validation_pubkeys": [*map(as_pem, read("/openid/v1/jwks")["keys"])]})
     vault.post("sys/policies/acl/node", {"policy": 'path "transit/+/quorumkit" {capabilities = ["update"]}'})
     role = {"role_type": "jwt", "user_claim": "sub", "token_policies": ["node"]}
     bounds = {"bound_audiences": [read("/.well-known/openid-configuration")["issuer"]]}
