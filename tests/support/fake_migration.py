@@ -191,7 +191,7 @@ class FakeImporter:
     def quorumkit_privateMembers(self) -> list[dict[str, Any]]:
         return [{"key": key, "name": name, "member": True} for key, name in self.members.items()]
 
-    def quorumkit_partyChanges(self) -> list[dict[str, Any]]:
+    def quorumkit_partyChanges(self, selection=None) -> list[dict[str, Any]]:
         """An approved change is done after it was listed once."""
         listed = [{name: value for name, value in change.items() if name != "imports"} for change in self._own()]
         for change in self._own("approved"):

@@ -200,12 +200,13 @@ def test_bft_reports_proposers_signers_and_admission_heights(tmp_path: Path) -> 
 
     found = asyncio.run(ask())
     assert found.blocks == 6
+    own_keys = [node.identity.further_keys[VALIDATOR] for node in nodes]
     assert found.validators[:3] == (
-        Validator(account(1), 0, proposed=3, signed=6),
-        Validator(account(2), 0, proposed=3, signed=6),
-        Validator(account(3), 0, proposed=0, signed=3),
+        Validator(account(1), 0, proposed=3, signed=6, key=own_keys[0]),
+        Validator(account(2), 0, proposed=3, signed=6, key=own_keys[1]),
+        Validator(account(3), 0, proposed=0, signed=3, key=own_keys[2]),
     )
-    assert found.validators[4] == Validator(account(5), geth.evm.number, proposed=0, signed=0)
+    assert found.validators[4] == Validator(account(5), geth.evm.number, proposed=0, signed=0, key=own_keys[4])
     assert ValidatorSet.from_json(found.to_json()) == found
 
     geth.answers["eth_getLogs"] = lambda wanted: gone()  # the logs of some blocks are missing

@@ -167,7 +167,8 @@ def test_vote_addresses_are_shown_where_votes_use_them(capsys: pytest.CaptureFix
 class Watched:
     """A network that implements only `watch`."""
 
-    plan = planned(spec_of(2))
+    spec = spec_of(2)
+    plan = planned(spec)
     directory = NetworkDirectory(Path("mynet"))
     controls_all = True
 

@@ -52,5 +52,5 @@ async def test_token_is_refused_with_the_default_image(project):
 def test_keys_are_not_sealed_for_containers_that_could_not_open_them(tmp_path, capsys):
     spec = parse_spec({"name": "bank", "runtime": "compose", "nodes": {"validators": 1}})
     generate(NetworkDirectory(tmp_path / "bank"), spec, bft_addresses(spec), silent)
-    assert run(["keys", "seal", str(tmp_path / "bank"), "--with", "command:true"]) == 1
+    assert run(["keys", "seal", str(tmp_path / "bank"), "--with", "command:true"]) == 2
     assert "only if the spec names the service" in capsys.readouterr().err
