@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import contextlib
-import itertools
 import os
 import re
 import shlex
 import shutil
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -16,7 +16,7 @@ import pytest
 from quorumkit.engines.base import Binary
 from support import cells, tutorial
 from support.members import NAMES, four_members, own_status, send, waiting_for
-from support.networks import RunningNetwork, brought_up, destroy, eventually, quorumkit
+from support.networks import RunningNetwork, begin, brought_up, destroy, eventually, quorumkit
 from support.paths import ROOT
 
 pytestmark = [pytest.mark.network, pytest.mark.slow]
@@ -46,6 +46,9 @@ def test_owner_of_all_nodes_replaces_each_key(bft: Binary, tmp_path: Path) -> No
         ether = network.ask(2, "eth_getBalance", before["account"], "latest")
         others = {name: client.pid for name, client in network.clients().items() if name != "node1"}
         for key in ("validator", "account", "node", "tm"):
+            with begin("keys", "rotate", "node1", "--key", key, "-d", network.path) as killed:
+                eventually((network.node(1) / "rotation.json").exists, "the new key")
+                killed.kill()
             result = network.on_node("keys rotate node1", "--key", key, "--json").json
             assert result["complete"]
             eventually(lambda: signs(network, "node1"), "it signs with its present key", pause=0.5)
@@ -78,23 +81,40 @@ def test_founder_with_new_keys_is_restored_and_admits_a_member(bft: Binary, tmp_
         bank = stack.enter_context(brought_up(tmp_path / "bank", *founder))
         insurer = join("insurer", hosts[1])
         contract = send(insurer, [], data=cells.CREATION)["contractAddress"]
-        for member, key in itertools.product((bank, insurer), ("node", "tm")):
-            member.on_node("keys rotate", "--key", key)
-        insurer.on_node("keys rotate", "--key", "account")
+        shared = send(insurer, [bank], data=cells.CREATION)["contractAddress"]
+        insurer.run("backup", "--output", tmp_path / "early", *passphrase)
+        bank.on_node("keys rotate --key node")
+        insurer.on_node("keys rotate --key node")
+        insurer.on_node("keys rotate --key account")
+        # The disk is stolen while a planned change waits for its party.
+        insurer.on_node("keys rotate --key tm", code=3)
+        assert "the thief may have its new key" in insurer.on_node("keys rotate --key tm --stolen", code=1).err
+        insurer.on_node("keys rotate --key tm --cancel")
+        for member, party in ((insurer, bank), (bank, insurer)):
+            (decision,) = member.on_node("keys rotate --key tm --stolen --json", code=3).json["open"]
+            party.on_node("votes approve", waiting_for(party, decision["id"]))
+            member.on_node("keys rotate --key tm")
         bank.down()
         bank.up()
         insurer.run("backup", "--output", tmp_path / "backup", *passphrase)
         insurer.down()
+        stack.callback(destroy, tmp_path / "outdated")
+        assert quorumkit("restore", tmp_path / "early", tmp_path / "outdated", *passphrase).code == 0
+        assert "0 of 1 peers" in quorumkit("up", tmp_path / "outdated", "--timeout", "20").err
+        assert not own_status(bank)["peers"]
+        RunningNetwork(tmp_path / "outdated").down()
         assert quorumkit("restore", tmp_path / "backup", tmp_path / "restored", *passphrase).code == 0
         insurer = stack.enter_context(brought_up(tmp_path / "restored"))
         send(insurer, [], to=contract, data=cells.call("write", 1))
+        send(insurer, [bank], to=shared, data=cells.call("write", 1))
         send(join("carrier", hosts[2]), [bank, insurer], data=cells.CREATION)
 
 
 def follow(page: Path, first: str, end: str | None, members: list[RunningNetwork]) -> list[tutorial.Step]:
-    """Runs the commands of a page as their members, with the ids of the real decisions. Returns the steps whose output
-    is not that on the page."""
-    wrong = []
+    """Runs the commands of a page as their members, with the ids of the real decisions, and checks after each that
+    blocks continue. Returns the steps whose output is not that on the page."""
+    wrong, bank = [], members[0]
+    account = own_status(bank)["account"]
     for step in tutorial.steps(page, first, end):
         member, words = members[NAMES.index(step.who)], shlex.split(step.command)[1:]
         if words[:2] == ["votes", "approve"]:
@@ -105,11 +125,13 @@ def follow(page: Path, first: str, end: str | None, members: list[RunningNetwork
         assert done.code in (0, 3), done
         if not step.matches(done.out):
             wrong.append(step)
+        sent = bank.ask(1, "eth_sendTransaction", {"from": account, "to": account})
+        eventually(partial(bank.ask, 1, "eth_getTransactionReceipt", sent), "a further block", pause=0.2)
     return wrong
 
 
-@pytest.mark.parametrize("is_stolen", [False, True], ids=["planned", "stolen"])
-def test_member_replaces_each_key_as_the_pages_say(members: list[RunningNetwork], is_stolen: bool) -> None:
+@pytest.mark.timeout(1800)
+def test_member_replaces_each_key_as_the_pages_say(members: list[RunningNetwork]) -> None:
     bank, insurer, carrier, _ = members
     bank.on_node("validators add insurer")
     for name in ("carrier", "auditor"):
@@ -119,17 +141,19 @@ def test_member_replaces_each_key_as_the_pages_say(members: list[RunningNetwork]
     for parties in ([carrier], []):
         contract = send(insurer, parties, data=cells.CREATION)["contractAddress"]
         groups[contract] = parties, send(insurer, parties, to=contract, data=cells.call("write", 1))["blockNumber"]
-    before, ids = own_status(insurer), chain_ids(insurer)
+    ids, wrong = chain_ids(insurer), []
 
-    if is_stolen:
-        wrong = follow(ROOT / "docs/how-to/when-things-go-wrong.md", "A key is stolen", None, members)
-    else:
-        wrong = follow(ROOT / "docs/how-to/rotate-keys.md", "Replace the validator key", "See that it worked", members)
+    for page, first, end, changes_account in (
+        ("rotate-keys.md", "Replace the validator key", "See that it worked", False),
+        ("when-things-go-wrong.md", "A key is stolen", None, True),
+    ):
+        before = own_status(insurer)
+        wrong += follow(ROOT / "docs/how-to" / page, first, end, members)
+        after = own_status(insurer)
+        assert not {*after["further_keys"].values()} & {*before["further_keys"].values()}
+        assert [after[key] != before[key] for key in ("enode", "tm_key", "account")] == [True, True, changes_account]
+        assert before["enode"].partition("@")[0] not in (bank.node(1) / "node.json").read_text()
 
-    after = own_status(insurer)
-    assert not {*after["further_keys"].values()} & {*before["further_keys"].values()}
-    assert [after[field] != before[field] for field in ("enode", "tm_key", "account")] == [True, True, is_stolen]
-    assert before["enode"].partition("@")[0] not in (bank.node(1) / "node.json").read_text()
     for contract, (parties, _) in groups.items():
         send(insurer, parties, to=contract, data=cells.call("write", 2))
     shared = next(iter(groups))
@@ -143,10 +167,16 @@ def test_member_replaces_each_key_as_the_pages_say(members: list[RunningNetwork]
         for contract in contracts:
             assert_history(member, ordinal, contract, groups[contract][1])
     assert chain_ids(insurer) == ids
+
+    # The node is away when the vote on its next key passes, and loses its private stores meanwhile.
+    (decision,) = insurer.on_node("keys rotate --key validator --json", code=3).json["open"]
     insurer.run("down")
+    for member in (bank, carrier):
+        member.on_node("votes approve", waiting_for(member, decision["id"]), code=3 if member is bank else 0)
     shutil.rmtree(insurer.node(2) / "data/private")
     lose_payloads(insurer.node(2))
     insurer.up()
+    insurer.on_node("keys rotate --key validator")
     assert_history(insurer, 2, shared, groups[shared][1])
     eventually(lambda: signs(bank, "node2"), "it signs with its present key", pause=0.5)
     assert wrong == []
