@@ -83,10 +83,9 @@ class Client:
         return self.model.nodes[self.node]
 
     async def run(self, is_ahead):
-        ways = sorted(name for name in dir(self) if name.startswith("send"))
         async with self.private_url:
             while True:
-                way = self.chance.choice([*ways, *["send_batch"] * 3])
+                way = self.chance.choice([*WAYS, *["send_batch"] * 3])
                 self.node = self.home if self.chance.random() < 0.9 else self.chance.choice(NODES)
                 before = self.model.sent
                 with contextlib.suppress(RpcError, aiohttp.ClientError, TypeError):  # the node is away
@@ -212,6 +211,9 @@ class Client:
         await self.submit(transaction, rpc=self.private_url)
         if transaction.data in self.model.refused:
             self.model.refused_privately.add(sign(transaction, self.key).hash)
+
+
+WAYS = sorted(name for name in dir(Client) if name.startswith("send"))
 
 
 def disturbances(network, keys, chance):
@@ -343,6 +345,7 @@ name: bank
 nodes: {{validators: 2, observers: 1}}
 consensus: {{empty_blocks: false}}
 transaction_manager: {{}}
+rpc: {{ws: {{enabled: true}}}}
 genesis: {{gas_limit: 30000000, alloc: {{{", ".join(f'"{key.account}": {10**18}' for key in keys)}}}}}
 engine:
   client_arguments: [--graphql, --txpool.globalslots={POOL}, --txpool.accountslots=16, --txpool.globalqueue={POOL}]
@@ -360,6 +363,7 @@ engine:
             f"seed {SEED}: {len(model.accepted)} accepted, {len(model.refused)} refused", outcomes, model.ways, sep="\n"
         )
         assert outcomes["included"] > model.sent // 5
+        assert sorted(model.ways) == WAYS, "each way has reached a node"
 
     asyncio.run(run())
     network.assert_invariants()
