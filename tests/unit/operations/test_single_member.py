@@ -1,4 +1,4 @@
-"""What commands do for the operator of one node among others."""
+"""Commands for the operator of one node among others."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a change of a node's keys needs from CometBFT and geth; see `node.rotation.EngineRotation`."""
+"""The steps of CometBFT and geth in a change of a node's keys; see `node.rotation.EngineRotation`."""
 
 from __future__ import annotations
 

@@ -53,7 +53,7 @@ class Rotated:
     waiting: tuple[Decision, ...] = ()
     """Votes that wait for other operators."""
     left: str | None = None
-    """What else somebody must do before the command can finish."""
+    """The further steps that somebody must take before the command can finish."""
 
     @property
     def complete(self) -> bool:
