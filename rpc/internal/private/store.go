@@ -97,7 +97,9 @@ func openStore(directory string, secret []byte) (*store, error) {
 	if err != nil {
 		return nil, err
 	}
-	cache := pebble.NewCache(8 << 20)
+	// The record of a block that changes 10,000 contracts has over a megabyte, and lookups of nearby keys read it too. It must fit
+	// into one shard of the cache beside the memtables' share, and a cache below 32 MiB has only four shards (internal/cache).
+	cache := pebble.NewCache(30 << 20)
 	defer cache.Unref()
 	options := &pebble.Options{
 		Cache:        cache,
