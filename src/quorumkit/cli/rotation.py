@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -22,11 +22,19 @@ if TYPE_CHECKING:
 @click.option("--key", type=click.Choice(["validator", "account", "node", "tm"]), required=True, help="Which key.")
 @click.option("--stolen", is_flag=True, help="Somebody else has the old key, so its signature proves nothing.")
 @click.option("--cancel", is_flag=True, help="Give up a change whose vote has not passed.")
+@click.option("--again", is_flag=True, help="Replace a key that was replaced within the last day.")
 @nodes_option
 @dry_run_option
 @json_option
 def rotate(
-    name: str | None, key: KeyKind, stolen: bool, cancel: bool, nodes: OpenNetwork, dry_run: bool, as_json: bool
+    name: str | None,
+    key: KeyKind,
+    stolen: bool,
+    cancel: bool,
+    again: bool,
+    nodes: OpenNetwork,
+    dry_run: bool,
+    as_json: bool,
 ) -> None:
     """Replace one key of a running node, which keeps its name, seat, roles, ether and private contracts.
 
@@ -43,17 +51,19 @@ def rotate(
     names = nodes.chosen([name] if name else [])
     if len(names) > 1:
         raise UsageError("which node?", hint=f"quorumkit keys rotate {names[0]} --key {key}{nodes.option}")
-    if cancel and (stolen or dry_run):
-        raise UsageError("--cancel takes neither --stolen nor --dry-run", hint="leave them out")
+    if cancel and (stolen or again or dry_run):
+        raise UsageError("--cancel takes none of --stolen, --again and --dry-run", hint="leave them out")
     name, notes = names[0], list[str]()
     label = nodes.label(name)
     notify = notes.append if as_json else warn
     if cancel:
         cancelled = asyncio.run(rotation.cancel_rotation(nodes, name, key, notify))
-        if as_json:
-            print_json({"node": label, "key": key, "cancelled": cancelled, "notes": notes})
-        else:
-            print_done(f"{label}: keeps its present {key} key{'' if cancelled else '; no change of it was open'}")
+        text = f"{label}: keeps its present {key} key{'' if cancelled else '; no change of it was open'}"
+        _report({"node": label, "key": key, "cancelled": cancelled, "notes": notes}, text, as_json=as_json)
+        return
+    if not again and (earlier := asyncio.run(rotation.already_rotated(nodes, name, key, stolen=stolen))):
+        text = f"{label}: got a new {key} key within the last day, and keeps it; --again replaces it once more"
+        _report(earlier.to_json() | {"notes": [text]}, text, as_json=as_json)
         return
     asyncio.run(rotation.check_rotation(nodes, name, key, stolen=stolen, notify=notify))
     if dry_run:
@@ -72,3 +82,10 @@ def rotate(
     else:
         print_line(f"{label}: run this command again when others have acted{f': {result.left}' if result.left else ''}")
     end_if_open(result.waiting, as_json=as_json, complete=result.complete)
+
+
+def _report(result: dict[str, Any], text: str, *, as_json: bool) -> None:
+    if as_json:
+        print_json(result)
+    else:
+        print_done(text)

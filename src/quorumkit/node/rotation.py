@@ -10,10 +10,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import time
 from collections.abc import Callable
 from dataclasses import asdict, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol, get_args
 
 from quorumkit.engines.base import RulesKeeper, driver_of
 from quorumkit.errors import CorruptFileError, NodeError, QuorumkitError
@@ -43,6 +44,9 @@ if TYPE_CHECKING:
     from quorumkit.node.program import Extension
 
 STATE = "rotation.json"
+_FINISHED = "rotated-{}.json"
+"""The last finished rotation of each key."""
+_REPEAT_WITHIN = 24 * 3600.0  # seconds
 _POLL = 0.5  # seconds
 _OWN, _NEXT, _RETIRED = "00--", "next--", "retired--"
 """Starts of the names of keystores. The node's own account is the first by name."""
@@ -137,9 +141,21 @@ def switch_files(directory: Path, rotation: Rotation) -> Rotation:
 def forget(directory: Path) -> None:
     """Ends a rotation, and deletes the keys that it has not put in place. Keeps a keystore, which may hold ether."""
     if rotation := read_rotation(directory):
+        if rotation.stage == "switched":
+            finished = rotation.to_json() | {"ended": time.time()}
+            write_atomic(directory / _FINISHED.format(rotation.key), to_json(finished))
         (directory / STATE).unlink()
         for path in _replaced_files(read_record(directory), rotation.key):
             (directory / _next(path)).unlink(missing_ok=True)
+
+
+def just_finished(directory: Path, key: KeyKind) -> Rotation | None:
+    """Returns the rotation of that key that ended so recently that a further one is probably a repeated command."""
+    with contextlib.suppress(OSError, KeyError, TypeError, ValueError):
+        stored = json.loads((directory / _FINISHED.format(key)).read_bytes())
+        if 0 <= time.time() - stored["ended"] < _REPEAT_WITHIN:
+            return Rotation.from_json(stored)
+    return None
 
 
 def _store(directory: Path, rotation: Rotation) -> Rotation:
@@ -196,6 +212,10 @@ class KeyRotation:
             found = read_rotation(node_of(name).directory)
             return found and found.to_json()
 
+        async def finished_rotation(name: str, key: KeyKind) -> Any:
+            found = just_finished(node_of(name).directory, key) if key in get_args(KeyKind) else None
+            return found and found.to_json()
+
         async def prepare_keys(name: str, key: KeyKind, stolen: bool) -> Any:
             node = node_of(name)
             async with self._lock:
@@ -221,6 +241,7 @@ class KeyRotation:
         return {
             "node_has_exchange": lambda name: self.exchange is not None,
             "node_rotation": rotation,
+            "node_finished_rotation": finished_rotation,
             "node_prepare_keys": prepare_keys,
             "node_switch_keys": switch_keys,
             "node_move_ether": move_ether,

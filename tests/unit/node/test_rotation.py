@@ -68,6 +68,8 @@ def test_old_key_works_until_the_switch_and_only_that_key_changes(directory, key
         switch_files(directory, prepared)
         assert load_identity(directory, KEYS) == read_record(directory).identity == prepared.new
         forget(directory)
+    assert [each for each in KINDS if rotation.just_finished(directory, each)] == [key]
+    assert rotation.just_finished(directory, key).new == prepared.new
     old, new = prepared.old, prepared.new
     assert (old.account != new.account, old.enode_key != new.enode_key) == (key == "account", key == "node")
     former = [pair_of_private_key(path).public_base64 for path in directory.glob(f"tm/{FORMER_KEYS}")]

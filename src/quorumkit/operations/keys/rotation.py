@@ -65,6 +65,17 @@ class Rotated:
         return {"node": self.node, "complete": self.complete, **identities, **rest}
 
 
+async def already_rotated(nodes: OpenNetwork, name: str, key: KeyKind, *, stolen: bool) -> Rotated | None:
+    """Returns the result of a change that has just ended, if this command only repeats it. A key that was made without
+    `stolen` may have been stolen since."""
+    if not has_rules(nodes.spec) or await _rotation(nodes, name):
+        return None
+    if not (found := await nodes.at(name).ask("node_finished_rotation", key)):
+        return None
+    finished = Rotation.from_json(found)
+    return None if stolen and not finished.stolen else Rotated(nodes.label(name), finished)
+
+
 async def check_rotation(nodes: OpenNetwork, name: str, key: KeyKind, *, stolen: bool, notify: Notify) -> None:
     """Checks that a node's key can be replaced now, and tells the effects.
 

@@ -39,11 +39,14 @@ class Keys:
     def __init__(self, world):
         self._world, self._call = world, world.network.call
         self.rotation, self.moved, self.has_exchange = None, [], True
+        self.finished = None
         world.network.call = self.call
 
     async def call(self, name, method, *params):
         if method == "node_has_exchange":
             return self.has_exchange
+        if method == "node_finished_rotation":
+            return self.finished and self.finished.to_json()
         if not hasattr(self, method):
             return await self._call(name, method, *params)
         await getattr(self, method)(*params[1:])
@@ -73,6 +76,7 @@ class Keys:
         self.moved.append(percent)
 
     async def node_end_rotation(self):
+        self.finished = self.rotation if self.rotation.stage == "switched" else self.finished
         self.rotation = None
 
 
@@ -151,6 +155,18 @@ def test_node_key_needs_no_vote(create):
     assert "blocks pause while node2 restarts" in world.run(None, "keys rotate node2 --key node --dry-run")
     assert "has a new node key" in world.run(None, "keys rotate node2 --key node")
     assert world.chain.sent == []
+
+
+def test_repeated_command_keeps_the_new_key_unless_it_is_stolen_or_the_user_insists(create):
+    world, command = create(), "keys rotate node2 --key node"
+    world.run(None, command)
+    first = world.keys.finished
+    assert "keeps it; --again replaces it" in world.run(None, command)
+    assert world.run(None, f"{command} --json")["complete"]
+    assert world.keys.finished is first
+    assert "has a new node key" in world.run(None, f"{command} --again")
+    assert "has a new node key" in world.run(None, f"{command} --stolen")
+    assert "keeps it" in world.run(None, f"{command} --stolen")
 
 
 def test_tm_key_is_finished_when_the_parties_have_approved(create, monkeypatch):
