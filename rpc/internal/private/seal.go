@@ -119,10 +119,6 @@ func (s *Sender) complete(ctx context.Context, d *draft, from string, to []strin
 			"give it the old key's contracts with `quorumkit private replace-party`", d.identity.Keys[0])
 	}
 	d.recipients = without(d.Parties, d.sender)
-	if departed := d.identity.Departed(d.recipients); contract != nil && len(departed) > 0 {
-		return fmt.Errorf("%v is private to %s: remove or replace each party that is no longer a member, with "+
-			"`quorumkit private remove-party`", *contract, tm.JoinWithAnd(d.Parties))
-	}
 	if d.Mandatory = union(d.Mandatory); !isSubset(d.Mandatory, d.Parties) {
 		return fmt.Errorf("%w, and %s is not", errMandatory, without(d.Mandatory, d.Parties...)[0])
 	}
@@ -284,6 +280,14 @@ func (s *Sender) partiesOfCall(d *draft, from string, to []string) (string, []st
 	sender, err := d.identity.Sender(from, parties)
 	if err != nil {
 		return "", nil, err
+	}
+	if departed := d.identity.Departed(without(parties, sender)); len(departed) > 0 {
+		advice := "remove or replace each party that is no longer a member, with `quorumkit private remove-party`"
+		if slices.ContainsFunc(departed, d.identity.IsReplaced) {
+			advice = "a party has a new key, which the others must approve: see `quorumkit votes`, or propose that with " +
+				"`quorumkit private replace-party`"
+		}
+		return "", nil, fmt.Errorf("%v is private to %s: %s", *d.To, tm.JoinWithAnd(parties), advice)
 	}
 	// The sender need not name the parties of every new contract, and an older contract may not have them.
 	always, _ := d.identity.PartiesOfAll(s.always)

@@ -149,6 +149,12 @@ func (i *Identity) Member(key string) Member {
 // IsMember reports whether a key belongs to a present member.
 func (i *Identity) IsMember(key string) bool { return i.Member(key).IsMember }
 
+// IsReplaced reports whether a key is no longer a member's, and its node is a member with another key.
+func (i *Identity) IsReplaced(key string) bool {
+	old := i.Member(key)
+	return !old.IsMember && old.Name != "" && slices.ContainsFunc(i.Members, func(m Member) bool { return m.IsMember && m.Name == old.Name })
+}
+
 // Silent returns those of these keys that are in Unreachable.
 func (i *Identity) Silent(keys []string) []string {
 	return slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !slices.Contains(i.Unreachable, key) })

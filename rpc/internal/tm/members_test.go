@@ -20,7 +20,7 @@ var someMembers = &Identity{
 
 func TestKeysAreDescribedAsNodes(t *testing.T) {
 	got := someMembers.Describe("k10", "k3", "old2", "other")
-	if want := "other, node2 (old2, no longer a member), node3 (k3, denied) and node10 (k10)"; got != want {
+	if want := "other, node2 (old2, former key), node3 (k3, denied) and node10 (k10)"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

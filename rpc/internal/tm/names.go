@@ -75,6 +75,8 @@ func (i *Identity) Describe(keys ...string) string {
 			texts[n] = member.Key
 		case member.IsDenied:
 			texts[n] = fmt.Sprintf("%s (%s, denied)", member.label(), member.Key)
+		case i.IsReplaced(member.Key):
+			texts[n] = fmt.Sprintf("%s (%s, former key)", member.label(), member.Key)
 		case !member.IsMember:
 			texts[n] = fmt.Sprintf("%s (%s, no longer a member)", member.label(), member.Key)
 		default:
