@@ -347,7 +347,7 @@ def up(
     quorumkit up -n 5 --verify
     quorumkit up mynet --json
     """
-    from quorumkit.operations.lifecycle.restart import restart_in_turn
+    from quorumkit.operations.lifecycle.restart import check_certificates, restart_in_turn
     from quorumkit.operations.lifecycle.up import start_network
     from quorumkit.operations.lifecycle.url_changes import describe_moves
 
@@ -361,6 +361,7 @@ def up(
     needed = started.restart
     if needed and (restart or _confirm_restart(needed, as_json=as_json)):
         restart = True
+        check_certificates(network.directory, spec, needed.nodes)
         with ProgressLine(quiet=as_json) as progress:
             if needed.at_once:
                 asyncio.run(network.platform.stop(None, progress))

@@ -81,6 +81,15 @@ def test_up_reports_a_needed_restart_and_restarts_on_request(platform: FakeNetwo
     assert json.loads(printed(capsys, "up", "bank", "--restart", "--json"))["restart"]["done"] is True
 
 
+def test_up_stops_no_node_that_lacks_its_certificate(platform: FakeNetwork, capsys: Capture) -> None:
+    spec = Path("bank/quorumkit.yaml")
+    spec.write_text(spec.read_text() + "rpc: {tls: true}\n")
+    platform.configured = None
+    assert run(["up", "bank", "--restart"]) == 2
+    assert "nodes/node1/tls/tls.crt is missing" in capsys.readouterr().err
+    assert "stop" not in platform.calls
+
+
 def test_up_waits_for_the_gateway_only_if_the_running_nodes_have_it(
     platform: FakeNetwork, capsys: Capture, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -9,7 +9,7 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from quorumkit import __version__
-from quorumkit.errors import NodeError, NotRunningError, QuorumkitError
+from quorumkit.errors import NodeError, NotRunningError, QuorumkitError, UsageError
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.directory import Edits, NetworkDirectory, edits_of
 from quorumkit.model.node_record import ClientBuild
@@ -91,6 +91,24 @@ def _last_source_change() -> float:
 def _edits_since(configured: float | None, edits: Edits) -> list[str]:
     """Returns the edited fields; none for nodes older than 0.3.0, which do not report when they were configured."""
     return [] if configured is None else edits.since(configured)
+
+
+def check_certificates(directory: NetworkDirectory, spec: NetworkSpec, names: Sequence[str]) -> None:
+    """Checks that nodes have the files for TLS, before a restart stops nodes that could not start again.
+
+    Raises:
+        UsageError: a file is missing.
+    """
+    if (tls := spec.rpc.tls) is None or (spec.runtime, spec.identities) == ("compose", "exchanged"):  # in volumes
+        return
+    files = (Path(file) for file in (tls.certificate, tls.key))
+    for file in (file for file in files if spec.runtime == "process" or not file.is_absolute()):
+        for path in (directory.node(name) / file for name in names):
+            if not path.is_file():
+                raise UsageError(
+                    f"rpc.tls: {path} is missing, so no node was restarted",
+                    hint="put the certificate and its key there, and run the command again: docs/how-to/tls.md",
+                )
 
 
 async def restart_in_turn(network: OpenNetwork, names: Sequence[str], progress: Progress) -> None:
