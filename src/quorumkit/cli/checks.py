@@ -153,6 +153,7 @@ def _is_hash(text: str) -> bool:
 def doctor(directory: NetworkDirectory, as_json: bool) -> None:
     """Check what this machine lacks, and whether a running network is ready for production.
 
+    For a running network it checks only its engine and runtime; otherwise it also asks Docker and the cluster.
     Shows how to fix each problem. Exits with 1 if the machine lacks something essential. Notes about the network do not
     change the exit code, as a network for tests needs none of it; docs/how-to/before-production.md explains them.
 
@@ -161,8 +162,10 @@ def doctor(directory: NetworkDirectory, as_json: bool) -> None:
     quorumkit doctor ledger
     """
     from quorumkit.operations.checks.doctor import run_checks
+    from quorumkit.operations.network import load_network
 
-    readiness, findings = _readiness(directory), run_checks(directory)
+    readiness = _readiness(directory)
+    findings = run_checks(directory, only_for=load_network(directory).spec if readiness else None)
     missing = [finding for finding in findings if finding.verdict == "missing"]
     if as_json:
         more = {"production": [finding.to_json() for finding in readiness]} if readiness else {}

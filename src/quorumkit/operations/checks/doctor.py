@@ -20,6 +20,7 @@ from quorumkit.errors import QuorumkitError, RuntimeUnavailableError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.engine import all_engine_profiles, engine_profile, kinds
 from quorumkit.model.node_status import clock_words
+from quorumkit.model.spec import NetworkSpec
 from quorumkit.operations.network import load_network
 from quorumkit.util.files import cache_directory
 from quorumkit.util.reporting import Finding
@@ -35,16 +36,19 @@ OLDEST_KUBERNETES = (1, 28)
 OLDEST_COMPOSE = (1, 29)
 
 
-def run_checks(directory: NetworkDirectory | None = None) -> list[Finding]:
-    """Runs all checks; changes nothing. If the network in `directory` runs, compares the clock with its time."""
-    engines = _worst_of_each(
-        finding for each in all_engine_profiles() for finding in installer_of(each.kind, each.consensus[0]).findings()
-    )
+def run_checks(directory: NetworkDirectory | None = None, *, only_for: NetworkSpec | None = None) -> list[Finding]:
+    """Runs all checks, or those of one network's engine and runtime; changes nothing. If the network in `directory`
+    runs, compares the clock with its time."""
+    kinds = [(each.kind, each.consensus[0]) for each in all_engine_profiles()]
+    runtimes = {"compose", "kubernetes"}
+    if only_for:
+        kinds, runtimes = [(only_for.engine.kind, only_for.consensus.kind)], {only_for.runtime}
+    engines = _worst_of_each(finding for each in kinds for finding in installer_of(*each).findings())
     return [
         *_untested(),
         *(_python(), *engines, _java(), _disk(), _memory(), _open_files(), *_clock(directory)),
-        *_containers(),
-        *_kubernetes(),
+        *(_containers() if runtimes & {"compose", "kubernetes"} else ()),  # Docker builds the pods' image too
+        *(_kubernetes() if "kubernetes" in runtimes else ()),
     ]
 
 

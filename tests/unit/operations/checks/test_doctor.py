@@ -16,6 +16,7 @@ from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.operations.checks.doctor import run_checks
 from quorumkit.util.reporting import Finding
+from support.samples import spec_of
 
 
 def found() -> dict[str, Finding]:
@@ -114,6 +115,14 @@ def test_cluster_is_reported(version: str, verdict: str, programs: Callable[[str
     finding = found()["kubernetes"]
     assert finding.verdict == verdict
     assert finding.text.startswith(f"{version} answers, Helm v3.19.5")
+
+
+def test_network_of_processes_asks_neither_docker_nor_a_cluster(programs, tmp_path: Path) -> None:
+    for name in ("docker", "helm", "kubectl"):
+        programs(name, f"echo > {tmp_path}/asked")
+    subjects = {finding.subject for finding in run_checks(only_for=spec_of(1))}
+    assert "python" in subjects and not subjects & {"docker", "kubernetes", "goquorum"}
+    assert not (tmp_path / "asked").exists()
 
 
 def test_missing_cluster_is_only_a_note(programs: Callable[[str, str], None]) -> None:
