@@ -235,7 +235,7 @@ def _check_pauses(
     if needed and online and pauses.makes_blocks():
         raise UsageError(
             f"{needed[0]} cannot be stopped for its copy, as blocks need every validator",
-            hint="start the stopped validators, or add an observer; without --online blocks pause",
+            hint="without --online blocks pause during the copy; they go on if four validators or more run",
         )
     return bool(needed)
 
