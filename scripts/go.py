@@ -6,7 +6,6 @@ compiled for geth, which saves minutes. Does nothing if no recent Go is on PATH.
 
 from __future__ import annotations
 
-import os
 import subprocess
 import sys
 import tempfile
@@ -26,8 +25,7 @@ def main(command: str, *arguments: str) -> int:
     with tempfile.TemporaryDirectory() as folder:
         flags, environment = flags_for(SERVER, go, Path(folder), c=links_c(Path(folder)))
     if command == "test":
-        # `make lint` runs vet. The tests of private contracts mostly wait, so two run on each processor.
-        flags += ["-vet=off", f"-parallel={2 * (os.cpu_count() or 1)}"]
+        flags.append("-vet=off")  # `make lint` runs it
     return subprocess.run(
         [go.command, command, *flags, *arguments], cwd=MODULE, env=environment, check=False
     ).returncode

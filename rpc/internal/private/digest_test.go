@@ -8,7 +8,6 @@ import (
 
 // Nodes of different releases compare digests. If this one changes, all private contracts stop during an upgrade.
 func TestDigestIsStable(t *testing.T) {
-	t.Parallel()
 	contract := common.HexToAddress("0xc0")
 	state := privateState{changes: map[string][]byte{}}
 	state.setAccount(contract, account{Nonce: 1, Code: common.HexToHash("0xc0de"), Parties: partiesHash([]string{"A", "B"})})

@@ -39,7 +39,6 @@ func creationOf(code ...vm.OpCode) []byte {
 func word(n uint64) []byte { return common.LeftPadBytes(number(n), 32) }
 
 func TestOnlyPartiesHaveContract(t *testing.T) {
-	t.Parallel()
 	n := newNetwork(t, "A", "B", "C")
 	a, b, c := n.running("A"), n.running("B"), n.running("C")
 	created, contract := n.private(a, 0, nil, box, "B")
@@ -76,7 +75,6 @@ func TestOnlyPartiesHaveContract(t *testing.T) {
 
 // One contract sees the same block, publicly and privately.
 func TestBlockContextEqualsPublic(t *testing.T) {
-	t.Parallel()
 	probes := []vm.OpCode{
 		vm.COINBASE, vm.TIMESTAMP, vm.NUMBER, vm.PREVRANDAO, vm.GASLIMIT, vm.CHAINID, vm.BASEFEE, vm.BLOBBASEFEE, vm.ORIGIN,
 		vm.CALLER, vm.CALLVALUE,
@@ -100,7 +98,7 @@ func TestBlockContextEqualsPublic(t *testing.T) {
 	n.public(0, nil, probe)
 	_, private := n.private(a, 0, nil, probe)
 	for range 10 {
-		n.commit()
+		n.commit(a)
 	}
 	n.public(0, &public, nil)
 	call, _ := n.private(a, 0, &private, nil)
@@ -131,7 +129,6 @@ func opcodes(code []byte) []vm.OpCode {
 }
 
 func TestFailedTransactionsHaveReason(t *testing.T) {
-	t.Parallel()
 	n := newNetwork(t, "A", "B")
 	a, b := n.running("A"), n.running("B")
 	public := crypto.CreateAddress(n.account(1), 0)
@@ -168,7 +165,6 @@ func TestFailedTransactionsHaveReason(t *testing.T) {
 
 // One party keeps the others busy with endless loops. Other parties' transactions in the same block run all the same.
 func TestPrivateGasIsLimitedPerBlock(t *testing.T) {
-	t.Parallel()
 	n := newNetwork(t, "A", "B")
 	a, b := n.running("A"), n.running("B")
 	_, endless := n.private(a, 0, nil, creationOf(vm.JUMPDEST, vm.PUSH1, 0, vm.JUMP), "B")
@@ -195,7 +191,6 @@ func TestPrivateGasIsLimitedPerBlock(t *testing.T) {
 
 // A marker with another sender or nonce than its payload changes nothing, and its receipt says so.
 func TestCopiedMarkersDoNothing(t *testing.T) {
-	t.Parallel()
 	n := newNetwork(t, "A")
 	a := n.running("A")
 	_, contract := n.private(a, 0, nil, box)
@@ -219,7 +214,6 @@ func TestCopiedMarkersDoNothing(t *testing.T) {
 }
 
 func TestStoredPayloadRuns(t *testing.T) {
-	t.Parallel()
 	n := newNetwork(t, "A", "B", "C")
 	n.managers["A"].always = []string{"C"}
 	a, b, c := n.running("A"), n.running("B"), n.running("C")
@@ -254,7 +248,6 @@ func TestStoredPayloadRuns(t *testing.T) {
 
 // A call creates the contract, in a block without another creation.
 func TestFactoryChildHasSameParties(t *testing.T) {
-	t.Parallel()
 	n := newNetwork(t, "A", "B")
 	a, b := n.running("A"), n.running("B")
 	_, factory := n.private(a, 0, nil, creationOf(opcodes(program.New().Create2(box, 7).Bytes())...), "B")
@@ -275,7 +268,6 @@ func TestFactoryChildHasSameParties(t *testing.T) {
 }
 
 func TestSubscribersGetPublicBlocks(t *testing.T) {
-	t.Parallel()
 	n := newNetwork(t, "A")
 	a := n.running("A")
 	n.commit(a)

@@ -134,7 +134,6 @@ func testExtensionNeedsAllApprovals(t *testing.T, version int) {
 }
 
 func TestDeclinedExtensionChangesNothing(t *testing.T) {
-	t.Parallel()
 	inBothVersions(t, testDeclinedExtensionChangesNothing)
 }
 
@@ -185,7 +184,6 @@ func testDeclinedExtensionChangesNothing(t *testing.T, version int) {
 
 // Two parties ask in the same block. The first request counts; the other new party can only dismiss its own.
 func TestConcurrentExtensionsInVersion1(t *testing.T) {
-	t.Parallel()
 	n := newNetwork(t, "A", "B", "C", "D")
 	n.managers["C"].version, n.managers["D"].version = version1, version1
 	a, b, c, d := n.running("A"), n.running("B"), n.running("C"), n.running("D")

@@ -43,7 +43,6 @@ func write(slot, value uint64) []byte { return slices.Concat(word(slot), word(va
 var ab, abc = []string{"A", "B"}, []string{"A", "B", "C"}
 
 func TestCallToContractOfOtherPartiesFails(t *testing.T) {
-	t.Parallel()
 	n := newNetwork(t, "A", "B", "C")
 	a, b, c := n.running("A"), n.running("B"), n.running("C")
 	_, target := n.private(a, 0, nil, box, "B")
@@ -74,7 +73,6 @@ func TestCallToContractOfOtherPartiesFails(t *testing.T) {
 }
 
 func TestRevertAfterCodeCheckNamesTheAddress(t *testing.T) {
-	t.Parallel()
 	n := newNetwork(t, "A", "B")
 	a, b := n.running("A"), n.running("B")
 	_, target := n.private(a, 0, nil, box)
@@ -86,7 +84,6 @@ func TestRevertAfterCodeCheckNamesTheAddress(t *testing.T) {
 }
 
 func TestCallsToAccountsAndPrecompilesSucceed(t *testing.T) {
-	t.Parallel()
 	n := newNetwork(t, "A")
 	a := n.running("A")
 	n.public(1, &common.Address{1}, nil)
@@ -101,7 +98,6 @@ func TestCallsToAccountsAndPrecompilesSucceed(t *testing.T) {
 }
 
 func TestContractWithMorePartiesIsReadOnly(t *testing.T) {
-	t.Parallel()
 	n := newNetwork(t, "A", "B", "C")
 	a, b, c := n.running("A"), n.running("B"), n.running("C")
 	// All in one block, as a read must not depend on what has been committed.
@@ -127,7 +123,6 @@ func TestContractWithMorePartiesIsReadOnly(t *testing.T) {
 }
 
 func TestVersion1KeepsItsRules(t *testing.T) {
-	t.Parallel()
 	n := newNetwork(t, "A", "B", "C")
 	n.managers["B"].version = version1
 	a, b := n.running("A"), n.running("B")
@@ -150,7 +145,6 @@ func TestVersion1KeepsItsRules(t *testing.T) {
 }
 
 func TestCreate2CollidesWhoeverHasTheChild(t *testing.T) {
-	t.Parallel()
 	inBothVersions(t, func(t *testing.T, created int) {
 		n := newNetwork(t, "A", "B", "C")
 		nodes := map[string]*Node{"A": n.running("A"), "B": n.running("B"), "C": n.running("C")}
@@ -185,7 +179,6 @@ func TestCreate2CollidesWhoeverHasTheChild(t *testing.T) {
 
 // CREATE3 with a helper that destroys itself, and so can be created again.
 func TestChildOfDestroyedCreatorCollides(t *testing.T) {
-	t.Parallel()
 	n := newNetwork(t, "A", "B")
 	nodes := map[string]*Node{"A": n.running("A"), "B": n.running("B")}
 	a, b := nodes["A"], nodes["B"]
@@ -207,7 +200,6 @@ func TestChildOfDestroyedCreatorCollides(t *testing.T) {
 }
 
 func TestCallThroughPublicContractSeesAllPrivateContracts(t *testing.T) {
-	t.Parallel()
 	n := newNetwork(t, "A", "B")
 	a := n.running("A")
 	_, contract := n.private(a, 0, nil, box, "B")
@@ -222,7 +214,6 @@ func TestCallThroughPublicContractSeesAllPrivateContracts(t *testing.T) {
 }
 
 func TestReachesOthersIgnoresData(t *testing.T) {
-	t.Parallel()
 	for code, want := range map[string]bool{
 		"60f100":     false, // PUSH1 with the byte of CALL
 		"00fea2f1f4": false, // metadata

@@ -14,7 +14,6 @@ import (
 )
 
 func TestTransactionsRunByTheRulesOfTheirBlockAlsoWhenTheStateIsRebuilt(t *testing.T) {
-	t.Parallel()
 	fork := uint64(time.Now().Add(time.Hour).Unix())
 	n := newForkingNetwork(t, &fork, "A")
 	a, own := n.running("A"), []string{"A"}
@@ -96,7 +95,6 @@ func TestTransactionsRunByTheRulesOfTheirBlockAlsoWhenTheStateIsRebuilt(t *testi
 }
 
 func TestOperandOfAmsterdamsStackInstructionsIsNoInstruction(t *testing.T) {
-	t.Parallel()
 	if !reachesOthers([]byte{byte(vm.DUPN), byte(vm.STOP), byte(vm.CALL)}) {
 		t.Error("the operand counts as STOP")
 	}

@@ -24,7 +24,6 @@ func (n *network) stageBox(x *Node, contract common.Address, value uint64, parti
 }
 
 func TestImportOpensWhenAllPartiesHaveTheSameState(t *testing.T) {
-	t.Parallel()
 	n := newNetwork(t, "A", "B", "C")
 	nodes := n.nodes("A", "B", "C")
 	a, b, c := nodes["A"], nodes["B"], nodes["C"]
@@ -73,7 +72,6 @@ func TestImportOpensWhenAllPartiesHaveTheSameState(t *testing.T) {
 }
 
 func TestSinglePartyImports(t *testing.T) {
-	t.Parallel()
 	n := newNetwork(t, "A")
 	nodes := n.nodes("A")
 	n.commit(nodes["A"])

@@ -10,7 +10,6 @@ import (
 )
 
 func TestConcurrentPayloadsReachOnlyTheirOwnParties(t *testing.T) {
-	t.Parallel()
 	n := newNetwork(t, "A", "B", "C")
 	manager := tm.NewClient(n.managers["A"].socket, latestVersion)
 	const tooLargeForABatch = 16 << 10

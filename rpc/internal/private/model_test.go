@@ -274,7 +274,6 @@ func testRandomPrograms(t *testing.T, version int) {
 
 // TestKilled kills a process with an executor again and again.
 func TestKilled(t *testing.T) {
-	t.Parallel()
 	if socket := os.Getenv("EXECUTOR_GETH"); socket != "" {
 		x, err := Open(Settings{Geth: socket, Manager: os.Getenv("EXECUTOR_MANAGER"), Store: os.Getenv("EXECUTOR_STORE")})
 		if err != nil {

@@ -18,7 +18,6 @@ func (n *network) rotate(old, present string, others ...*Node) *Node {
 }
 
 func TestNewKeyKeepsContractsHistoryAndChainID(t *testing.T) {
-	t.Parallel()
 	n := newNetwork(t, "A", "B", "N")
 	a, b := n.running("A"), n.running("B")
 	_, shared := n.private(a, 0, nil, box, "B")
@@ -69,7 +68,6 @@ func TestNewKeyKeepsContractsHistoryAndChainID(t *testing.T) {
 }
 
 func TestNewKeyHandsContractToSuccessorOfItsOnlyOtherParty(t *testing.T) {
-	t.Parallel()
 	n := newNetwork(t, "A", "B", "C", "N")
 	a := n.running("A")
 	_, contract := n.private(a, 0, nil, box, "B")

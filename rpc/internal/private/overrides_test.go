@@ -11,7 +11,6 @@ import (
 )
 
 func TestCallWithOverrides(t *testing.T) {
-	t.Parallel()
 	n := newNetwork(t, "A")
 	a := n.running("A")
 	_, contract := n.private(a, 0, nil, box)

@@ -32,7 +32,6 @@ func missedWrite(n *network) (*Node, common.Address) {
 	return a, contract
 }
 
-// This test changes recoveryWait, so it does not run in parallel with the others.
 func TestNodeThatIsBehindRefusesReadsAndSendsNoDigests(t *testing.T) {
 	defer func(before time.Duration) { recoveryWait = before }(recoveryWait)
 	n := newNetwork(t, "A", "B")
@@ -71,7 +70,6 @@ func (n *network) deliverLatest(from, to string) {
 }
 
 func TestPartyThatHasLeftNeitherStopsAContractNorKeepsTheNodeBehind(t *testing.T) {
-	t.Parallel()
 	n := newNetwork(t, "A", "B")
 	_, contract := missedWrite(n)
 	n.setComparison("B", "A", tm.ComparisonFailed)
@@ -90,7 +88,6 @@ func TestPartyThatHasLeftNeitherStopsAContractNorKeepsTheNodeBehind(t *testing.T
 }
 
 func TestDifferentDigestStartsAComparisonOfPayloads(t *testing.T) {
-	t.Parallel()
 	n := newNetwork(t, "A", "B")
 	missedWrite(n)
 	n.running("B")
@@ -102,7 +99,6 @@ func TestDifferentDigestStartsAComparisonOfPayloads(t *testing.T) {
 }
 
 func TestProblemEndsWithTheNextBlockThatRuns(t *testing.T) {
-	t.Parallel()
 	n := newNetwork(t, "A")
 	x := n.node("A", t.TempDir())
 	defer x.Close()

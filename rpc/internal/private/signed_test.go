@@ -33,7 +33,6 @@ func (n *network) signWith(id *big.Int, nonce uint64, to *common.Address, data [
 }
 
 func TestSignedTransactionRunsOnceAsItsSigner(t *testing.T) {
-	t.Parallel()
 	n := newNetwork(t, "A", "B")
 	a, b := n.running("A"), n.running("B")
 	n.commit(a, b)
@@ -71,7 +70,6 @@ func TestSignedTransactionRunsOnceAsItsSigner(t *testing.T) {
 
 // Wallets keep these numbers, so they must never change.
 func TestGroupChainIDAndFirstNonceAreStable(t *testing.T) {
-	t.Parallel()
 	g := group{partiesHash(ab), partiesHash(ab)}
 	id, nonce := g.chainID(big.NewInt(1337)), g.firstNonce(big.NewInt(1337))
 	if id.Uint64() != 1659846121244044 || nonce != 7396300702089216 {
@@ -80,7 +78,6 @@ func TestGroupChainIDAndFirstNonceAreStable(t *testing.T) {
 }
 
 func TestMessageIsDeliveredToAccountsOnly(t *testing.T) {
-	t.Parallel()
 	n := newNetwork(t, "A", "B")
 	a, b := n.running("A"), n.running("B")
 	_, contract := n.private(a, 0, nil, box, "B")
@@ -100,7 +97,6 @@ func TestMessageIsDeliveredToAccountsOnly(t *testing.T) {
 }
 
 func TestStoredPayloadHasTermsAndMarkedHash(t *testing.T) {
-	t.Parallel()
 	n := newNetwork(t, "A", "B", "C")
 	a, b, c := n.running("A"), n.running("B"), n.running("C")
 	n.commit(a)
@@ -124,7 +120,6 @@ func TestStoredPayloadHasTermsAndMarkedHash(t *testing.T) {
 }
 
 func TestStorageRootEqualsThatOfPublicContract(t *testing.T) {
-	t.Parallel()
 	n := newNetwork(t, "A")
 	a := n.running("A")
 	code := program.New().Sstore(1, 1).Sstore(2, 1<<40).Sstore(3, 0x80).Sstore(4, 0).Bytes()
@@ -141,7 +136,6 @@ func TestStorageRootEqualsThatOfPublicContract(t *testing.T) {
 }
 
 func TestTraceRunsAfterEarlierTransactionsOfTheBlock(t *testing.T) {
-	t.Parallel()
 	n := newNetwork(t, "A")
 	a := n.running("A")
 	_, contract := n.private(a, 0, nil, box)
