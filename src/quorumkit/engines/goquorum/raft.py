@@ -47,6 +47,9 @@ NO_MEMBER = 0
 MEMBERS_POLL_INTERVAL = 15.0
 """Interval for checking the list of members while the leader stays the same and there is no problem, in seconds."""
 
+_JOINING_TIME = 1.0
+"""Seconds in which a joining node stores the remaining members, once it knows the leader."""
+
 _last: WeakKeyDictionary[Rpc, tuple[str, float, ConsensusStatus]] = WeakKeyDictionary()
 """Leader, expiry of the status (monotonic clock) and status, by connection."""
 
@@ -59,7 +62,7 @@ _NOT_IN_CLUSTER = ("not part of raft cluster",)  # raft/api.go, checkIfNodeInClu
 _REMOVED = "the node was removed from the raft cluster (quorumkit members allow)"
 
 
-async def raft_status(rpc: Rpc, key: str) -> ConsensusStatus:
+async def raft_status(rpc: Rpc, key: str, *, joining_time: float = _JOINING_TIME) -> ConsensusStatus:
     """Returns the raft status of the node with that enode key.
 
     Raises:
@@ -78,6 +81,8 @@ async def raft_status(rpc: Rpc, key: str) -> ConsensusStatus:
         return ConsensusStatus(False, 0, trouble=_NO_LEADER)
     if (last := _last.get(rpc)) is not None and last[0] == leader and time.monotonic() < last[1]:
         return last[2]
+    if last is None:  # the node may just be receiving the members, of which the leader can be the first
+        await asyncio.sleep(joining_time)
     members = await rpc.call("raft_cluster")
     status = parse_raft_status(members, key, removed=not members and await _is_removed(rpc))
     _last[rpc] = leader, time.monotonic() + (MEMBERS_POLL_INTERVAL if status.trouble is None else 0), status

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from typing import Any
 
 import pytest
@@ -68,16 +69,16 @@ class Leaderless(Removed):
 
 async def test_removed_member_is_distinguished_from_a_starting_member() -> None:
     gone = Removed("node1: raft_promoteToPeer: node not part of raft cluster. operations not allowed")
-    assert (await raft_status(gone, "key1")).removed  # type: ignore[arg-type]
+    assert (await raft_status(gone, "key1", joining_time=0)).removed  # type: ignore[arg-type]
     new = Removed("node1: raft_promoteToPeer: 0 is not a learner. only learner can be promoted to peer")
-    assert not (await raft_status(new, "key1")).removed  # type: ignore[arg-type]
+    assert not (await raft_status(new, "key1", joining_time=0)).removed  # type: ignore[arg-type]
 
 
 async def test_leaderless_member_is_not_asked_for_members() -> None:
     new = Leaderless("node1: raft_promoteToPeer: 0 is not a learner. only learner can be promoted to peer")
-    assert "has no leader" in str((await raft_status(new, "key1")).trouble)  # type: ignore[arg-type]
+    assert "has no leader" in str((await raft_status(new, "key1", joining_time=0)).trouble)  # type: ignore[arg-type]
     gone = Leaderless("node1: raft_promoteToPeer: node not part of raft cluster. operations not allowed")
-    assert (await raft_status(gone, "key1")).removed  # type: ignore[arg-type]
+    assert (await raft_status(gone, "key1", joining_time=0)).removed  # type: ignore[arg-type]
 
 
 async def test_members_are_cached_while_the_leader_is_unchanged() -> None:
@@ -105,3 +106,16 @@ async def test_members_are_cached_while_the_leader_is_unchanged() -> None:
             assert client.asked == asked
 
     await scene(Client())
+
+
+async def test_members_are_not_requested_while_a_joining_node_receives_them() -> None:
+    """GoQuorum would hang for good."""
+    asked_at = {}
+
+    class Joining:
+        async def call(self, method):
+            asked_at[method] = time.monotonic()
+            return "key1" if method == "raft_leader" else [member(1, "minter"), member(2, "learner")]
+
+    assert (await raft_status(Joining(), "key2", joining_time=0.1)).trouble is None
+    assert asked_at["raft_cluster"] - asked_at["raft_leader"] > 0.09
