@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from quorumkit.errors import NodeError, QuorumkitError
 from quorumkit.model.directory import NetworkDirectory
-from quorumkit.model.network import node_names
+from quorumkit.model.network import node_name, node_names
 from quorumkit.model.node_directory import NodeDirectory
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
@@ -107,7 +107,7 @@ def start_network(
         statuses, restart, verification = asyncio.run(work)
     finally:
         work.close()  # prevents Python's warning if Ctrl-C came before the event loop ran
-    changed += outdated_nodes(directory, spec, statuses)
+    changed += outdated_nodes(directory, spec, statuses) + undenied_pods(directory, spec, statuses)
     return StartResult(statuses, verification, changed, changed_urls(before, statuses, spec), restart)
 
 
@@ -134,6 +134,17 @@ def _has_blocks(directory: NetworkDirectory, spec: NetworkSpec) -> bool:
     if spec.runtime != "process":
         return directory.exists()
     return any((directory.node(name) / spec.engine_profile.chain).exists() for name in node_names(spec))
+
+
+def undenied_pods(directory: NetworkDirectory, spec: NetworkSpec, statuses: Sequence[NodeStatus]) -> list[str]:
+    """Reports connected pods that the spec lists as denied. Pods learn of a denial only from `members deny`."""
+    denied = {*map(node_name, spec.nodes.denied)} if spec.runtime == "kubernetes" else set()
+    return [
+        f"{status.name} is in nodes.denied, but still has peers, as pods do not read that field: "
+        f"quorumkit members deny {status.name}{directory.as_option}"
+        for status in statuses
+        if status.name in denied and status.peers
+    ]
 
 
 def outdated_nodes(directory: NetworkDirectory, spec: NetworkSpec, statuses: Sequence[NodeStatus]) -> list[str]:

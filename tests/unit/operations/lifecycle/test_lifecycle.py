@@ -25,7 +25,7 @@ from quorumkit.operations.applications.connect import console_command
 from quorumkit.operations.lifecycle import up
 from quorumkit.operations.lifecycle.down import destroy_network, load_for_stop
 from quorumkit.operations.lifecycle.nodes import Change, change_nodes
-from quorumkit.operations.lifecycle.up import StartResult, outdated_nodes, start_network
+from quorumkit.operations.lifecycle.up import StartResult, outdated_nodes, start_network, undenied_pods
 from quorumkit.operations.membership import identity_approval
 from quorumkit.operations.membership.identity_approval import approve_identity, outcome
 from quorumkit.operations.network import load_network, statuses_of, watch_statuses
@@ -471,3 +471,10 @@ async def test_stopped_network_cannot_sign(network: Network, directory: NetworkD
     with pytest.raises(NotRunningError) as caught:
         await approve_identity(stopped, "node3", silent)
     assert caught.value.hint == f"start the network: quorumkit up '{directory.path}'"
+
+
+def test_up_warns_of_a_pod_that_only_the_spec_denies(directory: NetworkDirectory) -> None:
+    spec = spec_of(3, runtime="kubernetes", nodes={"validators": 1, "observers": 2, "denied": [2, 3]})
+    statuses = [NodeStatus(f"node{n}", n, "observer", "running", peers=peers) for n, peers in ((1, 1), (2, 1), (3, 0))]
+    (warning,) = undenied_pods(directory, spec, statuses)
+    assert "quorumkit members deny node2" in warning
