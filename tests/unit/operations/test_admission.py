@@ -44,6 +44,9 @@ class Runtime:
 
     until = Nodes.until
 
+    def label(self, name: str) -> str:
+        return name
+
     async def call(self, name: str, method: str, *params: Any) -> Any:
         if method == "node_admitted":
             _, reported = params
