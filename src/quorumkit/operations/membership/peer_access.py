@@ -152,7 +152,7 @@ async def set_peer_access(
         return AccessChange(name, allowed, changed=not already_applied, contracts=contracts)
     if not already_applied:
         await remove_from_member_list(network, name)
-    spec = _write_denied(directory, ordinal, allowed=allowed)
+    spec = write_denied(directory, ordinal, allowed=allowed)
     unreached: tuple[str, ...] = ()
     if spec.identities == "exchanged":
         progress("updating the other nodes")
@@ -228,7 +228,7 @@ def _check_access_change(
     directory: NetworkDirectory, overview: ValidatorOverview, name: str, *, allowed: bool, is_validator: bool
 ) -> None:
     """Checks that a node can be allowed or denied now."""
-    spec = _write_denied(directory, int(name.removeprefix("node")), allowed=allowed, dry_run=True)
+    spec = write_denied(directory, int(name.removeprefix("node")), allowed=allowed, dry_run=True)
     check_change(directory, spec)
     # An allowed node waits for a block, and a member list changes only while blocks can be made.
     needs_blocks = allowed or consensus_of(spec.consensus.kind).keeps_member_list
@@ -244,7 +244,7 @@ def _is_out(status: NodeStatus) -> bool:
     return status.state == "removed" and not status.peers
 
 
-def _write_denied(directory: NetworkDirectory, ordinal: int, *, allowed: bool, dry_run: bool = False) -> NetworkSpec:
+def write_denied(directory: NetworkDirectory, ordinal: int, *, allowed: bool, dry_run: bool = False) -> NetworkSpec:
     """Writes the denied node to the spec, or removes it. Returns the spec."""
     with locked(directory):
         spec = directory.read_spec()

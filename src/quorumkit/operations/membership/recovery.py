@@ -11,7 +11,6 @@ from pathlib import Path
 
 from quorumkit.errors import CorruptFileError, NodeError, UsageError
 from quorumkit.ethereum.rpc import expecting
-from quorumkit.model.directory import locked, write_nodes
 from quorumkit.model.members import NO_ACCOUNT
 from quorumkit.model.network import node_names
 from quorumkit.model.node_status import NodeStatus
@@ -19,6 +18,7 @@ from quorumkit.model.recovery import Recovery, Seat
 from quorumkit.operations.governance.rules_votes import has_rules
 from quorumkit.operations.lifecycle.create import lost_nodes
 from quorumkit.operations.membership.members import drop_nodes, without
+from quorumkit.operations.membership.peer_access import write_denied
 from quorumkit.operations.privacy.private_members import affected_contracts
 from quorumkit.operations.waiting import SYNC_TIMEOUT
 from quorumkit.platforms.nodes import OpenNetwork, open_nodes
@@ -217,10 +217,9 @@ async def _start_survivors(nodes: OpenNetwork, progress: Progress) -> None:
 def _deny(nodes: OpenNetwork, names: Sequence[str]) -> None:
     """Notes in the spec that nodes with their own keys are gone, so that no command waits for them. The other nodes
     refuse them by themselves."""
-    with locked(nodes.directory):
-        listed = nodes.directory.read_spec().nodes
-        denied = {*listed.denied, *(member.ordinal for member in nodes.members if member.name in names)}
-        write_nodes(nodes.directory, listed.model_copy(update={"denied": tuple(sorted(denied))}))
+    for member in nodes.members:
+        if member.name in names:
+            write_denied(nodes.directory, member.ordinal, allowed=False)
 
 
 def _name(nodes: OpenNetwork, text: str) -> str:
