@@ -56,7 +56,8 @@ async def start_exchange(network: OpenNetwork, progress: Progress, timeout: floa
     await asyncio.to_thread(write_start_files, network)
     restored = await network.copy_restored(progress)
     is_new = await platform.start(None, progress)
-    raise_lost([name for name in inventory.lost if name not in (*restored, *_refused(network.directory, network.spec))])
+    refused = _refused(network.directory, network.spec)
+    raise_lost([name for name in inventory.lost if name not in (*restored, *refused)])
     try:
         statuses = await _agreed(network, progress, timeout)
     except asyncio.CancelledError:  # Ctrl-C
@@ -97,7 +98,8 @@ async def _agreed(network: OpenNetwork, progress: Progress, timeout: float) -> l
     try:
         async with asyncio.timeout(timeout):
             async for statuses in poll(network.look, every=terms.poll_interval):
-                needed = [status for status in statuses if status.name not in _refused(network.directory, network.spec)]
+                refused = _refused(network.directory, network.spec)
+                needed = [status for status in statuses if status.name not in refused]
                 raise_failed(needed)
                 if all(status.account for status in needed):
                     await _record(network, statuses)
