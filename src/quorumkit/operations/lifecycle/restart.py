@@ -101,10 +101,11 @@ def check_certificates(directory: NetworkDirectory, spec: NetworkSpec, names: Se
     """
     if (tls := spec.rpc.tls) is None or (spec.runtime, spec.identities) == ("compose", "exchanged"):  # in volumes
         return
-    files = (Path(file) for file in (tls.certificate, tls.key))
-    for file in (file for file in files if spec.runtime == "process" or not file.is_absolute()):
-        for path in (directory.node(name) / file for name in names):
-            if not path.is_file():
+    for file in (tls.certificate, tls.key):
+        if spec.runtime != "process" and Path(file).is_absolute():  # a path inside the container
+            continue
+        for name in names:
+            if not (path := directory.node(name) / file).is_file():
                 raise UsageError(
                     f"rpc.tls: {path} is missing, so no node was restarted",
                     hint="put the certificate and its key there, and run the command again: docs/how-to/tls.md",
