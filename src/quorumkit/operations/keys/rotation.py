@@ -100,7 +100,7 @@ async def check_rotation(nodes: OpenNetwork, name: str, key: KeyKind, *, stolen:
         begun.check_continues(key, stolen=stolen)
         if begun.stage == "switched" and time.time() - begun.began > _FORGOTTEN_AFTER:
             day = time.strftime("%Y-%m-%d", time.gmtime(begun.began))
-            notify(f"this run only finishes the change that began on {day}; the run after it creates a newer key")
+            notify(f"this run only finishes the change that began on {day}; then --again creates a newer key")
         return
     overview = await load_validators(nodes, blocks=WITNESSED)
     if overview.states[name] != "running":
