@@ -125,7 +125,7 @@ type Outbox struct {
 	accounts sync.Map // the accounts that geth signs for
 	head     atomic.Pointer[header]
 
-	newAccountWaits atomic.Int32
+	retrying atomic.Int32 // requests in retryRefused
 
 	mu      sync.Mutex
 	file    file

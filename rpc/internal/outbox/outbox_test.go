@@ -50,7 +50,7 @@ type testNode struct {
 	stop     func()
 }
 
-func newNode(t *testing.T, settings Settings) *testNode {
+func newNode(t *testing.T, settings Settings, changes ...func(*ethconfig.Config)) *testNode {
 	dir, _ := os.MkdirTemp("", "geth") // t.TempDir may be too long for a socket
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	config := *params.AllDevChainProtocolChanges
@@ -59,6 +59,9 @@ func newNode(t *testing.T, settings Settings) *testNode {
 	chain := simulated.NewBackend(types.GenesisAlloc{alice: rich, bob: rich}, func(node *node.Config, eth *ethconfig.Config) {
 		node.IPCPath = filepath.Join(dir, "geth.ipc")
 		eth.Genesis.Config, eth.Genesis.GasLimit, eth.Miner.GasCeil, eth.TxPool.NoLocals = &config, 10_000_000, 10_000_000, true
+		for _, change := range changes {
+			change(eth)
+		}
 	})
 	t.Cleanup(func() { chain.Close() })
 	settings.Directory, settings.SyncTimeout, settings.MaxSyncTimeout = filepath.Join(dir, "transactions"), time.Minute, time.Minute

@@ -41,7 +41,7 @@ func reaches(count, limit int) bool { return limit > 0 && count >= limit-limit/8
 
 // reserve takes room for a transaction until [Outbox.release]. If the pool has none at once, it calls beforeWaiting.
 func (o *Outbox) reserve(ctx context.Context, p *parcel, beforeWaiting func()) error {
-	for start := time.Now(); ; {
+	for p.began = time.Now(); ; {
 		err := o.tryReserve(p, true)
 		if err == nil {
 			return nil
@@ -50,7 +50,7 @@ func (o *Outbox) reserve(ctx context.Context, p *parcel, beforeWaiting func()) e
 		if err == errGap {
 			if next, failed := o.NextNonce(ctx, p.sender()); failed != nil || p.tx.Nonce() <= next {
 				err = o.tryReserve(p, false)
-			} else if time.Since(start) < maxGapWait {
+			} else if time.Since(p.began) < maxGapWait {
 				err = errNoRoomYet
 			}
 		}

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ethereum/go-ethereum/eth/ethconfig"
+
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 )
 
@@ -34,6 +36,22 @@ func TestFullPoolRefusesUnlessGethCanDecideByPrice(t *testing.T) {
 	n.restart()
 	n.send(transfer(aliceKey, 6))
 	if err := explainFull(jsonrpc.Errorf(jsonrpc.CodeServer, "transaction underpriced")); !strings.Contains(err.Error(), "retry later") {
+		t.Error(err)
+	}
+}
+
+func TestTransactionWaitsForRoomThatOnlyGethLacks(t *testing.T) {
+	n := newNode(t, Settings{FreeGas: true}, func(eth *ethconfig.Config) { eth.TxPool.GlobalSlots, eth.TxPool.GlobalQueue = 1, 1 })
+	n.send(transfer(bobKey, 0))
+	n.send(transfer(bobKey, 1))
+	sent := make(chan error)
+	go func() {
+		_, err := n.Send(t.Context(), &Draft{Signed: transfer(aliceKey, 0)})
+		sent <- err
+	}()
+	n.until("geth has refused it", func() bool { return n.retrying.Load() == 1 })
+	n.mine(transfer(bobKey, 1))
+	if err := <-sent; err != nil {
 		t.Error(err)
 	}
 }

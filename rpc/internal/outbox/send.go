@@ -17,9 +17,9 @@ import (
 
 const (
 	// newAccountTimeout is how long a transaction of a new account waits for the account's previous transaction.
-	newAccountTimeout  = 15 * time.Second
-	newAccountInterval = 200 * time.Millisecond
-	maxNewAccountWaits = 1000 // requests that wait at once
+	newAccountTimeout = 15 * time.Second
+	retryInterval     = 200 * time.Millisecond
+	maxRetrying       = 1000 // requests that wait at once
 )
 
 // A Draft is a transaction that a client asks for: signed, or as the fields for an account of the node's.
@@ -45,6 +45,8 @@ type parcel struct {
 	from common.Address // zero until a check needs it
 	hash common.Hash
 	err  error
+
+	began time.Time // when it first asked for room
 }
 
 // sender returns the zero address for an invalid signature, which geth refuses.
@@ -91,7 +93,7 @@ func (o *Outbox) sendAll(ctx context.Context, parcels []*parcel) {
 		}
 	}
 	submit()
-	o.retryForNewAccounts(ctx, sent)
+	o.retryRefused(ctx, sent)
 }
 
 // detach returns a context that does not end when the client leaves.
@@ -136,20 +138,24 @@ func (o *Outbox) submit(ctx context.Context, parcels []*parcel) {
 	}
 }
 
-// retryForNewAccounts repeats the transactions that geth refused only because their account is new to the chain. geth takes one
-// at a time from such an account, so a further transaction waits here until the first is in a block.
-func (o *Outbox) retryForNewAccounts(ctx context.Context, parcels []*parcel) {
-	isDone := func(p *parcel) bool { return !geth.IsInFlightLimit(p.err) }
+// retryRefused repeats the transactions that geth will take soon. It takes one at a time from an account that is new to the chain.
+// And its pool can be full while the outbox counts room: of large transactions, of those that it has yet to report, or of
+// dropped ones that the review is about to clear.
+func (o *Outbox) retryRefused(ctx context.Context, parcels []*parcel) {
+	isDone := func(p *parcel) bool {
+		waitsForRoom := o.FreeGas && geth.IsPoolFull(p.err) && !geth.IsNonceTaken(p.err) && time.Since(p.began) < maxFullWait
+		return !waitsForRoom && !geth.IsInFlightLimit(p.err)
+	}
 	if parcels = slices.DeleteFunc(parcels, isDone); len(parcels) == 0 {
 		return
 	}
-	defer o.newAccountWaits.Add(-1)
-	if o.newAccountWaits.Add(1) > maxNewAccountWaits {
+	defer o.retrying.Add(-1)
+	if o.retrying.Add(1) > maxRetrying {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, newAccountTimeout)
 	defer cancel()
-	for len(parcels) > 0 && sleep(ctx, newAccountInterval) {
+	for len(parcels) > 0 && sleep(ctx, retryInterval) {
 		o.submit(ctx, parcels)
 		parcels = slices.DeleteFunc(parcels, isDone)
 	}

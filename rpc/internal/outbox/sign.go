@@ -47,7 +47,7 @@ func (o *Outbox) signAndSend(ctx context.Context, p *parcel) (err error) {
 			return err
 		}
 		o.submit(ctx, []*parcel{p})
-		o.retryForNewAccounts(ctx, []*parcel{p})
+		o.retryRefused(ctx, []*parcel{p})
 		return p.err
 	}
 	if p.hasNonce() {
