@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
 import re
 import shutil
@@ -142,8 +143,8 @@ def test_gateway_forwards_to_a_ready_node(network: RunningNetwork) -> None:
     url = network.run("status", "--json").json["gateway"]
     accounts = {node["account"].lower(): name for name, node in network.reported().items()}
 
-    async def led_to() -> str:
-        async with HttpRpc(url) as rpc:
+    async def led_to(path: str = "") -> str:
+        async with HttpRpc(url + path) as rpc:
             return accounts[(await rpc.call("eth_accounts"))[0]]
 
     async def subscribes() -> bool:
@@ -151,7 +152,9 @@ def test_gateway_forwards_to_a_ready_node(network: RunningNetwork) -> None:
             await socket.send_json({"jsonrpc": "2.0", "id": 1, "method": "eth_subscribe", "params": ["newHeads"]})
             return "result" in await socket.receive_json(timeout=TIMEOUT)
 
-    assert in_thread(led_to) == "node5"  # the observer
+    new_clients = (f"/client{number}" for number in itertools.count())
+    eventually(lambda: in_thread(lambda: led_to(next(new_clients))) == "node5", "the gateway has checked the observer")
+    assert in_thread(led_to) == "node5"  # `up` has not tied this machine's clients to a validator
     assert in_thread(subscribes)
     network.control("node_stop", ["node5"])
     assert in_thread(led_to) != "node5"  # at once: nobody listens there

@@ -177,7 +177,9 @@ async def wait_for_gateway(spec: NetworkSpec) -> None:
         NodeError: the gateway does not answer.
     """
     if url := gateway_url(spec):
-        async with UrlNodes([url]).connections(wait=_TIMEOUT) as clients:
+        # The gateway keeps a client with its first node, which may be a validator if it has not seen the observers yet.
+        # With a path of its own, this request does not make that choice for the programs on this machine.
+        async with UrlNodes([f"{url}/quorumkit-up"]).connections(wait=_TIMEOUT) as clients:
             for reason in clients.reasons.values():
                 log = "`docker compose logs gateway`" if spec.runtime == "compose" else ".state/logs/gateway.log"
                 raise NodeError(

@@ -221,7 +221,7 @@ backend nodes
     option httpchk
     http-check send meth GET uri-lf /readyz/%[srv_name] ver HTTP/1.1 hdr Host localhost
     http-check expect status 200
-    default-server check port {health_port} inter 1s fall 2 rise 1{_MARK_DOWN}{by_name}
+    default-server check port {health_port} inter 1s downinter 200ms fall 2 rise 1{_MARK_DOWN}{by_name}
 {servers}
 
 # Connections to a node that is not ready any more are closed, so that clients reconnect and get new blocks.
