@@ -18,8 +18,9 @@ import pytest
 from quorumkit.ethereum.keystores import encrypt_key
 from quorumkit.model import node_keys, tm_keys
 from quorumkit.model.directory import NetworkDirectory
+from quorumkit.operations.lifecycle import url_changes  # noqa: F401 - see `isolated_ports`
 from quorumkit.operations.lifecycle.create import generate
-from quorumkit.platforms import ports
+from quorumkit.platforms import ports, processes  # noqa: F401 - see `isolated_ports`
 from quorumkit.util.addresses import is_literal_address
 from quorumkit.util.commands import compose_command
 from quorumkit.util.reporting import silent
@@ -40,7 +41,10 @@ def cache(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPa
 
 @pytest.fixture(autouse=True)
 def isolated_ports(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Lets networks get the default ports, whatever else runs on this machine. Unit tests never listen on them."""
+    """Lets networks get the default ports, whatever else runs on this machine. Unit tests never listen on them.
+
+    Other modules that use `port_is_free` are imported above, or they would keep the fake of the first test to use them.
+    """
     monkeypatch.setattr(ports, "port_is_free", lambda port: True)
     monkeypatch.setattr(ports, "_CLAIM", f"\0quorumkit-test-{os.getpid()}-port-{{}}")
 
