@@ -83,8 +83,13 @@ class Inviter:
         return issued.to_json(self._now) | {"invitation": invitation.text, "address": str(invitation.endpoint)}
 
     def list_all(self) -> list[dict[str, Any]]:
-        """Returns the facts of this node's invitations, the oldest first."""
-        return [each.to_json(self._now) for each in self._issued.values()]
+        """Returns the facts of this node's invitations, the oldest first. One that is open but would be refused, for
+        instance because its member has joined with another one, is `void`."""
+        found = []
+        for each in self._issued.values():
+            is_void = each.state(self._now) == "open" and self._problem(each.name, replaces=each.replaces)
+            found.append(each.to_json(self._now) | ({"state": "void"} if is_void else {}))
+        return found
 
     def revoke(self, which: str) -> list[dict[str, Any]]:
         """Revokes the invitation with this id, or all unused ones for this name. Returns the facts of all that match,

@@ -62,6 +62,9 @@ def invite(nodes: OpenNetwork, name: str, expires: float, replace: bool, as_json
 def invitations(nodes: OpenNetwork, as_json: bool) -> None:
     """Show the invitations that this operator's nodes have issued, without their secrets.
 
+    An invitation is open, used, revoked or expired. It is void if the node would refuse it now, for instance because
+    its member has joined with another one.
+
     \b
     quorumkit members invitations
     """

@@ -137,6 +137,7 @@ async def test_invitation_works_once_but_its_node_may_repeat(exchange_nodes) -> 
             await redeemed(nodes, invitation, folder="thief")
         with pytest.raises(NodeError, match="insurer is a member already"):
             await redeemed(nodes, second, folder="twin")
+        assert states(bank) == ["used", "void"]
         with pytest.raises(NodeError, match="bank is a member already"):
             await invite(bank, "bank")
 
