@@ -169,7 +169,7 @@ def test_member_replaces_each_key_as_the_pages_say(members: list[RunningNetwork]
     assert chain_ids(insurer) == ids
 
     # The node is away when the vote on its next key passes, and loses its private stores meanwhile.
-    (decision,) = insurer.on_node("keys rotate --key validator --json", code=3).json["open"]
+    (decision,) = insurer.on_node("keys rotate --key validator --again --json", code=3).json["open"]
     insurer.run("down")
     for member in (bank, carrier):
         member.on_node("votes approve", waiting_for(member, decision["id"]), code=3 if member is bank else 0)
