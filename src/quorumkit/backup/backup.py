@@ -60,7 +60,6 @@ TOP_LEVEL = (
 )
 """Files in the network's directory to back up; others can be generated again."""
 
-_STATE = ".state"
 _MEGABYTE = 1_000_000
 
 
@@ -247,9 +246,15 @@ def _is_shared(path: PurePosixPath, backup_rules: BackupRules) -> bool:
     )
 
 
+def is_hidden(path: PurePosixPath) -> bool:
+    """Whether a path below a node's directory is hidden, and so no part of the node: its program's `.state`, or what
+    other programs leave there. In a container, that directory is also their home."""
+    return path.parts[0].startswith(".")
+
+
 def _is_own(path: PurePosixPath, backup_rules: BackupRules) -> bool:
     """Whether a path belongs to this node only, and is to be backed up."""
-    if path.parts[0] == _STATE or path.name.endswith(PARTIAL):
+    if is_hidden(path) or path.name.endswith(PARTIAL):
         return False
     return not any(path.is_relative_to(other) for other in (*backup_rules.shared, *backup_rules.excluded))
 

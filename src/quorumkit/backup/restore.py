@@ -16,7 +16,16 @@ from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 from typing import Any
 
-from quorumkit.backup.backup import CHAIN, NODES, SUMMARY, TOP_LEVEL, BackupSummary, genesis_digest, read_backed_up
+from quorumkit.backup.backup import (
+    CHAIN,
+    NODES,
+    SUMMARY,
+    TOP_LEVEL,
+    BackupSummary,
+    genesis_digest,
+    is_hidden,
+    read_backed_up,
+)
 from quorumkit.backup.file import DecryptionKeys, open_encrypted, read_backup_header
 from quorumkit.bootstrap.exchange import derive_genesis
 from quorumkit.engines.base import engine_of
@@ -282,7 +291,9 @@ def _read(
             file = PurePosixPath(entry.name)
             _check_place(file, backed_up)
             progress(f"{doing}: {size // _MEGABYTE} of {sealed.about.size // _MEGABYTE} MB")
-            if target := place(file):
+            # Backups of earlier releases may have hidden files.
+            is_stray = file.is_relative_to(NODES) and is_hidden(PurePosixPath(*file.parts[2:]))
+            if not is_stray and (target := place(file)):
                 _write(entry, target)
     return Checked(backed_up, files, size)
 
@@ -297,7 +308,7 @@ def _check_place(file: PurePosixPath, backed_up: BackupSummary) -> None:
     if not (
         (not below and top in TOP_LEVEL)
         or (top == str(CHAIN) and below)
-        or (top == str(NODES) and len(below) > 1 and below[0] in backed_up.nodes and not below[1].startswith("."))
+        or (top == str(NODES) and len(below) > 1 and below[0] in backed_up.nodes and below[1] != ".state")
     ):
         raise CorruptFileError(
             f"the backup contains {str(file)!r}, which Quorumkit never writes",

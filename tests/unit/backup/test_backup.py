@@ -115,6 +115,21 @@ def test_restore_gives_every_node_its_keys_and_the_longest_chain(
     generate(copy, copy.read_spec(), bft_addresses(copy.read_spec()), silent)
 
 
+@pytest.mark.parametrize("by_earlier_release", [False, True])
+def test_hidden_files_of_other_programs_do_not_spoil_a_backup(bank, backed_up, keys, tmp_path, by_earlier_release):
+    for name in (".cache/quorumkit/holdings.json", ".ash_history", ".DS_Store"):
+        (bank.node("node1") / name).parent.mkdir(parents=True, exist_ok=True)
+        (bank.node("node1") / name).write_text("x")
+    with pytest.MonkeyPatch.context() as earlier:
+        if by_earlier_release:
+            earlier.setattr("quorumkit.backup.backup.is_hidden", lambda path: path.parts[0] == ".state")
+        made = backed_up(bank)
+    copy = NetworkDirectory(tmp_path / "copy")
+    restore_network(made.path, keys[1], copy, silent)
+    assert (copy.node("node1") / "password").exists()
+    assert [*copy.node("node1").glob(".*")] == []
+
+
 def test_nodes_with_own_keys_each_get_the_genesis(
     bank: NetworkDirectory, backed_up: Callable[..., BackupResult], keys: tuple[Lock, DecryptionKeys], tmp_path: Path
 ) -> None:
