@@ -103,7 +103,7 @@ class Measurement:
         self.note_memory("node program", program.pid)
         for process in others:
             words = process.cmdline()
-            if words[1:2] == ["init"]:
+            if "init" in words[1:3]:  # a flag may come first
                 self.note_memory("`geth init`", process.pid)
             elif words and Path(words[0]).name == "quorumkit-rpc":
                 self.note_memory("`quorumkit-rpc`", process.pid)
