@@ -30,9 +30,11 @@ func IsNonceTaken(err error) bool {
 	return saysOneOf(err, "nonce too low", "replacement transaction underpriced", "already known")
 }
 
-// IsPoolFull recognizes geth's errors for a full pool (core/txpool/legacypool/legacypool.go, add).
+// IsPoolFull recognizes geth's errors for a full pool (core/txpool/legacypool/legacypool.go, add). The error for a
+// used nonce contains one of their texts.
 func IsPoolFull(err error) bool {
-	return saysOneOf(err, "transaction underpriced", "txpool is full", "future transaction tries to replace pending")
+	return !IsNonceTaken(err) &&
+		saysOneOf(err, "transaction underpriced", "txpool is full", "future transaction tries to replace pending")
 }
 
 func saysOneOf(err error, texts ...string) bool {

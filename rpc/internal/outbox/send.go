@@ -143,7 +143,7 @@ func (o *Outbox) submit(ctx context.Context, parcels []*parcel) {
 // dropped ones that the review is about to clear.
 func (o *Outbox) retryRefused(ctx context.Context, parcels []*parcel) {
 	isDone := func(p *parcel) bool {
-		waitsForRoom := o.FreeGas && geth.IsPoolFull(p.err) && !geth.IsNonceTaken(p.err) && time.Since(p.began) < maxFullWait
+		waitsForRoom := o.FreeGas && geth.IsPoolFull(p.err) && time.Since(p.began) < maxFullWait
 		return !waitsForRoom && !geth.IsInFlightLimit(p.err)
 	}
 	if parcels = slices.DeleteFunc(parcels, isDone); len(parcels) == 0 {
