@@ -30,7 +30,7 @@ from quorumkit.model.rules import format_time
 from quorumkit.util.sealed_http import JoinKeys, Refusal
 
 MAX_OPEN = 100
-"""Maximum number of open invitations of one validator."""
+"""Maximum number of open invitations of one validator. Void ones count too, because they can become usable again."""
 
 _KEPT = 30 * 86_400
 """Seconds for which an invitation is still listed after it has expired."""
@@ -67,7 +67,7 @@ class Inviter:
         if problem := self._problem(checked_member_name(name), replaces=replaces):
             raise NodeError(problem)
         if sum(each.state(self._now) == "open" for each in self._issued.values()) >= MAX_OPEN:
-            raise NodeError(f"{MAX_OPEN} invitations are open; revoke some with `quorumkit members revoke`")
+            raise NodeError(f"{MAX_OPEN} invitations are open or void; revoke some with `quorumkit members revoke`")
         issued = IssuedInvitation(name, secrets.token_urlsafe(24), round(self._now + seconds), replaces)
         self._store(issued)
         invitation = Invitation(
