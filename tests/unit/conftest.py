@@ -18,6 +18,7 @@ import pytest
 from quorumkit.ethereum.keystores import encrypt_key
 from quorumkit.model import node_keys, tm_keys
 from quorumkit.model.directory import NetworkDirectory
+from quorumkit.operations.applications import developer_accounts
 from quorumkit.operations.lifecycle import url_changes  # noqa: F401 - see `isolated_ports`
 from quorumkit.operations.lifecycle.create import generate
 from quorumkit.platforms import ports, processes  # noqa: F401 - see `isolated_ports`
@@ -78,8 +79,9 @@ def closed_port() -> int:
 
 @pytest.fixture(autouse=True)
 def cheap_keys(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Encrypts the nodes' keys at the lowest cost, which otherwise is most of the work of creating a network. A test of
-    the real cost overrides this fixture."""
+    """Encrypts keys at the lowest cost, which otherwise is most of the work of creating a network or of exporting
+    accounts. A test of the real cost overrides this fixture."""
+    monkeypatch.setattr(developer_accounts, "STANDARD_SCRYPT_N", 2)
     monkeypatch.setattr(node_keys, "encrypt_key", partial(encrypt_key, scrypt_n=2))
     monkeypatch.setattr(tm_keys, "_ARGON2", tm_keys._ARGON2 | {"memory": 32, "iterations": 1})
 
