@@ -110,10 +110,11 @@ class Group:
         earlier, but was noticed later."""
         deadline = time.monotonic() + GROUP_STOP_TIMEOUT
         remaining = list(self._parts)
-        if ended is not None:
-            for name in reversed(remaining):
-                if ended in self._dependencies(name):
-                    self._parts[name].stop(ORPHANS_STOP_TIMEOUT)
+        orphans = [name for name in remaining if ended in self._dependencies(name)]
+        is_planned = ended is not None and self._parts[ended].restarts_at_once
+        if not is_planned:
+            for name in reversed(orphans):
+                self._parts[name].stop(ORPHANS_STOP_TIMEOUT)
         while remaining:
             name = remaining.pop()
             part = self._parts[name]
@@ -121,6 +122,8 @@ class Group:
                 ended = name
             others = [self._parts[each].spec.stop_timeout for each in remaining if not lives[each].done()]
             part.stop(stop_share(deadline - time.monotonic(), part.spec.stop_timeout, others))
+            if name in orphans and name != self._main:  # before a planned restart, the client may write all its state
+                part.stop(ORPHANS_STOP_TIMEOUT)
             if name in self._waiting:
                 lives[name].cancel()
             await asyncio.gather(lives[name], return_exceptions=True)

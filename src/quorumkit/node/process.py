@@ -245,7 +245,7 @@ class Process:
                 self._stop_timeout = min(self._stop_timeout, HANG_STOP_TIMEOUT)  # the hang may also block a clean exit
                 self._give_up(f"its {spec.words} has stopped working: {self.exit_message or _LOG_SAYS}")
         if noise.left_out and spec.noise is not None:
-            self._write_log("INFO", f"{noise.left_out} lines of the {spec.words} were omitted: {spec.noise.what}")
+            self._write_log("INFO", f"omitted {noise.left_out} of the lines of the {spec.words}: {spec.noise.what}")
 
     def _watches(self, pid: int, silent: asyncio.Event) -> Iterator[Coroutine[Any, Any, None]]:
         """Coroutines that monitor the process while it runs."""

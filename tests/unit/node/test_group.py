@@ -18,7 +18,7 @@ import psutil
 import pytest
 
 from quorumkit.engines.process_spec import MARK, HttpReadinessProbe, PartSpec, ProcessSpec, TaskContext, TaskSpec
-from quorumkit.errors import EngineError, NodeError
+from quorumkit.errors import EngineError, NodeError, RestartNeededError
 from quorumkit.node import process as restarts
 from quorumkit.node.group import Group, GroupExit, TaskServices
 from quorumkit.node.log import ErrorReporter
@@ -357,6 +357,42 @@ async def test_task_that_returns_stops_the_group(tmp_path: Path, does: str, endi
     assert running.events == ["start a", "start b", "end a"]
     assert running.reporter == (["its b: ValueError: no such value"] if does == "fails" else [])
     assert ("in run" in running.log) is (does == "fails")  # the traceback
+
+
+async def test_planned_restart_stops_in_order_and_leaves_the_client_its_time(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("quorumkit.node.group.ORPHANS_STOP_TIMEOUT", 0.2)
+    (tmp_path / "d.does").write_text("stubborn")
+    slow_end = (
+        "trap 'sleep 0.5; echo end c >>events; exit' TERM INT; echo start c >>events; while sleep 0.02; do :; done"
+    )
+    wanted = asyncio.Event()
+
+    async def restart(context: TaskContext) -> None:
+        context.ready()
+        await wanted.wait()
+        raise RestartNeededError("it must begin anew")
+
+    async def note_end(context: TaskContext) -> None:
+        context.ready()
+        try:
+            await asyncio.Event().wait()
+        finally:
+            context.publish("running at the end of b", set(running.group.pids))
+
+    specs = [
+        TaskSpec("a", restart),
+        ProcessSpec("c", ("/bin/sh", "-c", slow_end), after=("a",)),
+        TaskSpec("b", note_end, after=("c",)),
+        one("d", "b"),
+    ]
+    async with running_group(tmp_path, specs) as running:
+        await until(lambda: running.is_ready("d") and "start c" in running.events)
+        wanted.set()
+        assert await running.ending() == GroupExit("its a: it must begin anew", restarts_at_once=True)
+    assert running.figures == {"running at the end of b": {"c"}}
+    assert (killed(running.log), running.events[-1]) == ({"d"}, "end c")
 
 
 async def test_task_that_is_never_ready_is_given_up(tmp_path: Path) -> None:
