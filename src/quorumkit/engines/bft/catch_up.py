@@ -32,9 +32,14 @@ _RATE_WINDOW = 60.0  # seconds over which the rate is measured
 _MIN_MEASURED = 3.0  # seconds
 
 
+def has_write_buffer(directory: Path) -> bool:
+    """Returns whether the node's geth runs with the write buffer, and so has a restart ahead of it."""
+    return (directory / CATCHING_UP).exists()
+
+
 def buffer_flags(directory: Path, cache: int) -> list[str]:
     """Returns geth's flags for the write buffer, if the node catches up. `cache` is geth's `--cache` in MiB."""
-    if not (directory / CATCHING_UP).exists():
+    if not has_write_buffer(directory):
         return []
     flags = [f"--cache.gc={math.ceil(100 * _BUFFER / cache)}"]  # geth takes percentages of `cache`
     if cache / 2 < _DATABASE_CACHE:  # geth's default is half

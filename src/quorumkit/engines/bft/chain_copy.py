@@ -17,7 +17,7 @@ from collections.abc import Callable, Container
 from pathlib import Path, PurePosixPath
 from typing import Final
 
-from quorumkit.engines.bft.catch_up import CATCHING_UP
+from quorumkit.engines.bft.catch_up import has_write_buffer
 from quorumkit.engines.bft.cometbft_files import COMMITTED_FILE, read_committed
 from quorumkit.engines.bft.fork_time import FORK_TIMES
 from quorumkit.errors import NodeError
@@ -39,7 +39,7 @@ _MAX_ATTEMPTS = 50
 def copyable_height(directory: Path) -> int:
     """See `ChainCopier.copyable_height`."""
     last = read_committed(directory / COMMITTED_FILE) or read_committed(directory / COPIED_AT)
-    is_settled = (directory / _GENESIS_MARKER).exists() and not (directory / CATCHING_UP).exists()
+    is_settled = (directory / _GENESIS_MARKER).exists() and not has_write_buffer(directory)
     return last.height if last and is_settled and (directory / _FREEZER).is_dir() else 0
 
 

@@ -23,6 +23,7 @@ from quorumkit.engines.base import (
 from quorumkit.engines.bft import recovery_plans, rules_contract
 from quorumkit.engines.bft.bridge.engine_api import BEACON_ROOT, SLOT, Geth, Payload, beacon_root
 from quorumkit.engines.bft.bridge.permissions import read_roles
+from quorumkit.engines.bft.catch_up import has_write_buffer
 from quorumkit.engines.bft.cometbft import CometRpc, PeerDialer, Progress
 from quorumkit.engines.bft.cometbft_files import GETH_IPC, RPC_SOCKET, VALIDATOR, peer_names_of, validator_address
 from quorumkit.engines.bft.expulsions import Expulsions
@@ -34,7 +35,6 @@ from quorumkit.engines.bft.own_transactions import send_as_node, send_signed
 from quorumkit.engines.bft.peer_chains import compare_chains
 from quorumkit.engines.bft.rules_client import chain_rules, change_rules, fork_support, read_rules
 from quorumkit.engines.bft.rules_contract import DEPLOY, SEND
-from quorumkit.engines.bft.sync import has_caught_up_with_buffer
 from quorumkit.engines.bft.validator_contract import (
     ADDRESS,
     NO_KEY,
@@ -161,7 +161,7 @@ class BftMonitor:
             on_connected=connections.of(COMETBFT, lambda: peer_names_of(self._record)),
         )
         self._progress = Progress(
-            comet, record, report, partial(voting_pause, directory), partial(has_caught_up_with_buffer, directory)
+            comet, record, report, partial(voting_pause, directory), partial(has_write_buffer, directory)
         )
         self._expulsions = Expulsions(directory, record, report, comet)
         self._json_rpc = directory / record.engine_profile.ipc

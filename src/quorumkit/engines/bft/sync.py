@@ -32,7 +32,7 @@ from quorumkit.engines.bft.bridge.state_sync import (
     STATE_SYNC_BEGUN,
     STATE_SYNC_TABLE,
 )
-from quorumkit.engines.bft.catch_up import CATCHING_UP, MIN_BUFFERED_BLOCKS
+from quorumkit.engines.bft.catch_up import CATCHING_UP, MIN_BUFFERED_BLOCKS, has_write_buffer
 from quorumkit.engines.bft.chain_copy import COPIED_AT
 from quorumkit.engines.bft.cometbft import CometRpc
 from quorumkit.engines.bft.cometbft_files import (
@@ -297,18 +297,14 @@ def _set_write_buffer(directory: Path, record: NodeRecord, blocks: int) -> None:
         (directory / CATCHING_UP).unlink(missing_ok=True)
 
 
-def has_caught_up_with_buffer(directory: Path) -> bool:
-    """Returns whether geth has executed the blocks for which it got a write buffer, and still runs with it."""
-    return (directory / CATCHING_UP).exists() and height_of(directory) > 0
-
-
 async def restart_without_buffer(directory: Path) -> None:
-    """Waits until geth no longer needs its write buffer.
+    """Waits until geth no longer needs its write buffer, and CometBFT has a height, without which a restart would begin
+    state sync again.
 
     Raises:
         RestartNeededError: always, at the end.
     """
-    await until(lambda: asyncio.sleep(0, has_caught_up_with_buffer(directory)))
+    await until(lambda: asyncio.sleep(0, height_of(directory) > 0))
     raise RestartNeededError("geth has caught up, and writes its state with each block from now on")
 
 
@@ -406,7 +402,7 @@ async def serve(context: TaskContext) -> None:
         forks=lambda: {AMSTERDAM: read_fork_time(context.directory)} if has_amsterdam(record.engine.version) else {},
     )
     restarts = [] if may_vote else [restart_when_height_is_known(context.directory, record, context.log)]
-    if (context.directory / CATCHING_UP).exists():
+    if has_write_buffer(context.directory):
         restarts.append(restart_without_buffer(context.directory))
     await run_until_first_exit(
         server.serve(bind, ready=context.ready),

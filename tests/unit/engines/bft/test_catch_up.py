@@ -12,7 +12,7 @@ from quorumkit.engines.bft.bridge.engine_api import Geth, Head, NewStartError
 from quorumkit.engines.bft.bridge.recovery import discard_unexecuted_blocks
 from quorumkit.engines.bft.catch_up import CATCHING_UP, Fetching, buffer_flags
 from quorumkit.engines.bft.cometbft_files import COMMITTED_FILE, CommittedFile
-from quorumkit.engines.bft.sync import has_caught_up_with_buffer, restart_without_buffer
+from quorumkit.engines.bft.sync import height_of, restart_without_buffer
 from quorumkit.errors import RestartNeededError
 from quorumkit.model.node_status import FETCHED, NodeStatus, SyncProgress
 
@@ -26,7 +26,7 @@ async def test_buffer_is_used_until_consensus_has_a_block(tmp_path: Path) -> Non
     committed = CommittedFile(tmp_path / COMMITTED_FILE)
     committed.commit(9000, "0x" + "11" * 32, base=9001)
     (tmp_path / COMMITTED_FILE.with_name("blockstore.db")).mkdir()
-    assert not has_caught_up_with_buffer(tmp_path)  # a restart would begin state sync again
+    assert height_of(tmp_path) == 0  # a restart would begin state sync again
     committed.commit(9001, "0x" + "22" * 32)
     with pytest.raises(RestartNeededError, match="has caught up"):
         await restart_without_buffer(tmp_path)

@@ -17,6 +17,7 @@ import pytest
 
 from quorumkit.engines.base import ClientEvents, ConsensusStatus
 from quorumkit.engines.bft import cometbft
+from quorumkit.engines.bft.catch_up import CATCHING_UP, has_write_buffer
 from quorumkit.engines.bft.cometbft import CometRpc, PeerDialer, Progress
 from quorumkit.engines.bft.cometbft_files import names_of, node_id, peers_of, validator_address
 from quorumkit.engines.node_files import record_of
@@ -213,10 +214,10 @@ class Reported:
 
 @contextlib.asynccontextmanager
 async def following_progress(
-    tmp_path: Path, comet: FakeComet, own: NodeRecord
+    tmp_path: Path, comet: FakeComet, own: NodeRecord, **options: Any
 ) -> AsyncIterator[tuple[Reported, Progress]]:
     reported = Reported()
-    following = Progress(CometRpc(tmp_path / "rpc.sock"), own, cast("ClientEvents", reported))
+    following = Progress(CometRpc(tmp_path / "rpc.sock"), own, cast("ClientEvents", reported), **options)
     task = asyncio.create_task(following.follow())
     async with comet.listening(tmp_path / "rpc.sock"):
         try:
@@ -234,6 +235,19 @@ def comet(monkeypatch: pytest.MonkeyPatch) -> FakeComet:
     comet = FakeComet()
     comet.addresses = [validator_address(key(10 + number)) for number in (2, 3, 4)] + ["DD"]
     return comet
+
+
+async def test_node_with_a_write_buffer_is_behind_even_before_its_first_block(tmp_path: Path, comet: FakeComet) -> None:
+    """After state sync, CometBFT may say that it has caught up before it has any block."""
+    (tmp_path / CATCHING_UP).parent.mkdir()
+    (tmp_path / CATCHING_UP).touch()
+
+    async with following_progress(tmp_path, comet, record(), restarts_soon=lambda: has_write_buffer(tmp_path)) as (
+        reported,
+        _,
+    ):
+        await until(lambda: reported.standings)
+        assert reported.standings[0].fetches
 
 
 @pytest.mark.parametrize("power", [1, 0])

@@ -305,6 +305,12 @@ class Execution:
                 self._log("WARN", f"block {payload.number}: {error.message}")
         raise ExecutionError(f"geth does not accept the decided block {payload.number} as its head")
 
+    def commit_without_block(self, height: int) -> None:
+        """Records a height without a block if it is the first after a snapshot. Until a height is recorded, the node
+        counts as joining, and the next block may be days away."""
+        if self._remembered.is_empty and self.head.height > self._start_height:
+            self._remembered.commit(height, self.head.hash)
+
     async def validator_changes(self, payload: Payload) -> list[tuple[bytes, int]]:
         """Returns the validators' ed25519 keys whose voting power an executed block changes, with the new power (0
         removes the validator).

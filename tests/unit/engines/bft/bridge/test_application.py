@@ -72,6 +72,9 @@ class Geth:
         self.asked.append("commit")
         self.head = Head(payload.number, payload.hash, payload.timestamp, height)
 
+    def commit_without_block(self, height: int) -> None:
+        self.height_without_block = height
+
     async def validator_changes(self, payload: Payload) -> list[tuple[bytes, int]]:
         return self.changes
 

@@ -376,6 +376,13 @@ async def test_snapshot_is_adopted_from_peers_and_remembered(tmp_path: Path) -> 
         assert last is not None
         assert (last.height, last.hash, last.base) == (30, target, 31)
 
+        # On a quiet chain, no block follows. The first height ends the joining, and later ones write nothing.
+        for height in (31, 32):
+            node.execution.commit_without_block(height)
+        remembered = CommittedFile(tmp_path / "committed.json")
+        assert not remembered.is_empty
+        assert (remembered.last.height, remembered.last.hash, remembered.last.base) == (31, target, 31)
+
 
 async def test_joining_node_gives_geth_newer_sync_targets(tmp_path: Path) -> None:
     """Peers no longer have the state of the first sync target."""
