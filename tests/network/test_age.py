@@ -56,10 +56,11 @@ def test_nodes_join_return_and_are_replaced_and_restored(bft, new_network, tmp_p
 
     # A party returns, and executes the missed blocks with a write buffer.
     network.up()
+    assert not (network.node(5) / CATCHING_UP).exists(), "`up` waits for the restart"
+    log = log_of(network, 5)
+    assert "no longer have the blocks" in log and "geth has caught up" in log
+    assert "CONSENSUS FAILURE" not in log, "CometBFT stops before the bridge"
     cell.store(network, 1)
-    assert "no longer have the blocks" in log_of(network, 5)
-    assert "geth has caught up" in log_of(network, 5)
-    assert not (network.node(5) / CATCHING_UP).exists()
     cell.expect(network, 5, 1)
 
     # A node joins from a copy of a running node's chain, with all old states and without private data.
@@ -67,9 +68,7 @@ def test_nodes_join_return_and_are_replaced_and_restored(bft, new_network, tmp_p
     assert "geth has caught up" not in log_of(network, 6)
     assert network.ask(6, "eth_call", {"to": cell.address}) == "0x"
     first = network.reported()["node1"]["account"], "0x1"
-    eventually(
-        lambda: network.ask(6, "eth_getBalance", *first) == network.ask(1, "eth_getBalance", *first), "old state"
-    )
+    assert network.ask_old_state(6, "eth_getBalance", *first) == network.ask_old_state(1, "eth_getBalance", *first)
 
     # A validator that is a party loses its disk.
     network.on_node("node stop", "node4", "--yes")

@@ -86,7 +86,8 @@ def test_survivors_continue_the_chain(tmp_path, monkeypatch):
         network.on_node("validators add", "node5")
         assert (reads(network, public, [1, 2, 5]), reads(network, shared, [1, 2, 5])) == ([5, 5, 5], [3, 3, None])
         for number in (1, 5):
-            assert network.ask(number, "eth_getStorageAt", public, "0x0", receipt["blockNumber"]) == f"0x{5:064x}"
+            stored = network.ask_old_state(number, "eth_getStorageAt", public, "0x0", receipt["blockNumber"])
+            assert stored == f"0x{5:064x}"
 
 
 @pytest.mark.slow

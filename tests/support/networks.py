@@ -17,6 +17,7 @@ from typing import Any
 import psutil
 
 from quorumkit.engines.geth_common.json_rpc import RPC_SERVER
+from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import HttpRpc, IpcRpc
 from quorumkit.model.node_record import read_record
 from quorumkit.node.control import INFO_NAME, SOCKET_NAME
@@ -127,6 +128,19 @@ class RunningNetwork:
                 return await rpc.call(method, *params)
 
         return asyncio.run(call())
+
+    def ask_old_state(self, number: int, method: str, *params: Any) -> Any:
+        """Like `ask`, but waits for geth to index its old states, which it does after a start."""
+
+        def answer() -> list[Any]:
+            try:
+                return [self.ask(number, method, *params)]
+            except RpcError as error:
+                if "historical state" not in error.message:
+                    raise
+                return []
+
+        return eventually(answer, f"node{number} has the old state", pause=0.5)[0]
 
     def ask_http(self, number: int, method: str, *params: Any) -> Any:
         """JSON-RPC over the node's HTTP port."""
