@@ -28,7 +28,7 @@ TABLE = [
     Row("status", "running"),
     Row("check --timeout 120", "consistent"),
     Row("verify", "holds 42"),
-    Row("logs {node} --lines 3", "INFO", ("pod",), "writes its log to standard output"),
+    Row("logs {node} --lines 1000", "INFO", ("pod",), "writes its log to standard output"),
     Row("connect", "RPC URL"),
     Row("console {node} --exec 6*7", "42"),
     Row("validators list", "0x"),
