@@ -94,19 +94,22 @@ async def export_private(
     path = to or Path(f"chain{header.chain_id}-{header.block}.private.state")
     if path.exists():
         raise file_exists_error(path)
-    parties: Mapping[str, Mapping[str, Any]] = {}
     if manager:
         await check_manager(manager)
-        codes = await node.private_codes(header.block)
+    progress(f"listing the private accounts of {node.name}")
+    addresses = await node.private_addresses(header.block)
+    parties: Mapping[str, Mapping[str, Any]] = {}
+    if manager:
+        codes = await node.private_codes(addresses, header.block)
         parties = await find_parties(node, manager, header.block, codes, progress, children=children)
     if only:
-        dumps = [each async for each in node.private_accounts(header.block) if each[0] in only and each[1].get("code")]
+        dumps = [each async for each in node.private_accounts(addresses & {*only}, header.block) if each[1].get("code")]
         if missing := {*only} - {address for address, _ in dumps}:
             raise UsageError(f"{min(missing)} is not a private contract of {node.name} at block {header.block}")
         root, accounts = _state_root(dumps), _each(dumps)
     else:
         root = await node.rpc.call("debug_privateStateRoot", hex(header.block))
-        accounts = node.private_accounts(header.block)
+        accounts = node.private_accounts(addresses, header.block)
     header, origin = replace(header, state_root=root), replace(origin, private=True)
     return await _write(node, path, header, origin, accounts, progress, parties, roots)
 

@@ -7,7 +7,7 @@ import base64
 import contextlib
 import json
 import re
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -75,16 +75,16 @@ class OldNode:
                 yield address.lower(), dump
             start = page.get("next")
 
-    async def private_accounts(self, height: int) -> AsyncIterator[tuple[str, Dump]]:
-        """Yields the private accounts with their addresses, sorted by the hash of the address."""
-        for address in sorted(await self._private_addresses(height), key=_hash):
+    async def private_accounts(self, addresses: Iterable[str], height: int) -> AsyncIterator[tuple[str, Dump]]:
+        """Yields these private accounts with their addresses, sorted by the hash of the address."""
+        for address in sorted(addresses, key=_hash):
             yield address, await self.rpc.call("debug_dumpAddress", address, hex(height), timeout=_TIMEOUT)
 
-    async def private_codes(self, height: int) -> dict[str, bytes]:
-        """Returns the code of the private contracts, by address."""
+    async def private_codes(self, addresses: Iterable[str], height: int) -> dict[str, bytes]:
+        """Returns the code of those private accounts that have any, by address."""
         shared: dict[str, bytes] = {}  # most children of a factory have the same code
         codes = {}
-        for address in await self._private_addresses(height):
+        for address in addresses:
             if (code := await self.rpc.call("eth_getCode", address, hex(height))) != "0x":
                 codes[address] = shared.setdefault(code, bytes.fromhex(code[2:]))
         return codes
@@ -100,9 +100,9 @@ class OldNode:
         flags = (False, not storage, False)  # without code, without storage, with accounts whose address is unknown
         return await self.rpc.call("debug_accountRange", hex(height), start, count, *flags, timeout=_TIMEOUT)
 
-    async def _private_addresses(self, height: int) -> set[str]:
-        """Lists the private accounts. Only `debug_dumpBlock` can, and its answer has all their storage. So the answer
-        is searched as it arrives, and not kept."""
+    async def private_addresses(self, height: int) -> set[str]:
+        """Lists the private accounts. Only `debug_dumpBlock` can, and its answer has all their storage. So this is
+        slow, and the answer is searched as it arrives, and not kept."""
         method = "debug_dumpBlock"
         request = {"jsonrpc": "2.0", "id": 1, "method": method, "params": [hex(height), "private"]}
         addresses: set[str] = set()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
+from unittest.mock import Mock
 
 import eth_abi
 import pytest
@@ -48,6 +49,15 @@ def test_private_export_equals_that_of_the_real_node(export, serve, node, monkey
     assert written.read_text().splitlines()[1:] == real.read_text().splitlines()[1:]
     assert result.json["state_root"] == read_private_export(real, silent).state_root
     assert written.stat().st_mode & 0o777 == 0o600
+
+
+def test_export_asks_for_no_storage_that_it_does_not_need(export, node):
+    node.debug_dumpBlock = Mock(return_value=node.debug_dumpBlock("0x5", "private"))
+    node.debug_dumpAddress = Mock(wraps=node.debug_dumpAddress)
+
+    assert export("--private", "--tm", "tm.ipc", "--contract", CONTRACTS["child"]).code == 0
+
+    assert (node.debug_dumpBlock.call_count, node.debug_dumpAddress.call_count) == (1, 1)
 
 
 def test_selected_contract_is_exported_alone(export):
