@@ -222,6 +222,7 @@ def test_private_url_loses_nothing_to_a_small_pool(new_network):
     with ThreadPoolExecutor(30) as threads:
         accepted = [each for each in threads.map(send, range(30)) if each]
 
-    assert len(accepted) >= 14
+    # An eighth of the pool is left to peers, and the node's own transaction for the gas price may still wait there.
+    assert len(accepted) >= 13
     assert {private.receipt(each)["status"] for each in accepted} == {"0x1"}
     assert private.nonce() == int(private("eth_getTransactionCount", private.account, "latest"), 16)
