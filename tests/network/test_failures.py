@@ -279,7 +279,7 @@ def test_node_whose_client_is_on_another_chain_is_refused(network: RunningNetwor
         capture_output=True,
         timeout=TIMEOUT,
     )
-    network.on_node("node start node2")
+    assert "another chain" in network.on_node("node start node2", code=1).err
     status = eventually(
         lambda: next((node for node in network.status().values() if "another chain" in (node["error"] or "")), None),
         "the refusal",

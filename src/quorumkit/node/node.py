@@ -290,7 +290,7 @@ class Node:
         watching = asyncio.create_task(
             restart_on_error(work, "the monitoring of its client", self.reporter), name=f"watch {self.record.name}"
         )
-        waiting = asyncio.create_task(self._note_ready(group))
+        waiting = asyncio.create_task(self._note_ready(group, watch))
         try:
             return await group.run()
         finally:
@@ -298,8 +298,9 @@ class Node:
             waiting.cancel()
             await asyncio.gather(watching, waiting, return_exceptions=True)
 
-    async def _note_ready(self, group: Group) -> None:
+    async def _note_ready(self, group: Group, watch: Watch) -> None:
         await group.ready()
+        await watch.is_checked.wait()  # a client that is about to be refused must not count as started
         self._state.on_all_ready()
 
     def _update_pids(self) -> None:

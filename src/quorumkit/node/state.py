@@ -233,6 +233,8 @@ class Watch:
         self._driver = driver_of(record.engine.kind, record.consensus.kind)
         self._chain = record.engine_profile.chain
         self._monitor = self._driver.monitor(directory, record, events)
+        self.is_checked = asyncio.Event()
+        """Set once the client has shown that it is on the network's chain."""
 
     def update_record(self, record: NodeRecord) -> None:
         """Gives the running client the peers in the new record."""
@@ -251,6 +253,7 @@ class Watch:
                         # Stops the client before it seals or sends anything.
                         self._events.refuse(f"{error.message} ({error.hint})")
                         return
+                    self.is_checked.set()
                     await self._publish_version(rpc)
                     await self._monitor.run(rpc)
             # Reached if a running client closes a connection or answers too slowly.
