@@ -213,6 +213,8 @@ def test_private_url_loses_nothing_to_a_small_pool(new_network):
         "engine: {client_arguments: [--txpool.globalslots=16, --txpool.accountslots=16]}\n"
     )
     network.up()
+    # Until then, the node's own transaction for the gas price may take a place in the pool.
+    eventually(lambda: network.ask(1, "eth_maxPriorityFeePerGas") == "0x0", "a suggested price of 0")
     private = Client(f"{clients_of(network)[0].url}/private/node1")
 
     def send(number):
@@ -222,7 +224,6 @@ def test_private_url_loses_nothing_to_a_small_pool(new_network):
     with ThreadPoolExecutor(30) as threads:
         accepted = [each for each in threads.map(send, range(30)) if each]
 
-    # An eighth of the pool is left to peers, and the node's own transaction for the gas price may still wait there.
-    assert len(accepted) >= 13
+    assert len(accepted) >= 14
     assert {private.receipt(each)["status"] for each in accepted} == {"0x1"}
     assert private.nonce() == int(private("eth_getTransactionCount", private.account, "latest"), 16)
