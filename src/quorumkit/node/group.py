@@ -122,7 +122,7 @@ class Group:
                 ended = name
             others = [self._parts[each].spec.stop_timeout for each in remaining if not lives[each].done()]
             part.stop(stop_share(deadline - time.monotonic(), part.spec.stop_timeout, others))
-            if name in orphans and name != self._main:  # before a planned restart, the client may write all its state
+            if is_planned and name in orphans and name != self._main:  # the client needs its time to write its state
                 part.stop(ORPHANS_STOP_TIMEOUT)
             if name in self._waiting:
                 lives[name].cancel()

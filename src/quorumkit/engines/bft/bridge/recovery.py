@@ -22,7 +22,7 @@ from quorumkit.engines.bft.bridge.engine_api import (
     NewStartError,
     Payload,
 )
-from quorumkit.engines.bft.catch_up import CATCHING_UP
+from quorumkit.engines.bft.catch_up import has_write_buffer
 from quorumkit.engines.bft.chain_copy import COPIED_AT
 from quorumkit.engines.bft.cometbft import CometSession, comet_session
 from quorumkit.engines.bft.cometbft_files import CAUGHT_UP, COMMITTED_FILE, GETH_IPC, Committed, CommittedFile
@@ -78,7 +78,7 @@ async def discard_unexecuted_blocks(directory: Path) -> None:
     Raises:
         NewStartError: blocks were deleted. geth chooses how it syncs only when it starts.
     """
-    if not any((directory / each).exists() for each in (CATCHING_UP, COPIED_AT)):
+    if not (has_write_buffer(directory) or (directory / COPIED_AT).exists()):
         return
     geth = await Geth.connect(directory / GETH_IPC)
     try:

@@ -73,7 +73,7 @@ class Geth:
         self.head = Head(payload.number, payload.hash, payload.timestamp, height)
 
     def commit_without_block(self, height: int) -> None:
-        self.height_without_block = height
+        pass
 
     async def validator_changes(self, payload: Payload) -> list[tuple[bytes, int]]:
         return self.changes
