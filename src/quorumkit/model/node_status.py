@@ -12,6 +12,7 @@ from typing import Any, Literal
 from quorumkit.model.consensus import address_to_vote_for
 from quorumkit.model.network import Network, Node, node_name, own_ordinals, role_of
 from quorumkit.model.node_record import ClientBuild, NodeRecord
+from quorumkit.model.problems import Problem
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.util.amounts import duration_words, size_words
 
@@ -131,6 +132,11 @@ class NodeStatus:
     """The names of all members that have one, by the name of their node: `{"node2": "insurer"}`."""
     opening: bool = False
     """Whether a part of the node, such as its JSON-RPC port, is not ready yet after a start. The client may be."""
+    absent_validators: tuple[str, ...] | None = None
+    """Addresses of the chain's validators, in lower case, that cannot vote as far as this node sees: they are not
+    connected to it, or run without their validator key. None if the node does not know, or runs an earlier release."""
+    problems: list[Problem] | None = None
+    """All that is wrong. None if the node is stopped or runs an earlier release; `health.problems_of` covers those."""
 
     def describe(self, record: NodeRecord) -> None:
         """Copies the facts that are in the node's record."""
@@ -190,6 +196,10 @@ class NodeStatus:
             status.disk = DiskUsage(*(status.disk[each.name] for each in fields(DiskUsage)))
         if isinstance(status.build, dict):
             status.build = ClientBuild.from_json(status.build)
+        if status.absent_validators is not None:
+            status.absent_validators = tuple(status.absent_validators)
+        if status.problems is not None:
+            status.problems = [*map(Problem.from_json, value["problems"])]
         return status
 
 

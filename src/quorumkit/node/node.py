@@ -18,6 +18,7 @@ from quorumkit.errors import QuorumkitError
 from quorumkit.model.last_role import last_role, note_role
 from quorumkit.model.node_record import NodeRecord, read_record
 from quorumkit.model.node_status import NodeStatus, State
+from quorumkit.model.problems import ProblemList
 from quorumkit.model.seal import KeysSpec
 from quorumkit.node.group import Group, GroupExit, TaskServices, explained
 from quorumkit.node.log import ErrorReporter, LogSink, format_log_line, restart_on_error
@@ -68,6 +69,8 @@ class Node:
         self._log = log
         self.changed = changed
         """To be called when the status changes."""
+        self.problems = ProblemList(changed)
+        """Problems that the node's parts report, in addition to those that follow from the status."""
         self.processes_changed: list[Callable[[], None]] = []
         """Called when one of the node's processes starts or ends."""
         self.network = ""

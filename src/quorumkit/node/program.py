@@ -340,6 +340,8 @@ class Program:
     def _statuses(self) -> list[NodeStatus]:
         statuses = [node.status for node in self._nodes.values()]
         self._memory.fill(statuses)
+        for node in self._nodes.values():
+            node.status.problems = node.problems.all
         return statuses
 
     async def _validators(self) -> list[dict[str, Any]]:
