@@ -51,6 +51,7 @@ def record_of(network: Network, node: Node) -> NodeRecord:
         denied=node.ordinal in spec.nodes.denied,
         access=_access(spec, node),
         keys=spec.keys,
+        backup=spec.backup,
         server=ServerRecord(path_prefixes=spec.rpc.path_prefixes, max_logs=spec.rpc.max_logs),
         engine=EngineRecord(
             kind=spec.engine.kind,

@@ -19,6 +19,7 @@ from pydantic import (
 )
 
 from quorumkit.errors import CorruptFileError, NewerFormatError, NodeError
+from quorumkit.model.backup_spec import BackupSpec
 from quorumkit.model.engine import EngineProfile, engine_profile
 from quorumkit.model.network import Node, NodeEndpoints, Role
 from quorumkit.model.node_keys import PublicIdentity
@@ -144,6 +145,7 @@ class NodeRecord(StrictModel):
     """Authentication and TLS of JSON-RPC. An earlier release refuses a record with it, and so opens no port."""
     server: ServerRecord = ServerRecord()
     keys: KeysSpec | None = None
+    backup: BackupSpec | None = None
     engine: EngineRecord
     consensus: ConsensusRecord
     tm: TmRecord | None = None
@@ -156,7 +158,7 @@ class NodeRecord(StrictModel):
     def _omit_empty(self, rest: SerializerFunctionWrapHandler) -> dict[str, Any]:
         """Omits the optional fields that are not set, for the same reason as `PeerRecord`."""
         fields: dict[str, Any] = rest(self)
-        optional = ("public", "denied", "access", "server", "keys", "aliases")
+        optional = ("public", "denied", "access", "server", "keys", "backup", "aliases")
         return {name: value for name, value in fields.items() if value or name not in optional}
 
     @field_serializer("node", mode="wrap")
@@ -212,7 +214,7 @@ def record_bytes(record: NodeRecord, *, first_format: bool = False) -> bytes:
     if not first_format:
         return to_json(record.model_dump())
     settings = {"rpc.public": record.public, "nodes.denied": record.denied, "rpc.api_keys or rpc.tls": record.access}
-    for setting, is_set in settings.items():
+    for setting, is_set in {**settings, "backup": record.backup}.items():
         if is_set:
             raise unknown_to_first_release(f"{record.name}: {setting}")
     return to_json(_as_first_format(record))

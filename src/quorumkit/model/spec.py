@@ -12,6 +12,7 @@ from typing import Annotated, Any, Literal
 from pydantic import AfterValidator, Field, model_validator
 
 from quorumkit.ethereum.contracts import predeploys
+from quorumkit.model.backup_spec import BackupSpec, is_address
 from quorumkit.model.consensus import ConsensusSpec, consensus_of
 from quorumkit.model.engine import (
     EngineProfile,
@@ -93,6 +94,8 @@ class NetworkSpec(Part):
     rpc: RpcSpec = RpcSpec()
     keys: KeysSpec | None = None
     """Seals the nodes' private keys with a key service, so that none is ever on a disk in the clear."""
+    backup: BackupSpec | None = None
+    """Makes backups on a schedule, and keeps them in an object store or a directory."""
     monitoring: bool = False
     """Prometheus with alerts, and Grafana with a dashboard. With runtime compose they are containers next to the nodes;
     with kubernetes they are resources that the Prometheus Operator and Grafana's sidecar pick up. See
@@ -172,6 +175,7 @@ class NetworkSpec(Part):
             rpc_problem(self.rpc, self.engine_profile),
             access_problem(self.rpc, self.engine_profile),
             sealing_problem(self) if self.keys else None,
+            backup_problem(self),
             gateway_problem(self),
             dashboard_problem(self),
         )
@@ -421,6 +425,20 @@ def sealing_problem(spec: NetworkSpec) -> str | None:
     if spec.engine_profile.can_lock_accounts:
         return None
     return f"keys: only bft can seal them; with {spec.consensus.kind} the client reads the account's key from the disk"
+
+
+def backup_problem(spec: NetworkSpec) -> str | None:
+    """The reason why the network's nodes cannot make the scheduled backups that its spec requests; None if they can."""
+    if spec.backup is None:
+        return None
+    if spec.consensus.kind != "bft":
+        return (
+            f"backup: only with bft, as a node with {spec.consensus.kind} must be stopped for its copy; "
+            "run `quorumkit backup` from a timer instead"
+        )
+    if spec.runtime == "compose" and not is_address(spec.backup.to):
+        return "backup.to: a container cannot reach a directory of this machine; use an address such as s3://BUCKET"
+    return None
 
 
 def _private_problem(spec: NetworkSpec, profile: EngineProfile) -> str | None:
