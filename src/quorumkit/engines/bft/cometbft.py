@@ -395,7 +395,7 @@ class Progress:
         publish = self._report.publish
         publish("consensus_height", state.height)
         publish("consensus_round", state.round)
-        publish("consensus_step", state.step.name.lower().replace("_", " "))
+        publish("consensus_step", state.step.words)
         publish("consensus_proposer", self._names.get(state.proposer, state.proposer))
         publish("height_seconds", round(seconds, 1))
         publish("waits_for", waits_for)
@@ -490,6 +490,10 @@ class Step(IntEnum):
     PRECOMMIT = 6
     PRECOMMIT_WAIT = 7
     COMMIT = 8
+
+    @property
+    def words(self) -> str:
+        return self.name.lower().replace("_", " ")
 
 
 @dataclass(frozen=True)

@@ -332,6 +332,11 @@ long as on an idle one.
 """
 
 
+def longest_timeout(period: float, round_number: int) -> float:
+    """Returns the time for which CometBFT waits for a proposal, in seconds. Its other timeouts are shorter."""
+    return period + 1.5 + round_number
+
+
 def consensus_files(network: Network, node: Node) -> dict[str, bytes]:
     """Returns CometBFT's configuration and genesis."""
     return {
@@ -404,7 +409,7 @@ def config_of(network: Network, node: Node) -> bytes:
         "mempool": {"type": "flood", "size": 500, "max_txs_bytes": 8 * 2**20},
         "consensus": {
             # A proposer waits until a block is due. The others must wait for that, and for the time to build it.
-            "timeout_propose": f"{period * 1000 + 1500}ms",
+            "timeout_propose": f"{round(1000 * longest_timeout(period, 0))}ms",
             **_TIMEOUTS,
             **_TIMEOUT_DELTAS,
             "timeout_commit": f"{listening_pause(network.spec.nodes.validators, period)}ms",

@@ -138,6 +138,7 @@ class Application:
         members: Callable[[], Set[str]],
         log: LogFunction,
         on_metrics: Callable[[BridgeMetrics], None] = lambda metrics: None,
+        on_commit: Callable[[Payload | None], None] = lambda payload: None,
         accept_entry: Callable[[bytes], bool] = lambda data: False,
         request_transactions: Callable[[], Awaitable[None]] | None = None,
         has_signed: Callable[[bytes], bool] = lambda block: False,
@@ -145,11 +146,11 @@ class Application:
         now: Callable[[], Instant] = instant,
     ) -> None:
         """Creates the application. `execution` must have started. `members` returns the CometBFT ids of the nodes that
-        may connect. `on_metrics` receives the metrics after each height and proposal. `accept_entry` receives mempool
-        entries that are no wake-ups, and returns whether to forward them to other nodes (see `mempool.py`).
-        `request_transactions` asks the other nodes for their transactions. `has_signed` returns whether this
-        validator's last vote was for the block with that hash. Without `idling`, there is no period for empty
-        blocks."""
+        may connect. `on_metrics` receives the metrics after each height and proposal, and `on_commit` the block of
+        each height, or None. `accept_entry` receives mempool entries that are no wake-ups, and returns whether to
+        forward them to other nodes (see `mempool.py`). `request_transactions` asks the other nodes for their
+        transactions. `has_signed` returns whether this validator's last vote was for the block with that hash. Without
+        `idling`, there is no period for empty blocks."""
         self._execution = execution
         self._settings = settings
         self._fee_recipient = fee_recipient
@@ -158,6 +159,7 @@ class Application:
         self._peer_filter = PeerFilter(members)
         self._log = log
         self._on_metrics = on_metrics
+        self._on_commit = on_commit
         self._accept_entry = accept_entry
         self._request_transactions = request_transactions
         self._last_block_was_busy = False
@@ -187,6 +189,7 @@ class Application:
         # Processes consensus requests one at a time, because a restarted CometBFT may send a request while the previous
         # one is still in progress.
         self._request_lock = asyncio.Lock()
+        self._has_worked = False
         if execution.head.height:
             self._set_height(execution.head.height)
 
@@ -210,9 +213,15 @@ class Application:
     def _one_at_a_time(self, handler: Handler) -> Handler:
         async def answer(request: Any) -> Any:
             async with self._request_lock:
+                self._has_worked = True
                 return await handler(request)
 
         return answer
+
+    def has_worked(self) -> bool:
+        """Returns whether a request of consensus was in progress at any time since the previous call."""
+        has_worked, self._has_worked = self._has_worked, self._request_lock.locked()
+        return has_worked
 
     # --- start
 
@@ -293,7 +302,10 @@ class Application:
             timestamp=timestamp, height=height, fee_recipient=self._fee_recipient, wait=lead
         )
         self.metrics.built = self._now().steady - before.steady
-        if payload is None or (not settings.empty_blocks and not payload.fields["transactions"]):
+        if payload is None:
+            return None
+        if not payload.fields["transactions"] and not needs_block:  # no block takes what is in the pool
+            await self._until(self._end_without_block(due))
             return None
         await self._until(due)
         return replace(payload, mark=release_mark(due, self._now(), period))
@@ -303,13 +315,18 @@ class Application:
             return True
         return self._idling is not None and self._idling.may_sleep(self._execution.head, height)
 
-    async def _wait_for_transactions(self, due: float) -> int:
-        """Returns the number of pending transactions, at a height that needs no block. Without transactions, waits
-        until the block would be `due`; with blocks on demand, until one period has passed since the last height.
-        Otherwise a malicious validator could trigger heights as fast as possible, with wake-ups (`mempool.py`)."""
-        earliest_end = self._decided_at.steady + self._settings.period if self._decided_at else -math.inf
+    def _end_without_block(self, due: float) -> float:
+        """Returns the earliest end of a height without a block: when the block would be `due`, or with blocks on
+        demand, one period after the last height. Otherwise a malicious validator could trigger heights as fast as
+        possible, with wake-ups (`mempool.py`)."""
         if self._settings.empty_blocks:
-            earliest_end = due
+            return due
+        return self._decided_at.steady + self._settings.period if self._decided_at else -math.inf
+
+    async def _wait_for_transactions(self, due: float) -> int:
+        """Returns the number of pending transactions, at a height that needs no block. Waits for one until the height
+        may end."""
+        earliest_end = self._end_without_block(due)
         while not (pending := await self._execution.pending()) and (left := earliest_end - self._now().steady) > 0:  # noqa: ASYNC110
             await asyncio.sleep(min(left, _PENDING_POLL))
         return pending
@@ -394,6 +411,7 @@ class Application:
         if self._idling is not None:
             await self._tell_idling(self._idling, decided)
         self._set_height(decided.height)
+        self._on_commit(decided.payload)
         self._on_metrics(self.metrics)
         retain = await self._execution.retain_height(_KEPT_WHEN_PRUNED) if self._pruned else 0
         return ResponseCommit(retain_height=retain)

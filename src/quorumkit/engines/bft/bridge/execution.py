@@ -97,8 +97,6 @@ class Execution:
         """Time when geth was last told its head."""
         self._valid: tuple[Geth, Payload] | None = None
         """The last payload that geth executed, and the connection on which it did so."""
-        self._unusable: tuple[str, Any] | None = None
-        """A block, and a summary of the pool's transactions that led to an empty block after it."""
         self._orphaned_head: Head | None = None
         """geth's newest block when CometBFT started with an empty database. Up to this block, the node only accepts
         others' decided blocks and proposes none: if all nodes lost CometBFT's database, geth's chain is the only copy
@@ -148,15 +146,19 @@ class Execution:
         return self.head.number < await self._query(Geth.pivot)
 
     async def pending(self) -> int:
-        """Returns the number of transactions that could be in a block now; 0 if the same transactions just led to an
-        empty block."""
+        """Returns the number of transactions that could be in a block now."""
         count = await self._query(Geth.pending)
         if time.monotonic() - self._head_sent_at > _HEARTBEAT:
             await self._query(lambda geth: geth.moves_to(self.head.hash))
             self._head_sent_at = time.monotonic()
-        if count and self._unusable and self._unusable[0] == self.head.hash:
-            return 0 if self._unusable[1] == await self._query(_pool_summary) else count
         return count
+
+    async def list_pending(self) -> set[str]:
+        """Returns a line for each of these transactions, with its sender, nonce, recipient, gas and price."""
+        pool = await self._query(lambda geth: geth.call("txpool_inspect"))
+        with expecting("geth: txpool_inspect"):
+            senders = pool["pending"].items()
+            return {f"{sender} {nonce} {text}" for sender, own in senders for nonce, text in own.items()}
 
     async def build(self, *, timestamp: int, height: int, fee_recipient: str, wait: float) -> Payload | None:
         """Builds a block after the committed one, from geth's pool; None if geth builds none.
@@ -195,12 +197,7 @@ class Execution:
             return None
 
         try:
-            payload, self._unusable = await self._query(ask), None
-            if _is_empty(payload) and await self._query(Geth.pending) > 0:
-                # A transaction may have come since, so only those that were there before a build count as unusable.
-                before = self.head.hash, await self._query(_pool_summary)
-                payload = await self._query(ask)
-                self._unusable = before if _is_empty(payload) else None
+            payload = await self._query(ask)
         except RpcError as error:
             self._log("ERROR", f"cannot build a block for height {height}: {error.message}")
             return None
@@ -488,15 +485,6 @@ class Execution:
             await self._restore(geth)
         except RpcError as error:
             raise _permanent_error(error) from None
-
-
-def _is_empty(payload: Payload | None) -> bool:
-    return payload is not None and not payload.fields["transactions"]
-
-
-async def _pool_summary(geth: Geth) -> Any:
-    """Returns the nonces, recipients, gas and prices of the pool's transactions. A replacement changes the price."""
-    return await geth.call("txpool_inspect")
 
 
 def _permanent_error(error: RpcError) -> Exception:

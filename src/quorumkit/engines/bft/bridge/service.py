@@ -30,6 +30,9 @@ from quorumkit.engines.bft.bridge.state_sync import (
     no_newer,
     uses_state_sync,
 )
+from quorumkit.engines.bft.bridge.waiting import WaitingTransactions
+from quorumkit.engines.bft.bridge.watchdog import watch_steps
+from quorumkit.engines.bft.cometbft import CometRpc
 from quorumkit.engines.bft.cometbft_files import (
     ABCI_SOCKET,
     COMMITTED_FILE,
@@ -131,18 +134,19 @@ async def run_bridge(
     idling = Idling(
         directory, chain_id=settings.chain_id, period=settings.period, configured=settings.empty_block_period
     )
-    transaction = partial(first_transaction, directory / GETH_IPC, execution.pending)
     relay = Relay(
         directory / GethEngine.ipc,
         put=mempool.put,
-        transaction=transaction,
+        transaction=partial(first_transaction, directory / GETH_IPC, execution.pending),
         now=lambda: instant().steady,
         settings=settings.relay,
     )
+    waiting = WaitingTransactions(count=execution.pending, listed=execution.list_pending, now=lambda: instant().steady)
+    due_transaction = partial(first_transaction, directory / GETH_IPC, waiting.due)
     wake_up = WakeUp(
-        pending=partial(idling.wanted, execution.pending) if settings.empty_blocks else execution.pending,
+        pending=partial(idling.wanted, waiting.due) if settings.empty_blocks else waiting.due,
         put=mempool.put,
-        transaction=partial(idling.wait, transaction) if settings.empty_blocks else transaction,
+        transaction=partial(idling.wait, due_transaction) if settings.empty_blocks else due_transaction,
     )
 
     def on_metrics(metrics: BridgeMetrics) -> None:
@@ -176,6 +180,7 @@ async def run_bridge(
                 members=settings.members,
                 log=log,
                 on_metrics=on_metrics,
+                on_commit=waiting.decided,
                 accept_entry=relay.accept,
                 request_transactions=relay.request,
                 has_signed=partial(has_signed, directory),
@@ -186,7 +191,8 @@ async def run_bridge(
             server = Server(answers.handlers, log=log)
             await server.listen(directory / ABCI_SOCKET)
             ready()
-            other_tasks = [wake_up.run()]
+            comet = CometRpc(directory / RPC_SOCKET)
+            other_tasks = [wake_up.run(), watch_steps(comet, period=settings.period, is_working=answers.has_worked)]
             if uses_state_sync(directory):
                 other_tasks.append(state_sync_begins(answers.snapshots, directory))
                 other_tasks.append(forks.follow_peers(execution.newest, until=answers.snapshots.is_applied))

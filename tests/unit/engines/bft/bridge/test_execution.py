@@ -342,26 +342,13 @@ async def test_build_falls_back_to_the_engine_api(tmp_path: Path) -> None:
         assert "engine_getPayloadV5" in node.geth.calls
 
 
-async def test_unincludable_transactions_wake_nobody_until_something_changes(tmp_path: Path) -> None:
+async def test_replaced_transaction_is_listed_as_another_one(tmp_path: Path) -> None:
     async with running_node(tmp_path, blocks=1) as node:
-        own = node.geth.testing_buildBlockV1
-
-        def empty(*params: Any) -> Any:
-            count, node.geth.pool = node.geth.pool, 0
-            try:
-                return own(*params)
-            finally:
-                node.geth.pool = count
-
-        node.geth.pool = 3
-        assert await node.execution.pending() == 3
-        node.geth.instead["testing_buildBlockV1"] = empty
-        await node.build()
-        assert await node.execution.pending() == 0
-        node.geth.instead["txpool_inspect"] = lambda: {"pending": "one of the three was replaced"}
-        assert await node.execution.pending() == 3
-        node.geth.pool = 4
-        assert await node.execution.pending() == 4
+        node.geth.pool = 2
+        before = await node.execution.list_pending()
+        node.geth.instead["txpool_inspect"] = lambda: {"pending": {"0xa": {"0": "a transfer", "1": "a dearer one"}}}
+        after = await node.execution.list_pending()
+        assert (len(before), len(after), len(before & after)) == (2, 2, 1)
 
 
 async def test_snapshot_is_adopted_from_peers_and_remembered(tmp_path: Path) -> None:
