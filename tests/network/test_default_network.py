@@ -17,6 +17,7 @@ import pytest
 
 from quorumkit.engines.base import Binary
 from quorumkit.errors import RpcError
+from quorumkit.faults.linux import shift_clock
 from quorumkit.platforms.addons import prometheus_config, shared_file
 from support.networks import RunningNetwork, brought_up, eventually, processes_of, quorumkit
 from support.ports import free_ports
@@ -51,10 +52,16 @@ def test_five_nodes_start_verify_stop_and_continue(bft: Binary, new_network: Cal
     assert {network.block_hash(number, known["block"]) for number in range(1, 6)} == {known["block_hash"]}
     assert network.verify()["reads"] == dict.fromkeys(NAMES, 42)
 
-    # As if all clocks had been an hour fast, and were set right.
-    network.on_node("fault clock", *NAMES, "--by", "-3600")
+    # As if all clocks had been an hour fast, and were set right. A node restarts if that happens during a commit.
+    # `fault clock` would then set its clock back a second time.
+    for pid in [pid for node in network.reported().values() for pid in node["processes"].values()]:
+        shift_clock(pid, -3600)
+
+    def lowest_block() -> int:
+        return min(node["block"] or 0 for node in network.reported().values())
+
     height = network.height()
-    eventually(lambda: network.height() > height + 3, "blocks while the chain's time is ahead of all clocks")
+    eventually(lambda: lowest_block() > height + 3, "blocks while the chain's time is ahead of all clocks", timeout=60)
 
 
 @pytest.fixture(scope="module")
