@@ -8,6 +8,8 @@ import signal
 import pytest
 from hypothesis import settings
 
+from support import evidence
+
 # No deadline: the time of an example depends more on the machine's load than on the code.
 settings.register_profile("quorumkit", deadline=None, derandomize=True)
 settings.load_profile("quorumkit")
@@ -21,3 +23,24 @@ if signal.getsignal(signal.SIGINT) == signal.SIG_IGN:
 def pytest_xdist_auto_num_workers() -> int:
     """Returns two workers for each processor, as most tests wait for half of their time."""
     return 2 * (os.cpu_count() or 1)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    has_nodes = not item.nodeid.startswith("tests/unit/")
+    # The fixture `tmp_path_factory` would be too late for a module's fixture that fails.
+    temporary = item.config._tmp_path_factory.getbasetemp()
+    evidence.current = evidence.Evidence(item.nodeid, temporary) if has_nodes else None
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport(call: pytest.CallInfo[None]):
+    """Keeps the logs and statuses of a failed test's nodes. Its fixtures have not removed them yet."""
+    report = yield
+    if (kept := evidence.current) and report.failed and call.excinfo:
+        kept.keep(call.excinfo.value)
+        report.sections.append(("Logs and statuses of the nodes", "\n".join(map(str, kept.folders()))))
+        evidence.current = None
+    elif kept:
+        kept.discard()
+    return report

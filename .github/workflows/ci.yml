@@ -46,5 +46,6 @@ jobs:
         with:
           name: reports
           path: |
-            build/ci/*.xml
             build/ci/*.log
+            build/ci/*.txt
+            build/ci/failures

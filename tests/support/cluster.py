@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from support import evidence
 from support.clique import CLIQUE
 from support.paths import ROOT
 from support.waiting import poll
@@ -30,6 +31,7 @@ def eventually(check: Callable[[], Any], what: str, *, timeout: float = TIMEOUT,
 
 
 def command(*words: str | Path, input: str | None = None, code: int | None = 0) -> subprocess.CompletedProcess[str]:
+    evidence.before(words)
     done = subprocess.run(
         [*map(str, words)], capture_output=True, text=True, timeout=2 * TIMEOUT, check=False, input=input
     )

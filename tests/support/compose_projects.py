@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from quorumkit.model.node_record import NodeRecord, read_record
+from support import evidence
 from support.clique import CLIQUE
 from support.commands import COMMAND, Result, check_fields
 from support.forked import run_command
@@ -31,6 +32,7 @@ def run(
     *command: str | Path, code: int | None = 0, env: dict[str, str] | None = None, cwd: Path | None = None
 ) -> Result:
     """Runs a command and checks its exit code, if one is given."""
+    evidence.before(command)
     done = subprocess.run(
         [*map(str, command)],
         capture_output=True,

@@ -21,6 +21,7 @@ from multiprocessing.connection import wait
 from pathlib import Path
 
 import quorumkit
+from support import evidence
 from support.commands import COMMAND
 
 _READ_AT_START = ("PYTHON", "SSL_", "LANG", "LC_", "TZ")
@@ -50,6 +51,7 @@ def _context():
 def run_command(arguments, *, env=None, input=None, cwd=None, timeout):
     """Does what `subprocess.run` does for `quorumkit` with these arguments, with text and captured output."""
     words, environment = [*map(str, arguments)], dict(os.environ if env is None else env)
+    evidence.before(words)
     if _read_at_start(environment) != _USUAL or _read_at_start(os.environ) != _USUAL:
         options = {"env": environment, "input": input or "", "cwd": cwd, "timeout": timeout}
         return subprocess.run([*COMMAND, *words], capture_output=True, text=True, check=False, **options)

@@ -21,6 +21,7 @@ from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import HttpRpc, IpcRpc
 from quorumkit.model.node_record import read_record
 from quorumkit.node.control import INFO_NAME, SOCKET_NAME
+from support import evidence
 from support.commands import COMMAND, Result, check_fields
 from support.forked import run_command
 from support.waiting import poll
@@ -216,6 +217,7 @@ def processes_of(path: Path) -> list[psutil.Process]:
 
 def kill_all(path: Path) -> None:
     """Kills all processes of the network, like a power cut."""
+    evidence.keep_if_failing()
     for process in processes_of(path):
         with contextlib.suppress(psutil.Error):
             process.send_signal(signal.SIGKILL)
