@@ -1,4 +1,4 @@
-"""Finds, encrypts and decrypts keystores: Web3 Secret Storage version 3 with scrypt."""
+"""Finds, encrypts and decrypts keystores: Web3 Secret Storage version 3."""
 
 from __future__ import annotations
 
@@ -105,7 +105,7 @@ def _own(keystores: dict[str, dict[str, Any]], password: Path) -> str | None:
     return next((address for address, keystore in keystores.items() if opens(keystore, secret)), None)
 
 
-# Encrypted keys: Web3 Secret Storage version 3 with scrypt.
+# Encrypted keys: Web3 Secret Storage version 3. Written with scrypt, and read with scrypt or PBKDF2.
 
 
 SCRYPT_N = 4096
@@ -119,6 +119,8 @@ _SCRYPT_P = 1
 _KEY_BYTES = 32
 _MAX_MEMORY = 128 * STANDARD_SCRYPT_N * _SCRYPT_R  # bytes that scrypt needs (RFC 7914)
 _MAX_PASSES = 16
+_MAX_ITERATIONS = 10_000_000
+"""Limit for PBKDF2, which takes a few seconds. Wallets use up to a million iterations."""
 
 
 def encrypt_key(key: bytes, password: str, *, address: str, scrypt_n: int = SCRYPT_N) -> dict[str, Any]:
@@ -149,8 +151,8 @@ def encrypt_key(key: bytes, password: str, *, address: str, scrypt_n: int = SCRY
 
 
 def opens(keystore: Mapping[str, Any], password: str) -> bool:
-    """Whether a password decrypts a keystore, checked by its MAC. False for other KDFs than scrypt, and for costs that
-    no client uses."""
+    """Whether a password decrypts a keystore, checked by its MAC. False for unknown KDFs, and for costs that no
+    client uses."""
     try:
         _derived_key(keystore, password.encode())
     except ValueError:
@@ -185,19 +187,7 @@ def _derived_key(keystore: Mapping[str, Any], password: bytes) -> bytes:
     """Derives the keystore's encryption key from the password. Raises ValueError if the password is wrong."""
     try:
         crypto = keystore["crypto"]
-        parameters = crypto["kdfparams"]
-        n, r, p = int(parameters["n"]), int(parameters["r"]), int(parameters["p"])
-        if crypto["kdf"] != "scrypt" or 128 * n * r > _MAX_MEMORY or not 0 < p <= _MAX_PASSES:
-            raise ValueError("unsupported KDF (only scrypt with usual costs is supported)")
-        derived = hashlib.scrypt(
-            password,
-            salt=bytes.fromhex(parameters["salt"]),
-            n=n,
-            r=r,
-            p=p,
-            maxmem=2 * _MAX_MEMORY,
-            dklen=_KEY_BYTES,
-        )
+        derived = _derive(crypto["kdf"], crypto["kdfparams"], password)
         expected = keccak256(derived[16:32] + bytes.fromhex(crypto["ciphertext"]))
         mac = bytes.fromhex(crypto["mac"])
     except (KeyError, TypeError, OverflowError):
@@ -205,3 +195,15 @@ def _derived_key(keystore: Mapping[str, Any], password: bytes) -> bytes:
     if not hmac.compare_digest(expected, mac):
         raise ValueError("could not decrypt key with given password")
     return derived
+
+
+def _derive(kdf: str, parameters: Mapping[str, Any], password: bytes) -> bytes:
+    if kdf == "scrypt":
+        n, r, p = int(parameters["n"]), int(parameters["r"]), int(parameters["p"])
+        if 128 * n * r <= _MAX_MEMORY and 0 < p <= _MAX_PASSES:
+            salt = bytes.fromhex(parameters["salt"])
+            return hashlib.scrypt(password, salt=salt, n=n, r=r, p=p, maxmem=2 * _MAX_MEMORY, dklen=_KEY_BYTES)
+    elif kdf == "pbkdf2" and parameters["prf"] == "hmac-sha256" and 0 < int(parameters["c"]) <= _MAX_ITERATIONS:
+        salt = bytes.fromhex(parameters["salt"])
+        return hashlib.pbkdf2_hmac("sha256", password, salt, int(parameters["c"]), _KEY_BYTES)
+    raise ValueError("unsupported KDF (only scrypt and PBKDF2 with HMAC-SHA256 are supported, with usual costs)")
