@@ -65,7 +65,9 @@ def list_(named: tuple[str, ...], nodes: OpenNetwork, as_json: bool) -> None:
     print_table(["NODE", "KEY", "PURPOSE", "AGE", "PROTECTION", "FILE"], rows)
     for name, node in found.answers.items():
         if node["service"]:
-            print_line(f"{nodes.label(name)}: sealed with {node['service']}; offline key: {node['offline'] or 'none'}")
+            version = f"; version of Vault's key: {node['key_version']}" if node.get("key_version") else ""
+            offline = node["offline"] or "none"
+            print_line(f"{nodes.label(name)}: sealed with {node['service']}; offline key: {offline}{version}")
     _warn_of_stores(nodes, found.answers)
     for name, reason in found.reasons.items():
         warn(f"the keys of {nodes.label(name)} cannot be read now: {reason}")

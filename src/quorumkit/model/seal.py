@@ -6,6 +6,7 @@ import base64
 import contextlib
 import hashlib
 import os
+import re
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Annotated, Any, Literal
@@ -60,6 +61,11 @@ class Seal(StrictModel):
     offline: str | None = None
     """The public age key for `wrapped_offline`."""
     wrapped_offline: str | None = None
+
+    @property
+    def key_version(self) -> int | None:
+        """The version of Vault's key that has wrapped the data key; None for other services."""
+        return int(found[1]) if (found := re.match(r"vault:v(\d+):", self.wrapped)) else None
 
 
 _data_keys: dict[str, bytes] = {}
@@ -128,8 +134,8 @@ def open_offline(seal: Seal, identities: str) -> None:
 
 
 def write_seal(directory: Path, wanted: KeysSpec) -> Seal:
-    """Creates a node's seal, or wraps its data key anew. An offline key stays unless `wanted` has another. Writes only
-    after the service has shown that it also unwraps.
+    """Creates a node's seal, or wraps its data key anew, with the newest version of the service's key. An offline key
+    stays unless `wanted` has another. Writes only after the service has shown that it also unwraps.
 
     Raises:
         KeyServiceError: the old or the new service fails; nothing has changed.
@@ -138,8 +144,6 @@ def write_seal(directory: Path, wanted: KeysSpec) -> Seal:
 
     present = read_seal(directory)
     offline = wanted.offline or (present.offline if present else None)
-    if present and (present.service, present.offline) == (wanted.seal, offline) and _still_opens(present):
-        return present
     key = data_key(present) if present else os.urandom(_KEY_BYTES)
     seal = Seal(
         id=_id_of(key),
@@ -152,17 +156,6 @@ def write_seal(directory: Path, wanted: KeysSpec) -> Seal:
     write_atomic(directory / SEAL_NAME, to_json(seal.model_dump()), mode=SECRET_MODE)
     sync_directory(directory)  # before any key depends on it
     return seal
-
-
-def _still_opens(seal: Seal) -> bool:
-    """Whether the service unwraps the data key. It does not after its key was deleted and created again."""
-    try:
-        _data_keys[seal.id] = _unwrapped(seal)
-    except KeyServiceError:
-        if seal.id not in _data_keys:
-            raise
-        return False
-    return True
 
 
 def _unwrapped(seal: Seal) -> bytes:

@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import ctypes
+import errno
 import fcntl
 import json
 import os
+import subprocess
+import sys
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 from quorumkit.engines.process_spec import KeyFile
-from quorumkit.errors import KeyServiceError, UsageError
+from quorumkit.errors import KeyServiceError, NodeError, UsageError
 from quorumkit.ethereum.keystores import opens
 from quorumkit.model.key_files import (
     INHERITED,
@@ -27,6 +31,7 @@ from quorumkit.model.key_files import (
 )
 from quorumkit.model.node_keys import PASSWORD
 from quorumkit.model.seal import SEAL_NAME, KeysSpec, data_key, give_credentials, open_offline, read_seal, write_seal
+from quorumkit.util.credentials import without_credentials
 from quorumkit.util.files import SECRET_MODE, private_directory, remove_abandoned, sync_directory, write_atomic
 from quorumkit.util.tasks import Backoff
 
@@ -36,12 +41,13 @@ _FIRST_RETRY, _LAST_RETRY = 0.5, 10.0
 
 def seal_node(directory: Path, wanted: KeysSpec | None, *, rewrap: bool = False) -> None:
     """Opens a node's seal, and seals every key that is still in the clear. Creates the seal if `wanted` asks for one,
-    and changes it if `wanted` differs; with `rewrap` also if the service can no longer open it. Does nothing for a node
+    and changes it if `wanted` differs; with `rewrap` it wraps the data key anew in any case. Does nothing for a node
     that neither has nor wants a seal.
 
     Raises:
         KeyServiceError: the service fails; no key was lost.
         CorruptFileError: the seal is damaged.
+        NodeError: this machine cannot start a sealed node; nothing has changed.
     """
     if wanted is None and not (directory / SEAL_NAME).exists():
         return
@@ -52,6 +58,7 @@ def seal_node(directory: Path, wanted: KeysSpec | None, *, rewrap: bool = False)
             for _, path in key_files(directory):
                 read_key(path)  # fails if the node has lost its seal, which a new one must not replace
         if wanted and (rewrap or not seal or not _has_settings(seal.service, seal.offline, wanted)):
+            _try_handover()
             seal = write_seal(directory, wanted)
         if seal is None:
             return
@@ -190,6 +197,7 @@ def describe_keys(directory: Path) -> dict[str, Any]:
     return {
         "service": seal.service if seal else None,
         "offline": seal.offline if seal else None,
+        "key_version": seal.key_version if seal else None,
         "keys": keys,
         "stores_in_clear": [str(path) for path in stores_in_clear(directory)] if seal else [],
     }
@@ -216,12 +224,8 @@ class Handover:
     descriptors: list[int] = field(default_factory=list)
 
     def environment(self, inherited: Mapping[str, str]) -> dict[str, str]:
-        """Returns the process's environment. A process of a sealed node gets no credentials of the key service."""
-        if not self.descriptors:
-            return {**inherited}
-        from quorumkit.util.key_services import VARIABLES
-
-        return {name: value for name, value in inherited.items() if name not in VARIABLES} | self.variables
+        """Returns the process's environment, which has no credentials, whether the node is sealed or not."""
+        return without_credentials(inherited) | self.variables
 
 
 @contextlib.contextmanager
@@ -235,10 +239,47 @@ def handed_over(directory: Path, keys: Sequence[KeyFile]) -> Iterator[Handover]:
     with contextlib.ExitStack() as stack:
         for key, path in [(each, path) for each in keys for path in sorted(directory.glob(each.pattern))]:
             if is_sealed(path):
-                file = stack.enter_context(os.fdopen(os.memfd_create("key"), "wb", buffering=0))
-                file.write(read_key(path))
-                handover.descriptors.append(file.fileno())
-                readable = by_path[os.path.realpath(path)] = f"/proc/self/fd/{file.fileno()}"
+                descriptor, readable = stack.enter_context(_memory_file(read_key(path)))
+                handover.descriptors.append(descriptor)
+                by_path[os.path.realpath(path)] = readable
                 handover.variables[key.variable or INHERITED] = readable if key.variable else json.dumps(by_path)
                 handover.arguments += [f"{key.flag}={readable}"] if key.flag else []
         yield handover
+
+
+_CLOSE_ON_EXEC = 1
+"""`MFD_CLOEXEC` in linux/memfd.h."""
+
+
+@contextlib.contextmanager
+def _memory_file(content: bytes) -> Iterator[tuple[int, str]]:
+    """Yields the descriptor of a file in memory, and its path for a child that inherits the descriptor. Calls the C
+    library, as Pythons that were built for old systems, such as conda-forge's, lack `os.memfd_create`."""
+    if (create := getattr(ctypes.CDLL(None, use_errno=True), "memfd_create", None)) is None:
+        raise OSError(errno.ENOSYS, "the C library has no memfd_create")
+    if (descriptor := create(b"key", _CLOSE_ON_EXEC)) < 0:
+        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
+    with os.fdopen(descriptor, "wb", buffering=0) as file:
+        file.write(content)
+        yield descriptor, f"/proc/self/fd/{descriptor}"
+
+
+def _try_handover() -> None:
+    """Has a child process read a file in memory, as the processes of a sealed node do at each start.
+
+    Raises:
+        NodeError: it cannot.
+    """
+    script = "import sys; sys.exit(open(sys.argv[1]).read() != 'trial')"
+    try:
+        with _memory_file(b"trial") as (descriptor, path):
+            command = [sys.executable, "-I", "-S", "-c", script, path]
+            if subprocess.run(command, pass_fds=[descriptor], capture_output=True, check=False).returncode == 0:
+                return
+        reason = f"a child process cannot read {path}"
+    except OSError as error:
+        reason = error.strerror or str(error)
+    raise NodeError(
+        f"the keys stay as they are, because this machine cannot pass sealed keys to a node's processes: {reason}",
+        hint="a sealed node needs Linux with /proc, glibc 2.27 or newer, and the system call memfd_create",
+    )

@@ -150,6 +150,9 @@ class Vault:
                 connection = http.client.HTTPConnection(self.host, self.port, timeout=TIMEOUT)
             else:
                 context = ssl.create_default_context(cafile=authority or None, cadata=authority_text or None)
+                # Accept the same authorities as Vault's own client. Python's defaults differ between versions.
+                context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+                context.verify_flags &= ~ssl.VERIFY_X509_STRICT
                 connection = http.client.HTTPSConnection(self.host, self.port, timeout=TIMEOUT, context=context)
             try:
                 connection.request("POST", f"/v1/{path}", json.dumps(body), headers)

@@ -16,7 +16,7 @@ import pytest
 from quorumkit.cli.main import run
 from quorumkit.engines.bft.cometbft_files import KEYS, VALIDATOR_KEY
 from quorumkit.engines.process_spec import KeyFile
-from quorumkit.errors import CorruptFileError, KeyServiceError, NewerFormatError
+from quorumkit.errors import CorruptFileError, KeyServiceError, NewerFormatError, NodeError
 from quorumkit.model import key_files, seal
 from quorumkit.model.node_keys import (
     KEYSTORE,
@@ -142,11 +142,26 @@ def test_damage_is_reported(node: Path, wanted: KeysSpec) -> None:
     assert not (node / SEAL_NAME).exists(), "a new seal would stand in the way of the lost one"
 
 
-def test_child_gets_only_its_own_keys_and_no_credentials(node: Path, wanted: KeysSpec, tmp_path: Path) -> None:
+def test_nothing_is_sealed_on_a_machine_that_could_not_start_the_node(
+    node: Path, wanted: KeysSpec, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    before = contents(node)
+    monkeypatch.setattr(sealing.ctypes, "CDLL", lambda *_, **__: object())
+    with pytest.raises(NodeError, match=r"the keys stay as they are.*no memfd_create"):
+        seal_node(node, wanted)
+    assert contents(node) == before
+
+
+def test_child_gets_only_its_own_keys_and_no_credentials(
+    node: Path, wanted: KeysSpec, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delattr(os, "memfd_create", raising=False)  # as in conda-forge's Python
     keys = [KeyFile("tm/*.key"), KeyFile(str(NODEKEY), flag="--nodekey"), KeyFile(str(VALIDATOR_KEY), variable="KEY")]
-    inherited, before = {**os.environ, "VAULT_TOKEN": "t"}, contents(node)
+    credentials = ("VAULT_TOKEN", "AWS_SECRET_ACCESS_KEY", "AZURE_CLIENT_SECRET", "GOOGLE_SERVICE_ACCOUNT_KEY")
+    usual = {"PATH": os.environ["PATH"], "GOGC": "50"}
+    inherited, before = usual | dict.fromkeys(credentials, "secret"), contents(node)
     with handed_over(node, keys) as plain:
-        assert (plain.arguments, plain.descriptors, plain.environment(inherited)) == ([], [], inherited)
+        assert (plain.arguments, plain.descriptors, plain.environment(inherited)) == ([], [], usual)
     seal_node(node, wanted)
     (tmp_path / "service.away").touch()
     script = (

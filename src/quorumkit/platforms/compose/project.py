@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import os
 import re
 from asyncio.subprocess import DEVNULL
 from collections.abc import AsyncGenerator, Callable, Sequence
@@ -23,12 +24,12 @@ from quorumkit.model.seal import own_credentials
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import SPEC_NAME
 from quorumkit.platforms.base import LOCK_POLL, Unit
-from quorumkit.platforms.compose.render import AGREED_FIELD, project_name
+from quorumkit.platforms.compose.render import AGREED_FIELD, passed_variables, project_name
 from quorumkit.platforms.image import engine_version
 from quorumkit.platforms.subnets import Subnet, choose_subnet, clash, host_subnets, room
 from quorumkit.util.commands import compose_command, docker, refusal, run, running, start
 from quorumkit.util.files import cache_directory
-from quorumkit.util.key_services import FOR_CONTAINERS, for_container
+from quorumkit.util.key_services import for_container
 
 Container = dict[str, Any]
 """Output of `docker inspect` for one container."""
@@ -92,7 +93,7 @@ class Project:
             RuntimeUnavailableError: the command failed; the message has its error output.
         """
         command = [*await asyncio.to_thread(self.command), *arguments]
-        variables = await asyncio.to_thread(self._key_credentials) if arguments[0] == "up" else None
+        variables = await asyncio.to_thread(self._credentials) if arguments[0] == "up" else None
         lines: list[str] = []
         async with running(
             await start(command, stdout=DEVNULL, directory=self.directory, variables=variables)
@@ -105,23 +106,24 @@ class Project:
         if process.returncode != 0:
             raise refusal(command, "".join(lines))
 
-    def _key_credentials(self) -> dict[str, str]:
-        """Returns the key service's credentials for the containers. They keep those that this command lacks, as Compose
-        would otherwise replace every container by one that cannot open its keys.
+    def _credentials(self) -> dict[str, str]:
+        """Returns the credentials for the containers. They keep those that this command lacks, as Compose would
+        otherwise replace every container by one that cannot open its keys or store its backups.
 
         Raises:
             UsageError: the node image cannot use the service.
         """
-        if not self._spec.keys:
+        if not (names := passed_variables(self._spec)):
             return {}
-        if self._spec.keys.seal.startswith("pkcs11:") and not self._spec.compose.image:
+        if self._spec.keys and self._spec.keys.seal.startswith("pkcs11:") and not self._spec.compose.image:
             raise UsageError(
                 "keys.seal: the node image has no libraries for PKCS#11",
                 hint="add python-pkcs11 and your token's library in an image of your own, and set compose.image",
             )
         present = (line.partition("=") for each in self.containers().values() for line in each["Config"]["Env"] or ())
-        kept = {name: value for name, _, value in present if value and name in FOR_CONTAINERS}
-        return kept | for_container(own_credentials())
+        kept = {name: value for name, _, value in present if value and name in names}
+        kept |= {name: os.environ[name] for name in names if os.environ.get(name)}
+        return kept | (for_container(own_credentials()) if self._spec.keys else {})
 
     def containers(self) -> dict[str, Container]:
         """Returns the project's containers by service, for both versions of Compose.

@@ -34,6 +34,7 @@ from quorumkit.platforms.addons import (
 )
 from quorumkit.platforms.ports import HEALTH_PORT, RPC_PORT
 from quorumkit.util.addresses import Endpoint, HttpUrl
+from quorumkit.util.credentials import OF_OBJECT_STORES
 from quorumkit.util.files import write_if_changed
 from quorumkit.util.key_services import FOR_CONTAINERS
 
@@ -61,8 +62,8 @@ def render_compose(
     if spec.monitoring or spec.gateway or spec.dashboard:
         # The other containers read the node programs' status too.
         shared["x-node"]["environment"] = {"QUORUMKIT_HEALTH": f"0.0.0.0:{HEALTH_PORT}"}
-    if spec.keys:
-        shared["x-node"]["environment"] = shared["x-node"].get("environment", {}) | _key_credentials(spec)
+    if passed_variables(spec):
+        shared["x-node"]["environment"] = shared["x-node"].get("environment", {}) | _credentials(spec)
     names = [node.name for node in network.nodes]
     services |= _optional_services(spec, image, user, names)
     return _files(spec, {**shared, "services": services, "networks": networks}, names)
@@ -114,7 +115,7 @@ def render_exchanged_compose(
             "QUORUMKIT_RPC_BIND": f"0.0.0.0:{endpoints[0].rpc_bind.port}",
             # Other containers can query it too, so that one command reads the status of all nodes.
             "QUORUMKIT_HEALTH": f"0.0.0.0:{HEALTH_PORT}",
-            **_key_credentials(spec),
+            **_credentials(spec),
         },
         "secrets": ["join-secret", "spec"],
         "networks": ["quorum"],
@@ -158,7 +159,7 @@ def render_member_compose(
     files = ["--spec", "/run/secrets/spec", "--join-secret-file", "/run/secrets/join-secret"]
     service = {
         "network_mode": "host",
-        **({"environment": _key_credentials(spec)} if spec.keys else {}),
+        **({"environment": _credentials(spec)} if passed_variables(spec) else {}),
         "command": [*map(_quoted, ["/node", "--exchange", *files, "--health", f"127.0.0.1:{health or 0}", *ports])],
         "volumes": [f"./nodes/{name}:/node", *_state_mount(spec)],
         "secrets": ["join-secret", "spec"],
@@ -172,9 +173,14 @@ def project_name(spec: NetworkSpec) -> str:
     return f"{spec.name}-node{spec.member.ordinal}" if spec.member else spec.name
 
 
-def _key_credentials(spec: NetworkSpec) -> dict[str, None]:
+def passed_variables(spec: NetworkSpec) -> tuple[str, ...]:
+    """Returns the names of the credentials that the nodes' containers get, for their key service and their backups."""
+    return (*(FOR_CONTAINERS if spec.keys else ()), *(OF_OBJECT_STORES if spec.backup else ()))
+
+
+def _credentials(spec: NetworkSpec) -> dict[str, None]:
     """Returns variables without values, which Compose takes from the environment of the command that starts it."""
-    return dict.fromkeys(FOR_CONTAINERS) if spec.keys else {}
+    return dict.fromkeys(passed_variables(spec))
 
 
 def _own_image(images: Mapping[str, str] | None, name: str) -> dict[str, Any]:

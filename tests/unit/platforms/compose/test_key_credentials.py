@@ -10,6 +10,7 @@ from quorumkit.model import seal
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.spec_file import parse_spec
 from quorumkit.operations.lifecycle.create import generate
+from quorumkit.platforms.compose.platform import ComposePlatform
 from quorumkit.platforms.compose.project import Project
 from quorumkit.util.key_services import VARIABLES
 from quorumkit.util.reporting import silent
@@ -54,3 +55,20 @@ def test_keys_are_not_sealed_for_containers_that_could_not_open_them(tmp_path, c
     generate(NetworkDirectory(tmp_path / "bank"), spec, bft_addresses(spec), silent)
     assert run(["keys", "seal", str(tmp_path / "bank"), "--with", "command:true"]) == 2
     assert "only if the spec names the service" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("identities", ["generated", "exchanged"])
+def test_containers_get_the_variables_of_object_stores_only_with_scheduled_backups(tmp_path, identities):
+    def environment(name, **more):
+        spec = parse_spec({"name": name, "runtime": "compose", "identities": identities, **more})
+        directory = NetworkDirectory(tmp_path / name)
+        directory.path.mkdir()
+        network = generate(directory, spec, bft_addresses(spec), silent) if identities == "generated" else None
+        ComposePlatform(directory, spec).write_files(network)
+        return Project(directory, spec).read()["services"]["node1"].get("environment", {})
+
+    recipient = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
+    passed = environment("with", backup={"to": "s3://bucket/folder", "recipients": [recipient]})
+    assert passed["AWS_SECRET_ACCESS_KEY"] is None
+    assert "VAULT_TOKEN" not in passed
+    assert "AWS_SECRET_ACCESS_KEY" not in environment("without")
