@@ -46,7 +46,8 @@ def files(image: Built) -> Iterator[tarfile.TarFile]:
 
 
 def test_image_is_small(image: Built) -> None:
-    assert image.size < 180_000_000
+    """15 MB of the limit are for obstore, a compiled library with which nodes send backups to object stores."""
+    assert image.size < 195_000_000
 
 
 def test_labels_have_the_versions(image: Built) -> None:

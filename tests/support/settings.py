@@ -29,8 +29,13 @@ ENGINES = [(profile.kind, consensus) for profile in all_engine_profiles() for co
 
 ACCOUNT = "0x" + "aa" * 20
 JWT = {"issuer": "https://id.example", "jwks_url": "https://id.example/keys"}
+RECIPIENT = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
 
 SAMPLES: dict[str, Any] = {
+    "backup": {"to": "s3://backups", "recipients": [RECIPIENT]},
+    "backup.to": "s3://other",
+    "backup.schedule": "0 3 * * *",
+    "backup.recipients": [RECIPIENT, RECIPIENT],
     "consensus.empty_block_period": 60,
     "engine.version": "1.13.14",
     "genesis.accounts": {"addresses": [ACCOUNT]},
@@ -44,7 +49,7 @@ SAMPLES: dict[str, Any] = {
     "kubernetes.values": {"spread": "hard"},
     "keys": {"seal": "command:true"},
     "keys.seal": "command:false",
-    "keys.offline": "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p",
+    "keys.offline": RECIPIENT,
     "member": {"name": "bank"},
     "rpc.dangerous_modules": ["debug"],
     "rpc.http.modules": ["eth"],
