@@ -23,7 +23,6 @@ from typing import Any, Literal, Self, TypeVar
 
 from quorumkit.errors import QuorumkitError, UsageError, WaitTimeoutError
 from quorumkit.ethereum.mnemonics import WELL_KNOWN, checked_mnemonic
-from quorumkit.model.consensus import consensus_of
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_status import NodeStatus, State
 from quorumkit.node.owner import write_owner
@@ -33,8 +32,9 @@ from quorumkit.operations.applications.developer_accounts import (
     add_developer_accounts,
     developer_accounts,
 )
+from quorumkit.operations.governance.validators import load_seats
 from quorumkit.operations.lifecycle.down import destroy_network
-from quorumkit.operations.lifecycle.nodes import change_nodes, validators_up
+from quorumkit.operations.lifecycle.nodes import change_nodes
 from quorumkit.operations.lifecycle.requested_spec import requested_spec
 from quorumkit.operations.lifecycle.up import start_network as start_nodes
 from quorumkit.operations.network import load_network
@@ -232,7 +232,7 @@ class Network:
     def _change(self, change: Literal["stop", "start"], name: str) -> None:
         async def work() -> None:
             await change_nodes(change, self._open, [name])
-            if change == "start" and not await self._open.until(partial(self._follows, name), timeout=SYNC_TIMEOUT):
+            if change == "start" and not await self._wait_until_following(name):
                 raise WaitTimeoutError(
                     f"{name}: not in sync with the others after {SYNC_TIMEOUT:g} s",
                     hint=f"see `quorumkit logs {name}{self._directory.as_option}`",
@@ -243,11 +243,21 @@ class Network:
         if change == "start":
             self._stopped.discard(name)
 
-    def _follows(self, name: str, statuses: Sequence[NodeStatus]) -> bool:
-        """Whether the node does all that it can: without a quorum there are no blocks to follow."""
-        status = next(status for status in statuses if status.name == name)
-        quorum = consensus_of(self._spec.consensus.kind).quorum(self._spec.nodes.validators)
-        return status.ready if len(validators_up(statuses)) >= quorum else status.started
+    async def _wait_until_following(self, name: str) -> bool:
+        """Waits until the node does all that it can: without a quorum there are no blocks to follow."""
+
+        def has_started(statuses: Sequence[NodeStatus]) -> bool:
+            return any(status.name == name and status.started for status in statuses)
+
+        def follows(statuses: Sequence[NodeStatus]) -> bool:
+            up = [status.name for status in statuses if status.started]
+            is_ready = any(status.name == name and status.ready for status in statuses)
+            return is_ready or not seats.starting(up).makes_blocks
+
+        if not await self._open.until(has_started, timeout=SYNC_TIMEOUT):
+            return False
+        seats = await load_seats(self._open)
+        return await self._open.until(follows, timeout=SYNC_TIMEOUT)
 
     def _look(self) -> None:
         self._update(_run(self._open.status()))

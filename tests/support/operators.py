@@ -6,6 +6,7 @@ import json
 import shlex
 
 from quorumkit.cli.main import run
+from quorumkit.model.members import MemberNetwork
 from quorumkit.model.spec_file import spec_to_yaml
 from quorumkit.operations.membership import expulsion
 from support.fake_platform import FakeNetwork, open_with
@@ -20,8 +21,8 @@ class World:
         self.network, self.stopped = network, set() if stopped is None else stopped
         self._monkeypatch, self._capsys = monkeypatch, capsys
 
-    def run(self, operator, command, code=0):
-        """Runs a command as the operator of that node, or with None of all nodes. Returns its output."""
+    def nodes_of(self, operator):
+        """Returns the handle of the operator of that node, or with None of all nodes."""
         self.network.put(dict.fromkeys(self.stopped, "stopped"))
         nodes = operator_of(self.network, *filter(None, [operator]))
         if operator:
@@ -29,6 +30,13 @@ class World:
             nodes.spec = type(nodes.spec).model_validate(
                 nodes.spec.model_dump(exclude_unset=True) | {"member": member, "identities": "exchanged"}
             )
+            peers = tuple(node for node in self.network.plan.nodes if node.name != operator)
+            nodes.plan = MemberNetwork(**vars(nodes.plan), peers=peers)
+        return nodes
+
+    def run(self, operator, command, code=0):
+        """Runs a command as an operator (see `nodes_of`), and returns its output."""
+        nodes = self.nodes_of(operator)
         nodes.directory.path.mkdir(exist_ok=True)
         nodes.directory.spec.write_bytes(spec_to_yaml(nodes.spec))
         open_with(lambda *_, **__: nodes, self._monkeypatch)

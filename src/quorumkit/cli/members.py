@@ -243,8 +243,8 @@ def _command(name: str, about: str, *, admits: bool) -> click.Command:
             if as_json:
                 print_json({"network": nodes.spec.name, "before": before.to_json(), "after": after.to_json()})
             else:
-                print_line(f"{nodes.spec.name}: now {_describe(before)}")
-                print_line(f"{nodes.spec.name}: afterwards {_describe(after)}")
+                print_line(f"{nodes.spec.name}: now {before.seats}")
+                print_line(f"{nodes.spec.name}: afterwards {after.seats}")
             return
         with ProgressLine(quiet=as_json) as progress:
             changes = asyncio.run(
@@ -292,24 +292,18 @@ def resume(nodes: OpenNetwork, dry_run: bool, force: bool, as_json: bool) -> Non
         print_done(f"{', '.join(each.node for each in resumed)}: voting again from height {resumed[0].height} on")
 
 
-def _describe(validator_overview: ValidatorOverview) -> str:
-    count = len(validator_overview.chain.validators)
-    return (
-        f"{count} validator{'s' if count != 1 else ''}, {len(validator_overview.running)} running; blocks need "
-        f"{validator_overview.quorum}, so {validator_overview.tolerated} may fail"
-    )
-
-
 def _show(network: str, validator_overview: ValidatorOverview) -> None:
     from quorumkit.operations.governance.voting import in_order
 
     chain = validator_overview.chain
-    print_line(f"{network}: {_describe(validator_overview)}")
+    print_line(f"{network}: {validator_overview.seats}")
     rows = []
     for validator in sorted(chain.validators, key=lambda each: in_order(validator_overview.name_of(each.address))):
         name = validator_overview.names.get(validator.address)
         signs = "signs" if validator_overview.runs(validator.address) else "silent"
         state = validator_overview.states.get(name or "", signs)
+        if name in validator_overview.outdated and state == "running":
+            state = "outdated key"
         since = "-" if validator.since is None else "the first block" if validator.since == 0 else str(validator.since)
         proposed = str(validator.proposed) if chain.blocks else "-"
         signed = "-" if validator.signed is None else str(validator.signed)

@@ -106,14 +106,13 @@ def _command(change: Change, past: str) -> click.Command:
 
 
 def _why_blocks_stop(network: OpenNetwork, names: Sequence[str]) -> str | None:
-    from quorumkit.operations.lifecycle.nodes import other_validators, would_stop_blocks
+    from quorumkit.operations.governance.validators import load_seats
 
     chosen = network.chosen(names)
     try:
-        statuses = asyncio.run(network.status())
+        return asyncio.run(load_seats(network)).stop_warning(chosen)
     except QuorumkitError:  # the command itself reports the error
         return None
-    return would_stop_blocks(network.spec.consensus.kind, statuses, chosen, asyncio.run(other_validators(network)))
 
 
 @node.command("call", hidden=True)

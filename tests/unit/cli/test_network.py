@@ -233,9 +233,8 @@ def test_stop_that_halts_the_chain_asks_at_a_terminal(platform: FakeNetwork, mon
     stops = ["node", "stop", "1", "2", "3", "-d", "bank"]
     monkeypatch.setattr(nodes, "is_terminal", lambda stream: True)
     monkeypatch.setattr("sys.stdin", io.StringIO("n\n"))
-    asked = len(platform.calls)
     assert run(stops) == 130
-    assert platform.calls[asked:] == []
+    assert {*platform.states.values()} == {"running"}
     assert run([*stops, "--yes"]) == 0
 
 

@@ -7,12 +7,12 @@ import time
 from collections.abc import Sequence
 
 from quorumkit.errors import QuorumkitError
-from quorumkit.model.consensus import consensus_of
 from quorumkit.model.node_directory import NodeDirectory
 from quorumkit.model.node_status import NodeStatus, certificate_words, disk_words
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.operations.applications.developer_accounts import has_well_known_keys
 from quorumkit.operations.governance.rules_votes import has_rules
+from quorumkit.operations.governance.validators import WITNESSED, load_validators
 from quorumkit.operations.keys.sealing import list_keys
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.amounts import duration_words, size_words
@@ -21,8 +21,6 @@ from quorumkit.util.reporting import Finding
 _BACKUP_DAYS = 7
 """Age of the last backup from which it is noted."""
 _DAY = 86_400  # seconds
-_TELLING_BLOCKS = 10
-"""Number of blocks from which a validator without a signature counts as away; a running one can miss a few."""
 
 
 async def check_readiness(nodes: OpenNetwork) -> list[Finding]:
@@ -48,15 +46,17 @@ async def check_readiness(nodes: OpenNetwork) -> list[Finding]:
 
 async def _validators(nodes: OpenNetwork, witness: str) -> Finding:
     with contextlib.suppress(QuorumkitError):
-        chain = await nodes.at(witness).validators()
-        count = len(chain.validators)
-        silent = sum(validator.signed == 0 for validator in chain.validators)
-        if silent and chain.blocks >= _TELLING_BLOCKS:
-            text = f"{count}, but {silent} signed none of the last {chain.blocks} blocks"
+        overview = await load_validators(nodes, blocks=WITNESSED)
+        seats = overview.seats
+        count = len(seats.holders)
+        if seats.absent:
+            absent = ", ".join(
+                sorted(overview.name_of(one) for one in overview.chain.addresses if not overview.runs(one))
+            )
+            text = f"{seats}; not signing: {absent}"
             return Finding("validators", "note", text, f"start or replace them: quorumkit validators{nodes.option}")
-        spare = consensus_of(nodes.spec.consensus.kind).tolerated_faults(count)
-        if spare:
-            return Finding("validators", "ok", f"{count}, of which {spare} may fail")
+        if seats.spare:
+            return Finding("validators", "ok", f"{count}, of which {seats.spare} may fail")
         advice = f"have at least four: quorumkit validators add NODE{nodes.option}"
         return Finding("validators", "note", f"{count}, so blocks stop if one fails", advice)
     return _unknown("validators", nodes, witness)

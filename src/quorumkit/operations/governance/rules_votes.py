@@ -186,7 +186,7 @@ class RuleMotion(Motion):
     async def approve(self, name: str) -> None:
         async with self._deploying:
             if not self.state.deployed:
-                self.state = await change(self._nodes, name, "deploy")
+                self.state = await change(self._nodes, name, "deploy", self.name)
         await rules_at(self._nodes, name, self.state.block)
         await change(self._nodes, name, *self.call)
 

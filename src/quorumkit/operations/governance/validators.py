@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any
 
 from quorumkit.engines.base import Validator, ValidatorSet, Vote
-from quorumkit.errors import NodeError, NotRunningError, QuorumkitError, UsageError
+from quorumkit.errors import NodeError, NotRunningError, QuorumkitError, RpcError, UsageError
 from quorumkit.ethereum.hashing import checksum_address
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.members import NO_ACCOUNT, Member
 from quorumkit.model.node_status import NodeStatus
+from quorumkit.model.rules import ForkSupport
+from quorumkit.model.seats import Seats
 from quorumkit.model.values import account_address
 from quorumkit.operations.governance.voting import in_order
 from quorumkit.platforms.handle import Nodes
@@ -24,7 +27,10 @@ _DOWN = frozenset({"stopped", "exchanging", "admitting", "failed", "removed"})
 _IN_SYNC = 5  # blocks that another operator's node may lack
 START_VALIDATORS = "see `quorumkit status`, and start the stopped validators"
 WITNESSED = 20
-"""Number of recent blocks that show whether another operator's validator runs."""
+"""Number of recent blocks of which another operator's validator must have signed one, besides answering now."""
+_LATEST = 5
+"""The same if the validator cannot be asked, so that only the blocks show whether it runs."""
+_SEATS_TIMEOUT = 20.0  # seconds for a node to report the validators, before a command that stops nodes goes on without
 LAST_BLOCKS = 100
 """Number of blocks for which `quorumkit validators` counts proposals and signatures."""
 
@@ -63,6 +69,10 @@ class ValidatorOverview:
     """The names that users know, by node."""
     peer_states: Mapping[str, str] = field(default_factory=dict)
     """States of other operators' nodes, if they were asked."""
+    signing: frozenset[str] = frozenset()
+    """Addresses of the other operators' validators that sign now, if they were asked."""
+    outdated: frozenset[str] = frozenset()
+    """This operator's nodes whose seat has another key than they sign with."""
 
     def name_of(self, address: str) -> str:
         """Returns the name to show for the member with this address, or the address if the member is unknown."""
@@ -83,25 +93,31 @@ class ValidatorOverview:
         return [name for name, state in self.states.items() if state == "running"]
 
     def runs(self, address: str) -> bool:
-        """Whether a validator is running. For other operators' nodes, recent blocks show it."""
-        if state := self.state_of(self.names.get(address, "")):
-            return state == "running"
-        return any(one.address == address and (one.signed or one.proposed) for one in self.chain.validators)
+        """Whether a validator signs now, or a candidate would."""
+        name = self.names.get(address, "")
+        if name in self.states:
+            return self.states[name] == "running" and name not in self.outdated
+        if address in self.chain.addresses:
+            return address in self.signing
+        return self.peer_states.get(name) == "running"
+
+    def holder(self, address: str) -> str:
+        """Returns the name that `seats` has for an address."""
+        return self.names.get(address, address)
 
     @property
-    def running(self) -> list[str]:
-        """Addresses of the running validators."""
-        return [one.address for one in self.chain.validators if self.runs(one.address)]
+    def seats(self) -> Seats:
+        addresses = self.chain.addresses
+        running = frozenset(self.holder(address) for address in addresses if self.runs(address))
+        return Seats(self.consensus, frozenset(map(self.holder, addresses)), running)
 
     @property
     def quorum(self) -> int:
-        """Number of validators that must run for blocks to continue."""
-        return consensus_of(self.consensus).quorum(len(self.chain.validators))
+        return self.seats.quorum
 
     @property
     def tolerated(self) -> int:
-        """Number of validators that may fail."""
-        return consensus_of(self.consensus).tolerated_faults(len(self.chain.validators))
+        return self.seats.tolerated
 
     @property
     def pending_votes(self) -> dict[tuple[str, bool], list[str]]:
@@ -115,9 +131,11 @@ class ValidatorOverview:
         """Returns the overview after a change."""
         others = tuple(one for one in self.chain.validators if one.address != candidate.address)
         added = (Validator(candidate.address),) if admits else ()
-        return replace(self, chain=replace(self.chain, validators=(*others, *added)))
+        signing = self.signing | ({candidate.address} if self.runs(candidate.address) else set())
+        return replace(self, chain=replace(self.chain, validators=(*others, *added)), signing=signing)
 
     def to_json(self) -> dict[str, Any]:
+        seats = self.seats
         return {
             "consensus": self.consensus,
             "block": self.chain.block,
@@ -139,9 +157,10 @@ class ValidatorOverview:
                 for vote in self.chain.votes
             ],
             "votes_needed": self.chain.needed,
-            "running": len(self.running),
-            "quorum": self.quorum,
-            "tolerated_faults": self.tolerated,
+            "running": len(seats.running),
+            "quorum": seats.quorum,
+            "tolerated_faults": seats.tolerated,
+            "may_fail": seats.spare,
         }
 
 
@@ -156,7 +175,7 @@ async def preview_change(
         NotRunningError, RpcError: see `load_validators`.
     """
     before = await load_validators(nodes, blocks=WITNESSED)
-    if admits and any(candidate.name not in before.states for candidate in candidates):
+    if admits and not before.peer_states and any(candidate.name not in before.states for candidate in candidates):
         before = await with_peer_states(nodes, before)
     after = before
     for candidate in candidates:
@@ -183,29 +202,31 @@ async def preview_change(
 
 def risk(before: ValidatorOverview, candidate: Candidate, *, admits: bool) -> str | None:
     """Returns the reason if a change would probably harm the network; else None."""
-    after = before.changed(candidate, admits=admits)
-    count, runs = len(after.chain.validators), len(after.running)
+    now, after = before.seats, before.changed(candidate, admits=admits).seats
     if admits and not before.runs(candidate.address):
         state = before.state_of(candidate.name) or "not known to run"
         return f"{candidate.label} is {state}, and a stopped validator counts against the quorum"
-    if runs < after.quorum:
-        return f"then {runs} of {count} validators would be running, but blocks need {after.quorum}"
-    if after.tolerated < 1 <= before.tolerated:
-        return f"with {count} validators none may fail; now {before.tolerated} may"
+    count = len(after.holders)
+    if not after.makes_blocks:
+        return f"then {len(after.running)} of {count} validators would be running, but blocks need {after.quorum}"
+    if after.tolerated < 1 <= now.tolerated:
+        return f"with {count} validators none may fail; now {now.tolerated} may"
     return None
 
 
 def halt_reason(overview: ValidatorOverview) -> str | None:
-    """Returns the reason if too many validators are known to be down for any block; else None."""
-    count = len(overview.chain.validators)
-    up = sum(overview.states.get(overview.names.get(one, "")) not in _DOWN for one in overview.chain.addresses)
-    return f"{up} of {count} validators are up, but blocks need {overview.quorum}" if up < overview.quorum else None
+    """Returns the reason if too many of this operator's validators are down for any block; else None."""
+    seats = overview.seats
+    seats = seats.starting([name for name in seats.holders if overview.states.get(name) not in _DOWN])
+    if seats.makes_blocks:
+        return None
+    return f"{len(seats.running)} of {len(seats.holders)} validators are up, but blocks need {seats.quorum}"
 
 
 def _missing_votes(overview: ValidatorOverview, candidate: Candidate, *, admits: bool) -> str | None:
     """Returns the reason if a change cannot get enough votes, even if all other operators vote; else None."""
     chain = overview.chain
-    voters = {*overview.running, *(address for address in chain.addresses if not overview.is_own(address))}
+    voters = {one for one in chain.addresses if not overview.is_own(one) or overview.names[one] in overview.witnesses}
     voters |= chain.voters_for(candidate.address, admits=admits)
     if len(voters) >= chain.needed:
         return None
@@ -227,11 +248,10 @@ def replacement_obstacle(overview: ValidatorOverview, name: str, old: Collection
     that node runs with new keys; else None."""
     current = [address for address, each in overview.names.items() if each == name and address not in old]
     newcomer = Candidate(name, current[0] if current else NO_ACCOUNT)
-    lost = f"{name}'s old identity"
     overview = replace(
         overview,
-        names={**overview.names, **dict.fromkeys(old, lost), newcomer.address: name},
-        states={**overview.states, lost: "stopped", name: "running"},
+        names={**overview.names, **{address: address for address in old}, newcomer.address: name},
+        states={**overview.states, **dict.fromkeys(old, "stopped"), name: "running"},
     )
     if reason := halt_reason(overview):
         return reason
@@ -285,7 +305,8 @@ def candidate_of(nodes: Nodes, text: str, *, admits: bool) -> Candidate:
 
 async def load_validators(nodes: Nodes, *, blocks: int = 0) -> ValidatorOverview:
     """Loads the validators and pending votes from all of this operator's running nodes, as some votes are not in a
-    block yet. Also counts proposals and signatures of the last `blocks` blocks.
+    block yet. With `blocks`, also counts the proposals and signatures of so many blocks, and finds out which of the
+    other operators' validators sign now.
 
     Raises:
         NotRunningError: no node runs.
@@ -298,23 +319,75 @@ async def load_validators(nodes: Nodes, *, blocks: int = 0) -> ValidatorOverview
     found = await nodes.each(lambda name: nodes.at(name).validators(), started)
     if not (sets := found.answers):
         raise found.failures[started[0]]
+    best = max(sets, key=lambda name: sets[name].block)
     if blocks:
-        best = max(sets, key=lambda name: sets[name].block)
         sets[best] = await nodes.at(best).validators(blocks)
+    overview = _overview_of(nodes, sets, statuses)
+    return await _with_signers(nodes, overview, best, statuses) if blocks else overview
+
+
+async def load_seats(nodes: Nodes) -> Seats:
+    """Returns the chain's validators and which of them sign now, as the node with the newest block sees them. If it
+    does not answer, only this operator's nodes are counted."""
+    statuses = await nodes.status()
+    if started := [status for status in statuses if status.started]:
+        witness = max(started, key=lambda status: (status.ready, status.block or 0)).name
+        with contextlib.suppress(NotRunningError, RpcError, TimeoutError):
+            async with asyncio.timeout(_SEATS_TIMEOUT):
+                overview = _overview_of(nodes, {witness: await nodes.at(witness).validators()}, statuses)
+                return (await _with_signers(nodes, overview, witness, statuses)).seats
+    return Seats.of(nodes.spec.consensus.kind, statuses)
+
+
+def _overview_of(nodes: Nodes, sets: Mapping[str, ValidatorSet], statuses: Sequence[NodeStatus]) -> ValidatorOverview:
     members = nodes.members
     names = {address_of(nodes, member): member.name for member in members}
     aliases = {member.name: member.alias for member in members if member.alias}
     return replace(overview_from(nodes.spec.consensus.kind, sets, statuses, names), aliases=aliases)
 
 
+async def _with_signers(
+    nodes: Nodes, overview: ValidatorOverview, witness: str, statuses: Sequence[NodeStatus]
+) -> ValidatorOverview:
+    """Adds the other operators' validators that have signed a recent block and answer the node `witness` now. Blocks
+    alone prove too little: on an idle chain they are minutes old."""
+    others = {address for address in overview.chain.addresses if not overview.is_own(address)}
+    if not others:
+        return overview
+    others -= {address for each in statuses if each.name == witness for address in each.absent_validators or ()}
+    peers = await _ask_peers(nodes, witness)
+    if peers is not None:
+        overview = replace(overview, peer_states=_states_of(peers))
+        answering = {peer.validator for peer in peers if overview.peer_states[peer.node] == "running"}
+        # In a large network, a node is not connected to all members.
+        asked = {peer.name for peer in nodes.plan.peers_of(nodes.node(witness))}
+        far = {address_of(nodes, each) for each in nodes.members if not each.denied and each.name not in asked}
+        others &= answering | far
+    chain = overview.chain
+    recent = max(_LATEST if peers is None else WITNESSED, len(chain.validators))  # some take turns to sign
+    if chain.blocks != recent:
+        chain = await nodes.at(witness).validators(recent)
+    signers = {one.address for one in chain.validators if one.signed or one.proposed or not chain.blocks}
+    return replace(overview, signing=frozenset(others & signers))
+
+
 async def with_peer_states(nodes: Nodes, overview: ValidatorOverview) -> ValidatorOverview:
     """Adds the states of other operators' nodes, as far as a running node can ask them."""
     for name in overview.witnesses:
-        with contextlib.suppress(QuorumkitError):  # only `bft` has this method
-            peers = await nodes.at(name).fork_support()
-            states = {peer.node: "syncing" if (peer.behind or 0) > _IN_SYNC else "running" for peer in peers}
-            return replace(overview, peer_states=states)
+        if (peers := await _ask_peers(nodes, name)) is not None:
+            return replace(overview, peer_states=_states_of(peers))
     return overview
+
+
+async def _ask_peers(nodes: Nodes, name: str) -> list[ForkSupport] | None:
+    """Returns the node and its peers that answer now; None if it cannot ask them."""
+    with contextlib.suppress(QuorumkitError):  # only `bft` can, and only while its consensus client runs
+        return await nodes.at(name).fork_support()
+    return None
+
+
+def _states_of(peers: Sequence[ForkSupport]) -> dict[str, str]:
+    return {peer.node: "syncing" if (peer.behind or 0) > _IN_SYNC else "running" for peer in peers}
 
 
 def overview_from(
@@ -323,11 +396,14 @@ def overview_from(
     """Combines the nodes' answers: the validators of the node with the highest block, and the votes known to all.
     `names` as in `ValidatorOverview`."""
     chain = max(sets.values(), key=lambda each: each.block)
+    keys = {names.get(one.address): one.key for one in chain.validators if one.key}
+    own_keys = {status.name: status.further_keys.get(chain.key_name or "") for status in statuses}
     return ValidatorOverview(
         consensus=consensus,
         chain=replace(chain, votes=_pending(chain, [vote for each in sets.values() for vote in each.votes])),
         names=names,
         states={status.name: status.state for status in statuses},
+        outdated=frozenset(name for name, key in own_keys.items() if key and keys.get(name, key) != key),
     )
 
 

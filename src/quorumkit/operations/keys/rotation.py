@@ -110,18 +110,20 @@ async def check_rotation(nodes: OpenNetwork, name: str, key: KeyKind, *, stolen:
     if key == "tm":
         await _announce_contracts(nodes, name, notify)
     if nodes.member(name).identity.account.lower() in overview.chain.addresses:
-        _check_seat(nodes, overview, label, key, stolen=stolen, notify=notify)
+        _check_seat(nodes, overview, name, key, stolen=stolen, notify=notify)
 
 
 def _check_seat(
-    nodes: OpenNetwork, overview: ValidatorOverview, label: str, key: KeyKind, *, stolen: bool, notify: Notify
+    nodes: OpenNetwork, overview: ValidatorOverview, name: str, key: KeyKind, *, stolen: bool, notify: Notify
 ) -> None:
     """Checks that the other validators are enough while a validator changes a key. Raises NodeError."""
-    consensus = consensus_of(nodes.spec.consensus.kind)
-    count, running = len(overview.chain.validators), len(overview.running)
+    consensus, label = consensus_of(nodes.spec.consensus.kind), nodes.label(name)
+    seats = overview.seats
+    count, running = len(seats.holders), len(seats.running)
     if key == "validator" and count == 1:
         raise NodeError("the only validator cannot change its key", hint="add a validator first")
-    if key == "account" and running < (quorum := consensus.quorum(count + 1)):
+    if key == "account" and not (with_second := seats.adding("the new account")).makes_blocks:
+        quorum = with_second.quorum
         raise NodeError(
             f"the new account has a second seat for a while, so blocks need {quorum} running validators, not {running}",
             hint=START_VALIDATORS if count >= quorum else "add validators first; four are enough",
@@ -134,9 +136,9 @@ def _check_seat(
             f"more than half of the validators must approve the new key, and {label} is one of only {count}",
             hint="leave out --stolen: the old key then signs for the new one, and is refused from then on",
         )
-    if running <= overview.quorum:
+    if not seats.stopping([name]).makes_blocks:
         when = "until the new key is approved" if needs_approval else f"while {label} restarts"
-        notify(f"blocks pause {when}, as they need {overview.quorum} validators, and {running} run")
+        notify(f"blocks pause {when}, as they need {seats.quorum} validators, and {running} run")
 
 
 def _needs_approval(nodes: OpenNetwork, key: KeyKind, *, stolen: bool) -> bool:

@@ -4,25 +4,27 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
 from quorumkit import __version__
 from quorumkit.errors import NodeError, NotRunningError, QuorumkitError, UsageError
-from quorumkit.model.consensus import consensus_of
 from quorumkit.model.directory import Edits, NetworkDirectory, edits_of
 from quorumkit.model.node_record import ClientBuild
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
-from quorumkit.operations.lifecycle.nodes import OtherValidators, other_validators
+from quorumkit.operations.governance.validators import load_seats
+from quorumkit.operations.governance.voting import in_order
 from quorumkit.operations.waiting import SYNC_TIMEOUT
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import Progress
-from quorumkit.util.tasks import until
 
 OUTDATED_PROGRAM = "a newer Quorumkit"
 """Restart reason of nodes whose node program is of another build than this code."""
+
+_POLL = 0.5  # seconds between two looks at validators that are away
 
 _OF_ALL = {"consensus", "genesis"}
 """Parts of the spec that all nodes must change together, as they affect the validity of blocks."""
@@ -216,51 +218,23 @@ class Rolling:
         Raises:
             NodeError: too few validators are in sync in time.
         """
-        if not self._network.controls_all:
-            await self._wait_for_other_operators(name)
-            return
-        present: list[NodeStatus] = []
-
-        def is_spared(statuses: Sequence[NodeStatus]) -> bool:
-            nonlocal present
-            present = [status for status in statuses if status.role == "validator"]
-            if all(status.name != name for status in present):
-                return True
-            quorum = consensus_of(self._network.spec.consensus.kind).quorum(len(present))
-            others = [status for status in present if status.name != name]
-            self.stood_still |= quorum > len(others)
-            return sum(status.ready for status in others) >= min(quorum, len(others))
-
-        if not await self._wait_for(is_spared):
-            away = ", ".join(status.name for status in present if not status.ready and status.name != name)
-            raise NodeError(
-                f"{name} cannot be restarted now: {away} not in sync, so blocks would stop",
-                hint=f"see `quorumkit logs {away.partition(',')[0]}`; run the same command again to continue",
-            )
-
-    async def _wait_for_other_operators(self, name: str) -> None:
-        """Like `_wait_until_expendable`, for a member's node, which sees the others' signatures in the blocks."""
-        (status,) = await self._network.status()
-        if status.role != "validator" or not status.ready:
-            return
-        others = OtherValidators()
-
-        async def is_spared() -> bool:
-            nonlocal others
-            others = await other_validators(self._network)
-            quorum = consensus_of(self._network.spec.consensus.kind).quorum(others.total + 1)
-            self.stood_still = quorum > others.total
-            return others.active >= min(quorum, others.total)
-
-        try:
-            async with asyncio.timeout(self._timeout):
-                await until(is_spared, every=1.0)
-        except TimeoutError:
-            raise NodeError(
-                f"{self._network.label(name)} cannot be restarted now: only {others.active} of the {others.total} "
-                "other validators sign blocks, so blocks would stop",
-                hint=f"see `quorumkit validators{self._network.option}`; run the command again when they are back",
-            ) from None
+        network = self._network
+        if not network.controls_all and not (await network.status())[0].ready:
+            return  # blocks are made without it already
+        others = (await load_seats(network)).stopping([name])
+        deadline = time.monotonic() + self._timeout
+        while name in others.holders and not others.makes_blocks and (away := others.absent - {name}):
+            if time.monotonic() >= deadline:
+                labels = [network.label(each) for each in sorted(away, key=in_order)]
+                command = f"logs {labels[0]}" if away <= {*network.own} else "validators"
+                raise NodeError(
+                    f"{network.label(name)} cannot be restarted now: {', '.join(labels)} not in sync, so blocks "
+                    "would stop",
+                    hint=f"see `quorumkit {command}{network.option}`; run the same command again to continue",
+                )
+            await asyncio.sleep(min(_POLL, self._timeout))
+            others = (await load_seats(network)).stopping([name])
+        self.stood_still |= name in others.holders and not others.makes_blocks
 
     async def _sync_problem(self, name: str) -> str | None:
         """Waits until the node is in sync. Returns None then, or the problem after the time limit."""

@@ -174,8 +174,8 @@ class _Finder:
         if admits and candidate.keys and not candidate.changes_key:
             # A validator's new account, which signs only once its old seat is gone.
             overview = await load_validators(self._nodes, blocks=WITNESSED)
-            after = overview.changed(candidate, admits=True)
-            if len(after.running) < after.quorum and not force:
+            after = overview.seats.adding(candidate.address)
+            if not after.makes_blocks and not force:
                 raise NodeError(
                     f"the new seat may stay silent, and blocks would need {after.quorum} running validators",
                     hint=f"{START_VALIDATORS}; --force skips this check",

@@ -69,15 +69,15 @@ async def check_expulsion(network: OpenNetwork, name: str, *, force: bool, notif
     if account in state.expelled.values():
         return False
     if account in state.validators:
-        overview = await load_validators(network, blocks=WITNESSED)
-        consensus, count = consensus_of(overview.consensus), len(state.validators)
-        if count == 1:
+        seats = (await load_validators(network, blocks=WITNESSED)).seats
+        if len(seats.holders) == 1:
             raise NodeError(f"{label} is the last validator; without it no blocks are made")
-        keeps_seat = count == consensus.protected_size
-        running, quorum = len({*overview.running} - {account}), consensus.quorum(count if keeps_seat else count - 1)
-        if running < quorum and not force:
+        keeps_seat = len(seats.holders) == consensus_of(seats.consensus).protected_size
+        after = seats.stopping([member.name]) if keeps_seat else seats.removing(member.name)
+        if not after.makes_blocks and not force:
             raise NodeError(
-                f"{label} is not expelled: {running} other validators run, but blocks would need {quorum}",
+                f"{label} is not expelled: {len(after.running)} other validators run, but blocks would need "
+                f"{after.quorum}",
                 hint=f"{START_VALIDATORS}; --force skips this check",
             )
         notify(empty_seat(label) if keeps_seat else f"{label} stops being a validator")

@@ -108,7 +108,7 @@ async def check_approval(network: OpenNetwork, name: str) -> None:
     has_its_seat = reported.account and address_of(reported_identity(reported)).lower() == recorded
     if has_its_seat or recorded not in overview.chain.addresses:
         return
-    if 2 * len({*overview.running} - {recorded}) <= len(overview.chain.addresses):
+    if 2 * len(overview.seats.running - {name}) <= len(overview.chain.addresses):
         # The signatures stay incomplete until more validators run, so only their total number matters now.
         overview = replace(overview, states=dict.fromkeys(overview.states, "running"))
     check_replaceable(overview, name, [recorded])

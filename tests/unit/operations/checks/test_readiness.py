@@ -66,7 +66,10 @@ async def notes(network: Any) -> dict[str, str]:
     [
         ({}, {}),
         ({"validators": 3}, {"validators": "3, so blocks stop if one fails"}),
-        ({"silent": 1}, {"validators": "4, but 1 signed none of the last 100 blocks"}),
+        (
+            {"silent": 1},
+            {"validators": f"4 validators, 3 running; blocks need 3, so 0 may fail; not signing: 0x{0:040x}"},
+        ),
         ({"admission": "secret"}, {"members": "everybody who has had the join secret can add a node"}),
         ({"service": None}, {"keys": "whoever gets a node's disk has its keys"}),
         ({"admins": 0}, {"roles": "every account may send transactions and deploy contracts"}),

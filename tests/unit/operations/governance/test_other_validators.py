@@ -11,10 +11,8 @@ from quorumkit.engines.base import Validator, ValidatorSet
 from quorumkit.errors import NodeError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.members import Member
-from quorumkit.model.network import Network
 from quorumkit.model.node_record import ClientBuild
-from quorumkit.model.node_status import IDLE_PERIOD
-from quorumkit.operations.lifecycle.nodes import OtherValidators, other_validators, would_stop_blocks
+from quorumkit.operations.governance.validators import load_seats
 from quorumkit.operations.lifecycle.restart import Rolling
 from quorumkit.util.reporting import silent
 from support.fake_platform import FakeNetwork
@@ -26,7 +24,7 @@ def member_among(*signatures: int) -> FakeNetwork:
     network = FakeNetwork(planned(spec_of(1, consensus={"kind": "bft"})), running=True)
     network.others = [Member(number + 2, identity_number(number + 2)) for number in range(len(signatures))]
     others = (Validator(f"0x{number + 2:040x}", signed=count) for number, count in enumerate(signatures))
-    chain = ValidatorSet(9, (Validator(identity_number(1).account, signed=5), *others), (), 3, blocks=5)
+    chain = ValidatorSet(9, (Validator(identity_number(1).account.lower(), signed=5), *others), (), 3, blocks=5)
     network.answers["node_validators"] = lambda *_: chain.to_json()
     return network
 
@@ -42,22 +40,10 @@ def test_backup_knows_whether_blocks_continue(signatures: tuple[int, ...], stops
 async def test_stop_warns_only_if_another_validator_is_away() -> None:
     for signatures, warning in (((5, 5, 5), None), ((5, 5, 0), "Blocks stop: 2 of 4 validators would be up")):
         network = member_among(*signatures)
-        found = would_stop_blocks("bft", await network.status(), ["node1"], await other_validators(network))
+        found = (await load_seats(network)).stop_warning(["node1"])
         assert (found and found.partition(",")[0]) == warning
     network.put({"node1": "stopped"})
-    assert await other_validators(network) == OtherValidators()
-
-
-@pytest.mark.parametrize(("idle_period", "active"), [(None, 3), (60, 2)])
-async def test_old_signatures_count_only_for_validators_that_answer(
-    idle_period: int | None, active: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    network = member_among(5, 5, 5)
-    monkeypatch.setattr(Network, "peers_of", lambda *_: network.others)
-    network.figures["node1"] = {IDLE_PERIOD: idle_period}
-    answering = [{"node": f"node{n}", "validator": f"0x{n:040x}", "has_fork": True} for n in (2, 4)]
-    network.answers["node_fork_support"] = lambda *_: answering
-    assert await other_validators(network) == OtherValidators(3, active)
+    assert (await load_seats(network)).stop_warning(["node1"]) is None
 
 
 async def test_upgrade_waits_for_the_other_operators_validators() -> None:
@@ -67,6 +53,6 @@ async def test_upgrade_waits_for_the_other_operators_validators() -> None:
         return rolling.stood_still
 
     assert (await upgrade(member_among(5, 5, 5)), await upgrade(member_among(5))) == (False, True)
-    with pytest.raises(NodeError, match="only 2 of the 3 other validators sign blocks"):
+    with pytest.raises(NodeError, match=r"node1 cannot be restarted now: \w+ not in sync"):
         await upgrade(network := member_among(5, 5, 0))
     assert network.run_by["node1"].digest != "new"

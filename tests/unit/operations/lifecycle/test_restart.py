@@ -128,8 +128,9 @@ async def test_nodes_restart_one_at_a_time(monkeypatch: pytest.MonkeyPatch) -> N
     platform = FakeNetwork(planned(SPEC), running=True)
     await restart_in_turn(platform, ["node1", "node2", "node3"], silent)
     version = SPEC.engine.version
-    assert platform.calls == [("upgrade", name, version) for name in ("node3", "node2", "node1")]
+    restarts = [("upgrade", name, version) for name in ("node3", "node2", "node1")]
+    assert [call for call in platform.calls if "node_validators" not in call] == restarts
     platform.becomes["node3"] = "failed"
     with pytest.raises(NodeError, match="node3 did not start again"):
         await restart_in_turn(platform, ["node1", "node3"], silent)
-    assert platform.calls[3:] == [("upgrade", "node3", version)], "the others go on"
+    assert [call for call in platform.calls if "node_validators" not in call][3:] == restarts[:1], "the others go on"
