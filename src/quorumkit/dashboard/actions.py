@@ -12,8 +12,15 @@ from quorumkit.errors import NodeError
 from quorumkit.faults.fault import Fault
 from quorumkit.faults.inject import heal, put_fault
 from quorumkit.operations.governance.validator_votes import change_validators
-from quorumkit.operations.governance.validators import WITNESSED, candidate_of, load_validators, risk, with_peer_states
-from quorumkit.operations.lifecycle.nodes import change_nodes, other_validators, would_stop_blocks
+from quorumkit.operations.governance.validators import (
+    WITNESSED,
+    candidate_of,
+    load_seats,
+    load_validators,
+    risk,
+    with_peer_states,
+)
+from quorumkit.operations.lifecycle.nodes import change_nodes
 
 Action = Literal["stop", "start", "restart", "pause", "heal", "admit", "expel"]
 ACTIONS: tuple[Action, ...] = get_args(Action)
@@ -71,7 +78,7 @@ class Actions:
         await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _do(self, action: Action, name: str, *, confirmed: bool) -> dict[str, str]:
-        network, view = self._view.network, self._view
+        network = self._view.network
         try:
             match action:
                 case "admit" | "expel":
@@ -83,8 +90,7 @@ class Actions:
                     await change_nodes("start", network, [name])
                     return {"done": f"{name}: started"}
             # Count nodes with running actions as stopped too.
-            kind, others = view.spec.consensus.kind, await other_validators(network)
-            if not confirmed and (reason := would_stop_blocks(kind, view.statuses, self.under_way, others)):
+            if not confirmed and (reason := (await load_seats(network)).stop_warning(self.under_way)):
                 return {"confirm": reason}
             if action == "pause":
                 await put_fault(network, Fault("pause", seconds=PAUSE), [name])
