@@ -19,7 +19,10 @@ from quorumkit.util.sealed_http import SHORTEST_SECRET, JoinKeys
 
 PREFIX = "qki1_"
 
-_TEXT = re.compile(rf"{PREFIX}[-_0-9A-Za-z]+")
+_TEXT = re.compile(rf"{PREFIX}(?=(eyJ[-_0-9A-Za-z]{{0,2000}}))")
+"""The start of an invitation, and enough of what follows. A JSON object in base64 begins with eyJ."""
+_ADDED_BY_MAIL = re.compile(r"=20|[\s>|=\u00ad\u200b]")
+"""Line breaks, the marks of quotes, and the spaces and soft breaks of quoted-printable and of HTML."""
 
 
 class Invitation(StrictModel):
@@ -50,22 +53,35 @@ class Invitation(StrictModel):
 
 
 def parse_invitation(text: str, source: object) -> Invitation:
-    """Finds an invitation in a text. It may be surrounded by other text, as in the output of `--json`, or be broken
-    into lines, as by a mail program.
+    """Finds the invitation in a text. It may be surrounded by other text, as in the output of `--json`, or be wrapped
+    and quoted by a mail program.
 
     Raises:
-        UsageError: the text has no complete invitation; the message does not repeat it.
+        UsageError: the text has no invitation, a damaged one, or several; the message does not repeat it.
     """
-    for candidate in (*_TEXT.findall(text), *_TEXT.findall("".join(text.split()))):
-        try:
-            return Invitation.model_validate_json(base64.urlsafe_b64decode(candidate.removeprefix(PREFIX) + "=="))
-        except ValueError:
-            continue
-    problem = "the invitation is incomplete or damaged" if PREFIX in text else "not an invitation"
-    raise UsageError(
-        f"{source}: {problem}",
-        hint=f"it must contain the whole text that `quorumkit members invite` printed, which begins with {PREFIX}",
-    )
+    hint = f"it must contain the whole text that `quorumkit members invite` printed, which begins with {PREFIX}"
+    try:
+        found = {_decoded(each) for each in _TEXT.findall(_ADDED_BY_MAIL.sub("", text))}
+    except ValueError:
+        raise UsageError(f"{source}: the invitation is incomplete or damaged", hint=hint) from None
+    if not found:
+        raise UsageError(f"{source}: not an invitation", hint=hint)
+    if len(found) > 1:
+        names = ", ".join(sorted({each.name for each in found}))
+        raise UsageError(
+            f"{source}: it has {len(found)} invitations (for {names})", hint="keep only the one that you want to use"
+        )
+    return found.pop()
+
+
+def _decoded(start: str) -> Invitation:
+    """Decodes the invitation at the start of a text. Only the closing brace of its JSON shows where it ends.
+
+    Raises:
+        ValueError: it is damaged.
+    """
+    content, brace, _ = base64.urlsafe_b64decode(start + "A" * (-len(start) % 4)).partition(b"}")
+    return Invitation.model_validate_json(content + brace)
 
 
 State = Literal["open", "used", "revoked", "expired"]
@@ -99,6 +115,16 @@ class IssuedInvitation:
             return "used"
         return "revoked" if self.revoked else "expired" if now >= self.expires else "open"
 
+    def refusal(self, enode_key: str | None, now: float) -> str | None:
+        """Returns the reason why the node with this key gets no answer; None if it gets one. The node that has used the
+        invitation may ask again, but not for ever: the answer has the join secret."""
+        if self.used_by not in (None, enode_key):
+            return "was used already"
+        if self.revoked:
+            return "was revoked"
+        return f"expired at {format_time(self.expires)}" if now >= self.expires else None
+
     def to_json(self, now: float) -> dict[str, Any]:
         """Returns the facts for the operator, without the secret."""
-        return {"id": self.id, "name": self.name, "state": self.state(now), "expires": format_time(self.expires)}
+        facts = {"id": self.id, "name": self.name, "state": self.state(now), "expires": format_time(self.expires)}
+        return facts | {"revoked": self.revoked}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import base64
 import contextlib
+import re
 import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
@@ -161,6 +162,13 @@ async def _ask(client: ExchangeClient, invitation: Invitation, request: JoinRequ
             hint="its node must run, and this machine must reach that port; then try again",
         ) from None
     except RefusedError as error:
+        if error.code == "clock":
+            # The validator's words are about this machine, which it calls "it".
+            skew = re.search(r"\d+ s (ahead of|behind)", error.message)
+            raise NodeError(
+                f"this machine's clock is {skew[0] if skew else 'far from'} the clock of the validator at {source}",
+                hint="compare `date -u` on both machines, set the wrong clock (NTP), and try again",
+            ) from None
         kind = _OrdinalTakenError if error.code == "ordinal_taken" else NodeError
         raise kind(f"{source}: {error.message}", hint=error.hint) from None
     if not is_signed_by(invitation.issuer, JoinAnswer, answer):

@@ -10,7 +10,7 @@ import click
 
 from quorumkit.cli.display import show_member, show_started, statuses_json
 from quorumkit.cli.options import Seconds, json_option, nodes_argument, nodes_option
-from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table
+from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table, warn
 from quorumkit.cli.own_keys import own_keys_options, pop_own_keys
 from quorumkit.model.directory import NetworkDirectory
 
@@ -85,7 +85,9 @@ def invitations(nodes: OpenNetwork, as_json: bool) -> None:
 @nodes_option
 @json_option
 def revoke(nodes: OpenNetwork, which: str, as_json: bool) -> None:
-    """Revoke an invitation that was not used yet, or all for this name.
+    """Revoke an invitation, or all for this name.
+
+    A member that has used its invitation stays a member.
 
     \b
     quorumkit members revoke insurer
@@ -98,6 +100,11 @@ def revoke(nodes: OpenNetwork, which: str, as_json: bool) -> None:
         return
     for each in revoked:
         print_done(f"invitation {each['id']} for {each['name']}: revoked")
+    for name in {each["name"] for each in revoked if each["state"] == "used"}:
+        warn(
+            f"{name} has used its invitation already, and stays a member; the validators can shut it out: "
+            f"quorumkit members expel {name}{nodes.option}"
+        )
 
 
 @click.command()
