@@ -114,8 +114,7 @@ class NetworkDirectory:
 
     @property
     def state(self) -> Path:
-        """Runtime state: sockets, locks, logs. It is never mounted into containers, and not needed to rebuild the
-        network."""
+        """Runtime state: sockets, locks, logs. It is not needed to rebuild the network."""
         return self.path / ".state"
 
     @property
@@ -126,6 +125,12 @@ class NetworkDirectory:
     def last_backup(self) -> Path:
         """An empty file whose time is that of the last complete backup of all the directory's nodes."""
         return self.state / "last-backup"
+
+    @property
+    def founding_mark(self) -> Path:
+        """The file in which a member's node notes that it has founded the network. Its folder is the one part of
+        `state` that the node's container gets."""
+        return self.state / "founded" / "genesis"
 
     def node(self, name: str) -> Path:
         return self.nodes / name
