@@ -49,6 +49,15 @@ class Vault:
         with urllib.request.urlopen(request, timeout=30) as response:
             return json.loads(response.read() or "null")
 
+    def new_token(self, **options: Any) -> str:
+        """Creates a token that may use the key, with options such as `ttl` or `period`."""
+        policy = 'path "transit/+/quorumkit" { capabilities = ["update"] }'
+        self.post("sys/policies/acl/node", {"policy": policy})
+        return str(self.post("auth/token/create", {"policies": ["node"], **options})["auth"]["client_token"])
+
+    def revoke(self, token: str) -> None:
+        self.post("auth/token/revoke", {"token": token})
+
 
 @contextlib.contextmanager
 def running_vault(home: Path, host: str | None = None) -> Iterator[Vault]:

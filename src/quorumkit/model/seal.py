@@ -7,7 +7,8 @@ import contextlib
 import hashlib
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator
+from contextvars import ContextVar
 from pathlib import Path
 from typing import Annotated, Any, Literal
 
@@ -15,6 +16,7 @@ from pydantic import AfterValidator, ValidationError
 
 from quorumkit.errors import CorruptFileError, KeyServiceError, NewerFormatError, UsageError
 from quorumkit.model.values import StrictModel
+from quorumkit.util.credentials import Credentials, updated
 from quorumkit.util.files import SECRET_MODE, read_json, sync_directory, to_json, write_atomic
 
 SEAL_NAME = "seal.json"
@@ -71,18 +73,29 @@ class Seal(StrictModel):
 _data_keys: dict[str, bytes] = {}
 """The data keys that this process has unwrapped, by id. So a running node does not depend on its service."""
 _given: dict[str, str] = {}
+_on_trial: ContextVar[Credentials | None] = ContextVar("credentials", default=None)
 
 
-def give_credentials(credentials: Mapping[str, str]) -> None:
+def give_credentials(credentials: Credentials) -> None:
     """Replaces values of this process's environment for the key services, without passing them to its children."""
-    _given.update(credentials)
+    _given.update(merged := updated(_given, credentials))
+    for name in _given.keys() - merged.keys():
+        del _given[name]
+
+
+@contextlib.contextmanager
+def using_credentials(credentials: Credentials) -> Iterator[None]:
+    """Replaces this process's credentials inside the block, in the calling thread only."""
+    before = _on_trial.set(credentials)
+    try:
+        yield
+    finally:
+        _on_trial.reset(before)
 
 
 def own_credentials() -> dict[str, str]:
-    """Returns this process's credentials for the key services."""
-    from quorumkit.util.key_services import VARIABLES
-
-    return {name: os.environ[name] for name in VARIABLES if os.environ.get(name)} | _given
+    """Returns this process's environment for the key services. A program may read any variable of it."""
+    return dict(_on_trial.get() or updated(os.environ, _given))
 
 
 def read_seal(directory: Path) -> Seal | None:
@@ -110,8 +123,13 @@ def data_key(seal: Seal) -> bytes:
         KeyServiceError: the service does not unwrap it.
     """
     if seal.id not in _data_keys:
-        _data_keys[seal.id] = _unwrapped(seal)
+        _data_keys[seal.id] = unwrap(seal)
     return _data_keys[seal.id]
+
+
+def is_open(seal: Seal) -> bool:
+    """Whether this process has the data key."""
+    return seal.id in _data_keys
 
 
 def open_offline(seal: Seal, identities: str) -> None:
@@ -152,13 +170,14 @@ def write_seal(directory: Path, wanted: KeysSpec) -> Seal:
         offline=offline,
         wrapped_offline=_wrapped_offline(key, offline) if offline else None,
     )
-    _data_keys[seal.id] = _unwrapped(seal)
+    _data_keys[seal.id] = unwrap(seal)
     write_atomic(directory / SEAL_NAME, to_json(seal.model_dump()), mode=SECRET_MODE)
     sync_directory(directory)  # before any key depends on it
     return seal
 
 
-def _unwrapped(seal: Seal) -> bytes:
+def unwrap(seal: Seal) -> bytes:
+    """Asks the service for the data key, as a start does. Raises KeyServiceError or CorruptFileError."""
     from quorumkit.util.key_services import key_service
 
     try:

@@ -30,10 +30,25 @@ from quorumkit.model.key_files import (
     write_key,
 )
 from quorumkit.model.node_keys import PASSWORD
-from quorumkit.model.seal import SEAL_NAME, KeysSpec, data_key, give_credentials, open_offline, read_seal, write_seal
-from quorumkit.util.credentials import without_credentials
+from quorumkit.model.seal import (
+    SEAL_NAME,
+    KeysSpec,
+    data_key,
+    open_offline,
+    own_credentials,
+    read_seal,
+    using_credentials,
+    write_seal,
+)
+from quorumkit.util.credentials import updated, without_credentials
 from quorumkit.util.files import SECRET_MODE, private_directory, remove_abandoned, sync_directory, write_atomic
 from quorumkit.util.tasks import Backoff
+
+WAITING = "waiting for its key service"
+"""The start of the reason in such a node's status."""
+
+SERVICE_FAILS, TOKEN_EXPIRES = "key_service_fails", "key_token_expires"
+"""Codes of the problems of a running node whose next start would fail."""
 
 _FIRST_RETRY, _LAST_RETRY = 0.5, 10.0
 """Seconds between two attempts to reach the key service."""
@@ -134,7 +149,7 @@ async def wait_for_seal(
             await asyncio.to_thread(seal_node, directory, wanted)
             break
         except KeyServiceError as error:
-            text = f"waiting for its key service: {error.message}{f' ({error.hint})' if error.hint else ''}"
+            text = f"{WAITING}: {error.message}{f' ({error.hint})' if error.hint else ''}"
             if text != reported:
                 report(reported := text)
         if await pause(backoff.next()) is False:
@@ -159,7 +174,12 @@ def manage_keys(directory: Path, configured: KeysSpec | None, request: Mapping[s
         UsageError: the request contradicts the spec, or the offline key does not fit.
         KeyServiceError, CorruptFileError: see `seal_node`.
     """
-    give_credentials(request.get("credentials") or {})
+    with using_credentials(updated(own_credentials(), request.get("credentials") or {})):
+        _carry_out(directory, configured, request)
+    return describe_keys(directory)
+
+
+def _carry_out(directory: Path, configured: KeysSpec | None, request: Mapping[str, Any]) -> None:
     if request.get("identity") and (seal := read_seal(directory)):
         open_offline(seal, request["identity"])
     if request["action"] == "seal":
@@ -171,7 +191,6 @@ def manage_keys(directory: Path, configured: KeysSpec | None, request: Mapping[s
         if configured:
             raise _contradicts_spec()
         unseal_node(directory)
-    return describe_keys(directory)
 
 
 def _contradicts_spec() -> UsageError:

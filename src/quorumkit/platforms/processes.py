@@ -43,6 +43,7 @@ from quorumkit.model.spec_file import SPEC_NAME
 from quorumkit.node.control import HEALTH_PORT_VARIABLE, SOCKET_NAME
 from quorumkit.platforms.addons import CONFIG, gateway_config
 from quorumkit.platforms.base import CONTROL_TIMEOUT, PROGRAMS_POLL, Command, PlatformTerms, Route, Storage, Unit
+from quorumkit.platforms.credentials import pass_credentials
 from quorumkit.platforms.identities import ensure_join_secret
 from quorumkit.platforms.node_program import NodeProgram, NodePrograms, all_of, spawn
 from quorumkit.platforms.ports import choose_each, held_ports, lost_records, port_holder, port_is_free
@@ -224,10 +225,15 @@ class ProcessPlatform:
         return units | former
 
     async def start(self, names: Sequence[str] | None, progress: Progress) -> bool:
+        await self._pass_credentials()
         if names is not None:
             await self._programs.call_each("node_start", names)
             return False
         return await (self._start_each(progress) if self._exchanged else self._start_shared(progress))
+
+    async def _pass_credentials(self) -> None:
+        nodes = [self._directory.node(name) for name in self._programs]
+        await pass_credentials(self._spec, nodes, self._programs.distinct)
 
     async def _start_shared(self, progress: Progress) -> bool:
         (program,) = self._programs.distinct
@@ -382,6 +388,7 @@ class ProcessPlatform:
         return await self._programs.end([*self._programs.distinct, *self._programs.former], progress)
 
     async def restart(self, names: Sequence[str], build: ClientBuild | None = None) -> None:
+        await self._pass_credentials()
         if build is None or not self._exchanged:
             for node in [self._directory.node(name) for name in names]:
                 if build:

@@ -20,6 +20,7 @@ from quorumkit.model.node_record import ClientBuild, read_record, record_build
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.node.control import SOCKET_NAME
 from quorumkit.platforms.base import PROGRAMS_POLL, Command, PlatformTerms, Route, Storage, Unit
+from quorumkit.platforms.credentials import pass_credentials
 from quorumkit.platforms.launch import Launch, read_launch
 from quorumkit.platforms.node_program import program_of, spawn
 from quorumkit.platforms.storage import Inventory
@@ -122,6 +123,7 @@ class SingleNodePlatform:
         return {}
 
     async def start(self, names: Sequence[str] | None, progress: Progress) -> bool:
+        await pass_credentials(self._spec, [self._path], [self._program])
         if names is not None or await self.units():
             self.noted_launch()
             await self._program.call("node_start", [self._name])
@@ -147,6 +149,7 @@ class SingleNodePlatform:
         return True
 
     async def restart(self, names: Sequence[str], build: ClientBuild | None = None) -> None:
+        await pass_credentials(self._spec, [self._path], [self._program])
         if build is None:
             await self._program.call("node_restart", [self._name])
             return

@@ -4,7 +4,30 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-_PREFIXES = ("VAULT_", "BAO_", "QUORUMKIT_PKCS11_", "AWS_", "AZURE_", "GOOGLE_", "CLOUDSDK_")
+Credentials = Mapping[str, str]
+"""An environment, or the part of it that a service reads."""
+
+_PREFIXES = ("VAULT_", "BAO_", "QUORUMKIT_PKCS11_", "QUORUMKIT_SEAL_", "AWS_", "AZURE_", "GOOGLE_", "CLOUDSDK_")
+
+_SUPERSEDED = {"VAULT_TOKEN_FILE": "VAULT_TOKEN", "AWS_ACCESS_KEY_ID": "AWS_SESSION_TOKEN"}
+"""For a variable, another one whose earlier value would hide it or spoil it."""
+
+_OF_AWS = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_REGION", "AWS_ENDPOINT_URL")
+
+OF_KEY_SERVICES = ("VAULT_TOKEN", "VAULT_NAMESPACE", "VAULT_CACERT_BYTES", "QUORUMKIT_PKCS11_PIN")
+"""Variables that a container gets for its key service. None of them names a file."""
+
+OF_PROGRAMS = (
+    *(*_OF_AWS, "AWS_DEFAULT_REGION", "AZURE_TENANT_ID", "AZURE_CLIENT_ID", "AZURE_CLIENT_SECRET"),
+    *("GOOGLE_SERVICE_ACCOUNT_KEY", "CLOUDSDK_CORE_PROJECT", "QUORUMKIT_SEAL_SECRET"),
+)
+"""Further variables that a container gets if its key service is a program."""
+
+OF_OBJECT_STORES = (
+    *(*_OF_AWS, "AWS_ALLOW_HTTP", "GOOGLE_SERVICE_ACCOUNT_KEY"),
+    *("AZURE_STORAGE_ACCOUNT_NAME", "AZURE_STORAGE_ACCOUNT_KEY", "AZURE_STORAGE_SAS_KEY"),
+)
+"""Variables that a container gets for its scheduled backups."""
 
 
 def without_credentials(environment: Mapping[str, str]) -> dict[str, str]:
@@ -12,9 +35,8 @@ def without_credentials(environment: Mapping[str, str]) -> dict[str, str]:
     return {name: value for name, value in environment.items() if not name.startswith(_PREFIXES)}
 
 
-OF_OBJECT_STORES = (
-    *("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_REGION", "AWS_ENDPOINT_URL"),
-    *("AWS_ALLOW_HTTP", "GOOGLE_SERVICE_ACCOUNT_KEY"),
-    *("AZURE_STORAGE_ACCOUNT_NAME", "AZURE_STORAGE_ACCOUNT_KEY", "AZURE_STORAGE_SAS_KEY"),
-)
-"""Variables that a container gets for its scheduled backups."""
+def updated(present: Credentials, new: Credentials) -> dict[str, str]:
+    """Returns the present credentials with the new ones in their place. An empty value replaces nothing."""
+    given = {name: value for name, value in new.items() if value}
+    outdated = {other for name, other in _SUPERSEDED.items() if name in given}
+    return {name: value for name, value in present.items() if name not in outdated} | given

@@ -3,35 +3,26 @@
 from __future__ import annotations
 
 import base64
+import contextlib
 import json
 import os
 import re
 import shlex
 import subprocess
+import tempfile
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Protocol
-from urllib.parse import parse_qsl, unquote, urlsplit
+from urllib.parse import parse_qsl, unquote, unquote_to_bytes, urlsplit
 
 from quorumkit.errors import KeyServiceError
+from quorumkit.util.credentials import OF_KEY_SERVICES, OF_PROGRAMS, Credentials, updated
 from quorumkit.util.reporting import one_line
 
 TIMEOUT = 20.0
 """Seconds for one request to a service."""
-
-VARIABLES = (
-    *("VAULT_TOKEN", "VAULT_TOKEN_FILE", "VAULT_NAMESPACE", "VAULT_CACERT", "VAULT_CACERT_BYTES"),
-    *("QUORUMKIT_PKCS11_MODULE", "QUORUMKIT_PKCS11_PIN"),
-)
-"""Environment variables with the services' credentials and local settings."""
-
-FOR_CONTAINERS = ("VAULT_TOKEN", "VAULT_NAMESPACE", "VAULT_CACERT_BYTES", "QUORUMKIT_PKCS11_PIN")
-"""Those of `VARIABLES` that name no file."""
-
-Credentials = Mapping[str, str]
-"""Values of `VARIABLES`."""
 
 
 class KeyService(Protocol):
@@ -60,9 +51,9 @@ def key_service(address: str) -> KeyService:
 
 def for_container(credentials: Credentials) -> dict[str, str]:
     """Returns credentials with the contents of their files, which a container cannot read. Raises KeyServiceError."""
-    found = {name: value for name, value in credentials.items() if name in FOR_CONTAINERS}
+    found = {name: value for name, value in credentials.items() if value and name in (*OF_KEY_SERVICES, *OF_PROGRAMS)}
     for name, file in (("VAULT_TOKEN", "VAULT_TOKEN_FILE"), ("VAULT_CACERT_BYTES", "VAULT_CACERT")):
-        if name not in found and file in credentials:
+        if name not in found and credentials.get(file):
             found[name] = _file_text(credentials[file], file)
     return found
 
@@ -91,6 +82,18 @@ def _encoded(content: bytes) -> str:
 _POD_TOKEN = Path("/var/run/secrets/kubernetes.io/serviceaccount/token")
 _LOOPBACK = re.compile(r"localhost|127(\.\d+){3}|::1")
 _MAX_RESPONSE = 1 << 20
+_RENEW_BELOW = 2 / 3
+"""The share of a token's lifetime below which it is renewed."""
+
+
+@dataclass(frozen=True)
+class Lease:
+    """The lifetime of a token of Vault, in seconds."""
+
+    left: int
+    whole: int
+    is_final: bool
+    """Whether no renewal extends it."""
 
 
 @dataclass(frozen=True)
@@ -118,15 +121,47 @@ class Vault:
     def unwrap(self, wrapped: str, credentials: Credentials) -> bytes:
         return base64.b64decode(self._transit("decrypt", {"ciphertext": wrapped}, "plaintext", credentials))
 
-    def _transit(self, action: str, body: dict[str, str], field: str, credentials: Credentials) -> str:
-        headers = {"X-Vault-Token": self._token(credentials)}
-        return self._post(f"{self.mount}/{action}/{self.key}", body, ("data", field), credentials, headers)
+    def renew(self, credentials: Credentials) -> Lease | None:
+        """Renews the token if that is due, and returns its lifetime. Returns None for a token that never expires, and
+        with a role, for which each request logs in anew."""
+        if self.options.get("role"):
+            return None
+        token = self._given_token(credentials)
+        with self._expecting_fields():
+            found = self._request("auth/token/lookup-self", None, credentials, token)["data"]
+            if not found["expire_time"]:
+                return None
+            left, whole, renewable = int(found["ttl"]), int(found["creation_ttl"]), found["renewable"]
+            if renewable and left < whole * _RENEW_BELOW:
+                left = int(self._request("auth/token/renew-self", {}, credentials, token)["auth"]["lease_duration"])
+        return Lease(left, whole, is_final=not renewable or left < whole * _RENEW_BELOW)
 
-    def _token(self, credentials: Credentials) -> str:
-        if role := self.options.get("role"):
-            body = {"role": role, "jwt": _file_text(_POD_TOKEN, "the service account's token")}
-            login = f"auth/{self.options.get('auth', 'kubernetes')}/login"
-            return self._post(login, body, ("auth", "client_token"), credentials, {})
+    def _transit(self, action: str, body: dict[str, str], field: str, credentials: Credentials) -> str:
+        with self._expecting_fields(), self._token(credentials) as token:
+            return str(self._request(f"{self.mount}/{action}/{self.key}", body, credentials, token)["data"][field])
+
+    @contextlib.contextmanager
+    def _expecting_fields(self) -> Iterator[None]:
+        try:
+            yield
+        except (LookupError, TypeError):
+            raise KeyServiceError(f"{self.host}:{self.port} does not answer as Vault does") from None
+
+    @contextlib.contextmanager
+    def _token(self, credentials: Credentials) -> Iterator[str]:
+        if not (role := self.options.get("role")):
+            yield self._given_token(credentials)
+            return
+        body = {"role": role, "jwt": _file_text(_POD_TOKEN, "the service account's token")}
+        login = f"auth/{self.options.get('auth', 'kubernetes')}/login"
+        token = str(self._request(login, body, credentials, None)["auth"]["client_token"])
+        try:
+            yield token
+        finally:
+            with contextlib.suppress(KeyServiceError):  # Vault would otherwise keep each token until it expires
+                self._request("auth/token/revoke-self", {}, credentials, token)
+
+    def _given_token(self, credentials: Credentials) -> str:
         token = credentials.get("VAULT_TOKEN", "").strip()
         if not token and (path := credentials.get("VAULT_TOKEN_FILE")):
             token = _file_text(path, "Vault's token")
@@ -134,17 +169,17 @@ class Vault:
             raise KeyServiceError("there is no token for Vault", hint="set VAULT_TOKEN, or VAULT_TOKEN_FILE")
         return token
 
-    def _post(
-        self, path: str, body: Any, field: tuple[str, str], credentials: Credentials, headers: dict[str, str]
-    ) -> str:
-        """Returns one field of the response. Follows no redirect, which would get the token."""
+    def _request(self, path: str, body: Any, credentials: Credentials, token: str | None) -> Any:
+        """Returns the response to a POST, or to a GET if there is no body. Follows no redirect, which would get the
+        token."""
         import http.client
         import ssl
 
         where, authority = f"Vault at {self.host}:{self.port}", credentials.get("VAULT_CACERT")
         authority_text = credentials.get("VAULT_CACERT_BYTES")
+        headers = {"X-Vault-Token": token} if token else {}
         if namespace := credentials.get("VAULT_NAMESPACE"):
-            headers = {**headers, "X-Vault-Namespace": namespace}
+            headers["X-Vault-Namespace"] = namespace
         try:
             if _LOOPBACK.fullmatch(self.host) and not (authority or authority_text):
                 connection = http.client.HTTPConnection(self.host, self.port, timeout=TIMEOUT)
@@ -155,7 +190,8 @@ class Vault:
                 context.verify_flags &= ~ssl.VERIFY_X509_STRICT
                 connection = http.client.HTTPSConnection(self.host, self.port, timeout=TIMEOUT, context=context)
             try:
-                connection.request("POST", f"/v1/{path}", json.dumps(body), headers)
+                method, content = ("GET", None) if body is None else ("POST", json.dumps(body))
+                connection.request(method, f"/v1/{path}", content, headers)
                 response = connection.getresponse()
                 status, text = response.status, response.read(_MAX_RESPONSE)
             finally:
@@ -163,14 +199,17 @@ class Vault:
         except (OSError, TypeError, http.client.HTTPException) as error:  # TypeError: `cadata` is not ASCII
             hint = "set VAULT_CACERT to its authority's file" if isinstance(error, ssl.SSLError) else None
             raise KeyServiceError(f"{where} cannot be reached: {one_line(error)}", hint=hint) from None
+        if status == http.client.NO_CONTENT:
+            return None
         try:
             answer = json.loads(text)
             if status == http.client.OK:
-                return str(answer[field[0]][field[1]])
+                return answer
             reason = one_line(" ".join(" ".join(answer["errors"]).split()))
         except (ValueError, LookupError, TypeError):
             reason = f"status {status}"
-        hint = f"the token must be valid, and may need `update` on {path}" if status == http.client.FORBIDDEN else None
+        right = "read" if body is None else "update"
+        hint = f"the token must be valid, and may need `{right}` on {path}" if status == http.client.FORBIDDEN else None
         raise KeyServiceError(f"{where} refuses {path}: {reason}", hint=hint)
 
 
@@ -178,38 +217,111 @@ class Vault:
 
 
 _IV_BYTES = 16
+_KEY_WRAP = "keywrap:"
+"""Marks a secret that the token has wrapped as a key (RFC 3394), and not encrypted as data."""
 _TOKEN_LOCK = threading.Lock()
 """A login holds for all sessions of a process, so one request runs at a time."""
 _WRONG_PINS: set[tuple[str, str]] = set()
 """Tokens and the PINs that they have refused. A token locks itself after a few wrong PINs, so none is tried twice."""
 
+unattended = threading.Event()
+"""Set in a node program, which does not log in to a token after a failed login: all nodes may have the wrong PIN."""
+
+_SELECTORS: dict[str, Callable[[Any, Any], object]] = {
+    "token": lambda _, token: token.label,
+    "manufacturer": lambda _, token: token.manufacturer_id,
+    "model": lambda _, token: token.model,
+    "serial": lambda _, token: token.serial.decode(errors="replace"),
+    "slot-id": lambda _, token: token.slot.slot_id,
+    "slot-description": lambda _, token: token.slot.slot_description,
+    "slot-manufacturer": lambda _, token: token.slot.manufacturer_id,
+    "library-manufacturer": lambda library, _: library.manufacturer_id,
+    "library-description": lambda library, _: library.library_description,
+    "library-version": lambda library, _: "{}.{}".format(*library.library_version),
+}
+"""The attributes of an address that select a token, and their values for a library and one of its tokens."""
+
+
+class WrongPinError(KeyServiceError):
+    """A token refuses the PIN."""
+
 
 @dataclass(frozen=True)
 class Token:
-    """`pkcs11:token=LABEL;object=LABEL`, an AES key, optionally with `?module-path=LIBRARY&pin-source=FILE`."""
+    """`pkcs11:token=LABEL;object=LABEL`, an AES key, optionally with `?module-path=LIBRARY&pin-source=FILE`. The other
+    attributes of RFC 7512 can select the token, and `id` the key."""
 
-    token: str
-    key: str
+    selectors: Mapping[str, str]
+    label: str | None
+    id: bytes | None
     options: Mapping[str, str]
 
     @classmethod
     def at(cls, address: str) -> Token:
         path, _, query = address.removeprefix("pkcs11:").partition("?")
-        names = _options(path, ("token", "object", "type"), separator=";")
-        if not (names.get("token") and names.get("object")):
+        names = _options(path, ("object", "id", "type", *_SELECTORS), separator=";")
+        selectors = {name: value for name, value in names.items() if name in _SELECTORS}
+        if not (any(selectors.values()) and (names.get("object") or names.get("id"))):
             raise ValueError("a PKCS#11 key is written as 'pkcs11:token=LABEL;object=LABEL', in quotes for the shell")
-        return cls(names["token"], names["object"], _options(query, ("module-path", "pin-source")))
+        id_ = unquote_to_bytes(found[1]) if (found := re.search(r"(?:^|;)id=([^;]+)", path)) else None  # not text
+        return cls(selectors, names.get("object") or None, id_, _options(query, ("module-path", "pin-source")))
+
+    @property
+    def _name(self) -> str:
+        return self.selectors.get("token") or ";".join(f"{name}={value}" for name, value in self.selectors.items())
 
     def wrap(self, secret: bytes, credentials: Credentials) -> str:
-        # AES-CBC, which every token has. The seal checks the unwrapped secret itself.
-        iv = os.urandom(_IV_BYTES)
-        return _encoded(iv + self._use(lambda key: key.encrypt(secret, mechanism_param=iv), credentials))
+        with self._key(credentials) as key:
+            from pkcs11 import Attribute, KeyType, ObjectClass
+
+            if key[Attribute.ENCRYPT] and key[Attribute.DECRYPT]:
+                iv = os.urandom(_IV_BYTES)  # for CKM_AES_CBC_PAD; the seal checks the unwrapped secret itself
+                return _encoded(iv + key.encrypt(secret, mechanism_param=iv))
+            self._require(key, "WRAP", "UNWRAP")
+            kind = {Attribute.CLASS: ObjectClass.SECRET_KEY, Attribute.KEY_TYPE: KeyType.GENERIC_SECRET}
+            temporary = key.session.create_object(kind | {Attribute.VALUE: secret, Attribute.EXTRACTABLE: True})
+            return _KEY_WRAP + _encoded(key.wrap_key(temporary))
 
     def unwrap(self, wrapped: str, credentials: Credentials) -> bytes:
-        content = base64.b64decode(wrapped)
-        return self._use(lambda key: key.decrypt(content[_IV_BYTES:], mechanism_param=content[:_IV_BYTES]), credentials)
+        content = base64.b64decode(wrapped.removeprefix(_KEY_WRAP))
+        with self._key(credentials) as key:
+            from pkcs11 import Attribute, KeyType, MechanismFlag, ObjectClass
 
-    def _use(self, work: Callable[[Any], bytes], credentials: Credentials) -> bytes:
+            if not wrapped.startswith(_KEY_WRAP):
+                self._require(key, "DECRYPT")
+                return bytes(key.decrypt(content[_IV_BYTES:], mechanism_param=content[:_IV_BYTES]))
+            self._require(key, "UNWRAP")
+            temporary = key.unwrap_key(
+                *(ObjectClass.SECRET_KEY, KeyType.GENERIC_SECRET, content),
+                capabilities=MechanismFlag(0),
+                template={Attribute.SENSITIVE: False, Attribute.EXTRACTABLE: True},
+            )
+            return bytes(temporary[Attribute.VALUE])
+
+    def log_in(self, credentials: Credentials) -> None:
+        """Tries the PIN, if the token can be reached from here. A success lets node programs log in again.
+
+        Raises:
+            WrongPinError: the token refuses it.
+        """
+        try:
+            with self._key(credentials):
+                pass
+        except WrongPinError:
+            raise
+        except KeyServiceError:
+            pass  # the node reports it, if it has the same trouble
+
+    def _require(self, key: Any, *uses: str) -> None:
+        from pkcs11 import Attribute
+
+        if not all(key[Attribute[use]] for use in uses):
+            hint = "it must allow encrypt and decrypt, or wrap and unwrap"
+            raise KeyServiceError(f"the key in the token {self._name} does not allow this use", hint=hint)
+
+    @contextlib.contextmanager
+    def _key(self, credentials: Credentials) -> Iterator[Any]:
+        """Logs in, and yields the key. Turns the library's errors, also inside the block, into KeyServiceError."""
         try:
             import pkcs11
         except ImportError:
@@ -223,22 +335,51 @@ class Token:
         source = self.options.get("pin-source", "").removeprefix("file:")
         pin = _file_text(unquote(source), "the PIN") if source else credentials.get("QUORUMKIT_PKCS11_PIN")
         if not pin:
-            raise KeyServiceError(f"there is no PIN for the token {self.token}", hint="set QUORUMKIT_PKCS11_PIN")
+            raise KeyServiceError(f"there is no PIN for the token {self._name}", hint="set QUORUMKIT_PKCS11_PIN")
         with _TOKEN_LOCK:
             library = None
             try:
-                if (self.token, pin) not in _WRONG_PINS:
+                if (self._name, pin) not in _WRONG_PINS:
                     library = pkcs11.lib(module)
-                    with library.get_token(token_label=self.token).open(user_pin=pin) as session:
-                        return bytes(work(session.get_key(key_type=pkcs11.KeyType.AES, label=self.key)))
+                    with self._token(library).open(user_pin=pin) as session:
+                        yield self._only_key(session)
+                        return
             except (pkcs11.PinIncorrect, pkcs11.PinLenRange, pkcs11.PinInvalid):
-                _WRONG_PINS.add((self.token, pin))
+                _WRONG_PINS.add((self._name, pin))
             except (pkcs11.PKCS11Error, RuntimeError, OSError) as error:
                 if library is not None:
                     library.finalize()  # so that the next attempt sees a token that was attached meanwhile
-                reason = one_line(str(error) or type(error).__name__)
-                raise KeyServiceError(f"the token {self.token}, key {self.key}: {reason}") from None
-        raise KeyServiceError(f"the token {self.token} refuses the PIN", hint="this PIN is not tried again")
+                reason, key = one_line(str(error) or type(error).__name__), self.label or (self.id or b"").hex()
+                raise KeyServiceError(f"the token {self._name}, key {key}: {reason}") from None
+        raise WrongPinError(f"the token {self._name} refuses the PIN", hint="this PIN is not tried again")
+
+    def _only_key(self, session: Any) -> Any:
+        from pkcs11 import Attribute, KeyType, NoSuchKey
+
+        wanted = {Attribute.KEY_TYPE: KeyType.AES, Attribute.LABEL: self.label, Attribute.ID: self.id}
+        found = [*session.get_objects({name: value for name, value in wanted.items() if value is not None})]
+        if len(found) != 1:
+            raise NoSuchKey(f"{len(found) or 'no'} AES keys match the address")
+        return found[0]
+
+    def _token(self, library: Any) -> Any:
+        """Returns the one token that the address selects, if this process may log in to it."""
+        import pkcs11
+
+        found = [
+            token
+            for token in library.get_tokens()
+            if all(str(_SELECTORS[name](library, token)).strip() == value for name, value in self.selectors.items())
+        ]
+        if len(found) != 1:
+            raise pkcs11.NoSuchToken(f"{len(found) or 'no'} tokens match the address")
+        failed = pkcs11.TokenFlag.USER_PIN_COUNT_LOW | pkcs11.TokenFlag.USER_PIN_FINAL_TRY
+        if unattended.is_set() and found[0].flags & failed:
+            raise KeyServiceError(
+                f"the last login to the token {self._name} has failed, and further ones could lock it",
+                hint="log in once with the right PIN: with `quorumkit up` where the node runs, or the token's own tool",
+            )
+        return found[0]
 
 
 # Any other service.
@@ -272,14 +413,15 @@ class Program:
     def _run(self, action: str, line: str, credentials: Credentials) -> str:
         what = f"{self.words[0]} {action}"
         try:
-            done = subprocess.run(
-                [*self.words, action],
-                input=f"{line}\n".encode(),
-                env={**os.environ, **credentials},
-                capture_output=True,
-                timeout=TIMEOUT,
-                check=False,
-            )
+            with _home_off_the_volume(credentials) as environment:
+                done = subprocess.run(
+                    [*self.words, action],
+                    input=f"{line}\n".encode(),
+                    env=environment,
+                    capture_output=True,
+                    timeout=TIMEOUT,
+                    check=False,
+                )
             if done.returncode:
                 last = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
                 raise KeyServiceError(f"{what} failed: {one_line(last) or f'exit code {done.returncode}'}")
@@ -288,3 +430,16 @@ class Program:
             raise KeyServiceError(f"{what} did not end in {TIMEOUT:g} s") from None
         except OSError as error:
             raise KeyServiceError(f"{self.words[0]} cannot be run: {error.strerror}") from None
+
+
+@contextlib.contextmanager
+def _home_off_the_volume(credentials: Credentials) -> Iterator[Credentials]:
+    """Yields a program's environment. The clouds' tools store their tokens in the home directory, so a temporary one
+    replaces a home that is a node's directory, as in the node image."""
+    environment = updated(os.environ, credentials)
+    home = environment.get("HOME") or os.path.expanduser("~")  # noqa: PTH111 - does not fail without a home
+    if home == "/node" or any(os.path.exists(f"{home}/{name}") for name in ("node.json", "seal.json")):  # noqa: PTH110
+        with tempfile.TemporaryDirectory(prefix="quorumkit-home-") as temporary:
+            yield {**environment, "HOME": temporary}
+    else:
+        yield environment

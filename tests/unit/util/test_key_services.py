@@ -33,10 +33,68 @@ def test_invalid_address_is_refused_without_quoting_a_credential(address: str) -
         key_service(address)
 
 
+@pytest.fixture
+def credentials(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[dict[str, str]]:
+    """The credentials for a new token of SoftHSM."""
+    import pkcs11
+
+    found = softhsm_token(tmp_path)
+    monkeypatch.setenv("SOFTHSM2_CONF", found["SOFTHSM2_CONF"])
+    monkeypatch.setattr(key_services, "_WRONG_PINS", set())
+    monkeypatch.setattr(key_services, "unattended", threading.Event())
+    (library := pkcs11.lib(found["QUORUMKIT_PKCS11_MODULE"])).reinitialize()  # an earlier test had another token
+    yield found
+    library.finalize()
+
+
 @needs_softhsm
-def test_token_wraps_and_gets_no_wrong_pin_twice(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    credentials = softhsm_token(tmp_path)
-    monkeypatch.setenv("SOFTHSM2_CONF", credentials["SOFTHSM2_CONF"])
+def test_nodes_stop_after_one_failed_login_until_a_command_logs_in(credentials: dict[str, str]) -> None:
+    token, wrong = key_service("pkcs11:token=nodes;object=quorumkit"), credentials | {"QUORUMKIT_PKCS11_PIN": "654321"}
+    wrapped = token.wrap(SECRET, credentials)
+    key_services.unattended.set()
+    with pytest.raises(KeyServiceError, match="refuses the PIN"):
+        token.unwrap(wrapped, wrong)
+    key_services._WRONG_PINS.clear()  # as in the next node's program
+    for each in (wrong, credentials):
+        with pytest.raises(KeyServiceError, match="the last login to the token nodes has failed"):
+            token.unwrap(wrapped, each)
+    key_services.unattended.clear()
+    token.log_in(credentials)
+    key_services.unattended.set()
+    assert token.unwrap(wrapped, credentials) == SECRET
+
+
+@needs_softhsm
+def test_full_address_selects_a_key_that_only_wraps(credentials: dict[str, str]) -> None:
+    import pkcs11
+
+    found = pkcs11.lib(credentials["QUORUMKIT_PKCS11_MODULE"]).get_token(token_label="nodes")
+    uses = pkcs11.MechanismFlag
+    with found.open(rw=True, user_pin=PIN) as session:
+        for id_, allowed in ((b"\xff\x3b", uses.WRAP | uses.UNWRAP), (b"\x02", uses.ENCRYPT | uses.SIGN)):
+            session.generate_key(pkcs11.KeyType.AES, 256, id=id_, label="same", store=True, capabilities=allowed)
+    where = f"pkcs11:model=SoftHSM%20v2;manufacturer=SoftHSM%20project;serial={found.serial.decode()};token=nodes"
+    token = key_service(f"{where};slot-id={found.slot.slot_id};id=%FF%3B;object=same;type=secret-key")
+    assert token.unwrap(token.wrap(SECRET, credentials), credentials) == SECRET
+    for address, problem in (
+        (f"{where};id=%02", "does not allow this use"),
+        (f"{where};object=same", "2 AES keys match"),
+        (f"{where};library-manufacturer=SoftHSM;library-version=0.1;id=%01", "no tokens match"),
+    ):
+        with pytest.raises(KeyServiceError, match=problem):
+            key_service(address).wrap(SECRET, credentials)
+
+
+def test_program_keeps_no_files_in_a_home_that_is_a_node(tmp_path: Path) -> None:
+    program = key_service("""command:sh -c 'echo token > ~/.cloud && echo ~'""")
+    assert program.wrap(SECRET, {"HOME": str(tmp_path)}) == str(tmp_path)
+    (tmp_path / ".cloud").rename(tmp_path / "node.json")
+    assert not Path(program.wrap(SECRET, {"HOME": str(tmp_path)})).exists()
+    assert [path.name for path in tmp_path.iterdir()] == ["node.json"]
+
+
+@needs_softhsm
+def test_token_wraps_and_gets_no_wrong_pin_twice(tmp_path: Path, credentials: dict[str, str]) -> None:
     token = key_service("pkcs11:token=nodes;object=quorumkit")
     wrapped = token.wrap(SECRET, credentials)
     for changed, problem in (

@@ -12,6 +12,7 @@ from quorumkit.errors import NodeError, NotRunningError, RpcError, UsageError, W
 from quorumkit.model.seal import KeysSpec, own_credentials
 from quorumkit.model.spec import sealing_problem
 from quorumkit.node.sealing import manage_keys
+from quorumkit.platforms.credentials import shell_credentials, try_pin
 from quorumkit.platforms.handle import Answers
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.key_services import for_container
@@ -86,7 +87,8 @@ async def _ask(nodes: OpenNetwork, names: Sequence[str], request: Mapping[str, A
     spec = nodes.spec
     if spec.runtime == "process" and request["action"] != "list":
         # The next `up` passes this environment on too. A container must have credentials of its own.
-        request = {**request, "credentials": own_credentials()}
+        await try_pin(spec, [nodes.directory.node(name) for name in names], request.get("wanted", {}).get("seal"))
+        request = {**request, "credentials": shell_credentials()}
     elif spec.runtime == "compose" and request["action"] == "unseal":  # without `keys` in the spec it has none
         request = {**request, "credentials": for_container(own_credentials())}
 

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from quorumkit.engines.base import engine_of
 from quorumkit.engines.transaction_managers import manager_of
-from quorumkit.errors import NodeError, NotRunningError, PortError, RuntimeUnavailableError
+from quorumkit.errors import NodeError, NotRunningError, PortError, RpcError, RuntimeUnavailableError
 from quorumkit.model.api_keys import new_secret
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.directory import NetworkDirectory, ensure_network_id, read_network_id
@@ -23,6 +23,7 @@ from quorumkit.model.rpc_access import OPERATOR_KEY_VARIABLE
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import SPEC_NAME
 from quorumkit.node.control import SOCKET_NAME
+from quorumkit.node.sealing import SERVICE_FAILS, TOKEN_EXPIRES, WAITING
 from quorumkit.platforms.base import CONTAINERS_POLL, Command, PlatformTerms, Route, Storage, Unit
 from quorumkit.platforms.compose.project import Container, Project, ProjectSubnet, is_running, project_lock, unit_of
 from quorumkit.platforms.compose.render import (
@@ -274,7 +275,7 @@ class ComposePlatform:
     async def start(self, names: Sequence[str] | None, progress: Progress) -> bool:
         if names is not None:
             await self.check()
-            await self._project.run("up", "--detach", "--no-build", *services_of(self._spec, names))
+            await self._project.up(services=services_of(self._spec, names), renew=await self._needing_credentials())
             return False
         async with project_lock(self._spec.name):
             return await self._start(progress)
@@ -293,13 +294,27 @@ class ComposePlatform:
                 progress("starting containers", len(started), total)
 
         try:
-            await self._project.run("up", "--detach", "--no-build", "--remove-orphans", on_line=on_line)
+            await self._project.up("--remove-orphans", renew=await self._needing_credentials(), on_line=on_line)
         except asyncio.CancelledError:  # Ctrl-C
             if not before:
                 progress("interrupted: stopping what was started")
                 await self.stop(None, progress)
             raise
         return not before
+
+    async def _needing_credentials(self, *, also_running: bool = False) -> list[str]:
+        """Returns the nodes that wait for their key service, if this command has other credentials for them. With
+        `also_running`, includes those that report a problem with the service."""
+
+        async def needs(name: str) -> bool:
+            with contextlib.suppress(NotRunningError, RpcError):
+                (status,) = await call_program(self, name, "node_status")
+                codes = {problem["code"] for problem in status.get("problems") or ()} if also_running else set()
+                return (status.get("error") or "").startswith(WAITING) or bool(codes & {SERVICE_FAILS, TOKEN_EXPIRES})
+            return False
+
+        names = [*await asyncio.to_thread(self._project.changed_credentials)]
+        return [name for name, found in zip(names, await asyncio.gather(*map(needs, names)), strict=True) if found]
 
     async def _prepare_network(self, before: Mapping[str, Container], progress: Progress) -> None:
         """Checks the subnet of a new network. Updates the peer lists of running nodes before new nodes dial in, and so
@@ -339,15 +354,21 @@ class ComposePlatform:
     async def restart(self, names: Sequence[str], build: ClientBuild | None = None) -> None:
         if build is None:
             await self._project.check_up()
-            await self._project.run("restart", *services_of(self._spec, names))
+            needing = await self._needing_credentials(also_running=True)
+            if renew := [name for name in names if name in needing]:
+                await self._project.up("--no-deps", services=renew, renew=renew)
+            if others := [name for name in services_of(self._spec, names) if name not in renew]:
+                await self._project.run("restart", *others)
             return
         requested, units = await asyncio.to_thread(self.install, None), await self.units()
         # Nodes that are not upgraded yet keep their image.
         digests = {name: unit.build.digest for name, unit in units.items() if unit.build}
+        # An upgrade changes only the client. A restart with the same image applies this command's credentials.
+        renew = [name for name in names if digests.get(name) == build.digest]
         digests |= dict.fromkeys(names, build.digest)
         images = {name: digest for name, digest in digests.items() if digest != requested.digest}
         await asyncio.to_thread(self._write_build, names, build, images)
-        await self._project.run("up", "--detach", "--no-build", "--no-deps", "--force-recreate", *names)
+        await self._project.up("--no-deps", "--force-recreate", services=names, renew=renew)
 
     def _write_build(self, names: Sequence[str], build: ClientBuild, images: Mapping[str, str]) -> None:
         if self._exchanged:

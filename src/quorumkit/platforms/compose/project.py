@@ -5,10 +5,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
-import os
 import re
 from asyncio.subprocess import DEVNULL
-from collections.abc import AsyncGenerator, Callable, Sequence
+from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -20,21 +19,21 @@ from quorumkit.errors import PortError, RuntimeUnavailableError, UsageError
 from quorumkit.model.directory import NetworkDirectory, not_running
 from quorumkit.model.node_record import ClientBuild
 from quorumkit.model.node_status import FAILED_AFTER
-from quorumkit.model.seal import own_credentials
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import SPEC_NAME
 from quorumkit.platforms.base import LOCK_POLL, Unit
-from quorumkit.platforms.compose.render import AGREED_FIELD, passed_variables, project_name
+from quorumkit.platforms.compose.credentials import can_keep, held, passed_variables, renewed
+from quorumkit.platforms.compose.render import AGREED_FIELD, project_name
 from quorumkit.platforms.image import engine_version
 from quorumkit.platforms.subnets import Subnet, choose_subnet, clash, host_subnets, room
 from quorumkit.util.commands import compose_command, docker, refusal, run, running, start
 from quorumkit.util.files import cache_directory
-from quorumkit.util.key_services import for_container
 
 Container = dict[str, Any]
 """Output of `docker inspect` for one container."""
 
 _RUNNING = {"running", "restarting"}
+_NODE = re.compile(r"node\d+")
 
 
 class Project:
@@ -82,21 +81,29 @@ class Project:
         project. A project without the number has only such nodes."""
         with contextlib.suppress(OSError, LookupError, TypeError, ValueError, YAMLError):
             project = self.read()
-            nodes = [name for name in project["services"] if re.fullmatch(r"node\d+", name)]
+            nodes = [name for name in project["services"] if _NODE.fullmatch(name)]
             return int(project.get(AGREED_FIELD) or len(nodes))
         return None
 
-    async def run(self, *arguments: str, on_line: Callable[[str], None] = lambda line: None) -> None:
-        """Runs a Compose command; Ctrl-C ends it. Passes each line of its error output to `on_line`.
+    async def run(
+        self,
+        *arguments: str,
+        on_line: Callable[[str], None] = lambda line: None,
+        credentials: Mapping[str, str] | None = None,
+    ) -> None:
+        """Runs a Compose command; Ctrl-C ends it. Passes each line of its error output to `on_line`. `credentials`
+        replace all of those in this process's environment that containers get.
 
         Raises:
             RuntimeUnavailableError: the command failed; the message has its error output.
         """
         command = [*await asyncio.to_thread(self.command), *arguments]
-        variables = await asyncio.to_thread(self._credentials) if arguments[0] == "up" else None
+        hidden = passed_variables(self._spec) if credentials is not None else []
+        unset = [word for name in hidden if name not in (credentials or ()) for word in ("-u", name)]
+        whole = ["env", *unset, *command] if unset else command
         lines: list[str] = []
         async with running(
-            await start(command, stdout=DEVNULL, directory=self.directory, variables=variables)
+            await start(whole, stdout=DEVNULL, directory=self.directory, variables=credentials)
         ) as process:
             assert process.stderr is not None
             async for line in process.stderr:
@@ -106,24 +113,63 @@ class Project:
         if process.returncode != 0:
             raise refusal(command, "".join(lines))
 
-    def _credentials(self) -> dict[str, str]:
-        """Returns the credentials for the containers. They keep those that this command lacks, as Compose would
-        otherwise replace every container by one that cannot open its keys or store its backups.
+    async def up(
+        self,
+        *options: str,
+        services: Sequence[str] = (),
+        renew: Collection[str] = (),
+        on_line: Callable[[str], None] = lambda line: None,
+    ) -> None:
+        """Creates and starts these services, or all. Running nodes keep their credentials, except those in `renew`.
 
         Raises:
-            UsageError: the node image cannot use the service.
+            UsageError: the node image cannot use the key service.
+            RuntimeUnavailableError: see `run`.
         """
-        if not (names := passed_variables(self._spec)):
-            return {}
+        up = ("up", "--detach", "--no-build", *options)
+        if not passed_variables(self._spec):
+            return await self.run(*up, *services, on_line=on_line)
         if self._spec.keys and self._spec.keys.seal.startswith("pkcs11:") and not self._spec.compose.image:
             raise UsageError(
                 "keys.seal: the node image has no libraries for PKCS#11",
                 hint="add python-pkcs11 and your token's library in an image of your own, and set compose.image",
             )
-        present = (line.partition("=") for each in self.containers().values() for line in each["Config"]["Env"] or ())
-        kept = {name: value for name, _, value in present if value and name in names}
-        kept |= {name: os.environ[name] for name in names if os.environ.get(name)}
-        return kept | (for_container(own_credentials()) if self._spec.keys else {})
+        every = services or [*self.read()["services"]]
+        by_node = await asyncio.to_thread(self._credentials, [*filter(_NODE.fullmatch, every)], renew)
+        distinct = [dict(values) for values in dict.fromkeys(frozenset(each.items()) for each in by_node.values())]
+        if len(distinct) == 1:
+            return await self.run(*up, *services, on_line=on_line, credentials=distinct[0])
+        # One command has one environment. The last one also starts the services that are no nodes.
+        for credentials in distinct:
+            group = [name for name in every if by_node.get(name, distinct[-1]) == credentials]
+            await self.run(*dict.fromkeys([*up, "--no-deps"]), *group, on_line=on_line, credentials=credentials)
+        return None
+
+    def _credentials(self, names: Sequence[str], renew: Collection[str]) -> dict[str, dict[str, str]]:
+        """Returns the credentials for these nodes. A new node gets those of another one that this command lacks."""
+        spec, containers = self._spec, self._node_containers()
+        of_others = next((held(spec, each) for each in containers.values()), {})
+
+        def of(name: str) -> dict[str, str]:
+            if (container := containers.get(name)) is None:
+                return renewed(spec, of_others)
+            keeps = name not in renew and is_running(container) and can_keep(spec, container)
+            return held(spec, container) if keeps else renewed(spec, held(spec, container))
+
+        return {name: of(name) for name in names}
+
+    def changed_credentials(self) -> dict[str, list[str]]:
+        """Returns the variables for which this command has other values than a running node, by node."""
+        found = {}
+        for name, container in self._node_containers().items() if passed_variables(self._spec) else ():
+            present = held(self._spec, container)
+            changed = [key for key, value in renewed(self._spec, present).items() if present.get(key) != value]
+            if changed and is_running(container):
+                found[name] = changed
+        return found
+
+    def _node_containers(self) -> dict[str, Container]:
+        return {name: container for name, container in self.containers().items() if _NODE.fullmatch(name)}
 
     def containers(self) -> dict[str, Container]:
         """Returns the project's containers by service, for both versions of Compose.

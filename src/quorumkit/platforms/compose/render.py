@@ -32,11 +32,10 @@ from quorumkit.platforms.addons import (
     monitoring_files,
     monitoring_services,
 )
+from quorumkit.platforms.compose.credentials import passed_variables
 from quorumkit.platforms.ports import HEALTH_PORT, RPC_PORT
 from quorumkit.util.addresses import Endpoint, HttpUrl
-from quorumkit.util.credentials import OF_OBJECT_STORES
 from quorumkit.util.files import write_if_changed
-from quorumkit.util.key_services import FOR_CONTAINERS
 
 STOP_GRACE = "75s"
 """Slightly longer than the node program's own timeout for stopping the client."""
@@ -171,11 +170,6 @@ def render_member_compose(
 def project_name(spec: NetworkSpec) -> str:
     """Returns the name of the Compose project. Several members of one network may share a machine."""
     return f"{spec.name}-node{spec.member.ordinal}" if spec.member else spec.name
-
-
-def passed_variables(spec: NetworkSpec) -> tuple[str, ...]:
-    """Returns the names of the credentials that the nodes' containers get, for their key service and their backups."""
-    return (*(FOR_CONTAINERS if spec.keys else ()), *(OF_OBJECT_STORES if spec.backup else ()))
 
 
 def _credentials(spec: NetworkSpec) -> dict[str, None]:

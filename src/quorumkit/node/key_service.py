@@ -1,0 +1,166 @@
+"""Keeps sealed nodes able to start: asks their key service regularly, renews Vault's token, and takes new credentials.
+
+A running node does not need its service, so a fault would otherwise show only at the next start, on all nodes at once.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import os
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from quorumkit.errors import KeyServiceError, QuorumkitError
+from quorumkit.model.problems import Problem
+from quorumkit.model.seal import give_credentials, is_open, own_credentials, read_seal, unwrap, using_credentials
+from quorumkit.node.control import Methods
+from quorumkit.node.log import restart_on_error
+from quorumkit.node.node import Node
+from quorumkit.node.sealing import SERVICE_FAILS, TOKEN_EXPIRES, WAITING, manage_keys
+from quorumkit.util.credentials import Credentials, updated
+from quorumkit.util.key_services import Lease, Vault, key_service, unattended
+
+_PAUSE, _PAUSE_AFTER_FAILURE = 60.0, 10.0
+"""Seconds between two checks."""
+_NOTICE = 7 * 86400
+"""Seconds before a token's end from which the node warns."""
+_PATIENCE = 5.0
+"""Seconds for which a command waits for a check. The check continues after that."""
+
+
+@dataclass(frozen=True)
+class _Outlook:
+    """What a node's next start would meet, and the seconds until the next check; None if no check is needed."""
+
+    problem: Problem | None = None
+    pause: float | None = None
+
+
+class KeyServiceWatch:
+    """An `Extension` of the node program. It also carries out `quorumkit keys`."""
+
+    def __init__(self) -> None:
+        unattended.set()
+        # systemd names the process that it has started: this one, or the `up` that has started this one.
+        self._by_systemd = os.environ.get("SYSTEMD_EXEC_PID") in (str(os.getpid()), str(os.getppid()))
+        self._attached: asyncio.Queue[Node] = asyncio.Queue()
+        self._outlooks: dict[Node, _Outlook] = {}
+        self._wake: dict[Node, asyncio.Event] = {}
+        self._offers: set[asyncio.Task[None]] = set()
+
+    def attach(self, node: Node) -> None:
+        self._outlooks[node], self._wake[node] = _Outlook(), asyncio.Event()
+
+        def begin() -> None:
+            if self._outlooks[node].pause is None:  # a node has opened its seal when its first process starts
+                self._wake[node].set()
+
+        node.processes_changed.append(begin)
+        self._attached.put_nowait(node)
+
+    def methods(self, node_of: Callable[[str], Node]) -> Methods:
+        async def own_keys(name: str, request: Mapping[str, Any]) -> dict[str, Any]:
+            """See `manage_keys`."""
+            node = node_of(name)
+            found = await asyncio.to_thread(manage_keys, node.directory, node.wanted_seal, request)
+            if request["action"] == "seal" and found["stores_in_clear"]:
+                node.restart_for_keys()  # each program encrypts its store when it starts
+            if request["action"] != "list":
+                await self._offer(request.get("credentials") or {}, [node])
+            return found
+
+        async def credentials(offered: Credentials) -> None:
+            await self._offer(offered, [*self._outlooks])
+
+        return {"node_keys": own_keys, "node_credentials": credentials}
+
+    async def run(self) -> None:
+        async with asyncio.TaskGroup() as tasks:
+            while True:
+                node = await self._attached.get()
+                watch = functools.partial(self._watch, node)
+                tasks.create_task(restart_on_error(watch, "the check of its key service", node.reporter))
+
+    async def _watch(self, node: Node) -> None:
+        while True:
+            with contextlib.suppress(TimeoutError):
+                await asyncio.wait_for(self._wake[node].wait(), self._outlooks[node].pause)
+            self._wake[node].clear()
+            await self._check(node)
+
+    async def _check(self, node: Node) -> None:
+        # A container or a unit starts again with its own environment, whatever a command has passed since.
+        manager = "systemd unit" if self._by_systemd else "container" if node.directory == Path("/node") else None
+        credentials = dict(os.environ) if manager else own_credentials()
+        outlook = await asyncio.to_thread(_look_ahead, node.directory, credentials, _remedy(manager))
+        if outlook.problem and outlook.problem != self._outlooks[node].problem:
+            node.log("WARN", f"{node.status.name}: {outlook.problem}")
+        self._outlooks[node] = outlook
+        node.problems.set("key service", [outlook.problem] if outlook.problem else [])
+
+    async def _offer(self, offered: Credentials, nodes: list[Node]) -> None:
+        task = asyncio.create_task(self._take_if_needed(offered, nodes))
+        self._offers.add(task)
+        task.add_done_callback(self._offers.discard)
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(asyncio.shield(task), _PATIENCE)
+
+    async def _take_if_needed(self, offered: Credentials, nodes: list[Node]) -> None:
+        """Takes credentials if a node waits, or if they solve its problem. Good ones stay, so that the short-lived
+        token in an administrator's shell does not replace the node's."""
+        for node in nodes:
+            await self._check(node)
+            outlook = self._outlooks[node]
+            if outlook.problem:
+                candidate = updated(own_credentials(), offered)
+                trial = (await asyncio.to_thread(_look_ahead, node.directory, candidate, "")).problem
+                if trial is None or (trial.warning and not outlook.problem.warning):
+                    give_credentials(offered)
+                    await self._check(node)
+            elif (node.status.error or "").startswith(WAITING) and outlook.pause is None:
+                give_credentials(offered)
+            self._wake[node].set()  # the pause may have changed
+
+
+def _look_ahead(directory: Path, credentials: Credentials, remedy: str) -> _Outlook:
+    """Does what a node's next start would do. A node that has not opened its seal yet reports the reason itself."""
+    try:
+        if (seal := read_seal(directory)) is None or not is_open(seal):
+            return _Outlook()
+        with using_credentials(credentials):
+            unwrap(seal)
+    except QuorumkitError as error:
+        advice = [error.hint, remedy if isinstance(error, KeyServiceError) else None]
+        text = f"its next start would fail, as it cannot open its keys: {error.message}"
+        return _Outlook(Problem(SERVICE_FAILS, text, "; ".join(filter(None, advice))), _PAUSE_AFTER_FAILURE)
+    try:
+        lease = service.renew(credentials) if isinstance(service := key_service(seal.service), Vault) else None
+    except KeyServiceError as error:
+        text = f"its token for Vault may expire, as it cannot be renewed: {error.message}"
+        return _Outlook(Problem(TOKEN_EXPIRES, text, error.hint or "", warning=True), _PAUSE)
+    if lease is None:
+        return _Outlook(None, _PAUSE)
+    return _Outlook(_expiry(lease, credentials, remedy), min(_PAUSE, max(lease.left / 4, 0.5)))
+
+
+def _expiry(lease: Lease, credentials: Credentials, remedy: str) -> Problem | None:
+    # An agent may replace the token in a file, which it does late in the token's life.
+    notice = _NOTICE if credentials.get("VAULT_TOKEN") else min(_NOTICE, lease.whole / 4)
+    if not lease.is_final or lease.left > notice:
+        return None
+    day = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(time.time() + lease.left))
+    text = f"its token for Vault expires at {day}, and its next start after that would fail"
+    return Problem(TOKEN_EXPIRES, text, f"create a periodic token, which the node renews; {remedy}", warning=True)
+
+
+def _remedy(manager: str | None) -> str:
+    if manager == "container":
+        return "new credentials go into `quorumkit up --restart`, or into the pod's Secret before its restart"
+    if manager:
+        return f"new credentials go into its {manager}, which must then be restarted"
+    return "new credentials go into the environment of `quorumkit up`"

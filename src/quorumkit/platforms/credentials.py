@@ -1,0 +1,60 @@
+"""Passes a command's credentials for the key service to node programs that already run on this machine."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Sequence
+from pathlib import Path
+
+from quorumkit.errors import NotRunningError, QuorumkitError, RpcError
+from quorumkit.model.seal import own_credentials, read_seal
+from quorumkit.model.spec import NetworkSpec
+from quorumkit.platforms.node_program import NodeProgram
+from quorumkit.util.commands import without_secrets
+
+
+async def pass_credentials(spec: NetworkSpec, nodes: Sequence[Path], programs: Sequence[NodeProgram]) -> None:
+    """Offers this command's credentials to the programs of sealed nodes, which take them if their own ones fail.
+
+    Raises:
+        KeyServiceError: see `try_pin`.
+    """
+
+    async def offer(program: NodeProgram) -> None:
+        with contextlib.suppress(NotRunningError, RpcError):  # RpcError: it is starting, or of an earlier release
+            await program.call("node_credentials", shell_credentials())
+
+    if _services(spec, nodes):
+        await try_pin(spec, nodes)
+        await asyncio.gather(*map(offer, programs))
+
+
+def shell_credentials() -> dict[str, str]:
+    """Returns this command's environment, for a node program in another working directory."""
+    found = without_secrets(own_credentials())
+    files = [name for name in ("VAULT_TOKEN_FILE", "VAULT_CACERT") if found.get(name)]
+    return found | {name: str(Path(found[name]).absolute()) for name in files}
+
+
+async def try_pin(spec: NetworkSpec, nodes: Sequence[Path], new_service: str | None = None) -> None:
+    """Logs in to the nodes' PKCS#11 tokens, so that a wrong PIN costs one attempt, and not one for each node.
+
+    Raises:
+        KeyServiceError: a token refuses the PIN.
+    """
+    from quorumkit.util.key_services import Token
+
+    for address in {new_service} if new_service else _services(spec, nodes):
+        if address.startswith("pkcs11:"):
+            with contextlib.suppress(ValueError):  # the node reports a damaged address
+                await asyncio.to_thread(Token.at(address).log_in, own_credentials())
+
+
+def _services(spec: NetworkSpec, nodes: Sequence[Path]) -> set[str]:
+    found = {spec.keys.seal} if spec.keys else set()
+    for node in nodes:
+        with contextlib.suppress(QuorumkitError, OSError):  # the node reports a seal that it cannot read
+            if seal := read_seal(node):
+                found.add(seal.service)
+    return found
