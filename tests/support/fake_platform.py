@@ -20,6 +20,7 @@ from quorumkit.model.network import Network, Node, NodeEndpoints
 from quorumkit.model.node_record import ClientBuild
 from quorumkit.model.node_status import DiskUsage, NodeStatus, State, stopped_status
 from quorumkit.model.spec import NetworkSpec
+from quorumkit.node.control import METHOD_NOT_FOUND
 from quorumkit.platforms.base import Command, PlatformTerms, Tunnel, Unit
 from quorumkit.platforms.handle import Nodes
 from quorumkit.platforms.nodes import OpenNetwork
@@ -191,7 +192,9 @@ class FakeNetwork(Nodes):
         if self.states[name] == "stopped":
             raise NotRunningError(f"{name}: not running")
         if method not in self.answers:
-            raise RpcError(f"{name}: there is no method {method}")
+            error = RpcError(f"{name}: there is no method {method}")
+            error.code = METHOD_NOT_FOUND
+            raise error
         answer = self.answers[method](name, *params)
         return await answer if inspect.isawaitable(answer) else answer
 
