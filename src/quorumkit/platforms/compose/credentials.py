@@ -6,26 +6,14 @@ the shell has, until a command restarts the nodes one at a time.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import Any
 
 from quorumkit.model.seal import own_credentials
 from quorumkit.model.spec import NetworkSpec
-from quorumkit.util.credentials import OF_KEY_SERVICES, OF_OBJECT_STORES, OF_PROGRAMS, updated
+from quorumkit.platforms.compose.render import passed_variables, variable_groups
+from quorumkit.util.credentials import updated
 from quorumkit.util.key_services import for_container
-
-
-def passed_variables(spec: NetworkSpec) -> list[str]:
-    """Returns the names of the variables that the nodes' containers get."""
-    return [*dict.fromkeys(name for group in _groups(spec) for name in group)]
-
-
-def _groups(spec: NetworkSpec) -> list[Sequence[str]]:
-    """Returns the variables of each part of the spec that needs some."""
-    groups: list[Sequence[str]] = []
-    if spec.keys:
-        groups.append((*OF_KEY_SERVICES, *(OF_PROGRAMS if spec.keys.seal.startswith("command:") else ())))
-    return [*groups, *([OF_OBJECT_STORES] if spec.backup else [])]
 
 
 def held(spec: NetworkSpec, container: Mapping[str, Any]) -> dict[str, str]:
@@ -45,4 +33,4 @@ def can_keep(spec: NetworkSpec, container: Mapping[str, Any]) -> bool:
     """Whether a container was created for the spec's key service and backups. If not, Compose replaces it anyway.
     Docker lists a variable that was passed without a value too."""
     listed = {line.partition("=")[0] for line in container["Config"]["Env"] or ()}
-    return all(listed.intersection(group) for group in _groups(spec))
+    return all(listed.intersection(group) for group in variable_groups(spec))

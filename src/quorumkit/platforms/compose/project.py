@@ -22,8 +22,8 @@ from quorumkit.model.node_status import FAILED_AFTER
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import SPEC_NAME
 from quorumkit.platforms.base import LOCK_POLL, Unit
-from quorumkit.platforms.compose.credentials import can_keep, held, passed_variables, renewed
-from quorumkit.platforms.compose.render import AGREED_FIELD, project_name
+from quorumkit.platforms.compose.credentials import can_keep, held, renewed
+from quorumkit.platforms.compose.render import AGREED_FIELD, passed_variables, project_name
 from quorumkit.platforms.image import engine_version
 from quorumkit.platforms.subnets import Subnet, choose_subnet, clash, host_subnets, room
 from quorumkit.util.commands import compose_command, docker, refusal, run, running, start

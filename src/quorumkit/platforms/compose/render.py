@@ -32,9 +32,9 @@ from quorumkit.platforms.addons import (
     monitoring_files,
     monitoring_services,
 )
-from quorumkit.platforms.compose.credentials import passed_variables
 from quorumkit.platforms.ports import HEALTH_PORT, RPC_PORT
 from quorumkit.util.addresses import Endpoint, HttpUrl
+from quorumkit.util.credentials import OF_KEY_SERVICES, OF_OBJECT_STORES, OF_PROGRAMS
 from quorumkit.util.files import write_if_changed
 
 STOP_GRACE = "75s"
@@ -170,6 +170,19 @@ def render_member_compose(
 def project_name(spec: NetworkSpec) -> str:
     """Returns the name of the Compose project. Several members of one network may share a machine."""
     return f"{spec.name}-node{spec.member.ordinal}" if spec.member else spec.name
+
+
+def passed_variables(spec: NetworkSpec) -> list[str]:
+    """Returns the names of the variables that the nodes' containers get."""
+    return [*dict.fromkeys(name for group in variable_groups(spec) for name in group)]
+
+
+def variable_groups(spec: NetworkSpec) -> list[Sequence[str]]:
+    """Returns the variables of each part of the spec that needs some."""
+    groups: list[Sequence[str]] = []
+    if spec.keys:
+        groups.append((*OF_KEY_SERVICES, *(OF_PROGRAMS if spec.keys.seal.startswith("command:") else ())))
+    return [*groups, *([OF_OBJECT_STORES] if spec.backup else [])]
 
 
 def _credentials(spec: NetworkSpec) -> dict[str, None]:

@@ -12,9 +12,9 @@ from quorumkit.model import seal
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.spec_file import parse_spec
 from quorumkit.operations.lifecycle.create import generate
-from quorumkit.platforms.compose.credentials import passed_variables
 from quorumkit.platforms.compose.platform import ComposePlatform
 from quorumkit.platforms.compose.project import Project
+from quorumkit.platforms.compose.render import passed_variables
 from quorumkit.util.credentials import without_credentials
 from quorumkit.util.reporting import silent
 from support.samples import bft_addresses
