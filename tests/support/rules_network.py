@@ -116,6 +116,7 @@ class RulesNetwork:
         for name, record in self.records.items():
             report = SimpleNamespace(
                 publish=self.network.figures.setdefault(name, {}).__setitem__,
+                on_expelled=lambda found, name=name: self.network.figures[name].update(expelled=sorted(found)),
                 log=lambda level, text: pytest.fail(text),
                 refuse=lambda _, name=name: self.restarted.append(name),
             )

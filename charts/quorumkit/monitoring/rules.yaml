@@ -17,11 +17,48 @@ groups:
           summary: '{{ $labels.network }} makes no blocks'
           description: No node has seen a block for {{ $value | humanizeDuration }}. `quorumkit status` names what it waits for.
 
+      - alert: QuorumkitValidatorAbsent
+        expr: max by (network, member) (quorumkit_problem{code="validator_absent"})
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ or $labels.member "a validator" }} of {{ $labels.network }} cannot vote'
+          description: One validator fewer may fail, so restart no other one now. `quorumkit status` says why.
+
+      - alert: QuorumkitDecisionWaits
+        expr: quorumkit_problem{code="decision_waits"}
+        for: 1m
+        labels: {severity: info}
+        annotations:
+          summary: 'a decision of {{ $labels.network }} waits for the operator of {{ $labels.node }}'
+          description: '`quorumkit votes` shows it, and how to approve or decline it.'
+
+      - alert: QuorumkitBackupMissing
+        expr: quorumkit_problem{code=~"backup_failed|backup_overdue"}
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: 'the scheduled backup of {{ $labels.node }} of {{ $labels.network }} has not arrived'
+          description: '`quorumkit status` says why.'
+
+      - alert: QuorumkitProblem
+        # All problems with which `quorumkit check` fails, except those that have an alert of their own.
+        expr: |
+          quorumkit_problem{
+            severity="error", code!~"not_ready|validator_absent|no_quorum|fork|behind|private|clock|certificate|backup_.*"
+          }
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.node }} of {{ $labels.network }} has the problem {{ $labels.code }}'
+          description: '`quorumkit status` describes it, and says what to do.'
+
       - alert: QuorumkitFork
         # Compares the hashes of a block that all nodes have, whose number ends in 00. The newest blocks of a Clique
-        # chain are not compared, as they may still be replaced.
+        # chain are not compared, as they may still be replaced. A member's node also compares its chain with the others'.
         expr: |
-          max by (network) (quorumkit_checkpoint_hash) != min by (network) (quorumkit_checkpoint_hash)
+          max by (network) (quorumkit_problem{code="fork"})
+          or max by (network) (quorumkit_checkpoint_hash) != min by (network) (quorumkit_checkpoint_hash)
             and on (network) max by (network) (quorumkit_checkpoint_number) == min by (network) (quorumkit_checkpoint_number)
             unless on (network) quorumkit_build_info{consensus="clique"}
         labels: {severity: critical}
@@ -30,12 +67,14 @@ groups:
           description: Stop sending to it, and compare the nodes' blocks at their last common hundred.
 
       - alert: QuorumkitTooFewPeers
-        expr: (quorumkit_peers{role="validator"} + 1) < quorumkit_quorum{role="validator"}
+        expr: |
+          (quorumkit_peers{role="validator"} + 1) < quorumkit_quorum{role="validator"}
+          or on (network, node) quorumkit_problem{code="no_quorum"}
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.node }} of {{ $labels.network }} reaches too few others for blocks to go on'
-          description: With itself it counts {{ $value }} nodes. Look at the network between them, and at who is down.
+          description: '`quorumkit status` names the validators that are missing.'
 
       - alert: QuorumkitValidatorMissesTurns
         expr: max by (network, of) (increase(quorumkit_missed_turns_total[10m])) > 2
@@ -68,11 +107,13 @@ groups:
           description: Its node program does not run, or cannot be reached.
 
       - alert: QuorumkitNodeBehind
-        expr: max by (network) (quorumkit_block_number) - on (network) group_right () quorumkit_block_number > 20
+        expr: |
+          max by (network) (quorumkit_block_number) - on (network) group_right () quorumkit_block_number > 20
+          or on (network, node) quorumkit_problem{code="behind"}
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: '{{ $labels.node }} of {{ $labels.network }} is {{ $value }} blocks behind'
+          summary: '{{ $labels.node }} of {{ $labels.network }} is more than 20 blocks behind'
           description: It does not catch up. Look at its log, its disk and its processor.
 
       - alert: QuorumkitPrivateContractStopped

@@ -48,9 +48,12 @@ from quorumkit.model.node_keys import (
     PublicIdentity,
     load_identity,
 )
+from quorumkit.model.node_status import NodeStatus
+from quorumkit.model.problems import ProblemList
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.values import chain_id_too_large
 from quorumkit.node.log import ErrorReporter, restart_on_error
+from quorumkit.node.roster import LiveRoster
 from quorumkit.node.sealing import wait_for_seal
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.files import private_directory, read_json
@@ -81,10 +84,12 @@ class Exchange:
         chain: ChainReader | None = None,
         reporter: ErrorReports | None = None,
         clock: Callable[[], float] = time.time,
+        roster: LiveRoster | None = None,
     ) -> None:
         """`set_waiting` receives a text that says what the node waits for. `files_changed` is called when the node's
         files were written again. `client` runs the node's client; it is None in measurements, which have no client.
-        `chain` reads that client's chain. `reporter` receives unexpected errors.
+        `chain` reads that client's chain. `reporter` receives unexpected errors, and `roster` the members and
+        the problems with them.
 
         Raises:
             UsageError: a setting is wrong.
@@ -110,8 +115,16 @@ class Exchange:
         self._server_tls = settings.tls.server() if settings.tls else None
         client_tls = settings.tls.client() if settings.tls else None
         self.client = ExchangeClient(keys, resolver, tls=client_tls, clock=clock)
+        self.roster = roster or LiveRoster(NodeStatus(node_name(settings.ordinal)), ProblemList())
         self._local = LocalNode(
-            settings, directory, self.client, log=log, set_waiting=set_waiting, reporter=reporter, clock=clock
+            settings,
+            directory,
+            self.client,
+            log=log,
+            set_waiting=set_waiting,
+            reporter=reporter,
+            clock=clock,
+            roster=self.roster,
         )
         self._server = ExchangeServer(keys, self, clock=clock)
         self._file_updater = NodeFileUpdater(self._local, resolver, files_changed=files_changed)
@@ -463,6 +476,7 @@ class IdentityExchange:
             client=self._client_of(node),
             chain=NodeChain(node),
             reporter=node.reporter,
+            roster=node.roster,
         )
         self._exchange, self._reporter = exchange, node.reporter
         node.gate = exchange
@@ -480,6 +494,7 @@ class IdentityExchange:
                 PublicIdentity(**identity), stolen=stolen
             ),
             "node_apply_keys": lambda name: exchange.apply_keys(),
+            "node_admission": lambda name=None: self.settings.spec.admission,
             "node_let_in": self._let_in,
             "node_invite": lambda name, member, seconds, replaces: exchange.inviter.invite(
                 member, seconds, replaces=replaces

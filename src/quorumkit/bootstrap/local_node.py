@@ -45,6 +45,7 @@ from quorumkit.model.node_keys import (
     load_identity,
 )
 from quorumkit.model.node_record import RECORD_NAME, read_record
+from quorumkit.node.roster import LiveRoster
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.reporting import LogFunction, one_line
 from quorumkit.util.sealed_http import Refusal
@@ -71,7 +72,9 @@ class LocalNode:
         set_waiting: Callable[[str], None],
         reporter: ErrorReports,
         clock: Callable[[], float],
+        roster: LiveRoster,
     ) -> None:
+        self.roster = roster
         self.settings = settings
         self.store = ExchangeStore(directory)
         self.client = client

@@ -541,6 +541,7 @@ class NodeFileUpdater:
                 # A user's mistake in a file that is only read at the next start must not stop the running node.
                 self._local.log("ERROR", f"{error.message}; the file stays unchanged")
         self._rendered_from = basis
+        self._local.roster.see_members(membership.members(self._settings.ordinal, denied), membership.expelled)
         if written:
             self._files_changed()
 

@@ -27,6 +27,7 @@ from quorumkit.bootstrap.messages import (
 from quorumkit.bootstrap.replacements import ApprovalCount, Replacements
 from quorumkit.bootstrap.welcomes import Welcomes
 from quorumkit.model.consensus import consensus_of
+from quorumkit.model.members import Member
 from quorumkit.model.network import FULL_MESH, Network, Node, NodeEndpoints, node_name, peer_ordinals, plan
 from quorumkit.model.node_keys import PublicIdentity
 from quorumkit.model.spec import NetworkSpec
@@ -101,6 +102,20 @@ class Membership:
     def next_ordinal(self) -> int:
         """The ordinal for the next invited node."""
         return max({*self.current, *self._established}) + 1
+
+    def members(self, own: int, denied: Collection[int]) -> list[Member]:
+        """Returns the members for the roster of node `own`."""
+        return [
+            Member(
+                ordinal,
+                verified.document.identity,
+                self.welcomes.names.get(ordinal),
+                own=ordinal == own,
+                denied=ordinal in denied,
+                former=tuple(self.former.get(ordinal, ())),
+            )
+            for ordinal, verified in self.current.items()
+        ]
 
     def is_invited(self, ordinal: int) -> bool:
         """Whether a node joined with an invitation."""

@@ -10,7 +10,6 @@ from collections.abc import Collection
 from quorumkit.bootstrap.settings import CHAIN_TIMEOUT
 from quorumkit.engines.base import ValidatorSet
 from quorumkit.errors import QuorumkitError
-from quorumkit.model.rules import EXPELLED
 from quorumkit.node.methods import validators_by
 from quorumkit.node.node import Node
 
@@ -38,5 +37,4 @@ class NodeChain:
         return (self._read.block, self._read.addresses) if self._read else None
 
     def expelled(self) -> Collection[int]:
-        ordinals: Collection[int] = self._node.status.figures.get(EXPELLED) or ()
-        return ordinals
+        return self._node.roster.current.expelled

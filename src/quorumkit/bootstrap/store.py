@@ -168,6 +168,11 @@ class ExchangeStore:
         with self._reading(self.members_path):
             return frozenset(map(int, (self._read_members_file() or {}).get("expelled", ())))
 
+    def read_former(self) -> dict[int, tuple[PublicIdentity, ...]]:
+        """Returns `Membership.former`, for commands. Raises the errors of `read_documents`."""
+        with self._reading(self.members_path):
+            return _former_in(self._read_members_file() or {})
+
     def _read_members_file(self) -> dict[str, Any] | None:
         return self._read(self.members_path, "member list", formats=(MEMBERS_FORMAT, _SOLE_MEMBERS_FORMAT))
 
@@ -333,11 +338,15 @@ def add_members(membership: Membership, value: dict[str, Any], *, source: str, l
             taking.signature(Signed(**each))
     for signed in documents:
         taking.document(signed)
-    for ordinal, identities in value.get("former", {}).items():
-        membership.former[int(ordinal)] = [PublicIdentity(**each) for each in identities]
+    membership.former |= {ordinal: [*identities] for ordinal, identities in _former_in(value).items()}
     membership.block = int(value.get("block", 0))
     membership.expelled = {int(ordinal) for ordinal in value.get("expelled", ())}
     return dropped
+
+
+def _former_in(value: dict[str, Any]) -> dict[int, tuple[PublicIdentity, ...]]:
+    former = value.get("former", {})
+    return {int(ordinal): tuple(PublicIdentity(**each) for each in some) for ordinal, some in former.items()}
 
 
 def _validators_in(value: dict[str, Any]) -> dict[str, int] | None:

@@ -7,6 +7,7 @@ import re
 import signal
 import sys
 from collections.abc import Sequence, Set
+from dataclasses import asdict
 from datetime import datetime
 from typing import TYPE_CHECKING, BinaryIO
 
@@ -17,6 +18,7 @@ from quorumkit.cli.options import Seconds, directory_argument, given_on_command_
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table
 from quorumkit.errors import QuorumkitError
 from quorumkit.model.directory import NetworkDirectory, not_running
+from quorumkit.model.health import label_of, problems_in
 from quorumkit.operations.verify import TIMEOUT
 from quorumkit.util.text import MAX_DATA_SIZE, read_stream
 
@@ -104,10 +106,12 @@ def show_checked(name: str, checked: Checked) -> None:
         print_done(f"{name}: consistent: {who} up to block {checked.block} ({checked.hash}){found}")
         if checked.others:
             show_other_chains(checked.others)
-        return
-    print_line(f"{name}: BROKEN" if checked.is_broken else f"{name}: some checks failed")
-    for line in _lines(checked):
-        print_line(f"  {line}")
+    else:
+        print_line(f"{name}: BROKEN" if checked.is_broken else f"{name}: some checks failed")
+        for line in _lines(checked):
+            print_line(f"  {line}")
+    for text in checked.warnings:
+        print_line(f"warning: {text}")
 
 
 def _lines(checked: Checked) -> list[str]:
@@ -154,8 +158,9 @@ def doctor(directory: NetworkDirectory, as_json: bool) -> None:
     """Check what this machine lacks, and whether a running network is ready for production.
 
     For a running network it checks only its engine and runtime; otherwise it also asks Docker and the cluster.
-    Shows how to fix each problem. Exits with 1 if the machine lacks something essential. Notes about the network do not
-    change the exit code, as a network for tests needs none of it; docs/how-to/before-production.md explains them.
+    Shows how to fix each problem. Exits with 1 if the machine lacks something essential, or if a node has a problem
+    with which `check` fails. Notes about production do not change the exit code, as a network for tests needs none of
+    it; docs/how-to/before-production.md explains them.
 
     \b
     quorumkit doctor
@@ -167,15 +172,26 @@ def doctor(directory: NetworkDirectory, as_json: bool) -> None:
     readiness = _readiness(directory)
     findings = run_checks(directory, only_for=load_network(directory).spec if readiness else None)
     missing = [finding for finding in findings if finding.verdict == "missing"]
+    network = load_network(directory) if readiness else None
+    statuses = asyncio.run(network.status()) if network else []
+    whole = network is None or network.controls_all
+    problems = [(status, each) for status, each in problems_in(statuses) if not (whole and status.state == "removed")]
+    is_ok = not missing and all(problem.warning for _, problem in problems)
     if as_json:
         more = {"production": [finding.to_json() for finding in readiness]} if readiness else {}
-        print_json({"ok": not missing, "findings": [finding.to_json() for finding in findings], **more})
+        if problems:
+            more["problems"] = [{"node": status.name, **asdict(problem)} for status, problem in problems]
+        print_json({"ok": is_ok, "findings": [finding.to_json() for finding in findings], **more})
     else:
         _show_findings("CHECK", findings)
         if readiness:
             print_line("")
             _show_findings("BEFORE PRODUCTION", readiness)
-    raise click.exceptions.Exit(1 if missing else 0)
+        if problems:
+            print_line("")
+        for status, problem in problems:
+            print_line(f"{'warning' if problem.warning else 'PROBLEM'}: {label_of(status)}: {problem}")
+    raise click.exceptions.Exit(0 if is_ok else 1)
 
 
 def _readiness(directory: NetworkDirectory) -> list[Finding]:

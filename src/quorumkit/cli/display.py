@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -12,20 +12,13 @@ import click
 from quorumkit.cli.output import is_terminal, print_done, print_json, print_line, print_table, warn
 from quorumkit.model.consensus import address_to_vote_for, consensus_of
 from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.health import DECISION_WAITS, NOT_READY, PEERS_MISSING, label_of, problems_in
 from quorumkit.model.network import Network, node_name
-from quorumkit.model.node_status import (
-    NodeStatus,
-    certificate_words,
-    clock_words,
-    disk_words,
-    fault_words,
-    names_by_key,
-    private_words,
-    stuck_words,
-)
+from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.recovery import MISSED_RECOVERY
 from quorumkit.model.spec import NetworkSpec, dashboard_access, dashboard_endpoint, gateway_url
 from quorumkit.model.values import format_ether
+from quorumkit.util.amounts import duration_words
 
 if TYPE_CHECKING:
     from quorumkit.operations.governance.voting import Decision
@@ -66,10 +59,6 @@ def _nodes_in_words(spec: NetworkSpec, statuses: Sequence[NodeStatus]) -> str:
 def shown(spec: NetworkSpec, names: Iterable[str]) -> str:
     """Lists nodes of the spec's directory. A member's node has the member's name."""
     return ", ".join((spec.member and spec.member.name) or name for name in names)
-
-
-def _label(status: NodeStatus) -> str:
-    return status.aliases.get(status.name, status.name)
 
 
 def network_json(directory: NetworkDirectory, network: Network) -> dict[str, Any]:
@@ -121,21 +110,27 @@ def show_started(statuses: Sequence[NodeStatus]) -> None:
     """Prints the nodes of a network that has just started."""
     print_table(
         ["NODE", "ROLE", "STATE", "BLOCK", "PEERS", "RPC"],
-        [[_label(s), s.role, s.state, _or_dash(s.block), _or_dash(s.peers), s.rpc_url] for s in statuses],
+        [[label_of(s), s.role, s.state, _or_dash(s.block), _or_dash(s.peers), s.rpc_url] for s in statuses],
     )
     _show_tm_keys(statuses)
-    _show_certificates(statuses)
+    show_problems(statuses)
 
 
-def _show_certificates(statuses: Sequence[NodeStatus]) -> None:
-    """Prints the warnings about the certificates of JSON-RPC."""
-    for text, names in _by_text((each.name, text) for each in statuses for text in certificate_words(each)).items():
-        print_line(f"{', '.join(names)}: {text}")
+def show_problems(statuses: Sequence[NodeStatus], *, without: Collection[str] = ()) -> None:
+    """Prints each problem once, with the nodes that have it. Leaves out the codes in `without`, and what the table of
+    the nodes shows already."""
+    names: dict[str, list[str]] = {}
+    for status, problem in problems_in(statuses):
+        in_table = problem.code == PEERS_MISSING or (problem.code == NOT_READY and not status.error)
+        if not in_table and problem.code not in without:
+            names.setdefault(str(problem), []).append(label_of(status))
+    for text, labels in names.items():
+        print_line(f"{', '.join(labels)}: {text}")
 
 
 def _show_tm_keys(statuses: Sequence[NodeStatus]) -> None:
     """Prints the nodes' TM public keys, if the network has private transactions."""
-    if rows := [[_label(status), status.tm_key] for status in statuses if status.tm_key]:
+    if rows := [[label_of(status), status.tm_key] for status in statuses if status.tm_key]:
         print_table(["PARTY", "TM PUBLIC KEY"], rows)
 
 
@@ -185,7 +180,7 @@ def show_statuses(
         ["NODE", "STATE", "ROLE", "BLOCK", "PEERS", "RPC", "PID", "DISK", *(["VALIDATOR ADDRESS"] if votes else [])],
         [
             [
-                _label(s),
+                label_of(s),
                 s.state,
                 s.role,
                 _or_dash(s.block),
@@ -200,33 +195,15 @@ def show_statuses(
     )
     _show_tm_keys(statuses)
     show_beside(spec)
-    for text, names in _by_text((each.name, text) for each in statuses for text in (each.error, each.trouble)).items():
-        print_line(f"{', '.join(names)}: {text}")
     for status in statuses:
-        if status.faults:
-            print_line(f"{status.name}: injected fault: {fault_words(status.faults)} (quorumkit fault heal)")
-    warnings = ((status.name, words(status)) for status in statuses for words in (clock_words, disk_words))
-    for text, names in _by_text(warnings).items():
-        print_line(f"{', '.join(names)}: {text}")
-    _show_certificates(statuses)
-    keys = names_by_key(statuses)
-    for text, names in _by_text((each.name, text) for each in statuses for text in private_words(each, keys)).items():
-        print_line(f"{', '.join(names)}: {text}")
-    for status in statuses:
-        for text in stuck_words(status):
-            print_line(f"{status.name}: {text}")
-    _show_overdue_blocks(statuses)
-    for decision in waiting:
-        print_line(f"a decision waits for you: {decision.subject} (see `quorumkit votes`)")
-
-
-def _show_overdue_blocks(statuses: Sequence[NodeStatus]) -> None:
-    """Prints why nodes get no blocks, and the way out if validators stay away."""
-    missed = _by_text((each.name, each.figures.get(MISSED_RECOVERY)) for each in statuses)
-    for text, names in (_overdue_blocks(statuses) | missed).items():
-        print_line(f"{', '.join(names)}: {text}")
+        if status.last_backup is not None:
+            age = duration_words(max(0.0, time.time() - status.last_backup))
+            print_line(f"{label_of(status)}: the last scheduled backup is {age} old")
+    show_problems(statuses, without=[DECISION_WAITS] if waiting else [])
     if any(_is_stuck(status) for status in statuses):
         print_line("if the missing validators are lost for good, the others can continue: quorumkit recover --help")
+    for decision in waiting:
+        print_line(f"a decision waits for you: {decision.subject} (see `quorumkit votes`)")
 
 
 def _is_stuck(status: NodeStatus) -> bool:
@@ -239,22 +216,6 @@ def _is_stuck(status: NodeStatus) -> bool:
     else:
         return False
     return waited > _LONG_WAIT and not status.figures.get(MISSED_RECOVERY)
-
-
-def _overdue_blocks(statuses: Sequence[NodeStatus]) -> dict[str, list[str]]:
-    """Nodes whose next block is overdue, by the reason that they report. Omits reasons that the status shows as an
-    error already."""
-    texts = ((status, status.figures.get("waits_for")) for status in statuses)
-    return _by_text((status.name, str(text)) for status, text in texts if text and text != status.error)
-
-
-def _by_text(texts: Iterable[tuple[str, str | None]]) -> dict[str, list[str]]:
-    """Groups node names by their text, so that each text is printed once."""
-    names: dict[str, list[str]] = {}
-    for name, text in texts:
-        if text:
-            names.setdefault(text, []).append(name)
-    return names
 
 
 def show_verification(verification: Verification) -> None:

@@ -9,17 +9,9 @@ from typing import Any, Literal
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import UNAUTHORIZED
 from quorumkit.model.consensus import consensus_of
-from quorumkit.model.node_status import (
-    NodeStatus,
-    State,
-    certificate_words,
-    clock_words,
-    disk_words,
-    fault_words,
-    names_by_key,
-    private_words,
-    stuck_words,
-)
+from quorumkit.model.health import NOT_READY, PEERS_MISSING, SLOW_BLOCK, problems_in
+from quorumkit.model.node_status import NodeStatus, State, fault_words
+from quorumkit.model.problems import Problem
 from quorumkit.operations.lifecycle.nodes import validators_up
 from quorumkit.util.reporting import one_line
 
@@ -78,9 +70,12 @@ def summarize_health(
     highest = max((status.block or 0 for status in statuses), default=0)
     down = sum(not status.started for status in statuses)
     by_text: dict[str, list[str]] = {}
-    names = {key: labels.get(name, name) for key, name in names_by_key(statuses).items()}
-    for status in statuses:
-        for text in [*_faults(status, highest, down), *private_words(status, names)]:
+    named = [replace(status, aliases={**status.aliases, **labels}) for status in statuses]
+    found = [(status, _words(status, problem, down)) for status, problem in problems_in(named)]
+    lags = ((status, highest - status.block) for status in statuses if status.ready and status.block is not None)
+    found += [(status, f"{lag} blocks behind") for status, lag in lags if lag > BEHIND]
+    for status, text in found:
+        if text:
             by_text.setdefault(one_line(text), []).append(status.name)
     reasons = tuple(Reason(text, tuple(names)) for text, names in by_text.items())
     statuses = [replace(status, name=labels.get(status.name, status.name)) for status in statuses]  # for the title
@@ -152,24 +147,14 @@ def _has_stalled(statuses: Sequence[NodeStatus]) -> bool:
     return any(status.state == "stalled" for status in statuses)
 
 
-def _faults(status: NodeStatus, highest: int, down: int) -> list[str]:
-    """Returns a node's problems. `down` is the number of stopped nodes, which cannot be its peers."""
-    found = []
-    if not status.ready:
-        found.append(status.state + (f": {status.error}" if status.error else ""))
-    elif status.block is not None and highest - status.block > BEHIND:
-        found.append(f"{highest - status.block} blocks behind")
-    if status.ready and (status.peers or 0) + down < status.expected_peers:
-        found.append(f"{status.peers or 0} of {status.expected_peers} peers")
-    if status.faults:
-        found.append(f"injected fault: {fault_words(status.faults)}")
-    found += filter(None, [clock_words(status), disk_words(status), *certificate_words(status), *stuck_words(status)])
-    waits_for = status.figures.get("waits_for")
-    if waits_for and waits_for != status.error:
-        found.append(f"waiting for a block: {waits_for}")
-    if status.trouble:
-        found.append(status.trouble)
-    return found
+def _words(status: NodeStatus, problem: Problem, down: int) -> str | None:
+    """Returns a problem's text on the page, which has no table of states beside it. `down` is the number of stopped
+    nodes, which explain missing peers."""
+    if problem.code == NOT_READY:
+        return status.state + (f": {status.error}" if status.error else "")
+    if problem.code == PEERS_MISSING and (status.peers or 0) + down >= status.expected_peers:
+        return None
+    return f"waiting for a block: {problem}" if problem.code == SLOW_BLOCK else str(problem)
 
 
 def _spare(count: int) -> str:

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from quorumkit.ethereum.rpc import Client, Rpc
     from quorumkit.model.network import Network, Node
     from quorumkit.model.node_record import NodeRecord
+    from quorumkit.model.problems import Problem
     from quorumkit.model.recovery import Recovery
     from quorumkit.model.rules import ForkSupport, RulesState
     from quorumkit.model.spec import NetworkSpec
@@ -513,6 +514,22 @@ class ClientEvents(Protocol):
 
     def on_consensus_status(self, status: ConsensusStatus) -> None:
         """Reports the node's current part in consensus."""
+        ...
+
+    def on_seats(self, seats: dict[str, str]) -> None:
+        """Reports the chain's validators; see `ChainReading.seats`."""
+        ...
+
+    def on_expelled(self, ordinals: Collection[int]) -> None:
+        """Reports all members that the node must refuse, as the validators have shut them out."""
+        ...
+
+    def on_voting_peers(self, names: Collection[str]) -> None:
+        """Reports the nodes that the client exchanges consensus messages with."""
+        ...
+
+    def on_problems(self, source: str, problems: Iterable[Problem]) -> None:
+        """Replaces the problems of one source. They end with the client."""
         ...
 
     def on_no_answer(self) -> None:

@@ -28,6 +28,8 @@ class Member:
     """Whether this operator controls the node."""
     denied: bool = False
     """Whether this operator's nodes refuse its connections."""
+    former: tuple[PublicIdentity, ...] = ()
+    """The identities that it had before, where they are known."""
 
     @property
     def name(self) -> str:

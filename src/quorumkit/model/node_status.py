@@ -137,6 +137,8 @@ class NodeStatus:
     connected to it, or run without their validator key. None if the node does not know, or runs an earlier release."""
     problems: list[Problem] | None = None
     """All that is wrong. None if the node is stopped or runs an earlier release; `health.problems_of` covers those."""
+    last_backup: float | None = None
+    """Time of the last scheduled backup that has arrived, in seconds since 1970; None without one."""
 
     def describe(self, record: NodeRecord) -> None:
         """Copies the facts that are in the node's record."""
@@ -339,8 +341,9 @@ def private_words(status: NodeStatus, names: Mapping[str, str]) -> list[str]:
     parties: dict[str, str] = status.figures.get(OTHER_PARTIES) or {}
     found = [
         f"the private contract {contract} is stopped: its state at block {block} differs from that of "
-        f"{names.get(parties[contract], parties[contract])}"
+        f"{names.get(party, party)}"
         for contract, block in (status.figures.get(STOPPED_CONTRACTS) or {}).items()
+        for party in [parties.get(contract, _ANOTHER_PARTY)]
     ]
     if status.figures.get(CATCHING_UP):
         found.append("private contracts may be behind: comparing with the other parties and running what is missing")
@@ -368,7 +371,10 @@ def without_private_details(status: NodeStatus) -> NodeStatus:
     for name in ("private_problem", STUCK_TRANSACTIONS):
         if problem := figures.get(name):
             figures[name] = _ADDRESS_OR_KEY.sub("(hidden)", problem)
-    return replace(status, figures=figures)
+    problems = status.problems and [
+        replace(each, text=_ADDRESS_OR_KEY.sub("(hidden)", each.text)) for each in status.problems
+    ]
+    return replace(status, figures=figures, problems=problems)
 
 
 def lacks_private_details(status: NodeStatus) -> bool:

@@ -8,7 +8,7 @@ from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
 from quorumkit.engines.base import ChainComparer, VoteResumer, driver_of
-from quorumkit.node.declined import change_declined
+from quorumkit.model.declined import change_declined
 from quorumkit.node.node import Node
 from quorumkit.node.prepare import genesis_of
 

@@ -1,4 +1,4 @@
-""""""
+"""The metrics of a node program, for Prometheus."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metri
 from prometheus_client.registry import Collector
 
 from quorumkit import __version__
+from quorumkit.model.health import problems_of
 from quorumkit.model.node_status import NodeStatus, without_private_details
 
 Statuses = Callable[[], Iterable[NodeStatus]]
@@ -44,6 +45,7 @@ class NodeMetrics(Collector):
 
     def collect(self) -> Iterator[Metric]:
         yield from self._nodes()
+        yield self._problems()
         yield from self._chain()
         yield from self._figures()
         yield from self._processes()
@@ -65,6 +67,15 @@ class NodeMetrics(Collector):
             expected.add_metric(values, float(status.expected_peers))
             restarts.add_metric(values, float(status.restarts))
         yield from (ready, up, peers, expected, restarts)
+
+    def _problems(self) -> Metric:
+        labels = ["network", "node", "code", "member", "severity"]
+        found = GaugeMetricFamily("quorumkit_problem", "1 for each problem that `status` shows", labels=labels)
+        for status in self._statuses():
+            kinds = {(each.code, each.member or "", each.warning) for each in problems_of(status)}
+            for code, member, warning in sorted(kinds):
+                found.add_metric([self._network, status.name, code, member, "warning" if warning else "error"], 1.0)
+        return found
 
     def _chain(self) -> Iterator[Metric]:
         number = self._gauge("quorumkit_block_number", "Number of the newest block")
@@ -165,12 +176,17 @@ class NodeMetrics(Collector):
         left = GaugeMetricFamily(
             "quorumkit_disk_days_left", "Days until the node's growth fills the disk", labels=labels
         )
+        backup = GaugeMetricFamily(
+            "quorumkit_last_backup_timestamp_seconds", "Time of the last scheduled backup that arrived", labels=labels
+        )
         for status in self._statuses():
+            if status.last_backup is not None:
+                backup.add_metric([self._network, status.name], status.last_backup)
             if status.disk is not None:
                 used.add_metric([self._network, status.name], status.disk.used_bytes)
                 if status.disk.days_left is not None:
                     left.add_metric([self._network, status.name], status.disk.days_left)
-        yield from (used, left)
+        yield from (used, left, backup)
 
     def _build(self) -> Metric:
         """Versions as labels of a gauge that is always 1, as is usual with Prometheus."""

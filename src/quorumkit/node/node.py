@@ -24,6 +24,7 @@ from quorumkit.node.group import Group, GroupExit, TaskServices, explained
 from quorumkit.node.log import ErrorReporter, LogSink, format_log_line, restart_on_error
 from quorumkit.node.prepare import Preparation, Prepared, chain_reset_problem
 from quorumkit.node.process import RestartPolicy
+from quorumkit.node.roster import LiveRoster
 from quorumkit.node.sealing import wait_for_seal
 from quorumkit.node.state import RunningState, Watch
 from quorumkit.util.reporting import one_line
@@ -71,6 +72,7 @@ class Node:
         """To be called when the status changes."""
         self.problems = ProblemList(changed)
         """Problems that the node's parts report, in addition to those that follow from the status."""
+        self.roster = LiveRoster(self.status, self.problems)
         self.processes_changed: list[Callable[[], None]] = []
         """Called when one of the node's processes starts or ends."""
         self.network = ""
@@ -90,7 +92,12 @@ class Node:
         self._group: Group | None = None
         self._watch: Watch | None = None
         self._state = RunningState(
-            self.status, self._set_state, log=self.log, on_new_role=lambda role: note_role(self.directory, role)
+            self.status,
+            self._set_state,
+            log=self.log,
+            on_new_role=lambda role: note_role(self.directory, role),
+            roster=self.roster,
+            problems=self.problems,
         )
 
     def set_waiting(self, text: str) -> None:
@@ -114,6 +121,11 @@ class Node:
         """The spec's section `keys`, if the node's record has been read."""
         record: NodeRecord | None = getattr(self, "_record", None)
         return record.keys if record else None
+
+    def interrupt(self, reason: str) -> None:
+        """Ends the node's processes, if they run. They start again as soon as the start condition allows it."""
+        if self._group is not None:
+            self._group.refuse(reason)
 
     def restart_for_keys(self) -> None:
         """See `Group.restart_for_keys`."""
@@ -159,6 +171,7 @@ class Node:
         self.network = record.network
         self.status.describe(self._record)
         self.status.role = last_role(self.directory) or self.status.role
+        self.roster.see_record(self._record)
 
     def start(self) -> None:
         """Makes the node run and restart after failures. If the node waits for a retry, starts it immediately and

@@ -19,6 +19,7 @@ import psutil
 from filelock import FileLock, Timeout
 
 from quorumkit.errors import NodeError, PortError, QuorumkitError
+from quorumkit.model.health import problems_of
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.node.access import access_methods
 from quorumkit.node.control import (
@@ -342,6 +343,7 @@ class Program:
         self._memory.fill(statuses)
         for node in self._nodes.values():
             node.status.problems = node.problems.all
+            node.status.problems = problems_of(node.status)
         return statuses
 
     async def _validators(self) -> list[dict[str, Any]]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -14,8 +14,14 @@ from quorumkit.errors import GenesisMismatchError, RpcError
 from quorumkit.ethereum.rpc import Rpc
 from quorumkit.model.node_record import NodeRecord
 from quorumkit.model.node_status import CHECKPOINT_INTERVAL, HALTED, IDLE_PERIOD, PRIVATE_SYNCING, NodeStatus, State
+from quorumkit.model.problems import Problem, ProblemList
+from quorumkit.model.rules import EXPELLED
 from quorumkit.node.prepare import Genesis, check_first_block
+from quorumkit.node.roster import LiveRoster
 from quorumkit.util.reporting import LogFunction, one_line
+
+_REPLAYED = 2
+"""Blocks that a node may add from its own files at a start."""
 
 
 def stall_after(period: int) -> float:
@@ -34,7 +40,14 @@ class RunningState:
         *,
         log: LogFunction = lambda level, text: None,
         on_new_role: Callable[[str], None] = lambda role: None,
+        roster: LiveRoster | None = None,
+        problems: ProblemList | None = None,
     ) -> None:
+        self._problems = problems or ProblemList()
+        self._sources: set[str] = set()
+        """Sources of the problems that the current client's driver has reported."""
+        self._roster = roster or LiveRoster(status, self._problems)
+        self._roster.on_change = self._on_new_roster
         self._on_new_role = on_new_role
         self.log = log
         self.refuse: Callable[[str], None] = lambda reason: None
@@ -73,6 +86,9 @@ class RunningState:
         status.pid = status.peers = status.block = status.block_hash = status.block_seen = status.checkpoint = None
         status.processes, status.memory = {}, {}
         status.figures, status.opening = {}, False
+        self._roster.see_connected(None)
+        while self._sources:
+            self._problems.set(self._sources.pop(), ())
 
     @property
     def was_ready(self) -> bool:
@@ -105,6 +121,26 @@ class RunningState:
             self._update_state()
         elif is_new_text:
             self._set_state(self._status.state, self._status.error)
+
+    def on_problems(self, source: str, problems: Iterable[Problem]) -> None:
+        if self._record is not None:
+            self._sources.add(source)
+            self._problems.set(source, problems)
+
+    def on_seats(self, seats: dict[str, str]) -> None:
+        self._roster.see_seats(seats)
+
+    def on_expelled(self, ordinals: Collection[int]) -> None:
+        self.publish(EXPELLED, sorted(ordinals))
+        self._roster.see_expelled(ordinals)
+
+    def on_voting_peers(self, names: Collection[str]) -> None:
+        if self._record is not None:
+            self._roster.see_connected(names)
+
+    def _on_new_roster(self) -> None:
+        if self._status.started:
+            self._update_state()
 
     @contextlib.contextmanager
     def pause_stall_check(self) -> Iterator[None]:
@@ -202,7 +238,12 @@ class RunningState:
         in_sync = consensus is not None and status.block is not None and not alone if on_demand else advanced
         problem = "its client does not answer" if self._is_silent else consensus.trouble if consensus else None
         is_joining = consensus is not None and consensus.fetches and not self._was_ready
-        if self._record.denied:
+        if advanced and not self._was_ready and not self._roster.attendance.has_quorum:
+            # After a crash, a validator finishes its last block alone. That does not show that blocks continue.
+            in_sync = in_sync and (status.block or 0) > (self._first_block or 0) + _REPLAYED
+        if self._record.denied and self._record.ordinal in self._roster.current.expelled:
+            self._set_state("removed", "the validators have shut it out, which cannot be undone")
+        elif self._record.denied:
             self._set_state("removed", "the other nodes deny its connections (to undo: quorumkit members allow)")
         elif consensus is not None and consensus.removed:
             self._set_state("removed", problem)

@@ -10,6 +10,7 @@ from quorumkit.errors import (
     NodeError,
     WaitTimeoutError,
 )
+from quorumkit.model.health import PREVENT_START, label_of, problems_in
 from quorumkit.model.node_status import HALTED, NodeStatus, SyncProgress
 from quorumkit.model.spec import NetworkSpec, gateway_url
 from quorumkit.operations.admission import admit_newcomers
@@ -23,6 +24,7 @@ SYNC_TIMEOUT = 180.0
 """Seconds that a restarted node may take to be in sync, or to make progress towards it."""
 
 _STATE_RATE = 300_000  # bytes a second on a slow machine
+_EXPLAIN_WAITING = frozenset({"no_quorum", "missed_recovery", "unknown_member", "refused", "name_unresolved"})
 _NAMED = 4  # how many late nodes to name
 
 
@@ -81,6 +83,9 @@ async def wait_until_complete(
                     )
                 if reason := next(filter(None, (status.figures.get(HALTED) for status in statuses)), None):
                     raise NodeError(reason, hint=f"the nodes keep running; `quorumkit down{argument}` stops them")
+                for status, problem in problems_in(statuses):
+                    if problem.code in PREVENT_START:
+                        raise NodeError(f"{label_of(status)}: {problem.text}", hint=problem.remedy)
                 if ready == total:
                     return reported
     except TimeoutError:
@@ -90,6 +95,7 @@ async def wait_until_complete(
         if not _is_complete(status):
             missing.setdefault(_shortcoming(status), []).append(status.name)
     late = [f"{', '.join(names)} {'is' if len(names) == 1 else 'are'} {text}" for text, names in missing.items()]
+    late += dict.fromkeys(str(each) for _, each in problems_in(statuses) if each.code in _EXPLAIN_WAITING)
     raise WaitTimeoutError(
         f"not complete after {timeout or round(clock() - began):g} s: {'; '.join(late) or 'no node answered'}",
         hint=f"the network keeps running: see `quorumkit status{argument}` and `quorumkit logs NODE{option}`; "

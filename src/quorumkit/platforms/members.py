@@ -25,9 +25,16 @@ def members_known_to(node: Path, plan: Network) -> tuple[Member, ...]:
     identities = {peer.ordinal: peer.identity for peer in plan.peers_of(own)}
     documents = store.read_documents()
     identities |= {document.ordinal: document.identity for document in documents} | {own.ordinal: own.identity}
-    denied = store.read_denied() | store.read_expelled()
+    denied, former = store.read_denied() | store.read_expelled(), store.read_former()
     return tuple(
-        Member(ordinal, identity, plan.aliases.get(node_name(ordinal)), ordinal == own.ordinal, ordinal in denied)
+        Member(
+            ordinal,
+            identity,
+            plan.aliases.get(node_name(ordinal)),
+            ordinal == own.ordinal,
+            ordinal in denied,
+            former.get(ordinal, ()),
+        )
         for ordinal, identity in sorted(identities.items())
     )
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from quorumkit.node.declined import DECLINED, change_declined
+from quorumkit.model.declined import DECLINED, change_declined
 
 
 def test_notes_are_added_removed_and_expire(tmp_path: Path) -> None:

@@ -21,7 +21,7 @@ from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_status import IDLE_PERIOD, NodeStatus, State
 from quorumkit.node.http_api import HealthServer
 from quorumkit.node.state import RunningState
-from quorumkit.operations.checks.check import clocks_off
+from quorumkit.operations.checks.check import violations_in
 from quorumkit.operations.waiting import startup_timeout, wait_until_complete
 from quorumkit.util.reporting import silent
 from support.samples import planned, spec_of
@@ -150,7 +150,7 @@ def test_consensus_problem_is_shown_once(capsys: pytest.CaptureFixture[str]) -> 
         node.figures = {"waits_for": "height 8: node4 is missing"}
     show_statuses(spec_of(4), nodes, as_json=False)
     lines = capsys.readouterr().out.splitlines()
-    assert lines[-2:] == ["node3: height 8: node4 is missing", "node1, node2: height 8: node4 is missing"]
+    assert [line for line in lines if "height 8" in line] == ["node1, node2, node3: height 8: node4 is missing"]
 
 
 def test_vote_addresses_are_shown_where_votes_use_them(capsys: pytest.CaptureFixture[str]) -> None:
@@ -269,7 +269,7 @@ def test_clock_far_from_chain_time_is_reported(
     show_statuses(spec_of(1), [node], as_json=False)
     shown = capsys.readouterr().out
     reported = [
-        *(violation.text for violation in clocks_off([node])),
+        *(violation.text for violation in violations_in([node])),
         *(reason.text for reason in summarize_health("bft", [node]).reasons),
     ]
     if words is None:

@@ -162,6 +162,6 @@ async def test_node_publishes_the_number_of_open_votes(monkeypatch: pytest.Monke
     for action, arguments in (("deploy", ()), ("vote", ("gasLimit", 10**8))):
         await chain.call("node1", "node_change_rules", "node1", action, arguments)
     rpc = await BftDriver().connect(Path(), chain.records["node1"])
-    report = SimpleNamespace(publish=figures.__setitem__)
-    async with background_tasks(publish_open_votes(rpc, chain.plan.spec.chain_id, report)):
+    report = SimpleNamespace(publish=figures.__setitem__, on_problems=lambda source, problems: None)
+    async with background_tasks(publish_open_votes(rpc, Path(), chain.records["node1"], report)):
         await until(lambda: figures == {OPEN_VOTES: 1}, timeout=20)

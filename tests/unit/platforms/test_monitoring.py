@@ -58,6 +58,7 @@ async def running(tmp_path: Path) -> NodeStatus:
         state.on_head(number, f"0x{number:064x}".replace("0x00", "0xab"))
     state._restart_stall_timer(record)
     status.figures, status.disk = dict(BFT_FIGURES), DiskUsage(1000, 9000, 100, 90)
+    status.last_backup = time.time()
     return status
 
 
@@ -185,6 +186,10 @@ def node(name: str, values: str, number: int = 1, **labels: str) -> dict[str, st
     return series(f"quorumkit_{name}", values, node=f"node{number}", role="validator", **labels)
 
 
+def problem(code: str, values: str = "1x70", severity: str = "error") -> dict[str, str]:
+    return series("quorumkit_problem", values, node="node1", code=code, severity=severity)
+
+
 AT = "1h"
 """The time at which alerts are evaluated. Samples are a minute apart."""
 CASES: dict[str, tuple[list[dict[str, str]], list[dict[str, str]]]] = {
@@ -202,6 +207,10 @@ CASES: dict[str, tuple[list[dict[str, str]], list[dict[str, str]]]] = {
             node("block_period_seconds", "1x70"),
         ],
     ),
+    "QuorumkitValidatorAbsent": ([problem("validator_absent")], [problem("validator_absent", "1x58 stale")]),
+    "QuorumkitDecisionWaits": ([problem("decision_waits", severity="warning")], [problem("port_closed")]),
+    "QuorumkitBackupMissing": ([problem("backup_overdue")], [problem("backup_failed", "_x55 1x15")]),
+    "QuorumkitProblem": ([problem("port_closed")], [problem("not_ready"), problem("disk", severity="warning")]),
     "QuorumkitFork": (
         [
             node("checkpoint_hash", "7x70"),
@@ -273,6 +282,14 @@ CASES: dict[str, tuple[list[dict[str, str]], list[dict[str, str]]]] = {
 }
 
 
+OF_ONE_NODE = {
+    # A member scrapes only its own node, which has compared itself with the others.
+    "QuorumkitFork": ([problem("fork")], [node("checkpoint_hash", "7x70"), node("checkpoint_number", "100x70")]),
+    "QuorumkitNodeBehind": ([problem("behind")], [node("block_number", "0+60x70")]),
+    "QuorumkitTooFewPeers": ([problem("no_quorum")], [problem("validator_absent")]),
+}
+
+
 def test_each_alert_has_a_test_case() -> None:
     assert sorted(CASES) == sorted(ALERTS)
 
@@ -292,7 +309,7 @@ def test_each_alert_fires_when_it_should_and_only_then(tmp_path: Path) -> None:
                 }
             ],
         }
-        for alert, (ill, well) in CASES.items()
+        for alert, (ill, well) in (*CASES.items(), *OF_ONE_NODE.items())
         for fires, given in ((1, ill), (0, well))
     ]
     (tmp_path / "tests.yaml").write_text(json.dumps({"rule_files": ["rules.yaml"], "tests": tests}))

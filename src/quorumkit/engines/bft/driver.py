@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import time
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
@@ -32,7 +32,7 @@ from quorumkit.engines.bft.light_client import FLAG_COMMIT
 from quorumkit.engines.bft.network_contracts import network_contracts
 from quorumkit.engines.bft.open_votes import publish_open_votes
 from quorumkit.engines.bft.own_transactions import send_as_node, send_signed
-from quorumkit.engines.bft.peer_chains import compare_chains
+from quorumkit.engines.bft.peer_chains import compare_chains, follow_other_chains
 from quorumkit.engines.bft.rules_client import chain_rules, change_rules, fork_support, read_rules
 from quorumkit.engines.bft.rules_contract import DEPLOY, SEND
 from quorumkit.engines.bft.validator_contract import (
@@ -135,6 +135,7 @@ DRIVER: Driver = BftDriver()
 
 _ACCOUNT_POLL = 1.0
 _POOL_POLL = 5.0  # seconds
+_SEATS_PAUSE = 0.2  # seconds
 _PRIVATE_POLL = 2.0  # seconds
 _RECOVERY_POLL = 0.25  # seconds
 
@@ -158,8 +159,9 @@ class BftMonitor:
             record,
             on_peers=partial(self._peers.see, COMETBFT),
             log=report.log,
-            on_connected=connections.of(COMETBFT, lambda: peer_names_of(self._record)),
+            on_connected=self._see_voting_peers,
         )
+        self._publish_voting_peers = connections.of(COMETBFT, lambda: peer_names_of(self._record))
         self._progress = Progress(
             comet, record, report, partial(voting_pause, directory), partial(has_write_buffer, directory)
         )
@@ -175,6 +177,10 @@ class BftMonitor:
         self._progress.update_record(record)
         self._expulsions.update_record(record)
 
+    def _see_voting_peers(self, ids: Collection[str]) -> None:
+        self._publish_voting_peers(ids)
+        self._report.on_voting_peers({name for each, name in peer_names_of(self._record).items() if each in ids})
+
     async def run(self, rpc: Rpc) -> None:
         ipc = cast("IpcRpc", rpc)
         may_have_peers = asyncio.Event()
@@ -189,7 +195,9 @@ class BftMonitor:
                 self._dialing.maintain(),
                 self._progress.follow(ipc, Geth(ipc).fetched),
                 self._publish_pool_size(ipc),
-                publish_open_votes(ipc, self._record.chain_id, self._report),
+                self._follow_seats(ipc),
+                publish_open_votes(ipc, self._directory, self._record, self._report),
+                follow_other_chains(self._directory, lambda: self._record, self._report),
                 self._expulsions.follow(ipc, vote_out),
                 publish_stuck_transactions(self._directory, self._record, self._report),
             )
@@ -228,6 +236,17 @@ class BftMonitor:
                     self._report.on_account_unlocked()
                     return
             await asyncio.sleep(_ACCOUNT_POLL)
+
+    async def _follow_seats(self, rpc: IpcRpc) -> None:
+        """Reads the validators after each new block, but at most every `_SEATS_PAUSE` seconds."""
+        while rpc.is_open:
+            head = self._report.head
+            with contextlib.suppress(RpcError), expecting("the contract of validators"):  # geth still fetches the state
+                seats = read_validators(await _read(rpc, validators_call()))
+                self._report.on_seats({seat.account.lower(): seat.key.hex() for seat in seats})
+            if head == self._report.head:
+                await self._report.wait_for_head(_POOL_POLL)
+            await asyncio.sleep(_SEATS_PAUSE)
 
     async def _publish_pool_size(self, rpc: IpcRpc) -> None:
         while rpc.is_open:

@@ -2,7 +2,7 @@
 
 The decision is one parameter of the rules contract. Each node reads it from its own chain, so it also reaches nodes
 that were away or join later. What follows needs no operator: validators vote the member out as validator and as admin,
-and admins revoke its other roles. The node then publishes the member as `EXPELLED`, and the exchange refuses it.
+and admins revoke its other roles. The node then notes the member in its roster, and the exchange refuses it.
 The same happens to the validators that a recovery has removed.
 """
 
@@ -27,7 +27,7 @@ from quorumkit.ethereum.rpc import Rpc, expecting
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.network import node_name
 from quorumkit.model.node_record import NodeRecord
-from quorumkit.model.rules import ADMIN, EXPELLED, RESTART_TURN, RulesState, expelled_in
+from quorumkit.model.rules import ADMIN, RESTART_TURN, RulesState, expelled_in
 
 _POLL = 2.0  # seconds
 _FIRST_TURN, _TURNS = 2, 16  # of restarts, each of `RESTART_TURN` seconds
@@ -60,7 +60,7 @@ class Expulsions:
     async def follow(self, rpc: Rpc, vote_out: VoteOut) -> None:
         """Runs until it is cancelled."""
         if self._refused:
-            self._report.publish(EXPELLED, sorted(self._refused))
+            self._report.on_expelled(self._refused)
         while True:
             with contextlib.suppress(RpcError):  # a client is busy, or stops
                 await self.look(rpc, vote_out)
@@ -81,7 +81,7 @@ class Expulsions:
                 just_left = {*await _seats(rpc, max(0, head - _HANDOVER_BLOCKS))} - {*seats}
                 needed = just_left | {*(seats if can_leave else ())}
                 self._refused |= {ordinal for ordinal, account in new.items() if account not in needed}
-                self._report.publish(EXPELLED, sorted(self._refused))
+                self._report.on_expelled(self._refused)
             for account in () if self._record.public else (*expelled.values(), *self._lost):
                 if (
                     account in seats

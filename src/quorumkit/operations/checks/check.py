@@ -14,7 +14,8 @@ from typing import Any, Literal, get_args
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import Rpc, expecting, quantity
 from quorumkit.model.consensus import consensus_of
-from quorumkit.model.node_status import NodeStatus, clock_words, names_by_key, private_words, stuck_words
+from quorumkit.model.health import CLOCK, KEYS_OUTDATED, NOT_READY, PEERS_MISSING, PRIVATE, STUCK, label_of, problems_in
+from quorumkit.model.node_status import NodeStatus
 from quorumkit.operations.other_chains import OtherChains, compare_with_others
 from quorumkit.operations.privacy.private_contracts import blocked_contracts, can_change_parties, counted, listed
 from quorumkit.operations.verify import PrivateVerification, verify_private
@@ -52,6 +53,8 @@ class Checked:
     breaches: list[Violation] = field(default_factory=list)
     others: OtherChains | None = None
     """The comparison with other operators' nodes; None in a directory with all nodes."""
+    warnings: list[str] = field(default_factory=list)
+    """The nodes' problems with which all still works."""
 
     @property
     def ok(self) -> bool:
@@ -71,6 +74,7 @@ class Checked:
             "transactions": self.transactions,
             "breaches": [violation.to_json() for violation in self.breaches],
             **({"others": asdict(self.others)} if self.others else {}),
+            **({"warnings": self.warnings} if self.warnings else {}),
         }
 
 
@@ -145,17 +149,14 @@ class Checker:
             checked.breaches += [
                 Violation("peers", f"{name}: its client does not answer", (name,)) for name in sorted(silent)
             ]
-            checked.breaches += clocks_off(statuses)
-            checked.breaches += [
-                Violation("transactions", f"{each.name}: {text}", (each.name,))
-                for each in statuses
-                for text in stuck_words(each)
-            ]
-            checked.breaches += private_states_differ(statuses)
+            checked.breaches += violations_in(statuses, whole=self._network.controls_all)
+            checked.warnings = [f"{label_of(each)}: {found}" for each, found in problems_in(statuses) if found.warning]
             checked.breaches += filter(None, [validators_differ(statuses), await self._look_at_clocks()])
             if checked.ok:
                 await self._look_at_private_state(checked, connections)
-            if can_change_parties(self._network.spec):
+            # A node that the others refuse does not learn of their new keys, and would blame them.
+            is_outdated = any(problem.code == KEYS_OUTDATED for _, problem in problems_in(statuses))
+            if can_change_parties(self._network.spec) and not is_outdated:
                 checked.breaches += await private_blocked(found)
         return checked
 
@@ -394,20 +395,31 @@ def clocks_apart(offsets: Mapping[str, tuple[float, float]]) -> Violation | None
     return Violation("clocks", f"the clock of {fast} is {apart:.1f} s ahead of that of {slow}", (fast, slow))
 
 
-def clocks_off(statuses: Sequence[NodeStatus]) -> list[Violation]:
-    """Finds nodes whose clocks differ from the chain's time."""
-    found = ((status.name, clock_words(status)) for status in statuses)
-    return [Violation("clocks", f"{name}: {text}", (name,)) for name, text in found if text]
+_INVARIANT_OF: Mapping[str, Invariant] = {
+    CLOCK: "clocks",
+    STUCK: "transactions",
+    PRIVATE: "private",
+    "fork": "blocks",
+    "behind": "heights",
+    "validator_absent": "validators",
+    "no_quorum": "validators",
+}
+"""Invariants by the codes of problems. All other problems keep a node from being a full member, so they are `peers`."""
 
 
-def private_states_differ(statuses: Sequence[NodeStatus]) -> list[Violation]:
-    """Finds private contracts that are stopped because their parties have different states. The parties compare digests
-    of their states after each block with private transactions."""
-    names = names_by_key(statuses)
+def violations_in(statuses: Sequence[NodeStatus], *, whole: bool = True) -> list[Violation]:
+    """Returns the nodes' problems, except warnings and what `peers_missing` finds. In a `whole` network, the operator
+    has removed nodes on purpose; a single member must learn that it was removed."""
     return [
-        Violation("private", f"{status.name}: {text}", (status.name,), block=status.figures.get("private_block"))
-        for status in statuses
-        for text in private_words(status, names)
+        Violation(
+            _INVARIANT_OF.get(problem.code, "peers"),
+            f"{label_of(status)}: {problem}",
+            (status.name,),
+            block=status.figures.get("private_block") if problem.code == PRIVATE else None,
+        )
+        for status, problem in problems_in(statuses)
+        if not problem.warning
+        and (not whole if status.state == "removed" else problem.code not in (NOT_READY, PEERS_MISSING))
     ]
 
 

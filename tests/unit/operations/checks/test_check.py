@@ -23,8 +23,8 @@ from quorumkit.operations.checks.check import (
     Violation,
     clocks_apart,
     find_fork,
-    private_states_differ,
     validators_differ,
+    violations_in,
 )
 from quorumkit.operations.verify import PrivateVerification
 from quorumkit.util.reporting import silent
@@ -261,9 +261,9 @@ async def test_watch_ends_at_a_violation(bank: Bank, monkeypatch: pytest.MonkeyP
 def test_stopped_private_contracts_and_lagging_nodes_are_named() -> None:
     figures = {"private_block": 80, "stopped_private_contracts": {"0xc0": 70}, "disagreeing_parties": {"0xc0": "key2"}}
     statuses = [NodeStatus("node1", block=80, figures=figures), NodeStatus("node2", block=80, tm_key="key2")]
-    (found,) = private_states_differ(statuses)
+    (found,) = violations_in(statuses)
     assert found.text == "node1: the private contract 0xc0 is stopped: its state at block 70 differs from that of node2"
     statuses[1].figures = {"private_block": 50}
-    assert private_states_differ(statuses)[1].text == "node2: private transactions are 30 blocks behind"
+    assert violations_in(statuses)[1].text == "node2: private transactions are 30 blocks behind"
     statuses[1].figures["private_problem"] = "the disk is full"
-    assert private_states_differ(statuses)[1].text == "node2: private transactions wait: the disk is full"
+    assert violations_in(statuses)[1].text == "node2: private transactions wait: the disk is full"

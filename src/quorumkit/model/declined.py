@@ -14,12 +14,18 @@ DECLINED = "declined.json"
 _DURATION = 7 * 86_400  # seconds; as long as a vote counts
 
 
-def change_declined(directory: Path, add: Sequence[str] = (), remove: Sequence[str] = ()) -> list[str]:
-    """Adds and removes ids of decisions, and returns those that are declined now. A damaged file counts as empty: the
-    decisions then only wait for an answer again."""
-    now, known = time.time(), {}
+def read_declined(directory: Path) -> dict[str, float]:
+    """Returns the ids of the declined decisions, each with the time at which its note ends. A damaged file counts as
+    empty: the decisions then only wait for an answer again."""
     with contextlib.suppress(OSError, ValueError, TypeError, AttributeError):
-        known = {name: end for name, end in json.loads((directory / DECLINED).read_bytes()).items() if end > now}
+        ends = json.loads((directory / DECLINED).read_bytes())
+        return {name: end for name, end in ends.items() if end > time.time()}
+    return {}
+
+
+def change_declined(directory: Path, add: Sequence[str] = (), remove: Sequence[str] = ()) -> list[str]:
+    """Adds and removes ids of decisions, and returns those that are declined now."""
+    now, known = time.time(), read_declined(directory)
     declined = {name: end for name, end in known.items() if name not in remove} | dict.fromkeys(add, now + _DURATION)
     if declined != known:
         write_atomic(directory / DECLINED, to_json(declined))

@@ -1,0 +1,128 @@
+"""The roster: who is a member, and who has a seat among the validators, as one node knows it. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Literal
+
+from quorumkit.model.members import NO_ACCOUNT, Member
+from quorumkit.model.node_keys import PublicIdentity
+from quorumkit.model.problems import Problem
+
+Standing = Literal["member", "denied", "expelled"]
+
+
+@dataclass(frozen=True)
+class ChainReading:
+    """What the validators have decided, at one block."""
+
+    seats: Mapping[str, str] = field(default_factory=dict)
+    """Each validator's key in hex, by account in lower case. Empty until the chain was read."""
+    expelled: frozenset[int] = frozenset()
+    """Ordinals of the members that an expulsion or a recovery has shut out."""
+
+
+@dataclass(frozen=True)
+class Seat:
+    """One of the chain's validators."""
+
+    account: str
+    holder: Member | None
+    """The member that has or had this account or key; None if no known member did."""
+    can_sign: bool
+    """Whether the seat's key is the holder's present one."""
+
+
+@dataclass(frozen=True)
+class Roster:
+    """The members by ordinal, and the validators' seats."""
+
+    members: tuple[Member, ...] = ()
+    seats: tuple[Seat, ...] = ()
+    quorum: int = 0
+    """Number of seats that blocks need; 0 until the chain was read."""
+    expelled: frozenset[int] = frozenset()
+
+    def standing(self, member: Member) -> Standing:
+        return "expelled" if member.ordinal in self.expelled else "denied" if member.denied else "member"
+
+
+def derive_roster(members: Iterable[Member], chain: ChainReading, quorum_of: Callable[[int], int]) -> Roster:
+    """Gives each seat to its member. The result does not depend on the order of the members or of the seats."""
+    known = tuple(sorted(members, key=lambda member: member.ordinal))
+    by_key = {key: member for member in known for key in member.identity.further_keys.values()}
+    by_account = {account: member for member in known for account in _accounts(*member.former, member.identity)}
+    seats = tuple(
+        Seat(account, by_key.get(key) or by_account.get(account), key in by_key)
+        for account, key in sorted(chain.seats.items())
+    )
+    return Roster(known, seats, quorum_of(len(seats)) if seats else 0, chain.expelled)
+
+
+def _accounts(*identities: PublicIdentity) -> list[str]:
+    return [identity.account.lower() for identity in identities if identity.account != NO_ACCOUNT]
+
+
+@dataclass(frozen=True)
+class Attendance:
+    """Which members of a roster take part now, as one node sees it. Members are named as nodes: `node2`."""
+
+    roster: Roster
+    unconnected: Collection[str] = ()
+    """The node's peers that its consensus client is not connected to."""
+    outdated: Collection[str] = ()
+    """Members that run with keys that they have replaced."""
+
+    @property
+    def absent(self) -> list[Seat]:
+        """The seats that cannot vote."""
+        return [seat for seat in self.roster.seats if self._absence(seat)]
+
+    @property
+    def has_quorum(self) -> bool:
+        return len(self.roster.seats) - len(self.absent) >= self.roster.quorum
+
+    @property
+    def problems(self) -> list[Problem]:
+        roster, absent = self.roster, self.absent
+        found = [problem for seat in roster.seats if (problem := self._absence(seat))]
+        named = {problem.member for problem in found}
+        found += [
+            Problem(
+                "member_absent",
+                f"{member.label} is not connected",
+                "its node must run, and its ports must be open",
+                member.label,
+            )
+            for member in roster.members
+            if member.name in self.unconnected and member.label not in named
+        ]
+        if not self.has_quorum:
+            count = f"{len(roster.seats) - len(absent)} of {len(roster.seats)} validators can vote"
+            found.append(Problem("no_quorum", f"{count}, but blocks need {roster.quorum}", "start the others"))
+        return found
+
+    def _absence(self, seat: Seat) -> Problem | None:
+        """Returns why a seat cannot vote; None if it can, or if its member is no peer of this node."""
+        member = seat.holder
+        if member is None:
+            why, remedy = "belongs to no node that this one knows", "see `quorumkit validators`"
+        elif not seat.can_sign and member.own and seat.account == member.identity.account.lower():
+            text = "its validator key is not the one on the chain, so it signs nothing"
+            return Problem("validator_absent", text, "run `quorumkit keys rotate --key validator`")
+        elif not seat.can_sign:
+            why = "has its seat under a key that its node does not have"
+            remedy = "finish the `quorumkit keys rotate` or `quorumkit node replace` that changed the key"
+        elif member.own:
+            return None
+        elif (standing := self.roster.standing(member)) != "member":
+            why, remedy = f"is {standing}, but still has a seat", f"run `quorumkit validators remove {member.label}`"
+        elif member.name in self.outdated:
+            why, remedy = "runs with keys that it has replaced", "its operator must run `quorumkit keys rotate`"
+        elif member.name in self.unconnected:
+            why, remedy = "is not connected", "its node must run, and its ports must be open"
+        else:
+            return None
+        label = member.label if member else None
+        return Problem("validator_absent", f"the validator {label or seat.account} {why}", remedy, label)
