@@ -92,8 +92,7 @@ class Inviter:
         return found
 
     def revoke(self, which: str) -> list[dict[str, Any]]:
-        """Revokes the invitation with this id, or all unused ones for this name. Returns the facts of all that match,
-        including used ones, which stay as they are."""
+        """Revokes the invitation with this id, or all for this name, and returns their facts."""
         matching = [key_id for key_id, each in self._issued.items() if which in (each.id, each.name)]
         self._store(*(replace(self._issued[each], revoked=True) for each in matching))
         return [self._issued[each].to_json(self._now) for each in matching if each in self._issued]
@@ -138,12 +137,9 @@ class Inviter:
         """
         issued, membership = self._issued[key_id], self._membership
         is_retry = enode_key is not None and issued.used_by == enode_key
-        state, ordinal = issued.state(self._now), membership.welcomes.ordinal_of(issued.name)
-        if state != "open" and not is_retry:
-            what = {"used": "was used already", "revoked": "was revoked"}.get(state)
-            raise Refusal(
-                "invitation", f"the invitation for {issued.name} {what or f'expired at {format_time(issued.expires)}'}"
-            )
+        if refusal := issued.refusal(enode_key, self._now):
+            raise Refusal("invitation", f"the invitation for {issued.name} {refusal}")
+        ordinal = membership.welcomes.ordinal_of(issued.name)
         is_done = is_retry and ordinal is not None and membership.holder(ordinal) == enode_key
         if (not is_done or ordinal in membership.expelled) and (
             problem := self._problem(issued.name, replaces=issued.replaces)
