@@ -1,7 +1,7 @@
-"""Writes a backup, stopping one node at a time.
+"""Writes a backup: of stopped nodes for the command, and of snapshots for the schedule.
 
-A client's files are consistent only while it is stopped. So nodes are stopped one at a time for the copy; a network
-with enough validators continues to make blocks. If the chain is the same on every node, only one node is stopped.
+The command works with every client and platform, so it stops nodes one at a time for the copy; a network with enough
+validators continues to make blocks. If the chain is the same on every node, only one node is stopped.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import contextlib
 import io
 import tempfile
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from pathlib import Path, PurePosixPath
@@ -20,10 +20,12 @@ from typing import Annotated
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from quorumkit import __version__
-from quorumkit.backup.file import About, Lock, write_encrypted
+from quorumkit.backup.file import About, Location, Lock, Pipe, write_encrypted
+from quorumkit.backup.objects import Bucket
+from quorumkit.backup.places import Series, as_folder
+from quorumkit.backup.snapshot import Snapshot
 from quorumkit.engines.base import BackupRules, engine_of
 from quorumkit.errors import CorruptFileError, NodeError, NotRunningError, UsageError
-from quorumkit.model.consensus import consensus_of
 from quorumkit.model.directory import (
     GENESIS_VALIDATORS_NAME,
     NETWORK_ID_NAME,
@@ -33,20 +35,21 @@ from quorumkit.model.directory import (
 )
 from quorumkit.model.genesis_state import STATE_NAME
 from quorumkit.model.network import Network, node_name
-from quorumkit.model.node_directory import NodeDirectory
+from quorumkit.model.node_directory import NODE_VARIABLE, NodeDirectory
 from quorumkit.model.node_record import read_record
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec_file import SPEC_NAME
-from quorumkit.node.prepare import read_genesis
-from quorumkit.operations.lifecycle.nodes import other_validators
+from quorumkit.node.prepare import genesis_of, read_genesis, state_file_of
+from quorumkit.operations.governance.validators import load_seats
 from quorumkit.operations.lifecycle.pins import PINS_NAME
 from quorumkit.operations.waiting import SYNC_TIMEOUT
 from quorumkit.platforms.identities import JOIN_SECRET
 from quorumkit.platforms.launch import COPIES, read_launch, start_files
 from quorumkit.platforms.nodes import OpenNetwork
-from quorumkit.util.files import PARTIAL, file_exists_error, private_directory, to_json, write_atomic
+from quorumkit.util.files import PARTIAL, private_directory, to_json, write_atomic
 from quorumkit.util.reporting import Progress, silent
 from quorumkit.util.tar import Files, Tree, Writer, entries
+from quorumkit.util.text import read_path_variable
 
 TOP_LEVEL = (
     SPEC_NAME,
@@ -60,6 +63,9 @@ TOP_LEVEL = (
 )
 """Files in the network's directory to back up; others can be generated again."""
 
+LOST_AND_FOUND = "lost+found"
+"""Belongs to a volume's file system, and not to the node on it."""
+
 _MEGABYTE = 1_000_000
 
 
@@ -67,7 +73,7 @@ _MEGABYTE = 1_000_000
 class BackupResult:
     """Result of a backup that is complete and on disk."""
 
-    path: Path
+    path: Location
     size: int
     """Size of the backup file in bytes."""
     content: int
@@ -84,7 +90,7 @@ class BackupResult:
 
 def back_up(
     network: OpenNetwork,
-    to: Path,
+    to: Location | Bucket,
     lock: Lock,
     progress: Progress,
     *,
@@ -102,9 +108,10 @@ def back_up(
     """
     began = time.monotonic()
     made = datetime.now(UTC).replace(microsecond=0)
-    path = to / f"{network.spec.name}-{made:%Y%m%dT%H%M%SZ}.backup" if to.is_dir() else to
-    if path.exists():
-        raise file_exists_error(path)
+    path = folder / Series(network.spec.name).name_at(made) if (folder := as_folder(to)) else to
+    assert not isinstance(path, Bucket)
+    _check_new(path)
+    check_outside(path, network.directory)
     names = [node.name for node in network.plan.nodes if not names or node.name in names]
     for name in names:
         read_record(network.directory.node(name))  # fails if the record is lost: the backup would be incomplete
@@ -123,35 +130,16 @@ def back_up(
         stops_all = source is None or network.spec.transaction_manager is not None
         to_stop = [name for name in names if (stops_all or name == source) and name in pauses.running]
         stops_blocks = _check_pauses(network.plan, backup_rules, pauses, to_stop, online=online)
-        backed_up = BackupSummary(
-            network=network.spec.name,
-            mark=read_network_id(directory.path),
-            genesis=genesis_digest(directory),
-            nodes=tuple(names),
-            chain_of=source,
-            made=made.isoformat(),
-            version=__version__,
-            node_directory=isinstance(directory, NodeDirectory),
-        )
-        copied = _Copied(progress)
-        with write_encrypted(path, lock, About(backed_up.network, backed_up.made), lambda: writer.size) as stream:
-            writer = Writer(stream, copied.see)
-            writer.add(SUMMARY, backed_up.to_bytes())
-            if backed_up.node_directory:
-                _add_launch_files(writer, directory.path, NODES / names[0])
-            else:
-                home = Tree(directory.path, follows_links=True)
-                home.add_to(writer, PurePosixPath(), lambda path: str(path) in TOP_LEVEL)
-            for name in sorted(names, key=lambda name: name != source):  # payloads must not be older than the chain
-                if stops_all and pauses.made:
-                    pauses.wait_for(pauses.made[-1])  # before the next one is stopped
-                with pauses.stopped(name) if stops_all or name == source else contextlib.nullcontext():
-                    if name == source:
-                        copied.begin(f"the chain of {name}")
-                        trees[name].add_to(writer, CHAIN, lambda path: _is_shared(path, backup_rules))
-                    copied.begin(name)
-                    trees[name].add_to(writer, NODES / name, lambda path: _is_own(path, backup_rules))
-            writer.finish()
+
+        @contextlib.contextmanager
+        def still(name: str) -> Iterator[Files]:
+            if stops_all and pauses.made:
+                pauses.wait_for(pauses.made[-1])  # before the next one is stopped
+            with pauses.stopped(name) if stops_all or name == source else contextlib.nullcontext():
+                yield trees[name]
+
+        backed_up = _summary(directory, network.spec.name, names, source, made)
+        content = _write(directory, backed_up, backup_rules, still, path, lock, progress)
     if len(names) == len(network.plan.nodes):
         directory.last_backup.touch()
     warning = None
@@ -163,7 +151,100 @@ def back_up(
     except NodeError as error:
         warning = error.message
     seconds = time.monotonic() - began
-    return BackupResult(path, path.stat().st_size, writer.size, seconds, backed_up, pauses.made, stops_blocks, warning)
+    return BackupResult(path, _size_of(path), content, seconds, backed_up, pauses.made, stops_blocks, warning)
+
+
+def back_up_running(
+    directory: NetworkDirectory, names: Sequence[str], source: str, path: Location, lock: Lock, made: datetime
+) -> None:
+    """Backs up nodes with bft whose files are on this machine, with the chain of `source`. Stops none of them.
+
+    Raises:
+        QuorumkitError, OSError: see `back_up` and `Snapshot`.
+    """
+    _check_new(path)
+    spec = directory.read_spec()
+    rules = engine_of(spec).backup_rules(spec.consensus.kind)
+
+    def snapshot(name: str) -> Snapshot:
+        read_record(directory.node(name))  # fails if the node is lost: the backup would be incomplete
+        tree = Tree(directory.node(name), follows_links=True)
+        return Snapshot(tree, lambda path: _is_own(path, rules) or (name == source and _is_shared(path, rules)))
+
+    _write(directory, _summary(directory, spec.name, names, source, made), rules, snapshot, path, lock, silent)
+
+
+def check_outside(place: Location | Bucket, directory: NetworkDirectory) -> None:
+    """Refuses a place that would be lost together with the node, or become a part of its next backup.
+
+    Raises:
+        UsageError: it is in a node's directory, or in a container's /tmp.
+    """
+    if not isinstance(place, Path):
+        return
+    hint = "name another disk or an address such as s3://BUCKET/FOLDER; `--output -` writes to standard output"
+    nodes = [directory.path] if isinstance(directory, NodeDirectory) else [directory.nodes]
+    if any(place.resolve().is_relative_to(node.resolve()) for node in nodes):
+        raise UsageError(f"{place}: is in the directory that the backup saves", hint=hint)
+    if read_path_variable(NODE_VARIABLE) == Path("/node") and place.resolve().is_relative_to(tempfile.gettempdir()):
+        raise UsageError(f"{place}: is lost with this container, and has too little room", hint=hint)
+
+
+def _check_new(path: Location) -> None:
+    if not isinstance(path, Pipe) and path.exists():
+        raise UsageError(f"{path} already exists", hint="choose another file name")
+
+
+def _size_of(path: Location) -> int:
+    if isinstance(path, Pipe):
+        return path.written
+    return path.stat().st_size if isinstance(path, Path) else path.size()
+
+
+def _summary(
+    directory: NetworkDirectory, network: str, names: Sequence[str], source: str | None, made: datetime
+) -> BackupSummary:
+    return BackupSummary(
+        network=network,
+        mark=read_network_id(directory.path),
+        genesis=genesis_digest(directory),
+        nodes=tuple(names),
+        chain_of=source,
+        made=made.isoformat(),
+        version=__version__,
+        node_directory=isinstance(directory, NodeDirectory),
+    )
+
+
+def _write(
+    directory: NetworkDirectory,
+    backed_up: BackupSummary,
+    rules: BackupRules,
+    still: Callable[[str], contextlib.AbstractContextManager[Files]],
+    path: Location,
+    lock: Lock,
+    progress: Progress,
+) -> int:
+    """Writes a backup, and returns the bytes of its files. `still` gives a node's files, which must not change."""
+    copied, source = _Copied(progress), backed_up.chain_of
+    with write_encrypted(path, lock, About(backed_up.network, backed_up.made), lambda: writer.size) as stream:
+        writer = Writer(stream, copied.see)
+        writer.add(SUMMARY, backed_up.to_bytes())
+        if backed_up.node_directory:
+            _add_launch_files(writer, directory.path, NODES / backed_up.nodes[0])
+        else:
+            home = Tree(directory.path, follows_links=True)
+            home.add_to(writer, PurePosixPath(), lambda path: str(path) in TOP_LEVEL)
+        # Payloads must not be older than the chain.
+        for name in sorted(backed_up.nodes, key=lambda name: name != source):
+            with still(name) as files:
+                if name == source:
+                    copied.begin(f"the chain of {name}")
+                    files.add_to(writer, CHAIN, lambda path: _is_shared(path, rules))
+                copied.begin(name)
+                files.add_to(writer, NODES / name, lambda path: _is_own(path, rules))
+        writer.finish()
+    return writer.size
 
 
 def _add_launch_files(writer: Writer, node: Path, place: PurePosixPath) -> None:
@@ -172,6 +253,10 @@ def _add_launch_files(writer: Writer, node: Path, place: PurePosixPath) -> None:
         if path != node / COPIES / option:  # a restored node has it among its own files
             with path.open("rb") as file:
                 writer.add_file(str(place / COPIES / option), file.fileno())
+    for path in (genesis_of(node), state_file_of(node)):
+        if path.parent != node and path.is_file():  # Compose mounts it beside the node
+            with path.open("rb") as file:
+                writer.add_file(str(place / path.name), file.fileno())
 
 
 class _Copied:
@@ -254,7 +339,7 @@ def is_hidden(path: PurePosixPath) -> bool:
 
 def _is_own(path: PurePosixPath, backup_rules: BackupRules) -> bool:
     """Whether a path belongs to this node only, and is to be backed up."""
-    if is_hidden(path) or path.name.endswith(PARTIAL):
+    if is_hidden(path) or path.parts[0] == LOST_AND_FOUND or path.name.endswith(PARTIAL):
         return False
     return not any(path.is_relative_to(other) for other in (*backup_rules.shared, *backup_rules.excluded))
 
@@ -346,15 +431,13 @@ class NodePauses:
             name: status for name, status in self._statuses.items() if status.state != "stopped"
         }
         """Initial statuses of the running nodes."""
-        self._others = asyncio.run(other_validators(network))
+        self._seats = asyncio.run(load_seats(network))
         self.made: list[str] = []
         """Nodes that have been stopped so far."""
 
     def makes_blocks(self, without: str | None = None) -> bool:
         """Whether enough validators are in sync for blocks to continue, optionally without one node."""
-        validators = [status for status in self._statuses.values() if status.role == "validator"]
-        quorum = consensus_of(self._network.spec.consensus.kind).quorum(len(validators) + self._others.total)
-        return sum(status.ready and status.name != without for status in validators) + self._others.active >= quorum
+        return self._seats.stopping([without] if without else []).makes_blocks
 
     @contextlib.contextmanager
     def stopped(self, name: str) -> Iterator[None]:

@@ -6,21 +6,27 @@ contents. It can be opened without Quorumkit, with `tar`, `age` and `zstd`.
     backup.json            format, network, time; for information only
     identity.age           only with a passphrase (see `Lock`)
     contents.tar.zst.age   all files
+
+A tar header needs the size of the contents, which a pipe cannot add afterwards. So in a backup that was written to a
+pipe (format 2) the tar file ends after the key, and the contents follow from byte 4096 on.
 """
 
 from __future__ import annotations
 
 import contextlib
+import functools
+import io
 import json
 import os
 import sys
 import threading
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, replace
 from io import BufferedIOBase
 from pathlib import Path
-from typing import IO, Any
+from typing import IO, Any, cast
 
+from quorumkit.backup.objects import StoredBackup
 from quorumkit.errors import CorruptFileError, NewerFormatError, QuorumkitError, UsageError
 from quorumkit.util.files import new_file
 from quorumkit.util.tar import BLOCK, END, NoHeader, header, padding, read_header
@@ -32,7 +38,8 @@ else:
     from backports import zstd
 
 
-FORMAT = 1
+FORMAT, _PIPED_FORMAT = 1, 2
+_PIPED_BEGIN = 4096  # bytes
 _ABOUT, _IDENTITY, _CONTENTS = "backup.json", "identity.age", "contents.tar.zst.age"
 _ABOUT_SIZE = 1024  # bytes; fixed, as it is written again at the end
 _MAX_IDENTITY_SIZE = 65536  # bytes
@@ -58,20 +65,50 @@ class About:
         return json.dumps(asdict(self)).encode().ljust(_ABOUT_SIZE - 1) + b"\n"
 
 
+class Pipe:
+    """Standard input or output as the place of one backup."""
+
+    written = 0
+    """Bytes that were written so far."""
+
+    def __str__(self) -> str:
+        return "-"
+
+    def exists(self) -> bool:
+        return True
+
+    def write(self, data: bytes) -> int:
+        self.written += len(data)
+        return sys.stdout.buffer.write(data)
+
+    def flush(self) -> None:
+        sys.stdout.buffer.flush()
+
+    @functools.cached_property
+    def beginning(self) -> bytes:
+        """The first bytes of the input, which have the whole header."""
+        return sys.stdin.buffer.read(_PIPED_BEGIN)
+
+
+Location = Path | StoredBackup | Pipe
+"""The place of one backup."""
+
+
 @dataclass(frozen=True)
 class Sealed:
     """Backup whose header was read, but not its encrypted contents."""
 
-    path: Path
+    path: Location
     about: About
     identity: bytes | None
     begin: int
     """Offset of the encrypted contents in the file."""
-    size: int
+    size: int | None
+    """Their size; None if they reach to the end."""
 
 
 @contextlib.contextmanager
-def write_encrypted(path: Path, lock: Lock, about: About, size: Callable[[], int]) -> Iterator[BufferedIOBase]:
+def write_encrypted(path: Location, lock: Lock, about: About, size: Callable[[], int]) -> Iterator[BufferedIOBase]:
     """Opens a stream for the contents of a new backup. The file, which only its owner can read, appears when the `with`
     block has succeeded and all data is on disk; after an error nothing remains. `size` returns the final `About.size`.
 
@@ -79,10 +116,17 @@ def write_encrypted(path: Path, lock: Lock, about: About, size: Callable[[], int
         UsageError: the file already exists.
         OSError: the file cannot be written.
     """
-    with new_file(path) as file:
-        file.write(_entry(_ABOUT, about.to_bytes()))
-        if lock.identity is not None:
-            file.write(_entry(_IDENTITY, lock.identity))
+    identity = b"" if lock.identity is None else _entry(_IDENTITY, lock.identity)
+    if isinstance(path, Pipe):
+        path.write(
+            (_entry(_ABOUT, replace(about, format=_PIPED_FORMAT).to_bytes()) + identity).ljust(_PIPED_BEGIN, b"\0")
+        )
+        with _encrypted(cast("IO[bytes]", path), lock) as stream:
+            yield stream
+        path.flush()
+        return
+    with new_file(path) if isinstance(path, Path) else path.create() as file:
+        file.write(_entry(_ABOUT, about.to_bytes()) + identity)
         file.write(header(_CONTENTS, 0))
         begin = file.tell()
         with _encrypted(file, lock) as stream:
@@ -95,20 +139,22 @@ def write_encrypted(path: Path, lock: Lock, about: About, size: Callable[[], int
         file.write(_entry(_ABOUT, About(about.network, about.made, size()).to_bytes()))
 
 
-def read_backup_header(path: Path) -> Sealed:
+def read_backup_header(path: Location) -> Sealed:
     """Reads a backup's header, which needs no key.
 
     Raises:
         CorruptFileError: the file is not a backup, or incomplete.
         NewerFormatError: a newer Quorumkit created the backup.
     """
-    with path.open("rb") as file:
+    with io.BytesIO(path.beginning) if isinstance(path, Pipe) else path.open("rb") as file:
         entries: dict[str, bytes] = {}
         while True:
             try:
-                head = read_header(file)
+                head = read_header(cast("BufferedIOBase", file))
             except NoHeader:
                 head = None
+            if head is None and _ABOUT in entries and (about := _read_about(entries[_ABOUT], path)).format > FORMAT:
+                return Sealed(path, about, entries.get(_IDENTITY), _PIPED_BEGIN, None)
             if head is None or (head.name != _CONTENTS and head.size > _MAX_IDENTITY_SIZE) or head.name in entries:
                 raise _not_a_backup(path)
             if head.name == _CONTENTS:
@@ -119,6 +165,8 @@ def read_backup_header(path: Path) -> Sealed:
         file.seek(begin + head.size)
         rest = file.read(2 * len(END))
     about = _read_about(entries.get(_ABOUT, b""), path)
+    if isinstance(path, Pipe):  # its end is not known yet; age notices if it is cut off
+        return Sealed(path, about, entries.get(_IDENTITY), begin, head.size)
     if head.size == 0 or whole < begin + head.size:
         raise CorruptFileError(f"{path}: cut off after {whole} bytes", hint=_COPY_AGAIN)
     if rest != padding(head.size) + END:
@@ -142,9 +190,11 @@ def open_encrypted(sealed: Sealed, opening: DecryptionKeys) -> Iterator[Buffered
 
     def decrypt() -> None:
         try:
-            with sealed.path.open("rb") as file, os.fdopen(writing, "wb", _BUFFER) as pipe:
-                file.seek(sealed.begin)
-                pyrage.decrypt_io(_Part(file, sealed.size), pipe, identities)
+            with os.fdopen(writing, "wb", _BUFFER) as pipe, _contents(sealed) as contents:
+                try:
+                    pyrage.decrypt_io(contents, pipe, identities)
+                finally:
+                    failure.extend(contents.failures)
         except BrokenPipeError:
             pass  # the reader has finished early
         except BaseException as error:
@@ -168,15 +218,32 @@ def open_encrypted(sealed: Sealed, opening: DecryptionKeys) -> Iterator[Buffered
         raise broken
 
 
-class _Part:
-    """File object for a part of a file."""
+@contextlib.contextmanager
+def _contents(sealed: Sealed) -> Iterator[_Part]:
+    if isinstance(sealed.path, Pipe):
+        yield _Part(sys.stdin.buffer, sealed.size, sealed.path.beginning[sealed.begin :])
+        return
+    with sealed.path.open("rb") as file:
+        file.seek(sealed.begin)
+        yield _Part(file, sealed.size)
 
-    def __init__(self, file: IO[bytes], size: int) -> None:
-        self._file = file
-        self._left = size
+
+class _Part:
+    """File object for a part of a file, of which `first` has been read already."""
+
+    def __init__(self, file: IO[bytes], size: int | None, first: bytes = b"") -> None:
+        self._file, self._first = file, io.BytesIO(first)
+        self._left = sys.maxsize if size is None else size
+        self.failures: list[QuorumkitError] = []
+        """Errors of the store, which age would report as damage."""
 
     def read(self, size: int = -1) -> bytes:
-        data = self._file.read(self._left if size < 0 else min(size, self._left))
+        size = self._left if size < 0 else min(size, self._left)
+        try:
+            data = self._first.read(size) or self._file.read(size)
+        except QuorumkitError as error:
+            self.failures.append(error)
+            raise
         self._left -= len(data)
         return data
 
@@ -223,7 +290,7 @@ def _encrypted(file: IO[bytes], lock: Lock) -> Iterator[BufferedIOBase]:
     finally:
         thread.join()
     if failure:
-        raise failure[0]
+        raise getattr(file, "failure", None) or failure[0]
     if broken is not None:
         raise broken
 
@@ -232,16 +299,17 @@ def _entry(name: str, content: bytes) -> bytes:
     return header(name, len(content)) + content + padding(len(content))
 
 
-def _read_about(content: bytes, path: Path) -> About:
+def _read_about(content: bytes, path: Location) -> About:
     try:
         value: dict[str, Any] = json.loads(content)
         written = value["format"]
-        if isinstance(written, int) and written > FORMAT:
+        if isinstance(written, int) and written > _PIPED_FORMAT:
             raise NewerFormatError(
                 f"{path}: created by a newer Quorumkit (format {written})",
                 hint="install the newer version: pip install --upgrade quorumkit",
             )
         about = About(str(value["network"]), str(value["made"]), int(value["size"]))
+        about = replace(about, format=_PIPED_FORMAT) if written == _PIPED_FORMAT and not about.size else about
     except (ValueError, KeyError, TypeError):
         raise _not_a_backup(path) from None
     if about.to_bytes() != content:
@@ -249,7 +317,7 @@ def _read_about(content: bytes, path: Path) -> About:
     return about
 
 
-def _not_a_backup(path: Path) -> CorruptFileError:
+def _not_a_backup(path: Location) -> CorruptFileError:
     return CorruptFileError(f"{path}: not a Quorumkit backup, or cut off near its beginning")
 
 

@@ -18,6 +18,7 @@ from typing import Any
 
 from quorumkit.backup.backup import (
     CHAIN,
+    LOST_AND_FOUND,
     NODES,
     SUMMARY,
     TOP_LEVEL,
@@ -26,7 +27,7 @@ from quorumkit.backup.backup import (
     is_hidden,
     read_backed_up,
 )
-from quorumkit.backup.file import DecryptionKeys, open_encrypted, read_backup_header
+from quorumkit.backup.file import DecryptionKeys, Location, open_encrypted, read_backup_header
 from quorumkit.bootstrap.exchange import derive_genesis
 from quorumkit.engines.base import engine_of
 from quorumkit.engines.transaction_managers import manager_of
@@ -62,6 +63,7 @@ from quorumkit.util.files import (
     remove_tree,
     sha256_of,
     staged_directory,
+    sync_directory,
     sync_trees,
     write_atomic,
 )
@@ -71,6 +73,9 @@ from quorumkit.util.tar import Entry, entries
 _MEGABYTE = 1_000_000
 _ROOM_LEFT = 64 * _MEGABYTE
 """Free disk space to leave, in bytes."""
+
+_RESTORED = ".restored"
+"""Folder on a volume with a complete restore, whose files have yet to move up."""
 
 Place = Callable[[PurePosixPath], Path | None]
 """Returns the target of a file in a backup; None to only check the file."""
@@ -97,7 +102,7 @@ class RestoreResult:
     """Other directories on this machine with the same network and keys."""
 
 
-def check_backup(path: Path, opening: DecryptionKeys, progress: Progress) -> Checked:
+def check_backup(path: Location, opening: DecryptionKeys, progress: Progress) -> Checked:
     """Checks all files of a backup; writes nothing.
 
     Raises:
@@ -109,7 +114,12 @@ def check_backup(path: Path, opening: DecryptionKeys, progress: Progress) -> Che
 
 
 def restore_network(
-    path: Path, opening: DecryptionKeys, directory: NetworkDirectory, progress: Progress, *, runtime: str | None = None
+    path: Location,
+    opening: DecryptionKeys,
+    directory: NetworkDirectory,
+    progress: Progress,
+    *,
+    runtime: str | None = None,
 ) -> RestoreResult:
     """Restores a network, or a member's node, to a new directory; starts nothing.
     `runtime` selects another platform for the nodes.
@@ -155,6 +165,41 @@ def restore_network(
     return RestoreResult(checked, spec, names, copies_of(directory))
 
 
+def is_empty(volume: Path) -> bool:
+    """Returns whether a node's volume has no data. First finishes a restore that was killed in its last step."""
+    if (restored := volume / _RESTORED).is_dir():
+        for path in [*restored.iterdir()]:
+            path.rename(volume / path.name)
+        restored.rmdir()
+        sync_directory(volume)
+    return not volume.exists() or all(
+        path.name.startswith(".") or path.name == LOST_AND_FOUND for path in volume.iterdir()
+    )
+
+
+def restore_to_volume(
+    path: Location, opening: DecryptionKeys, volume: Path, names: Sequence[str], progress: Progress
+) -> RestoreResult:
+    """Restores the backup of a node's directory into a directory that `is_empty`. That may be a mount point, which
+    cannot be replaced, so the files are collected inside it.
+
+    Raises:
+        UsageError: the backup is that of a network's directory, or of another node than `names`.
+        CorruptFileError, NewerFormatError: see `check_backup`.
+    """
+    with _stage(private_directory(volume) / _RESTORED) as stage:
+        restored = restore_network(path, opening, NetworkDirectory(stage / "node"), progress)
+        if not restored.checked.backed_up.node_directory:
+            raise UsageError(f"{path}: the backup of a network's directory", hint="restore it without --if-empty")
+        if names and [*names] != [*restored.nodes]:
+            raise UsageError(f"{path}: does not contain {names[0]}, only {restored.nodes[0]}")
+        for file in [*(stage / "node").iterdir()]:
+            file.rename(stage / file.name)
+        (stage / "node").rmdir()
+    is_empty(volume)
+    return restored
+
+
 def _unpack_node(node: Path, to: Path, runtime: str | None) -> None:
     """Makes `to` the directory of the single node that was restored below it.
 
@@ -171,7 +216,7 @@ def _unpack_node(node: Path, to: Path, runtime: str | None) -> None:
 
 
 def restore_nodes(
-    path: Path, opening: DecryptionKeys, directory: NetworkDirectory, requested: Sequence[str], progress: Progress
+    path: Location, opening: DecryptionKeys, directory: NetworkDirectory, requested: Sequence[str], progress: Progress
 ) -> RestoreResult:
     """Restores lost nodes to their network's directory; does not start them. The network may be running. If the chain
     is the same on all nodes, the restored nodes get the backup's public chain, and fetch the rest from the others.
@@ -245,11 +290,12 @@ def _check_lost(directory: NetworkDirectory, spec: NetworkSpec, names: Sequence[
         )
 
 
-def _check_same(backed_up: BackupSummary, directory: NetworkDirectory, path: Path) -> None:
+def _check_same(backed_up: BackupSummary, directory: NetworkDirectory, path: Location) -> None:
     has_nodes = any(directory.nodes.glob("node[0-9]*"))  # a member that lost its node has no genesis to compare
-    if backed_up.mark != read_network_id(directory.path) or (
-        has_nodes and backed_up.genesis != genesis_digest(directory)
-    ):
+    # A backup that was made in a container has no id, and so needs the genesis.
+    is_marked = backed_up.mark == read_network_id(directory.path)
+    genesis = genesis_digest(directory) if has_nodes else None
+    if genesis not in (None, backed_up.genesis) or not (is_marked or (backed_up.node_directory and genesis)):
         raise UsageError(
             f"{path}: a backup of another network ({backed_up.network}) than {directory.path}",
             hint="name that network's directory, or a new directory to restore the whole network",
@@ -269,7 +315,7 @@ def _stage(target: Path) -> Iterator[Path]:
 
 
 def _read(
-    path: Path, opening: DecryptionKeys, progress: Progress, doing: str, begin: Callable[[BackupSummary], Place]
+    path: Location, opening: DecryptionKeys, progress: Progress, doing: str, begin: Callable[[BackupSummary], Place]
 ) -> Checked:
     """Reads and checks all files of a backup. `begin` gets the summary first, and may refuse the backup."""
     sealed = read_backup_header(path)
@@ -284,13 +330,14 @@ def _read(
         size += first.size
         for entry in found:
             size, files = size + entry.size, files + 1
-            if size > sealed.about.size:
+            if sealed.size is not None and size > sealed.about.size:
                 raise CorruptFileError(
                     f"{path}: larger than declared", hint="do not trust this file: ask where it comes from"
                 )
             file = PurePosixPath(entry.name)
             _check_place(file, backed_up)
-            progress(f"{doing}: {size // _MEGABYTE} of {sealed.about.size // _MEGABYTE} MB")
+            whole = f" of {sealed.about.size // _MEGABYTE}" if sealed.about.size else ""
+            progress(f"{doing}: {size // _MEGABYTE}{whole} MB")
             # Backups of earlier releases may have hidden files.
             is_stray = file.is_relative_to(NODES) and is_hidden(PurePosixPath(*file.parts[2:]))
             if not is_stray and (target := place(file)):

@@ -46,7 +46,7 @@ def decryption_options(command: Callable[..., Any]) -> Callable[..., Any]:
     identity = click.option(
         "--identity",
         "identities",
-        type=click.Path(path_type=Path, exists=True, dir_okay=False),
+        type=click.Path(path_type=Path, dir_okay=False),  # `--if-empty` may not need it
         multiple=True,
         metavar="FILE",
         help="A private key (age's or SSH's) that the backup is encrypted to.",
@@ -73,6 +73,8 @@ def decryption_keys(identities: Sequence[Path], passphrase_file: Path | None) ->
     """Returns the keys that decrypt a backup. Asks for a passphrase only when it is needed."""
     from quorumkit.backup.file import DecryptionKeys
 
+    if missing := [path for path in identities if not path.exists()]:
+        raise UsageError(f"--identity: {missing[0]} does not exist", hint="name the file with the private key")
     if identities and passphrase_file:
         raise UsageError(
             "--identity and --passphrase-file exclude each other", hint="give the one that fits the backup"
@@ -132,10 +134,11 @@ class _Backup(click.Group):
     "--to",
     "to",
     cls=Renamed,
-    type=click.Path(path_type=Path),
+    type=click.Path(),
     metavar="FILE",
     required=True,
-    help="The new file, or a directory for a file named after the network and time.",
+    help="The new file; a directory or an address (s3://, gs://, az://) for a file named after the network and time; "
+    "or - for standard output.",
 )
 @click.option("--node", "names", multiple=True, metavar="NODE", help="Back up only this node; can be repeated.")
 @click.option("--online", is_flag=True, help="Refuse if blocks would stop during the backup.")
@@ -151,7 +154,7 @@ class _Backup(click.Group):
 def backup(
     directory: NetworkDirectory,
     as_json: bool,
-    to: Path,
+    to: str,
     names: tuple[str, ...],
     online: bool,
     recipients: tuple[str, ...],
@@ -167,22 +170,27 @@ def backup(
     quorumkit backup verify /backups/mynet-20260131T040000Z.backup
     """
     from quorumkit.backup.backup import back_up
+    from quorumkit.backup.places import place_at
     from quorumkit.operations.network import load_network
 
+    if to == "-" and (as_json or is_terminal(sys.stdout)):
+        raise UsageError("--output -: the backup needs standard output", hint="redirect it, and leave --json out")
     network = load_network(directory)
     chosen = network.chosen(names)
     lock = encryption_key(recipients, passphrase_file)
     # On SIGTERM too, such as from a timer or a shutdown, start the node again that was stopped for its copy.
     signal.signal(signal.SIGTERM, _interrupt)
     with ProgressLine(quiet=as_json) as progress:
-        made = back_up(network, to, lock, progress, names=chosen, online=online)
+        made = back_up(network, place_at(to), lock, progress, names=chosen, online=online)
     if made.warning:
         warn(made.warning)
+    if to == "-":
+        return
     if as_json:
         print_json(
             {
                 "network": network.spec.name,
-                "file": str(made.path.absolute()),
+                "file": str(made.path.absolute() if isinstance(made.path, Path) else made.path),
                 "bytes": made.size,
                 "content_bytes": made.content,
                 "seconds": round(made.seconds, 1),
@@ -213,26 +221,62 @@ def _size(size: int) -> str:
     return f"{size / 1e6:.1f} MB" if size < 1e9 else f"{size / 1e9:.2f} GB"
 
 
+@backup.command("list")
+@click.argument("place", type=click.Path())
+@json_option
+def list_(place: str, as_json: bool) -> None:
+    """List the complete backups in a directory or at an address, the oldest first.
+
+    \b
+    quorumkit backup list s3://ledger-backups/insurer
+    """
+    from quorumkit.backup.places import as_folder, backups_in, place_at
+
+    if (folder := as_folder(place_at(place))) is None:
+        raise UsageError(
+            f"{place}: not a folder of backups", hint="name a directory, or an address: s3://BUCKET/FOLDER"
+        )
+    found = backups_in(folder)
+    if as_json:
+        entries = [
+            {
+                "file": str(folder / each.name),
+                "made": each.made.isoformat(),
+                "node": each.series.node,
+                "bytes": each.size,
+            }
+            for each in found
+        ]
+        print_json({"backups": entries})
+        return
+    for each in found:
+        print_line(f"{each.made:%Y-%m-%d %H:%M} UTC  {_size(each.size):>9}  {folder / each.name}")
+    if not found:
+        print_line(f"{folder}: no backups")
+
+
 @backup.command()
-@click.argument("file", type=click.Path(path_type=Path, exists=True, dir_okay=False))
+@click.argument("file", type=click.Path())
 @decryption_options
 @json_option
-def verify(file: Path, identities: tuple[Path, ...], passphrase_file: Path | None, as_json: bool) -> None:
+def verify(file: str, identities: tuple[Path, ...], passphrase_file: Path | None, as_json: bool) -> None:
     """Check every file in a backup against its digest. Restores nothing.
 
     \b
     quorumkit backup verify mynet.backup
     """
+    from quorumkit.backup.places import newest, place_at
     from quorumkit.backup.restore import check_backup
 
     with ProgressLine(quiet=as_json) as progress:
-        checked = check_backup(file, decryption_keys(identities, passphrase_file), progress)
+        path = newest(place_at(file))
+        checked = check_backup(path, decryption_keys(identities, passphrase_file), progress)
     backed_up = checked.backed_up
     if as_json:
         print_json({**backed_up.model_dump(), "files": checked.files, "content_bytes": checked.content, "ok": True})
     else:
         print_done(
-            f"{file}: complete; {backed_up.network} with {', '.join(backed_up.nodes)} as of {backed_up.made}, "
+            f"{path}: complete; {backed_up.network} with {', '.join(backed_up.nodes)} as of {backed_up.made}, "
             f"{checked.files} files, {_size(checked.content)}"
         )
 
@@ -241,7 +285,7 @@ def verify(file: Path, identities: tuple[Path, ...], passphrase_file: Path | Non
 
 
 @click.command()
-@click.argument("file", type=click.Path(path_type=Path, exists=True, dir_okay=False))
+@click.argument("file", type=click.Path())
 @directory_argument
 @click.option(
     "--node",
@@ -255,11 +299,17 @@ def verify(file: Path, identities: tuple[Path, ...], passphrase_file: Path | Non
     type=click.Choice(["process", "compose", "kubernetes"]),
     help="Where the restored nodes run.  [default: as before]",
 )
+@click.option(
+    "--if-empty",
+    is_flag=True,
+    help="DIR is a node's volume: restore the node into it, or do nothing if it has data. For a pod's init container.",
+)
 @decryption_options
 @json_option
 def restore(
     directory: NetworkDirectory,
-    file: Path,
+    file: str,
+    if_empty: bool,
     names: tuple[str, ...],
     runtime: str | None,
     identities: tuple[Path, ...],
@@ -269,23 +319,36 @@ def restore(
     """Restore a network from a backup to a new directory. Starts nothing.
 
     Every file is checked against its digest before the directory appears, and existing files are never overwritten. The
-    network continues from the last block in the backup.
+    network continues from the last block in the backup. FILE may be - for standard input, an address, or a folder of
+    backups, of which the newest is taken.
 
     \b
     quorumkit restore mynet.backup mynet
     quorumkit restore mynet.backup mynet --node node3
     """
-    from quorumkit.backup.restore import restore_network, restore_nodes
+    from quorumkit.backup.places import newest, place_at
+    from quorumkit.backup.restore import is_empty, restore_network, restore_nodes, restore_to_volume
+    from quorumkit.operations.network import full_name
     from quorumkit.platforms.launch import COPIES, read_launch
 
-    if names and runtime:
+    if (names or if_empty) and runtime:
         raise UsageError("--runtime: a single node runs where its network does", hint="leave --runtime out")
+    if if_empty and not is_empty(directory.path):
+        if as_json:
+            print_json({"directory": str(directory.path.absolute()), "nodes": []})
+        else:
+            print_done(f"{directory.path} has data, so nothing was restored")
+        return
     keys = decryption_keys(identities, passphrase_file)
     with ProgressLine(quiet=as_json) as progress:
-        if names:
-            restored = restore_nodes(file, keys, directory, names, progress)
+        chosen = names if if_empty else [full_name(directory.read_spec(), name) for name in names]
+        path = newest(place_at(file), chosen)
+        if if_empty:
+            restored = restore_to_volume(path, keys, directory.path, names, progress)
+        elif names:
+            restored = restore_nodes(path, keys, directory, names, progress)
         else:
-            restored = restore_network(file, keys, directory, progress, runtime=runtime)
+            restored = restore_network(path, keys, directory, progress, runtime=runtime)
     backed_up = restored.checked.backed_up
     if as_json:
         print_json(
@@ -294,14 +357,16 @@ def restore(
                 "directory": str(directory.path.absolute()),
                 "nodes": restored.nodes,
                 "made": backed_up.made,
-                "copies": [str(path) for path in restored.copies],
+                "copies": [str(copy) for copy in restored.copies],
             }
         )
         return
     nodes = shown(restored.spec, restored.nodes)
     print_done(f"{restored.spec.name}: {nodes} restored to {directory.path}, as of {backed_up.made}")
-    for path in restored.copies:
-        warn(f"{path} has the same network with the same keys: run only one of the two, and destroy the other first")
+    if if_empty:
+        return
+    for copy in restored.copies:
+        warn(f"{copy} has the same network with the same keys: run only one of the two, and destroy the other first")
     if backed_up.node_directory and read_launch(directory.path) is None:
         files = directory.path / COPIES
         kept = f"; its spec and join secret are in {files}" if files.is_dir() else ""

@@ -47,6 +47,12 @@ def exchange_options(command: Callable[..., Any]) -> Callable[..., Any]:
             "Instead of the join secret and the other nodes' names: a file with an invitation. Needs --host. Only the "
             "first start reads it; --spec then gives only the node's own settings.",
         ),
+        (
+            "--founded",
+            {"metavar": "FILE|true"},
+            "For a node that founds a network alone: a file outside NODE_DIR in which it marks that it has done so. "
+            "If the file exists, or with true, an empty NODE_DIR waits for its backup and founds no second network.",
+        ),
         ("--peers", {"metavar": "LIST"}, "All nodes in order, including this one: HOST[:PORT],HOST[:PORT],…"),
         (
             "--peer-prefix",
@@ -202,6 +208,7 @@ def run_(
     quorumkit node run mynet/nodes/node1 --health 127.0.0.1:9100
     quorumkit node run /node --exchange --validators 5 --peer-prefix node --join-secret-file /run/secrets/join
     """
+    from quorumkit.backup.schedule import ScheduledBackups
     from quorumkit.faults.effects import FaultInjection
     from quorumkit.node.admission import Admissions
     from quorumkit.node.owner import OwnerWatch, read_owner
@@ -216,22 +223,24 @@ def run_(
         refuse_unused("without --health", "health_names", "gateway")
     state = state or nodes[0] / ".state"
     admissions, rotation = Admissions(), KeyRotation()
-    extensions: list[Extension] = [admissions, FaultInjection(), rotation]
+    extensions: list[Extension] = [admissions, FaultInjection(), rotation, ScheduledBackups()]
     if owner := read_owner(state):
         extensions.append(OwnerWatch(owner))
     if exchange or given["invitation_file"]:
         from quorumkit.bootstrap.exchange import IdentityExchange
+        from quorumkit.bootstrap.founding import FoundOnce, suspecting_loss
         from quorumkit.bootstrap.joining import invited_settings
         from quorumkit.bootstrap.settings import settings_of
 
         if len(nodes) != 1:
             raise UsageError("--exchange runs one node", hint="start one node program for each node")
         if given["invitation_file"]:
-            settings = invited_settings(given, nodes[0], binary=engine_binary, log=warn)
+            with suspecting_loss(nodes[0]):
+                settings = invited_settings(given, nodes[0], binary=engine_binary, log=warn)
         else:
             settings = settings_of(given, nodes[0], binary=engine_binary)
         rotation.exchange = IdentityExchange(settings, admissions.of)
-        extensions.append(rotation.exchange)
+        extensions.append(FoundOnce(rotation.exchange, given["founded"]))
 
     try:
         run(

@@ -30,7 +30,7 @@ _VALUES = (
     *("peers", "peer-prefix", "peer-suffix", "first-index", "ordinal", "node-name", "host", "network-name"),
     *("nodes", "observers", "agreed-nodes", "engine", "consensus", "chain-id", "period"),
     *("exchange-bind", "p2p-bind", "p2p-port", "tm-bind", "rpc-bind", "rpc-url", "rpc-names"),
-    *("health", "health-names", "remote", "admission"),
+    *("health", "health-names", "remote", "admission", "founded"),
 )
 
 

@@ -88,6 +88,11 @@ def backed_up(keys: tuple[Lock, DecryptionKeys]) -> Callable[..., BackupResult]:
     return make
 
 
+def changes(platform: FakeNetwork) -> list[Any]:
+    """Returns the calls of a platform, without those that only ask for the validators."""
+    return [call for call in platform.calls if "node_validators" not in call]
+
+
 def signed(directory: NetworkDirectory, name: str) -> int:
     return int(json.loads((directory.node(name) / SIGNED).read_text())["height"])
 
@@ -148,7 +153,7 @@ def test_nodes_with_own_keys_each_get_the_genesis(
 def test_backup_stops_and_restarts_one_node(bank: NetworkDirectory, backed_up: Callable[..., BackupResult]) -> None:
     platform = FakeNetwork(bank.load(), running=True)
     made = backed_up(bank, platform, online=True)
-    assert platform.calls == [("stop", "node4"), ("start", "node4")]
+    assert changes(platform) == [("stop", "node4"), ("start", "node4")]
     assert (made.stopped, made.stood_still, made.warning) == (["node4"], False, None)
 
 
@@ -163,7 +168,7 @@ def test_nodes_with_private_payloads_are_copied_in_turn(
     platform = FakeNetwork(bank.load(), running=True)
     made = backed_up(bank, platform, online=True)
     assert made.stopped == ["node4", "node1", "node2", "node3"]
-    assert platform.calls == [(call, name) for name in made.stopped for call in ("stop", "start")]
+    assert changes(platform) == [(call, name) for name in made.stopped for call in ("stop", "start")]
     copy = NetworkDirectory(tmp_path / "copy")
     restore_network(made.path, keys[1], copy, silent)
     assert (copy.node("node1") / "tm/payloads.sqlite").read_text() == "node1"
@@ -196,7 +201,7 @@ def test_backup_reports_when_every_validator_is_needed(tmp_path: Path, backed_up
     platform = FakeNetwork(bank.load(), running=True)
     with pytest.raises(UsageError, match="node3 cannot be stopped for its copy, as blocks need every validator"):
         backed_up(bank, platform, online=True)
-    assert platform.calls == []
+    assert changes(platform) == []
     assert backed_up(bank, platform).stood_still
 
 
@@ -211,7 +216,7 @@ def test_nodes_with_separate_chains_are_stopped_in_turn(
         (generated.node(node.name) / CHAIN / "CURRENT").write_text(node.name)
     platform = FakeNetwork(generated.load(), running=True)
     made = backed_up(generated, platform, names=["node2", "node4"])
-    assert platform.calls == [
+    assert changes(platform) == [
         ("stop", "node2"),
         ("start", "node2"),
         ("stop", "node4"),
@@ -238,7 +243,7 @@ def test_backup_aborts_if_a_node_does_not_restart(
     platform.when_watched = hurry
     with pytest.raises(NodeError, match=r"node1 did not get back in sync .*: it is failed \(no room\)"):
         backed_up(generated, platform)
-    assert platform.calls == [("stop", "node1"), ("start", "node1")]
+    assert changes(platform) == [("stop", "node1"), ("start", "node1")]
     assert [*generated.path.parent.glob("*.backup")] == []
 
 
@@ -281,7 +286,7 @@ def test_next_backup_starts_nodes_that_a_killed_backup_left_stopped(
     platform.put({"node2": "stopped"})
     (bank.state / "paused").write_text("node2")
     backed_up(bank, platform)
-    assert platform.calls[0] == ("start", "node2")
+    assert changes(platform)[0] == ("start", "node2")
     assert not (bank.state / "paused").exists()
 
 

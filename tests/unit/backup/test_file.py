@@ -160,9 +160,9 @@ def test_foreign_file_and_newer_format_are_reported(tmp_path: Path, backup: Path
     (tmp_path / "picture").write_bytes(os.urandom(5000))
     with pytest.raises(CorruptFileError, match="not a Quorumkit backup"):
         read_backup_header(tmp_path / "picture")
-    newer = json.dumps({"format": 2}).encode()
+    newer = json.dumps({"format": 3}).encode()
     (tmp_path / "newer").write_bytes(header("backup.json", 512) + newer.ljust(512) + backup.read_bytes()[1536:])
-    with pytest.raises(NewerFormatError, match=r"created by a newer Quorumkit \(format 2\)"):
+    with pytest.raises(NewerFormatError, match=r"created by a newer Quorumkit \(format 3\)"):
         read_backup_header(tmp_path / "newer")
 
 

@@ -1,0 +1,43 @@
+"""When a node makes a scheduled backup, and what it reports."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import UTC, datetime
+
+from quorumkit.backup.schedule import Notes
+from quorumkit.model.backup_spec import BackupSpec
+from support.settings import SAMPLES
+
+NIGHTLY = BackupSpec(**SAMPLES["backup"])
+TWO = datetime(2026, 1, 1, 2, tzinfo=UTC).timestamp()
+HOUR, DAY = 3600, 86400
+MADE = Notes(since=TWO - DAY, made=TWO + 1, covers="keys")
+
+
+def codes(notes, now):
+    return [problem.code for problem in notes.problems(NIGHTLY, now)]
+
+
+def test_backup_is_made_at_first_on_schedule_and_after_a_change():
+    assert Notes(since=TWO).wants_backup(NIGHTLY, "keys", TWO)
+    assert not MADE.wants_backup(NIGHTLY, "keys", TWO + DAY - 1)
+    assert MADE.wants_backup(NIGHTLY, "keys", TWO + DAY)
+    assert MADE.wants_backup(NIGHTLY, "keys", TWO + DAY + 5 * HOUR), "the node was down at two"
+    assert MADE.wants_backup(NIGHTLY, "new keys", TWO + 2)
+    assert MADE.wants_backup(NIGHTLY, "keys", TWO - DAY), "the clock was set back"
+
+
+def test_failed_backup_is_tried_again_at_least_every_quarter_of_an_hour():
+    failed = replace(MADE, failure="full", failures=1, failed=TWO + HOUR)
+    assert [failed.wants_backup(NIGHTLY, "keys", failed.failed + after) for after in (4, 5)] == [False, True]
+    failed = replace(failed, failures=5000)
+    assert [failed.wants_backup(NIGHTLY, "keys", failed.failed + after) for after in (899, 900)] == [False, True]
+
+
+def test_failed_and_overdue_backups_are_problems():
+    assert codes(MADE, TWO + DAY + HOUR) == []
+    assert codes(MADE, TWO + DAY + HOUR + 1) == ["backup_overdue"]
+    assert codes(replace(MADE, seconds=HOUR), TWO + DAY + 2 * HOUR) == [], "a long chain takes longer"
+    assert codes(Notes(since=TWO, failure="full"), TWO + DAY) == ["backup_failed", "backup_overdue"]
+    assert codes(replace(MADE, not_deleted="refused"), TWO + 2) == ["backups_not_deleted"]
