@@ -140,7 +140,7 @@ def back_up(
 
         backed_up = _summary(directory, network.spec.name, names, source, made)
         content = _write(directory, backed_up, backup_rules, still, path, lock, progress)
-    if len(names) == len(network.plan.nodes):
+    if len(names) == len(network.plan.nodes) and not isinstance(path, Pipe):  # a pipe does not tell what has arrived
         directory.last_backup.touch()
     warning = None
     if backed_up.node_directory and not (read_launch(directory.path) or start_files(directory.path)):

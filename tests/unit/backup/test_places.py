@@ -107,6 +107,7 @@ def test_backup_goes_through_pipes_and_a_cut_one_restores_nothing(tmp_path, iden
     bank = network_in(tmp_path)
     command = [*COMMAND, "backup", bank.path, "--output", "-", "--recipient", RECIPIENT]
     content = subprocess.run(command, capture_output=True, check=True).stdout
+    assert not bank.last_backup.exists(), "nobody knows whether it has arrived"
     restore = [*COMMAND, "restore", "-", tmp_path / "back", "--identity", identity]
     cut = subprocess.run(restore, input=content[:-1], capture_output=True, check=False)
     assert b"damaged" in cut.stderr
