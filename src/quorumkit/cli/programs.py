@@ -211,6 +211,7 @@ def run_(
     from quorumkit.backup.schedule import ScheduledBackups
     from quorumkit.faults.effects import FaultInjection
     from quorumkit.node.admission import Admissions
+    from quorumkit.node.key_service import KeyServiceWatch
     from quorumkit.node.owner import OwnerWatch, read_owner
     from quorumkit.node.program import Extension, Options, run
     from quorumkit.node.rotation import KeyRotation
@@ -223,7 +224,7 @@ def run_(
         refuse_unused("without --health", "health_names", "gateway")
     state = state or nodes[0] / ".state"
     admissions, rotation = Admissions(), KeyRotation()
-    extensions: list[Extension] = [admissions, FaultInjection(), rotation, ScheduledBackups()]
+    extensions: list[Extension] = [admissions, FaultInjection(), rotation, ScheduledBackups(), KeyServiceWatch()]
     if owner := read_owner(state):
         extensions.append(OwnerWatch(owner))
     if exchange or given["invitation_file"]:
