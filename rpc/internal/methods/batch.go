@@ -40,7 +40,7 @@ func (t *Table) AnswerBatch(ctx context.Context, reqs []*jsonrpc.Request, module
 	if limits.MaxRequests > 0 && len(reqs) > limits.MaxRequests {
 		return jsonrpc.Join([][]byte{firstCall(reqs).Response(nil, jsonrpc.Errorf(jsonrpc.CodeInvalidRequest, "batch too large"))})
 	}
-	start := time.Now()
+	ctx, start := t.context(ctx), time.Now()
 	items := t.runBatch(ctx, reqs, modules, limits.MaxResponseSize)
 	responses := make([][]byte, len(items))
 	for i, item := range items {

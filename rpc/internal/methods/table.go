@@ -58,6 +58,8 @@ type Method struct {
 type Table struct {
 	// Check refuses requests before any route sees them. It may be nil.
 	Check func(*jsonrpc.Request) error
+	// Context adds values to the context of each request, which tells shared methods which table was asked. It may be nil.
+	Context func(context.Context) context.Context
 
 	geth       *geth.Client
 	methods    map[string]entry
@@ -74,7 +76,7 @@ type entry struct {
 
 // Clone returns a copy of the table, to which other methods can be added.
 func (t *Table) Clone() *Table {
-	return &Table{Check: t.Check, geth: t.geth, methods: maps.Clone(t.methods), hasPrivate: t.hasPrivate}
+	return &Table{Check: t.Check, Context: t.Context, geth: t.geth, methods: maps.Clone(t.methods), hasPrivate: t.hasPrivate}
 }
 
 // WithoutPrivate returns a copy of the table without the private methods. It answers as a node that is no party of any contract.
@@ -125,7 +127,7 @@ func (t *Table) Add(name string, m Method) {
 
 // Answer returns the response to a request from a client that may use these API modules. It returns nil for a notification.
 func (t *Table) Answer(ctx context.Context, req *jsonrpc.Request, modules []string) []byte {
-	start := time.Now()
+	ctx, start := t.context(ctx), time.Now()
 	handler, err := t.resolve(ctx, req, modules)
 	response := run(ctx, req, handler, err)
 	if response == nil && t.sends(req) {
@@ -138,6 +140,13 @@ func (t *Table) Answer(ctx context.Context, req *jsonrpc.Request, modules []stri
 		return nil
 	}
 	return response
+}
+
+func (t *Table) context(ctx context.Context) context.Context {
+	if t.Context == nil {
+		return ctx
+	}
+	return t.Context(ctx)
 }
 
 // resolve checks a request and returns its handler. It returns nil, nil if geth is to answer.

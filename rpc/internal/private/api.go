@@ -88,10 +88,11 @@ type Receipt struct {
 
 // Block is a block whose private transactions have run.
 type Block struct {
-	Number  uint64
-	Hash    common.Hash
-	Logs    []*types.Log
-	Removed bool // the block was undone, as the chain or a payload changed
+	Number   uint64
+	Hash     common.Hash
+	Logs     []*types.Log // with the hashes of their markers; see LogsFor
+	Receipts []*Receipt
+	Removed  bool // the block was undone, as the chain or a payload changed
 }
 
 // Status is the state of an executor.

@@ -3,9 +3,9 @@ package private
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/core/tracing"
@@ -60,35 +60,30 @@ func (r *Reader) TraceCall(ctx context.Context, t *Transaction, block uint64, tr
 	return result, nil
 }
 
-// Trace runs a private transaction again with a tracer, after the private transactions before it in its block. The tracer
+// Trace runs the private transactions of a block again, with the tracers that are given by their markers' hashes. A tracer
 // is not called for a transaction that runs no code: a message, a proposal, a vote, or one that was refused at the start.
-func (r *Reader) Trace(ctx context.Context, marker common.Hash, tracer *tracing.Hooks) error {
+func (r *Reader) Trace(ctx context.Context, block uint64, tracers map[common.Hash]*tracing.Hooks) error {
 	config, err := r.chain.chainConfig()
 	if err != nil {
 		return err
 	}
-	state, done := r.latestState()
+	state, done, err := r.at(block)
+	if err != nil {
+		return err
+	}
 	defer done()
-	at, err := read(state.from, key(markerKey, marker[:]))
+	blocks, err := r.chain.fetch(ctx, []uint64{block})
 	if err != nil {
 		return err
 	}
-	if at == nil {
-		return fmt.Errorf("%v is no private transaction of this node's", marker)
-	}
-	number := binary.BigEndian.Uint64(at)
-	blocks, err := r.chain.fetch(ctx, []uint64{number})
-	if err != nil {
-		return err
-	}
-	found, machine := newResults(newState(state.from, number-1)), r.chain.newMachine(ctx, config, blocks[0].header)
+	found, machine := newResults(newState(state.from, block-1)), r.chain.newMachine(ctx, config, blocks[0].header)
+	remaining := maps.Clone(tracers)
 	for _, t := range blocks[0].private {
-		if t.marker == marker {
-			machine.tracer = tracer
-		}
-		if _, err := machine.transaction(ctx, found, t); err != nil || t.marker == marker {
+		machine.tracer = remaining[t.marker]
+		delete(remaining, t.marker)
+		if _, err := machine.transaction(ctx, found, t); err != nil || len(remaining) == 0 {
 			return err
 		}
 	}
-	return fmt.Errorf("the transaction manager lacks the payload of %v", marker)
+	return fmt.Errorf("the transaction manager lacks a payload of block %d", block)
 }

@@ -96,7 +96,8 @@ type LogQuery struct {
 	From, To  uint64
 	Addresses []common.Address
 	Topics    [][]common.Hash
-	Limit     int // if it is not 0, the result ends with the block in which it gets more logs than this
+	ChainID   uint64 // of the group that asks, or 0; see Block.LogsFor
+	Limit     int    // if it is not 0, the result ends with the block in which it gets more logs than this
 }
 
 // Logs returns the private logs for a query.
@@ -121,7 +122,7 @@ func (r *Reader) Logs(ctx context.Context, q LogQuery) (logs []*types.Log, err e
 		if _, err := load(state.from, key(blockKey, number(block)), &found); err != nil || ctx.Err() != nil {
 			return nil, cmp.Or(err, ctx.Err())
 		}
-		for _, log := range found.block(block, false).Logs {
+		for _, log := range found.block(block, false).LogsFor(q.ChainID) {
 			if Matches(log, q.Addresses, q.Topics) {
 				logs = append(logs, log)
 			}

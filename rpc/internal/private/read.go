@@ -9,6 +9,7 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/lru"
+	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/ethereum/go-ethereum/rlp"
 	"github.com/ethereum/go-ethereum/trie"
@@ -104,6 +105,47 @@ func (r *Reader) Receipt(tx common.Hash) (*Receipt, error) {
 	return nil, fmt.Errorf("the private state lacks the receipt of %v", tx)
 }
 
+// Results returns the receipts and logs of a block that has run. Unlike Receipt, it also answers for stopped contracts, as
+// these must not make whole blocks unreadable.
+func (r *Reader) Results(block uint64) (Block, error) {
+	r.lock.RLock()
+	defer r.lock.RUnlock()
+	if block > r.head.Number {
+		return Block{}, fmt.Errorf("the private transactions of block %d have not run yet", block)
+	}
+	var found record
+	_, err := r.store.load(key(blockKey, number(block)), &found)
+	return found.block(block, false), err
+}
+
+// SignedFor returns the transaction that a user has signed for the group with a chain id, or nil if the receipt has none.
+func (r *Receipt) SignedFor(chainID uint64) *types.Transaction {
+	tx := new(types.Transaction)
+	if chainID == 0 || tx.UnmarshalBinary(r.Signed) != nil || tx.ChainId().Uint64() != chainID {
+		return nil
+	}
+	return tx
+}
+
+// LogsFor returns the logs as the group with a chain id sees them: those of its signed transactions have the signer's hash.
+func (b Block) LogsFor(chainID uint64) []*types.Log {
+	signed := map[common.Hash]common.Hash{}
+	for _, receipt := range b.Receipts {
+		if tx := receipt.SignedFor(chainID); tx != nil {
+			signed[receipt.Transaction] = tx.Hash()
+		}
+	}
+	logs := slices.Clone(b.Logs)
+	for i, log := range logs {
+		if hash, isSigned := signed[log.TxHash]; isSigned {
+			renamed := *log
+			renamed.TxHash = hash
+			logs[i] = &renamed
+		}
+	}
+	return logs
+}
+
 // Creation returns the hash of the transaction that created a private contract. It is nil if another contract did so, or if this
 // node got the contract later.
 func (r *Reader) Creation(a common.Address) (*common.Hash, error) {
@@ -149,17 +191,13 @@ func (r *Receipt) contracts() (found []common.Address) {
 
 // block fills in the fields of receipts and logs that are stored once for the whole block, and returns the logs.
 func (r *record) block(number uint64, isRemoved bool) Block {
-	all := Block{Number: number, Hash: r.Hash, Removed: isRemoved}
+	all := Block{Number: number, Hash: r.Hash, Receipts: r.Receipts, Removed: isRemoved}
 	index := uint(firstLog)
 	for _, receipt := range r.Receipts {
 		receipt.Block, receipt.BlockHash = number, r.Hash
-		hash := receipt.Transaction
-		if len(receipt.Signed) > 0 {
-			hash = crypto.Keccak256Hash(receipt.Signed) // the hash that the signer knows
-		}
 		for _, log := range receipt.Logs {
 			log.BlockNumber, log.BlockHash, log.BlockTimestamp = number, r.Hash, r.Time
-			log.TxHash, log.TxIndex, log.Index, log.Removed = hash, receipt.Index, index, isRemoved
+			log.TxHash, log.TxIndex, log.Index, log.Removed = receipt.Transaction, receipt.Index, index, isRemoved
 			index++
 		}
 		all.Logs = append(all.Logs, receipt.Logs...)

@@ -239,8 +239,29 @@ func (a *agreement) isBehindWith(contract common.Address) bool {
 
 // isContractBehind is isBehindWith for a caller that holds the locks.
 func (a *agreement) isContractBehind(contract common.Address) bool {
-	r := &a.recovery
-	return slices.ContainsFunc(a.contracts[contract], func(party string) bool {
+	return a.recovery.isBehindAny(a.contracts[contract])
+}
+
+// isBehindAny reports whether payloads from one of these parties may be on their way.
+func (r *recovery) isBehindAny(parties []string) bool {
+	return slices.ContainsFunc(parties, func(party string) bool {
 		return !r.current[party] && (r.identity == nil || r.isBehind(r.identity.Member(party)))
 	})
+}
+
+// WaitForPayloads waits while payloads from one of these parties may be on their way. It fails only if ctx ends.
+func (n *Node) WaitForPayloads(ctx context.Context, parties []string) error {
+	for a := n.agreement; ; {
+		a.mu.RLock()
+		isBehind, progressed := a.recovery.isBehindAny(parties), a.recovery.progressed
+		a.mu.RUnlock()
+		if !isBehind {
+			return nil
+		}
+		select {
+		case <-progressed:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
 }

@@ -54,8 +54,12 @@ func TestSignedTransactionRunsOnceAsItsSigner(t *testing.T) {
 	n.wantReceipt(replay, "the next nonce", a, b)
 	n.wantReceipt(otherGroup, "not signed for the chain id", b)
 	contract := crypto.CreateAddress(n.account(3), first)
-	if r := n.receipt(b, tx); r.From != n.account(3) || *r.Contract != contract || r.Logs[0].TxHash != hash {
+	if r := n.receipt(b, tx); r.From != n.account(3) || *r.Contract != contract || r.Logs[0].TxHash != tx {
 		t.Errorf("%+v", r)
+	}
+	results, err := b.Results(n.receipt(b, tx).Block)
+	if id := n.founded(ab).ChainID.Uint64(); err != nil || results.LogsFor(id)[0].TxHash != hash || results.LogsFor(id + 1)[0].TxHash != tx {
+		t.Errorf("only the signer's group knows the log by the signed hash: %+v, %v", results, err)
 	}
 	n.wantValue(contract, 1, n.founded(ab).ChainID.Uint64(), a, b)
 	if marker, ok := b.Marker(hash); !ok || marker != tx {
@@ -143,13 +147,13 @@ func TestTraceRunsAfterEarlierTransactionsOfTheBlock(t *testing.T) {
 	tx, _ := n.force(a, 0, Transaction{To: &user, Data: write(1, 2), Parties: []string{"A"}})
 	n.commit(a)
 	var events []any
-	err := a.Trace(t.Context(), tx, &tracing.Hooks{
+	err := a.Trace(t.Context(), n.receipt(a, tx).Block, map[common.Hash]*tracing.Hooks{tx: {
 		OnTxStart: func(_ *tracing.VMContext, _ *types.Transaction, from common.Address) { events = append(events, from) },
 		OnEnter:   func(_ int, _ byte, _, to common.Address, _ []byte, _ uint64, _ *big.Int) { events = append(events, to) },
 		OnLog:     func(*types.Log) { events = append(events, "log") },
 		OnExit:    func(depth int, _ []byte, _ uint64, _ error, _ bool) { events = append(events, depth) },
 		OnTxEnd:   func(receipt *types.Receipt, _ error) { events = append(events, receipt.GasUsed) },
-	})
+	}})
 	if want := []any{n.account(0), user, contract, "log", 1, 0, n.receipt(a, tx).GasUsed}; err != nil || !slices.Equal(events, want) {
 		t.Errorf("got %v and %v, want %v", events, err, want)
 	}

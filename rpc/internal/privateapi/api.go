@@ -37,6 +37,7 @@ type API struct {
 	public    *lru.Cache[common.Address, struct{}] // addresses with public code
 	creations creations
 	aliases   *lru.Cache[common.Hash, common.Hash] // see chainHash
+	tables    *lru.Cache[string, *methods.Table]   // of private URLs, by path
 	signers   signers
 	lookups   lookups
 	reverts   revertReasons
@@ -54,6 +55,7 @@ func newAPI(x executor, client *geth.Client, box *outbox.Outbox) *API {
 		public:    lru.NewCache[common.Address, struct{}](cacheSize),
 		creations: creations{lru.NewCache[common.Address, creation](cacheSize)},
 		aliases:   lru.NewCache[common.Hash, common.Hash](cacheSize),
+		tables:    lru.NewCache[string, *methods.Table](maxCachedURLs),
 		signers:   signers{known: lru.NewBasicLRU[signerKey, *signer](cacheSize)},
 		lookups:   newLookups(),
 		reverts:   revertReasons{blocks: lru.NewBasicLRU[common.Hash, func() map[common.Hash]hexutil.Bytes](maxTracedBlocks)},
@@ -136,13 +138,13 @@ func (api *API) Register(table *methods.Table) {
 		"eth_getFilterChanges": {Route: api.filterChanges},
 		"eth_getFilterLogs":    {Route: api.filterLogs},
 		"eth_uninstallFilter":  {Route: api.uninstallFilter},
-		"eth_subscribe":        {Route: api.subscribeLogs},
+		"eth_subscribe":        {Route: api.subscribe},
 
 		"eth_getContractPrivacyMetadata":  {Right: auth.Read, Route: api.privacyMetadata},
 		"eth_getPrivacyPrecompileAddress": {Right: auth.Read, Route: methods.Constant(private.MarkerAddress)},
 		"eth_getPSI":                      {Right: auth.Read, Route: methods.Constant("private")}, // as in GoQuorum
 		"quorumkit_privateStatus":         {Route: api.status},
-		"quorumkit_privateGroup":          {Right: auth.Read, Route: api.privateGroup},
+		"quorumkit_privateGroup":          {Right: auth.Read, Route: api.privateGroup, Module: "eth"},
 
 		// A client that can send private transactions can also extend private contracts.
 		"quorumExtension_extendContract":                {Right: auth.Sign, Route: api.extendContract, Module: "eth"},
@@ -155,6 +157,7 @@ func (api *API) Register(table *methods.Table) {
 		method.Private = true
 		table.Add(name, method)
 	}
+	api.registerBlocks(table)
 	api.registerPartyChanges(table)
 	api.registerPublicOnly(table)
 }

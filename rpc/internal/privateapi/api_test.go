@@ -51,6 +51,8 @@ type fakeExecutor struct {
 	sync.Mutex
 	block   uint64
 	syncing bool
+	behind  []string
+	stopped []private.Stopped
 	movedTo []string // the group's parties after a change
 	born    uint64   // the block that created the contract
 	sealed  []private.Transaction
@@ -74,7 +76,14 @@ func (x *fakeExecutor) Status() private.Status {
 	if x.syncing {
 		return private.Status{Block: x.Block(), Syncing: true}
 	}
-	return private.Status{Block: x.Block(), Contracts: 1}
+	return private.Status{Block: x.Block(), Contracts: 1, Stopped: x.stopped, Recovery: private.Recovery{Behind: x.behind}}
+}
+
+func (x *fakeExecutor) WaitForPayloads(ctx context.Context, parties []string) error {
+	if slices.ContainsFunc(x.behind, func(party string) bool { return slices.Contains(parties, party) }) {
+		<-ctx.Done()
+	}
+	return ctx.Err()
 }
 
 func (x *fakeExecutor) IsSyncing() bool { return x.syncing }
@@ -219,6 +228,14 @@ func (x *fakeExecutor) Call(_ context.Context, t *private.Transaction, block uin
 }
 
 func (x *fakeExecutor) Receipt(tx common.Hash) (*private.Receipt, error) { return x.receipt, nil }
+
+func (x *fakeExecutor) Results(block uint64) (private.Block, error) {
+	if block > x.Block() {
+		return private.Block{}, errors.New("the block has not run")
+	}
+	logs, err := x.Logs(context.Background(), private.LogQuery{From: block, To: block})
+	return private.Block{Number: block, Logs: logs}, err
+}
 
 func (x *fakeExecutor) Creation(common.Address) (*common.Hash, error) { return x.creation, nil }
 

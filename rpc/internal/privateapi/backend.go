@@ -31,6 +31,7 @@ type progress interface {
 	IsSyncing() bool
 	IsCurrent() bool
 	Wait(ctx context.Context, block uint64) error
+	WaitForPayloads(ctx context.Context, parties []string) error
 	Blocks(ctx context.Context) <-chan private.Block
 }
 
@@ -60,6 +61,7 @@ type historyReader interface {
 	Marker(alias common.Hash) (common.Hash, bool)
 	Payload(ctx context.Context, hash []byte) (*private.Transaction, error)
 	Receipt(tx common.Hash) (*private.Receipt, error)
+	Results(block uint64) (private.Block, error)
 	Logs(ctx context.Context, query private.LogQuery) ([]*types.Log, error)
 }
 
@@ -69,7 +71,7 @@ type caller interface {
 	MaxGas(ctx context.Context) (uint64, error)
 	Call(ctx context.Context, t *private.Transaction, block uint64) (*private.Result, error)
 	TraceCall(ctx context.Context, t *private.Transaction, block uint64, tracer *tracing.Hooks) (*private.Result, error)
-	Trace(ctx context.Context, marker common.Hash, tracer *tracing.Hooks) error
+	Trace(ctx context.Context, block uint64, tracers map[common.Hash]*tracing.Hooks) error
 }
 
 // sealer checks transactions and delivers their payloads; see [private.Sender].

@@ -96,7 +96,7 @@ func (api *API) filterChanges(req *jsonrpc.Request) (methods.Handler, error) {
 		if err == nil && len(logs) == 0 && (slices.ContainsFunc(query.Addresses, api.isPrivate) ||
 			len(query.Addresses) > 0 && api.IsSyncing() && api.mayBePrivate(ctx, query.Addresses...)) {
 			if err = api.waitFor(ctx, head); err == nil {
-				_, err = api.privateLogs(ctx, query, head, head, 0)
+				_, err = api.Logs(ctx, logQuery(query, 0, head, head, 0))
 			}
 		}
 		return logs, err

@@ -31,14 +31,22 @@ func (api *API) getLogs(req *jsonrpc.Request) (methods.Handler, error) {
 		if err != nil || from > to {
 			return nil, methods.ErrPass
 		}
-		if err := api.waitFor(ctx, to); err != nil {
+		wait := api.waitFor
+		if u := urlOf(ctx); u != nil && len(query.Addresses) == 0 { // Logs checks the contracts that a query names
+			wait = u.waitForEvents
+		}
+		if err := wait(ctx, to); err != nil {
 			if !api.mayBePrivate(ctx, query.Addresses...) {
 				return nil, methods.ErrPass
 			}
 			return nil, err
 		}
 		limit := api.geth.MaxLogs
-		private, err := api.privateLogs(ctx, &query, from, to, limit)
+		chainID, err := viewedChainID(ctx)
+		if err != nil {
+			return nil, err
+		}
+		private, err := api.Logs(ctx, logQuery(&query, chainID, from, to, limit))
 		if err != nil {
 			return nil, err
 		}
@@ -96,9 +104,9 @@ func (api *API) blockRange(ctx context.Context, query *filters.FilterCriteria) (
 	return from, min(to, head), err
 }
 
-// privateLogs returns the private logs of a range of blocks. limit is that of [private.LogQuery].
-func (api *API) privateLogs(ctx context.Context, query *filters.FilterCriteria, from, to uint64, limit int) ([]*types.Log, error) {
-	return api.Logs(ctx, private.LogQuery{From: from, To: to, Addresses: query.Addresses, Topics: query.Topics, Limit: limit})
+// logQuery returns the query for the private logs of a range of blocks.
+func logQuery(query *filters.FilterCriteria, chainID, from, to uint64, limit int) private.LogQuery {
+	return private.LogQuery{From: from, To: to, Addresses: query.Addresses, Topics: query.Topics, ChainID: chainID, Limit: limit}
 }
 
 // publicLogs returns geth's logs of a range of blocks, however long it is.
@@ -133,21 +141,28 @@ func mergeLogs(public []json.RawMessage, private []*types.Log) []any {
 }
 
 // A logCursor is the progress of a filter or subscription. It has separate positions for public and private logs, so that
-// public logs continue while private transactions do not run. The private logs follow later.
+// public logs continue while private transactions do not run. The private logs follow later. At a private URL
+// both wait, as an indexer there must not pass a block.
 type logCursor struct {
 	api                     *API
 	query                   *filters.FilterCriteria
-	nextPublic, nextPrivate uint64 // the first blocks whose logs the client lacks
+	url                     *privateURL // nil at the plain URL
+	chainID                 uint64      // of the URL's group
+	nextPublic, nextPrivate uint64      // the first blocks whose logs the client lacks
 }
 
 // newLogCursor returns a cursor at the block after geth's latest.
 func (api *API) newLogCursor(ctx context.Context, query *filters.FilterCriteria) (*logCursor, error) {
+	chainID, err := viewedChainID(ctx)
+	if err != nil {
+		return nil, err
+	}
 	head, err := api.geth.BlockNumber(ctx)
 	next := head + 1
 	if first := query.FromBlock; first != nil && first.Sign() > 0 {
 		next = max(next, first.Uint64())
 	}
-	return &logCursor{api, query, next, next}, err
+	return &logCursor{api, query, urlOf(ctx), chainID, next, next}, err
 }
 
 // advance returns the new logs up to a block. Private logs that are not available now stay for a later call.
@@ -158,6 +173,13 @@ func (c *logCursor) advance(ctx context.Context, head uint64) ([]any, error) {
 	// Wait for the executor, so that the logs are in the order of the chain, unless it is known to be behind.
 	if c.nextPublic <= min(head, c.api.Block()+1) && !c.api.IsSyncing() {
 		c.api.waitFor(ctx, head)
+	}
+	if c.url != nil {
+		complete, err := c.url.lastComplete(ctx)
+		if err != nil {
+			return []any{}, nil
+		}
+		head = min(head, complete)
 	}
 	var public []json.RawMessage
 	if c.nextPublic <= head {
@@ -170,7 +192,7 @@ func (c *logCursor) advance(ctx context.Context, head uint64) ([]any, error) {
 	var private []*types.Log
 	if executed := min(head, c.api.Block()); c.nextPrivate <= executed && !c.api.IsSyncing() {
 		var err error
-		if private, err = c.api.privateLogs(ctx, c.query, c.nextPrivate, executed, 0); err == nil {
+		if private, err = c.api.Logs(ctx, logQuery(c.query, c.chainID, c.nextPrivate, executed, 0)); err == nil {
 			c.nextPrivate = executed + 1
 		}
 	}

@@ -3,6 +3,7 @@ package privateapi
 import (
 	"context"
 	"encoding/json"
+	"sync"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
@@ -42,13 +43,18 @@ func (api *API) receiptByHash(ctx context.Context, hash common.Hash, convert rec
 	if !isAlias || receipt == nil || err != nil {
 		return receipt, err
 	}
+	return withHash(receipt, hash), nil
+}
+
+// withHash returns a receipt that, like its logs, names its transaction by another hash.
+func withHash(receipt any, hash common.Hash) map[string]any {
 	fields := fieldsOf(receipt)
 	fields["transactionHash"] = hash
 	logs, _ := fields["logs"].([]any)
 	for _, log := range logs {
 		log.(map[string]any)["transactionHash"] = hash
 	}
-	return fields, nil
+	return fields
 }
 
 // mergedReceipt returns the receipt of the private transaction if this node is a party, and the public receipt otherwise. A
@@ -84,16 +90,23 @@ func (api *API) blockReceipts(req *jsonrpc.Request) (methods.Handler, error) {
 		if err := api.geth.Forward(ctx, &all, req); err != nil || all == nil {
 			return nil, err
 		}
-		receipts := make([]any, len(all))
+		receipts, chainID := make([]any, len(all)), sync.OnceValues(func() (uint64, error) { return viewedChainID(ctx) })
 		for i, public := range all {
 			receipt, _, err := api.privateResult(ctx, public)
 			if err != nil {
 				return nil, err
 			}
-			if receipt != nil {
-				receipts[i] = api.merge(public, receipt)
-			} else {
+			if receipt == nil {
 				receipts[i] = api.withRevertReason(ctx, public)
+				continue
+			}
+			id, err := chainID()
+			if err != nil {
+				return nil, err
+			}
+			receipts[i] = api.merge(public, receipt)
+			if tx := receipt.SignedFor(id); tx != nil {
+				receipts[i] = withHash(receipts[i], tx.Hash())
 			}
 		}
 		return receipts, nil
@@ -141,6 +154,9 @@ func (api *API) merge(public json.RawMessage, receipt *private.Receipt) map[stri
 	fields["from"], fields["to"], fields["contractAddress"] = receipt.From, receipt.To, receipt.Contract
 	fields["status"], fields["gasUsed"] = hexutil.Uint64(receipt.Status), hexutil.Uint64(receipt.GasUsed)
 	fields["logs"], fields["logsBloom"] = logs, types.CreateBloom(&types.Receipt{Logs: logs})
+	if tx := new(types.Transaction); tx.UnmarshalBinary(receipt.Signed) == nil {
+		fields["type"] = hexutil.Uint64(tx.Type())
+	}
 	if len(receipt.Revert) > 0 {
 		fields["revertReason"] = hexutil.Bytes(receipt.Revert) // GoQuorum's name
 	}

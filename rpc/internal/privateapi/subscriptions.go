@@ -12,6 +12,14 @@ import (
 	"quorumkit.invalid/rpc/internal/subscription"
 )
 
+// subscribe answers eth_subscribe for the events that private transactions change.
+func (api *API) subscribe(req *jsonrpc.Request) (methods.Handler, error) {
+	if req.FirstParam().Str == "newHeads" {
+		return api.subscribeHeads(req)
+	}
+	return api.subscribeLogs(req)
+}
+
 // subscribeLogs answers eth_subscribe for logs. geth's own subscription would send only public logs.
 func (api *API) subscribeLogs(req *jsonrpc.Request) (methods.Handler, error) {
 	var kind string
@@ -75,7 +83,7 @@ func (api *API) streamLogs(ctx context.Context, cursor *logCursor, heads *geth.S
 			}
 			// A block is undone, and runs again, when a payload arrives late. Its public logs do not change.
 			if block.Number <= highest && block.Number < cursor.nextPrivate && cursor.covers(block.Number) {
-				for _, log := range block.Logs {
+				for _, log := range block.LogsFor(cursor.chainID) {
 					if private.Matches(log, cursor.query.Addresses, cursor.query.Topics) {
 						notify(log)
 					}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/core/tracing"
 	"github.com/ethereum/go-ethereum/eth/tracers"
 	"github.com/ethereum/go-ethereum/eth/tracers/logger"
@@ -17,6 +18,7 @@ import (
 
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
+	"quorumkit.invalid/rpc/internal/private"
 )
 
 // defaultTraceTimeout is geth's (eth/tracers/api.go).
@@ -40,13 +42,112 @@ func (api *API) traceTransaction(req *jsonrpc.Request) (methods.Handler, error) 
 		} else if receipt == nil {
 			return nil, methods.ErrPass
 		}
-		place := &tracers.Context{
-			BlockHash: receipt.BlockHash, BlockNumber: new(big.Int).SetUint64(receipt.Block), TxIndex: int(receipt.Index), TxHash: hash,
-		}
-		return api.trace(ctx, &config, place, func(ctx context.Context, hooks *tracing.Hooks) error {
-			return api.Trace(ctx, receipt.Transaction, hooks)
+		return api.trace(ctx, &config, placeOf(receipt, hash), func(ctx context.Context, hooks *tracing.Hooks) error {
+			return api.Trace(ctx, receipt.Block, map[common.Hash]*tracing.Hooks{receipt.Transaction: hooks})
 		})
 	}, nil
+}
+
+func placeOf(receipt *private.Receipt, hash common.Hash) *tracers.Context {
+	return &tracers.Context{
+		BlockHash: receipt.BlockHash, BlockNumber: new(big.Int).SetUint64(receipt.Block), TxIndex: int(receipt.Index), TxHash: hash,
+	}
+}
+
+// traceBlock returns the route of a method that traces a block. The group's calls replace the traces of their markers.
+func (u *privateURL) traceBlock(req *jsonrpc.Request) (methods.Handler, error) {
+	var block rpc.BlockNumberOrHash
+	var config tracers.TraceConfig
+	var options json.RawMessage
+	if req.DecodeParams(&block, &config) != nil || req.DecodeParams(&block, &options) != nil {
+		return nil, nil // geth says what is wrong with it
+	}
+	return func(ctx context.Context) (any, error) {
+		number, err := u.api.number(ctx, &block)
+		if err != nil {
+			return nil, methods.ErrPass
+		}
+		_, calls, err := u.callsIn(ctx, number)
+		if err != nil {
+			return nil, err
+		} else if len(calls) == 0 {
+			return nil, methods.ErrPass
+		}
+		var traces []any
+		var public []json.RawMessage
+		if err := u.api.geth.Call(ctx, &public, "debug_traceBlockByNumber", hexutil.Uint64(number), options); err != nil {
+			return nil, err
+		}
+		for _, trace := range public {
+			traces = append(traces, trace)
+		}
+		return traces, u.traceCalls(ctx, number, calls, &config, traces)
+	}, nil
+}
+
+// traceCalls runs a block once, and puts the traces of some calls into the list of the block's traces.
+func (u *privateURL) traceCalls(ctx context.Context, block uint64, calls []groupCall, config *tracers.TraceConfig, traces []any) error {
+	markers, err := u.api.transactionsIn(ctx, block)
+	if err != nil {
+		return err
+	}
+	all, hooks := make([]*tracers.Tracer, len(calls)), map[common.Hash]*tracing.Hooks{}
+	for i, call := range calls {
+		if all[i], err = u.api.newTracer(config, placeOf(call.Receipt, call.hash())); err != nil {
+			return err
+		}
+		hooks[call.Transaction] = all[i].Hooks
+	}
+	timeout, err := traceTimeout(config)
+	if err != nil {
+		return err
+	}
+	running, cancel := context.WithTimeout(ctx, timeout*time.Duration(len(calls))) // geth's limit is for each transaction
+	defer cancel()
+	if err := u.api.Trace(running, block, hooks); err != nil {
+		return fmt.Errorf("tracing failed: %w", err)
+	}
+	for i, call := range calls {
+		fields, isOwn, err := u.describe(ctx, call, json.RawMessage(markers[call.Index].Raw))
+		if err != nil {
+			return err
+		} else if !isOwn {
+			continue
+		}
+		trace := map[string]any{"txHash": call.hash()}
+		if result, err := all[i].GetResult(); err == nil {
+			trace["result"] = result
+		} else if config.Tracer != nil && *config.Tracer == "callTracer" {
+			trace["result"] = frameWithoutCode(call.Receipt, fields)
+		} else {
+			trace["error"] = err.Error()
+		}
+		traces[call.Index] = trace
+	}
+	return nil
+}
+
+// frameWithoutCode returns callTracer's result for a transaction that ran no code, such as a message. Indexers need one for
+// each transaction.
+func frameWithoutCode(receipt *private.Receipt, tx map[string]any) map[string]any {
+	frame := map[string]any{
+		"type": "CALL", "from": receipt.From, "to": receipt.To, "input": tx["input"], "value": "0x0",
+		"gas": tx["gas"], "gasUsed": hexutil.Uint64(receipt.GasUsed),
+	}
+	if receipt.To == nil {
+		frame["type"], frame["to"] = "CREATE", receipt.Contract
+	}
+	if receipt.Reason != "" {
+		frame["error"] = receipt.Reason
+	}
+	return frame
+}
+
+func traceTimeout(config *tracers.TraceConfig) (time.Duration, error) {
+	if config.Timeout == nil {
+		return defaultTraceTimeout, nil
+	}
+	return time.ParseDuration(*config.Timeout)
 }
 
 // callTrace answers debug_traceCall.
@@ -73,11 +174,9 @@ func (api *API) trace(
 	if err != nil {
 		return nil, err
 	}
-	timeout := defaultTraceTimeout
-	if config.Timeout != nil {
-		if timeout, err = time.ParseDuration(*config.Timeout); err != nil {
-			return nil, err
-		}
+	timeout, err := traceTimeout(config)
+	if err != nil {
+		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

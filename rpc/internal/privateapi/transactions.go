@@ -10,6 +10,7 @@ import (
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/ethereum/go-ethereum/common/hexutil"
+	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/crypto"
 	"github.com/tidwall/gjson"
 
@@ -108,20 +109,18 @@ func (api *API) findByAlias(ctx context.Context, req *jsonrpc.Request, response 
 		return req.Response(nil, err)
 	}
 	fields := fieldsOf(public)
-	if payload != nil && payload.Signed != nil {
-		return req.Response(signedFields(payload, fields), nil)
+	if payload != nil {
+		if tx, sender := signedIn(payload); tx != nil {
+			return req.Response(signedFields(tx, sender, fields), nil)
+		}
 	}
 	v, _ := hexutil.DecodeUint64(gjson.GetBytes(public, "v").Str)
 	fields["hash"], fields["v"] = alias, hexutil.Uint64(v+privateMark)
 	return req.Response(fields, nil)
 }
 
-// signedFields describes the user's transaction in a payload, at the place of its marker in the chain.
-func signedFields(payload *private.Transaction, marker map[string]any) map[string]any {
-	tx, sender := signedIn(payload)
-	if tx == nil {
-		return nil
-	}
+// signedFields describes a user's transaction, at the place of its marker in the chain.
+func signedFields(tx *types.Transaction, sender common.Address, marker map[string]any) map[string]any {
 	fields := fieldsOf(tx)
 	maps.DeleteFunc(fields, func(name string, value any) bool { return value == nil && name != "to" })
 	fields["from"], fields["gasPrice"] = sender, (*hexutil.Big)(tx.GasPrice())
@@ -131,18 +130,24 @@ func signedFields(payload *private.Transaction, marker map[string]any) map[strin
 	return fields
 }
 
-// showPrivateCall amends eth_getTransactionByHash at a private URL, where tools expect the call that they sent.
-func (api *API) showPrivateCall(ctx context.Context, req *jsonrpc.Request, response []byte, _ time.Time) []byte {
-	public := json.RawMessage(gjson.GetBytes(response, "result").Raw)
+// findRawByAlias amends the methods that return a raw transaction. For the hash that a user has signed at a private URL it
+// returns that transaction.
+func (api *API) findRawByAlias(ctx context.Context, req *jsonrpc.Request, response []byte, _ time.Time) []byte {
+	var alias common.Hash
+	if result := gjson.GetBytes(response, "result").Raw; result != `"0x"` && result != "null" || req.DecodeParams(&alias) != nil {
+		return response
+	}
+	public, _, err := api.lookUp(ctx, "eth_getTransactionByHash", alias)
+	if err != nil {
+		return req.Response(nil, err)
+	}
 	payload, err := api.payloadOf(ctx, public)
 	if err != nil {
 		return req.Response(nil, err)
-	} else if payload == nil {
+	} else if payload == nil || payload.Signed == nil {
 		return response
 	}
-	fields := withTarget(public, payload)
-	fields["input"] = hexutil.Bytes(payload.Data)
-	return req.Response(fields, nil)
+	return req.Response(hexutil.Bytes(payload.Signed), nil)
 }
 
 // withTarget returns a marker with the sender, the recipient and the gas of its private transaction.

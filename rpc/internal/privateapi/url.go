@@ -7,8 +7,10 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/ethereum/go-ethereum/common/hexutil"
+	"github.com/tidwall/gjson"
 
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
@@ -17,6 +19,9 @@ import (
 
 // mayPublish matches the methods that send a transaction, or return one for the client to send.
 var mayPublish = regexp.MustCompile(`(?i)send|(sign|fill|distribute).*transaction`)
+
+// maxCachedURLs is the number of URLs whose tables are kept. Building a table costs more than a usual request.
+const maxCachedURLs = 64
 
 // A privateURL answers the requests to a URL at which every transaction is private. /private/NODES is for this node and
 // exactly these parties. /private/group/CHAIN_ID is for a group, whatever its parties are at the time.
@@ -40,12 +45,16 @@ func TableAt(path string, root *methods.Table, api *API) *methods.Table {
 	if api == nil {
 		err = refuse("this network has no private transactions: create it with --private")
 	}
-	table := root.Clone()
 	if err != nil {
+		table := root.Clone()
 		table.Check = func(*jsonrpc.Request) error { return err }
-	} else {
-		u.api = api
+		return table
+	}
+	table, isCached := api.tables.Get(path)
+	if !isCached {
+		table, u.api = root.Clone(), api
 		u.register(table)
+		api.tables.Add(path, table)
 	}
 	return table
 }
@@ -70,9 +79,10 @@ func (u *privateURL) register(table *methods.Table) {
 	own := map[string]methods.Method{
 		"eth_chainId":                {Route: u.chainID(func(id *big.Int) any { return (*hexutil.Big)(id) })},
 		"net_version":                {Route: u.chainID(func(id *big.Int) any { return id.String() })},
+		"eth_config":                 {Amend: u.showChainID},
 		"eth_getTransactionCount":    {Route: u.transactionCount},
 		"eth_getCode":                {Route: u.api.lookups.noteCode},
-		"eth_getTransactionByHash":   {Amend: u.api.showPrivateCall},
+		"eth_getTransactionByHash":   {Amend: u.showPrivateCall},
 		"eth_call":                   {Route: u.read(u.api.callResult)},
 		"eth_estimateGas":            {Route: u.read(u.api.gasEstimate)},
 		"eth_sendTransaction":        {Route: u.sendTransaction},
@@ -84,6 +94,7 @@ func (u *privateURL) register(table *methods.Table) {
 	for name, method := range own {
 		table.Add(name, method)
 	}
+	u.registerView(table)
 	table.Check = func(req *jsonrpc.Request) error {
 		if _, isOwn := own[req.Method]; !isOwn && mayPublish.MatchString(req.Method) {
 			return jsonrpc.Errorf(jsonrpc.CodeMethodNotFound, "the method %s is not available at a private URL; nothing "+
@@ -103,6 +114,25 @@ func (u *privateURL) chainID(format func(*big.Int) any) methods.Route {
 			return format(g.chainID), nil
 		}, nil
 	}
+}
+
+// showChainID amends eth_config, which has the chain id once for each fork that it describes.
+func (u *privateURL) showChainID(ctx context.Context, req *jsonrpc.Request, response []byte, _ time.Time) []byte {
+	result := gjson.GetBytes(response, "result")
+	if !result.IsObject() {
+		return response
+	}
+	g, err := u.group(ctx)
+	if err != nil {
+		return req.Response(nil, err)
+	}
+	forks := fieldsOf(json.RawMessage(result.Raw))
+	for _, fork := range forks {
+		if fields, isFork := fork.(map[string]any); isFork {
+			fields["chainId"] = (*hexutil.Big)(g.chainID)
+		}
+	}
+	return req.Response(forks, nil)
 }
 
 // read returns the route of a method that runs a call as one of the URL's parties.

@@ -1,0 +1,209 @@
+package privateapi
+
+import (
+	"context"
+	"encoding/json"
+	"time"
+
+	"github.com/ethereum/go-ethereum/common"
+	"github.com/ethereum/go-ethereum/common/hexutil"
+	"github.com/ethereum/go-ethereum/core/types"
+	"github.com/ethereum/go-ethereum/crypto"
+	"github.com/tidwall/gjson"
+
+	"quorumkit.invalid/rpc/internal/geth"
+	"quorumkit.invalid/rpc/internal/jsonrpc"
+	"quorumkit.invalid/rpc/internal/methods"
+	"quorumkit.invalid/rpc/internal/private"
+)
+
+// Each URL shows one consistent chain, because indexers compare blocks, receipts and logs. A private URL shows its group's
+// transactions in the place of their markers. All other private transactions are markers, and their logs name the markers.
+
+type urlKey struct{}
+
+// urlOf returns the private URL that a request was sent to, or nil for the plain URL.
+func urlOf(ctx context.Context) *privateURL {
+	u, _ := ctx.Value(urlKey{}).(*privateURL)
+	return u
+}
+
+// viewedChainID returns the chain id of the group whose URL a request was sent to, or 0 for the plain URL.
+func viewedChainID(ctx context.Context) (uint64, error) {
+	u := urlOf(ctx)
+	if u == nil {
+		return 0, nil
+	} else if u.listed == nil {
+		return u.groupID, nil
+	}
+	g, err := u.knownGroup(ctx)
+	if err != nil {
+		return 0, err
+	}
+	return g.ChainID.Uint64(), nil
+}
+
+// registerView adds the methods that show the group's chain.
+func (u *privateURL) registerView(table *methods.Table) {
+	table.Context = func(ctx context.Context) context.Context { return context.WithValue(ctx, urlKey{}, u) }
+	for name, method := range map[string]methods.Method{
+		"eth_blockNumber":       {Route: u.blockNumber},
+		"eth_getBlockByNumber":  {Route: u.pinHead},
+		"eth_getHeaderByNumber": {Route: u.pinHead},
+		"eth_getBlockReceipts":  {Route: u.pinHead},
+
+		"eth_getTransactionByBlockHashAndIndex":      {Amend: amendResult(u.showTransaction)},
+		"eth_getTransactionByBlockNumberAndIndex":    {Amend: amendResult(u.showTransaction)},
+		"eth_getRawTransactionByBlockHashAndIndex":   {Amend: amendResult(u.showRawTransaction)},
+		"eth_getRawTransactionByBlockNumberAndIndex": {Amend: amendResult(u.showRawTransaction)},
+
+		"debug_traceBlockByHash":   {Route: u.traceBlock},
+		"debug_traceBlockByNumber": {Route: u.traceBlock},
+	} {
+		table.Add(name, method)
+	}
+}
+
+// knownGroup returns the URL's group after the last block that has run. Unlike group, it does not wait.
+func (u *privateURL) knownGroup(ctx context.Context) (*private.Group, error) {
+	if u.listed != nil {
+		return u.api.groupOf(ctx, u.listed, u.api.Block())
+	}
+	return u.api.GroupWithChainID(ctx, u.groupID, u.api.Block())
+}
+
+// A groupCall is a private transaction that a user has signed for a group, or one without a signature of its own, whose group
+// only its payload tells.
+type groupCall struct {
+	*private.Receipt
+	signed *types.Transaction // may be nil
+	group  *private.Group
+}
+
+// hash returns the hash under which the group's chain lists the transaction.
+func (c groupCall) hash() common.Hash {
+	if c.signed != nil {
+		return c.signed.Hash()
+	}
+	return c.Transaction
+}
+
+// callsIn returns all private logs of a block, and the transactions that may be the group's. It fails unless the node has all
+// the group's events of that block.
+func (u *privateURL) callsIn(ctx context.Context, block uint64) (logs []*types.Log, calls []groupCall, err error) {
+	if err := u.waitForEvents(ctx, block); err != nil {
+		return nil, nil, err
+	}
+	results, err := u.api.Results(block)
+	if err != nil || len(results.Receipts) == 0 {
+		return results.Logs, nil, err
+	}
+	g, err := u.knownGroup(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, receipt := range results.Receipts {
+		if signed := receipt.SignedFor(g.ChainID.Uint64()); signed != nil || len(receipt.Signed) == 0 {
+			calls = append(calls, groupCall{receipt, signed, g})
+		}
+	}
+	return results.Logs, calls, nil
+}
+
+// describe returns a transaction as the group's blocks list it. isOwn is false if it stays a marker.
+func (u *privateURL) describe(ctx context.Context, call groupCall, marker json.RawMessage) (_ map[string]any, isOwn bool, _ error) {
+	if call.signed != nil {
+		fields := signedFields(call.signed, call.From, fieldsOf(marker))
+		// Indexers store nonces in 32 bits, so blocks count from the group's first nonce.
+		if nonce := call.signed.Nonce(); nonce >= call.group.FirstNonce {
+			fields["nonce"] = hexutil.Uint64(nonce - call.group.FirstNonce)
+		}
+		return fields, true, nil
+	}
+	payload, err := u.ownPayload(ctx, marker)
+	if payload == nil || payload.Signed != nil { // a signed transaction that was refused never joined the group's chain
+		return nil, false, err
+	}
+	return withCall(marker, payload), true, nil
+}
+
+// ownPayload returns the private transaction of a marker, or nil unless its parties had the group's chain id at the time.
+func (u *privateURL) ownPayload(ctx context.Context, marker json.RawMessage) (*private.Transaction, error) {
+	payload, err := u.api.payloadOf(ctx, marker)
+	if payload == nil || err != nil {
+		return nil, err
+	}
+	before := u.api.Block()
+	if block, isInBlock := geth.ParseBlockNumber(gjson.GetBytes(marker, "blockNumber").Str); isInBlock {
+		before = min(before, block-1)
+	}
+	g, err := u.api.GroupOf(payload.Parties, before)
+	if err != nil {
+		return nil, err
+	}
+	if chainID, err := viewedChainID(ctx); err != nil || g.ChainID.Uint64() != chainID {
+		return nil, err
+	}
+	return payload, nil
+}
+
+// withCall returns a marker with the sender, recipient, gas and data of its private transaction.
+func withCall(marker json.RawMessage, payload *private.Transaction) map[string]any {
+	fields := withTarget(marker, payload)
+	fields["input"] = hexutil.Bytes(payload.Data)
+	return fields
+}
+
+// showPrivateCall amends eth_getTransactionByHash, as tools expect the call that they sent.
+func (u *privateURL) showPrivateCall(ctx context.Context, req *jsonrpc.Request, response []byte, _ time.Time) []byte {
+	marker := json.RawMessage(gjson.GetBytes(response, "result").Raw)
+	payload, err := u.ownPayload(ctx, marker)
+	if err != nil {
+		return req.Response(nil, err)
+	} else if payload == nil {
+		return response
+	}
+	return req.Response(withCall(marker, payload), nil)
+}
+
+// callOf returns the entry of callsIn for one of geth's transactions, or nil.
+func (u *privateURL) callOf(ctx context.Context, tx gjson.Result) (*groupCall, error) {
+	block, isInBlock := geth.ParseBlockNumber(tx.Get("blockNumber").Str)
+	if !isInBlock || tx.Get("blockHash").Str == "" || common.HexToAddress(tx.Get("to").Str) != private.MarkerAddress {
+		return nil, nil
+	}
+	_, calls, err := u.callsIn(ctx, block)
+	hash := common.HexToHash(tx.Get("hash").Str)
+	for _, call := range calls {
+		if call.Transaction == hash {
+			return &call, nil
+		}
+	}
+	return nil, err
+}
+
+// showTransaction returns a transaction that was asked for by its index, as its block lists it.
+func (u *privateURL) showTransaction(ctx context.Context, tx gjson.Result) (any, error) {
+	call, err := u.callOf(ctx, tx)
+	if call == nil {
+		return nil, err
+	}
+	fields, isOwn, err := u.describe(ctx, *call, json.RawMessage(tx.Raw))
+	if !isOwn {
+		return nil, err
+	}
+	return fields, nil
+}
+
+// showRawTransaction is showTransaction for a raw transaction.
+func (u *privateURL) showRawTransaction(ctx context.Context, raw gjson.Result) (any, error) {
+	var tx json.RawMessage
+	if err := u.api.geth.Call(ctx, &tx, "eth_getTransactionByHash", crypto.Keccak256Hash(common.FromHex(raw.Str))); err != nil {
+		return nil, err
+	}
+	call, err := u.callOf(ctx, gjson.ParseBytes(tx))
+	if call == nil || call.signed == nil {
+		return nil, err
+	}
+	return hexutil.Bytes(call.Signed), nil
+}
