@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
 from dataclasses import replace
 from pathlib import Path
 
@@ -11,6 +12,15 @@ from quorumkit.bootstrap.invitations import Invitation, parse_invitation
 from quorumkit.bootstrap.joining import redeem
 from quorumkit.bootstrap.settings import ExchangeSettings, Names, member_spec
 from quorumkit.bootstrap.store import ExchangeStore, Joined
+from quorumkit.model.node_keys import (
+    KEYSTORE,
+    NODEKEY,
+    PASSWORD,
+    PublicIdentity,
+    generate_secrets,
+    load_identity,
+    write_secrets,
+)
 from quorumkit.util.addresses import Endpoint
 from support.exchange_nodes import Chain, ExchangeNodes, Participant
 from support.exchange_samples import spec_of
@@ -77,3 +87,27 @@ async def until_all_are_peers(*members: Participant) -> None:
         await until(lambda: others <= {peer.enode.key for peer in node.record.peers}, f"{node.directory.name}'s peers")
 
     await asyncio.gather(*map(has_others, members))
+
+
+_KEY_FILES = {"enode_key": (NODEKEY,), "account": (KEYSTORE, PASSWORD)}
+
+
+async def change_files(node: Participant, field: str, *, stolen: bool = False) -> PublicIdentity:
+    """Announces a new key for this field of the identity, and puts it in place."""
+    source = node.directory.with_name(f"keys for {node.directory.name}")
+    source.mkdir()
+    write_secrets(source, generate_secrets())
+    identity = replace(load_identity(node.directory), **{field: getattr(load_identity(source), field)})
+    await exchange_of(node).announce_keys(identity, stolen=stolen)
+    for path in _KEY_FILES[field]:
+        shutil.rmtree(node.directory / path, ignore_errors=True)
+        (source / path).replace(node.directory / path)
+    shutil.rmtree(source)
+    return identity
+
+
+async def until_known(identity: PublicIdentity, *nodes: Participant) -> None:
+    def knows(directory: Path) -> bool:
+        return identity in [document.identity for document in ExchangeStore(directory).read_documents()]
+
+    await until(lambda: all(knows(node.directory) for node in nodes), "the new keys", timeout=20)

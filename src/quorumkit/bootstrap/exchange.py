@@ -18,14 +18,18 @@ from typing import TYPE_CHECKING, Any, Protocol
 from quorumkit.bootstrap.agreement import Agreement, Genesis
 from quorumkit.bootstrap.approval import Replacement, replace
 from quorumkit.bootstrap.collect import DocumentCollector
+from quorumkit.bootstrap.connect_back import try_ports
 from quorumkit.bootstrap.http_api import ExchangeClient, ExchangeServer
+from quorumkit.bootstrap.invitations import Invitation, parse_invitation
 from quorumkit.bootstrap.inviting import Inviter
 from quorumkit.bootstrap.local_node import ErrorReports, LocalNode, LoggedErrors, own_identity
-from quorumkit.bootstrap.maintain import ChainReader, ClientRunner, MembershipUpdater, NodeFileUpdater
+from quorumkit.bootstrap.maintain import ChainReader, ClientRunner, MembershipUpdater
 from quorumkit.bootstrap.membership import UNKNOWN_ADDRESS, Membership
 from quorumkit.bootstrap.messages import (
+    CONNECT_BACK_TERM,
     WELCOMES_TERM,
     Commitment,
+    Document,
     PullAnswer,
     PullRequest,
     Signed,
@@ -36,8 +40,11 @@ from quorumkit.bootstrap.messages import (
     digest_of,
 )
 from quorumkit.bootstrap.node_chain import NodeChain
+from quorumkit.bootstrap.peer_files import NodeFileUpdater
+from quorumkit.bootstrap.returning import fetch_members
 from quorumkit.bootstrap.rotation import announce, take_new_keys
-from quorumkit.bootstrap.settings import ExchangeSettings, Resolver
+from quorumkit.bootstrap.second_copy import stand_aside
+from quorumkit.bootstrap.settings import SHORT_SYNC_TIMEOUT, ExchangeSettings, Resolver
 from quorumkit.bootstrap.state_file import read_part, wait_for_state
 from quorumkit.bootstrap.store import ExchangeStore
 from quorumkit.engines.node_files import render_genesis
@@ -49,7 +56,7 @@ from quorumkit.model.node_keys import (
     load_identity,
 )
 from quorumkit.model.node_status import NodeStatus
-from quorumkit.model.problems import ProblemList
+from quorumkit.model.problems import Problem, ProblemList
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.values import chain_id_too_large
 from quorumkit.node.log import ErrorReporter, restart_on_error
@@ -60,12 +67,14 @@ from quorumkit.util.files import private_directory, read_json
 from quorumkit.util.reporting import LogFunction
 from quorumkit.util.sealed_http import Refusal, read_join_secret
 from quorumkit.util.tasks import run_until_first_exit, wait_for_event
+from quorumkit.util.text import read_text
 
 if TYPE_CHECKING:
     from quorumkit.node.control import Methods
 from quorumkit.node.node import Node
 
 _LOOK_AGAIN = 0.1  # seconds
+_INVITATION_POLL = 10.0  # seconds
 
 
 class Exchange:
@@ -131,8 +140,15 @@ class Exchange:
         self._collector: DocumentCollector | None = None
         self._updater: MembershipUpdater | None = None
         self._inviter: Inviter | None = None
-        self._new_keys = asyncio.Event()
-        """Set to start again, with the keys that are on the disk now."""
+        self._resolver = resolver
+        self._returned: Membership | None = None
+        """Members from an invitation, to be stored once nothing writes the former ones any more."""
+        self._start_again = asyncio.Event()
+        """Set to start again, with the keys and the members that are on the disk then."""
+
+    def watch_client(self, run: Callable[[], object], restart: Callable[[str], None]) -> None:
+        """See `LocalNode.client_run` and `restart_client`."""
+        self._local.client_run, self._local.restart_client = run, restart
 
     async def run(self) -> None:
         """Runs the exchange until it is cancelled. It can be run again.
@@ -143,11 +159,11 @@ class Exchange:
             PortError: the exchange cannot listen on its address.
         """
         while True:
-            self._new_keys.clear()
-            await run_until_first_exit(self._run(), self._until_new_keys())
+            self._start_again.clear()
+            await run_until_first_exit(self._run(), self._until_start_again())
 
-    async def _until_new_keys(self) -> None:
-        await self._new_keys.wait()
+    async def _until_start_again(self) -> None:
+        await self._start_again.wait()
 
     async def _run(self) -> None:
         local = self._local
@@ -158,6 +174,9 @@ class Exchange:
             transaction_manager=self._settings.spec.transaction_manager is not None,
             further=self._settings.spec.engine_profile.further_keys,
         )
+        if self._returned is not None:
+            local.store.write_members(self._returned)
+            self._returned = None
         self._start_from_disk(identity)
         try:
             async with self._server.listening(self._settings.bind, self._server_tls) as self.port:
@@ -168,7 +187,9 @@ class Exchange:
                     await self._updater.until_member()
                 await wait_for_state(local, self._updater.membership)
                 self._inviter = self._server.invited = Inviter(local, self._updater, self._secret)
-                await self._updater.run(self.locked)
+                later = await self._updater.run(self.locked)
+            self.locked.clear()
+            await stand_aside(local, later, local.restart_client)
         finally:
             await self.client.close()
 
@@ -189,9 +210,7 @@ class Exchange:
 
     async def announce_keys(self, identity: PublicIdentity, *, stolen: bool) -> None:
         """See `rotation.announce`. For this node's operator only."""
-        if self._updater is None:
-            raise NodeError(f"{self._local.name} has not agreed on the network with the other nodes yet")
-        await announce(self._local, self._updater, identity, stolen=stolen)
+        await announce(self._local, self._members, identity, stolen=stolen)
 
     async def apply_keys(self) -> bool:
         """Continues with the announced keys, as a restart would. Returns True once the node's files have them, or False
@@ -209,11 +228,45 @@ class Exchange:
             raise NodeError(f"{local.name}: its key files do not have the keys that were announced")
         if local.own.document.identity != identity:
             self.locked.clear()  # the client must not start with the old record
-            self._new_keys.set()
+            self._start_again.set()
         while not self.locked.is_set():
             if local.own.document.identity == identity and self._updater and not self._updater.is_member:
                 return False
             await wait_for_event(self.locked, _LOOK_AGAIN)
+        return True
+
+    @property
+    def _members(self) -> MembershipUpdater:
+        if self._updater is None:
+            raise NodeError(f"{self._local.name} has not agreed on the network with the other nodes yet")
+        return self._updater
+
+    async def sync_all(self) -> None:
+        """See `MembershipUpdater.sync_all`."""
+        if self._updater is not None:
+            await self._updater.sync_all(SHORT_SYNC_TIMEOUT)
+
+    async def connect_back(self) -> list[str]:
+        """See `MembershipUpdater.connect_back`."""
+        return await self._members.connect_back()
+
+    async def come_back(self, invitation: Invitation) -> bool:
+        """Takes the present members and their addresses from an invitation for a returning member, and restarts the
+        client with them. Returns False if this node has done so with that invitation before. For this node's operator
+        only.
+
+        Raises:
+            QuorumkitError: see `returning.fetch_members`.
+        """
+        local = self._local
+        if local.store.read_returned() == invitation.keys.key_id:
+            return False
+        self._returned = await fetch_members(local, self._members.membership, invitation)
+        self.locked.clear()
+        self._start_again.set()
+        local.restart_client("it has taken the present members from an invitation")
+        await self.locked.wait()
+        local.store.write_returned(invitation.keys.key_id)
         return True
 
     def open_replacements(self) -> list[dict[str, Any]]:
@@ -279,20 +332,16 @@ class Exchange:
             if agreement.genesis and request.genesis and request.genesis != agreement.genesis.digest:
                 answer["documents"] = agreement.received.documents_of(agreement.ordinals)
         updater = self._updater
-        newer: dict[str, Any] = {}  # fields that only nodes which know invitations can read
+        newer: dict[str, Any] = {}
         membership = updater.membership if updater else None
         if updater is not None and membership is not None:
             answer["admissions"] = membership.admissions.signed
             if request.stage == "members" and request.membership != membership.digest:
                 answer["documents"] = membership.documents
                 updater.sync_soon(sender)
-            if WELCOMES_TERM in request.terms:
-                newer |= {"redeeming": updater.redeeming, "rotations": True}
-                if answer["documents"]:
-                    newer["validators"] = membership.admissions.chain_validators or {}
-                if request.terms[WELCOMES_TERM] != membership.welcomes.digest:
-                    newer["welcomes"] = membership.welcomes.signed
-                    updater.sync_soon(sender)
+            newer = await self._newer_fields(
+                updater, request, verified.document, has_documents=bool(answer["documents"])
+            )
         local.keep_date()
         return PullAnswer(
             sender=local.own.signed,
@@ -305,6 +354,23 @@ class Exchange:
             taken_in=await updater.admit_peer(sender) if request.take_in and updater else None,
             **newer,
         )
+
+    async def _newer_fields(
+        self, updater: MembershipUpdater, request: PullRequest, sender: Document, *, has_documents: bool
+    ) -> dict[str, Any]:
+        """Returns the fields of an answer that a node can read only if its request has the matching term."""
+        membership = updater.membership
+        newer: dict[str, Any] = {}
+        if WELCOMES_TERM in request.terms:
+            newer |= {"redeeming": updater.redeeming, "rotations": True}
+            if has_documents:
+                newer["validators"] = membership.admissions.chain_validators or {}
+            if request.terms[WELCOMES_TERM] != membership.welcomes.digest:
+                newer["welcomes"] = membership.welcomes.signed
+                updater.sync_soon(sender.ordinal)
+        if (ports := request.terms.get(CONNECT_BACK_TERM)) and membership.is_established(sender.ordinal):
+            newer["open_ports"] = await try_ports(sender, str(ports).split(","), self._resolver)
+        return newer
 
     async def state(self, request: StateRequest) -> StateAnswer:
         return await asyncio.to_thread(read_part, self._directory, request)
@@ -457,7 +523,10 @@ class IdentityExchange:
     """Extension of the node program for a program with one node. It agrees with the other nodes on the genesis before
     the client starts, and keeps the members up to date afterwards."""
 
-    def __init__(self, settings: ExchangeSettings, client_of: Callable[[Node], ClientRunner]) -> None:
+    def __init__(
+        self, settings: ExchangeSettings, client_of: Callable[[Node], ClientRunner], invitation_file: Path | None = None
+    ) -> None:
+        self._invitation_file = None if str(invitation_file) == "-" else invitation_file
         self.settings = settings
         self._client_of = client_of
 
@@ -480,6 +549,13 @@ class IdentityExchange:
         )
         self._exchange, self._reporter = exchange, node.reporter
         node.gate = exchange
+        status = node.status
+        exchange.watch_client(
+            lambda: (status.restarts, *status.processes.values()) if status.started and not status.opening else None,
+            node.interrupt,
+        )
+        node.before_removing = exchange.sync_all
+        self._problems = node.problems
         node.status.name, node.status.ordinal = node_name(settings.ordinal), settings.ordinal
         node.network = settings.spec.name
         node.further_names = frozenset([settings.host, *settings.rpc_names])
@@ -499,12 +575,33 @@ class IdentityExchange:
             "node_invite": lambda name, member, seconds, replaces: exchange.inviter.invite(
                 member, seconds, replaces=replaces
             ),
+            "node_invite_back": lambda name, member, seconds: exchange.inviter.invite(member, seconds, returns=True),
+            "node_come_back": lambda name, text: exchange.come_back(parse_invitation(text, "the invitation")),
+            "node_connect_back": lambda name: exchange.connect_back(),
             "node_invitations": lambda name: exchange.inviter.list_all(),
             "node_revoke": lambda name, which: exchange.inviter.revoke(which),
         }
 
     async def run(self) -> None:
-        await keep_exchanging(self._exchange, self._reporter)
+        await run_until_first_exit(keep_exchanging(self._exchange, self._reporter), self._follow_invitation())
+
+    async def _follow_invitation(self) -> None:
+        """Uses an invitation for a returning member as soon as it is in the node's invitation file, such as a mounted
+        Secret. Never returns."""
+        await self._exchange.locked.wait()
+        while self._invitation_file is not None:
+            problems = []
+            with contextlib.suppress(QuorumkitError, OSError):  # the file is not needed after the first start
+                invitation = parse_invitation(read_text(self._invitation_file), "the invitation")
+                try:
+                    if invitation.returns:
+                        await self._exchange.come_back(invitation)
+                except QuorumkitError as error:
+                    text = f"its invitation cannot be used ({error.message})"
+                    problems = [Problem("invitation", text, error.hint or "", warning=True)]
+            self._problems.set("invitation", problems)
+            await asyncio.sleep(_INVITATION_POLL)
+        await asyncio.Event().wait()
 
     async def _replace(self, name: str, enode_key: str | None = None) -> dict[str, Any]:
         """Signs for the new identity of a node that lost its keys. Returns the progress of the replacement.

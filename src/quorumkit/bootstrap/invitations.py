@@ -37,6 +37,8 @@ class Invitation(StrictModel):
     genesis: Digest
     tls: bool = False
     """Whether the issuer's exchange requires a certificate."""
+    returns: bool = False
+    """Whether it is for a member that has its node, but cannot find the network; see `returning`."""
 
     @property
     def endpoint(self) -> Endpoint:
@@ -100,6 +102,8 @@ class IssuedInvitation:
     used_by: str | None = None
     """The enode key of the node that has redeemed it."""
     revoked: bool = False
+    returns: bool = False
+    """See `Invitation.returns`."""
 
     @property
     def keys(self) -> JoinKeys:

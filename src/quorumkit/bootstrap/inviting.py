@@ -54,9 +54,11 @@ class Inviter:
 
     # Requests of this node's operator.
 
-    async def invite(self, name: str, seconds: float, *, replaces: bool = False) -> dict[str, Any]:
+    async def invite(
+        self, name: str, seconds: float, *, replaces: bool = False, returns: bool = False
+    ) -> dict[str, Any]:
         """Issues an invitation that is valid for that many seconds. Returns its facts, and its text as `invitation`.
-        With `replaces` it is for a new node of the existing member `name`.
+        With `replaces` it is for a new node of the existing member `name`, and with `returns` for its present node.
 
         Raises:
             ValueError: the name is not valid.
@@ -64,11 +66,13 @@ class Inviter:
         """
         local, settings = self._local, self._local.settings
         await self._updater.read_validators()
-        if problem := self._problem(checked_member_name(name), replaces=replaces):
+        if problem := self._problem(checked_member_name(name), replaces=replaces, returns=returns):
             raise NodeError(problem)
         if sum(each.state(self._now) == "open" for each in self._issued.values()) >= MAX_OPEN:
             raise NodeError(f"{MAX_OPEN} invitations are open or void; revoke some with `quorumkit members revoke`")
-        issued = IssuedInvitation(name, secrets.token_urlsafe(24), round(self._now + seconds), replaces)
+        issued = IssuedInvitation(
+            name, secrets.token_urlsafe(24), round(self._now + seconds), replaces, returns=returns
+        )
         self._store(issued)
         invitation = Invitation(
             name=name,
@@ -78,6 +82,7 @@ class Inviter:
             issuer=local.own.document.enode_key,
             genesis=self._membership.lock.genesis,
             tls=settings.tls is not None,
+            returns=returns,
         )
         local.log("INFO", f"invited {name} until {format_time(issued.expires)} (invitation {issued.id})")
         return issued.to_json(self._now) | {"invitation": invitation.text, "address": str(invitation.endpoint)}
@@ -87,7 +92,9 @@ class Inviter:
         instance because its member has joined with another one, is `void`."""
         found = []
         for each in self._issued.values():
-            is_void = each.state(self._now) == "open" and self._problem(each.name, replaces=each.replaces)
+            is_void = each.state(self._now) == "open" and self._problem(
+                each.name, replaces=each.replaces, returns=each.returns
+            )
             found.append(each.to_json(self._now) | ({"state": "void"} if is_void else {}))
         return found
 
@@ -110,7 +117,10 @@ class Inviter:
     async def answer(self, key_id: str, request: JoinRequest, *, source: str) -> JoinAnswer:
         local, membership = self._local, self._membership
         parts: dict[str, Any] = {}
-        if request.document is None:
+        if self._issued[key_id].returns:
+            issued, ordinal = await self._welcome_back(key_id, request, source)
+            parts = {"members": members_json(membership)}
+        elif request.document is None:
             issued, ordinal = self._usable(key_id, request.enode_key)
         else:
             verified = local.verified(request.document, source)
@@ -128,6 +138,29 @@ class Inviter:
         text = details.model_dump_json()
         return JoinAnswer(text=text, signature=signature_of(JoinAnswer, text, local.nodekey()))
 
+    async def _welcome_back(self, key_id: str, request: JoinRequest, source: str) -> tuple[IssuedInvitation, int]:
+        """Checks that a returning node has its member's node key, and takes its address.
+
+        Raises:
+            Refusal: invitation: the node cannot use it.
+        """
+        local, membership = self._local, self._membership
+        verified = local.verified(request.document, source) if request.document else None
+        key = verified.document.enode_key if verified else None
+        issued, ordinal = self._usable(key_id, key)
+        if verified is None or (verified.document.ordinal, key) != (ordinal, membership.holder(ordinal)):
+            raise Refusal(
+                "invitation",
+                f"the invitation is for the present node key of {issued.name}, which this node does not have; "
+                "a node with another key needs an invitation with --replace",
+            )
+        await self._updater.read_validators()
+        with local.refusals_logged(source):  # its other keys may be outdated, which it learns once it is back
+            if membership.offer(verified, source=source, latest=local.latest):
+                self._updater.members_changed()
+        self._store(replace(issued, used_by=key))
+        return issued, ordinal
+
     def _usable(self, key_id: str, enode_key: str | None) -> tuple[IssuedInvitation, int]:
         """Returns an invitation and the ordinal that it gives. The node that has used it may use it again, as the
         answer may not have reached it.
@@ -142,23 +175,26 @@ class Inviter:
         ordinal = membership.welcomes.ordinal_of(issued.name)
         is_done = is_retry and ordinal is not None and membership.holder(ordinal) == enode_key
         if (not is_done or ordinal in membership.expelled) and (
-            problem := self._problem(issued.name, replaces=issued.replaces)
+            problem := self._problem(issued.name, replaces=issued.replaces, returns=issued.returns)
         ):
             raise Refusal("invitation", f"the invitation for {issued.name} is void: {problem}")
         return issued, ordinal or membership.next_ordinal
 
-    def _problem(self, name: str, *, replaces: bool) -> str | None:
+    def _problem(self, name: str, *, replaces: bool, returns: bool) -> str | None:
         """Returns the reason why this node cannot invite a member with this name; None if it can."""
         local, membership = self._local, self._membership
         ordinal = membership.welcomes.ordinal_of(name)
-        if not membership.is_validator(local.own.document.enode_key):
+        if not returns and not membership.is_validator(local.own.document.enode_key):
             return f"{membership.welcomes.names.get(local.ordinal, local.name)} is no validator; only validators invite"
         if ordinal in membership.expelled:
             return f"{name} was expelled, and its name is not given out again"
-        if replaces:
+        if replaces or returns:
             return None if ordinal not in (None, local.ordinal) else f"no other member is called {name}"
         if ordinal is not None:
-            return f"{name} is a member already; if it has lost its node and has no backup, invite it with --replace"
+            return (
+                f"{name} is a member already; if it has lost its node and has no backup, invite it with --replace; "
+                "if its node cannot find the network, with --returning"
+            )
         if membership.next_ordinal > membership.max_ordinal:
             return f"the network has {membership.max_ordinal} nodes, and cannot have more"
         return None

@@ -5,18 +5,18 @@ from __future__ import annotations
 import asyncio
 import base64
 import contextlib
-import re
 import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
+from quorumkit.bootstrap.asking import SAME_VERSION, OrdinalTakenError, ask
 from quorumkit.bootstrap.exchange import derive_genesis
-from quorumkit.bootstrap.http_api import ExchangeClient, RefusedError, UnreachableError
+from quorumkit.bootstrap.http_api import ExchangeClient, UnreachableError
 from quorumkit.bootstrap.invitations import PREFIX, Invitation, parse_invitation
 from quorumkit.bootstrap.local_node import own_identity, signed_document
 from quorumkit.bootstrap.membership import Membership
-from quorumkit.bootstrap.messages import LATEST_REVISION, JoinAnswer, JoinDetails, JoinRequest, is_signed_by, parse
+from quorumkit.bootstrap.messages import LATEST_REVISION, JoinRequest
 from quorumkit.bootstrap.settings import ExchangeSettings, Resolver, TlsFiles, new_backoff, settings_of, tls_of
 from quorumkit.bootstrap.store import MALFORMED, ExchangeStore, Joined, add_members, lock_in
 from quorumkit.errors import GenesisMismatchError, KeyServiceError, NodeError, UsageError
@@ -25,8 +25,6 @@ from quorumkit.model.node_record import RECORD_NAME
 from quorumkit.node.sealing import seal_node
 from quorumkit.util.files import private_directory
 from quorumkit.util.text import read_stdin, read_text
-
-_SAME_VERSION = "use the same version of Quorumkit as the validator that invited you"
 
 _ATTEMPTS = 20
 """The number of tries for the next ordinal. Each other node that joins at the same moment can take one."""
@@ -57,7 +55,7 @@ async def redeem(
     client = ExchangeClient(invitation.keys, Resolver(hosts_file), tls=tls.client() if tls else None)
     try:
         for _ in range(_ATTEMPTS - 1):
-            with contextlib.suppress(_OrdinalTakenError):
+            with contextlib.suppress(OrdinalTakenError):
                 return await _attempt(client, invitation, directory, settings_for)
         return await _attempt(client, invitation, directory, settings_for)
     finally:
@@ -113,15 +111,11 @@ def read_invitation(path: Path) -> Invitation:
         ) from None
 
 
-class _OrdinalTakenError(NodeError):
-    """Another node got the ordinal between this node's two requests."""
-
-
 async def _attempt(
     client: ExchangeClient, invitation: Invitation, directory: Path, settings_for: Callable[[Joined], ExchangeSettings]
 ) -> Joined:
     key = load_identity(directory).enode_key if (directory / NODEKEY).exists() else None
-    offer = await _ask(client, invitation, JoinRequest(enode_key=key))
+    offer = await ask(client, invitation, JoinRequest(enode_key=key))
     joined = Joined(offer.name, offer.ordinal, offer.spec, offer.replaces)
     settings = settings_for(joined)
     spec = settings.spec
@@ -133,47 +127,20 @@ async def _attempt(
         further=spec.engine_profile.further_keys,
     )
     own = signed_document(settings, directory, identity, revision=int(time.time() * 1000))
-    details = await _ask(client, invitation, JoinRequest(document=own.signed))
+    details = await ask(client, invitation, JoinRequest(document=own.signed))
     source = str(invitation.endpoint)
     try:
         membership = Membership(lock_in(details.lock or {}, source=source), validators=spec.nodes.validators)
         add_members(membership, details.members or {}, source=source, latest=LATEST_REVISION)
         genesis = derive_genesis(spec, [verified.document.identity for verified in membership.lock.documents])
     except MALFORMED as error:
-        raise NodeError(f"{source}: its list of members cannot be read ({error})", hint=_SAME_VERSION) from None
+        raise NodeError(f"{source}: its list of members cannot be read ({error})", hint=SAME_VERSION) from None
     if {genesis.digest, membership.lock.genesis} != {invitation.genesis}:
         raise GenesisMismatchError(
-            f"{source}: its settings result in another genesis than the invitation names", hint=_SAME_VERSION
+            f"{source}: its settings result in another genesis than the invitation names", hint=SAME_VERSION
         )
     store = ExchangeStore(directory)
     store.write_members(membership)
     store.write_lock(membership.lock)
     store.write_joined(joined, base64.b64decode(details.secret or ""))  # last, as it marks the work as done
     return joined
-
-
-async def _ask(client: ExchangeClient, invitation: Invitation, request: JoinRequest) -> JoinDetails:
-    source = str(invitation.endpoint)
-    try:
-        answer = await client.join(invitation.endpoint, request)
-    except UnreachableError as error:
-        raise UnreachableError(
-            f"the validator that invited {invitation.name} does not answer at {source}: {error.message}",
-            hint="its node must run, and this machine must reach that port; then try again",
-        ) from None
-    except RefusedError as error:
-        if error.code == "clock":
-            # The validator's words are about this machine, which it calls "it".
-            skew = re.search(r"\d+ s (ahead of|behind)", error.message)
-            raise NodeError(
-                f"this machine's clock is {skew[0] if skew else 'far from'} the clock of the validator at {source}",
-                hint="compare `date -u` on both machines, set the wrong clock (NTP), and try again",
-            ) from None
-        kind = _OrdinalTakenError if error.code == "ordinal_taken" else NodeError
-        raise kind(f"{source}: {error.message}", hint=error.hint) from None
-    if not is_signed_by(invitation.issuer, JoinAnswer, answer):
-        raise GenesisMismatchError(
-            f"{source}: another node answers there than the one that issued the invitation",
-            hint="ask for a new invitation, and have it sent over a confidential channel",
-        )
-    return parse(JoinDetails, answer.text.encode(), source=source)

@@ -6,15 +6,17 @@ import asyncio
 import contextlib
 import time
 import traceback
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from pathlib import Path
 from typing import Protocol
 
 from quorumkit.bootstrap.agreement import Agreement
+from quorumkit.bootstrap.contacts import Contacts
 from quorumkit.bootstrap.http_api import ExchangeClient, RefusedError, UnreachableError
 from quorumkit.bootstrap.membership import Membership
 from quorumkit.bootstrap.messages import (
     AHEAD,
+    CONNECT_BACK_TERM,
     MAX_NODES,
     WELCOMES_TERM,
     Document,
@@ -74,7 +76,11 @@ class LocalNode:
         clock: Callable[[], float],
         roster: LiveRoster,
     ) -> None:
+        self.client_run: Callable[[], object] = lambda: None
+        """Returns a value that is different for each start of the node's parts; None unless all of them listen."""
+        self.restart_client: Callable[[str], None] = lambda reason: None
         self.roster = roster
+        self.contacts = Contacts(roster, self.label)
         self.settings = settings
         self.store = ExchangeStore(directory)
         self.client = client
@@ -110,6 +116,10 @@ class LocalNode:
     def name(self) -> str:
         return node_name(self.ordinal)
 
+    def label(self, ordinal: int) -> str:
+        """Returns the name by which users know a member."""
+        return (self.membership and self.membership.welcomes.names.get(ordinal)) or node_name(ordinal)
+
     def now(self) -> int:
         """Milliseconds since 1970."""
         return int(self._clock() * 1000)
@@ -133,8 +143,11 @@ class LocalNode:
         wait: float = 0.0,
         membership: str = "",
         take_in: bool = False,
+        connect_back: Collection[int] = (),
+        at: Endpoint | None = None,
     ) -> PullAnswer:
-        """Sends a request to another node and returns its answer.
+        """Sends a request to another node, at its known address or `at`, and returns its answer. `connect_back` are
+        ports of this node that the other node should try.
 
         Raises:
             UnreachableError, RefusedError, Refusal: see `ExchangeClient.pull`.
@@ -142,10 +155,11 @@ class LocalNode:
         self.keep_date()
         genesis, members = self.agreement.genesis, self.membership
         welcomes = {WELCOMES_TERM: members.welcomes.digest} if members and stage == "members" else {}
+        ports = {CONNECT_BACK_TERM: ",".join(map(str, connect_back))} if connect_back else {}
         request = PullRequest(
             sender=self.own.signed,
             to=ordinal,
-            terms={**self.terms, **welcomes},
+            terms={**self.terms, **welcomes, **ports},
             stage=stage,
             want=list(want),
             genesis=genesis.digest if genesis else None,
@@ -153,7 +167,7 @@ class LocalNode:
             membership=membership,
             take_in=take_in,
         )
-        endpoint = self.endpoint(ordinal)
+        endpoint = at or self.endpoint(ordinal)
         if endpoint is None:
             raise UnreachableError("it is not in the peer list")
         try:
@@ -194,8 +208,9 @@ class LocalNode:
                 self.membership.offer(self.own, source=self.name, latest=self.latest)
 
     def sign_next_generation(self, known: Document) -> None:
-        """Signs the document with which this node replaces keys of its `known` document, under the same nodekey."""
-        self.generation = (known.generation or 0) + 1
+        """Signs the document with which this node replaces keys of its `known` document, under the same nodekey. The
+        generation is the time, as a node from an old backup does not know which numbers it has used since."""
+        self.generation = max((known.generation or 0) + 1, self.now())
         self.sign_with_new_date(known.revision)
 
     def _document(self, revision: int) -> VerifiedDocument:

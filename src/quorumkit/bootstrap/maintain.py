@@ -10,37 +10,37 @@ import asyncio
 import contextlib
 import random
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Collection, Iterable, Iterator
 from typing import Protocol
 
 from quorumkit.bootstrap.collect import blocks
 from quorumkit.bootstrap.confirming import confirm_members
+from quorumkit.bootstrap.connect_back import ports_of, unwatched_ports_of
 from quorumkit.bootstrap.http_api import RefusedError, UnreachableError
 from quorumkit.bootstrap.local_node import LocalNode, report_errors
-from quorumkit.bootstrap.membership import UNKNOWN_ADDRESS, Membership, joined_peer_ordinals
+from quorumkit.bootstrap.membership import Membership, joined_peer_ordinals
 from quorumkit.bootstrap.messages import WELCOMES_TERM, Document, PullAnswer, PullRequest, VerifiedDocument
+from quorumkit.bootstrap.peer_files import NodeFileUpdater
+from quorumkit.bootstrap.second_copy import runs_elsewhere
 from quorumkit.bootstrap.settings import (
-    ABSENT_AFTER,
     EXPULSION_INTERVAL,
-    FIRST_RESOLVE_INTERVAL,
-    LATE_LOOKUP_TIMEOUT,
-    RESOLVE_INTERVAL,
+    SHORT_SYNC_TIMEOUT,
     SYNC_ALL_TIMEOUT,
     SYNC_INTERVAL,
     SYNC_PAUSE,
-    Resolver,
+    TROUBLED_INTERVAL,
     format_nodes,
     new_backoff,
 )
-from quorumkit.engines.base import engine_of
-from quorumkit.engines.node_files import keeping, render_genesis, render_node
-from quorumkit.errors import QuorumkitError, UsageError
+from quorumkit.errors import QuorumkitError
 from quorumkit.model.consensus import consensus_of
-from quorumkit.model.network import Network, NodeEndpoints, node_name
-from quorumkit.util.addresses import Endpoint
-from quorumkit.util.files import write_if_changed
+from quorumkit.model.network import node_name
 from quorumkit.util.sealed_http import Refusal
-from quorumkit.util.tasks import wait_for_event
+from quorumkit.util.tasks import run_until_first_exit
+
+_AT_ONCE = 16  # syncs
+_ASKED = 3
+"""Members to ask where the answer of one is enough, as some may be away."""
 
 
 class ClientRunner(Protocol):
@@ -96,15 +96,31 @@ class MembershipUpdater:
         self._runner = runner
         self._unsynced: set[int] = set()
         self._synced: dict[int, float] = {}
+        self._is_named = local.settings.spec.member is not None
+        """Whether the node is one organisation's own, which can move, and has a firewall of its own."""
+        self._later_copy: asyncio.Future[Document] = asyncio.get_running_loop().create_future()
 
-    async def run(self, locked: asyncio.Event) -> None:
-        """Runs until cancelled. Sets `locked` when the files that the client needs for its start are written."""
+    async def run(self, locked: asyncio.Event) -> Document:
+        """Runs until it is cancelled, or until it finds that a later copy of this node runs, whose document it returns.
+        Sets `locked` when the files that the client needs for its start are written."""
+
+        async def until_later_copy() -> None:
+            await asyncio.shield(self._later_copy)
+
+        await run_until_first_exit(self._run(locked), until_later_copy())
+        return self._later_copy.result()
+
+    async def _run(self, locked: asyncio.Event) -> None:
         membership, local = self.membership, self._local
         self._file_updater.own = local.own.document
         membership.needs_welcome = local.settings.spec.admission == "invitation"
         if confirm_members(local, membership):
             local.store.write_members(membership)
+        if self._is_named and not locked.is_set():
+            await self.sync_all(SHORT_SYNC_TIMEOUT)  # the others may know that the member has moved
         await self._file_updater.write_files(membership, first=not locked.is_set())
+        if self._later_copy.done():
+            return
         locked.set()
         if membership.changed or membership.needs_welcome:
             # Other nodes may have been offline when the members changed, or this node may have been.
@@ -112,6 +128,7 @@ class MembershipUpdater:
         async with asyncio.TaskGroup() as group:
             group.create_task(self._file_updater.run(membership))
             group.create_task(self._sync())
+            group.create_task(self._keep_in_touch())
             group.create_task(self._keep_admitted())
             group.create_task(self._follow_expulsions())
 
@@ -159,6 +176,8 @@ class MembershipUpdater:
             if new := set(self._chain.expelled()) - membership.expelled:
                 membership.expelled |= new
                 self._use_validators(())
+                for ordinal in new:
+                    self._local.contacts.lost(ordinal)
                 self._local.log("WARN", f"the validators have expelled {format_nodes(sorted(new))}")
                 self.members_changed()
             await asyncio.sleep(EXPULSION_INTERVAL)
@@ -193,20 +212,42 @@ class MembershipUpdater:
         Raises:
             Refusal: expelled; and see `Membership.welcome` and `Membership.offer`.
         """
-        membership, ordinal = self.membership, verified.document.ordinal
+        membership, local, ordinal = self.membership, self._local, verified.document.ordinal
         if ordinal in membership.expelled:
             raise Refusal("expelled", f"{source}: the validators have expelled this node")
-        if request.welcome is not None:
-            await self.read_validators()
-            if membership.welcome(request.welcome, source=source):
-                self.members_changed(ordinal)
+        if self._is_own_elsewhere(verified.document):  # never stored, as this node would then send it on
+            local.contacts.saw_older_copy(verified.document.host)
+            return
+        with self._noting_refusal(verified.document):
+            if request.welcome is not None:
+                await self.read_validators()
+                if membership.welcome(request.welcome, source=source):
+                    self.members_changed(ordinal)
+            try:
+                if membership.offer(verified, source=source, latest=local.latest):
+                    self.members_changed(ordinal)
+            except Refusal as refusal:
+                if refusal.code == "identity_changed" and WELCOMES_TERM in request.terms:
+                    self.sync_soon(ordinal)  # its answer may have the old key's signature for the new one
+                raise
+
+    @contextlib.contextmanager
+    def _noting_refusal(self, sender: Document) -> Iterator[None]:
+        """Notes whether the block accepts the document that a node has sent about itself."""
+        contacts = self._local.contacts
         try:
-            if membership.offer(verified, source=source, latest=self._local.latest):
-                self.members_changed(ordinal)
+            yield
         except Refusal as refusal:
-            if refusal.code == "identity_changed" and WELCOMES_TERM in request.terms:
-                self.sync_soon(ordinal)  # its answer may have the old key's signature for the new one
+            is_holder = self.membership.holder(sender.ordinal) == sender.enode_key
+            contacts.refuse(sender.ordinal, refusal, is_holder=is_holder)
             raise
+        contacts.accepted(sender.ordinal)
+
+    def _is_own_elsewhere(self, document: Document) -> bool:
+        own = self._local.own.document
+        return (document.ordinal, document.enode_key) == (own.ordinal, own.enode_key) and (
+            document.addresses != own.addresses
+        )
 
     async def admit_peer(self, ordinal: int) -> str | None:
         """Adds another node to the member list through this node's client. Returns the text that the other node's
@@ -265,6 +306,8 @@ class MembershipUpdater:
     def sync_soon(self, ordinal: int) -> None:
         """Schedules a sync with a node, at least `SYNC_PAUSE` seconds after the last one. Without the pause, two nodes
         that cannot agree on the members would ask each other in an endless loop."""
+        if ordinal == self._local.ordinal:  # the request came from a copy of this node
+            return
         rest = self._synced.get(ordinal, -SYNC_PAUSE) + SYNC_PAUSE - time.monotonic()
 
         def add() -> None:
@@ -274,8 +317,7 @@ class MembershipUpdater:
         asyncio.get_running_loop().call_later(max(0.0, rest), add)
 
     async def _sync(self) -> None:
-        """Sends changed members at once to the next nodes in the ring, which pass them on. Also syncs with a random
-        node about every `SYNC_INTERVAL` seconds."""
+        """Sends changed members at once to the next nodes in the ring, which pass them on."""
         local = self._local
         while True:
             change = local.change
@@ -283,47 +325,92 @@ class MembershipUpdater:
                 ordinal = min(self._unsynced)  # nodes of the genesis before nodes that joined later
                 self._unsynced.discard(ordinal)
                 await self._try_to_sync(ordinal)
-            if not await wait_for_event(change, SYNC_INTERVAL * random.uniform(0.7, 1.3)):  # noqa: S311
-                self._unsynced |= set(self._others_at_random()[:1])
+            await change.wait()
 
-    async def _try_to_sync(self, ordinal: int) -> PullAnswer | None:
+    async def _keep_in_touch(self) -> None:
+        """Syncs with a random node about every `SYNC_INTERVAL` seconds, and more often with those with which there is a
+        problem. They also try this node's ports."""
+        local, clock = self._local, asyncio.get_running_loop().time
+        while True:
+            due = clock() + SYNC_INTERVAL * random.uniform(0.7, 1.3)  # noqa: S311
+            while clock() < due:
+                await asyncio.sleep(TROUBLED_INTERVAL)
+                await self._sync_some(local.contacts.troubled, ports=self._ports_to_try())
+            for ordinal in self._others_at_random()[:_ASKED]:
+                if await self._try_to_sync(ordinal, self._ports_to_try()):
+                    break
+
+    def _ports_to_try(self) -> set[int]:
+        own = self._local.own.document
+        return unwatched_ports_of(own) | self._local.contacts.closed_ports if self._is_named else set()
+
+    async def connect_back(self) -> list[str]:
+        """Has other members connect to all of this node's ports; a closed one becomes a problem. Returns the names of
+        the members that have tried."""
+        local = self._local
+        asked = {
+            *[*filter(self.membership.is_established, self._others_at_random())][:_ASKED],
+            *local.contacts.troubled,
+        }
+        answers = await self._sync_some(asked, ports=ports_of(local.own.document))
+        senders = (local.verified(each.sender, local.name).document for each in answers if each.open_ports)
+        return sorted(local.label(sender.ordinal) for sender in senders)
+
+    async def _try_to_sync(self, ordinal: int, ports: Collection[int] = ()) -> PullAnswer | None:
         local, name = self._local, node_name(ordinal)
         with report_errors(local.reporter, f"the exchange with {name}"):
             try:
-                return await self.sync_with(ordinal)
+                return await self.sync_with(ordinal, ports)
             except UnreachableError:
-                pass
+                local.contacts.lost(ordinal)
             except RefusedError as error:
                 local.note_refused(ordinal, error)
+                local.contacts.refused_by(ordinal, error)
             except Refusal as refusal:
                 local.log_refusal(refusal, name)
         return None
 
-    async def sync_all(self, concurrency: int = 16) -> list[PullAnswer]:
-        """Syncs with all established nodes that answer within `SYNC_ALL_TIMEOUT`: together they know all signatures.
-        Returns their answers."""
-        semaphore, answers = asyncio.Semaphore(concurrency), []
+    async def sync_all(self, timeout: float = SYNC_ALL_TIMEOUT) -> list[PullAnswer]:
+        """Syncs with all established nodes that answer in time: together they know all signatures. Returns their
+        answers."""
+        await self.read_validators()
+        return await self._sync_some(filter(self.membership.is_established, self._others_at_random()), timeout=timeout)
+
+    async def _sync_some(
+        self, ordinals: Iterable[int], *, ports: Collection[int] = (), timeout: float = SYNC_ALL_TIMEOUT
+    ) -> list[PullAnswer]:
+        semaphore, answers = asyncio.Semaphore(_AT_ONCE), []
 
         async def one(ordinal: int) -> None:
             async with semaphore:
-                if answer := await self._try_to_sync(ordinal):
+                if answer := await self._try_to_sync(ordinal, ports):
                     answers.append(answer)
 
-        await self.read_validators()
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(SYNC_ALL_TIMEOUT):
-                await asyncio.gather(*map(one, filter(self._is_established, self._others_at_random())))
+            async with asyncio.timeout(timeout):
+                await asyncio.gather(*map(one, ordinals))
         return answers
 
-    async def sync_with(self, ordinal: int) -> PullAnswer:
-        """Fetches the members from another node and merges them into this node's.
+    async def sync_with(self, ordinal: int, ports: Collection[int] = ()) -> PullAnswer:
+        """Fetches the members from another node and merges them into this node's. The other node tries the `ports`, if
+        all parts of this node listen.
 
         Raises:
             UnreachableError, RefusedError, Refusal: see `ExchangeClient.pull`.
         """
         local, membership = self._local, self.membership
         self._synced[ordinal] = time.monotonic()
-        answer = await local.pull(ordinal, "members", membership=membership.digest)
+        run = local.client_run()
+        answer = await local.pull(ordinal, "members", membership=membership.digest, connect_back=ports if run else ())
+        local.contacts.reached(ordinal)
+        if answer.open_ports and run == local.client_run():
+            local.contacts.connected_back(
+                ordinal, [port for port in ports if not answer.open_ports.get(str(port), True)]
+            )
+        if later := await self._later_copy_in(answer, node_name(ordinal)):
+            if not self._later_copy.done():
+                self._later_copy.set_result(later)
+            return answer
         if self.is_member:
             await self.read_validators()
         elif answer.validators and local.settings.spec.member is None and not membership.block:
@@ -333,6 +420,17 @@ class MembershipUpdater:
             confirm_members(local, membership)
             self.members_changed(ordinal)
         return answer
+
+    async def _later_copy_in(self, answer: PullAnswer, name: str) -> Document | None:
+        """Returns a later document of this node with another address, if a node answers there."""
+        local = self._local
+        for signed in answer.documents:
+            with contextlib.suppress(Refusal):  # `_merge` reports it
+                document = local.verified(signed, name).document
+                is_later = self._is_own_elsewhere(document) and document.revision > local.own.document.revision
+                if is_later and await runs_elsewhere(local, document):
+                    return document
+        return None
 
     def _merge(self, name: str, answer: PullAnswer) -> bool:
         """Merges each part of an answer on its own, so that a refused part does not affect the others. Returns whether
@@ -345,7 +443,11 @@ class MembershipUpdater:
         for signed in answer.admissions:
             with local.refusals_logged(name):
                 changed |= membership.admit(signed, source=name, latest=latest)
-        for signed in (answer.sender, *answer.documents):
+        with local.refusals_logged(name):
+            sender = local.verified(answer.sender, name)
+            with self._noting_refusal(sender.document):
+                changed |= membership.offer(sender, source=name, latest=latest)
+        for signed in answer.documents:
             with local.refusals_logged(name):
                 changed |= membership.offer(local.verified(signed, name), source=name, latest=latest)
         existing = membership.current.get(local.ordinal)
@@ -356,6 +458,10 @@ class MembershipUpdater:
                 local.sign_with_new_date(other.revision)
                 membership.offer(local.own, source=local.name, latest=latest)
                 changed = True
+                if mine.addresses != other.addresses:  # a start compares the private transactions with the parties
+                    local.restart_client(
+                        "the other members had another address for it, and may have sent payloads there"
+                    )
         return changed
 
     def _others_at_random(self) -> list[int]:
@@ -363,202 +469,4 @@ class MembershipUpdater:
         changes themselves, and anyone with the join secret could add a hundred of them that answer slowly."""
         others = [*self.membership.current.keys() - self.membership.expelled - {self._local.ordinal}]
         random.shuffle(others)
-        return sorted(others, key=self._is_established, reverse=True)
-
-    def _is_established(self, ordinal: int) -> bool:
-        """Whether a node is in the genesis, was invited, or is a validator."""
-        membership = self.membership
-        is_validator = ordinal in membership.admissions.current_validators.values()
-        return ordinal <= membership.total or membership.is_invited(ordinal) or is_validator
-
-
-# Updates a node's files when its peers' addresses change, and notifies the supervisor of changes.
-#
-# Clients get literal addresses only: geth 1.13 exits on a name that it cannot resolve, and never resolves a name again.
-# So names are resolved here at regular intervals, and the files are written again after a change. GoQuorum with raft
-# gets names, and resolves them itself.
-
-
-class NodeFileUpdater:
-    """Keeps the files of one node up to date."""
-
-    def __init__(self, local: LocalNode, resolver: Resolver, *, files_changed: Callable[[], None]) -> None:
-        """`files_changed` is called whenever the content of the node's files has changed."""
-        self._local = local
-        self._settings = local.settings
-        self._resolver = resolver
-        self._files_changed = files_changed
-        self._engine = engine_of(local.settings.spec)
-        self._wake = asyncio.Event()
-        self._addresses = local.store.read_addresses()
-        self._denied: frozenset[int] | None = None
-        self._rendered_from: tuple[object, ...] | None = None
-        """The input of the files that were written last."""
-        self._missing_since: dict[int, float] = {}
-        self.own: Document | None = None
-        """A document with the keys that the node has."""
-
-    def members_changed(self) -> None:
-        self._wake.set()
-
-    @property
-    def denied(self) -> frozenset[int]:
-        """Ordinals of the nodes that this node denies as peers. The list is local and is not sent to other nodes."""
-        if self._denied is None:
-            self._denied = self._local.store.read_denied()
-        return self._denied
-
-    @denied.setter
-    def denied(self, ordinals: frozenset[int]) -> None:
-        self._local.store.write_denied(ordinals)
-        self._denied = ordinals
-        self._wake.set()
-
-    async def write_files(self, membership: Membership, *, first: bool) -> None:
-        """Writes the node's files. A name that cannot be resolved now keeps its last address. If it has none, as before
-        the first start, this method waits until the name can be resolved."""
-        while True:
-            lost = await self._resolve(membership)
-            if not lost:
-                break
-            self._local.set_waiting(f"waiting for an address of {format_nodes(lost)}")
-            if first:
-                self._local.log("WARN", f"no address of {format_nodes(lost)} yet: trying again (check names and DNS)")
-                first = False
-            await asyncio.sleep(FIRST_RESOLVE_INTERVAL)
-        self._write(membership)
-
-    async def run(self, membership: Membership) -> None:
-        """Updates addresses and files until cancelled: after each change, and every `RESOLVE_INTERVAL` seconds."""
-        while True:
-            await wait_for_event(self._wake, RESOLVE_INTERVAL)
-            self._wake.clear()
-            with report_errors(self._local.reporter, "the update of the peers' addresses"):
-                try:
-                    await self._resolve(membership)
-                    self._write(membership)
-                except OSError as error:
-                    self._local.log(
-                        "WARN",
-                        f"{error.filename}: {error.strerror or error}; next attempt in {RESOLVE_INTERVAL:g} s",
-                    )
-
-    async def _resolve(self, membership: Membership) -> list[int]:
-        """Looks up the current addresses of the peers and of the node itself. Returns the nodes of the genesis that
-        have no address, not even an old one."""
-        own = self._settings.ordinal
-        ordinals = self._peers(membership)
-        answers = await asyncio.gather(*(self._addresses_of(membership, ordinal) for ordinal in ordinals))
-        before = dict(self._addresses)
-        absent = await self._absent(membership, [ordinal for ordinal in ordinals if ordinal > membership.total])
-        for ordinal, found in zip(ordinals, answers, strict=True):
-            if ordinal in absent:
-                self._addresses.pop(ordinal, None)
-            elif found and self._addresses.get(ordinal) not in found:
-                if ordinal in before and ordinal != own:
-                    self._local.log("INFO", f"{node_name(ordinal)} moved from {before[ordinal]} to {found[0]}")
-                self._addresses[ordinal] = found[0]
-        if self._addresses != before:
-            self._local.store.write_addresses(self._addresses)
-        return [ordinal for ordinal in ordinals if ordinal not in self._addresses and ordinal <= membership.total]
-
-    async def _absent(self, membership: Membership, joined_later: list[int]) -> set[int]:
-        """Returns the observers that joined later and whose names could not be resolved for `ABSENT_AFTER` seconds:
-        most likely, they were scaled down. They stay members, and become peers again when their names can be resolved.
-        Nodes of the genesis always stay peers."""
-        absent = set()
-        if self._engine.looks_up_host_names(self._settings.spec.consensus.kind):  # then no lookup was made yet
-            await asyncio.gather(*(self._look_up(self._host(ordinal), separately=True) for ordinal in joined_later))
-        for ordinal in joined_later:
-            host = self._host(ordinal)
-            if ordinal == self._settings.ordinal or not self._resolver.is_missing(host):
-                self._missing_since.pop(ordinal, None)
-                continue
-            now = asyncio.get_running_loop().time()
-            if now - self._missing_since.setdefault(ordinal, now) >= ABSENT_AFTER:
-                absent.add(ordinal)
-                if ordinal in self._addresses:
-                    self._local.log(
-                        "INFO", f"{node_name(ordinal)} can no longer be resolved, and is not a peer until it can"
-                    )
-        return absent
-
-    async def _addresses_of(self, membership: Membership, ordinal: int) -> list[str]:
-        """Returns a node's addresses for the client's files, or its name if the client resolves names itself."""
-        host = self._host(ordinal)
-        with report_errors(self._local.reporter, f"the address of {host}"):
-            if self._engine.looks_up_host_names(self._settings.spec.consensus.kind):
-                return self._resolver.from_file(host) or [host]
-            return await self._look_up(host, separately=ordinal > membership.total)
-        return []
-
-    async def _look_up(self, host: str, *, separately: bool) -> list[str]:
-        """Resolves a host name. Nodes that joined later choose their names themselves, so their lookups have a timeout
-        and their own threads: a name that never gets an answer must not delay the others."""
-        if not separately:
-            return await self._resolver.addresses(host)
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(LATE_LOOKUP_TIMEOUT):
-                return await self._resolver.addresses(host, separately=True)
-        return []
-
-    def _managers(self, membership: Membership) -> dict[int, Endpoint]:
-        """Returns the transaction managers' endpoints, with names, which the managers resolve for each connection."""
-        return {
-            ordinal: Endpoint((self._resolver.from_file(tm.host) or [tm.host])[0], tm.port)
-            for ordinal, verified in membership.current.items()
-            if (tm := verified.document.tm) is not None
-        }
-
-    def _peers(self, membership: Membership) -> list[int]:
-        own, full_mesh = self._settings.ordinal, consensus_of(self._settings.spec.consensus.kind).full_mesh
-        return [own, *membership.peers_of(own, full_mesh=full_mesh)]
-
-    def _host(self, ordinal: int) -> str:
-        if ordinal == self._settings.ordinal:
-            return self._settings.host
-        endpoint = self._local.endpoint(ordinal)  # None if the node has lost its ordinal in the meantime
-        return endpoint.host if endpoint else UNKNOWN_ADDRESS
-
-    def _write(self, membership: Membership) -> None:
-        """Writes the node's files if their input has changed."""
-        own = membership.current.get(self._settings.ordinal)
-        if self.own is not None and (own is None or not own.document.same_identity(self.own)):
-            return  # this node was replaced: its client must not run with the new node's identity
-        addresses, managers = sorted(self._addresses.items()), self._managers(membership).items()
-        denied = self.denied | membership.expelled
-        basis = (membership.digest, tuple(addresses), tuple(managers), denied, membership.welcomes.digest)
-        if basis == self._rendered_from:
-            return
-        network = self.network(membership)
-        node = network.node(self._settings.ordinal)
-        written = write_if_changed(self._local.directory / "genesis.json", render_genesis(network))
-        for name, content in render_node(network, node).items():
-            path = self._local.directory / name
-            try:
-                written |= write_if_changed(path, content, keep=keeping(network, name, path))
-            except UsageError as error:
-                # A user's mistake in a file that is only read at the next start must not stop the running node.
-                self._local.log("ERROR", f"{error.message}; the file stays unchanged")
-        self._rendered_from = basis
-        self._local.roster.see_members(membership.members(self._settings.ordinal, denied), membership.expelled)
-        if written:
-            self._files_changed()
-
-    def network(self, membership: Membership) -> Network:
-        """Returns the network as this node sees it."""
-        settings, managers = self._settings, self._managers(membership)
-        own = settings.ordinal
-        endpoints = NodeEndpoints(
-            p2p=Endpoint(self._addresses.get(own, settings.p2p_bind.host), settings.p2p_port),
-            p2p_bind=settings.p2p_bind,
-            rpc_bind=settings.rpc_bind,
-            rpc_url=settings.rpc_url,
-            rpc_names=settings.rpc_names,
-            ports=settings.ports,
-            tm=managers.get(own),
-            tm_bind=settings.tm_bind,
-        )
-        nodes = settings.spec.nodes.model_copy(update={"denied": tuple(sorted(self.denied | membership.expelled))})
-        spec = settings.spec.model_copy(update={"nodes": nodes})
-        return membership.network(spec, own, endpoints, self._addresses, managers)
+        return sorted(others, key=self.membership.is_established, reverse=True)

@@ -121,6 +121,11 @@ class Membership:
         """Whether a node joined with an invitation."""
         return ordinal > self.total and ordinal in self.welcomes.names
 
+    def is_established(self, ordinal: int) -> bool:
+        """Whether a node is in the genesis, was invited, or is a validator."""
+        is_validator = ordinal in self.admissions.current_validators.values()
+        return ordinal <= self.total or self.is_invited(ordinal) or is_validator
+
     def is_validator(self, enode_key: str) -> bool:
         return enode_key in self.admissions.current_validators
 

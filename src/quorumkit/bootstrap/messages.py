@@ -90,6 +90,10 @@ WELCOMES_TERM = "welcomes"
 """Entry of a request's `terms` with the digest of the sender's welcomes. It also tells that the sender can read the
 fields that came with invitations. Earlier releases refuse unknown fields, but accept unknown terms."""
 
+CONNECT_BACK_TERM = "connect_back"
+"""Entry of a request's `terms` with ports of the sender, separated by commas, to which the other node should
+connect."""
+
 AHEAD = 60_000
 """Maximum time, in milliseconds, that a revision may be ahead of the reader's clock."""
 
@@ -130,7 +134,7 @@ class Document(_Part):
     """Signature of `key_message` by each of the further keys. It proves that the keys belong to this node. Older
     documents do not have it."""
     generation: Annotated[int, Field(ge=1, le=2**53)] | None = None
-    """The number of changes to the node's other keys under this nodekey. A higher number replaces those keys."""
+    """Grows with each change to the node's other keys under this nodekey. A higher number replaces those keys."""
     chain_id: int = Field(ge=0, le=2**64)
     spec: Digest
     """Digest of the settings that must be equal on all nodes (see `shared_settings`)."""
@@ -359,6 +363,8 @@ class PullAnswer(_Part):
     """Whether this node is about to give the next ordinal to an invited node."""
     rotations: bool = False
     """Whether this node understands rotations and generations of keys."""
+    open_ports: dict[Annotated[str, Field(max_length=5)], bool] = Field(default={}, max_length=20)
+    """Whether this node could connect to each port in `CONNECT_BACK_TERM`."""
 
 
 class JoinRequest(_Part):
@@ -420,7 +426,7 @@ class ErrorAnswer(BaseModel):
 
 def to_wire(message: BaseModel) -> bytes:
     """Returns a request or an answer as JSON, without the unused fields that earlier releases would refuse."""
-    newer = ("welcome", "welcomes", "validators", "redeeming", "rotations")
+    newer = ("welcome", "welcomes", "validators", "redeeming", "rotations", "open_ports")
     return message.model_dump_json(exclude={name for name in newer if not getattr(message, name, None)}).encode()
 
 

@@ -327,8 +327,13 @@ SYNC_ALL_TIMEOUT = 6.0
 SYNC_PAUSE = 1.0
 """Minimum pause between two syncs with the same node, if that node reports different members."""
 
+TROUBLED_INTERVAL = 3.0
+"""Interval for syncs with the members with which there is a problem, in seconds."""
+SHORT_SYNC_TIMEOUT = 2.0
+"""Time that a node waits for the others' news before its client starts or votes a validator out, in seconds."""
+
 EXPULSION_INTERVAL = 0.5
-"""Interval at which the exchange looks for expelled nodes in the node's status."""
+"""Interval at which the exchange looks for expelled nodes in the node's roster."""
 CHAIN_TIMEOUT = 3.0
 """Timeout for reading the validators from the node's client."""
 

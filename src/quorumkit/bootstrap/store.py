@@ -85,6 +85,7 @@ class ExchangeStore:
         self._invitations_path = self._folder / "invitations.json"
         self._joined_path = self._folder / "joined.json"
         self._new_keys_path = self._folder / "rotation.json"
+        self._returned_path = self._folder / "returned.json"
         self.secret_path = self._folder / "join-secret"
 
     def write_commitment(self, own: OwnCommitment) -> None:
@@ -177,7 +178,11 @@ class ExchangeStore:
         return self._read(self.members_path, "member list", formats=(MEMBERS_FORMAT, _SOLE_MEMBERS_FORMAT))
 
     def write_invitations(self, invitations: list[IssuedInvitation]) -> None:
-        self._write(self._invitations_path, {"invitations": [asdict(each) for each in invitations]})
+        # Earlier releases refuse the field `returns`, so it is written only where it is set.
+        entries = [
+            {name: value for name, value in asdict(each).items() if value or name != "returns"} for each in invitations
+        ]
+        self._write(self._invitations_path, {"invitations": entries})
 
     def read_invitations(self) -> list[IssuedInvitation]:
         """Returns the invitations that this node has issued.
@@ -208,6 +213,15 @@ class ExchangeStore:
             return None
         with self._reading(self._joined_path):
             return Joined(str(value["name"]), int(value["ordinal"]), str(value["spec"]), bool(value["replaces"]))
+
+    def write_returned(self, key_id: str) -> None:
+        self._write(self._returned_path, {"invitation": key_id})
+
+    def read_returned(self) -> str | None:
+        """Returns the key id of the invitation from which this node last took the members."""
+        with contextlib.suppress(CorruptFileError):  # using an invitation twice does no harm
+            return (self._read(self._returned_path, "note") or {}).get("invitation")
+        return None
 
     def write_new_keys(self, new: NewKeys) -> None:
         rotation = new.rotation.model_dump() if new.rotation else None

@@ -9,10 +9,11 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from quorumkit.cli.display import show_member, show_started, statuses_json
-from quorumkit.cli.options import Seconds, json_option, nodes_argument, nodes_option
+from quorumkit.cli.options import Seconds, json_option, nodes_argument, nodes_option, refuse_unused
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table, warn
 from quorumkit.cli.own_keys import own_keys_options, pop_own_keys
 from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.health import PORT_CLOSED
 
 if TYPE_CHECKING:
     from quorumkit.platforms.nodes import OpenNetwork
@@ -31,9 +32,14 @@ _YEAR = 365 * 86_400
     help="How long the invitation is valid, such as 30m or 7d.",
 )
 @click.option("--replace", is_flag=True, help="Invite a new node for a member that has lost its node and its backups.")
+@click.option(
+    "--returning",
+    is_flag=True,
+    help="Give the present members and addresses to a member whose node cannot find the network. Any member can.",
+)
 @nodes_option
 @json_option
-def invite(nodes: OpenNetwork, name: str, expires: float, replace: bool, as_json: bool) -> None:
+def invite(nodes: OpenNetwork, name: str, expires: float, replace: bool, returning: bool, as_json: bool) -> None:
     """Invite an organisation to join under this NAME, and print the invitation.
 
     Only a validator can invite. The invitation works once, and only while this node runs. Whoever has it can read the
@@ -44,14 +50,16 @@ def invite(nodes: OpenNetwork, name: str, expires: float, replace: bool, as_json
     """
     from quorumkit.operations.membership.invitations import issue_invitation
 
-    issued = asyncio.run(issue_invitation(nodes, name, expires, replaces=replace))
+    if returning:
+        refuse_unused("with --returning, which keeps the member's node", "replace")
+    issued = asyncio.run(issue_invitation(nodes, name, expires, replaces=replace, returns=returning))
     if as_json:
         print_json(issued)
         return
     click.echo(issued["invitation"])
     click.echo(
         f"{name} can use this invitation once, until {issued['expires']}, and must reach {issued['address']}: "
-        f"quorumkit join {nodes.spec.name} --invitation-file FILE --host ITS_ADDRESS",
+        f"quorumkit join {nodes.spec.name} --invitation-file FILE{'' if returning else ' --host ITS_ADDRESS'}",
         err=True,
     )
 
@@ -119,8 +127,7 @@ def revoke(nodes: OpenNetwork, which: str, as_json: bool) -> None:
     "--host",
     "member__host",
     metavar="HOST",
-    required=True,
-    help="The address or host name at which the other members reach this machine.",
+    help="The address or host name at which the other members reach this machine. Only a returning member omits it.",
 )
 @click.option("--runtime", type=click.Choice(["process", "compose"]), help="Where the node runs.  [default: process]")
 @click.option(
@@ -167,7 +174,10 @@ def join(
 
     Creates the directory DIR with your node's keys, checks that it has reached the network that the invitation names,
     starts the node in the background, and returns when it is in sync. `up`, `down`, `status` and the other commands
-    then work in DIR. Safe to repeat.
+    then work in DIR. Safe to repeat. Exits with 1 if another member cannot connect to one of the node's ports.
+
+    With an invitation from `members invite --returning`, the node in DIR takes the present members and their addresses,
+    and keeps its keys, its chain and its private contracts.
 
     \b
     quorumkit join ledger --invitation-file invitation --host node.insurer.example
@@ -176,6 +186,8 @@ def join(
     from quorumkit.operations.lifecycle.join import OwnSettings, join_network
 
     invitation, directory = read_invitation(invitation_file), NetworkDirectory(path.expanduser())
+    if not invitation.returns and not fields["member__host"]:
+        raise click.MissingParameter(param_hint="'--host'", param_type="option")
     keys = pop_own_keys(fields)
     own = OwnSettings(
         {name.replace("__", "."): value for name, value in fields.items()}, spec, engine_binary, chain, alloc, keys
@@ -197,3 +209,5 @@ def join(
             print_line(f"to make it a validator, the validators run: quorumkit validators add {name}")
     if joined.awaits_approval:
         raise click.exceptions.Exit(3)
+    if any(problem.code == PORT_CLOSED for problem in status.problems or ()):
+        raise click.exceptions.Exit(1)

@@ -240,7 +240,7 @@ def run_(
                 settings = invited_settings(given, nodes[0], binary=engine_binary, log=warn)
         else:
             settings = settings_of(given, nodes[0], binary=engine_binary)
-        rotation.exchange = IdentityExchange(settings, admissions.of)
+        rotation.exchange = IdentityExchange(settings, admissions.of, given["invitation_file"])
         extensions.append(FoundOnce(rotation.exchange, given["founded"]))
 
     try:

@@ -19,6 +19,9 @@ from quorumkit.errors import CorruptFileError, QuorumkitError
 from quorumkit.util.files import to_json, write_atomic
 from quorumkit.util.unix_sockets import bound_socket
 
+_MAX_REQUEST = 4 * 2**20
+"""Limit for one request, in bytes. A request may contain the environment of the operator's shell."""
+
 SOCKET_NAME = "control.sock"
 METHOD_NOT_FOUND = -32601  # JSON-RPC 2.0, section 5.1
 _NOTIFY_INTERVAL = 0.02  # seconds; changes within this time are sent as one notification
@@ -65,7 +68,7 @@ class ControlServer:
     async def listen(self) -> None:
         """Opens the socket. Replaces the socket of a killed node program; the caller holds the lock."""
         self._path.unlink(missing_ok=True)
-        self._server = await asyncio.start_unix_server(self._serve, sock=bound_socket(self._path))
+        self._server = await asyncio.start_unix_server(self._serve, sock=bound_socket(self._path), limit=_MAX_REQUEST)
 
     async def close(self) -> None:
         if self._server is not None:

@@ -66,6 +66,8 @@ def voting_methods(node_of: Callable[[str], Node]) -> dict[str, Callable[..., Aw
         """See `Driver.propose`."""
         node = node_of(name)
         driver = driver_of(node.record.engine.kind, node.record.consensus.kind)
+        if admits is False and node.before_removing is not None:
+            await node.before_removing()
         async with await driver.connect(node.directory, node.record) as rpc:
             await driver.propose(rpc, node.directory, node.record, candidate, keys, admits=admits)
 

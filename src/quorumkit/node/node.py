@@ -9,7 +9,7 @@ import re
 import shutil
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 from typing import Protocol
 
@@ -87,6 +87,9 @@ class Node:
         self._created = time.time()
         self.gate: StartCondition | None = None
         """If set, the client starts only after this condition is met."""
+        self.before_removing: Callable[[], Awaitable[None]] | None = None
+        """Awaited before the node votes a validator out. Its welcomes count only while it is one, so the exchange
+        fetches them first."""
         self.start_hooks: list[StartHook] = []
         self._preparation: Preparation | None = None
         self._group: Group | None = None
@@ -124,6 +127,8 @@ class Node:
 
     def interrupt(self, reason: str) -> None:
         """Ends the node's processes, if they run. They start again as soon as the start condition allows it."""
+        if self._preparation is not None:
+            self._preparation.stop()
         if self._group is not None:
             self._group.refuse(reason)
 

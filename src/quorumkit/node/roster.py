@@ -26,7 +26,7 @@ class LiveRoster:
         self._exchanged: tuple[Member, ...] | None = None
         self._chain = ChainReading()
         self._connected: Collection[str] | None = None
-        self._outdated: Collection[str] = ()
+        self._outdated: Collection[str] = set()
         self.attendance = Attendance(Roster())
         self.on_change: Callable[[], None] = lambda: None
 
@@ -45,8 +45,9 @@ class LiveRoster:
 
     def see_outdated(self, names: Collection[str]) -> None:
         """Takes the nodes that run with keys that they have replaced."""
-        self._outdated = names
-        self._derive()
+        if names != self._outdated:
+            self._outdated = names
+            self._derive()
 
     def see_seats(self, seats: dict[str, str]) -> None:
         """See `ChainReading.seats`."""

@@ -1,4 +1,4 @@
-"""Compares a member's chain with those of the other members, for `check` and `verify`."""
+"""Compares a member's chain with those of the other members, and has them connect back."""
 
 from __future__ import annotations
 
@@ -23,6 +23,18 @@ class OtherChains:
     """A consensus height at which the member has decided another block."""
     not_checked: list[str] = field(default_factory=list)
     """Sentences about what is left open, and why."""
+
+
+async def connect_back(nodes: Nodes) -> str | None:
+    """Has other members connect to the ports of a member's node, which then has each closed port among its problems.
+    Returns the reason if none has tried."""
+    if all(member.own or member.denied for member in nodes.members):
+        return None
+    try:
+        tried = await nodes.at(nodes.plan.nodes[0].name).ask("node_connect_back")
+    except QuorumkitError as error:
+        return error.message
+    return None if tried else "no other member has tried them, as none answers, or all run an earlier release"
 
 
 async def compare_with_others(nodes: Nodes, *, wait: float = 0) -> OtherChains:

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from quorumkit.bootstrap import collect, inviting, maintain, settings
+from quorumkit.bootstrap import collect, inviting, maintain, peer_files, settings
 from support import ports
 from support.exchange_nodes import TIMEOUT, ExchangeNodes
 
@@ -21,14 +21,10 @@ def short_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(settings, "MAX_BACKOFF", 0.3)
     monkeypatch.setattr(collect, "ASK_AGAIN_DELAY", 0.2)
     monkeypatch.setattr(inviting, "_STEP_BACK", 0.2)
-    for name in (
-        "EXPULSION_INTERVAL",
-        "SYNC_PAUSE",
-        "FIRST_RESOLVE_INTERVAL",
-        "RESOLVE_INTERVAL",
-        "LATE_LOOKUP_TIMEOUT",
-    ):
+    for name in ("EXPULSION_INTERVAL", "SYNC_PAUSE", "TROUBLED_INTERVAL"):
         monkeypatch.setattr(maintain, name, getattr(maintain, name) / 5)
+    for name in ("FIRST_RESOLVE_INTERVAL", "RESOLVE_INTERVAL", "LATE_LOOKUP_TIMEOUT"):
+        monkeypatch.setattr(peer_files, name, getattr(peer_files, name) / 5)
 
 
 @pytest.fixture

@@ -15,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from quorumkit.bootstrap import maintain
+from quorumkit.bootstrap import peer_files
 from quorumkit.bootstrap.settings import Names, TlsFiles
 from quorumkit.errors import CorruptFileError, NodeError, QuorumkitError
 from quorumkit.model.node_record import TmRecord
@@ -279,8 +279,8 @@ async def test_removed_observer_is_no_peer_until_it_returns(
     def no_address(host: str, *_: Any, **__: Any) -> Any:
         raise socket.gaierror(answer, f"no {host}")
 
-    monkeypatch.setattr(maintain, "RESOLVE_INTERVAL", 0.05)
-    monkeypatch.setattr(maintain, "ABSENT_AFTER", 0.3)
+    monkeypatch.setattr(peer_files, "RESOLVE_INTERVAL", 0.05)
+    monkeypatch.setattr(peer_files, "ABSENT_AFTER", 0.3)
 
     async with exchange_nodes() as nodes:
         hosts = [f"host{ordinal}.invalid" for ordinal in (1, 2, 3, 4)]

@@ -218,10 +218,9 @@ async def test_members_of_a_former_validator_stay_and_it_admits_no_more(exchange
     async with exchange_nodes(1) as nodes:
         bank = await found(nodes)
         insurer, away = await join(nodes, bank, "insurer"), await join(nodes, bank, "away")
-        await until_all_are_peers(insurer, away)  # the next validator confirms only the members that it knows
         await away.die()
         port, unused = await join(nodes, bank, "port"), await invite(bank, "late")
-        await until_all_are_peers(insurer, port)
+        await exchange_of(insurer).sync_all()  # as a node does before each vote to remove a validator
         chain_of(bank).vote_in(insurer)
         with pytest.raises(NodeError, match="bank is no validator"):
             await redeemed(nodes, unused)

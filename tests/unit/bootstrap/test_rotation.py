@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shutil
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -11,45 +10,12 @@ import pytest
 
 from quorumkit.bootstrap.membership import AgreedGenesis, Membership
 from quorumkit.bootstrap.messages import Rotation, Signed, sign
-from quorumkit.bootstrap.store import ExchangeStore
 from quorumkit.errors import NodeError
-from quorumkit.model.node_keys import (
-    KEYSTORE,
-    NODEKEY,
-    PASSWORD,
-    PublicIdentity,
-    generate_secrets,
-    load_identity,
-    write_secrets,
-)
 from quorumkit.util.sealed_http import Refusal
 from support.exchange_nodes import Participant, form
 from support.exchange_samples import admission_of, enode_key, genesis_of, nodekey, proven_of
-from support.invited_nodes import exchange_of, found, join, started, until_all_are_peers
+from support.invited_nodes import change_files, exchange_of, found, join, started, until_all_are_peers, until_known
 from support.waiting import until
-
-FILES = {"enode_key": (NODEKEY,), "account": (KEYSTORE, PASSWORD)}
-
-
-async def change_files(node: Participant, field: str, *, stolen: bool = False) -> PublicIdentity:
-    """Announces a new key for this field of the identity, and puts it in place."""
-    source = node.directory.with_name(f"keys for {node.directory.name}")
-    source.mkdir()
-    write_secrets(source, generate_secrets())
-    identity = replace(load_identity(node.directory), **{field: getattr(load_identity(source), field)})
-    await exchange_of(node).announce_keys(identity, stolen=stolen)
-    for path in FILES[field]:
-        shutil.rmtree(node.directory / path, ignore_errors=True)
-        (source / path).replace(node.directory / path)
-    shutil.rmtree(source)
-    return identity
-
-
-async def until_known(identity: PublicIdentity, *nodes: Participant) -> None:
-    def knows(directory: Path) -> bool:
-        return identity in [document.identity for document in ExchangeStore(directory).read_documents()]
-
-    await until(lambda: all(knows(node.directory) for node in nodes), "the new keys", timeout=20)
 
 
 @pytest.mark.parametrize("who", ["bank", "insurer"])

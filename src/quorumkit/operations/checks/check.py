@@ -16,7 +16,7 @@ from quorumkit.ethereum.rpc import Rpc, expecting, quantity
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.health import CLOCK, KEYS_OUTDATED, NOT_READY, PEERS_MISSING, PRIVATE, STUCK, label_of, problems_in
 from quorumkit.model.node_status import NodeStatus
-from quorumkit.operations.other_chains import OtherChains, compare_with_others
+from quorumkit.operations.other_chains import OtherChains, compare_with_others, connect_back
 from quorumkit.operations.privacy.private_contracts import blocked_contracts, can_change_parties, counted, listed
 from quorumkit.operations.verify import PrivateVerification, verify_private
 from quorumkit.platforms.handle import Connections
@@ -33,6 +33,7 @@ _ANSWER_TIMEOUT = 5.0
 _RETRY_DELAY = 0.5
 _WATCH_INTERVAL = 2.0
 _CLOCKS_INTERVAL = 60.0  # seconds
+_PORTS_INTERVAL = 600.0  # seconds
 _BATCH_SIZE = 200
 _NAMED = 3
 _PRIVATE_VALUE = 42
@@ -101,6 +102,8 @@ class Checker:
         self._noted = self._read()
         self._clocks: Violation | None = None
         self._clocks_at = float("-inf")
+        self._ports_at = float("-inf")
+        self._untried: str | None = None
         self._private_is_checked = False
 
     def acknowledged(self, transactions: Iterable[str]) -> None:
@@ -134,6 +137,7 @@ class Checker:
             NotRunningError: the network does not run.
         """
         await self._network.require_running()
+        untried = await self._try_ports()
         checked = Checked(nodes=dict.fromkeys(self._network.own), transactions=self._found)
         async with self._network.connections() as found:
             connections = found.answers
@@ -141,7 +145,7 @@ class Checker:
             if self._awaited and connections:
                 await self._look_for_transactions(checked, connections)
             if not self._network.controls_all:
-                await self._look_at_others(checked)
+                await self._look_at_others(checked, untried)
             checked.breaches += peers_missing(statuses)
             silent = {status.name for status in statuses if status.complete} - {
                 name for name, final in checked.nodes.items() if final is not None
@@ -195,7 +199,13 @@ class Checker:
         except RpcError as error:
             checked.breaches.append(Violation("blocks", f"not compared: {error.message}"))
 
-    async def _look_at_others(self, checked: Checked) -> None:
+    async def _try_ports(self) -> str | None:
+        """See `connect_back`. Runs rarely, as the node itself follows a port that was closed."""
+        if not self._network.controls_all and time.monotonic() - self._ports_at > _PORTS_INTERVAL:
+            self._ports_at, self._untried = time.monotonic(), await connect_back(self._network)
+        return self._untried
+
+    async def _look_at_others(self, checked: Checked, untried: str | None) -> None:
         """Compares a member's chain with the other members', and notes what a member cannot check."""
         others = checked.others = await compare_with_others(self._network)
         checked.breaches += [
@@ -204,6 +214,8 @@ class Checker:
             )
             for name, height in others.different.items()
         ]
+        if untried:
+            others.not_checked.append(f"that this node's ports are open: {untried}")
         if self._network.tm_keys:
             others.not_checked.append("that only parties can read a private contract: that needs the others' nodes")
 

@@ -31,6 +31,8 @@ from quorumkit.operations.lifecycle.chain_copies import check_copy, copy_chain, 
 from quorumkit.operations.lifecycle.own_keys import OwnKeys
 from quorumkit.operations.lifecycle.requested_spec import check_request, with_binary
 from quorumkit.operations.lifecycle.up import start_network
+from quorumkit.operations.other_chains import connect_back
+from quorumkit.operations.waiting import wait_until_status
 from quorumkit.platforms.identities import JOIN_SECRET
 from quorumkit.platforms.member_ports import member_ports
 from quorumkit.platforms.nodes import OpenNetwork, open_nodes
@@ -89,6 +91,8 @@ def join_network(
         UsageError: the directory has another network, or the settings are wrong. The invitation is then unused.
         QuorumkitError: see `redeem` and `start_network`.
     """
+    if invitation.returns:
+        return _in_sync(_come_back(directory, invitation, own, progress), progress, timeout)
     was_there = directory.path.exists()
     if own.chain:
         check_copy(own.chain, invitation.genesis)
@@ -109,9 +113,49 @@ def join_network(
         write_start_files(network)
         asyncio.run(network.platform.start(None, progress))
         return JoinResult(network, asyncio.run(network.look())[0], awaits_approval=True)
+    return _in_sync(network, progress, timeout)
+
+
+def _in_sync(network: OpenNetwork, progress: Progress, timeout: float | None) -> JoinResult:
     start_network(network, progress, timeout=timeout)
     asyncio.run(network.until(lambda statuses: statuses[0].complete, timeout=_PEERS_TIMEOUT))
+    progress("asking other members to connect to this node's ports")
+    asyncio.run(connect_back(network))
     return JoinResult(network, asyncio.run(network.status())[0], awaits_approval=False)
+
+
+def _come_back(
+    directory: NetworkDirectory, invitation: Invitation, own: OwnSettings, progress: Progress
+) -> OpenNetwork:
+    """Starts the member's existing node, and has it take the present members from the invitation's issuer."""
+    if not directory.exists():
+        raise UsageError(
+            f"the invitation is for the existing node of {invitation.name}, and {directory.path} has none",
+            hint="name the member's directory, or restore its backup first; without either, ask for --replace",
+        )
+    spec = directory.read_spec()
+    if spec.member is None or spec.member.name != invitation.name:
+        raise _in_use(directory)
+    if own.file or own.binary or own.chain or own.state or own.keys:
+        raise UsageError("a returning node keeps its settings, keys and chain", hint="give only --invitation-file")
+    check_request(spec, own.fields, directory)
+    network, name = open_nodes(directory, spec), node_names(spec)[0]
+    _is_of_network(directory, directory.node(name), invitation)
+    network.platform.install(progress)
+    write_start_files(network)
+
+    async def take_members() -> None:
+        await network.platform.start(None, progress)
+        await wait_until_status(network, name, _has_read_its_members, "not started", progress)
+        progress(f"asking {invitation.endpoint}")
+        await network.at(name).ask("node_come_back", invitation.text)
+
+    asyncio.run(take_members())
+    return network
+
+
+def _has_read_its_members(status: NodeStatus) -> bool:
+    return status.started or status.state in ("restarting", "failed")
 
 
 def _enter(directory: NetworkDirectory, invitation: Invitation, own: OwnSettings, progress: Progress) -> NetworkSpec:

@@ -12,7 +12,9 @@ Facts = dict[str, Any]
 """An invitation as its node describes it: `id`, `name`, `state` and `expires`."""
 
 
-async def issue_invitation(nodes: Nodes, name: str, seconds: float, *, replaces: bool = False) -> Facts:
+async def issue_invitation(
+    nodes: Nodes, name: str, seconds: float, *, replaces: bool = False, returns: bool = False
+) -> Facts:
     """Has one of this operator's validators issue an invitation. Returns its facts, with its text as `invitation`.
 
     Raises:
@@ -25,7 +27,10 @@ async def issue_invitation(nodes: Nodes, name: str, seconds: float, *, replaces:
     except ValueError as error:
         raise UsageError(f"the member's name {error}", hint="use a name such as insurer or bank-2") from None
     validators = [status.name for status in await nodes.status() if status.role == "validator" and status.started]
-    issued: Facts = await nodes.at((validators or nodes.chosen([]))[0]).ask("node_invite", name, seconds, replaces)
+    issuer = nodes.at((validators or nodes.chosen([]))[0])
+    issued: Facts = await (
+        issuer.ask("node_invite_back", name, seconds) if returns else issuer.ask("node_invite", name, seconds, replaces)
+    )
     return issued
 
 
