@@ -444,6 +444,7 @@ def stopped_status(network: Network, node: Node) -> NodeStatus:
         validator_address=address_to_vote_for(network.spec.consensus.kind, node.identity),
         tm_key=node.identity.tm_key,
         further_keys=dict(node.identity.further_keys),
+        aliases=dict(network.aliases),
     )
 
 

@@ -28,9 +28,9 @@ class OtherChains:
 async def connect_back(nodes: Nodes) -> str | None:
     """Has other members connect to the ports of a member's node, which then has each closed port among its problems.
     Returns the reason if none has tried."""
-    if all(member.own or member.denied for member in nodes.members):
-        return None
     try:
+        if all(member.own or member.denied for member in nodes.members):
+            return None
         tried = await nodes.at(nodes.plan.nodes[0].name).ask("node_connect_back")
     except QuorumkitError as error:
         return error.message

@@ -184,6 +184,7 @@ def test_own_document_proves_its_keys_and_wrong_proof_is_refused(tmp_path: Path)
             set_waiting=lambda _: None,
             reporter=cast("Any", None),
             clock=lambda: 1e9,
+            roster=cast("Any", None),
         )
         local.sign_document(secrets.identity)
         return local
