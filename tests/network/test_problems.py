@@ -83,7 +83,7 @@ def get(url: str) -> str:
 
 
 def codes_of(member: RunningNetwork) -> set[str]:
-    return {problem["code"] for status in member.reported().values() for problem in status["problems"]}
+    return {problem["code"] for problem in own_status(member)["problems"] or ()}
 
 
 def edit_spec(member: RunningNetwork, section: str, **fields: object) -> None:
@@ -225,15 +225,17 @@ def test_early_backup_finds_the_network_with_an_invitation(bft, tmp_path: Path) 
         contract = send(insurer, [], data=cells.CREATION)["contractAddress"]
         before, backup = own_status(insurer), net.back_up(insurer)
         destroy(insurer.path)
-        # A member that the backup does not know becomes the only validator, and all the others leave.
+        # The backup knows only the bank as a validator. The heir of its heir becomes the only one, and the rest leave.
         heir = RunningNetwork(tmp_path / "heir")
         stack.callback(destroy, heir.path)
         host = before["enode"].partition("@")[2].partition(":")[0].removesuffix("12") + "25"
-        invitation = bank.on_node("members invite heir", "--json").json["invitation"]
+        vote_in("carrier", [bank])
+        invitation = carrier.on_node("members invite heir", "--json").json["invitation"]
         assert quorumkit("join", heir.path, "--invitation-file", "-", "--host", host, input=invitation).code == 0
-        vote_in("heir", [bank])
-        bank.on_node("validators remove bank", "--force", code=3)
-        heir.on_node("validators remove bank", "--force")
+        vote_in("heir", [bank, carrier])
+        for name in ("bank", "carrier"):
+            carrier.on_node("validators remove", name, "--force", code=3)
+            heir.on_node("validators remove", name, "--force")
         send(heir, [], data=cells.CREATION)
         for member in (bank, carrier, auditor):
             member.down()
