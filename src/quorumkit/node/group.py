@@ -56,12 +56,15 @@ class Group:
             ValueError: see `in_order`.
         """
         self._main = main
+        self._changed = changed
+        self.lost: str | None = None
+        """The reason why a required part has ended, from the moment it did. Stopping the others takes seconds."""
 
         def part(spec: PartSpec) -> Part:
             if isinstance(spec, TaskSpec):
                 assert services is not None
                 return NodeTask(spec, directory, log, reporter, services)
-            return Process(spec, directory, log, reporter, changed=changed)
+            return Process(spec, directory, log, reporter, changed=self._note_change)
 
         self._parts = {spec.name: part(spec) for spec in in_order(specs)}
         self._stop_requested = asyncio.Event()
@@ -172,13 +175,23 @@ class Group:
         self._waiting.discard(part.spec.name)
         return await part.live()
 
+    def _note_change(self) -> None:
+        ended = [part for part in self._parts.values() if part.has_ended]
+        is_planned = self._stop_requested.is_set() or any(part.restarts_at_once for part in ended)
+        if ended and not is_planned and self.lost is None:
+            first = ended[0]
+            self.lost = self._about(
+                first, first.reason if isinstance(first, Process) else first.exit_message or "ended"
+            )
+        self._changed()
+
+    def _about(self, part: Part, reason: str) -> str:
+        return reason if part.spec.name == self._main else f"its {part.spec.words}: {reason}"
+
     def _exit_of(self, part: Part, life: asyncio.Task[str]) -> GroupExit:
         if part.silent_since is not None and part.failure is not None:
             return GroupExit(part.exit_message or part.failure.message, part.silent_since)
-        reason = life.result()
-        if part.spec.name != self._main:
-            reason = f"its {part.spec.words}: {reason}"
-        return GroupExit(reason, restarts_at_once=part.restarts_at_once)
+        return GroupExit(self._about(part, life.result()), restarts_at_once=part.restarts_at_once)
 
 
 # Tasks that run inside the node program.

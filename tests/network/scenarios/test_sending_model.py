@@ -224,7 +224,11 @@ def disturbances(network, keys, chance):
             found = [each for each in processes_of(network.path) if each.name() == name]
             victim = chance.choice(found)
             victim.kill()
-            eventually(lambda: not victim.is_running(), "the end of the process")
+
+            def is_noticed():
+                return all(victim.pid not in node["processes"].values() for node in network.reported().values())
+
+            eventually(is_noticed, "the node program to notice the end of the process")
 
         return run
 
