@@ -6,6 +6,7 @@ PYTHON ?= $(shell for p in python3 python3.13 python3.12 python3.11 python3.14; 
 DIR ?= mynet
 N ?= 5
 PYTEST_ARGS ?=
+GO_TEST_ARGS ?=
 BENCH_ARGS ?=
 
 # The tests start many interpreters, which should not compile the package each time.
@@ -29,7 +30,7 @@ down: setup ## Stop the nodes; their chain and keys stay
 	@$(bin)/quorumkit down $(DIR)
 
 test: setup-dev ## Run the unit tests of Go and Python, and a few real networks (PYTEST_ARGS="-k verify")
-	@$(bin)/python scripts/go.py test ./...
+	@$(bin)/python scripts/go.py test $(GO_TEST_ARGS) ./...
 	@$(bin)/python -m pytest tests/unit tests/network -m "(smoke or not network) and not slow" -n auto $(PYTEST_ARGS)
 
 test-all: test ## Run all tests, the slow ones too; containers and pods need Docker and a cluster
