@@ -33,7 +33,7 @@ TABLE = [
     Row("console {node} --exec 6*7", "42"),
     Row("validators list", "0x"),
     Row("members list", "{node}"),
-    Row("votes", "no "),
+    Row("votes", "no open decisions"),
     Row("node add --dry-run", "would be added", SINGLE, "invite"),
     Row("api-key list --node {node}", "no API keys"),
     Row(f"faucet {ACCOUNT} 1 wei", "block"),
