@@ -11,7 +11,7 @@ import inspect
 import types
 import typing
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args
 
 import click
 from pydantic import BaseModel
@@ -24,6 +24,7 @@ from quorumkit.ethereum.accounts import AccountKey
 from quorumkit.ethereum.contracts import USUAL
 from quorumkit.ethereum.hashing import checksum_address
 from quorumkit.ethereum.mnemonics import WELL_KNOWN, derived_keys
+from quorumkit.model.control_methods import ControlMethod
 from quorumkit.model.engine import all_engine_profiles, engine_profile, kinds
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import spec_to_yaml
@@ -44,8 +45,20 @@ def pages() -> dict[Path, str]:
         PAGES / "cli.md": cli_page(),
         PAGES / "spec.md": spec_page(),
         PAGES / "quorumkit.schema.json": schema_text(),
+        PAGES / "control-methods.md": control_page(),
         TOOLS_PAGE: tools_page(),
     }
+
+
+def control_page() -> str:
+    """Returns the table of the control socket's methods."""
+    rows = [
+        f"| `{get_args(name)[0]}` | {parameters} | {effect} |"
+        for name, parameters, effect in map(get_args, get_args(ControlMethod))
+    ]
+    intro = "The methods of [a node program's control socket](nodes.md#control-socket). Parameters are given in a list."
+    table = ["| method | parameters | effect |", "| --- | --- | --- |", *rows]
+    return "\n".join([_NOTE, "", "# Control methods", "", intro, "", *table, ""])
 
 
 _LANGUAGES = {

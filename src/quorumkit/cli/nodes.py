@@ -20,6 +20,7 @@ from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_status import NodeStatus
 
 if TYPE_CHECKING:
+    from quorumkit.model.control_methods import ControlMethod
     from quorumkit.operations.lifecycle.nodes import Change
     from quorumkit.platforms.nodes import OpenNetwork
 
@@ -119,7 +120,7 @@ def _why_blocks_stop(network: OpenNetwork, names: Sequence[str]) -> str | None:
 @click.argument("method")
 @click.option("--through", type=click.Path(path_type=Path, file_okay=False), envvar="QUORUMKIT_NODE_DIR", required=True)
 @json_option
-def call_(method: str, through: Path, as_json: bool) -> None:
+def call_(method: ControlMethod, through: Path, as_json: bool) -> None:
     """Send a request to the program of the node in this directory.
 
     Reads the parameters as JSON from standard input. Commands use it to reach node programs in containers and pods.

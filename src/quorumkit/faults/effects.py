@@ -512,7 +512,7 @@ class FaultInjection:
         await asyncio.Event().wait()
 
 
-def requests_about_faults(faults_of: Callable[[str], Faults]) -> dict[str, Callable[..., Awaitable[Any]]]:
+def requests_about_faults(faults_of: Callable[[str], Faults]) -> Methods:
     """Returns the control socket's methods for faults, by name (`node.control`)."""
 
     async def put(name: str, fault: dict[str, Any]) -> None:

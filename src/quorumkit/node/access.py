@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import IpcRpc
 from quorumkit.model.api_keys import change_keys
+from quorumkit.node.control import Methods
 from quorumkit.node.node import Node
 from quorumkit.node.sealing import manage_keys
 
 
-def access_methods(node_of: Callable[[str], Node]) -> dict[str, Callable[..., Awaitable[Any]]]:
+def access_methods(node_of: Callable[[str], Node]) -> Methods:
     """Returns the methods by name. `node_of` returns the node with that name, or raises NodeError."""
 
     async def call_server(node: Node, method: str) -> Any:

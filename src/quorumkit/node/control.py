@@ -1,7 +1,7 @@
 """The node program's control socket, and the file that describes a running node program.
 
 The control socket serves JSON-RPC 2.0, one message per line, on a unix socket that only its owner can open.
-docs/reference/nodes.md lists the methods.
+`model/control_methods.py` lists the methods.
 """
 
 from __future__ import annotations
@@ -13,11 +13,14 @@ import json
 import traceback
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 from quorumkit.errors import CorruptFileError, QuorumkitError
 from quorumkit.util.files import to_json, write_atomic
 from quorumkit.util.unix_sockets import bound_socket
+
+if TYPE_CHECKING:
+    from quorumkit.model.control_methods import ControlMethod
 
 _MAX_REQUEST = 4 * 2**20
 """Limit for one request, in bytes. A request may contain the environment of the operator's shell."""
@@ -26,14 +29,14 @@ SOCKET_NAME = "control.sock"
 METHOD_NOT_FOUND = -32601  # JSON-RPC 2.0, section 5.1
 _NOTIFY_INTERVAL = 0.02  # seconds; changes within this time are sent as one notification
 
-Methods = Mapping[str, Callable[..., Any]]
+Methods = Mapping["ControlMethod", Callable[..., Any]]
 """The methods by name: functions or coroutine functions."""
 
 
 async def answer_to(request: Mapping[str, Any], methods: Methods) -> dict[str, Any]:
     """Calls the requested method and returns the answer: the request's `id`, with `result` or `error`."""
     answer: dict[str, Any] = {"id": request.get("id")}
-    method = methods.get(str(request["method"]))
+    method = methods.get(cast("ControlMethod", str(request["method"])))
     try:
         if method is None:
             answer["error"] = {"code": METHOD_NOT_FOUND, "message": f"no method {request['method']}"}

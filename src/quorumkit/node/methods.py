@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import AsyncGenerator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
 from quorumkit.engines.base import ChainComparer, VoteResumer, driver_of
 from quorumkit.model.declined import change_declined
+from quorumkit.node.control import Methods
 from quorumkit.node.node import Node
 from quorumkit.node.prepare import genesis_of
 
@@ -16,7 +17,7 @@ if TYPE_CHECKING:
     from quorumkit.engines.base import StateReader
 
 
-def state_methods(node_of: Callable[[str], Node]) -> dict[str, Callable[..., Awaitable[Any]]]:
+def state_methods(node_of: Callable[[str], Node]) -> Methods:
     """Control socket methods for the state export (see `control`). `node_of` returns the node with that name, or raises
     NodeError."""
 
@@ -55,7 +56,7 @@ async def validators_by(node: Node, blocks: int = 0) -> dict[str, Any]:
         return (await driver.validators(rpc, node.directory, node.record, blocks=blocks)).to_json()
 
 
-def voting_methods(node_of: Callable[[str], Node]) -> dict[str, Callable[..., Awaitable[Any]]]:
+def voting_methods(node_of: Callable[[str], Node]) -> Methods:
     """Control socket methods for voting (see `control`). `node_of` returns the node with that name, or raises
     NodeError."""
 

@@ -41,6 +41,7 @@ from quorumkit.node.rules import rules_methods
 from quorumkit.util.files import private_directory
 
 if TYPE_CHECKING:
+    from quorumkit.model.control_methods import ControlMethod
     from quorumkit.node.remote_control import Remote
 
 
@@ -193,7 +194,7 @@ class Program:
         def node_of(name: str) -> Node:
             return self._named([name])[0]
 
-        methods: dict[str, Callable[..., Any]] = {
+        methods: dict[ControlMethod, Callable[..., Any]] = {
             "node_status": self.status,
             "node_start": self._start,
             "node_stop": self._stop,

@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from quorumkit.engines.base import ChainRecoverer, driver_of
 from quorumkit.errors import RpcError, UsageError
 from quorumkit.ethereum.rpc import Rpc
 from quorumkit.model.recovery import Recovery
+from quorumkit.node.control import Methods
 from quorumkit.node.node import Node
 
 
-def recovery_methods(node_of: Callable[[str], Node]) -> dict[str, Callable[..., Awaitable[Any]]]:
+def recovery_methods(node_of: Callable[[str], Node]) -> Methods:
     """Returns the methods by name; see `ChainRecoverer`. `node_of` returns the node with that name, or raises
     NodeError."""
 

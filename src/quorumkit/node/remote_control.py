@@ -15,7 +15,7 @@ import time
 from collections.abc import AsyncIterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from aiohttp import web
 
@@ -36,7 +36,10 @@ from quorumkit.util.sealed_http import (
     seal_answer,
 )
 
-METHODS = ("node_validators", "node_propose")
+if TYPE_CHECKING:
+    from quorumkit.model.control_methods import ControlMethod
+
+METHODS: tuple[ControlMethod, ...] = ("node_validators", "node_propose")
 """The methods of the control socket that are available remotely."""
 
 _BOUNDS = ServerLimits(first_request=5.0, resting=30.0, field=4096, connections=32)

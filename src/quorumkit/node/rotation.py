@@ -39,6 +39,7 @@ from quorumkit.util.files import read_json, sync_directory, to_json, write_atomi
 
 if TYPE_CHECKING:
     from quorumkit.ethereum.rpc import Rpc
+    from quorumkit.model.control_methods import ControlMethod
     from quorumkit.node.control import Methods
     from quorumkit.node.node import Node
     from quorumkit.node.program import Extension
@@ -297,6 +298,6 @@ class KeyRotation:
             finally:
                 node.start()
 
-    async def _tell_exchange(self, method: str, *params: Any) -> None:
+    async def _tell_exchange(self, method: ControlMethod, *params: Any) -> None:
         if call := self._exchange_methods.get(method):
             await call(*params)

@@ -8,10 +8,11 @@ from typing import Any
 
 from quorumkit.engines.base import RulesKeeper, driver_of
 from quorumkit.errors import NodeError
+from quorumkit.node.control import Methods
 from quorumkit.node.node import Node
 
 
-def rules_methods(node_of: Callable[[str], Node]) -> dict[str, Callable[..., Awaitable[Any]]]:
+def rules_methods(node_of: Callable[[str], Node]) -> Methods:
     """Returns the methods by name. `node_of` returns the node with that name, or raises NodeError."""
 
     async def with_keeper(name: str, use: Callable[[RulesKeeper, Any, Node], Awaitable[Any]]) -> Any:

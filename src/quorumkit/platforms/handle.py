@@ -8,7 +8,7 @@ from abc import ABC, abstractmethod
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
-from typing import Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from quorumkit.engines.base import ChainComparison, ValidatorSet
 from quorumkit.errors import QuorumkitError, UsageError
@@ -20,6 +20,9 @@ from quorumkit.model.node_status import NodeStatus, SyncProgress
 from quorumkit.model.rules import ForkSupport, RulesState
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.util.reporting import Progress, silent
+
+if TYPE_CHECKING:
+    from quorumkit.model.control_methods import ControlMethod
 
 T = TypeVar("T")
 
@@ -52,7 +55,7 @@ class Nodes(ABC):
         """
 
     @abstractmethod
-    async def call(self, name: str, method: str, *params: Any) -> Any:
+    async def call(self, name: str, method: ControlMethod, *params: Any) -> Any:
         """Calls a method of the node program that runs the node `name` (node/control.py).
 
         Raises:
@@ -252,7 +255,7 @@ class NodeCalls:
     nodes: Nodes
     name: str
 
-    async def ask(self, method: str, *params: Any) -> Any:
+    async def ask(self, method: ControlMethod, *params: Any) -> Any:
         """Calls a method whose first parameter is the node's name."""
         return await self.nodes.call(self.name, method, self.name, *params)
 

@@ -30,6 +30,8 @@ from quorumkit.util.tasks import retry
 if TYPE_CHECKING:
     import psutil
 
+    from quorumkit.model.control_methods import ControlMethod
+
 
 PROGRAM_LOG = "supervisor.log"
 
@@ -116,7 +118,7 @@ class NodeProgram:
 
         return await retry(reach, every=CONTROL_POLL, timeout=CONTROL_TIMEOUT if wait_for_start else 0)
 
-    async def call(self, method: str, *params: Any) -> Any:
+    async def call(self, method: ControlMethod, *params: Any) -> Any:
         """Calls a method of the node program. Raises the errors of `connect`, and RpcError if the node program
         refuses."""
         async with await self.connect() as control:
@@ -312,7 +314,7 @@ class NodePrograms:
         """Returns whether any clients outlived their node program."""
         return any(program.orphans() for program in (*self.distinct, *self.former))
 
-    async def call_each(self, method: str, names: Sequence[str]) -> None:
+    async def call_each(self, method: ControlMethod, names: Sequence[str]) -> None:
         """Calls a method that takes a list of node names, on the node programs of these nodes."""
         by_program = [(program, [name for name in names if self[name] is program]) for program in self.distinct]
         await asyncio.gather(*(program.call(method, own) for program, own in by_program if own))

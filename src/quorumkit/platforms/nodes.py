@@ -12,7 +12,7 @@ from collections.abc import AsyncGenerator, Iterable, Iterator, Mapping, Sequenc
 from dataclasses import replace
 from functools import cached_property, partial
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from quorumkit.engines.base import engine_of, installer_of
 from quorumkit.errors import (
@@ -69,6 +69,9 @@ from quorumkit.util.reporting import Progress
 from quorumkit.util.tar import Files, Tree
 from quorumkit.util.tasks import background_tasks, poll
 from quorumkit.util.text import read_path_variable
+
+if TYPE_CHECKING:
+    from quorumkit.model.control_methods import ControlMethod
 
 _MAX_NEW_TUNNELS = 8
 """Tunnels that may be opened at the same time."""
@@ -334,7 +337,7 @@ class OpenNetwork(Nodes):
         """Whether calls reach a node's program over its socket, and need no command in a container or pod."""
         return self.platform.route(name).control_socket is not None
 
-    async def call(self, name: str, method: str, *params: Any) -> Any:
+    async def call(self, name: str, method: ControlMethod, *params: Any) -> Any:
         try:
             return await call_program(self.platform, name, method, *params)
         except RpcError as error:
@@ -561,7 +564,7 @@ def parse_statuses(output: str) -> dict[str, NodeStatus]:
 # reach, so `quorumkit node call` forwards the request there.
 
 
-async def call_program(platform: Platform, name: str, method: str, *params: Any) -> Any:
+async def call_program(platform: Platform, name: str, method: ControlMethod, *params: Any) -> Any:
     """Calls a method of the node program that runs the node `name`: over its control socket, or else through a command
     beside it.
 

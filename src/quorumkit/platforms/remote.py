@@ -32,6 +32,8 @@ from quorumkit.util.tasks import background_tasks, poll
 if TYPE_CHECKING:
     from pydantic import TypeAdapter
 
+    from quorumkit.model.control_methods import ControlMethod
+
 T = TypeVar("T")
 
 _MAX_SIZE = 2**20  # bytes of a response
@@ -128,7 +130,7 @@ class UrlNodes(Nodes):
     async def connect(self, node: Node) -> Rpc:
         return await self.client(node.name)
 
-    async def call(self, name: str, method: str, *params: Any) -> Any:
+    async def call(self, name: str, method: ControlMethod, *params: Any) -> Any:
         """Reads the validators, which is all that a node program tells without its operator's key."""
         if method == "node_validators":
             for answer in await _get(f"{self._health[self._find(name)]}/validators", dict):
@@ -146,7 +148,7 @@ class RemoteNodes(UrlNodes):
         super().__init__(*urls, names=[*hosts])
         self._hosts, self._keys = hosts, keys
 
-    async def call(self, name: str, method: str, *params: Any) -> Any:
+    async def call(self, name: str, method: ControlMethod, *params: Any) -> Any:
         import aiohttp
 
         from quorumkit.util.sealed_http import ANSWER_HEADER, open_answer, read_key, seal_request

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from quorumkit.errors import NodeError, UsageError
 from quorumkit.model.membership_spec import checked_member_name
 from quorumkit.platforms.handle import Nodes
+
+if TYPE_CHECKING:
+    from quorumkit.model.control_methods import ControlMethod
 
 Facts = dict[str, Any]
 """An invitation as its node describes it: `id`, `name`, `state` and `expires`."""
@@ -62,7 +65,7 @@ async def revoke_invitations(nodes: Nodes, which: str) -> list[Facts]:
     )
 
 
-async def _ask_all(nodes: Nodes, method: str, *params: str) -> list[Facts]:
+async def _ask_all(nodes: Nodes, method: ControlMethod, *params: str) -> list[Facts]:
     """Asks all of this operator's nodes. Fails if one does not answer, as it may hold an open invitation."""
     _check_network(nodes)
     found = await nodes.each(lambda name: nodes.at(name).ask(method, *params), nodes.chosen([]))
