@@ -44,6 +44,7 @@ from quorumkit.node.control import HEALTH_PORT_VARIABLE, SOCKET_NAME
 from quorumkit.platforms.addons import CONFIG, gateway_config
 from quorumkit.platforms.base import CONTROL_TIMEOUT, PROGRAMS_POLL, Command, PlatformTerms, Route, Storage, Unit
 from quorumkit.platforms.credentials import pass_credentials
+from quorumkit.platforms.founder import prepare_founding_mark
 from quorumkit.platforms.identities import ensure_join_secret
 from quorumkit.platforms.node_program import NodeProgram, NodePrograms, all_of, spawn
 from quorumkit.platforms.ports import choose_each, held_ports, lost_records, port_holder, port_is_free
@@ -325,12 +326,14 @@ class ProcessPlatform:
             {name: self._member_ports().arguments for name in self._programs} if self._spec.member else self._places()
         )
         health = (self._spec.member and self._spec.ports.health) or 0
+        mark = prepare_founding_mark(self._directory, self._spec)
 
         def arguments(name: str, binary: Path | None) -> list[str]:
             return [
                 *("--logs", str(self._logs_of(name).absolute()), "--health", f"{LOOPBACK}:{health}", "--exchange"),
                 *("--spec", str(self._directory.spec.absolute()), "--join-secret-file", str(secret.absolute())),
                 *places[name],
+                *(["--founded", str(mark.absolute())] if mark else []),
                 *([_BINARY, str(binary.absolute())] if binary else []),
             ]
 

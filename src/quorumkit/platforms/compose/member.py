@@ -14,6 +14,7 @@ from quorumkit.model.spec import NetworkSpec
 from quorumkit.platforms.compose.platform import ComposePlatform
 from quorumkit.platforms.compose.project import Container
 from quorumkit.platforms.compose.render import chown_tree, container_user, render_member_compose, write_project
+from quorumkit.platforms.founder import prepare_founding_mark
 from quorumkit.platforms.identities import ensure_join_secret
 from quorumkit.platforms.member_ports import member_ports
 from quorumkit.util.files import private_directory
@@ -41,9 +42,12 @@ class MemberComposePlatform(ComposePlatform):
         uid, gid = container_user(secret)
         private_directory(self._directory.nodes)
         private_directory(self._node)
+        mark = prepare_founding_mark(self._directory, self._spec)
         if os.geteuid() == 0:
             os.chown(secret, uid, gid)
             chown_tree(self._node, uid, gid)
+            if mark:
+                chown_tree(mark.parent, uid, gid)
         ports, image = member_ports(self._spec, self._node).arguments, images.get(name, self._image)
         files = render_member_compose(self._spec, name, ports, image=image, user=f"{uid}:{gid}", secret=secret.name)
         write_project(self._directory.path, files, (uid, gid))

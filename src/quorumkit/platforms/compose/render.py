@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from quorumkit.engines.transaction_managers import manager_of
-from quorumkit.model.directory import DOCKER_LABEL
+from quorumkit.model.directory import DOCKER_LABEL, NetworkDirectory
 from quorumkit.model.genesis_state import STATE_NAME
 from quorumkit.model.network import Network, Node, NodeEndpoints
 from quorumkit.model.spec import DASHBOARD_PORT, NetworkSpec, dashboard_endpoint, gateway_endpoint
@@ -32,6 +32,7 @@ from quorumkit.platforms.addons import (
     monitoring_files,
     monitoring_services,
 )
+from quorumkit.platforms.founder import is_sole_founder
 from quorumkit.platforms.ports import HEALTH_PORT, RPC_PORT
 from quorumkit.util.addresses import Endpoint, HttpUrl
 from quorumkit.util.credentials import OF_KEY_SERVICES, OF_OBJECT_STORES, OF_PROGRAMS
@@ -156,13 +157,17 @@ def render_member_compose(
     else:
         del shared["healthcheck"]
     files = ["--spec", "/run/secrets/spec", "--join-secret-file", "/run/secrets/join-secret"]
-    service = {
+    service: dict[str, Any] = {
         "network_mode": "host",
         **({"environment": _credentials(spec)} if passed_variables(spec) else {}),
         "command": [*map(_quoted, ["/node", "--exchange", *files, "--health", f"127.0.0.1:{health or 0}", *ports])],
         "volumes": [f"./nodes/{name}:/node", *_state_mount(spec)],
         "secrets": ["join-secret", "spec"],
     }
+    if is_sole_founder(spec):  # Docker restarts the container by itself, also with an empty directory
+        mark = NetworkDirectory(Path()).founding_mark
+        service["volumes"].append(f"./{mark.parent}:/{mark.parent}")
+        service["environment"] = {**service.get("environment", {}), "QUORUMKIT_FOUNDED": f"/{mark}"}
     secrets = {"join-secret": {"file": f"./{secret}"}, "spec": {"file": f"./{SPEC_NAME}"}}
     return _files(spec, {"x-node": shared, "services": {name: service}, "secrets": secrets}, [name])
 
