@@ -1,10 +1,9 @@
-"""Methods of the control socket for API keys, and for the node's own keys."""
+"""Methods of the control socket for API keys."""
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from quorumkit.errors import RpcError
@@ -12,7 +11,6 @@ from quorumkit.ethereum.rpc import IpcRpc
 from quorumkit.model.api_keys import change_keys
 from quorumkit.node.control import Methods
 from quorumkit.node.node import Node
-from quorumkit.node.sealing import manage_keys
 
 
 def access_methods(node_of: Callable[[str], Node]) -> Methods:
@@ -34,12 +32,4 @@ def access_methods(node_of: Callable[[str], Node]) -> Methods:
         """Returns the key with which Quorumkit's own commands use the node's JSON-RPC port."""
         return str(await call_server(node_of(name), "quorumkit_operatorKey"))
 
-    async def own_keys(name: str, request: Mapping[str, Any]) -> dict[str, Any]:
-        """See `manage_keys`."""
-        node = node_of(name)
-        found = await asyncio.to_thread(manage_keys, node.directory, node.wanted_seal, request)
-        if request["action"] == "seal" and found["stores_in_clear"]:
-            node.restart_for_keys()  # each program encrypts its store when it starts
-        return found
-
-    return {"node_keys": own_keys, "node_api_keys": api_keys, "node_operator_key": operator_key}
+    return {"node_api_keys": api_keys, "node_operator_key": operator_key}
