@@ -23,9 +23,15 @@ def clients_limit(limits: Iterable[Path] = _LIMITS) -> str | None:
     """The value of `GOMEMLIMIT` for clients in this container, in bytes; None if the container has no limit. By default
     Go lets garbage grow to the size of the live heap, and the kernel would kill a client that could still have freed
     memory."""
+    limit = container_limit(limits)
+    return None if limit is None else str(int(limit * CLIENTS_SHARE))
+
+
+def container_limit(limits: Iterable[Path] = _LIMITS) -> int | None:
+    """Returns this container's memory limit in bytes. Without a limit, it is None or more than the machine has."""
     for path in limits:
         with contextlib.suppress(OSError, ValueError):
-            return str(int(int(path.read_text()) * CLIENTS_SHARE))
+            return int(path.read_text())
     return None
 
 

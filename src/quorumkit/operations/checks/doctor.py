@@ -13,18 +13,21 @@ import resource
 import shutil
 import sys
 from collections.abc import Iterable, Mapping
+from pathlib import Path
 from urllib.parse import urlsplit
 
 from quorumkit.engines.base import installer_of
 from quorumkit.errors import QuorumkitError, RuntimeUnavailableError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.engine import all_engine_profiles, engine_profile, kinds
+from quorumkit.model.node_directory import NODE_VARIABLE
 from quorumkit.model.node_status import clock_words
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.operations.network import load_network
 from quorumkit.util.files import cache_directory
 from quorumkit.util.reporting import Finding
 
+_CLIENT_VARIABLE = "QUORUMKIT_ENGINE_BINARY"
 _OPEN_FILES_PER_NODE = 200
 _MEMORY_PER_NODE = 300  # MiB
 _OTHER_ROOM = 500_000_000
@@ -43,6 +46,10 @@ def run_checks(directory: NetworkDirectory | None = None, *, only_for: NetworkSp
     runtimes = {"compose", "kubernetes"}
     if only_for:
         kinds, runtimes = [(only_for.engine.kind, only_for.consensus.kind)], {only_for.runtime}
+    if os.environ.get(NODE_VARIABLE) and (client := os.environ.get(_CLIENT_VARIABLE)):
+        # The node image has its clients, builds nothing, and starts no other nodes.
+        found = [_python(), _client_of_image(Path(client), kinds), _memory_of_container(), _open_files()]
+        return [*_untested(), *found, *_clock(directory)]
     engines = _worst_of_each(finding for each in kinds for finding in installer_of(*each).findings())
     return [
         *_untested(),
@@ -50,6 +57,20 @@ def run_checks(directory: NetworkDirectory | None = None, *, only_for: NetworkSp
         *(_containers() if runtimes & {"compose", "kubernetes"} else ()),  # Docker builds the pods' image too
         *(_kubernetes() if "kubernetes" in runtimes else ()),
     ]
+
+
+def _client_of_image(client: Path, kinds: Iterable[tuple[str, str]]) -> Finding:
+    """Checks that the image's client and its helper programs suit one of these engines."""
+    problems = []
+    for kind, consensus in kinds:
+        installer = installer_of(kind, consensus)
+        try:
+            if installer.find(version := installer.version_of(client), override=client):
+                return Finding(f"{kind} {version}", "ok", f"in the image, at {client}")
+            problems.append(f"{client} lacks its helper programs")
+        except QuorumkitError as error:
+            problems.append(error.message)
+    return Finding("client", "missing", problems[0], "build the image with `quorumkit image build`")
 
 
 def _worst_of_each(findings: Iterable[Finding]) -> list[Finding]:
@@ -104,10 +125,26 @@ def _disk() -> Finding:
 def _memory() -> Finding:
     import psutil
 
-    free = psutil.virtual_memory().available // 2**20
+    from quorumkit.node.memory import container_limit
+
+    free = min(psutil.virtual_memory().available, container_limit() or sys.maxsize) // 2**20
     nodes = free // _MEMORY_PER_NODE
     text = f"{free / 1024:.1f} GiB available: room for about {nodes} nodes"
     return Finding("memory", "ok", text) if nodes >= 5 else Finding("memory", "note", text, "start fewer nodes")
+
+
+def _memory_of_container() -> Finding:
+    import psutil
+
+    from quorumkit.node.memory import container_limit
+
+    limit, machine = container_limit(), psutil.virtual_memory()
+    if limit is None or limit >= machine.total:
+        return Finding("memory", "ok", f"no limit for this container; {machine.available / 2**30:.1f} GiB available")
+    text = f"this container may use {limit / 2**30:.1f} GiB"
+    if limit < _MEMORY_PER_NODE * 2**20:
+        return Finding("memory", "note", text, f"raise its limit: a node needs {_MEMORY_PER_NODE} MiB or more")
+    return Finding("memory", "ok", text)
 
 
 def _open_files() -> Finding:

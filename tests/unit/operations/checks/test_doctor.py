@@ -125,6 +125,16 @@ def test_network_of_processes_asks_neither_docker_nor_a_cluster(programs, tmp_pa
     assert not (tmp_path / "asked").exists()
 
 
+def test_pod_reports_the_client_of_its_image_and_its_own_memory(monkeypatch, tmp_path: Path) -> None:
+    monkeypatch.setenv("QUORUMKIT_NODE_DIR", str(tmp_path))
+    monkeypatch.setenv("QUORUMKIT_ENGINE_BINARY", str(tmp_path / "geth"))
+    monkeypatch.setattr("quorumkit.node.memory.container_limit", lambda: 2**29)
+    findings = found()
+    assert findings.keys() >= {"client", "memory"} and not findings.keys() & {"go", "java", "disk", "docker"}
+    assert (findings["client"].verdict, findings["memory"].text) == ("missing", "this container may use 0.5 GiB")
+    assert str(tmp_path / "geth") in findings["client"].text
+
+
 def test_missing_cluster_is_only_a_note(programs: Callable[[str, str], None]) -> None:
     assert "helm is not on PATH: no `kubernetes` runtime" in found()["kubernetes"].text
     programs("helm", "echo v3.19.5")
