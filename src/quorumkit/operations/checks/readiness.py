@@ -38,7 +38,7 @@ async def check_readiness(nodes: OpenNetwork) -> list[Finding]:
         await _roles(nodes, statuses[0].name),
         _api_keys(spec),
         _tls(spec, statuses),
-        _backups(nodes),
+        _backups(nodes, statuses),
         *_disks(nodes, statuses),
         *([_alerts(spec)] if has_spec else []),
     ]
@@ -126,12 +126,18 @@ def _tls(spec: NetworkSpec, statuses: Sequence[NodeStatus]) -> Finding:
     return Finding("TLS", "ok", "JSON-RPC is encrypted, and no certificate expires soon")
 
 
-def _backups(nodes: OpenNetwork) -> Finding:
-    advice = f"make one every day, and keep it elsewhere: quorumkit backup --output DIR{nodes.option}"
-    try:
-        age = time.time() - nodes.directory.last_backup.stat().st_mtime
-    except FileNotFoundError:
+def _backups(nodes: OpenNetwork, statuses: Sequence[NodeStatus]) -> Finding:
+    for status in statuses:
+        for problem in status.problems or ():
+            if problem.code.startswith("backup"):
+                return Finding("backups", "note", f"{nodes.label(status.name)}: {problem.text}", problem.remedy)
+    advice = f"set `backup` in the spec, or make one every day: quorumkit backup --output DIR{nodes.option}"
+    made = min(status.last_backup or 0 for status in statuses)
+    with contextlib.suppress(FileNotFoundError):
+        made = max(made, nodes.directory.last_backup.stat().st_mtime)
+    if not made:
         return Finding("backups", "note", "none is known in this directory", advice)
+    age = max(0.0, time.time() - made)
     text = f"the last one is {duration_words(age)} old"
     return Finding("backups", "ok", text) if age < _BACKUP_DAYS * _DAY else Finding("backups", "note", text, advice)
 

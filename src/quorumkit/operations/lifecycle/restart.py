@@ -18,6 +18,7 @@ from quorumkit.model.spec import NetworkSpec
 from quorumkit.operations.governance.validators import load_seats
 from quorumkit.operations.governance.voting import in_order
 from quorumkit.operations.waiting import SYNC_TIMEOUT
+from quorumkit.platforms.compose.project import Project
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import Progress
 
@@ -60,8 +61,11 @@ def needed_restart(
     edits = edits_of(directory, spec)
     # A container's image comes from the spec, so its restart does not update Quorumkit.
     earlier = [OUTDATED_PROGRAM] if spec.runtime == "process" else []
+    credentials = Project(directory, spec).changed_credentials() if spec.runtime == "compose" else {}
     reasons = {
-        status.name: _edits_since(status.configured, edits) + (earlier if _is_of_other_build(status) else [])
+        status.name: _edits_since(status.configured, edits)
+        + (earlier if _is_of_other_build(status) else [])
+        + [f"another {variable}" for variable in credentials.get(status.name, ())]
         for status in statuses
         if status.started
     }

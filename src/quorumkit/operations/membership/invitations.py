@@ -43,11 +43,11 @@ async def list_invitations(nodes: Nodes) -> list[Facts]:
 
 
 async def revoke_invitations(nodes: Nodes, which: str) -> list[Facts]:
-    """Revokes the invitation with this id, or the unused ones for this name, and returns them.
+    """Revokes the invitation with this id, or all for this name, and returns them.
 
     Raises:
         UsageError: there is no such invitation.
-        NodeError: it was used already.
+        NodeError: it was used already, and a node of an earlier release issued it.
         QuorumkitError: see `issue_invitation`.
     """
     matching = await _ask_all(nodes, "node_revoke", which)
@@ -56,7 +56,7 @@ async def revoke_invitations(nodes: Nodes, which: str) -> list[Facts]:
             f"no invitation {which!r} was issued here",
             hint=f"only its issuer can revoke it; yours are in `quorumkit members invitations{nodes.option}`",
         )
-    if revoked := [each for each in matching if each["state"] == "revoked"]:
+    if revoked := [each for each in matching if each["state"] == "revoked" or each.get("revoked")]:
         return revoked
     name = matching[0]["name"]
     raise NodeError(

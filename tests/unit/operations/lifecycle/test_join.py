@@ -167,7 +167,8 @@ async def test_invitations_are_issued_listed_and_revoked(stage: Stage) -> None:
     assert (await stage.members("revoke", "nobody")).code == (await stage.members("invite", "node3")).code == 2
     (stage.folder / "invitation").write_text(text)
     assert (await stage.join(name=None)).code == 0
-    assert "has used its invitation" in (await stage.members("revoke", "insurer")).err
+    used = await stage.members("revoke", "insurer")
+    assert (used.code, "for insurer: revoked" in used.out, "stays a member" in used.err) == (0, True, True)
 
 
 def test_network_with_generated_keys_takes_no_invitations(generated: NetworkDirectory, capsys) -> None:
