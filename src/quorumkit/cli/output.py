@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, Self, TextIO
 
 import click
 
+from quorumkit.cli.member_names import namer
 from quorumkit.errors import QuorumkitError, hide_secrets
 
 if TYPE_CHECKING:
@@ -80,7 +81,7 @@ def _aligned(rows: list[list[str]]) -> list[str]:
 def warn(text: str) -> None:
     """Prints a warning on standard error: a problem that does not stop the command."""
     label = click.style("warning: ", fg="yellow", bold=True) if _colourful(sys.stderr) else "warning: "
-    click.echo(label + hide_secrets(text), err=True)
+    click.echo(label + hide_secrets(namer()(text)), err=True)
 
 
 def print_error(error: QuorumkitError, *, as_json: bool) -> None:
@@ -110,7 +111,7 @@ class ProgressLine:
     """
 
     def __init__(self, *, quiet: bool = False) -> None:
-        self._quiet = quiet
+        self._quiet, self._with_names = quiet, namer()
         self._live = is_terminal(sys.stderr) and os.environ.get("TERM") != "dumb"
         self._bar: Bar | None = None
         self._task: TaskID | None = None
@@ -120,7 +121,7 @@ class ProgressLine:
     def __call__(self, text: str, done: int | None = None, total: int | None = None) -> None:
         if self._quiet:
             return
-        text = hide_secrets(text)
+        text = hide_secrets(self._with_names(text))
         if self._live:
             self._draw(text, done, total)
         else:
