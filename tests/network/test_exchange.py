@@ -167,10 +167,10 @@ def test_sixth_node_joins_as_an_observer_and_a_lost_disk_is_replaced(party: Call
     eventually(lambda: any(refused in node.log for node in here.nodes[:3]), "the others refuse it")
     assert new.readyz()[0] == 503
     assert not (new.path / "node.json").exists()
-    assert here.replace("node4", late, *here.nodes[:2]) == [3, 3, 3]  # a latecomer's signature does not count
+    assert not any(here.replace("node4", late, *here.nodes[:2]))  # a latecomer's signature does not count
     assert new.readyz()[0] == 503
     answer = quorumkit("node", "replace", "node4", "--through", here.nodes[2].path, "--json")
-    assert answer.code == 0, answer.err
+    assert (answer.code, answer.json["replaced"]) == (3, True), "the old identity still has its seat"
     assert answer.json["signed"] == ["node1", "node2", "node3"]
     key = answer.json["enode_key"]
     eventually(new.runs, "the new identity runs", timeout=2 * TIMEOUT, pause=0.2)

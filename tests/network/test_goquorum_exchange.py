@@ -100,7 +100,7 @@ def test_late_and_replaced_nodes_become_parties_without_restarts(party: Callable
     new = here.add(IsolatedNode(here, 4, "node4-new-disk"))
     new.start()
     eventually(lambda: "quorumkit node replace" in new.readyz()[1], "it names the remedy")
-    assert here.replace("node4", *here.nodes[:3]) == [3, 3, 0]
+    assert here.replace("node4", *here.nodes[:3]) == [False, False, True]
     eventually(new.runs, "the new identity runs", timeout=2 * TIMEOUT, pause=0.2)
     contract = eventually(lambda: attempt(two, new), "node2 knows the new key", pause=0.5)
     assert read(new, contract) == 42
@@ -140,6 +140,6 @@ def test_raft_leader_admits_late_and_replaced_nodes(party: Callable[..., Isolate
     new = here.add(IsolatedNode(here, 3, "node3-new-disk"))
     new.start()
     eventually(lambda: "quorumkit node replace" in new.readyz()[1], "it names the remedy")
-    assert here.replace("node3", one, two) == [3, 0]
+    assert here.replace("node3", one, two) == [False, True]
     eventually(new.runs, "the new identity runs", timeout=2 * TIMEOUT, pause=0.2)
     here.verify(one, two, new, late)

@@ -6,6 +6,7 @@ import contextlib
 import json
 import os
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -107,7 +108,9 @@ def test_whole_directory_knows_the_members_that_it_has_invited(place: Callable[[
     assert "insurer: validator as of block" in whole.on_node("validators add insurer").out
 
 
-def test_members_pass_the_seat_and_roles_of_a_lost_node_to_its_successor(place: Callable[[str], Path]) -> None:
+def test_members_pass_the_seat_roles_and_contracts_of_a_lost_node_to_its_successor(
+    place: Callable[[str], Path],
+) -> None:
     bank, insurer, carrier, auditor = (RunningNetwork(place(name)) for name in NAMES)
     assert (started := found(bank.path)).code == 0, started.err
     for name, member in zip(NAMES[1:], (insurer, carrier, auditor), strict=True):
@@ -118,18 +121,41 @@ def test_members_pass_the_seat_and_roles_of_a_lost_node_to_its_successor(place: 
         bank.on_node("validators add", name, code=3)
         approve(insurer, f"add-{name}")
     old = own_status(auditor)["account"].lower()
+    contract = json.loads(carrier.on_node("console", "--exec", "storage.deploy(7, ['auditor']).address").out)
 
     destroy(auditor.path)
     assert (joined := join(bank, "auditor", auditor.path, "--replace")).code in (0, 3), joined.err
     voters = (bank, insurer, carrier)
 
-    def have_replaced() -> bool:
-        """Each operator repeats the command, as it asks them to."""
-        results = [quorumkit("node", "replace", "auditor", "-d", each.path, "--json") for each in voters]
-        assert all(each.code in (0, 3) for each in results), results
-        return all(each.code == 0 and each.json["validates"] for each in results)
+    def has_signed(voter: RunningNetwork) -> bool:
+        result = quorumkit("node", "replace", "auditor", "-d", voter.path, "--json")
+        assert result.code != 0, "the old keys still have their seat"
+        return result.code == 3
 
-    eventually(have_replaced, "the replacement", timeout=480, pause=1)
+    for voter in voters:
+        eventually(partial(has_signed, voter), "a signature for the new keys", pause=1)
+    eventually(lambda: own_status(auditor)["state"] == "running", "the new node is in sync", timeout=240, pause=1)
+    subjects = []
+
+    def is_settled() -> bool:
+        """Each operator does only what `votes` offers."""
+        listed = 0
+        for member in (*voters, auditor):
+            decisions = member.on_node("votes", "--json").json["decisions"]
+            listed += len(decisions)
+            for decision in [each for each in decisions if each["waits_for"]][:1]:
+                answered = quorumkit("votes", "approve", decision["id"], "-d", member.path)
+                print(f"{member.path.name}$ votes approve {decision['id']}\n{answered.out}{answered.err}")
+                assert answered.code in (0, 3), answered.err
+                subjects.append(decision["subject"])
+        return not listed
+
+    eventually(is_settled, "the hand-over", timeout=480, pause=1)
+    assert "remove the validator auditor's old account" in subjects
+    assert carrier.on_node("node replace auditor", "--json").json["validates"]
+    auditor.on_node("console", "--exec", f"storage.set(storage.at('{contract}'), 8, ['carrier'])")
+    read = ("console", "--exec", f"storage.at('{contract}').get()")
+    eventually(lambda: carrier.on_node(*read).out.strip() == "8", "the private contract", pause=0.5)
     new = own_status(auditor)["account"].lower()
     seats = {each["address"].lower() for each in auditor.on_node("validators", "--json").json["validators"]}
     roles = {

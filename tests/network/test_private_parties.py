@@ -15,7 +15,7 @@ from quorumkit.faults import rehearse
 from quorumkit.faults.fault import Fault
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_record import read_record
-from quorumkit.operations.membership import members
+from quorumkit.operations.membership import hand_over, members
 from quorumkit.operations.network import load_network
 from quorumkit.operations.privacy.private import add_party, remove_party
 from quorumkit.platforms.nodes import OpenNetwork
@@ -192,7 +192,7 @@ def test_an_interrupted_replace_finishes_when_it_is_repeated(network: RunningNet
     write(network, contract, 5, 2, 3)
     network.on_node("node stop node3")
     shutil.rmtree(network.node(3))
-    monkeypatch.setattr(members, "update_parties", interrupt)
+    monkeypatch.setattr(hand_over, "update_parties", interrupt)
     with pytest.raises(InterruptedError):
         asyncio.run(members.replace_lost(NetworkDirectory(network.path), "node3", silent))
     key = read_record(network.node(3)).identity.tm_key

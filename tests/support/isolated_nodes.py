@@ -159,9 +159,12 @@ class IsolatedNetwork:
         for node in self.nodes:
             eventually(node.runs, f"{node.path.name} runs", timeout=2 * TIMEOUT, pause=0.2)
 
-    def replace(self, name: str, *nodes: IsolatedNode) -> list[int]:
-        """Lets each of these nodes sign, and returns the exit codes."""
-        return [quorumkit("node", "replace", name, "--through", node.path, "--json").code for node in nodes]
+    def replace(self, name: str, *nodes: IsolatedNode) -> list[bool]:
+        """Lets each of these nodes sign, and returns whether the new identity was admitted after each."""
+        results = [quorumkit("node", "replace", name, "--through", node.path, "--json") for node in nodes]
+        for each in results:
+            assert each.code == (0 if each.json["replaced"] and not each.json["former"] else 3), each.out
+        return [each.json["replaced"] for each in results]
 
     def verify(self, *nodes: IsolatedNode) -> None:
         """Creates a contract through the first node, and reads it from all nodes at the same block."""

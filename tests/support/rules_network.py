@@ -23,6 +23,7 @@ from quorumkit.errors import NotRunningError, RpcError
 from quorumkit.model.network import plan
 from quorumkit.model.rules import AMSTERDAM
 from quorumkit.model.spec_file import parse_spec
+from quorumkit.node.control import METHOD_NOT_FOUND
 from quorumkit.node.methods import voting_methods
 from quorumkit.node.rules import rules_methods
 from quorumkit.operations.governance import rules, voting
@@ -70,7 +71,7 @@ class RulesNetwork:
         """Results of calls since the last transaction, as py-evm is slow."""
 
         def node_of(name):
-            return SimpleNamespace(record=self.records[name], directory=directory / name)
+            return SimpleNamespace(record=self.records[name], directory=directory / name, before_removing=None)
 
         self._methods = rules_methods(node_of) | voting_methods(node_of)
         self.behind = {}
@@ -136,7 +137,9 @@ class RulesNetwork:
         if name in self.stopped:
             raise NotRunningError(f"{name} does not run")
         if method not in self._methods:
-            raise RpcError(f"{name}: no such method")
+            error = RpcError(f"{name}: no such method")
+            error.code = METHOD_NOT_FOUND
+            raise error
         answer = json.loads(json.dumps(await self._methods[method](*json.loads(json.dumps(params)))))
         if method == "node_rules" and name in self.earlier_release:
             answer["features"].remove(AMSTERDAM)

@@ -19,7 +19,7 @@ from quorumkit.cli.options import (
     nodes_option,
 )
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table, warn
-from quorumkit.cli.votes import asks, confirm_final, end_if_open, report_parties, yes_option
+from quorumkit.cli.votes import asks, confirm_final, end_hand_over, end_if_open, yes_option
 from quorumkit.ethereum.hashing import checksum_address
 from quorumkit.model.directory import NetworkDirectory
 
@@ -116,7 +116,7 @@ def expel(name: str, nodes: OpenNetwork, force: bool, dry_run: bool, yes: bool, 
         print_done(f"{label}: expelled")
         if result.keeps_seat and not is_member:
             warn(expulsion.empty_seat(label))
-    end_if_open([result.decision], as_json=as_json, complete=report_parties(result.parties, as_json=as_json))
+    end_hand_over([result.decision], result.roles_left, result.parties, as_json=as_json)
 
 
 @members.command()

@@ -18,7 +18,7 @@ from quorumkit.cli.options import (
     nodes_option,
 )
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, warn
-from quorumkit.cli.votes import asks, end_if_open, report_parties
+from quorumkit.cli.votes import asks, end_hand_over
 from quorumkit.errors import UsageError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.network import node_name
@@ -44,9 +44,9 @@ def replace(name: str, directory: NetworkDirectory, dry_run: bool, as_json: bool
     approves it. The node must be running, with its new keys, under its old name. More than half of the current
     validators must sign. The command asks all nodes that it can reach; operators of other nodes run it too, and the
     last signature needed completes the replacement. From then on the old keys are refused, and the votes follow as
-    above. A member that has only its own node runs the command again for those, once the new node is in sync.
+    above. Members find these in `quorumkit votes`, or run the command again, once the new node is in sync.
 
-    The exit code is 3 while signatures or votes are missing, or a private contract still has the old key.
+    The exit code is 3 while signatures are missing, or the old keys still have a seat, a role or a private contract.
 
     \b
     quorumkit node replace node3
@@ -89,7 +89,7 @@ def replace(name: str, directory: NetworkDirectory, dry_run: bool, as_json: bool
         return
     with ProgressLine(quiet=as_json) as progress:
         collected = asyncio.run(approve_identity(network, name, progress))
-    if not collected.keeps_account:
+    if not collected.keeps_account and (not collected.is_finished or collected.parties.changes):
         announce()
     if as_json:
         print_json(collected.to_json())
@@ -100,15 +100,13 @@ def replace(name: str, directory: NetworkDirectory, dry_run: bool, as_json: bool
         print_done(outcome(collected, label))
         if collected.is_early or collected.waiting:
             when = "the others have voted" if collected.waiting else f"{label(name)} is in sync"
-            print_line(f"run this command again once {when}: it passes on the old seat, roles and private contracts")
-    _warn_of_roles(collected.roles_left, as_json=as_json)
-    is_complete = report_parties(collected.parties, as_json=as_json)
-    end_if_open(collected.waiting, as_json=as_json, complete=collected.complete and is_complete)
-
-
-def _warn_of_roles(left: str | None, *, as_json: bool) -> None:
-    if left and not as_json:
-        warn(f"the old account still has roles: {left}")
+            print_line(
+                f"the old keys still have a seat, roles or private contracts: once {when}, run this command again, or "
+                f"take the next step that `quorumkit votes{network.option}` offers"
+            )
+    end_hand_over(
+        collected.waiting, collected.roles_left, collected.parties, as_json=as_json, complete=collected.is_finished
+    )
 
 
 def _replace_lost(directory: NetworkDirectory, name: str, *, dry_run: bool, as_json: bool) -> None:
@@ -127,8 +125,7 @@ def _replace_lost(directory: NetworkDirectory, name: str, *, dry_run: bool, as_j
         votes = "; it replaced its old identity as a validator" if left.voted_out else ""
         kept = f"; the remaining files of the old node are in {left.kept}" if left.kept else ""
         print_done(f"{left.node}: has new keys, and is in sync{votes}{kept}")
-    _warn_of_roles(left.roles_left, as_json=as_json)
-    end_if_open((), as_json=as_json, complete=report_parties(left.parties, as_json=as_json))
+    end_hand_over((), left.roles_left, left.parties, as_json=as_json)
 
 
 # `quorumkit node vote-out`: the Helm chart runs it before it removes pods.
@@ -243,7 +240,8 @@ def remove(name: str, directory: NetworkDirectory, force: bool, dry_run: bool, a
     Its account loses its roles, and a validator is voted out. The node is stopped, the others remove it from their
     peers, and its directory with keys and chain is kept under removed/. The others keep their names, ports and keys.
 
-    The other parties of its private contracts remove it, and continue without it. The exit code is 3 if they could not.
+    The other parties of its private contracts remove it, and continue without it. The exit code is 3 if they could not,
+    or if its account still has roles.
 
     \b
     quorumkit node remove node5
@@ -265,8 +263,7 @@ def remove(name: str, directory: NetworkDirectory, force: bool, dry_run: bool, a
         print_line(f"{left.node}: would be {'voted out, ' if left.voted_out else ''}stopped, and {kept}")
     else:
         print_done(f"{left.node}: removed{', and no longer a validator' if left.voted_out else ''}; {kept}")
-    _warn_of_roles(left.roles_left, as_json=as_json)
-    end_if_open((), as_json=as_json, complete=report_parties(left.parties, as_json=as_json))
+    end_hand_over((), left.roles_left, left.parties, as_json=as_json)
 
 
 # `quorumkit node vote`: casts one node's vote about validators, on the node's machine.

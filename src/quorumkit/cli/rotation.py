@@ -46,7 +46,7 @@ def rotate(
     quorumkit keys rotate --key validator
     quorumkit keys rotate node2 --key account --stolen
     """
-    from quorumkit.operations.keys import rotation
+    from quorumkit.operations.membership import rotation
 
     names = nodes.chosen([name] if name else [])
     if len(names) > 1:

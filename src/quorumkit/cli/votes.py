@@ -49,21 +49,28 @@ def votes() -> None:
 def list_(nodes: OpenNetwork, as_json: bool) -> None:
     """Show the open decisions on validators, rules, members and parties, and which of them wait for you.
 
+    The list also has your next step in a change of a member's keys. The exit code is 1 if a part cannot be read.
+
     \b
     quorumkit votes
     """
     from quorumkit.operations.membership.decisions import list_decisions
 
-    decisions = asyncio.run(list_decisions(nodes))
+    unread: list[str] = []
+    decisions = asyncio.run(list_decisions(nodes, unread.append))
     if as_json:
-        print_json({"network": nodes.spec.name, "decisions": [decision.to_json() for decision in decisions]})
-        return
-    for decision in decisions:
+        print_json({"network": nodes.spec.name, "decisions": [each.to_json() for each in decisions], "unread": unread})
+    for decision in [] if as_json else decisions:
         print_line(f"{decision.id}: {decision.subject}{' (cannot be undone)' if decision.final else ''}")
-        print_line(f"  {_count(decision)}")
+        if decision.kind != "hand-over" or decision.declined:
+            print_line(f"  {_count(decision)}")
         if decision.waits_for:
             print_line(f"  waits for you: quorumkit votes approve {decision.id}{nodes.option}")
-    if not decisions:
+    for reason in [] if as_json else unread:
+        warn(reason)
+    if unread:
+        raise click.exceptions.Exit(1)
+    if not decisions and not as_json:
         print_line("no open decisions")
 
 
@@ -76,7 +83,7 @@ def list_(nodes: OpenNetwork, as_json: bool) -> None:
 def approve(name: str, nodes: OpenNetwork, force: bool, yes: bool, as_json: bool) -> None:
     """Vote for an open decision, with the same checks as the command that proposed it.
 
-    The exit code is 3 while further votes are missing.
+    The exit code is 3 while further votes or steps are missing, and 0 if the decision has passed, now or before.
 
     \b
     quorumkit votes approve add-node5
@@ -88,10 +95,15 @@ def approve(name: str, nodes: OpenNetwork, force: bool, yes: bool, as_json: bool
     with ProgressLine(quiet=as_json) as progress:
         result = asyncio.run(answer(nodes, name, progress, approves=True, force=force, notify=notify, confirm=confirm))
     if as_json:
-        print_json(result.decision.to_json() | {"further": [each.to_json() for each in result.further]})
-    elif result.decision.passed:
+        further = [each.to_json() for each in result.further]
+        print_json(result.decision.to_json() | {"further": further, "complete": result.complete})
+    elif not result.was_open:
+        print_done(f"passed already, so your vote is not needed: {result.decision.subject}")
+    elif result.decision.passed and result.decision.kind != "hand-over":
         print_done(f"passed: {result.decision.subject}")
-    end_if_open([result.decision, *result.further], as_json=as_json)
+    elif result.decision.passed and result.complete and not result.further:
+        print_done(f"done: {result.decision.subject}")
+    end_if_open([result.decision, *result.further], as_json=as_json, complete=result.complete)
 
 
 @votes.command()
@@ -134,7 +146,10 @@ def end_if_open(decisions: Sequence[Decision], *, as_json: bool, complete: bool 
     or if other work is not `complete`."""
     waiting = [decision for decision in decisions if not decision.passed]
     for decision in [] if as_json else waiting:
-        print_line(f"open vote to {decision.subject}: {_count(decision)}")
+        if decision.kind == "hand-over":
+            print_line(f"next step: {decision.subject}")
+        else:
+            print_line(f"open vote to {decision.subject}: {_count(decision)}")
         who = "you run" if decision.waits_for and decision.missing == decision.waits_for else "their operators run"
         print_line(f"  {who}: quorumkit votes approve {decision.id}")
     if waiting or not complete:
@@ -147,15 +162,19 @@ def outcome_json(outcome: Outcome) -> dict[str, Any]:
     return {"passed": outcome.passed, "voted": outcome.voted, "open": waiting}
 
 
-def report_parties(updates: PartyUpdates, *, as_json: bool) -> bool:
-    """Shows the changes of private contracts. Returns whether no contract has the node's old key any more."""
+def end_hand_over(
+    decisions: Sequence[Decision], roles: str | None, parties: PartyUpdates, *, as_json: bool, complete: bool = True
+) -> None:
+    """Shows the changes of private contracts, and what a member's old keys still have. Ends like `end_if_open`."""
     if not as_json:
-        show_changes(updates.changes)
-        for failure in updates.failures:
+        if roles:
+            warn(f"the old account still has roles: {roles}")
+        show_changes(parties.changes)
+        for failure in parties.failures:
             warn(f"private contracts may still have the old key: {failure}")
-        if updates.failures:
+        if parties.failures:
             print_line("see `quorumkit private list`; the same command continues")
-    return updates.complete
+    end_if_open(decisions, as_json=as_json, complete=complete and not roles and parties.complete)
 
 
 def asks(*, yes: bool = False, as_json: bool = False) -> bool:

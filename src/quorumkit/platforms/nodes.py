@@ -580,7 +580,7 @@ async def call_program(platform: Platform, name: str, method: ControlMethod, *pa
                 if error.code != METHOD_NOT_FOUND:
                     raise
                 too_old = unknown_to_first_release(name)
-                raise RpcError(too_old.message, hint=too_old.hint) from None
+                raise _no_such_method(too_old.message, too_old.hint) from None
     command = await asyncio.to_thread(platform.command, name, ["quorumkit", "node", "call", method, "--json"], {})
     async with running(await start(command.arguments, stdin=PIPE, directory=command.directory)) as process:
         try:
@@ -589,6 +589,13 @@ async def call_program(platform: Platform, name: str, method: ControlMethod, *pa
         except TimeoutError:
             raise RpcError(f"{name}: no answer in {CALL_TIMEOUT:g} s") from None
     return _result(output, stderr, where=name)
+
+
+def _no_such_method(message: str, hint: str | None) -> RpcError:
+    """Returns the error by which callers recognise a node program that lacks a method, as earlier releases do."""
+    error = RpcError(message, hint=hint)
+    error.code = METHOD_NOT_FOUND
+    return error
 
 
 def _result(output: bytes, stderr: bytes, *, where: str) -> Any:
@@ -603,13 +610,15 @@ def _result(output: bytes, stderr: bytes, *, where: str) -> Any:
     lines = stderr.decode("utf-8", "replace").strip().splitlines() or [text.strip() or "no reason given"]
     reason = str(error.get("message")) if isinstance(error, dict) else lines[-1]
     if "no such command" in reason.lower():  # releases before 0.2.0
-        raise RpcError(
+        raise _no_such_method(
             f"{where}: the node's image is older than this Quorumkit and does not support this",
-            hint="build a new image with `quorumkit image build`, and start the nodes with it",
+            "build a new image with `quorumkit image build`, and start the nodes with it",
         )
     if isinstance(error, dict):
         if error.get("kind") == NotRunningError.__name__:
             raise NotRunningError(f"{where}: the node program is not running")
+        if re.search(r"\bno method node_\w+", reason):  # the command's output does not have the error's code
+            raise _no_such_method(reason, error.get("hint"))
         raise RpcError(reason, hint=error.get("hint"))
     raise NotRunningError(f"{where}: cannot be reached: {lines[-1]}", hint="see `quorumkit status`")
 

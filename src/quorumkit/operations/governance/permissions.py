@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import AsyncIterator, Collection, Sequence
+from dataclasses import dataclass
 
 from quorumkit.errors import NodeError, QuorumkitError, UsageError
 from quorumkit.model.rules import ADMIN, PERMISSIONS, RulesState
@@ -141,26 +142,48 @@ def describe_loss(nodes: Nodes, name: str, roles: str, heir: str | None) -> str:
     return f"{name} loses its roles ({roles}){successor or ''}"
 
 
+@dataclass(frozen=True)
+class RoleStep:
+    """A change of roles: of `admin` by a vote, or of the others by an admin."""
+
+    accounts: Sequence[str]
+    roles: Sequence[str]
+    grant: bool
+
+
+def role_steps(
+    state: RulesState, old: Collection[str], successor: str | None, preferred: Sequence[str] = ()
+) -> list[RoleStep]:
+    """Returns the changes that remain until the successor has the roles of the accounts `old`, and these have none.
+    Without a successor, a validator follows the last admin; see `RulesState.heir_of`. Roles are given first, so that an
+    interruption loses none."""
+    roles, held = roles_of(state, old), {*state.roles.get(successor or "", ())}
+    held |= {"send"} if "deploy" in held else set()
+    heir = successor if successor and "admin" in roles else state.heir_of(old, preferred)
+    steps = [RoleStep([heir], ["admin"], grant=True)] if heir and heir not in state.admins else []
+    if successor and not {*(plain := [role for role in roles if role != "admin"])} <= held:
+        steps.append(RoleStep([successor], plain, grant=True))
+    if senders := sorted(each for each in old if {*state.roles.get(each, ())} - {"admin"}):
+        steps.append(RoleStep(senders, ["send", "deploy"], grant=False))
+    return steps + [RoleStep([each], ["admin"], grant=False) for each in sorted(old) if each in state.admins]
+
+
 async def hand_over_roles(
     nodes: Nodes, old: Collection[str], successor: str | None, progress: Progress, *, only_give: bool = False
 ) -> str | None:
-    """Gives the roles of the accounts `old` to their successor, and takes them away, unless `only_give`. Without a
-    successor, a validator follows the last admin. Roles are given first, so that a repeated call can finish. Returns
-    what is left to do, if other operators or an admin elsewhere must act."""
+    """Takes the steps of `role_steps`; with `only_give`, those that give roles. Returns what is left to do, if other
+    operators or an admin elsewhere must act."""
     state = await rules_if_any(nodes)
-    if state is None or not (roles := roles_of(state, old)):
-        return None
-    heir = successor if successor and "admin" in roles else state.heir_of(old, _own_accounts(nodes))
-    steps = [([heir], "admin", True)] if heir else []
-    steps += [([successor], role, True) for role in roles if successor and role != "admin"]
-    if not only_give:
-        steps += [([*old], "send", False), ([each for each in old if each in state.admins], "admin", False)]
+    steps = role_steps(state, old, successor, _own_accounts(nodes)) if state else []
     try:
-        for accounts, role, grant in steps:
-            outcome = accounts and await change_role(nodes, accounts, role, grant=grant, progress=progress)
-            if outcome and not outcome.passed:
-                waiting = next(decision for decision in outcome.decisions if not decision.passed)
-                return f"the vote to {waiting.subject} waits for others: quorumkit votes approve {waiting.id}"
+        for step in (each for each in steps if each.grant or not only_give):
+            if "admin" not in step.roles:
+                await _as_admin(nodes, "grant" if step.grant else "revoke", step.accounts, step.roles, progress)
+                continue
+            outcome = await change_role(nodes, step.accounts, "admin", grant=step.grant, progress=progress)
+            (decision,) = outcome.decisions
+            if not decision.passed:
+                return f"the vote to {decision.subject} waits for others: quorumkit votes approve {decision.id}"
     except QuorumkitError as error:
         return f"{error.message} ({error.hint})" if error.hint else error.message
     return None
@@ -168,6 +191,15 @@ async def hand_over_roles(
 
 def _own_accounts(nodes: Nodes) -> list[str]:
     return [node.identity.account.lower() for node in nodes.plan.members]
+
+
+def _ask_admin(nodes: Nodes, state: RulesState, action: str, accounts: Sequence[str], roles: Sequence[str]) -> str:
+    """Says which admin can grant or revoke these roles, and how."""
+    role = roles[-1] if action == "grant" else roles[0]  # `deploy` includes `send`, and goes with it
+    labels = labels_by_account(nodes)
+    if member := next((labels[each] for each in state.admins if each in labels), None):
+        return f"ask {member} to run `quorumkit permissions {action} {' '.join(accounts)} --role {role}`"
+    return f"ask {state.admins[0]} to call {action} for the role {role} on the contract {state.address}"
 
 
 async def _as_admin(
@@ -186,12 +218,10 @@ async def _as_admin(
         raise NodeError("the network has no account permissions", hint="quorumkit permissions enable")
     admin = next((name for name, seen in states.items() if seen.account in state.admins), None)
     if admin is None:
-        labels = labels_by_account(nodes)
         raise NodeError(
             f"only an admin can {action} roles, and no running node here is one",
-            hint=f"ask {labels.get(state.admins[0], state.admins[0])}, or with its key call {action} on the contract "
-            f"{state.address}; or vote for a node: quorumkit permissions grant {nodes.label(next(iter(states)))} "
-            f"--role admin{nodes.option}",
+            hint=f"{_ask_admin(nodes, state, action, changing, roles)}; or vote for a node: quorumkit permissions "
+            f"grant {nodes.label(next(iter(states)))} --role admin{nodes.option}",
         )
     await rules_at(nodes, admin, state.block)
     for start in range(0, len(changing), _BATCH_SIZE):

@@ -22,7 +22,7 @@ from quorumkit.model.rules import (
     expelled_ordinal,
 )
 from quorumkit.model.spec import NetworkSpec
-from quorumkit.operations.governance.voting import Decision, Motion, Tally, decide, short
+from quorumkit.operations.governance.voting import Decision, Motion, Tally, decide, old_account, short
 from quorumkit.platforms.handle import Answers, Nodes
 from quorumkit.util.reporting import Progress
 from quorumkit.util.tasks import until
@@ -149,7 +149,13 @@ class RuleMotion(Motion):
 
     def __init__(self, nodes: Nodes, name: str, value: int) -> None:
         labels = labels_by_account(nodes)
-        subject = describe_vote(name, value, lambda account: labels.get(account, account))
+        self._former = {
+            identity.account.lower(): old_account(member.label)
+            for member in nodes.members
+            for identity in member.former
+            if identity.account.lower() not in labels
+        }
+        subject = describe_vote(name, value, lambda account: (self._former | labels).get(account, account))
         super().__init__(_id_of(name, value, labels), subject, nodes.label)
         self.name, self.value = name, value
         self.final = name == AMSTERDAM or expelled_ordinal(name) is not None
@@ -175,7 +181,7 @@ class RuleMotion(Motion):
         state = self.state = newest(states)
         votes = {self._names.get(each.voter, each.voter): each.value for each in state.votes if each.name == self.name}
         return Tally(
-            voters=[self._names.get(account, account) for account in state.validators],
+            voters=[self._names.get(account, account) for account in state.validators if account not in self._former],
             approved=[name for name, value in votes.items() if value == self.value],
             needed=state.needed,
             own=[name for name, seen in states.items() if seen.account in state.validators],

@@ -193,7 +193,7 @@ class ValidatorMotion(Motion):
         approving = chain.voters_for(self.candidate.address, admits=self.admits, key=self._key)
         has_key = not self.candidate.changes_key or chain.key_of(self.candidate.address) == self._key
         return Tally(
-            voters=[*voters.values()],
+            voters=[name for address, name in voters.items() if address not in overview.former],
             approved=[name for address, name in voters.items() if address in approving],
             needed=chain.needed,
             own=[name for name in self.witnesses if name in voters.values()],

@@ -17,7 +17,7 @@ from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.rules import ForkSupport
 from quorumkit.model.seats import Seats
 from quorumkit.model.values import account_address
-from quorumkit.operations.governance.voting import in_order
+from quorumkit.operations.governance.voting import in_order, old_account
 from quorumkit.platforms.handle import Nodes
 
 _ON_THE_WAY = frozenset({"starting", "waiting", "syncing", "restarting"})
@@ -73,11 +73,19 @@ class ValidatorOverview:
     """Addresses of the other operators' validators that sign now, if they were asked."""
     outdated: frozenset[str] = frozenset()
     """This operator's nodes whose seat has another key than they sign with."""
+    former: Mapping[str, str] = field(default_factory=dict)
+    """Names of the members' nodes, by the addresses that they had before their present ones."""
 
     def name_of(self, address: str) -> str:
         """Returns the name to show for the member with this address, or the address if the member is unknown."""
+        if address not in self.names and (owner := self.former.get(address)):
+            return old_account(self.aliases.get(owner, owner))
         name = self.names.get(address) or checksum_address(address[2:])
         return self.aliases.get(name, name)
+
+    def _id_of(self, address: str) -> str:
+        """Like `name_of`, but always a text that commands accept."""
+        return self.name_of(address) if address in self.names else checksum_address(address[2:])
 
     def is_own(self, address: str) -> bool:
         """Whether this operator controls the node with that address."""
@@ -153,7 +161,7 @@ class ValidatorOverview:
             ],
             "blocks": self.chain.blocks,
             "votes": [
-                {"voter": self.name_of(vote.voter), "candidate": self.name_of(vote.candidate), "admits": vote.admits}
+                {"voter": self._id_of(vote.voter), "candidate": self._id_of(vote.candidate), "admits": vote.admits}
                 for vote in self.chain.votes
             ],
             "votes_needed": self.chain.needed,
@@ -269,6 +277,12 @@ def address_of(nodes: Nodes, member: Member) -> str:
     return consensus_of(nodes.spec.consensus.kind).validator_address(member.identity).lower()
 
 
+def old_addresses(nodes: Nodes, member: Member) -> frozenset[str]:
+    """Returns the addresses by which votes named a member before its keys changed."""
+    address = consensus_of(nodes.spec.consensus.kind).validator_address
+    return frozenset(address(each).lower() for each in member.former) - {address_of(nodes, member)}
+
+
 def candidate_of(nodes: Nodes, text: str, *, admits: bool) -> Candidate:
     """Finds a candidate by name, number or address. The address works even if the node is gone.
 
@@ -287,7 +301,8 @@ def candidate_of(nodes: Nodes, text: str, *, admits: bool) -> Candidate:
                 hint="name a running node; `quorumkit node vote` takes any address and key",
             )
         if member is None:
-            return Candidate(checksum_address(address[2:]), address)
+            owners = (old_account(each.label) for each in nodes.members if address in old_addresses(nodes, each))
+            return Candidate(checksum_address(address[2:]), address, alias=next(owners, None))
     else:
         member = nodes.member(text)
     if address_of(nodes, member) == NO_ACCOUNT:
@@ -343,7 +358,8 @@ def _overview_of(nodes: Nodes, sets: Mapping[str, ValidatorSet], statuses: Seque
     members = nodes.members
     names = {address_of(nodes, member): member.name for member in members}
     aliases = {member.name: member.alias for member in members if member.alias}
-    return replace(overview_from(nodes.spec.consensus.kind, sets, statuses, names), aliases=aliases)
+    former = {address: member.name for member in members for address in old_addresses(nodes, member)}
+    return replace(overview_from(nodes.spec.consensus.kind, sets, statuses, names), aliases=aliases, former=former)
 
 
 async def _with_signers(

@@ -18,7 +18,7 @@ from quorumkit.platforms.handle import ask_each
 from quorumkit.util.reporting import Progress
 from quorumkit.util.tasks import poll
 
-Kind = Literal["validators", "rules", "parties", "replacement"]
+Kind = Literal["validators", "rules", "parties", "replacement", "hand-over"]
 
 _POLL = 0.1  # seconds
 
@@ -187,6 +187,11 @@ class _Casting:
 def in_order(name: str) -> tuple[int, str]:
     """Sort key that puts node2 before node10."""
     return len(name), name
+
+
+def old_account(label: str) -> str:
+    """Returns the name to show for an account that a member had before its present one."""
+    return f"{label}'s old account"
 
 
 def short(address: str) -> str:

@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import Collection, Sequence
-from dataclasses import dataclass
+from collections.abc import Sequence
 from typing import Literal
 
-from quorumkit.errors import NodeError, NotRunningError, QuorumkitError, RpcError, WaitTimeoutError
-from quorumkit.model.consensus import consensus_of
+from quorumkit.errors import NodeError, WaitTimeoutError
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.operations.waiting import SYNC_TIMEOUT
 from quorumkit.platforms.handle import Nodes
@@ -64,66 +61,6 @@ async def wait_until_started(network: Nodes, names: Sequence[str], progress: Pro
         raise (NodeError if is_decided else WaitTimeoutError)(problems, hint=hint)
     await network.until(
         lambda statuses: not any(each.opening for each in statuses if each.name in names), timeout=_OPENING_TIMEOUT
-    )
-
-
-_RECENT_BLOCKS = 5
-
-
-@dataclass(frozen=True)
-class OtherValidators:
-    """The numbers of validators that other operators run."""
-
-    total: int = 0
-    active: int = 0
-    """Those that signed one of the latest blocks, and still answer if these are old."""
-
-
-async def other_validators(network: Nodes) -> OtherValidators:
-    """Asks a member's node about the validators whose statuses a command cannot see. There are none in a directory
-    with all nodes, and none are known while the member's node does not answer."""
-    if network.controls_all:
-        return OtherValidators()
-    node = network.plan.nodes[0]
-    try:
-        count = len((await network.at(node.name).validators()).validators)
-        chain = await network.at(node.name).validators(max(_RECENT_BLOCKS, count))  # some take turns to sign
-    except (NotRunningError, RpcError):
-        return OtherValidators()
-    own = consensus_of(network.spec.consensus.kind).validator_address(node.identity).lower()
-    others = [each for each in chain.validators if each.address.lower() != own]
-    active = [each.address.lower() for each in others if each.signed or each.proposed or not chain.blocks]
-    return OtherValidators(len(others), await _still_up(network, active))
-
-
-async def _still_up(network: Nodes, signers: Sequence[str]) -> int:
-    """Returns how many of the validators that signed the latest blocks can be up. On a chain that sleeps, these blocks
-    may be minutes old, so the node asks its peers."""
-    node = network.plan.nodes[0]
-    with contextlib.suppress(QuorumkitError):  # only `bft` can ask
-        (status,) = await network.status()
-        if status.idle_period or not network.spec.consensus.empty_blocks:
-            answering = {peer.validator for peer in await network.at(node.name).fork_support()}
-            not_asked = sum(not each.denied for each in network.members) - 1 - len(network.plan.peers_of(node))
-            return min(len(signers), len(answering.intersection(signers)) + max(0, not_asked))
-    return len(signers)
-
-
-def would_stop_blocks(
-    consensus: str, statuses: Sequence[NodeStatus], without: Collection[str], others: OtherValidators | None = None
-) -> str | None:
-    """Returns a warning if stopping these nodes would stop blocks; else None."""
-    others = others or OtherValidators()
-    validators = sum(status.role == "validator" for status in statuses) + others.total
-    up = [status.name for status in validators_up(statuses)]
-    left = sum(name not in without for name in up) + others.active
-    needed = consensus_of(consensus).quorum(validators) if validators else 0
-    if not left < needed <= len(up) + others.active:
-        return None
-    spare = validators - needed
-    return (
-        f"Blocks stop: {left} of {validators} validators would be up, but blocks need {needed}, "
-        f"so {spare or 'none'} may be down."
     )
 
 

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any
+from typing import Any, TypeVar
 
-from quorumkit.errors import NodeError, QuorumkitError, UsageError
+from quorumkit.errors import NodeError, RpcError, UsageError
+from quorumkit.model.members import Member
+from quorumkit.model.rotation import Rotation
 from quorumkit.model.rules import AMSTERDAM, EMPTY_BLOCK_PERIOD, GAS_LIMIT, PERMISSIONS, RulesState, expelled_ordinal
+from quorumkit.node.control import METHOD_NOT_FOUND
 from quorumkit.operations.governance.permissions import first_lists
 from quorumkit.operations.governance.rules import set_empty_block_period, set_fork, set_gas_limit
 from quorumkit.operations.governance.rules_votes import (
@@ -18,7 +21,6 @@ from quorumkit.operations.governance.rules_votes import (
     has_rules,
     newest,
     require_feature,
-    rules_of_each,
     vote,
 )
 from quorumkit.operations.governance.validator_votes import ValidatorMotion, change_validators
@@ -30,15 +32,31 @@ from quorumkit.operations.governance.validators import (
     candidate_of,
     changes_key,
     load_validators,
+    old_addresses,
+    with_peer_states,
 )
-from quorumkit.operations.governance.voting import Decision, Motion, Tally
+from quorumkit.operations.governance.voting import Decision, Motion, Tally, old_account
 from quorumkit.operations.membership.expulsion import check_expulsion, expel
+from quorumkit.operations.membership.hand_over import party_decisions, pass_to_successor
 from quorumkit.operations.membership.identity_approval import ReplacementMotion, approve_identity, ask_to_sign
+from quorumkit.operations.membership.in_effect import in_effect
+from quorumkit.operations.membership.next_steps import next_hand_over, next_rotation_step, own_step
+from quorumkit.operations.membership.rotation import check_rotation, rotate
 from quorumkit.operations.privacy import private
-from quorumkit.operations.privacy.private_contracts import Page, can_change_parties, load_overview, nodes_of
-from quorumkit.operations.privacy.private_members import Notify, ignore
+from quorumkit.operations.privacy.private_contracts import (
+    Overview,
+    Page,
+    can_change_parties,
+    list_contracts,
+    load_overview,
+    nodes_of,
+)
+from quorumkit.operations.privacy.private_members import Notify, PartyUpdates, ignore
+from quorumkit.platforms.handle import Answers
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import Progress, silent
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -58,16 +76,24 @@ class Answer:
     decision: Decision
     """Its state afterwards."""
     further: tuple[Decision, ...] = ()
-    """Changes of parties that have opened because it passed."""
+    """Decisions that have opened because of the answer."""
+    complete: bool = True
+    """False if a hand-over that it began waits for others, who have no open decision to answer."""
+    was_open: bool = True
+    """False if the decision had passed before."""
 
 
-async def list_decisions(nodes: OpenNetwork) -> list[Decision]:
-    """Returns the open decisions that this operator's nodes know.
+async def list_decisions(nodes: OpenNetwork, unread: Notify = ignore) -> list[Decision]:
+    """Returns the open decisions that this operator's nodes know. `unread` gets the reason if some kind of them cannot
+    be read now; the others are still returned.
 
     Raises:
         NotRunningError, RpcError: see `load_validators`.
     """
-    async with _Finder(nodes).open() as found:
+    finder = _Finder(nodes)
+    async with finder.open() as found:
+        for reason in finder.unread:
+            unread(reason)
         return [each.decision for each in found]
 
 
@@ -85,40 +111,50 @@ async def answer(
     the proposing command lets users skip. `confirm` gets the subject of a final change, before the first vote.
 
     Raises:
-        UsageError: no such decision is open, or this operator has no part in it.
+        UsageError: there is no such decision, it cannot be declined any more, or this operator has no part in it.
+        NodeError: the decision is not among those that can be read now.
         QuorumkitError: see the command that proposes such a change.
     """
-    finder = _Finder(nodes, progress, force=force, notify=notify, confirm=confirm)
+    finder, name = _Finder(nodes, progress, force=force, notify=notify, confirm=confirm), name.strip()
     async with finder.open() as found:
         before = {each.decision.id for each in found}
-        chosen = _choose(found, name.strip(), nodes.option)
+        matches = [each for each in found if each.decision.id.lower() == name.lower()]
+        if len(matches) > 1:
+            raise UsageError(f"{len(matches)} decisions have the id {name}", hint="run the command that proposes yours")
+        if not matches:
+            passed = await finder.passed(name)
+            if not approves:
+                raise UsageError(f"the vote to {passed.subject} has passed, so it cannot be declined any more")
+            return Answer(passed, was_open=False)
+        (chosen,) = matches
         await (chosen.approve() if approves else chosen.decline())
     decision = chosen.decision
     changes = ([], [decision.id]) if approves else ([decision.id], [])
     noted = await nodes.each(lambda each: nodes.at(each).ask("node_declined", *changes))
-    after = {each.id: each for each in await list_decisions(nodes)}
+    after = {each.id: each for each in await list_decisions(nodes, notify)}
     if not approves and not noted.answers and decision.id in after and after[decision.id].waits_for:
-        notify("the decision is still shown as waiting, as this node's release cannot note that it was declined")
+        reason = _failure(noted) or "this node's release cannot note that it was declined"
+        notify(f"the decision is still shown as waiting: {reason}")
     approved = (*decision.approved, *decision.waits_for)[: decision.needed] if approves else ()
     ended = replace(decision, passed=approves, approved=approved, missing=(), waits_for=())
-    further = [each for each in after.values() if each.id not in before and each.kind == "parties"]
-    return Answer(after.get(decision.id, ended), tuple(further))
+    opens_votes = decision.kind in ("hand-over", "replacement")
+    opened = [each for each in after.values() if each.id not in before]
+    further = [each for each in opened if opens_votes or each.kind in ("parties", "hand-over")]
+    return Answer(after.get(decision.id, ended), tuple(further), finder.is_complete)
 
 
-def _choose(found: Sequence[_Open], name: str, option: str) -> _Open:
-    matches = [each for each in found if each.decision.id.lower() == name.lower()]
-    if len(matches) > 1:
-        raise UsageError(f"{len(matches)} decisions have the id {name}", hint="run the command that proposes yours")
-    if not matches:
-        raise UsageError(
-            f"no open decision has the id {name!r}; it may have passed, or expired",
-            hint=f"see the open decisions: quorumkit votes{option}",
-        )
-    return matches[0]
+def _is_from_earlier_release(error: BaseException | None) -> bool:
+    return isinstance(error, RpcError) and error.code == METHOD_NOT_FOUND
+
+
+def _failure(found: Answers[Any]) -> str | None:
+    """Returns the reason if no node has answered, unless they all just lack the method."""
+    reasons = (error.message for error in found.failures.values() if not _is_from_earlier_release(error))
+    return None if found.answers else next(reasons, None)
 
 
 class _Finder:
-    """Finds the open decisions in the four places that store votes."""
+    """Finds the open decisions in the four places that store votes, and the next steps of hand-overs."""
 
     def __init__(
         self,
@@ -131,26 +167,69 @@ class _Finder:
     ) -> None:
         self._nodes, self._progress = nodes, progress
         self._force, self._notify, self._confirm = force, notify, confirm
+        self.unread: list[str] = []
+        """Reasons why some decisions may be missing."""
+        self.is_complete = True
+        """See `Answer.complete`."""
+        self._overview: ValidatorOverview
+        self._state: RulesState | None = None
+        self._private: Overview | None = None
 
     @contextlib.asynccontextmanager
     async def open(self) -> AsyncIterator[list[_Open]]:
         """Yields the decisions, which can be answered inside the block."""
         nodes = self._nodes
-        overview = await load_validators(nodes)
+        overview = self._overview = await load_validators(nodes)
         started = [name for name in nodes.own if overview.states.get(name) != "stopped"]
+        with_rules = started if has_rules(nodes.spec) else []
         async with contextlib.AsyncExitStack() as stack:
-            states: dict[str, RulesState] = {}
-            if has_rules(nodes.spec):
-                with contextlib.suppress(QuorumkitError):  # the nodes run a release without rules
-                    states = (await rules_of_each(nodes)).answers
-            replacements, parties = await asyncio.gather(self._replacements(started), self._parties(stack, states))
+            states = await self._read("the votes on rules", lambda name: nodes.at(name).rules(), with_rules)
+            self._state = newest(states) if states else None
+            replacements, parties, rotations = await asyncio.gather(
+                self._replacements(started),
+                self._parties(stack),
+                self._read("the changes of keys", lambda name: nodes.at(name).ask("node_rotation"), with_rules),
+            )
             found = [*self._validators(overview), *self._rules(states), *replacements, *parties]
+            found += [*self._hand_overs(), *self._rotations(rotations, [each.decision for each in found])]
             if found:
                 declined = await nodes.each(lambda name: nodes.at(name).ask("node_declined"), started)
                 found = [
                     _with_notes(each, {nodes.label(n): ids for n, ids in declined.answers.items()}) for each in found
                 ]
             yield found
+
+    async def passed(self, name: str) -> Decision:
+        """Returns the decision with that id, which is not open. Raises the errors of `answer` unless it has passed."""
+        nodes, private = self._nodes, self._private
+        if private and name.lower().startswith("parties-"):  # a page leaves out the changes that have ended
+            private = await list_contracts(nodes)
+        if decision := in_effect(name, nodes, self._overview, self._state, private):
+            return decision
+        if self.unread:
+            raise NodeError(self.unread[0], hint=f"see `quorumkit status{nodes.option}`, and repeat the command")
+        raise UsageError(
+            f"no open decision has the id {name!r}; it may have ended, or expired",
+            hint=f"see the open decisions: quorumkit votes{nodes.option}",
+        )
+
+    async def _read(self, what: str, ask: Callable[[str], Awaitable[T]], names: Sequence[str]) -> dict[str, T]:
+        found = await self._nodes.each(ask, names)
+        if reason := _failure(found):
+            self.unread.append(f"cannot read {what}: {reason}")
+        return found.answers
+
+    def _leave(self, *reasons: str | None) -> None:
+        """Tells why a hand-over is not complete."""
+        for reason in filter(None, reasons):
+            self.is_complete = False
+            self._notify(reason)
+
+    def _report(self, label: str, roles: str | None, parties: PartyUpdates) -> None:
+        self._leave(
+            roles and f"{old_account(label)} still has roles: {roles}",
+            *(f"private contracts may still have {label}'s old key: {failure}" for failure in parties.failures),
+        )
 
     def _validators(self, overview: ValidatorOverview) -> list[_Open]:
         chain, found = overview.chain, {}
@@ -159,8 +238,10 @@ class _Finder:
             alias = overview.aliases.get(name or "")
             # A member's key is the one that it has published, whatever a vote says.
             keys = {chain.key_name: each.key} if chain.key_name and each.key and (is_key or not name) else {}
-            if not name and each.admits:
+            if not name and each.admits and each.candidate not in overview.former:
                 alias = f"{overview.name_of(each.candidate)} (no member's account yet)"
+            elif name and not each.admits and _changes_its_account(overview, each.candidate):
+                alias = old_account(alias or name)
             candidate = Candidate(name or overview.name_of(each.candidate), each.candidate, keys, alias, is_key)
             motion = ValidatorMotion(self._nodes, overview, candidate, admits=each.admits)
             approve = partial(self._change_validator, motion)
@@ -182,7 +263,9 @@ class _Finder:
                 )
             force = True
         elif not candidate.changes_key:
-            candidate = candidate_of(self._nodes, candidate.address, admits=admits)
+            candidate = replace(candidate_of(self._nodes, candidate.address, admits=admits), alias=candidate.label)
+            # Nobody signs with an old account, so its seat must go even if fewer validators may fail afterwards.
+            force = force or (not admits and candidate.address in self._overview.former)
         await change_validators(self._nodes, [candidate], self._progress, admits=admits, force=force)
 
     def _rules(self, states: dict[str, RulesState]) -> list[_Open]:
@@ -232,14 +315,17 @@ class _Finder:
         )
 
     async def _expel(self, ordinal: int) -> None:
-        for failure in (await expel(self._nodes, str(ordinal), self._progress)).parties.failures:
-            self._notify(f"private contracts still have the expelled member: {failure}")
+        result = await expel(self._nodes, str(ordinal), self._progress)
+        self._leave(
+            result.roles_left and f"{result.member} still has roles: {result.roles_left}",
+            *(f"private contracts still have the expelled member: {failure}" for failure in result.parties.failures),
+        )
 
     async def _replacements(self, started: Sequence[str]) -> list[_Open]:
         nodes = self._nodes
         if nodes.spec.identities != "exchanged":
             return []
-        answers = (await nodes.each(lambda name: nodes.call(name, "node_replacements"), started)).answers
+        answers = await self._read("the replacements", lambda name: nodes.call(name, "node_replacements"), started)
         known: dict[str, dict[str, Any]] = {}
         for each in sorted((each for some in answers.values() for each in some), key=lambda each: len(each["signed"])):
             known[each["enode_key"]] = each
@@ -251,30 +337,61 @@ class _Finder:
 
     async def _replace(self, name: str, key: str) -> None:
         collected = await approve_identity(self._nodes, name, self._progress, enode_key=key)
-        if collected.is_early or collected.waiting:
-            label = self._nodes.label(name)
-            self._notify(
-                f"once {label} is in sync, `quorumkit node replace {label}{self._nodes.option}` passes on its old "
-                "seat, roles and private contracts"
+        label = self._nodes.label(name)
+        if collected.is_early:
+            self._leave(
+                f"{label}'s old keys still have a seat, roles or private contracts; once {label} is in sync, "
+                f"`quorumkit votes{self._nodes.option}` offers to pass them on"
             )
+        self._report(label, collected.roles_left, collected.parties)
 
-    async def _parties(self, stack: contextlib.AsyncExitStack, states: dict[str, RulesState]) -> list[_Open]:
+    def _hand_overs(self) -> Iterator[_Open]:
+        for member in self._nodes.members:
+            if decision := next_hand_over(self._nodes, member, self._overview, self._state, self._private):
+                yield _Open(decision, partial(self._hand_over, member), _nothing)
+
+    async def _hand_over(self, member: Member) -> None:
+        nodes = self._nodes
+        state = (await with_peer_states(nodes, self._overview)).state_of(member.name)
+        if state != "running" and not self._force:
+            raise NodeError(
+                f"{member.label} is {state or 'not known to run'}, and must be in sync with its new keys first",
+                hint="repeat the command when it is; --force skips this check",
+            )
+        left = await pass_to_successor(nodes, member.name, old_addresses(nodes, member), self._progress)
+        self._report(member.label, left.roles, left.parties)
+
+    def _rotations(self, answers: dict[str, Any], others: Sequence[Decision]) -> Iterator[_Open]:
+        for name, rotation in ((name, Rotation.from_json(each)) for name, each in answers.items() if each):
+            if decision := next_rotation_step(self._nodes.label(name), rotation, others):
+                yield _Open(decision, partial(self._rotate, name, rotation), _nothing)
+
+    async def _rotate(self, name: str, begun: Rotation) -> None:
+        nodes, notify = self._nodes, self._notify
+        await check_rotation(nodes, name, begun.key, stolen=begun.stolen, notify=notify)
+        result = await rotate(nodes, name, begun.key, self._progress, stolen=begun.stolen, notify=notify)
+        self._leave(result.left)
+        if result.complete:
+            notify(f"{result.node} has a new {begun.key} key; earlier backups have the old one, so make a new backup")
+
+    async def _parties(self, stack: contextlib.AsyncExitStack) -> list[_Open]:
         """Returns the open changes of parties, and the removals of expelled members that nobody has proposed yet."""
         if not can_change_parties(self._nodes.spec):
             return []
-        expelled = newest(states).expelled if states else {}
+        expelled = self._state.expelled if self._state else {}
         try:
             parties = await stack.enter_async_context(nodes_of(self._nodes))
             # Open changes come with any page, and a node may have very many contracts.
-            overview = await load_overview(parties, page=None if expelled else Page(limit=1))
-        except NodeError:  # the nodes are starting, or run a release that cannot change parties
+            overview = self._private = await load_overview(parties, page=None if expelled else Page(limit=1))
+        except NodeError as error:
+            if not _is_from_earlier_release(error.__cause__):
+                self.unread.append(f"cannot read the changes of parties: {error.message}")
             return []
-        found, proposals = [], [each for each in overview.pending if each.state == "open"]
-        for proposal in proposals:
-            motion = private.PartyMotion.of(parties, proposal)
-            tally = motion.tally_at(proposal.state, [party.key for party in proposal.missing])
+        found, proposals = [], []
+        for proposal, decision in party_decisions(parties, overview):
             answer = partial(private.vote, parties, proposal.address, self._progress)
-            found.append(_Open(motion.decision(tally), partial(answer, approves=True), partial(answer, approves=False)))
+            found.append(_Open(decision, partial(answer, approves=True), partial(answer, approves=False)))
+            proposals.append(proposal)
         changing = {address for proposal in proposals for address in proposal.contracts}
         for member in self._nodes.members:
             holders = {
@@ -286,11 +403,22 @@ class _Finder:
                 and any(party.key == member.identity.tm_key for party in contract.parties)
                 for name in contract.nodes.keys() - {member.name}
             }
-            if names := tuple(sorted(holders)):
+            if holders:
                 subject = f"propose to remove the expelled {member.label} from your private contracts"
-                decision = Decision(f"drop-{member.label}", "parties", subject, False, 1, (), (), names, names)
-                found.append(_Open(decision, partial(self._expel, member.ordinal), partial(asyncio.sleep, 0)))
+                decision = own_step(f"drop-{member.label}", subject, holders, "parties")
+                found.append(_Open(decision, partial(self._expel, member.ordinal), _nothing))
         return found
+
+
+async def _nothing() -> None:
+    """Declines a step that has no votes; `answer` notes that it no longer waits."""
+
+
+def _changes_its_account(overview: ValidatorOverview, address: str) -> bool:
+    """Returns whether a validator has voted itself out while a seat belongs to no member yet, as `keys rotate` does."""
+    chain = overview.chain
+    is_unclaimed = bool(chain.addresses - overview.names.keys() - overview.former.keys())
+    return is_unclaimed and address in chain.voters_for(address, admits=False)
 
 
 def _open(motion: Motion, tally: Tally, approve: Callable[[], Awaitable[object]]) -> _Open:

@@ -16,17 +16,25 @@ from quorumkit.model.consensus import consensus_of
 from quorumkit.model.members import NO_ACCOUNT, Member
 from quorumkit.model.rules import EXPELLED
 from quorumkit.operations.governance.permissions import describe_loss, roles_of
-from quorumkit.operations.governance.rules_votes import RuleMotion, current_rules, has_rules, require_feature, vote
+from quorumkit.operations.governance.rules_votes import (
+    RuleMotion,
+    current_rules,
+    has_rules,
+    labels_by_account,
+    require_feature,
+    vote,
+)
 from quorumkit.operations.governance.validator_votes import new_blocks
 from quorumkit.operations.governance.validators import START_VALIDATORS, WITNESSED, load_validators
 from quorumkit.operations.governance.voting import Decision
+from quorumkit.operations.membership.hand_over import Step, Succession, hand_over
+from quorumkit.operations.membership.invitations import admission_of
 from quorumkit.operations.membership.peer_access import set_peer_access
 from quorumkit.operations.privacy.private_members import (
     Notify,
     PartyUpdates,
     affected_contracts,
     ignore,
-    update_parties,
 )
 from quorumkit.platforms.nodes import OpenNetwork, open_nodes
 from quorumkit.util.reporting import Progress
@@ -43,6 +51,8 @@ class Expulsion:
     keeps_seat: bool = False
     """Whether its seat as a validator stays, empty, until another validator is added."""
     parties: PartyUpdates = field(default_factory=PartyUpdates)
+    roles_left: str | None = None
+    """The next step for its roles, if no node can take them away."""
 
     def to_json(self) -> dict[str, Any]:
         details = {"decision": self.decision.to_json(), "parties": self.parties.to_json()}
@@ -87,7 +97,7 @@ async def check_expulsion(network: OpenNetwork, name: str, *, force: bool, notif
     affected.announce("remove", network.option, notify)
     if reason := affected.removal_obstacle(()):
         notify(f"a private contract will take no transactions until its parties are changed, as {reason}")
-    if network.spec.identities == "exchanged" and network.spec.admission == "secret":
+    if network.spec.identities == "exchanged" and await admission_of(network) == "secret":
         notify(f"{label} could join again with the join secret: set `admission: invitation` on every node")
     return True
 
@@ -118,10 +128,12 @@ async def expel(network: OpenNetwork, name: str, progress: Progress) -> Expulsio
     if member.own and account not in outcome.state.lost:  # the spec and the nodes' files must say it too
         await set_peer_access(network.directory, member.name, progress, allowed=False, expelled=True)
         network = open_nodes(network.directory)
-    keeps_seat = account in (await current_rules(network)).validators
-    return Expulsion(
-        member.label, decision, keeps_seat, await update_parties(network, member.name, progress, gone=True)
-    )
+    state = await current_rules(network)
+    # The nodes take the seat and the roles away by themselves, except if no member's node is an admin.
+    has_admin_node = not labels_by_account(network).keys().isdisjoint(state.admins)
+    steps: list[Step] = ["contracts"] if has_admin_node else ["roles", "contracts"]
+    left = await hand_over(network, Succession(member.name, [account]), steps, progress)
+    return Expulsion(member.label, decision, account in state.validators, left.parties, left.roles)
 
 
 async def _wait_until_refused(network: OpenNetwork, member: Member, progress: Progress) -> None:

@@ -21,12 +21,12 @@ from quorumkit.model.consensus import consensus_of
 from quorumkit.model.network import node_names
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.operations.bootstrap import record_nodes, reported_identity
-from quorumkit.operations.governance.permissions import hand_over_roles
 from quorumkit.operations.governance.rules_votes import has_rules
 from quorumkit.operations.governance.validators import WITNESSED, candidate_of, load_validators, with_peer_states
 from quorumkit.operations.governance.voting import Decision, Motion, Tally, decide, short
-from quorumkit.operations.membership.members import check_not_denied, check_replaceable, replace_validator
-from quorumkit.operations.privacy.private_members import PartyUpdates, update_parties
+from quorumkit.operations.membership.hand_over import check_replaceable, has_roles_or_contracts, pass_to_successor
+from quorumkit.operations.membership.members import check_not_denied
+from quorumkit.operations.privacy.private_members import PartyUpdates
 from quorumkit.operations.waiting import wait_until_synced
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import Progress, silent
@@ -56,14 +56,19 @@ class Collected:
     waiting: tuple[Decision, ...] = ()
     """Votes on the node's seat that wait for other operators."""
     roles_left: str | None = None
-    """Describe the remaining steps for the old account's roles."""
+    """The next step for the old account's roles, if it still has any."""
     is_early: bool = False
-    """Whether the steps after the approval had to be left out, as the new node is not in sync yet."""
+    """Whether the hand-over had to be left out, as the new node is not in sync yet."""
 
     @property
     def complete(self) -> bool:
         """Whether enough have signed, so that the node is admitted."""
         return bool(self.answer["replaced"])
+
+    @property
+    def is_finished(self) -> bool:
+        """Whether the node is admitted, and its old keys have no seat, role or private contract any more."""
+        return self.complete and not (self.former or self.is_early or self.roles_left) and self.parties.complete
 
     @property
     def keeps_account(self) -> bool:
@@ -133,16 +138,23 @@ async def approve_identity(
     if not collected.complete:
         return collected
     former = collected.answer.get("former", ())  # node programs of an earlier version do not report it
-    if not await _is_known(network, name, collected.answer.get("enode_key")):
+    key = collected.answer.get("enode_key")
+    if not await _is_known(network, name, key):
         with contextlib.suppress(QuorumkitError):  # no client runs, but the nodes have signed
             collected = replace(collected, former=collected.former_validators((await load_validators(network)).chain))
-        return replace(collected, is_early=has_rules(network.spec) and not collected.keeps_account)
-    if former:
-        collected = await _move_seat(network, name, collected, progress)
-    if network.controls_all and has_rules(network.spec):
+        if not has_rules(network.spec) or collected.keeps_account:
+            return collected
+        tm_key = next((each.identity.tm_key for each in network.members if each.identity.enode_key == key), None)
+        is_early = bool(collected.former) or await has_roles_or_contracts(network, name, former, tm_key)
+        return replace(collected, is_early=is_early)
+    had_seat = bool(former and collected.former_validators((await load_validators(network)).chain))
+    if network.controls_all and (had_seat or has_rules(network.spec)):
         await wait_until_synced(network, name, progress)
-    roles_left = await hand_over_roles(network, former, collected.answer["account"].lower(), progress)
-    return replace(collected, roles_left=roles_left, parties=await update_parties(network, name, progress))
+    left = await pass_to_successor(network, name, former, progress)
+    if former and not left.seats:
+        overview = await load_validators(network)
+        collected = replace(collected, validates=name in overview.seats.holders)
+    return replace(collected, former=left.seats, waiting=left.waiting, roles_left=left.roles, parties=left.parties)
 
 
 async def ask_to_sign(network: OpenNetwork, name: str, enode_key: str | None, signer: str) -> dict[str, Any]:
@@ -172,21 +184,14 @@ async def _is_known(network: OpenNetwork, name: str, key: object) -> bool:
     return False
 
 
-async def _move_seat(network: OpenNetwork, name: str, collected: Collected, progress: Progress) -> Collected:
-    """Votes an approved identity in and the old one out, if the old one is a validator."""
-    overview = await load_validators(network)
-    old = collected.former_validators(overview.chain)
-    if not old:
-        return replace(collected, validates=name in map(overview.names.get, overview.chain.addresses))
-    if not any(map(overview.is_own, overview.chain.addresses)) and not network.controls_all:
-        return replace(collected, former=old)
-    waiting = await replace_validator(network, name, old, progress)
-    return replace(collected, validates=not waiting, former=old if waiting else (), waiting=tuple(waiting))
-
-
 def nodes_to_ask(spec: NetworkSpec, name: str) -> list[str]:
     """Returns the names of this operator's other nodes, by the spec: nodes that were started by hand have no record."""
     return [other for other in node_names(spec) if other != name]
+
+
+def describe_replacement(label: str, enode_key: str) -> tuple[str, str]:
+    """Returns the id and the subject of the decision to give a member a new node key."""
+    return f"replace-{label}-{short(enode_key)}", f"give {label} the new node key {enode_key[:16]}…"
 
 
 class ReplacementMotion(Motion):
@@ -201,7 +206,7 @@ class ReplacementMotion(Motion):
     ) -> None:
         """`names` are this operator's nodes. `known` is an answer of theirs, if there is one yet."""
         name, key = (label(known["name"]), known["enode_key"]) if known else ("a node", "")
-        super().__init__(f"replace-{name}-{short(key)}", f"give {name} the new node key {key[:16]}…", label)
+        super().__init__(*describe_replacement(name, key), label)
         self.best = known
         """The answer with the most signatures."""
         self.failures: dict[str, QuorumkitError] = {}

@@ -6,7 +6,9 @@ from typing import TYPE_CHECKING, Any
 
 from quorumkit.errors import NodeError, UsageError
 from quorumkit.model.membership_spec import checked_member_name
+from quorumkit.model.node_directory import NodeDirectory
 from quorumkit.platforms.handle import Nodes
+from quorumkit.platforms.nodes import OpenNetwork
 
 if TYPE_CHECKING:
     from quorumkit.model.control_methods import ControlMethod
@@ -80,3 +82,12 @@ def _check_network(nodes: Nodes) -> None:
             f"{nodes.spec.name}: one command has created all its keys, so other organisations cannot join it",
             hint="found a network for several organisations: quorumkit up DIR --member NAME --host ADDRESS",
         )
+
+
+async def admission_of(nodes: OpenNetwork) -> str | None:
+    """Returns the setting `admission`. A node's own directory, as in a pod, has no spec, so there the node is asked;
+    None if it cannot tell."""
+    if not isinstance(nodes.directory, NodeDirectory):
+        return nodes.spec.admission
+    found = await nodes.each(lambda name: nodes.at(name).ask("node_admission"))
+    return next(iter(found.answers.values()), None)

@@ -24,9 +24,8 @@ from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_sections import NodesSpec
 from quorumkit.operations.admission import rejoin_member_list, remove_from_member_list
 from quorumkit.operations.bootstrap import check_spec, start_exchange
-from quorumkit.operations.governance.permissions import describe_handover, hand_over_roles, roles_of
+from quorumkit.operations.governance.permissions import describe_handover, roles_of
 from quorumkit.operations.governance.rules_votes import rules_if_any
-from quorumkit.operations.governance.validator_votes import change_validators
 from quorumkit.operations.governance.validators import (
     WITNESSED,
     Candidate,
@@ -34,10 +33,9 @@ from quorumkit.operations.governance.validators import (
     candidate_of,
     load_validators,
     preview_change,
-    replacement_obstacle,
 )
-from quorumkit.operations.governance.voting import Decision
 from quorumkit.operations.lifecycle.create import check_files, lost_nodes, write_network
+from quorumkit.operations.membership.hand_over import Succession, check_replaceable, hand_over, pass_to_successor
 from quorumkit.operations.network import full_name, running_network
 from quorumkit.operations.privacy.private_contracts import can_change_parties
 from quorumkit.operations.privacy.private_members import (
@@ -45,7 +43,6 @@ from quorumkit.operations.privacy.private_members import (
     PartyUpdates,
     affected_contracts,
     ignore,
-    update_parties,
 )
 from quorumkit.operations.waiting import SYNC_TIMEOUT, wait_until_synced
 from quorumkit.platforms.handle import Nodes, no_such_node
@@ -70,7 +67,7 @@ class RemovedNode:
     parties: PartyUpdates = field(default_factory=PartyUpdates)
     """Changes of these contracts' parties."""
     roles_left: str | None = None
-    """Describe the remaining steps for the roles of the node's account."""
+    """The next step for the roles of the node's old account, if it still has any."""
 
     def to_json(self) -> dict[str, Any]:
         return vars(self) | {"parties": self.parties.to_json()}
@@ -168,10 +165,11 @@ async def remove_node(
     if name in node_names(spec):
         _check_removable(directory, spec, name)
         network = await running_network(directory, spec)
+        accounts = {network.member(name).identity.account.lower()}
         result, stopped = await _take_out(network, name, progress, force=force, dry_run=dry_run, notify=notify)
     elif directory.node(name).exists() or (directory.removed / name).exists():  # an earlier call may have been killed
         network = open_nodes(directory, spec)
-        result, stopped = RemovedNode(name, voted_out=False, kept=None), set()
+        result, stopped, accounts = RemovedNode(name, voted_out=False, kept=None), set(), set()
     else:
         raise no_such_node(spec.name, name, node_names(spec))
     if spec.identities == "generated" and directory.node(name).exists():
@@ -185,7 +183,10 @@ async def remove_node(
     network = await apply_nodes(directory, progress)
     if can_change_parties(spec):
         await _wait_for_started(network, stopped)
-    return replace(result, parties=await update_parties(network, name, progress))
+    # The roles again, as an earlier call may have left some to an admin, and as only now all nodes run.
+    accounts = {*accounts, *(each.account.lower() for each in _former(directory, spec, name))}
+    left = await hand_over(network, Succession(name, accounts), ["roles", "contracts"], progress)
+    return replace(result, roles_left=left.roles, parties=left.parties)
 
 
 async def drop_nodes(network: OpenNetwork, names: Sequence[str], progress: Progress) -> None:
@@ -227,13 +228,13 @@ async def _take_out(
             "until its parties are changed",
         )
     affected.announce("remove", directory.as_option, notify)
-    account, roles_left = [network.member(name).identity.account.lower()], None
+    old = {network.member(name).identity.account.lower(), *([candidate.address] if candidate else [])}
+    roles_left = None
     if note := await describe_handover(network, name, replaced=False):
         notify(note)
     if not dry_run:
-        roles_left = await hand_over_roles(network, account, None, progress)  # first, as the node may be the only admin
-        if candidate:
-            await change_validators(network, [candidate], progress, admits=False, force=force, wait=True, stay=False)
+        # The roles go first, as the node may be the only admin.
+        roles_left = (await hand_over(network, Succession(name, old), ["roles", "seat"], progress, wait=True)).roles
         _check_removable(directory, directory.read_spec(), name)
         await remove_from_member_list(network, name)
         await _detach(network, name, progress)
@@ -357,12 +358,9 @@ async def replace_lost(
         _move_to_removed(directory, name)
     network = await apply_nodes(directory, progress, replaced=name)
     await _wait_for_started(network, _stopped(directory, overview) - {name})
-    await replace_validator(network, name, old, progress)
-    account = network.member(name).identity.account
-    roles_left = await hand_over_roles(network, former, account.lower(), progress)
-    return replace(
-        result, account=account, roles_left=roles_left, parties=await update_parties(network, name, progress)
-    )
+    await wait_until_synced(network, name, progress)
+    left = await pass_to_successor(network, name, former, progress)
+    return replace(result, account=network.member(name).identity.account, roles_left=left.roles, parties=left.parties)
 
 
 def _stopped(directory: NetworkDirectory, overview: ValidatorOverview) -> set[str]:
@@ -394,40 +392,6 @@ def check_not_denied(directory: NetworkDirectory, spec: NetworkSpec, name: str) 
             f"{name} is denied, so it could not get in sync with new keys",
             hint=f"allow it first: quorumkit members allow {name}{directory.as_option}",
         )
-
-
-def check_replaceable(overview: ValidatorOverview, name: str, old: Collection[str]) -> None:
-    """Checks that the other validators can vote a node's new identity in.
-
-    Raises:
-        NodeError: without the identities `old`, they make no blocks, or have too few votes.
-    """
-    if reason := replacement_obstacle(overview, name, old):
-        raise NodeError(
-            f"{name} cannot be replaced: {reason}",
-            hint=f"start the stopped validators, or restore the node's backup: quorumkit restore FILE --node {name}",
-        )
-
-
-async def replace_validator(nodes: Nodes, name: str, old: Collection[str], progress: Progress) -> list[Decision]:
-    """Waits until an own node with new keys is in sync. If a node's `old` identities are validators, votes the new one
-    in, and then the old ones out; see `change_validators`. A member does not wait for the votes of others, and gets the
-    decisions that are still open."""
-    if nodes.controls_all:
-        await wait_until_synced(nodes, name, progress)
-    if not old:
-        return []
-    newcomer = candidate_of(nodes, name, admits=True)
-    check_replaceable(await load_validators(nodes, blocks=WITNESSED), name, old)
-    lost = [Candidate(f"{newcomer.label}'s old identity", address) for address in old]
-    # Remove the lost validators even if that lowers fault tolerance, as from four to three: nobody has their keys.
-    for candidates, admits in (([newcomer], True), (lost, False)):
-        changes = await change_validators(
-            nodes, candidates, progress, admits=admits, force=True, wait=nodes.controls_all
-        )
-        if waiting := [change.open for change in changes if change.open]:
-            return waiting
-    return []
 
 
 def without(nodes: NodesSpec, ordinal: int) -> NodesSpec:

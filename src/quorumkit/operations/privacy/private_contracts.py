@@ -238,7 +238,9 @@ async def load_overview(
         if isinstance(error, RpcError) and error.code == METHOD_NOT_FOUND:
             unreachable[name] = f"{name} runs an earlier Quorumkit, which cannot list private contracts"
     if not answers:
-        raise NodeError(next(iter(unreachable.values())), hint="see `quorumkit status`; `up --restart` updates nodes")
+        name, reason = next(iter(unreachable.items()))
+        hint = "see `quorumkit status`; `up --restart` updates nodes"
+        raise NodeError(reason, hint=hint) from found.failures.get(name)
     order = sorted(answers, key=lambda name: (answers[name].is_behind, -answers[name].block, len(name), name))
     with expecting("private contracts"):
         overview = _combine({name: answers[name] for name in order}, unreachable)

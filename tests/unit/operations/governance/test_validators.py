@@ -22,7 +22,7 @@ from quorumkit.operations.governance.validators import (
     load_validators,
     preview_change,
 )
-from quorumkit.operations.membership.members import replace_validator
+from quorumkit.operations.membership.hand_over import pass_to_successor
 from quorumkit.util.reporting import silent
 from support.fake_platform import FakeNetwork
 from support.samples import planned, spec_of
@@ -279,7 +279,7 @@ async def test_lost_identity_is_voted_out_although_four_become_three() -> None:
     """With both identities one validator may fail; afterwards none may, as before."""
     _, platform, chain = network_of(3, 1, engine={"kind": "goquorum"}, consensus={"kind": "qbft"})
     lost = chain.of["node3"]
-    await replace_validator(platform, "node4", [lost], silent)
+    await pass_to_successor(platform, "node4", [lost], silent)
     assert chain.names == ["node1", "node2", "node4"]
 
 

@@ -11,7 +11,8 @@ from dataclasses import dataclass, replace
 import pytest
 
 from quorumkit.cli import votes
-from quorumkit.errors import NotRunningError
+from quorumkit.errors import NotRunningError, RpcError
+from quorumkit.node.control import METHOD_NOT_FOUND
 from quorumkit.operations.membership import identity_approval
 from support.fake_parties import FakeParties
 from support.operators import World, on_chain
@@ -115,7 +116,30 @@ def test_members_decide_one_after_the_other(case, create):
     assert "2 of 3 votes; for: node1, node2; no answer: node3" in world.run("node2", f"votes approve {name}", code=3)
     assert world.run("node3", f"votes approve {name} --json")["passed"]
     assert world.run("node1", "votes") == "no open decisions\n"
-    assert "may have passed" in world.run("node4", f"votes approve {name}", code=2)
+    if case.create is not with_lost_node:  # whose fake never takes the new key
+        assert "passed already" in world.run("node1", f"votes approve {name}")
+        assert "cannot be declined any more" in world.run("node1", f"votes decline {name}", code=2)
+    assert "no open decision has the id" in world.run("node4", f"votes approve x{name}", code=2)
+
+
+@pytest.mark.parametrize("method", ["node_rules", "node_replacements"])
+@pytest.mark.parametrize("code", [METHOD_NOT_FOUND, -32000, None])
+def test_only_a_missing_method_means_an_earlier_release(method, code, create):
+    world = create()
+    world.run("node1", "validators add node6", code=3)
+    call, error = world.network.call, RpcError("the disk is full")
+    error.code = code
+
+    async def failing(name, asked, *params):
+        if asked == method:
+            raise error
+        return await call(name, asked, *params)
+
+    world.network.call, is_broken = failing, code != METHOD_NOT_FOUND
+    shown = world.run("node2", "votes", code=int(is_broken))
+    assert ("add-node6" in shown, "the disk is full" in shown) == (True, is_broken)
+    world.run("node2", "votes approve gas-limit-50000000", code=1 if is_broken else 2)
+    assert "2 of 3 votes" in world.run("node2", "votes approve add-node6", code=3)
 
 
 @every_vote

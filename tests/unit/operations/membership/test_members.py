@@ -196,7 +196,7 @@ async def test_lost_validator_gets_new_keys_and_its_old_identity_is_voted_out(
     assert genesis_and_keys(directory) == before
 
 
-@pytest.mark.parametrize("killed_in", ["apply_nodes", "wait_until_synced", "change_validators"])
+@pytest.mark.parametrize("killed_in", ["apply_nodes", "wait_until_synced", "pass_to_successor"])
 async def test_killed_replacement_resumes_with_the_same_keys(
     bank: tuple[NetworkDirectory, DirectoryNetwork], monkeypatch: pytest.MonkeyPatch, killed_in: str
 ) -> None:

@@ -16,7 +16,6 @@ from quorumkit.errors import NodeError, QuorumkitError, UsageError, WaitTimeoutE
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.rotation import KeyKind, Rotation
 from quorumkit.operations.bootstrap import record_nodes
-from quorumkit.operations.governance.permissions import hand_over_roles
 from quorumkit.operations.governance.rules_votes import has_rules
 from quorumkit.operations.governance.validator_votes import ValidatorMotion, change_validators
 from quorumkit.operations.governance.validators import (
@@ -28,10 +27,17 @@ from quorumkit.operations.governance.validators import (
 )
 from quorumkit.operations.governance.voting import Decision, short
 from quorumkit.operations.lifecycle.create import write_network
-from quorumkit.operations.membership.decisions import list_decisions
+from quorumkit.operations.membership.hand_over import Succession, hand_over, party_decisions
 from quorumkit.operations.membership.identity_approval import approve_identity
-from quorumkit.operations.privacy.private_contracts import can_change_parties, counted, listed
-from quorumkit.operations.privacy.private_members import Notify, affected_contracts, ignore, update_parties
+from quorumkit.operations.privacy.private_contracts import (
+    Page,
+    can_change_parties,
+    counted,
+    listed,
+    load_overview,
+    nodes_of,
+)
+from quorumkit.operations.privacy.private_members import Notify, affected_contracts, ignore
 from quorumkit.operations.waiting import SYNC_TIMEOUT, wait_until_synced
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import Progress
@@ -176,12 +182,9 @@ async def rotate(
         left = f"more than half of the validators approve {shown} with `quorumkit node replace {label}`"
         return Rotated(label, rotation, left=left)
     await wait_until_synced(nodes, name, progress)
-    if key == "account":
-        accounts = [rotation.old.account.lower()], rotation.new.account.lower()
-        if left_roles := await hand_over_roles(nodes, *accounts, progress):
-            return Rotated(
-                label, rotation, left=f"the old account {rotation.old.account} still has roles: {left_roles}"
-            )
+    succession = _succession(nodes, name, rotation)
+    if key == "account" and (roles := (await hand_over(nodes, succession, ["roles"], progress)).roles):
+        return Rotated(label, rotation, left=f"the old account {rotation.old.account} still has roles: {roles}")
     if key == "tm" and not (result := await _move_contracts(nodes, name, rotation, progress)).complete:
         return result
     await node.ask("node_end_rotation")
@@ -191,13 +194,20 @@ async def rotate(
 async def _move_contracts(nodes: OpenNetwork, name: str, rotation: Rotation, progress: Progress) -> Rotated:
     """Gives the new TM key the places of the old one in all private contracts, as far as the parties approve."""
     label, deadline = nodes.label(name), time.monotonic() + _NEWS_WAIT
-    while (updates := await update_parties(nodes, name, progress, keep_chain_id=True)).failures:
+    succession = _succession(nodes, name, rotation)
+    while (updates := (await hand_over(nodes, succession, ["contracts"], progress)).parties).failures:
         if time.monotonic() >= deadline:
             return Rotated(label, rotation, left=f"private contracts still have the old key: {updates.failures[0]}")
         await asyncio.sleep(_RETRY_DELAY)
     if not (open_ := {f"parties-{short(each.address or '')}" for each in updates.changes if each.missing}):
         return Rotated(label, rotation)
-    return Rotated(label, rotation, tuple(each for each in await list_decisions(nodes) if each.id in open_))
+    return Rotated(label, rotation, tuple(each for each in await _party_decisions(nodes) if each.id in open_))
+
+
+async def _party_decisions(nodes: OpenNetwork) -> list[Decision]:
+    async with nodes_of(nodes) as clients:
+        overview = await load_overview(clients, page=Page(limit=1))
+        return [decision for _, decision in party_decisions(clients, overview)]
 
 
 async def _before_switch(
@@ -205,30 +215,33 @@ async def _before_switch(
 ) -> Rotated:
     """Holds the votes that the new key needs, and restarts the node with it once they have passed."""
     node, label = nodes.at(name), nodes.label(name)
-    old, new = rotation.old.account.lower(), rotation.new.account.lower()
-    seats = (await load_validators(nodes)).chain.addresses
-    steps: list[tuple[Candidate, bool]] = []
+    has_voted = False
     if rotation.key == "account":
         if rotation.stolen:
             await _move_ether(nodes, name, _RESCUED, notify)
-        if left := await hand_over_roles(nodes, [old], new, progress, only_give=True):
-            return Rotated(label, rotation, left=f"the new account {rotation.new.account} lacks roles: {left}")
-    if old in seats and rotation.key in ("validator", "account"):
-        steps.append((_candidate(nodes, name, rotation), True))
-        steps += [(Candidate(name, old, alias=f"{label} (old account)"), False)] if old != new else []
-    for candidate, admits in steps:
-        (change,) = await change_validators(nodes, [candidate], progress, admits=admits, force=True)
-        if change.open:
-            return Rotated(label, rotation, (change.open,))
-    if rotation.key == "account":
+        succession = _succession(nodes, name, rotation)
+        if roles := (await hand_over(nodes, succession, ["copy roles"], progress)).roles:
+            return Rotated(label, rotation, left=f"the new account {rotation.new.account} lacks roles: {roles}")
+        if waiting := (await hand_over(nodes, succession, ["seat"], progress)).waiting:
+            return Rotated(label, rotation, waiting)
         progress("moving the ether")
         await _move_ether(nodes, name, 100, notify)
+    elif rotation.key == "validator":
+        candidate = _candidate(nodes, name, rotation)
+        if has_voted := candidate.address in (await load_validators(nodes)).chain.addresses:
+            (change,) = await change_validators(nodes, [candidate], progress, admits=True, force=True)
+            if change.open:
+                return Rotated(label, rotation, (change.open,))
     progress(f"restarting {label} with the new key")
-    if steps and rotation.key == "validator":
+    if has_voted:
         await _wait_for_own_switch(nodes, name)
     else:
         await node.ask("node_switch_keys")
     return Rotated(label, rotation)
+
+
+def _succession(nodes: OpenNetwork, name: str, rotation: Rotation) -> Succession:
+    return Succession(name, [rotation.old.account.lower()], _candidate(nodes, name, rotation), keeps_chain_id=True)
 
 
 async def _move_ether(nodes: OpenNetwork, name: str, percent: int, notify: Notify) -> None:

@@ -10,7 +10,7 @@ import pytest
 from quorumkit.engines.bft.cometbft_files import VALIDATOR
 from quorumkit.model.rotation import Rotation
 from quorumkit.operations.governance.voting import Decision
-from quorumkit.operations.keys import rotation
+from quorumkit.operations.membership import hand_over, rotation
 from quorumkit.operations.privacy.private import PartyChange
 from quorumkit.operations.privacy.private_contracts import Contract, Party
 from quorumkit.operations.privacy.private_members import Affected, PartyUpdates
@@ -47,6 +47,8 @@ class Keys:
             return self.has_exchange
         if method == "node_finished_rotation":
             return self.finished and self.finished.to_json()
+        if method == "node_rotation" and name != "node2":
+            return None
         if not hasattr(self, method):
             return await self._call(name, method, *params)
         await getattr(self, method)(*params[1:])
@@ -83,7 +85,7 @@ class Keys:
 def approve(world, start):
     (name,) = [name for name in world.decisions("node1") if name.startswith(start)]
     world.run("node1", f"votes approve {name}", code=3)
-    world.run("node3", f"votes approve {name}")
+    return world.run("node3", f"votes approve {name} --json")["subject"]
 
 
 def test_validator_key_takes_one_vote(create):
@@ -96,6 +98,17 @@ def test_validator_key_takes_one_vote(create):
     assert (world.keys.rotation, world.decisions("node1")) == (None, {})
 
 
+def test_votes_offers_to_continue_a_change_only_while_no_vote_on_it_is_open(create):
+    world = create()
+    world.run("node2", "keys rotate --key account", code=3)
+    for start, code in (("add-acac", 3), ("remove-node2", 0)):
+        assert "rotate-node2" not in world.decisions("node2")
+        approve(world, start)
+        assert "continue the change of node2's account key" in world.run("node2", "votes")
+        world.run("node2", "votes approve rotate-node2", code=code)
+    assert (world.keys.finished.new.account, world.decisions("node2")) == (NEW_ACCOUNT, {})
+
+
 def test_key_that_its_validator_has_not_asked_for_is_not_approved(create):
     world = create()
     account = world.chain.accounts["node2"]
@@ -106,13 +119,14 @@ def test_key_that_its_validator_has_not_asked_for_is_not_approved(create):
 def test_stolen_account_passes_on_its_ether_roles_and_seat(create):
     world, command = create(), "keys rotate --key account --stolen"
     world.run(None, "permissions enable")
-    assert "lacks roles: only an admin can grant" in world.run("node2", command, code=3)
+    grant = f"permissions grant {NEW_ACCOUNT} --role deploy"
+    assert f"ask node1 to run `quorumkit {grant}`" in world.run("node2", command, code=3)
     assert world.keys.moved == [99]
-    world.run("node1", f"permissions grant {NEW_ACCOUNT} --role deploy")
-    world.run("node1", f"permissions grant {NEW_ACCOUNT}")
+    world.run("node1", grant)
     for start in ("add-acac", "remove-node2"):
         assert f"votes approve {start}" in world.run("node2", command, code=3)
-        approve(world, start)
+        subject = approve(world, start)
+    assert subject == "remove the validator node2's old account"
     assert "still has roles" in world.run("node2", command, code=3)
     assert (world.keys.moved[-1], world.keys.rotation.stage) == (100, "switched")
     world.run("node1", f"permissions revoke {world.chain.accounts['node2']}")
@@ -179,8 +193,8 @@ def test_tm_key_is_finished_when_the_parties_have_approved(create, monkeypatch):
     monkeypatch.setattr(rotation, "_NEWS_WAIT", 0)
     monkeypatch.setattr(rotation, "can_change_parties", lambda _: True)
     monkeypatch.setattr(rotation, "affected_contracts", AsyncMock(return_value=affected))
-    monkeypatch.setattr(rotation, "update_parties", AsyncMock(side_effect=results))
-    monkeypatch.setattr(rotation, "list_decisions", AsyncMock(return_value=[decision]))
+    monkeypatch.setattr(hand_over, "update_parties", AsyncMock(side_effect=results))
+    monkeypatch.setattr(rotation, "_party_decisions", AsyncMock(return_value=[decision]))
     assert "is approved by node3" in world.run(None, "keys rotate node2 --key tm --dry-run")
     assert "still have the old key: node3 is away" in world.run(None, "keys rotate node2 --key tm", code=3)
     assert "votes approve parties-abababababab" in world.run(None, "keys rotate node2 --key tm", code=3)
