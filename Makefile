@@ -6,7 +6,6 @@ PYTHON ?= $(shell for p in python3 python3.13 python3.12 python3.11 python3.14; 
 DIR ?= mynet
 N ?= 5
 PYTEST_ARGS ?=
-GO_TEST_ARGS ?=
 BENCH_ARGS ?=
 
 # The tests start many interpreters, which should not compile the package each time.
@@ -18,7 +17,7 @@ bin := .venv/bin
 compile := $(bin)/uv pip compile --quiet --universal --no-strip-extras --python-version 3.11 --generate-hashes \
 	--no-emit-index-url --no-emit-find-links --no-header
 
-.PHONY: help up down test test-all bench lint format lock contracts protocol docs site clients release setup setup-dev
+.PHONY: help up down test test-go test-python test-all bench lint format lock contracts protocol docs site clients release setup setup-dev
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | awk -F '\t' '{ printf "  make %-12s %s\n", $$1, $$2 }'
@@ -29,8 +28,12 @@ up: setup ## Start five nodes in ./mynet and verify them (N=5 DIR=mynet)
 down: setup ## Stop the nodes; their chain and keys stay
 	@$(bin)/quorumkit down $(DIR)
 
-test: setup-dev ## Run the unit tests of Go and Python, and a few real networks (PYTEST_ARGS="-k verify")
-	@$(bin)/python scripts/go.py test $(GO_TEST_ARGS) ./...
+test: test-go test-python ## Run the unit tests of Go and Python, and a few real networks (PYTEST_ARGS="-k verify")
+
+test-go: setup-dev
+	@$(bin)/python scripts/go.py test ./...
+
+test-python: setup-dev
 	@$(bin)/python -m pytest tests/unit tests/network -m "(smoke or not network) and not slow" -n auto $(PYTEST_ARGS)
 
 test-all: test ## Run all tests, the slow ones too; containers and pods need Docker and a cluster
