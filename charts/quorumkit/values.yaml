@@ -148,6 +148,11 @@ member:
     # -- Key in the Secret.
     key: invitation
 
+# -- For a node that founds its network alone: whether it has done so. If it has, a pod with an empty volume waits for its
+# backup, and founds no second ledger. Empty means that the node notes this itself in the ConfigMap `NAME-founded`, for
+# which it gets a Role and a token. If you cannot allow that, install with `false`, and then set `true`.
+founded: null
+
 consortium:
   # -- For a network in several clusters: the host name or IP address of every node of every organisation, from node1
   # on. Empty means that this release is the whole network.
@@ -155,7 +160,7 @@ consortium:
   # -- Number of this release's first node. Never changes after the install.
   firstNode: 1
   # -- Addresses of all organisations' nodes, including this release's: a list of NetworkPolicy peers. Empty opens the
-  # peer ports to and from every address.
+  # peer ports to every address, and lets a member's node dial every address and TCP port.
   peers: []
   service:
     # -- Type of each node's Service `POD-peer`, to which its host must lead: `LoadBalancer` or `ClusterIP`.
@@ -218,8 +223,8 @@ resources:
     memory: 1536Mi
 
 serviceAccount:
-  # -- Create a ServiceAccount for the pods. They need no permissions in the cluster, but some clouds grant permissions
-  # by its annotations.
+  # -- Create a ServiceAccount for the pods. Only a founder needs permissions in the cluster (see `founded`), but some
+  # clouds grant permissions by its annotations.
   create: false
   # -- Name of the ServiceAccount; with `create: false` the name of an existing one. Empty means the name of all
   # resources, or the namespace's default ServiceAccount.
@@ -435,7 +440,7 @@ networkPolicy:
   # -- Additional rules for incoming connections, for example to your own containers: a list of NetworkPolicy ingress
   # rules.
   extraIngress: []
-  # -- Allow the pods to connect only to each other and to DNS.
+  # -- Allow the pods to connect only to each other, to DNS, and to the nodes and services that other values name.
   restrictEgress: true
   # -- Additional rules for outgoing connections: a list of NetworkPolicy egress rules.
   extraEgress: []

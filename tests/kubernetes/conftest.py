@@ -20,6 +20,7 @@ import pytest
 
 from support.cluster import IMAGE, LOADER, NEXT_TAG, TAG, Release, command
 from support.commands import COMMAND
+from support.member_releases import Member
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -116,3 +117,11 @@ def release(image: str, new_namespace: Callable[[], str]) -> Iterator[Release]:
     made = Release(new_namespace())
     yield made
     made.abandon()
+
+
+@pytest.fixture
+def members(new_namespace: Callable[[], str]) -> Iterator[list[Member]]:
+    made = [Member(new_namespace(), name) for name in ("bank", "insurer")]
+    yield made
+    for member in made:
+        member.abandon()

@@ -50,10 +50,11 @@ def test_chart_passes_lint(values: Path) -> None:
 def test_output_matches_the_golden_files(values: Path) -> None:
     """A change of the chart shows in review as a change of these files.
 
-    They have no comments, so rewording changes nothing.
+    They have no comments, so rewording changes nothing, and no copies of the files in monitoring/.
     """
     golden = GOLDEN / values.name.replace("-values", "")
     text = re.sub(r"(?m)^ *#.*\n", "", rendered("--values", values))
+    text = re.sub(r"(?m)^(  groups:|  quorumkit.json: \|)\n(   .*\n)+", "\\1\n", text)
     if not golden.exists():
         golden.write_text(text, encoding="utf-8")
         pytest.fail(f"{golden.name} was missing and is written now: look at it")

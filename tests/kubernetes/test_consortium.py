@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from support.cluster import CHART, Release, command, eventually
-from support.rendered_chart import refused, rendered
+from support.rendered_chart import cautions, refused, rendered
 
 HOSTS = [f"n{number}.example" for number in range(1, 10)]
 PEERS = [{"ipBlock": {"cidr": "192.0.2.0/24"}}]
@@ -31,6 +31,10 @@ def test_release_has_only_its_own_pods() -> None:
     assert documents["StatefulSet", "mynet"]["spec"]["ordinals"] == {"start": 2}
     services = {name for kind, name in documents if kind == "Service"} - {"mynet-rpc", "mynet-peers"}
     assert services == {"mynet-2-rpc", "mynet-3-rpc", "mynet-2-peer", "mynet-3-peer"}
+
+
+def test_helm_test_uses_only_the_releases_own_pods(new_namespace: Callable[[], str]) -> None:
+    documents = rendered(part(3, 2), CHART, "--dry-run=server", "--namespace", new_namespace())
     urls = [word for word in documents["Pod", "mynet-verify"]["spec"]["containers"][0]["args"] if "--rpc" in word]
     assert urls == [f"--rpc=http://mynet-{index}.mynet-peers:8545" for index in (2, 3)]
 
@@ -51,7 +55,7 @@ def test_source_ranges_must_admit_the_releases_own_pods() -> None:
     def ranges(values: dict[str, Any]) -> Any:
         return rendered(values)["Service", "mynet-0-peer"]["spec"]["loadBalancerSourceRanges"]
 
-    assert "set consortium.service.podRanges" in refused(limited(2))
+    assert "set consortium.service.podRanges" in cautions(limited(2))
     assert ranges(limited(2, podRanges=["10.244.0.0/16"])) == ["192.0.2.0/24", "10.244.0.0/16"]
     assert ranges(limited(1)) == ["192.0.2.0/24"]
 

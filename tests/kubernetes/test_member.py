@@ -5,7 +5,6 @@ from __future__ import annotations
 import base64
 import json
 import re
-from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -13,13 +12,11 @@ import psutil
 import pytest
 from Crypto.PublicKey import ECC, RSA
 
-from support.cluster import CHART, Release, command, eventually
+from support.cluster import command
 from support.key_services import Vault, needs_vault, running_vault
-from support.rendered_chart import refused, rendered, spec_in
+from support.member_releases import Member
+from support.rendered_chart import FOUNDER, INVITED, refused, rendered, spec_in
 from support.sealed_members import Run, replace_keys
-
-FOUNDER = {"replicaCount": 1, "member": {"name": "bank", "host": "bank.example"}}
-INVITED = {"replicaCount": 1, "member": {"host": "insurer.example", "invitation": {"existingSecret": "invitation"}}}
 
 
 def test_founder_has_a_name_and_admits_only_invited_nodes() -> None:
@@ -45,6 +42,14 @@ def test_invited_release_needs_no_join_secret_and_opens_all_peer_ports() -> None
     assert ports == {30303, 9546, 26656, 26657, 9001}
 
 
+def test_member_may_dial_every_port_of_the_others_and_opens_only_its_own() -> None:
+    peers = [{"ipBlock": {"cidr": "192.0.2.0/24"}}]
+    policy = rendered(INVITED | {"consortium": {"peers": peers}})["NetworkPolicy", "mynet"]["spec"]
+    assert {"to": peers, "ports": [{"protocol": "TCP"}]} in policy["egress"]
+    [opened] = [rule["ports"] for rule in policy["ingress"] if rule.get("from") == peers]
+    assert {each["port"] for each in opened} == {30303, 9546, 26656, 26657, 9001}
+
+
 @pytest.mark.parametrize(
     ("values", "message"),
     [
@@ -54,34 +59,10 @@ def test_invited_release_needs_no_join_secret_and_opens_all_peer_ports() -> None
         (FOUNDER | {"member": {"host": "bank.example", "name": "node2"}}, "/member/name"),
         (FOUNDER | {"consortium": {"hosts": ["bank.example"]}}, "not with consortium.hosts"),
         (INVITED | {"member": INVITED["member"] | {"name": "bank"}}, "the invitation has the member's name"),
-        (INVITED | {"network": {"chainId": 7}}, "an invited node gets this from the network"),
     ],
 )
 def test_contradicting_values_are_refused(values: dict[str, Any], message: str) -> None:
     assert message in refused(values)
-
-
-class Member(Release):
-    """A release whose host is the name of its Service `POD-peer`."""
-
-    def start(self, tag: str, member: dict[str, Any], **more: Any) -> None:
-        values = {"replicaCount": 1, "image": {"tag": tag}, "consortium": {"service": {"type": "ClusterIP"}}, **more}
-        values["member"] = {"host": f"{self.name}-0-peer.{self.namespace}.svc", **member}
-        command("helm", "install", "-n", self.namespace, self.name, CHART, "--values=-", input=json.dumps(values))
-
-    def running(self, *, peers: int) -> dict[str, Any]:
-        def status() -> Any:
-            return (node := self.node(0)) and (node["state"], node["peers"]) == ("running", peers) and node
-
-        return dict(eventually(status, f"{self.name} runs with {peers} peers"))
-
-
-@pytest.fixture
-def members(new_namespace: Callable[[], str]) -> Iterator[list[Member]]:
-    made = [Member(new_namespace(), name) for name in ("bank", "insurer")]
-    yield made
-    for member in made:
-        member.abandon()
 
 
 def test_release_joins_with_an_invitation_and_restarts_without_it(default_tag: str, members: list[Member]) -> None:

@@ -14,6 +14,12 @@ from quorumkit.model.spec_file import parse_spec
 from quorumkit.model.values import load_yaml
 from support.cluster import CHART
 
+FOUNDER: dict[str, Any] = {"replicaCount": 1, "member": {"name": "bank", "host": "bank.example"}}
+INVITED: dict[str, Any] = {
+    "replicaCount": 1,
+    "member": {"host": "insurer.example", "invitation": {"existingSecret": "invitation"}},
+}
+
 
 def defaults() -> dict[str, Any]:
     return dict(YAML(typ="safe", pure=True).load((CHART / "values.yaml").read_text(encoding="utf-8")))
@@ -24,8 +30,8 @@ def run(values: dict[str, Any], chart: Path = CHART, *more: str) -> subprocess.C
     return subprocess.run(words, input=json.dumps(values), capture_output=True, text=True, check=False, timeout=120)
 
 
-def rendered(values: dict[str, Any] | None = None, chart: Path = CHART) -> dict[tuple[str, str], Any]:
-    done = run(values or {}, chart)
+def rendered(values: dict[str, Any] | None = None, chart: Path = CHART, *more: str) -> dict[tuple[str, str], Any]:
+    done = run(values or {}, chart, *more)
     assert done.returncode == 0, done.stderr
     return by_name(done.stdout)
 
@@ -42,6 +48,12 @@ def refused(values: dict[str, Any]) -> str:
     done = run(values)
     assert done.returncode != 0, "taken"
     return done.stderr
+
+
+def cautions(values: dict[str, Any]) -> str:
+    """Returns what a render says about values without effect."""
+    metadata = rendered(values)["StatefulSet", "mynet"]["metadata"]
+    return str(metadata.get("annotations", {}).get("quorumkit.org/caution", ""))
 
 
 def spec_in(documents: dict[tuple[str, str], Any]) -> NetworkSpec:

@@ -10,6 +10,21 @@
 {{ (.Values.rpc.operatorKey | default dict).existingSecret | default (printf "%s-api-key" (include "quorumkit.name" .)) }}
 {{- end -}}
 
+{{- define "quorumkit.createsApiKey" -}}
+{{- if and (include "quorumkit.isProtected" .) (not (.Values.rpc.operatorKey | default dict).existingSecret) }}true{{ end -}}
+{{- end -}}
+
+{{/* "true" if the chart has the pod of `helm test`. `helm template | kubectl apply` would run it at once, and it must not
+     deploy its contract on a shared ledger unasked. */}}
+{{- define "quorumkit.hasTest" -}}
+{{- if or (not (include "quorumkit.isPart" .)) (include "quorumkit.hasCluster" .) }}true{{ end -}}
+{{- end -}}
+
+{{/* "true" if another pod needs the operator's key for JSON-RPC. */}}
+{{- define "quorumkit.usesApiKey" -}}
+{{- if or (include "quorumkit.hasTest" .) (.Values.dashboardPod | default dict).enabled }}true{{ end -}}
+{{- end -}}
+
 {{/* The variable with the key that the nodes accept from `helm test` and the dashboard, as a list; empty if they need
      no key. */}}
 {{- define "quorumkit.operatorKeyEnv" -}}

@@ -46,12 +46,17 @@
 {{- end -}}
 
 {{/* Ports and peers of the NetworkPolicy rule for the other organisations. The argument is a list with the chart's
-     scope and `from` or `to`. Ports are numbers, as outside addresses have no named ports. */}}
+     scope and `from` or `to`. Ports are numbers, as outside addresses have no named ports. A member may
+     dial every port, as the other members choose their own. */}}
 {{- define "quorumkit.consortiumRule" -}}
 {{- $top := first . -}}
 - ports:
+    {{- if and (eq (last .) "to") (include "quorumkit.isMember" $top) }}
+    - {protocol: TCP}
+    {{- else }}
     {{- range include "quorumkit.peerPorts" $top | fromYaml }}
     - {protocol: TCP, port: {{ . }}}
+    {{- end }}
     {{- end }}
   {{- with $top.Values.consortium.peers }}
   {{ last $ }}:

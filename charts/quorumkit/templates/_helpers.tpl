@@ -106,6 +106,12 @@ app.kubernetes.io/name: {{ .Values.nameOverride | default .Chart.Name | quote }}
 app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 
+{{/* "true" if the chart can read the cluster, which it cannot under `helm template` and Argo CD. The second lookup is for
+     a namespace that Helm has yet to create. */}}
+{{- define "quorumkit.hasCluster" -}}
+{{- if or (lookup "v1" "ConfigMap" .Release.Namespace "kube-root-ca.crt") (lookup "v1" "Namespace" "" "default") }}true{{ end -}}
+{{- end -}}
+
 {{/* The existing StatefulSet; an empty map before the install, or if the chart is rendered without a cluster. */}}
 {{- define "quorumkit.present" -}}
 {{ lookup "apps/v1" "StatefulSet" .Release.Namespace (include "quorumkit.name" .) | toJson }}
@@ -193,13 +199,13 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end -}}
 
 {{/* Size of new claims. A StatefulSet's claim template never changes. Without a cluster, the default must be that of the
-     release that may have created the StatefulSet. The second lookup is for a namespace that Helm has yet to create. */}}
+     release that may have created the StatefulSet. */}}
 {{- define "quorumkit.claimsSize" -}}
 {{- $template := first (dig "spec" "volumeClaimTemplates" (list dict) (include "quorumkit.present" . | fromJson)) -}}
 {{- $size := dig "spec" "resources" "requests" "storage" "" $template | default .Values.persistence.size -}}
 {{- if $size -}}
 {{- $size -}}
-{{- else if or (lookup "v1" "ConfigMap" .Release.Namespace "kube-root-ca.crt") (lookup "v1" "Namespace" "" "default") -}}
+{{- else if include "quorumkit.hasCluster" . -}}
 40Gi
 {{- else -}}
 10Gi

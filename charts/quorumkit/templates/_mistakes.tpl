@@ -14,6 +14,7 @@
 {{- /* Each rule: the value's path, whether it is set, whether it has an effect, and what it needs for that. */ -}}
 {{- $rules := list
   (list "updateStrategy.partition" (int .Values.updateStrategy.partition) (eq .Values.updateStrategy.type "RollingUpdate") "updateStrategy.type RollingUpdate")
+  (list "founded" (kindIs "bool" .Values.founded) (include "quorumkit.isSoleFounder" .) "a node that founds its network alone")
   (list "serviceAccount.annotations" $account.annotations $account.create "serviceAccount.create")
   (list "rpc.nodePort" $rpc.nodePort $isOpen "rpc.type NodePort or LoadBalancer")
   (list "rpc.ws.nodePort" (and $ws.enabled $ws.nodePort) (and $isOpen $ws.port) "rpc.ws.port, and rpc.type NodePort or LoadBalancer")
@@ -70,8 +71,24 @@
 {{- if not (or (include "quorumkit.present" . | fromJson) (lookup "v1" "PersistentVolumeClaim" .Release.Namespace (include "quorumkit.firstClaim" .))) }}true{{ end -}}
 {{- end -}}
 
-{{/* Refuses mistakes in a new release. An existing release keeps working, and its notes list them. */}}
+{{/* Refuses mistakes in a new release. An existing release keeps working, and its notes list them. Without a
+     cluster, the release may exist. */}}
 {{- define "quorumkit.checkMistakes" -}}
 {{- $mistakes := include "quorumkit.mistakes" . | fromYamlArray -}}
-{{- if and $mistakes (include "quorumkit.isNew" .) }}{{ fail (join "\n" $mistakes) }}{{ end -}}
+{{- if and $mistakes (include "quorumkit.hasCluster" .) (include "quorumkit.isNew" .) }}{{ fail (join "\n" $mistakes) }}{{ end -}}
+{{- end -}}
+
+{{/* The StatefulSet's annotation that takes the place of the notes if there is no cluster, as a map. It lists the
+     mistakes, and the Secrets that each render creates anew. */}}
+{{- define "quorumkit.cautions" -}}
+{{- if not (include "quorumkit.hasCluster" .) -}}
+{{- $cautions := include "quorumkit.mistakes" . | fromYamlArray -}}
+{{- if not (or .Values.joinSecret.existingSecret (include "quorumkit.invitation" .)) -}}
+{{- $cautions = append $cautions "joinSecret.existingSecret: set it, or each render has another join secret" -}}
+{{- end -}}
+{{- if and (include "quorumkit.createsApiKey" .) (include "quorumkit.usesApiKey" .) -}}
+{{- $cautions = append $cautions "rpc.operatorKey.existingSecret: set it, or each render has another key" -}}
+{{- end -}}
+{{- with $cautions }}quorumkit.org/caution: {{ join "\n" . | toJson }}{{ end -}}
+{{- end -}}
 {{- end -}}

@@ -70,7 +70,7 @@ securityContext:
 {{/* Volumes from users. */}}
 {{- define "quorumkit.volumes" -}}
 {{- range .Values.extraVolumes -}}
-{{- if has .name (list "data" "spec" "join" "operator" "rpc-tls" "tmp") -}}
+{{- if has .name (list "cluster-api" "data" "spec" "join" "operator" "rpc-tls" "tmp") -}}
 {{- fail (printf "extraVolumes: the name %s is reserved for a volume of the chart" .name) -}}
 {{- end -}}
 {{- end -}}
@@ -107,6 +107,9 @@ securityContext:
 {{- end -}}
 {{- if (.Values.keys | default dict).ca -}}
 {{- $names = append $names (list "VAULT_CACERT" "/etc/quorumkit/vault-ca.crt") -}}
+{{- end -}}
+{{- with include "quorumkit.founded" . -}}
+{{- $names = append $names (list "QUORUMKIT_FOUNDED" .) -}}
 {{- end -}}
 {{- range concat (list
   (list "QUORUMKIT_NODE_NAME" "$(POD_NAME)")

@@ -71,6 +71,14 @@ spec:
     {{- if include "quorumkit.isPart" . }}
     {{- include "quorumkit.consortiumRule" (list . "to") | nindent 4 }}
     {{- end }}
+    {{- if include "quorumkit.marksFounding" . }}
+    # The cluster's API, for the ConfigMap `NAME-founded`. Its address is in no pod or namespace that a policy can name.
+    - ports:
+        - {protocol: TCP, port: 443}
+        - {protocol: TCP, port: 6443}
+        - {protocol: TCP, port: 8443}
+        - {protocol: TCP, port: 16443}
+    {{- end }}
     {{- with include "quorumkit.jwksEgress" . }}
     {{- . | nindent 4 }}
     {{- end }}

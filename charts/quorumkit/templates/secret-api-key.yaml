@@ -1,4 +1,4 @@
-{{- if and (include "quorumkit.isProtected" .) (not (.Values.rpc.operatorKey | default dict).existingSecret) -}}
+{{- if include "quorumkit.createsApiKey" . -}}
 {{- $name := include "quorumkit.apiKeySecret" . -}}
 {{- $present := lookup "v1" "Secret" .Release.Namespace $name -}}
 # The key with which `helm test` and the dashboard use JSON-RPC. Created only once, as running pods keep their key.
@@ -10,5 +10,10 @@ metadata:
     {{- include "quorumkit.labels" . | nindent 4 }}
 type: Opaque
 data:
-  api-key: {{ dig "data" "api-key" (randAlphaNum 43 | b64enc) $present | quote }}
+  {{- if include "quorumkit.usesApiKey" . }}
+  api-key: {{ dig "data" "api-key" "" $present | default (randAlphaNum 43 | b64enc) | quote }}
+  {{- else }}
+  # No pod needs it, so each node makes up a key of its own, and all renders are equal.
+  api-key: ""
+  {{- end }}
 {{- end }}

@@ -15,7 +15,8 @@ data:
 ---
 {{- $name := include "quorumkit.operatorSecret" . }}
 {{- $present := lookup "v1" "Secret" .Release.Namespace $name }}
-# A key for each pod, with which the chart's hooks make it vote.
+# A key for each pod, with which the chart's hooks make it vote. Without a cluster there are no hooks and no keys, so
+# that all renders are equal.
 apiVersion: v1
 kind: Secret
 metadata:
@@ -23,7 +24,9 @@ metadata:
   labels:
     {{- include "quorumkit.labels" . | nindent 4 }}
 type: Opaque
+{{- if include "quorumkit.hasCluster" . }}
 data:
   {{- range $pod := include "quorumkit.pods" . | fromYamlArray }}
   {{ $pod }}: {{ dig "data" $pod (randAlphaNum 43 | b64enc) $present | quote }}
   {{- end }}
+{{- end }}

@@ -17,7 +17,7 @@ metadata:
     {{- with include "quorumkit.networkId" . }}
     quorumkit.org/network: {{ . | quote }}
     {{- end }}
-  {{- with include "quorumkit.annotations" (list .Values.annotations) }}
+  {{- with include "quorumkit.annotations" (list .Values.annotations (include "quorumkit.cautions" . | fromYaml)) }}
   {{- . | nindent 2 }}
   {{- end }}
 spec:
@@ -147,6 +147,11 @@ spec:
               mountPath: /etc/quorumkit-tls
               readOnly: true
             {{- end }}
+            {{- if include "quorumkit.marksFounding" . }}
+            - name: cluster-api
+              mountPath: /etc/quorumkit-cluster
+              readOnly: true
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- tpl (toYaml .) $ | nindent 12 }}
             {{- end }}
@@ -186,6 +191,16 @@ spec:
           secret:
             secretName: {{ . | quote }}
             defaultMode: 0440
+        {{- end }}
+        {{- if include "quorumkit.marksFounding" . }}
+        - name: cluster-api
+          projected:
+            defaultMode: 0440
+            sources:
+              - serviceAccountToken: {path: token}
+              - configMap: {name: kube-root-ca.crt}
+              - downwardAPI:
+                  items: [{path: namespace, fieldRef: {fieldPath: metadata.namespace}}]
         {{- end }}
         {{- with .Values.persistence.existingClaim }}
         - name: data

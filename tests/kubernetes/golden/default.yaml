@@ -165,17 +165,6 @@ metadata:
     app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
     helm.sh/chart: quorumkit-0.3.0-dev0
 type: Opaque
-data:
-  mynet-0: "c2VjcmV0"
-  mynet-1: "c2VjcmV0"
-  mynet-2: "c2VjcmV0"
-  mynet-3: "c2VjcmV0"
-  mynet-4: "c2VjcmV0"
-  mynet-5: "c2VjcmV0"
-  mynet-6: "c2VjcmV0"
-  mynet-7: "c2VjcmV0"
-  mynet-8: "c2VjcmV0"
-  mynet-9: "c2VjcmV0"
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -466,6 +455,9 @@ metadata:
     helm.sh/chart: quorumkit-0.3.0-dev0
     quorumkit.org/validators: "10"
     quorumkit.org/consensus: "bft"
+  annotations:
+    quorumkit.org/caution: 'joinSecret.existingSecret: set it, or each render has another
+      join secret'
 spec:
   serviceName: mynet-peers
   replicas: 10

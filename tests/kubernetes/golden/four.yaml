@@ -157,11 +157,6 @@ metadata:
     app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
     helm.sh/chart: quorumkit-0.3.0-dev0
 type: Opaque
-data:
-  mynet-0: "c2VjcmV0"
-  mynet-1: "c2VjcmV0"
-  mynet-2: "c2VjcmV0"
-  mynet-3: "c2VjcmV0"
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -333,6 +328,9 @@ metadata:
     helm.sh/chart: quorumkit-0.3.0-dev0
     quorumkit.org/validators: "4"
     quorumkit.org/consensus: "clique"
+  annotations:
+    quorumkit.org/caution: 'joinSecret.existingSecret: set it, or each render has another
+      join secret'
 spec:
   serviceName: mynet-peers
   replicas: 4

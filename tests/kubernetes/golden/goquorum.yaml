@@ -158,10 +158,6 @@ metadata:
     app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
     helm.sh/chart: quorumkit-0.3.0-dev0
 type: Opaque
-data:
-  bank-0: "c2VjcmV0"
-  bank-1: "c2VjcmV0"
-  bank-2: "c2VjcmV0"
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -322,6 +318,9 @@ metadata:
     helm.sh/chart: quorumkit-0.3.0-dev0
     quorumkit.org/validators: "3"
     quorumkit.org/consensus: "raft"
+  annotations:
+    quorumkit.org/caution: 'joinSecret.existingSecret: set it, or each render has another
+      join secret'
 spec:
   serviceName: bank-peers
   replicas: 3

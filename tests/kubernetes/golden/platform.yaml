@@ -206,11 +206,6 @@ metadata:
     example.org/cost-centre: "4711"
     helm.sh/chart: quorumkit-0.3.0-dev0
 type: Opaque
-data:
-  mynet-0: "c2VjcmV0"
-  mynet-1: "c2VjcmV0"
-  mynet-2: "c2VjcmV0"
-  mynet-3: "c2VjcmV0"
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -416,6 +411,8 @@ metadata:
     quorumkit.org/consensus: "clique"
   annotations:
     example.org/owner: ledger-team
+    quorumkit.org/caution: 'joinSecret.existingSecret: set it, or each render has another
+      join secret'
 spec:
   serviceName: mynet-peers
   replicas: 4

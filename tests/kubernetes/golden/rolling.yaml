@@ -143,13 +143,6 @@ metadata:
     app.kubernetes.io/version: 0.3.0.dev0-geth1.17.11
     helm.sh/chart: quorumkit-0.3.0-dev0
 type: Opaque
-data:
-  mynet-0: "c2VjcmV0"
-  mynet-1: "c2VjcmV0"
-  mynet-2: "c2VjcmV0"
-  mynet-3: "c2VjcmV0"
-  mynet-4: "c2VjcmV0"
-  mynet-5: "c2VjcmV0"
 ---
 apiVersion: v1
 kind: ConfigMap

@@ -1,3 +1,4 @@
+{{- if include "quorumkit.hasTest" . -}}
 {{- $name := include "quorumkit.name" . -}}
 {{- $pods := include "quorumkit.pods" . | fromYamlArray -}}
 {{- $test := .Values.test | default dict -}}
@@ -51,3 +52,4 @@ spec:
       securityContext:
         {{- toYaml . | nindent 8 }}
       {{- end }}
+{{- end }}

@@ -1,0 +1,53 @@
+"""Releases that are one member each."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+from support.cluster import CHART, Release, command, eventually
+
+
+class Member(Release):
+    """A release whose host is the name of its Service `POD-peer`."""
+
+    def values(self, tag: str, member: dict[str, Any], **more: Any) -> str:
+        values = {"replicaCount": 1, "image": {"tag": tag}, "consortium": {"service": {"type": "ClusterIP"}}, **more}
+        return json.dumps(values | {"member": {"host": f"{self.name}-0-peer.{self.namespace}.svc", **member}})
+
+    def start(self, tag: str, member: dict[str, Any], **more: Any) -> None:
+        """Installs or upgrades the release."""
+        words = ("helm", "upgrade", "--install", "-n", self.namespace, self.name, CHART, "--values=-")
+        command(*words, input=self.values(tag, member, **more))
+
+    def apply(self, tag: str, member: dict[str, Any], **more: Any) -> None:
+        """Applies the chart as Argo CD would: rendered without a cluster."""
+        words = ("helm", "template", "-n", self.namespace, self.name, CHART, "--kube-version=1.34.0", "--values=-")
+        self.kubectl("apply", "--filename=-", input=command(*words, input=self.values(tag, member, **more)).stdout)
+
+    def quorumkit(self, *words: str, code: int | None = 0) -> str:
+        return self.kubectl("exec", f"{self.name}-0", "--", "quorumkit", *words, code=code)
+
+    def running(self, *, peers: int) -> dict[str, Any]:
+        def status() -> Any:
+            return (node := self.node(0)) and (node["state"], node["peers"]) == ("running", peers) and node
+
+        return dict(eventually(status, f"{self.name} runs with {peers} peers"))
+
+    def lose_volume(self) -> None:
+        self.kubectl("delete", "pvc", f"data-{self.name}-0", "--wait=false")
+        self.delete_pods(0)
+
+    def waiting_for_backup(self) -> dict[str, Any]:
+        """Waits until the node says that its data is lost, and returns its status."""
+
+        def status() -> Any:
+            node = self.node(0)
+            assert not (node and node["account"]), "it has founded a second ledger"
+            return node and "data_lost" in [each["code"] for each in node.get("problems", [])] and node
+
+        return dict(eventually(status, f"{self.name} waits for its backup"))
+
+    def abandon(self) -> None:
+        self.kubectl("delete", "statefulset", self.name, "--ignore-not-found")  # `apply` makes no release of Helm
+        super().abandon()
