@@ -54,7 +54,7 @@ def test_output_matches_the_golden_files(values: Path) -> None:
     """
     golden = GOLDEN / values.name.replace("-values", "")
     text = re.sub(r"(?m)^ *#.*\n", "", rendered("--values", values))
-    text = re.sub(r"(?m)^(  groups:|  quorumkit.json: \|)\n(   .*\n)+", "\\1\n", text)
+    text = re.sub(r"(?m)^(  groups:|  quorumkit.json: \|)\n(  .*\n)+", "\\1\n", text)
     if not golden.exists():
         golden.write_text(text, encoding="utf-8")
         pytest.fail(f"{golden.name} was missing and is written now: look at it")

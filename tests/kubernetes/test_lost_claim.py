@@ -9,7 +9,7 @@ from support.cluster import Release, eventually
 pytestmark = pytest.mark.slow
 
 PARTLY = 3
-"""The exit code of `node replace` while more signatures are needed."""
+"""The exit code of `node replace` while more signatures are needed, or the old identity still has its seat."""
 
 
 def test_new_pods_join_after_a_replacement(release: Release) -> None:
@@ -18,8 +18,8 @@ def test_new_pods_join_after_a_replacement(release: Release) -> None:
     release.kubectl("delete", "pvc", "data-mynet-1", "--wait=false")
     release.delete_pods(1)
     eventually(lambda: (node := release.node(1)) and node["state"] == "exchanging", "node2 waits for its admission")
-    for index, code in ((0, PARTLY), (2, 0)):  # more than half of the validators
-        release.kubectl("exec", f"mynet-{index}", "--", "quorumkit", "node", "replace", "node2", code=code)
+    for index in (0, 2):  # more than half of the validators
+        release.kubectl("exec", f"mynet-{index}", "--", "quorumkit", "node", "replace", "node2", code=PARTLY)
     replaced = release.whole(3)
     assert replaced[1]["enode"].partition("@")[0] != before[1]["enode"].partition("@")[0]
     assert [node["role"] for node in replaced] == ["validator", "observer", "validator"]

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from quorumkit.node.control import Methods
     from quorumkit.node.node import Node
 
-_RESTORE = "restore its backup with `quorumkit restore`"
+_RESTORE = "restore its backup with `quorumkit restore`, or in a pod with the chart's value `restore.from`"
 _SOURCE = "founding"
 _RISK = "would found a second ledger if it lost its directory"
 _FIRST_PAUSE, _MAX_PAUSE = 0.5, 30.0  # seconds
@@ -39,7 +39,7 @@ def suspecting_loss(directory: Path) -> Iterator[None]:
     try:
         yield
     except (UsageError, NodeError) as error:
-        if is_empty and "invitation" in error.message:
+        if is_empty and "invitation" in f"{error.message} {error.hint}":
             lost = f"{directory} is empty. If this node has been a member before, its data is lost: {_RESTORE}"
             error.hint = f"{lost}. Otherwise, {error.hint}" if error.hint else lost
         raise
