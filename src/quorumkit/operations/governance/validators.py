@@ -384,6 +384,8 @@ async def _with_signers(
     if chain.blocks != recent:
         chain = await nodes.at(witness).validators(recent)
     signers = {one.address for one in chain.validators if one.signed or one.proposed or not chain.blocks}
+    if peers is not None:  # a new validator may have had no block to sign yet, and the next one may take a minute
+        signers |= {one.address for one in chain.validators if one.since and chain.block - one.since < recent}
     return replace(overview, signing=frozenset(others & signers))
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from dataclasses import replace
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -66,6 +67,29 @@ def test_own_node_with_an_outdated_key_does_not_count(idle, operator):
     shown = idle.run(operator, "validators")
     assert ONE_ABSENT in shown
     assert "outdated key" in shown
+
+
+@pytest.mark.parametrize(("age", "running"), [(2, 4), (50, 3)])
+def test_validator_that_answers_must_have_signed_unless_it_is_new(idle, monkeypatch, age, running):
+    chain, who_signed = idle.chain, driver._who_signed
+    chain.evm.number = 100
+
+    async def without_node4(comet, blocks):
+        signed, _, _ = await who_signed(comet, blocks)
+        del signed[validator_address(chain.records["node4"].identity.further_keys[VALIDATOR])]
+        return signed, signed, blocks
+
+    monkeypatch.setattr(driver, "_who_signed", without_node4)
+    monkeypatch.setattr(driver, "_since", AsyncMock(return_value={chain.accounts["node4"]: 100 - age}))
+    assert idle.run("node1", "validators --json")["running"] == running
+
+
+def test_validator_without_a_consensus_connection_does_not_count(idle):
+    nodes = idle.nodes_of("node1")
+    (status,) = asyncio.run(nodes.status())
+    status.absent_validators = (idle.chain.accounts["node4"],)
+    nodes.status = AsyncMock(return_value=[status])
+    assert asyncio.run(load_seats(nodes)).absent == {"node4"}
 
 
 def test_changes_of_seats():
