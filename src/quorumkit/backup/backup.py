@@ -13,7 +13,7 @@ import tempfile
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path, PurePosixPath
 from typing import Annotated
 
@@ -22,7 +22,7 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError
 from quorumkit import __version__
 from quorumkit.backup.file import About, Location, Lock, Pipe, write_encrypted
 from quorumkit.backup.objects import Bucket
-from quorumkit.backup.places import Series, as_folder
+from quorumkit.backup.places import Series, as_folder, delete_unfinished
 from quorumkit.backup.snapshot import Snapshot
 from quorumkit.engines.base import BackupRules, engine_of
 from quorumkit.errors import CorruptFileError, NodeError, NotRunningError, UsageError
@@ -112,6 +112,8 @@ def back_up(
     assert not isinstance(path, Bucket)
     _check_new(path)
     check_outside(path, network.directory)
+    if isinstance(folder, Bucket):  # a newer upload may be another member's, and still running
+        delete_unfinished(folder, Series(network.spec.name), before=made - timedelta(days=1))
     names = [node.name for node in network.plan.nodes if not names or node.name in names]
     for name in names:
         read_record(network.directory.node(name))  # fails if the record is lost: the backup would be incomplete

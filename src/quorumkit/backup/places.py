@@ -109,14 +109,14 @@ def newest(place: Location | Bucket, nodes: Sequence[str] = ()) -> Location:
     return folder / found[-1].name
 
 
-def delete_unfinished(folder: Folder, series: Series) -> None:
-    """Deletes what killed backups of a series have left. No backup of the series may be running."""
+def delete_unfinished(folder: Folder, series: Series, before: datetime | None = None) -> None:
+    """Deletes what killed backups of a series have left: all, if none can be running, or those begun `before`."""
     if isinstance(folder, Bucket):
         names = folder.unfinished()
     else:
         names = [path.name[1:].partition(_SUFFIX)[0] + _SUFFIX for path in folder.glob(f".*{_SUFFIX}.*{PARTIAL}")]
     for name in names:
-        if (found := _listed(name)) and found.series == series:
+        if (found := _listed(name)) and found.series == series and (before is None or found.made < before):
             folder.delete(name) if isinstance(folder, Bucket) else remove_abandoned(folder / name)
 
 

@@ -68,10 +68,10 @@ def identity(tmp_path):
     return tmp_path / "identity"
 
 
-def network_in(tmp_path, to="/backups"):
+def network_in(tmp_path, to="/backups", validators=1):
     directory = NetworkDirectory(tmp_path / "bank")
     backup = {"to": str(to), "recipients": [RECIPIENT]}
-    spec = parse_spec({"name": "bank", "nodes": {"validators": 1}, "backup": backup})
+    spec = parse_spec({"name": "bank", "nodes": {"validators": validators}, "backup": backup})
     generate(directory, spec, bft_addresses(spec), silent)
     table = directory.node("node1") / TABLE
     table.parent.mkdir(parents=True)
@@ -175,7 +175,8 @@ def test_killed_upload_is_no_backup_and_the_next_one_deletes_it(bucket, store, t
         upload.kill()
     assert backups_in(bucket) == []
     delete_unfinished(bucket, Series("ledger", "node2", "0123abcd"))
-    assert store.objects(tmp_path.name), "another node's upload may still be running"
+    delete_unfinished(bucket, OURS, before=NIGHTS[0])
+    assert store.objects(tmp_path.name), "another upload may still be running"
     delete_unfinished(bucket, OURS)
     assert store.objects(tmp_path.name) == []
 
@@ -223,3 +224,13 @@ def test_empty_volume_is_restored_and_one_with_data_is_not(folder, tmp_path, ide
     identity.unlink()
     assert run(restore) == 0
     assert (volume / TABLE).read_text() == "newer"
+
+
+def test_backup_from_a_container_restores_its_node_to_the_network(tmp_path, identity):
+    """With Compose each node saves only its own directory."""
+    (disk := tmp_path / "disk").mkdir()
+    bank = network_in(tmp_path, disk, validators=4)
+    shutil.copy(bank.genesis, bank.node("node1"))
+    make_scheduled_backup(node := bank.node("node1").rename(tmp_path / "node"))
+    assert run(["restore", str(disk), str(bank.path), "--node", "1", "--identity", str(identity)]) == 0
+    assert (bank.node("node1") / "password").read_bytes() == (node / "password").read_bytes()
