@@ -330,9 +330,11 @@ class Node:
             self.status.pid = self._group.pids.get(self._client)
             for notify in self.processes_changed:
                 notify()
-            self.changed()
+            self._set_state(self.status.state, self.status.error)
 
     def _set_state(self, state: State, error: str | None = None) -> None:
+        if self._group is not None and self._group.lost and self._state.was_ready:
+            state, error = "restarting", self._explain_disk_problem(self._group.lost)
         self.status.state = state
         self.status.error = error
         self.changed()

@@ -428,3 +428,18 @@ async def test_stop_interrupts_chain_initialisation(directory: Path, monkeypatch
         assert supervised.node.status.state == "stopped"
     assert "failed" not in supervised.states
     assert not (directory / "events").exists()
+
+
+@pytest.mark.parametrize("name", ["client", "engine"])
+async def test_node_is_not_running_while_its_remaining_processes_are_stopped(directory: Path, name: str) -> None:
+    async with supervised_node(directory) as supervised:
+        node, seen = supervised.node, set()
+        node.start()
+        await supervised.is_running()
+        node.changed = lambda: name in node.status.processes or seen.add((node.status.state, node.status.error))
+        supervised.kill(name)
+        await until(lambda: node.status.restarts == 1)
+        assert "running" not in dict(seen)
+        assert {error.removeprefix("its engine: ") for state, error in seen if state == "restarting"} == {
+            "killed by SIGKILL"
+        }
