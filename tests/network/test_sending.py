@@ -29,24 +29,25 @@ genesis: {{gas_limit: 30000000, alloc: {{{", ".join(f'"{key.account}": 100000000
 """
 
 
+def started(folder, spec=SPEC):
+    (folder / "bank").mkdir()
+    (folder / "bank/quorumkit.yaml").write_text(spec)
+    return brought_up(folder / "bank")
+
+
 @pytest.fixture(scope="module")
 def network(bft, tmp_path_factory):
-    path = tmp_path_factory.mktemp("n") / "bank"
-    path.mkdir()
-    (path / "quorumkit.yaml").write_text(SPEC)
-    with brought_up(path) as network:
+    """A network whose rules no test changes. Each test has its own accounts there."""
+    with started(tmp_path_factory.mktemp("n")) as network:
         yield network
 
 
 @pytest.fixture(scope="module")
 def node(network):
-    return clients_of(network)[0]
-
-
-@pytest.fixture(scope="module", autouse=True)
-def forgotten(node):
-    """A transaction whose earlier nonce nobody sends. It grows old while the first tests run."""
-    return node("eth_sendRawTransaction", transfer(FUNDED[0], 1).raw)
+    """node1's client. A transaction there waits for a nonce that nobody sends, and grows old during other tests."""
+    client = clients_of(network)[0]
+    client("eth_sendRawTransaction", transfer(FUNDED[0], 1).raw)
+    return client
 
 
 def transfer(key, nonce, *, price=0, gas=TRANSFER_GAS, data=b""):
@@ -135,8 +136,14 @@ def test_new_account_can_use_the_nonce_that_it_got_by_block_number(node):
     assert private("quorumkit_transactionStatus", signed.hash)["state"] == "included"
 
 
-def test_transaction_with_too_little_gas_for_a_fork_is_dropped(network, node):
-    key = FUNDED[3]
+@pytest.fixture
+def single_node(tmp_path):
+    with started(tmp_path, SPEC.replace(", observers: 1", "").replace("transaction_manager: {}\n", "")) as network:
+        yield network, Client(network.status()["node1"]["rpc_url"])
+
+
+def test_transaction_with_too_little_gas_for_a_fork_is_dropped(single_node):
+    (network, node), key = single_node, FUNDED[3]
     enough_for_osaka = transfer(key, 1, gas=TRANSFER_GAS + 40 * 1000, data=b"\x01" * 1000)
     node("eth_sendRawTransaction", enough_for_osaka.raw)
     network.on_node("rules set", "--fork", "amsterdam")
@@ -147,7 +154,8 @@ def test_transaction_with_too_little_gas_for_a_fork_is_dropped(network, node):
     assert runs(node, transfer(key, 1))
 
 
-def test_status_and_check_name_a_stuck_transaction(network, node, forgotten):
+def test_status_and_check_name_a_stuck_transaction(network, node):
+    forgotten = transfer(FUNDED[0], 1).hash
     status = node("quorumkit_transactionStatus", forgotten)
     assert (status["state"], status["waitsForNonce"]) == ("waiting", "0x0")
     eventually(lambda: network.reported()["node1"]["figures"].get("stuck_accounts"), "the warning", pause=0.5)
@@ -162,32 +170,41 @@ def test_status_and_check_name_a_stuck_transaction(network, node, forgotten):
     network.assert_invariants()
 
 
+@contextlib.contextmanager
+def started_with_roles(folder):
+    """Yields a network in which only node1 and one user may send, node1's client, and two private contracts: one of
+    node2's, and one of both nodes."""
+    with started(folder) as network:
+        first, second = clients_of(network)
+        contracts = [second.deploy(7, privateFor=[name], gas=hex(4 * GAS)) for name in ("node2", "node1")]
+        network.on_node("permissions enable", "--allow", "node1", "--allow", FUNDED[4].account)
+        yield network, first, [each["contractAddress"] for each in contracts]
+
+
 @pytest.fixture(scope="module")
-def with_roles(network, node):
-    """Only node1 and one user may send. Returns a private contract of node2's, and one of both nodes."""
-    second = clients_of(network)[1]
-    contracts = [second.deploy(7, privateFor=[name], gas=hex(4 * GAS)) for name in ("node2", "node1")]
-    network.on_node("permissions enable", "--allow", "node1", "--allow", FUNDED[4].account)
-    return [each["contractAddress"] for each in contracts]
+def with_roles(bft, tmp_path_factory):
+    with started_with_roles(tmp_path_factory.mktemp("n")) as parts:
+        yield parts
 
 
 def assert_reports_missing_role(network, *command, code=1):
     began = time.monotonic()
     result = network.on_node(*command, code=code)
     assert "may not send transactions" in " ".join((result.out + result.err).split())
-    assert time.monotonic() - began < 150, "the command does not wait for its time limit of 180 s"
+    assert time.monotonic() - began < 30, "the command must not wait for a receipt that cannot come"
 
 
-def test_own_commands_report_a_missing_role_at_once(network, node, with_roles):
-    assert_reports_missing_role(network, "private add-party", "node1", with_roles[0])
-    change = {"contracts": [with_roles[1]], "remove": [keys_of(network)[1]]}
+def test_own_commands_report_a_missing_role_at_once(with_roles):
+    network, node, contracts = with_roles
+    assert_reports_missing_role(network, "private add-party", "node1", contracts[0])
+    change = {"contracts": [contracts[1]], "remove": [keys_of(network)[1]]}
     proposed = network.ask(1, "quorumkit_proposePartyChange", change)
     node.receipt(proposed["transaction"])
     assert_reports_missing_role(network, "private approve", proposed["address"])
 
 
-def test_transaction_dropped_for_a_missing_role_stays_dropped(network, node, with_roles):
-    key = FUNDED[4]
+def test_transaction_dropped_for_a_missing_role_stays_dropped(with_roles):
+    (network, node, _), key = with_roles, FUNDED[4]
     waiting = node("eth_sendRawTransaction", transfer(key, 1).raw)
     network.on_node("permissions revoke", key.account)
     assert "may not send" in reason_for(node, waiting)
@@ -200,9 +217,10 @@ def test_transaction_dropped_for_a_missing_role_stays_dropped(network, node, wit
 
 
 @pytest.mark.slow
-def test_node_replace_reports_a_missing_role_at_once(network, with_roles):
-    network.on_node("node stop", "node2")
-    assert_reports_missing_role(network, "node replace", "node2", code=3)
+def test_node_replace_reports_a_missing_role_at_once(tmp_path):
+    with started_with_roles(tmp_path) as (network, _, _):
+        network.on_node("node stop", "node2")
+        assert_reports_missing_role(network, "node replace", "node2", code=3)
 
 
 def test_private_url_loses_nothing_to_a_small_pool(new_network):
