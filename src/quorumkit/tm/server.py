@@ -29,7 +29,7 @@ from quorumkit.tm.recovery import RECOVER
 from quorumkit.tm.store import Store
 from quorumkit.tm.wire import FIRST_REQUEST_TIMEOUT, KEEPALIVE, MAX_CONNECTIONS, MAX_HEADER
 from quorumkit.util.files import SECRET_MODE, write_atomic
-from quorumkit.util.http_server import LimitedServer, ServerLimits
+from quorumkit.util.http_server import LimitedServer, ServerLimits, includes_ipv6
 from quorumkit.util.reporting import one_line
 from quorumkit.util.unix_sockets import bound_socket, short_socket_path
 
@@ -202,11 +202,14 @@ async def _listening(
 
 @contextlib.contextmanager
 def _bind(interface: str, port: int, field: str) -> Iterator[socket.socket]:
-    family = socket.AF_INET6 if ":" in interface else socket.AF_INET
+    on_both = includes_ipv6(interface)
+    family = socket.AF_INET6 if on_both or ":" in interface else socket.AF_INET
     with socket.socket(family, socket.SOCK_STREAM) as listener:
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        if on_both:
+            listener.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
         try:
-            listener.bind((interface, port))
+            listener.bind(("::" if on_both else interface, port))
         except OSError as error:
             raise PortError(
                 f"the transaction manager cannot listen on {interface} {field} {port}: {error.strerror}",

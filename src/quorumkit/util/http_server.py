@@ -25,6 +25,8 @@ from aiohttp.http_exceptions import HttpProcessingError
 Handler = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
 Connection = web.RequestHandler
 
+ALL_ADDRESSES = "0.0.0.0"  # noqa: S104
+
 _BACKLOG = 512
 
 
@@ -101,6 +103,9 @@ class LimitedServer:
     ) -> AsyncIterator[int]:
         """Serves inside the block, at `host` and `port` or on a bound socket. Yields the port (0 for a unix socket).
 
+        A server without `names` is one for other nodes, which may know this machine by an IPv6 address. So on 0.0.0.0
+        it listens on all addresses of both kinds, as geth and CometBFT do.
+
         Raises:
             OSError: the address is not available.
         """
@@ -123,7 +128,8 @@ class LimitedServer:
         if sock is None:
             server = await loop.create_server(
                 connected,
-                host,
+                # Port 0 would give each of the two sockets a port of its own.
+                [ALL_ADDRESSES, "::"] if self._names is None and port and includes_ipv6(host) else host,
                 port or 0,
                 ssl=tls,
                 backlog=_BACKLOG,
@@ -222,6 +228,11 @@ class RateLimiter:
         if len(self._levels) > self._max_senders:
             self._levels.popitem(last=False)
         return level >= 1
+
+
+def includes_ipv6(host: str | None) -> bool:
+    """Whether a server for other nodes that is to listen on this IPv4 address listens on IPv6 too."""
+    return host == ALL_ADDRESSES and socket.has_dualstack_ipv6()
 
 
 def accepts_host(host: str | None, names: Collection[str]) -> bool:

@@ -20,7 +20,9 @@ from hypothesis import strategies as st
 
 from quorumkit.node import http_api
 from quorumkit.node.http_api import HealthServer
+from quorumkit.platforms.ports import can_listen
 from quorumkit.util.http_server import LimitedServer, RateLimiter, ServerLimits, accepts_host
+from support.ports import free_ports
 
 BOUNDS = ServerLimits(first_request=0.3, resting=0.3, field=4096, connections=8)
 REQUEST = b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n"
@@ -254,3 +256,12 @@ def test_each_sender_has_its_own_limit_and_old_senders_are_forgotten() -> None:
     assert [limiter.allow("a", 100.0) for _ in range(3)] == [True, True, False]
     limiter.allow("b", 100.0), limiter.allow("c", 100.0)
     assert [limiter.allow("a", 100.0) for _ in range(3)] == [True, True, False], "it was forgotten"
+
+
+@pytest.mark.skipif(not can_listen("::1", 0), reason="this machine has no IPv6")
+@pytest.mark.parametrize(
+    ("host", "names", "reached"), [("0.0.0.0", None, 2), ("0.0.0.0", list, 1), ("127.0.0.1", None, 1)]
+)
+async def test_only_servers_for_other_nodes_add_ipv6(host: str, names, reached: int) -> None:
+    async with LimitedServer(hello, BOUNDS, names).listening(host=host, port=free_ports(1)[0]) as port:
+        assert sum(not can_listen(address, port) for address in ("127.0.0.1", "::1")) == reached
