@@ -56,12 +56,13 @@ func parseFlags(args []string) (o options) {
 	f := flag.NewFlagSet("quorumkit-rpc", flag.ExitOnError)
 	f.StringVar(&o.config, "config", "geth.toml", "geth's configuration file, whose JSON-RPC settings this program uses")
 	f.StringVar(&o.geth, "geth", "", "geth's own socket")
-	f.StringVar(&o.signer, "signer", "", "the socket of geth's signer, to sign transactions that pay nothing")
+	f.StringVar(&o.signer, "signer", "", "the socket of geth's signer, for markers and for transactions that pay nothing")
 	f.StringVar(&o.socket, "socket", "", "the socket to serve, for the console and other programs of the node's owner")
 	f.StringVar(&o.modules, "modules", "", "the API modules of that socket, separated by commas")
 	f.StringVar(&o.openOnce, "open-once", "", "serve HTTP and WebSocket only once this file exists")
 	f.StringVar(&o.idleFile, "idle-file", "", "the file that exists while the chain makes no blocks; calls then run at the present time")
 	f.BoolVar(&o.freeGas, "free-gas", false, "accept a gas price of 0")
+	f.Uint64Var(&o.outbox.MinTip, "min-tip", 0, "the lowest tip that proposers accept, in wei")
 	f.BoolVar(&o.graphQL, "graphql", false, "serve geth's GraphQL too")
 	f.IntVar(&o.batch.MaxRequests, "rpc.batch-request-limit", 1000, "maximum number of requests in a batch")
 	f.IntVar(&o.batch.MaxResponseSize, "rpc.batch-response-max-size", 25_000_000, "maximum size of a batch's response, in bytes")
@@ -117,8 +118,11 @@ func run(ctx context.Context, o options) error {
 	}
 	client := geth.NewClient(o.geth)
 	client.RangeLimit, client.MaxLogs = o.rangeLimit, o.maxLogs
-	if o.freeGas && o.signer != "" {
-		client.Signer = geth.NewClient(o.signer)
+	if o.signer != "" {
+		o.outbox.Signer = geth.NewClient(o.signer)
+	}
+	if o.freeGas {
+		client.Signer = o.outbox.Signer
 	}
 	table := methods.NewTable(client, o.freeGas)
 	if clock := idle.Clock(o.idleFile); clock != "" {
@@ -183,6 +187,7 @@ func run(ctx context.Context, o options) error {
 			table.Add("eth_sendRawTransactionSync", methods.Method{Route: methods.RefuseUnprotected})
 		}
 		api.Register(table)
+		box.RegisterMarkerAccount(table)
 		if o.autoApprove {
 			defer api.StartAutoApproval(ctx)()
 		}

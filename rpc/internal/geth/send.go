@@ -30,6 +30,11 @@ func IsNonceTaken(err error) bool {
 	return saysOneOf(err, "nonce too low", "replacement transaction underpriced", "already known")
 }
 
+// IsUnderpricedReplacement recognizes geth's error for a nonce that another transaction in its pool has.
+func IsUnderpricedReplacement(err error) bool {
+	return saysOneOf(err, "replacement transaction underpriced")
+}
+
 // IsPoolFull recognizes geth's errors for a full pool (core/txpool/legacypool/legacypool.go, add). The error for a
 // used nonce contains one of their texts.
 func IsPoolFull(err error) bool {

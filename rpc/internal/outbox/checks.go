@@ -26,6 +26,9 @@ func (o *Outbox) admit(ctx context.Context, p *parcel, beforeWaiting func()) err
 	if p.tx.Type() == types.BlobTxType { // geth would return a hash, and drop it
 		return errBlobs
 	}
+	if err := o.checkPrice(p.tx); err != nil {
+		return err
+	}
 	if o.Roles.AreEnforced() && p.sender() != (common.Address{}) {
 		if err := o.CheckRole(ctx, p.from, permissions.CallOf(p.tx)); err != nil {
 			return err

@@ -42,7 +42,9 @@ const (
 type Settings struct {
 	Directory string
 	FreeGas   bool
+	MinTip    uint64 // in wei, that proposers ask for beyond the base fee
 	Pool      Limits
+	Signer    *geth.Client         // has the key of the marker account; nil if the node has no signer
 	Roles     *permissions.Checker // nil if the chain has no roles
 	// Lifetime is how long geth keeps a transaction that waits for an earlier nonce.
 	Lifetime time.Duration
@@ -122,10 +124,12 @@ type Outbox struct {
 	Settings
 	geth     *geth.Client
 	turns    nonceQueues
+	markers  markerAccount
 	accounts sync.Map // the accounts that geth signs for
 	head     atomic.Pointer[header]
 
-	retrying atomic.Int32 // requests in retryRefused
+	retrying  atomic.Int32 // requests in retryRefused
+	mustClear atomic.Bool  // geth's pool may have transactions that must not run
 
 	mu      sync.Mutex
 	file    file
@@ -253,8 +257,7 @@ func (o *Outbox) setSender(e *entry, from common.Address) {
 		if rival.arrived.After(e.arrived) {
 			e, rival = rival, e
 		}
-		rival.ReplacedBy = &e.Hash
-		o.drop(rival, fmt.Sprintf("it was replaced by %v, which has the same nonce", e.Hash))
+		o.dropFor(rival, e.Hash)
 	}
 	o.slots[key] = e
 }

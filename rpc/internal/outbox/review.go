@@ -49,11 +49,13 @@ func (o *Outbox) Start(ctx context.Context, isCaughtUp func() bool) (stop func()
 	wg.Go(func() {
 		// What peers sent while this program was down has passed no check of its role or its gas. They will relay the rest again.
 		var pool struct{ Pending hexutil.Uint }
-		mustClear := o.Roles != nil && o.geth.Call(ctx, &pool, "txpool_status") == nil && pool.Pending > 0
+		if o.Roles != nil && o.geth.Call(ctx, &pool, "txpool_status") == nil && pool.Pending > 0 {
+			o.mustClear.Store(true)
+		}
 		for pause := reviewInterval; sleep(ctx, pause); {
 			start := time.Now()
-			if isCaughtUp() && (mustClear || o.count() > 0) {
-				mustClear = o.review(ctx, mustClear)
+			if isCaughtUp() && (o.mustClear.Load() || o.count() > 0) && o.review(ctx, o.mustClear.Swap(false)) {
+				o.mustClear.Store(true)
 			}
 			o.tidy()
 			if pause = max(reviewInterval, idleFactor*time.Since(start)); pause > maxReviewPause || o.isBusy() {

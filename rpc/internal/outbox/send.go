@@ -93,6 +93,9 @@ func (o *Outbox) sendAll(ctx context.Context, parcels []*parcel) {
 		}
 	}
 	submit()
+	for _, p := range sent {
+		o.replaceForFree(ctx, p)
+	}
 	o.retryRefused(ctx, sent)
 }
 

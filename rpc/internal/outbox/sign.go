@@ -19,7 +19,7 @@ const maxAttempts = 10
 
 // signAndSend sends a transaction from an account of the node's.
 func (o *Outbox) signAndSend(ctx context.Context, p *parcel) (err error) {
-	if err := json.Unmarshal(p.Fields["from"], &p.from); err != nil || !o.isOwn(ctx, p.from) {
+	if err := json.Unmarshal(p.Fields["from"], &p.from); err != nil || o.keyFor(p) == nil && !o.isOwn(ctx, p.from) {
 		return accounts.ErrUnknownAccount
 	}
 	var fields map[string]json.RawMessage
@@ -37,7 +37,7 @@ func (o *Outbox) signAndSend(ctx context.Context, p *parcel) (err error) {
 	isSigned := false
 	sign := func(nonce uint64) (err error) {
 		if !isSigned || p.tx.Nonce() != nonce {
-			p.tx, err = o.sign(ctx, p.Draft, fields, nonce)
+			p.tx, err = o.sign(ctx, p, fields, nonce)
 			isSigned = err == nil
 		}
 		return err
@@ -47,6 +47,7 @@ func (o *Outbox) signAndSend(ctx context.Context, p *parcel) (err error) {
 			return err
 		}
 		o.submit(ctx, []*parcel{p})
+		o.replaceForFree(ctx, p)
 		o.retryRefused(ctx, []*parcel{p})
 		return p.err
 	}
@@ -122,20 +123,23 @@ func (o *Outbox) fill(ctx context.Context, fields map[string]json.RawMessage) (*
 	return tx, filled.Tx, nil
 }
 
-func (o *Outbox) sign(ctx context.Context, d *Draft, fields map[string]json.RawMessage, nonce uint64) (*types.Transaction, error) {
+func (o *Outbox) sign(ctx context.Context, p *parcel, fields map[string]json.RawMessage, nonce uint64) (*types.Transaction, error) {
 	fields["nonce"], _ = json.Marshal(hexutil.Uint64(nonce))
-	if d.Deliver != nil {
-		data, err := d.Deliver(ctx, nonce)
+	if p.Deliver != nil {
+		data, err := p.Deliver(ctx, nonce)
 		if err != nil {
 			return nil, err
 		}
 		fields["input"], _ = json.Marshal(hexutil.Bytes(data))
 	}
+	if key := o.keyFor(p); key != nil {
+		return key.sign(fields)
+	}
 	var signed struct{ Raw hexutil.Bytes }
 	var text json.RawMessage
 	var err error
-	if d.Password != nil {
-		err = o.geth.Call(ctx, &text, "personal_signTransaction", fields, d.Password)
+	if p.Password != nil {
+		err = o.geth.Call(ctx, &text, "personal_signTransaction", fields, p.Password)
 	} else {
 		text, err = o.geth.SignTransaction(ctx, fields)
 	}

@@ -3,7 +3,6 @@ package outbox
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -75,10 +74,10 @@ func (o *Outbox) status(ctx context.Context, hash common.Hash) (*status, error) 
 		s.State, s.Reason, s.ReplacedBy = "dropped", e.Dropped, e.ReplacedBy
 		return s, nil
 	}
-	if baseFee := o.head.Load().BaseFeePerGas; e.refusal != "" {
+	if e.refusal != "" {
 		s.Reason = "geth does not accept it at present: " + e.refusal
-	} else if inGeth != nil && inGeth.GasPrice != nil && baseFee != nil && inGeth.GasPrice.ToInt().Cmp(baseFee.ToInt()) < 0 {
-		s.Reason = fmt.Sprintf("it offers %v wei for gas, less than the base fee of %v", inGeth.GasPrice.ToInt(), baseFee.ToInt())
+	} else if inGeth != nil {
+		s.Reason = o.whyPriceWaits(inGeth.GasPrice.ToInt())
 	}
 	next, err := o.NextNonce(ctx, e.From)
 	if e.Nonce > next {

@@ -3,7 +3,6 @@ package privateapi
 import (
 	"fmt"
 	"testing"
-	"time"
 
 	"github.com/ethereum/go-ethereum/common"
 	"github.com/tidwall/gjson"
@@ -13,28 +12,26 @@ import (
 
 func TestNonceByBlockNumberSuitsWalletsAndForkingTools(t *testing.T) {
 	_, _, port := servingPrivate(t)
-	ask := func(method, format string, address common.Address) string {
-		_, text := rpctest.Post(t, port.URL+"/private/node2", rpctest.Request(1, method, fmt.Sprintf(format, address)))
+	ask := func(client, method string, address common.Address, block string) string {
+		request := rpctest.Request(1, method, fmt.Sprintf(`["%v","%s"]`, address, block))
+		_, text := rpctest.Post(t, port.URL+"/private/node2", request, "User-Agent", client)
 		return gjson.Get(text, "result").Str
 	}
-	const atBlock = `["%v","0x9"]`
-	wallet, estimating, created := common.Address{1}, common.Address{2}, common.Address{3}
+	wallet, sender, created := common.Address{1}, common.Address{2}, common.Address{3}
 	first := fmt.Sprintf("%#x", firstNonce)
 
-	codeWindow = 20 * time.Millisecond
-	if got := ask("eth_getTransactionCount", atBlock, wallet); got != first {
-		t.Error("a new account:", got)
+	ask("Mozilla/5.0", "eth_getCode", wallet, "0x9")
+	if got := ask("Mozilla/5.0", "eth_getTransactionCount", wallet, "0x9"); got != first {
+		t.Error("a wallet that has just asked for its own code:", got)
 	}
-	codeWindow = time.Minute
-	ask("eth_estimateGas", `[{"from":"%v","data":"0x00"}]`, estimating)
-	ask("eth_getCode", atBlock, estimating)
-	if got := ask("eth_getTransactionCount", atBlock, estimating); got != first {
-		t.Error("a wallet that asks for its own code:", got)
-	}
-	nonce := make(chan string)
-	go func() { nonce <- ask("eth_getTransactionCount", atBlock, created) }()
-	ask("eth_getCode", atBlock, created)
-	if got := <-nonce; got != "0x0" {
-		t.Error("the address of a new contract:", got)
+	for _, tool := range []string{"foundry/1.7.1", "edr 0.3.8", ""} {
+		if got := ask(tool, "eth_getTransactionCount", created, "0x9"); got != "0x0" {
+			t.Errorf("%q, the address of a new contract: %s", tool, got)
+		}
+		for _, block := range []string{"latest", "0x9"} {
+			if got := ask(tool, "eth_getTransactionCount", sender, block); got != first {
+				t.Errorf("%q, its sender at %s: %s", tool, block, got)
+			}
+		}
 	}
 }

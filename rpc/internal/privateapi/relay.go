@@ -13,6 +13,7 @@ import (
 	"github.com/ethereum/go-ethereum/common/hexutil"
 	"github.com/ethereum/go-ethereum/common/lru"
 	"github.com/ethereum/go-ethereum/core"
+	"github.com/ethereum/go-ethereum/core/txpool"
 	"github.com/ethereum/go-ethereum/core/types"
 	"github.com/ethereum/go-ethereum/rpc"
 
@@ -23,7 +24,7 @@ import (
 	"quorumkit.invalid/rpc/internal/private"
 )
 
-// A transaction that a user signs for a private URL becomes the payload, and the node's account signs its marker. The user's
+// A transaction that a user signs for a private URL becomes the payload, and the node signs its marker. The user's
 // nonces belong to the group; the executor counts them, and this file adds the transactions that are not in a block yet.
 
 // nonceGapTimeout is how long a transaction waits for those with lower nonces, which a client may send at the same time.
@@ -44,6 +45,14 @@ type signerKey struct {
 type signer struct {
 	sending sync.Mutex // keeps the markers in the order of the signer's nonces
 	last    atomic.Pointer[relayed]
+}
+
+// lastMarker returns the zero hash if the signer has sent nothing.
+func (s *signer) lastMarker() common.Hash {
+	if last := s.last.Load(); last != nil {
+		return last.marker
+	}
+	return common.Hash{}
 }
 
 // relayed is a signed transaction whose marker geth has accepted.
@@ -133,7 +142,7 @@ func (u *privateURL) nonceAt(ctx context.Context, account common.Address, block 
 		return api.pendingNonce(ctx, g, account, s)
 	}
 	nonce, err := api.GroupNonce(g.parties, account, number)
-	if nonce == g.firstNonce && s == nil && !api.isAccount(ctx, account) && api.lookups.isForked(ctx, account) {
+	if nonce == g.firstNonce && s == nil && forksChains(ctx) && !api.isAccount(ctx, account) {
 		return 0, err
 	}
 	return nonce, err
@@ -219,7 +228,11 @@ func (u *privateURL) relay(ctx context.Context, tx *types.Transaction) (marker c
 		return marker, err
 	}
 	user := args.From
-	args.From = nodeAccount
+	if args.nonce == nil {
+		if args.From, err = api.outbox.MarkerSender(ctx, nodeAccount, s.lastMarker()); err != nil {
+			return marker, notSent(err)
+		}
+	}
 	args.Signed, _ = tx.MarshalBinary()
 	alias := &outbox.Alias{Hash: tx.Hash()}
 	if args.nonce == nil {
@@ -250,12 +263,24 @@ func (api *API) lockForNonce(ctx context.Context, g *group, account common.Addre
 			return err
 		case tx.Nonce() < next && !isRun && api.aliases.Contains(tx.Hash()):
 			return errors.New("already known")
+		case tx.Nonce() < next && api.isPending(ctx, g, account, tx.Nonce()):
+			return refuse("%v: a private transaction cannot be replaced, as its parties have it already", txpool.ErrReplaceUnderpriced)
 		case tx.Nonce() < next:
 			return refuse("%v: next nonce %d, tx nonce %d", core.ErrNonceTooLow, next, tx.Nonce())
 		case time.Now().After(deadline):
 			return refuse("%v: next nonce %d, tx nonce %d", core.ErrNonceTooHigh, next, tx.Nonce())
 		}
 	}
+}
+
+// isPending reports whether a nonce that an account has used belongs to a transaction that has not run yet.
+func (api *API) isPending(ctx context.Context, g *group, account common.Address, nonce uint64) bool {
+	block, err := api.executedBlock(ctx, nil)
+	if err != nil {
+		return false
+	}
+	next, err := api.GroupNonce(g.parties, account, block)
+	return err == nil && nonce >= next
 }
 
 // signedIn returns the user's transaction in a payload, and its signer. It returns nil if the payload has none.

@@ -107,10 +107,11 @@ func (s *Server) withoutPrefix(path string) string {
 
 // endpoint is what one kind of client may use.
 type endpoint struct {
-	table   *methods.Table
-	modules []string
-	batch   methods.BatchLimits
-	key     *auth.Key
+	table     *methods.Table
+	modules   []string
+	batch     methods.BatchLimits
+	key       *auth.Key
+	userAgent string
 }
 
 // endpointFor returns the endpoint for a request's client and path. If there is none, it responds and returns false.
@@ -125,11 +126,12 @@ func (s *Server) endpointFor(w http.ResponseWriter, r *http.Request, modules []s
 	} else if table == nil {
 		http.Error(w, "not found: JSON-RPC is at /, and below the paths in rpc.path_prefixes", http.StatusNotFound)
 	}
-	return endpoint{table, modules, s.config.Batch, key}, table != nil
+	return endpoint{table, modules, s.config.Batch, key, r.UserAgent()}, table != nil
 }
 
 // answer returns the response to a parsed message, or nil if the client expects none.
 func (e endpoint) answer(ctx context.Context, reqs []*jsonrpc.Request, isBatch bool) []byte {
+	ctx = methods.WithUserAgent(ctx, e.userAgent)
 	if isBatch {
 		return e.table.AnswerBatch(ctx, reqs, e.modules, e.batch)
 	}

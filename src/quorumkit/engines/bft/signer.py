@@ -327,6 +327,12 @@ def personal_digest(message: bytes) -> bytes:
     return keccak256(b"\x19Ethereum Signed Message:\n" + str(len(message)).encode() + message)
 
 
+def marker_key(account: AccountKey) -> AccountKey:
+    """Returns the key with which the JSON-RPC server signs the markers of users' private transactions. It follows from
+    the node's account, so it needs no file and no backup, and it reveals nothing of that account's key."""
+    return AccountKey(keccak256(b"quorumkit marker account" + account.secret))
+
+
 class Requests:
     """Answers requests for the node's account, and for the further accounts of its member."""
 
@@ -347,6 +353,7 @@ class Requests:
             "account_list": lambda _: [*self._keys],
             "account_signTransaction": self._sign_transaction,
             "account_signData": self._sign_data,
+            "account_markerKey": lambda _: f"0x{marker_key(key).secret.hex()}",  # geth never asks for it
         }
 
     def answer(self, line: bytes) -> bytes:

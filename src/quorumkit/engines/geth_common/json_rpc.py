@@ -104,7 +104,7 @@ def json_rpc_server(
             *("--socket", str(engine.ipc), "--modules", ",".join(engine.api_modules)),
             *(("--open-once", str(open_once)) if open_once else ()),
             *(("--signer", str(signer)) if signer else ()),
-            *(("--free-gas",) if record.free_gas else ()),
+            "--free-gas" if record.free_gas else f"--min-tip={record.gas_price or 1}",
             *(_private_flags(record.tm) if record.tm else ()),
             *(_access_flags(record.access) if record.access else ()),
             *(f"--path-prefix={path}" for path in record.server.path_prefixes),
