@@ -64,7 +64,9 @@ def control_page() -> str:
 _LANGUAGES = {
     **dict.fromkeys(("env", "curl", "foundry"), "sh"),
     **dict.fromkeys(("viem", "ethers", "web3js"), "js"),
-    "hardhat": "ts",
+    **dict.fromkeys(("hardhat", "ponder"), "ts"),
+    "web3j": "java",
+    "firefly": "yaml",
     "web3py": "python",
     "metamask": "text",
 }

@@ -58,6 +58,8 @@ class Connection:
     """Whether blocks have longer `extraData` than on Ethereum (`Consensus.long_extra_data`)."""
     blocks_on_demand: bool = False
     """Whether the network makes a block only when there are transactions."""
+    confirmations: int = 0
+    """Number of blocks that must follow a block before it is final."""
     parties: Sequence[str] = ()
     """Names of the nodes that get all that is sent to a private URL; empty for the node's own URL."""
     group_url: str | None = None
@@ -87,6 +89,7 @@ def connection_to(
         price_is_zero=spec.engine_profile.gas_is_always_free,
         long_extra_data=consensus_of(spec.consensus.kind).long_extra_data,
         blocks_on_demand=consensus_of(spec.consensus.kind).blocks_on_demand(spec.consensus),
+        confirmations=consensus_of(spec.consensus.kind).replaceable_blocks(spec.nodes.validators),
     )
 
 
@@ -111,6 +114,9 @@ def _values(to: Connection) -> Mapping[str, str]:
         "url": to.url,
         "shell_url": shlex.quote(to.url),
         "value": "0" if to.parties else "1",  # private transactions cannot send ether
+        "confirmations": str(to.confirmations),
+        "confirming_blocks": str(to.confirmations + 1),  # with the transaction's own
+        "web3j_price": "BigInteger.ZERO" if free else "web3j.ethGasPrice().send().getGasPrice()",
         "account": to.account or NO_ACCOUNT,
         "private_key": to.private_keys[0] if to.private_keys else NO_KEY,
         "hardhat_keys": "\n".join(f"    '{key}'," for key in to.private_keys or [NO_KEY]),
@@ -155,6 +161,7 @@ cast send --private-key $private_key$legacy_cast --value $value $account
 """,
     "hardhat": """\
 // an entry for `networks` in hardhat.config
+// add beside `networks`, or Ignition waits for five blocks: ignition: { requiredConfirmations: $confirming_blocks },
 $hardhat_solidity
 $key_of_name: {
   type: 'http',
@@ -220,6 +227,42 @@ w3.middleware_onion.inject(SignAndSendRawMiddlewareBuilder.build(account), layer
 sent = w3.eth.send_transaction({"from": account.address, "to": account.address, "value": $value$legacy_python})
 receipt = w3.eth.wait_for_transaction_receipt(sent, poll_latency=0.2)
 print("in block", receipt["blockNumber"])
+""",
+    "web3j": """\
+import java.math.BigInteger;
+import org.web3j.crypto.Credentials;
+import org.web3j.protocol.Web3j;
+import org.web3j.protocol.http.HttpService;
+import org.web3j.tx.RawTransactionManager;
+import org.web3j.tx.response.PollingTransactionReceiptProcessor;
+
+public class Connect {
+  public static void main(String[] args) throws Exception {
+    var web3j = Web3j.build(new HttpService("$url"));
+    var account = Credentials.create("$private_key");
+    var receipts = new PollingTransactionReceiptProcessor(web3j, 500, 240);
+    var manager = new RawTransactionManager(web3j, account, ${chain_id}L, receipts);
+
+    var price = $web3j_price;
+    var gas = BigInteger.valueOf(100_000);
+    var sent = manager.sendTransaction(price, gas, account.getAddress(), "", BigInteger.valueOf($value));
+    if (sent.hasError()) throw new RuntimeException(sent.getError().getMessage());
+    var receipt = receipts.waitForTransactionReceipt(sent.getTransactionHash());
+    System.out.println("in block " + receipt.getBlockNumber());
+    web3j.shutdown();
+  }
+}
+""",
+    "ponder": """\
+// an entry for `chains` in ponder.config.ts
+$key_of_name: { id: $chain_id, rpc: '$url', pollingInterval: 500 },
+""",
+    "firefly": """\
+# settings for FireFly's evmconnect
+connector:
+  url: '$url'
+confirmations:
+  required: $confirmations
 """,
     "metamask": """\
 Network name     $name
