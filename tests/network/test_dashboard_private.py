@@ -8,6 +8,7 @@ also saves a picture of each kind of page.
 import csv
 import json
 import os
+import re
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from types import SimpleNamespace
@@ -70,7 +71,8 @@ def token(network):
 
 @pytest.fixture(scope="module")
 def sent(network, token):
-    """Votes; an event with a formula; a private contract, a call and a failed call; a long value; a nonce gap."""
+    """Votes; a public token; an event with a formula; a private contract, a call and a failed call; a long value; a
+    nonce gap."""
     private = {"privateFor": [network.reported()["node2"]["tm_key"]]}
     (sender,) = network.ask(1, "eth_accounts")
 
@@ -82,6 +84,7 @@ def sent(network, token):
 
     network.on_node("permissions enable", "--allow", token.user, "--allow", sender)
     network.on_node("rules set", "--gas-limit", "2000000000")
+    send(data=token_contract([bytes.fromhex(token.user[2:])]))
     notebook = send(data=NOTEBOOK)["contractAddress"]
     send(to=notebook, data=f"0x{32:064x}{len(FORMULA):064x}{FORMULA.encode().hex():0<64}")
     contract = send(data=storage_contract().deploy_data(1), **private)["contractAddress"]
@@ -176,6 +179,8 @@ def test_hash_of_the_users_tool_leads_to_the_transfer_and_its_account(token, pag
     expect(page.locator(".decoded .signature")).to_have_text(
         ["transfer(address,uint256)", "Transfer(address,address,uint256)"]
     )
+    expect(page.locator(".logs .amount")).to_have_text("0.00000000000000003 LOAD")
+    expect(fact(page, "Sent through")).to_contain_text("(node1)")
     picture(page, "transaction")
     fact(page, "From").get_by_role("link").click()
     expect(fact(page, "Roles")).to_have_text("send, deploy")
@@ -199,14 +204,31 @@ def test_transaction_shows_why_it_waits_and_why_it_was_dropped(network, sent, pa
 def test_tokens_events_are_listed_in_pages_and_exported(token, page):
     amounts = [*map(str, range(TRANSFERS, 0, -1)), str(10**24)]
     search(page, token.address)
-    expect(page.locator(".events .argument code")).to_have_text(amounts[:25])
+    in_units = [*(f"0.{amount:0>18}".rstrip("0") + " LOAD" for amount in amounts[:-1]), "1,000,000 LOAD"]
+    for name, text in {"Token": "Load", "Symbol": "LOAD", "Decimals": "18"}.items():
+        expect(fact(page, name)).to_have_text(text)
+    expect(page.locator(".events .amount")).to_have_text(in_units[:25])
     picture(page, "contract")
     page.get_by_role("button", name="Older events").click()
-    expect(page.locator(".events .argument code")).to_have_text(amounts[25:])
+    expect(page.locator(".events .amount")).to_have_text(in_units[25:])
     expect(page.get_by_role("button", name="Older events")).to_be_disabled()
     lines = exported(page)
     assert [(line["event"], line["value_3"]) for line in lines] == [("Transfer", each) for each in reversed(amounts)]
     assert lines[-1]["transaction"] == token.last
+
+
+def test_account_shows_its_public_and_private_tokens(token, sent, page):
+    search(page, token.user)
+    balances, transfers = page.locator(".balances tbody tr"), page.locator(".transfers tbody tr")
+    expect(balances.locator(".amount")).to_have_text(["1,000,000 LOAD", "999,999.999999999999999535 LOAD"])
+    expect(balances).to_contain_text(["public", "node1, node2"])
+    expect(transfers).to_have_count(25)
+    expect(transfers.first).to_contain_text("public")
+    picture(page, "tokens")
+    page.get_by_role("button", name="Older transfers").click()
+    expect(transfers).to_have_count(TRANSFERS + 2 - 25)
+    expect(transfers.last).to_contain_text("1,000,000 LOAD")
+    assert not re.search("0x[0-9a-f]*[A-F]", page.locator("main").inner_text()), "addresses have one spelling"
 
 
 def test_users_text_stays_text(sent, page):

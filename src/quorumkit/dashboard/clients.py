@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from typing import Any, TypeVar
 
 from quorumkit.dashboard.health import BEHIND
@@ -69,16 +69,16 @@ class Clients:
         """The node that answered last. It is asked first, so that successive answers agree."""
         self._room = asyncio.Semaphore(CONCURRENCY)
 
-    async def call(self, method: str, *params: Any) -> Any:
-        """Sends a request to a suitable node, and returns the result. Each node has its own API keys, so a node that
-        refuses the key is passed over like one that does not answer.
+    async def call(self, method: str, *params: Any, among: Collection[str] | None = None) -> Any:
+        """Sends a request to a suitable node, and returns the result; `among` names the nodes that can know it. Each
+        node has its own API keys, so a node that refuses the key is passed over like one that does not answer.
 
         Raises:
             RpcError: the client refused (`code` is set), or no node answers.
         """
         async with self._room:
             failure, silent = RpcError("no node is in sync, so none can be asked"), 0
-            for name in self._fit():
+            for name in self._fit(among):
                 try:
                     result = await self._connection(name).call(method, *params)
                 except RpcError as error:
@@ -89,7 +89,7 @@ class Clients:
                     if silent == _TRIES:
                         break
                 else:
-                    self._last = name
+                    self._last = name if among is None else self._last
                     return result
             raise failure
 
@@ -124,9 +124,10 @@ class Clients:
             self._connections[name] = Connection(lambda: self._view.nodes.client(name))
         return self._connections[name]
 
-    def _fit(self) -> list[str]:
+    def _fit(self, among: Collection[str] | None) -> list[str]:
         """Returns suitable nodes, the best first: observers before validators, to spare these."""
         started = [status for status in self._view.statuses if status.started and status.block is not None]
+        started = [status for status in started if among is None or status.name in among]
         highest = max((status.block or 0 for status in started), default=0)
 
         def rank(status: NodeStatus) -> tuple[bool, bool, bool, int]:

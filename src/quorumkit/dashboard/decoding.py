@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping
 from functools import lru_cache
 from typing import Any
 
+from quorumkit.dashboard.tokens import transfer_in
 from quorumkit.dashboard.view import About, View
 from quorumkit.engines.base import NetworkContract, RulesKeeper, driver_of
 from quorumkit.ethereum.abi import Decoded, Interfaces
@@ -48,8 +49,9 @@ class Decoder:
         return self._decode(log["address"], lambda interfaces: interfaces.event(topics_of(log), log["data"]))
 
     def log(self, log: Mapping[str, Any]) -> dict[str, Any]:
-        """Returns a log of JSON-RPC with its decoded event."""
-        return {"address": log["address"], "topics": topics_of(log), "data": cut(log["data"]), "event": self.event(log)}
+        """Returns a log of JSON-RPC with its decoded event, and the transfer of a token that it reports."""
+        shown = {"address": log["address"], "topics": topics_of(log), "data": cut(log["data"])}
+        return shown | {"event": self.event(log), "transfer": transfer_in(log)}
 
     def error(self, to: str | None, data: str) -> Decoded | None:
         """Decodes the revert data of a call; None if no ABI has the error."""

@@ -1,4 +1,4 @@
-"""Reads a contract's events over the whole chain, in windows of blocks.
+"""Reads a contract's events, or an account's transfers, over the whole chain, in windows of blocks.
 
 `eth_getLogs` has no pages, but the nodes' log index makes it cheap for blocks without matches. So a window grows while
 it finds few events, and shrinks when it finds many or a node refuses it.
@@ -9,8 +9,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import AsyncGenerator, AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, AsyncIterator, Mapping, Sequence
 from dataclasses import dataclass
+from itertools import chain
 from typing import Any
 
 from quorumkit.dashboard.clients import Clients
@@ -30,19 +31,22 @@ _WINDOW_TIME = 1.0  # seconds that a window should take at most
 Log = dict[str, Any]
 """A log as in JSON-RPC."""
 
+Filter = Mapping[str, Any]
+"""The address or topics of `eth_getLogs`."""
+
 
 @dataclass(frozen=True, order=True)
 class Position:
-    """The place of an event in the history of its contract."""
+    """The place of an event in a history."""
 
     block: int
     index: int
-    """Among the contract's events in that block. Nodes number private logs differently, so `logIndex` would not do."""
+    """Among the history's events in that block. Nodes number private logs differently, so `logIndex` would not do."""
 
 
 @dataclass(frozen=True)
 class Event:
-    """A contract's log, and its place."""
+    """A log, and its place."""
 
     position: Position
     log: Log
@@ -57,10 +61,10 @@ class Source:
 
 
 class History:
-    """The events of one contract, up to the block `head`. Create it with `history`."""
+    """The events that match one of some filters, up to the block `head`. Create it with `history`."""
 
-    def __init__(self, address: str, sources: Sequence[Source]) -> None:
-        self._address = address
+    def __init__(self, filters: Sequence[Filter], sources: Sequence[Source]) -> None:
+        self._filters = filters
         self._sources = sorted(sources, key=lambda source: -source.head)
         self.head = self._sources[0].head
 
@@ -77,6 +81,16 @@ class History:
                 if first > 0 and time.monotonic() > deadline:
                     return found, Position(first, 0)
         return found, None
+
+    async def newest(self) -> AsyncGenerator[tuple[int, list[Event]]]:
+        """Yields the lowest block that was searched and the events found, in portions, the newest first. Ends after
+        `PAGE_TIME`."""
+        deadline = time.monotonic() + PAGE_TIME
+        async with contextlib.aclosing(self._windows(self.head, newest_first=True)) as windows:
+            async for first, events in windows:
+                yield first, events[::-1]
+                if time.monotonic() > deadline:
+                    return
 
     async def all(self) -> AsyncGenerator[list[Event]]:
         """Yields all events in portions, the oldest first."""
@@ -115,11 +129,8 @@ class History:
     async def _read(self, first: int, last: int) -> list[Event]:
         """Returns the events of some blocks. A party has only those of the time in which it was a party, so each
         transaction's events come from the first source that has any."""
-        query = {"address": self._address, "fromBlock": hex(first)}
         sources = [source for source in self._sources if source.head >= first]
-        answers = await asyncio.gather(
-            *(each.client.call("eth_getLogs", query | {"toBlock": hex(min(last, each.head))}) for each in sources)
-        )
+        answers = await asyncio.gather(*(self._logs(each, first, min(last, each.head)) for each in sources))
         by_transaction: dict[tuple[int, int], list[Log]] = {}
         with expecting("eth_getLogs"):
             for logs in answers:
@@ -133,10 +144,20 @@ class History:
             events += [Event(Position(block, index), log) for index, log in enumerate(logs, start)]
         return events
 
+    async def _logs(self, source: Source, first: int, last: int) -> list[Log]:
+        """Returns the logs of one node, each once: a transfer to oneself matches two filters."""
+        blocks = {"fromBlock": hex(first), "toBlock": hex(last)}
+        answers = [await source.client.call("eth_getLogs", {**each, **blocks}) for each in self._filters]
+        with expecting("eth_getLogs"):
+            if len(answers) == 1:
+                return list(answers[0])
+            by_place = {(int(log["blockNumber"], 16), int(log["logIndex"], 16)): log for log in chain(*answers)}
+            return [by_place[place] for place in sorted(by_place)]
+
 
 @contextlib.asynccontextmanager
-async def history(clients: Clients, address: str, holders: Sequence[str]) -> AsyncIterator[History]:
-    """Opens a contract's history. `holders` are the nodes that have a private contract; none for a public one.
+async def history(clients: Clients, filters: Sequence[Filter], holders: Sequence[str]) -> AsyncIterator[History]:
+    """Opens a history. `holders` are the nodes that have its private events; none if all are public.
 
     Raises:
         RpcError: a node does not answer.
@@ -147,4 +168,4 @@ async def history(clients: Clients, address: str, holders: Sequence[str]) -> Asy
             client = await stack.enter_async_context(clients.alone(name))
             return Source(client, quantity(await client.call("eth_blockNumber"), "eth_blockNumber", name))
 
-        yield History(address, [await source(name) for name in holders or [await clients.answering()]])
+        yield History(filters, [await source(name) for name in holders or [await clients.answering()]])

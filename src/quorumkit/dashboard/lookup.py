@@ -1,4 +1,4 @@
-"""Looks up blocks, transactions, addresses, events, private groups and roles."""
+"""Looks up blocks, transactions, addresses, events, tokens, private groups and roles."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from quorumkit.dashboard.events import History, Position, history
 from quorumkit.dashboard.export import EventTable
 from quorumkit.dashboard.groups import Groups
 from quorumkit.dashboard.private import PrivateReader, Transaction
+from quorumkit.dashboard.tokens import MAX_TOKENS, Tokens, transfer_filters, transfer_in
 from quorumkit.dashboard.transactions import Transactions, number_of
 from quorumkit.dashboard.view import View
 from quorumkit.errors import RpcError, UsageError
@@ -71,6 +72,7 @@ class Lookup:
         self._decoder = Decoder(view, interfaces)
         self._private = PrivateReader(view, clients, groups)
         self._transactions = Transactions(clients, self._private, self._decoder)
+        self._tokens = Tokens(clients, self._private)
         self._newest: tuple[str | None, list[dict[str, Any]]] = None, []
         """The hash of the newest block with transactions, and the rows of `newest` then."""
         self._finding_newest = asyncio.Lock()
@@ -120,7 +122,7 @@ class Lookup:
                 "state_root": value["stateRoot"],
                 "base_fee": number_of(value.get("baseFeePerGas")),
                 "first": first,
-                "rows": [self._transactions.row(each) for each in transactions],
+                **await self._with_tokens([self._transactions.row(each) for each in transactions]),
             }
 
     async def transaction(self, name: str) -> dict[str, Any]:
@@ -129,7 +131,7 @@ class Lookup:
             raise NothingFoundError("not a transaction's hash")
         if (found := await self._transactions.describe(name)) is None:
             raise NothingFoundError("no node knows this transaction" + self._unasked())
-        return found
+        return found | {"tokens": await self._tokens.describe(log["transfer"] for log in found.get("logs", ()))}
 
     async def newest(self) -> dict[str, Any]:
         """Returns the newest transactions, the newest first. Fetches them once per block for all viewers. Those of
@@ -147,7 +149,7 @@ class Lookup:
                     rows = [self._transactions.row(each) for each in await self._private.reveal([*filter(None, found)])]
                 older = [row for row in self._newest[1] if blocks and row["block"] < blocks[0].number]
                 self._newest = newest, [*rows, *older][:NEWEST]
-            return {"rows": self._newest[1]}
+            return await self._with_tokens(self._newest[1])
 
     async def _transaction_at(self, block: Block, index: int) -> Transaction | None:
         """Returns the transaction at an index of a block; None if the block has been replaced."""
@@ -164,6 +166,7 @@ class Lookup:
         balance, nonce, code = ("0x0", "0x0", private.code) if private else await self._public_state(address)
         group, contract = (groups.by_contract if groups else {}).get(address, (None, None))
         own_contract, _ = network_contracts(self._view.about).get(address, (None, None))
+        token = None if code == "0x" else await self._tokens.at(address)
         filled, searched_from = self._filled()
         found = await asyncio.gather(
             *(self._clients.call("eth_getBlockByNumber", hex(number), True) for number in filled)
@@ -171,9 +174,11 @@ class Lookup:
         with expecting("eth_getBlockByNumber"):
             recent = [Transaction(each) for block in filter(None, found) for each in reversed(block["transactions"])]
             own = [each for each in await self._private.reveal(recent) if _involves(each, address)]
+            shown = await asyncio.gather(*map(self._with_receipt, own[:_MAX_ADDRESS_ROWS]))
             return {
                 "address": address,
                 "name": own_contract and own_contract.name,
+                "token": token and token.to_json(),
                 "balance": str(number_of(balance)),
                 "nonce": number_of(nonce),
                 "private_sent": await self._private.sent_by(address) if code == "0x" else [],
@@ -184,16 +189,44 @@ class Lookup:
                 "roles": rules.roles.get(address, []) if rules and rules.has_permissions else None,
                 "away": self._away(),
                 "searched_from": searched_from,
-                "rows": [self._transactions.row(each) for each in own[:_MAX_ADDRESS_ROWS]],
+                **await self._with_tokens([self._transactions.row(each) for each in shown]),
             }
 
     async def events(self, name: str, before: str = "") -> dict[str, Any]:
         """Returns a page of a contract's events, the newest first. `before` is `next` of the previous page."""
-        place = re.fullmatch("([0-9]{1,18})-([0-9]{1,9})", before)
-        if before and place is None:
-            raise NothingFoundError("not a place among a contract's events")
-        async with await self._history(_address(name)) as events:
-            found, following = await events.page(Position(int(place[1]), int(place[2])) if place else None)
+        place = _position(before)
+        return await self._page(await self._history(_address(name)), place)
+
+    async def transfers(self, name: str, before: str = "") -> dict[str, Any]:
+        """Returns a page of an account's transfers of tokens, public and private, like `events`."""
+        place = _position(before)
+        page = await self._page(await self._transfer_history(_address(name)), place)
+        return page | {"rows": [row for row in page["rows"] if row["transfer"]]}
+
+    async def balances(self, name: str) -> dict[str, Any]:
+        """Returns an account's balance of each token that it has sent or received, as far back as a few seconds
+        allow."""
+        account, searched_from = _address(name), 0
+        addresses: dict[str, None] = {}
+        async with await self._transfer_history(account) as events, contextlib.aclosing(events.newest()) as portions:
+            async for first, found in portions:
+                searched_from = first
+                with expecting("eth_getLogs"):
+                    addresses |= {each["token"]: None for event in found if (each := transfer_in(event.log))}
+                if len(addresses) > MAX_TOKENS:
+                    break
+        shown = [*addresses][:MAX_TOKENS]
+        amounts = await asyncio.gather(*(self._tokens.balance(each, account) for each in shown))
+        pairs = zip(shown, amounts, strict=True)
+        rows = [{"token": token, "amount": str(amount)} for token, amount in pairs if amount is not None]
+        tokens = await self._tokens.describe(rows)
+        return {"rows": rows, "tokens": tokens, "searched_from": searched_from, "is_cut": len(addresses) > MAX_TOKENS}
+
+    async def _page(
+        self, opening: contextlib.AbstractAsyncContextManager[History], before: Position | None
+    ) -> dict[str, Any]:
+        async with opening as events:
+            found, following = await events.page(before)
             await events.add_times(found)
         with expecting("eth_getLogs"):
             rows = [
@@ -205,7 +238,8 @@ class Lookup:
                 }
                 for event in found
             ]
-        return {"rows": rows, "head": events.head, "next": following and f"{following.block}-{following.index}"}
+        place = following and f"{following.block}-{following.index}"
+        return await self._with_tokens(rows) | {"head": events.head, "next": place}
 
     async def export(self, name: str) -> AsyncGenerator[bytes]:
         """Yields the parts of a CSV file with all events of a contract, the oldest first. The first part comes when the
@@ -250,7 +284,24 @@ class Lookup:
 
     async def _history(self, address: str) -> contextlib.AbstractAsyncContextManager[History]:
         private = await self._private.contract(address)
-        return history(self._clients, address, private.holders if private else ())
+        return history(self._clients, [{"address": address}], private.holders if private else ())
+
+    async def _transfer_history(self, account: str) -> contextlib.AbstractAsyncContextManager[History]:
+        """Opens an account's transfers on all nodes that answer, as any of them may be a token's only party."""
+        answering = await self._clients.ask_each("eth_blockNumber") if self._private.is_used else {}
+        away = self._away()
+        return history(self._clients, transfer_filters(account), [name for name in answering if name not in away])
+
+    async def _with_tokens(self, rows: list[dict[str, Any]]) -> dict[str, Any]:
+        """Returns rows with the tokens that their transfers name."""
+        return {"rows": rows, "tokens": await self._tokens.describe(row["transfer"] for row in rows)}
+
+    async def _with_receipt(self, transaction: Transaction) -> Transaction:
+        """Adds its receipt to a public transaction; a private one has it from its parties."""
+        if transaction.parties is not None:
+            return transaction
+        receipt = await self._clients.call("eth_getTransactionReceipt", transaction.fields["hash"])
+        return Transaction(transaction.fields, receipt)
 
     def _away(self) -> list[str]:
         """Returns the nodes that cannot be asked for their private transactions and contracts."""
@@ -293,6 +344,13 @@ def _address(name: str) -> str:
     if not re.fullmatch("0x[0-9a-f]{40}", name.lower()):
         raise NothingFoundError("not an address")
     return name.lower()
+
+
+def _position(text: str) -> Position | None:
+    place = re.fullmatch("([0-9]{1,18})-([0-9]{1,9})", text)
+    if text and place is None:
+        raise NothingFoundError("not a place among a contract's events")
+    return Position(int(place[1]), int(place[2])) if place else None
 
 
 def _loaded(value: Reloaded[T], otherwise: str) -> T:

@@ -95,6 +95,8 @@ class Server:
             "transaction": lambda: lookup.transaction(name),
             "address": lambda: lookup.address(name),
             "events": lambda: lookup.events(name, request.query.get("before", "")),
+            "transfers": lambda: lookup.transfers(name, request.query.get("before", "")),
+            "balances": lambda: lookup.balances(name),
             "group": lambda: lookup.group(name, first),
             "groups": lambda: lookup.groups(first),
             "roles": lambda: lookup.roles(first),

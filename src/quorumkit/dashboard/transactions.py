@@ -9,6 +9,7 @@ from typing import Any
 from quorumkit.dashboard.clients import Clients
 from quorumkit.dashboard.decoding import Decoder, cut
 from quorumkit.dashboard.private import PrivateReader, Transaction
+from quorumkit.dashboard.tokens import transfer_in
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import Client, expecting
 from quorumkit.util.reporting import one_line
@@ -46,6 +47,7 @@ class Transactions:
         value, receipt = transaction.fields, transaction.receipt
         call = self._decoder.call(value.get("to"), value["input"])
         status = (receipt or {}).get("status")
+        transfers = [*filter(None, map(transfer_in, (receipt or {}).get("logs") or ()))]
         return {
             "hash": value["hash"],
             "signed_hash": transaction.signed_hash,
@@ -54,6 +56,8 @@ class Transactions:
             "to": value.get("to"),
             "created": (receipt or {}).get("contractAddress"),
             "value": str(number_of(value["value"])),
+            "transfer": transfers[0] if transfers else None,
+            "transfer_count": len(transfers),
             "method": call["name"] if call else value["input"][:10] if len(value["input"]) >= 10 else None,
             "meaning": call and call["meaning"],
             "ok": None if status is None else int(status, 16) == 1,

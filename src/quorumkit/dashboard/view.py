@@ -112,10 +112,11 @@ class View(ABC):
 
     @property
     def account_names(self) -> dict[str, str]:
-        """The names of all known nodes, by account and by validator address, in lower case."""
+        """The names of all known nodes, by account, marker account and validator address, in lower case."""
         addresses = {member.identity.account: member.name for member in self.members}
         for status in self.statuses:
             addresses |= dict.fromkeys((status.account, status.validator_address or ""), status.name)
+            addresses[str(status.figures.get("marker_account") or "")] = status.name
         return {address.lower(): name for address, name in addresses.items() if address not in ("", NO_ACCOUNT)}
 
     @property

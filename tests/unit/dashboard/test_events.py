@@ -21,6 +21,7 @@ from support.branching_chain import hash_of, refused
 from support.dashboard import CONTRACT, Fixture
 
 YEAR = 31_536_000  # blocks
+OF_CONTRACT = [{"address": CONTRACT}]
 INPUTS = [{"name": "amount", "type": "int256"}, {"name": "text", "type": "string"}]
 
 
@@ -72,7 +73,7 @@ async def test_pages_and_export_have_each_event_once_and_in_order(seed, page_tim
     rng = random.Random(seed)
     blocks = sorted({0, 500, *rng.sample(range(500), 12)})
     logs = [noted(block, at // 3, at) for block in blocks for at in range(rng.choice([1, 2, 25, 60]))]
-    history = History(CONTRACT, [Source(Node(logs, limit=rng.choice([5, 100, YEAR]), most=60), 500)])
+    history = History(OF_CONTRACT, [Source(Node(logs, limit=rng.choice([5, 100, YEAR]), most=60), 500)])
     pages = await all_pages(history)
     assert [log for page in pages for log in page] == logs[::-1]
     assert max(map(len, pages)) == events.PAGE or not page_time
@@ -81,18 +82,18 @@ async def test_pages_and_export_have_each_event_once_and_in_order(seed, page_tim
 
 async def test_year_without_events_takes_few_requests():
     source = Node([noted(1)])
-    assert await all_pages(History(CONTRACT, [Source(source, YEAR)])) == [[noted(1)]]
+    assert await all_pages(History(OF_CONTRACT, [Source(source, YEAR)])) == [[noted(1)]]
     assert source.requests < 300
 
 
 async def test_parties_of_different_times_complete_each_other():
     logs = [noted(1), noted(2), noted(2, amount=2), noted(2, 1), noted(3)]
-    assert await all_pages(History(CONTRACT, [Source(Node(logs[:3]), 2), Source(Node(logs[1:]), 3)])) == [logs[::-1]]
+    assert await all_pages(History(OF_CONTRACT, [Source(Node(logs[:3]), 2), Source(Node(logs[1:]), 3)])) == [logs[::-1]]
 
 
 async def test_block_that_cannot_be_read_is_an_error():
     with pytest.raises(RpcError, match="too much"):
-        await History(CONTRACT, [Source(Node([noted(7)], most=0), 100)]).page(None)
+        await History(OF_CONTRACT, [Source(Node([noted(7)], most=0), 100)]).page(None)
 
 
 @pytest.mark.parametrize(

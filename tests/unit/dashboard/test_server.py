@@ -169,7 +169,7 @@ async def test_viewers_are_limited(fixture: Fixture, monkeypatch: pytest.MonkeyP
 
 async def test_newest_transactions_are_served(fixture: Fixture) -> None:
     async with serving(fixture) as served, served.get("/api/newest/transactions") as answer:
-        assert (answer.status, await answer.json()) == (200, {"rows": []})
+        assert (answer.status, await answer.json()) == (200, {"rows": [], "tokens": {}})
 
 
 async def test_errors_are_returned_as_responses(fixture: Fixture) -> None:

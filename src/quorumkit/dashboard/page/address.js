@@ -4,6 +4,7 @@ import { el } from "./dom.js";
 import { ask, state } from "./live.js";
 import { facts, heading, link, load, nodeLinks, parties, transactions } from "./details.js";
 import { events } from "./events.js";
+import { accountTokens } from "./tokens.js";
 import { contractState, groupFacts } from "./groups.js";
 import { bytes, ether, number, short } from "./format.js";
 
@@ -25,13 +26,17 @@ export function showAddress(place, id) {
     const node = state.names[address.address];
     const isPrivate = address.parties !== null;
     const isContract = isPrivate || address.code_size > 0;
+    const { token } = address;
     let history = null;
-    if (isContract) [history, leaveEvents] = events(address.address, isPrivate);
+    [history, leaveEvents] = isContract ? events(address.address, isPrivate) : accountTokens(address.address);
     return [
       heading(isPrivate ? "Private contract" : isContract ? "Contract" : "Account", short(address.address)),
       facts([
         ["Address", el("code", {}, address.address)],
         ["Name", address.name],
+        ["Token", token?.name && el("bdi", {}, token.name)],
+        ["Symbol", token && el("bdi", {}, token.symbol)],
+        ["Decimals", token && String(token.decimals)],
         ["Node", node && nodeLinks([node])],
         ["State", address.state && contractState(address.state, true)],
         ["Private to", parties(address.parties)],
@@ -44,12 +49,12 @@ export function showAddress(place, id) {
       ]),
       address.away.length > 0 && (isPrivate || !isContract) &&
         el("p", { class: "note" }, "What is private only to nodes that are down or catching up is missing here: ", nodeLinks(address.away)),
-      history,
+      ...[history].flat(),
       el("h2", {}, "Newest transactions"),
-      address.rows.length > 0 && transactions(address.rows, "Newest transactions", true),
+      address.rows.length > 0 && transactions(address, "Newest transactions", true),
       (address.searched_from > 0 || address.rows.length === 0) && el("p", { class: "note" },
         `${address.rows.length ? "These are from the blocks" : "There are none"} since block ${number(address.searched_from)}. `,
-        isContract ? "The events above cover the whole chain." : "Nodes keep no list of an account's older transactions."),
+        isContract ? "The events above cover the whole chain." : "The transfers above cover the whole chain."),
     ];
   });
   return () => {

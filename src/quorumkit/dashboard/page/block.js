@@ -23,7 +23,7 @@ export function showBlock(place, id) {
         ["Extra data", block.extra === "0x" ? null : el("code", {}, block.extra)],
       ]),
       el("h2", {}, block.transactions ? count(block.transactions, "transaction") : "No transactions"),
-      block.transactions > 0 && transactions(block.rows, "Transactions of the block"),
+      block.transactions > 0 && transactions(block, "Transactions of the block"),
     ];
   });
 }

@@ -2,7 +2,7 @@
 
 import { el, table } from "./dom.js";
 import { ask, begun, label, member, state } from "./live.js";
-import { ether, number, short } from "./format.js";
+import { ether, number, short, units } from "./format.js";
 
 export const link = (kind, id, text) => el("a", { href: `#/${kind}/${encodeURIComponent(id)}`, title: id }, text);
 
@@ -33,12 +33,30 @@ export const sentence = (text) =>
   text.split(/\b(0x[0-9a-fA-F]{64}|0x[0-9a-fA-F]{40})\b/)
     .map((part, at) => (at % 2 === 0 ? part : part.length === 66 ? transactionLink(part) : addressLink(part)));
 
-// Link to an address. Shows its name if it has one.
-export function addressLink(address, isWhole = false) {
-  if (!address) return "–";
+// Link to an address, which the page always spells in lower case. Shows its name if it has one.
+export function addressLink(spelled, isWhole = false) {
+  if (!spelled) return "–";
+  const address = spelled.toLowerCase();
   const name = nameOf(address);
   const text = isWhole ? address : short(address);
   return [link("address", address, name && !isWhole ? name : text), name && isWhole ? ` (${name})` : ""];
+}
+
+// Link to a token with its name or symbol. That is a stranger's text, which must not turn the direction of its neighbours.
+export const tokenLink = (address, text) => link("address", address, el("bdi", {}, text));
+
+// An amount of a token in the token's units. `tokens` are those of the response, by address.
+export function amount({ token: address, amount: value }, tokens) {
+  const token = tokens[address];
+  if (!token) return [`${units(value, 0)} units of `, addressLink(address)];
+  return el("span", { class: "amount" }, `${units(value, token.decimals)} `, tokenLink(address, token.symbol));
+}
+
+// The text of a decoded argument that is no plain address.
+export function argumentText({ type, value }, indent) {
+  if (typeof value === "string") return value;
+  const text = JSON.stringify(value, null, indent);
+  return type.includes("address") ? text.replace(/"0x[0-9a-fA-F]{40}"/g, (address) => address.toLowerCase()) : text;
 }
 
 // List of facts from pairs [label, value]. Leaves out empty values.
@@ -92,8 +110,18 @@ function recipient(row) {
   return [el("em", {}, "new contract "), row.created && addressLink(row.created)];
 }
 
-// Table of transactions, with their blocks or else the gas used.
-export function transactions(rows, title, hasBlocks = false) {
+// The ether of a transaction, and its first transfer of a token.
+function moved(row, tokens) {
+  if (!row.transfer) return row.value === "0" ? "0" : ether(row.value);
+  return [
+    row.value !== "0" && el("div", {}, ether(row.value)),
+    amount(row.transfer, tokens),
+    row.transfer_count > 1 && el("div", { class: "soft" }, `and ${number(row.transfer_count - 1)} more`),
+  ];
+}
+
+// Table of a response's transactions, with their blocks or else the gas used.
+export function transactions({ rows, tokens }, title, hasBlocks = false) {
   const line = (row) => el(
     "tr",
     {},
@@ -106,7 +134,7 @@ export function transactions(rows, title, hasBlocks = false) {
     el("td", {}, addressLink(row.from)),
     el("td", {}, recipient(row)),
     el("td", {}, row.meaning ? sentence(row.meaning) : row.to && row.method ? el("code", {}, row.method) : ""),
-    el("td", { class: "number" }, row.value === "0" ? "0" : ether(row.value)),
+    el("td", { class: "number" }, moved(row, tokens)),
   );
   const columns = [["Transaction"], [hasBlocks ? "Block" : "Gas", "number"], ["From"], ["To"], ["Call"], ["Value", "number"]];
   return table(title, columns, el("tbody", { class: "transactions" }, rows.map(line)));
@@ -114,7 +142,6 @@ export function transactions(rows, title, hasBlocks = false) {
 
 // A decoded call, event or error, with its arguments.
 export function decoded(item) {
-  const shown = (value) => (typeof value === "string" ? value : JSON.stringify(value, null, 1));
   return el(
     "div",
     { class: "decoded" },
@@ -122,7 +149,7 @@ export function decoded(item) {
     el("code", { class: "signature" }, item.signature),
     item.arguments.length > 0 &&
       el("dl", {}, item.arguments.map((each, at) => {
-        const value = each.type === "address" ? addressLink(each.value, true) : el("code", {}, shown(each.value));
+        const value = each.type === "address" ? addressLink(each.value, true) : el("code", {}, argumentText(each, 1));
         return el("div", {}, el("dt", {}, each.name || `argument ${at + 1}`, " ", el("small", {}, each.type)), el("dd", {}, value));
       })),
   );

@@ -30,12 +30,16 @@ export const share = (part, all) => (all ? `${((100 * part) / all).toFixed(part 
 
 export const short = (hash) => (hash && hash.length > 20 ? `${hash.slice(0, 8)}…${hash.slice(-4)}` : hash || "–");
 
-// Formats wei, a string of decimal digits. Uses no floating point, so it is exact.
+// Formats an amount in its smallest unit, a string of decimal digits. Uses no floating point, so it is exact.
+export function units(amount, decimals) {
+  const digits = amount.padStart(decimals + 1, "0");
+  const rest = digits.slice(digits.length - decimals).replace(/0+$/, "");
+  return `${number(BigInt(digits.slice(0, digits.length - decimals)))}${rest ? "." + rest : ""}`;
+}
+
 export function ether(wei) {
-  const digits = wei.padStart(19, "0");
-  const [units, rest] = [digits.slice(0, -18), digits.slice(-18).replace(/0+$/, "")];
-  if (units === "0" && rest && rest.length > 12) return `${number(BigInt(wei))} wei`;
-  return `${number(BigInt(units))}${rest ? "." + rest : ""} ether`;
+  const text = units(wei, 18);
+  return /^0\.\d{13}/.test(text) ? `${number(BigInt(wei))} wei` : `${text} ether`;
 }
 
 // "Geth/v1.17.10-stable/linux-amd64/go1.26.8" is "Geth 1.17.10".

@@ -3,7 +3,7 @@
 import { el } from "./dom.js";
 import { ask } from "./live.js";
 import {
-  addressLink, badge, blockLink, decoded, facts, heading, isHidden, load, nodeLinks, parties, problem, raw, transactionLink,
+  addressLink, amount, badge, blockLink, decoded, facts, heading, isHidden, load, nodeLinks, parties, problem, raw, transactionLink,
 } from "./details.js";
 import { count, date, ether, number, share, short } from "./format.js";
 
@@ -36,10 +36,14 @@ function gasUsed({ gas, gas_limit: limit, ...transaction }) {
   return gas > limit ? number(gas) : `${number(gas)} of ${number(limit)} (${share(gas, limit)})`;
 }
 
-function log(each, at) {
+const transfer = (moved, tokens) =>
+  el("p", { class: "meaning" }, amount(moved, tokens), " from ", addressLink(moved.from), " to ", addressLink(moved.to));
+
+function log(each, at, tokens) {
   const topics = each.topics.map((topic, place) => `topic ${place}: ${topic}`).join("\n");
   return el("li", {},
     el("p", {}, el("span", { class: "soft" }, `${at + 1}. by `), addressLink(each.address)),
+    each.transfer && transfer(each.transfer, tokens),
     each.event ? decoded(each.event) : raw(`${topics}\ndata: ${each.data}`));
 }
 
@@ -84,7 +88,7 @@ function whole(transaction) {
     to && transaction.data !== "0x" && !transaction.call &&
       el("p", { class: "soft" }, "To decode this call, load the contract's ABI: quorumkit dashboard --abi FILE"),
     logs.length > 0 && el("h2", {}, count(transaction.log_count, "log")),
-    logs.length > 0 && el("ol", { class: "logs" }, logs.map(log)),
+    logs.length > 0 && el("ol", { class: "logs" }, logs.map((each, at) => log(each, at, transaction.tokens))),
   ];
 }
 

@@ -20,10 +20,11 @@ export function newestTransactions() {
     if (isBusy || newest === shown || !canAsk) return;
     isBusy = true;
     try {
-      const { rows } = await ask("newest", "transactions");
+      const found = await ask("newest", "transactions");
+      const { rows } = found;
       // Do not replace the table while the user has selected text or focused a link in it.
       if (rows.length && !place.contains(document.activeElement) && !isSelected(place)) {
-        place.replaceChildren(transactions(rows, "The latest transactions", true));
+        place.replaceChildren(transactions(found, "The latest transactions", true));
         shown = newest;
       } else if (!rows.length && !newest) {
         shown = newest;
