@@ -258,7 +258,7 @@ public class Connect {
 $key_of_name: { id: $chain_id, rpc: '$url', pollingInterval: 500 },
 """,
     "firefly": """\
-# settings for FireFly's evmconnect
+# settings for FireFly's evmconnect, for $name (chain id $chain_id)
 connector:
   url: '$url'
 confirmations:
