@@ -34,7 +34,7 @@ def _warning(account: Mapping[str, Any]) -> Problem:
     address = account["address"]
     cause, command = {
         "role": ("has no role", f"quorumkit permissions grant {address} --role send"),
-        "ether": ("has too little ether", f"quorumkit faucet {address} 1"),
+        "ether": ("has too little ether", f"quorumkit faucet {address} 1 ether"),
     }[account["lacks"]]
     text = f"its marker account {cause}, so users' private transactions take nonces of the node's account"
     return Problem("marker_account", text, f"run `{command}`", warning=True)
