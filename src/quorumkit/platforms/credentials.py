@@ -7,18 +7,21 @@ import contextlib
 from collections.abc import Sequence
 from pathlib import Path
 
-from quorumkit.errors import NotRunningError, QuorumkitError, RpcError
+from quorumkit.errors import KeyServiceError, NotRunningError, QuorumkitError, RpcError
 from quorumkit.model.seal import own_credentials, read_seal
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.platforms.node_program import NodeProgram
 from quorumkit.util.commands import without_secrets
 
 
-async def pass_credentials(spec: NetworkSpec, nodes: Sequence[Path], programs: Sequence[NodeProgram]) -> None:
+async def pass_credentials(
+    spec: NetworkSpec, nodes: Sequence[Path], programs: Sequence[NodeProgram], *, is_up: bool = False
+) -> None:
     """Offers this command's credentials to the programs of sealed nodes, which take them if their own ones fail.
 
     Raises:
-        KeyServiceError: see `try_pin`.
+        KeyServiceError: a token refuses the PIN, and the command `is_up`. Others, such as a backup, must start a node
+            again in any case, and its program has the keys already.
     """
 
     async def offer(program: NodeProgram) -> None:
@@ -26,7 +29,12 @@ async def pass_credentials(spec: NetworkSpec, nodes: Sequence[Path], programs: S
             await program.call("node_credentials", shell_credentials())
 
     if _services(spec, nodes):
-        await try_pin(spec, nodes)
+        try:
+            await try_pin(spec, nodes)
+        except KeyServiceError:
+            if is_up:
+                raise
+            return
         await asyncio.gather(*map(offer, programs))
 
 

@@ -226,15 +226,15 @@ class ProcessPlatform:
         return units | former
 
     async def start(self, names: Sequence[str] | None, progress: Progress) -> bool:
-        await self._pass_credentials()
+        await self._pass_credentials(is_up=names is None)
         if names is not None:
             await self._programs.call_each("node_start", names)
             return False
         return await (self._start_each(progress) if self._exchanged else self._start_shared(progress))
 
-    async def _pass_credentials(self) -> None:
+    async def _pass_credentials(self, *, is_up: bool = False) -> None:
         nodes = [self._directory.node(name) for name in self._programs]
-        await pass_credentials(self._spec, nodes, self._programs.distinct)
+        await pass_credentials(self._spec, nodes, self._programs.distinct, is_up=is_up)
 
     async def _start_shared(self, progress: Progress) -> bool:
         (program,) = self._programs.distinct

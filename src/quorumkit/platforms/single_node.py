@@ -123,7 +123,7 @@ class SingleNodePlatform:
         return {}
 
     async def start(self, names: Sequence[str] | None, progress: Progress) -> bool:
-        await pass_credentials(self._spec, [self._path], [self._program])
+        await pass_credentials(self._spec, [self._path], [self._program], is_up=names is None)
         if names is not None or await self.units():
             self.noted_launch()
             await self._program.call("node_start", [self._name])

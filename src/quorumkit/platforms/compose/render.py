@@ -184,10 +184,9 @@ def passed_variables(spec: NetworkSpec) -> list[str]:
 
 def variable_groups(spec: NetworkSpec) -> list[Sequence[str]]:
     """Returns the variables of each part of the spec that needs some."""
-    groups: list[Sequence[str]] = []
-    if spec.keys:
-        groups.append((*OF_KEY_SERVICES, *(OF_PROGRAMS if spec.keys.seal.startswith("command:") else ())))
-    return [*groups, *([OF_OBJECT_STORES] if spec.backup else [])]
+    has_program = spec.keys is not None and spec.keys.seal.startswith("command:")
+    groups = ((OF_KEY_SERVICES, spec.keys), (OF_PROGRAMS, has_program), (OF_OBJECT_STORES, spec.backup))
+    return [names for names, is_needed in groups if is_needed]
 
 
 def _credentials(spec: NetworkSpec) -> dict[str, None]:
