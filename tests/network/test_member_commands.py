@@ -112,7 +112,8 @@ def test_members_pass_the_seat_roles_and_contracts_of_a_lost_node_to_its_success
     place: Callable[[str], Path],
 ) -> None:
     bank, insurer, carrier, auditor = (RunningNetwork(place(name)) for name in NAMES)
-    assert (started := found(bank.path)).code == 0, started.err
+    started = quorumkit("up", bank.path, "-n", "1", "--private", "--member", "bank", "--host", host_of("bank"))
+    assert started.code == 0, started.err
     for name, member in zip(NAMES[1:], (insurer, carrier, auditor), strict=True):
         assert (joined := join(bank, name, member.path)).code == 0, joined.err
     bank.on_node("permissions enable", *(word for name in NAMES for word in ("--allow", name)))
