@@ -66,6 +66,8 @@ def test_key_without_private_right_sees_what_a_non_party_sees(network):
         ("eth_getCode", contract, block),
         ("eth_getStorageAt", contract, "0x0", block),
         ("eth_getTransactionReceipt", receipt["transactionHash"]),
+        ("eth_getBlockByNumber", block, True),
+        ("eth_getHeaderByNumber", block),
         ("eth_getBlockReceipts", block),
         ("eth_getLogs", {"fromBlock": block, "toBlock": block}),
     ):

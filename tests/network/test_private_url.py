@@ -16,6 +16,7 @@ from quorumkit.errors import RpcError
 from quorumkit.ethereum.accounts import AccountKey, Transaction, contract_address, sign
 from support.networks import TIMEOUT, brought_up, eventually
 from support.private_client import GAS, STORAGE, Client, clients_of, keys_of
+from support.tools import NPM, install_or_skip
 
 pytestmark = pytest.mark.network
 
@@ -27,7 +28,6 @@ ADD = "0x1003e2d2"
 """Selector of Counter's add(uint256)."""
 MARKER = f"0x{0x7A:040x}"
 
-NPM = ("npm", "install", "--no-audit", "--no-fund", "--prefer-offline")
 INSTALL = {
     "ethers": (*NPM, "ethers@6"),
     "viem": (*NPM, "viem@2"),
@@ -68,13 +68,9 @@ def install(tmp_path_factory):
 
     @cache
     def install(tool):
-        command, path = INSTALL[tool], tmp_path_factory.mktemp(tool)
-        if not shutil.which(command[0]):
-            pytest.skip(f"there is no {command[0]}")
+        path = tmp_path_factory.mktemp(tool)
         (path / "package.json").write_text("{}")
-        done = subprocess.run(command, cwd=path, capture_output=True, text=True, timeout=5 * TIMEOUT, check=False)
-        if done.returncode:
-            pytest.skip(f"{tool} cannot be installed: {done.stderr.strip()[-300:]}")
+        install_or_skip(tool, INSTALL[tool], path)
         return path
 
     return install

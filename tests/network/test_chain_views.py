@@ -1,0 +1,278 @@
+"""Each URL shows one consistent chain, whatever mix of public and private transactions its blocks have."""
+
+import asyncio
+import json
+import os
+import random
+import shutil
+import subprocess
+import urllib.request
+from contextlib import AsyncExitStack, contextmanager
+from dataclasses import dataclass, field
+from pathlib import Path
+
+import pytest
+
+from quorumkit.engines.bft.cometbft_files import GETH_IPC
+from quorumkit.ethereum.accounts import AccountKey, Transaction, sign
+from quorumkit.ethereum.contracts import token_contract
+from quorumkit.ethereum.rpc import HttpRpc, IpcRpc
+from support.chain_views import MARKER, walk, websocket
+from support.networks import TIMEOUT, brought_up, eventually
+from support.ports import free_ports
+from support.private_client import Client, clients_of
+from support.tools import NPM, install_or_skip
+
+pytestmark = pytest.mark.network
+
+SERVED = {"modules": ["eth", "net", "web3", "debug"]}
+SPEC = {
+    "name": "mynet",
+    "nodes": {"validators": 1, "observers": 2},
+    "transaction_manager": {},
+    "rpc": {"http": SERVED, "ws": SERVED | {"enabled": True}, "dangerous_modules": ["debug"]},
+}
+GAS = 2_000_000
+SEED = 7
+TOO_MUCH = 10**30
+PONDER_FINALITY = 30
+"""Ponder backfills only blocks that are this deep, and reads newer ones as it follows the head."""
+
+
+@pytest.fixture(scope="module")
+def network(bft, tmp_path_factory):
+    path = tmp_path_factory.mktemp("views")
+    (path / "quorumkit.yaml").write_text(json.dumps(SPEC))
+    with brought_up(path) as network:
+        yield network
+
+
+@pytest.fixture(scope="module")
+def nodes(network):
+    return clients_of(network)
+
+
+def group_at(node, *others):
+    """Returns a client of the URL of the group that a node has with other nodes."""
+    return Client(node.url + node("quorumkit_privateGroup", others)["path"])
+
+
+@dataclass
+class Token:
+    """An ERC-20 at one URL, and all that was sent there. A user's key and the node's account hold it."""
+
+    client: Client
+    key: AccountKey = field(default_factory=AccountKey.fresh)
+    sent: dict = field(default_factory=dict)
+    """Sender, recipient and data, by the hash that the sender got."""
+
+    def __post_init__(self):
+        self.chain_id, self.nonce = int(self.client("eth_chainId"), 16), self.client.nonce(self.key.account)
+        holders = [bytes.fromhex(each[2:]) for each in (self.key.account, self.client.account)]
+        creation = self.client.receipt(self.send("type 2", None, token_contract(holders)))
+        self.address, self.first_block = creation["contractAddress"], int(creation["blockNumber"], 16)
+
+    def send(self, way, to, data):
+        if way == "node":
+            sender, sent = self.client.account, self.client.send(to=to, data=data)
+        else:
+            fees = {"type 0": {"gas_price": 0}, "type 1": {"gas_price": 0, "access_list": ()}, "type 2": {}}[way]
+            target = bytes.fromhex(to[2:]) if to else b""
+            unsigned = Transaction(self.chain_id, self.nonce, GAS, target, 0, bytes.fromhex(data[2:]), **fees)
+            sender, sent = self.key.account, self.client("eth_sendRawTransaction", sign(unsigned, self.key).raw)
+            self.nonce += 1
+        self.sent[sent] = (sender, to, data)
+        return sent
+
+    def transfer(self, way, amount):
+        return self.send(way, self.address, f"0xa9059cbb{0xBEEF:064x}{amount:064x}")
+
+
+@dataclass
+class Traffic:
+    """The blocks of a seeded mix of transactions, and the events that each URL pushed meanwhile."""
+
+    tokens: dict
+    urls: dict
+    """The tokens whose transactions a URL shows as they were sent, and those whose events it has."""
+    blocks: range = range(0)
+    pushed: dict = field(default_factory=dict)
+
+    def send(self):
+        """Sends the transactions, and returns the last block with one."""
+        chance = random.Random(SEED)
+        ways = [(token, way) for token in self.tokens.values() for way in ("node", "type 0", "type 1", "type 2")]
+        for _ in range(3):
+            for token, way in chance.sample(ways, len(ways)):
+                token.transfer(way, TOO_MUCH if chance.random() < 0.2 else chance.randrange(1, 1000))
+            for token in self.tokens.values():
+                token.send(chance.choice(("node", "type 2")), token.client.account, "0x1234")  # runs no code
+            receipts = [token.client.receipt(sent) for token in self.tokens.values() for sent in token.sent]
+        return max(int(receipt["blockNumber"], 16) for receipt in receipts)
+
+    async def send_and_listen(self):
+        async with AsyncExitStack() as stack:
+            listeners = {}
+            for url in self.urls:
+                socket = await stack.enter_async_context(websocket(url))
+                heads = await socket.call("eth_subscribe", "newHeads")
+                listeners[url] = socket, heads, await socket.call("eth_subscribe", "logs", {})
+            last = await asyncio.to_thread(self.send)
+            self.blocks = range(1, last + 1)
+            for url, (socket, heads, logs) in listeners.items():
+                first = int((await socket.events(heads, 1))[0]["number"], 16)
+                headers = await socket.events(heads, last + 1 - first)
+                expected = await socket.call("eth_getLogs", {"fromBlock": hex(first), "toBlock": hex(last)})
+                self.pushed[url] = headers, await socket.events(logs, len(expected))
+
+
+@pytest.fixture(scope="module")
+def traffic(nodes):
+    """node1 is in two groups, node2 in one of them, and node3 in none."""
+    first, second, third = nodes
+    pair, alone = group_at(first, "node2"), group_at(first)
+    tokens = {"public": Token(first), "pair": Token(pair), "alone": Token(alone)}
+    for node in nodes:  # no creation's event may arrive after the subscriptions begin
+        node.receipt(first.send(to=first.account))
+    everything = {"public", "pair", "alone"}
+    urls = {
+        first.url: ({"public"}, everything),
+        pair.url: ({"public", "pair"}, everything),
+        f"{first.url}/private/node2": ({"public", "pair"}, everything),
+        alone.url: ({"public", "alone"}, everything),
+        second.url: ({"public"}, {"public", "pair"}),
+        group_at(second, "node1").url: ({"public", "pair"}, {"public", "pair"}),
+        third.url: ({"public"}, {"public"}),
+    }
+    traffic = Traffic(tokens, urls)
+    asyncio.run(traffic.send_and_listen())
+    return traffic
+
+
+@pytest.mark.parametrize("connect", [HttpRpc, websocket])
+async def test_each_url_shows_one_consistent_chain(traffic, connect):
+    for url, (shown, with_events) in traffic.urls.items():
+        async with connect(url) as rpc:
+            blocks = await walk(rpc, traffic.blocks)
+        listed = {tx["hash"]: (tx["from"], tx["to"], tx["input"]) for block in blocks for tx in block["transactions"]}
+        emitters = [{log["address"] for log in block["logs"]} for block in blocks]
+        assert max(map(len, emitters)) >= len(with_events), "the tokens share a block"
+        for name, token in traffic.tokens.items():
+            assert any(token.address in each for each in emitters) == (name in with_events), (url, name)
+            if name in shown:
+                assert token.sent.items() <= listed.items(), (url, name)
+            else:
+                assert {listed[sent][1] for sent in token.sent if sent in listed} == {MARKER}, (url, name)
+
+        headers, logs = traffic.pushed[url]
+        headers = [{name: value for name, value in each.items() if value is not None} for each in headers]
+        assert headers == [block["header"] for block in blocks[-len(headers) :]]
+        assert logs == [log for block in blocks[-len(headers) :] for log in block["logs"]]
+
+
+async def test_non_party_answers_as_geth_does(network, nodes, traffic):
+    async with HttpRpc(nodes[2].url) as port, await IpcRpc.connect(network.node(3) / GETH_IPC) as geth:
+        ours, its = await walk(port, traffic.blocks), await walk(geth, traffic.blocks)
+    for receipt in (receipt for block in ours for receipt in block["receipts"] if receipt["status"] == "0x0"):
+        del receipt["revertReason"]  # the port adds it to every failed public call
+    assert ours == its
+
+
+def test_blocks_count_a_groups_nonces_from_zero(traffic):
+    token = traffic.tokens["pair"]
+    blocks = [token.client("eth_getBlockByNumber", hex(number), True) for number in traffic.blocks]
+    own = [tx for block in blocks for tx in block["transactions"] if tx["from"] == token.key.account]
+    assert [int(tx["nonce"], 16) for tx in own] == list(range(len(own)))
+    assert int(token.client("eth_getTransactionByHash", own[-1]["hash"])["nonce"], 16) == token.nonce - 1 > 2**52
+
+
+def test_signed_hash_works_at_every_url_of_a_party(nodes, traffic):
+    sent, (sender, _, data) = next(iter(traffic.tokens["pair"].sent.items()))
+    for client in (nodes[0], nodes[1], traffic.tokens["alone"].client):
+        transaction, receipt = client("eth_getTransactionByHash", sent), client.receipt(sent)
+        assert (transaction["hash"], transaction["from"], transaction["input"]) == (sent, sender, data)
+        assert {each["transactionHash"] for each in (receipt, *receipt["logs"])} == {sent}
+
+
+def test_config_has_the_groups_chain_id(traffic):
+    client = traffic.tokens["pair"].client
+    assert client("eth_config")["current"]["chainId"] == client("eth_chainId")
+
+
+@contextmanager
+def running_ponder(path, tokens):
+    """Runs Ponder on tokens, and yields a function that returns the rows of its table, or None before it is ready."""
+    [port], log = free_ports(1), path / "ponder.log"
+    settings = {
+        name: {"id": token.chain_id, "rpc": token.client.url, "address": token.address, "startBlock": token.first_block}
+        for name, token in tokens.items()
+    }
+    # With the address of a database in its environment, Ponder would use that one.
+    environment = {"PATH": os.environ["PATH"], "PONDER_TELEMETRY_DISABLED": "1", "TOKENS": json.dumps(settings)}
+    command = [path / "node_modules/.bin/ponder", "start", "--schema", "test", "-H", "127.0.0.1", "-p", str(port)]
+
+    def rows():
+        assert ponder.poll() is None, "Ponder has exited"
+        try:
+            urllib.request.urlopen(f"http://127.0.0.1:{port}/ready", timeout=TIMEOUT).close()
+        except OSError:
+            return None
+        with urllib.request.urlopen(f"http://127.0.0.1:{port}/transfers", timeout=TIMEOUT) as answer:
+            names = ("token", "kind", "hash", "sender", "target", "amount")
+            return sorted(tuple(row[name] for name in names) for row in json.load(answer))
+
+    with log.open("w") as out, subprocess.Popen(command, cwd=path, env=environment, stdout=out, stderr=out) as ponder:
+        try:
+            yield rows
+        finally:
+            ponder.kill()
+            print(log.read_text()[-8000:])  # pytest shows it after a failure
+    assert "Inconsistent RPC response" not in log.read_text()
+
+
+def test_ponder_indexes_a_public_and_a_private_token(network, nodes, tmp_path):
+    """The tokens share blocks. Ponder backfills, and then follows through a restart and a change of parties."""
+    shutil.copytree(Path(__file__).parents[1] / "data/ponder", tmp_path, dirs_exist_ok=True)
+    tokens = {"public": Token(nodes[1]), "private": Token(group_at(nodes[1]))}
+    expected = []
+
+    def send_transfers():
+        blocks = {name: set() for name in tokens}
+        while not blocks["public"] & blocks["private"]:
+            sent = {}
+            for way in ("type 2", "node", "type 0", "node"):
+                for name, token in tokens.items():
+                    transfer = token.transfer(way, amount := len(expected) + 1)
+                    sent[transfer], sender = name, token.sent[transfer][0]
+                    expected.extend((name, kind, transfer, sender, token.address, amount) for kind in ("event", "call"))
+            for transfer, name in sent.items():
+                blocks[name].add(tokens[name].client.receipt(transfer)["blockNumber"])
+
+    def assert_indexed():
+        eventually(lambda: len(rows() or ()) >= len(expected), "all transfers in Ponder's table", pause=0.25)
+        assert rows() == sorted(expected)
+
+    send_transfers()
+    final = network.height(2) + PONDER_FINALITY
+    install_or_skip("Ponder", NPM, tmp_path)
+    while network.height(2) <= final:
+        nodes[1].receipt(nodes[1].send(to=nodes[1].account))
+    with running_ponder(tmp_path, tokens) as rows:
+        assert_indexed()
+        send_transfers()
+        assert_indexed()
+        network.on_node("node restart node2")
+        send_transfers()
+        network.on_node("private add-party node3 --parties node2")
+        send_transfers()
+        assert_indexed()
+
+    first, last = tokens["private"].first_block, int(nodes[1]("eth_blockNumber"), 16)
+    eventually(lambda: int(nodes[2]("eth_blockNumber"), 16) >= last, "the last block on the new party")
+
+    async def walk_at(url):
+        async with HttpRpc(url) as rpc:
+            await walk(rpc, range(first, last + 1))
+
+    for client in (nodes[1], tokens["private"].client, nodes[2], group_at(nodes[2], "node2")):
+        asyncio.run(walk_at(client.url))
