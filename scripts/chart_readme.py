@@ -1,4 +1,4 @@
-"""Generates charts/quorumkit/README.md from README.md.in and the comments in values.yaml. The same comments become the
+"""Generates the chart's guides/values.md from the comments in values.yaml. The same comments become the
 descriptions in values.schema.json, which editors show. Also writes the chart's data about the engines
 (`chart_engines.py`).
 
@@ -22,10 +22,10 @@ from ruamel.yaml import YAML
 from chart_engines import put_into_schema, template
 
 CHART = Path(__file__).resolve().parent.parent / "charts/quorumkit"
-PAGE = CHART / "README.md"
+PAGE = CHART / "guides/values.md"
 SCHEMA = CHART / "values.schema.json"
 ENGINES = CHART / "templates/_engines.tpl"
-_PLACE = "<!-- values -->\n"
+_HEAD = "<!-- Written by scripts/chart_readme.py from values.yaml; run `make docs` after a change. -->\n\n# Values\n\n"
 
 
 @dataclass(frozen=True)
@@ -39,9 +39,8 @@ class Value:
 
 def page() -> str:
     """Returns the text of the page."""
-    head, _, tail = (CHART / "README.md.in").read_text(encoding="utf-8").partition(_PLACE)
     rows = "".join(f"| `{value.path}` | {_cell(value.default)} | {value.text} |\n" for value in documented_values())
-    return f"{head}| Value | Default | What it does |\n| --- | --- | --- |\n{rows}{tail}"
+    return f"{_HEAD}| Value | Default | What it does |\n| --- | --- | --- |\n{rows}"
 
 
 def schema() -> str:

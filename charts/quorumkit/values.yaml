@@ -1,4 +1,4 @@
-# All values of the chart. README.md is generated from the comments that begin with `# --` (scripts/chart_readme.py).
+# All values of the chart. guides/values.md is generated from the comments that begin with `# --`; run `make docs`.
 
 # -- Only for charts that depend on this chart with `condition: quorumkit.enabled`.
 enabled: true
@@ -134,6 +134,34 @@ keys:
   # -- Addresses of the service: a list of NetworkPolicy peers. Empty lets the pods reach Vault's port anywhere, and no
   # other service.
   to: []
+
+backup:
+  # -- Where each node puts its scheduled backups, with bft: `s3://BUCKET/FOLDER`, `gs://…`, `az://…`, or a directory on
+  # one of `extraVolumes`. Empty means no backups.
+  to: ""
+  # -- Public halves of age keys (`age1…`), each of which opens the backups. Needed with `backup.to`.
+  recipients: []
+  # -- When to make a backup, as in cron, in UTC. Empty means `0 2 * * *`.
+  schedule: ""
+  # -- Number of each node's backups to keep. Empty means 14.
+  keep: null
+  # -- Secret whose keys become the store's credentials, such as `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY` and
+  # `AWS_REGION`. `restore.from` uses it too, as it does the next two values.
+  existingSecret: ""
+  # -- URL of an S3 server other than Amazon's, such as `https://s3.example:9000`.
+  endpoint: ""
+  # -- Addresses of the store: a list of NetworkPolicy peers. Empty lets the pods reach the port of `backup.endpoint`, or
+  # 443, anywhere.
+  peers: []
+
+restore:
+  # -- Where a pod with an empty volume finds its backup: a folder like `backup.to`, of which it takes the newest, or one
+  # backup. Without a backup there, the pod does not start. A volume with data is never changed.
+  from: ""
+  # -- Secret with the private age key. Only the init container `restore` gets it, and only an empty volume needs it.
+  existingSecret: ""
+  # -- Key in the Secret.
+  key: identity
 
 member:
   # -- For a release that is one organisation's node in a network with invitations: the host name or IP address at which

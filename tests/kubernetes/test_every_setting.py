@@ -1,4 +1,5 @@
-"""Each value of the chart, and each field of a spec for pods, takes effect or is refused. No pods run.
+"""Each value of the chart, and each field of a spec for pods, takes effect or is refused. No pods run, and without a
+cluster a caution in the render stands for the refusal.
 
 tests/unit/model/test_every_field.py checks the spec on the other platforms.
 """
@@ -13,6 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import cache
 from typing import Any
 
+import pyrage
 import pytest
 from jsonschema import Draft7Validator
 
@@ -35,6 +37,8 @@ SWITCHES: dict[str, dict[str, Any]] = {
     "network.genesis.freeGas": {"network.genesis.freeGas": True},
     "keys.seal": {},
     "keys.": {"keys.seal": "command:true"},
+    "backup.": {"backup.to": "s3://one", "backup.recipients": [settings.SAMPLES["keys.offline"]]},
+    "restore.": {"restore.from": "s3://one", "restore.existingSecret": "one"},
     "member.invitation.key": {"replicaCount": 1, "member.host": "a.example", "member.invitation.existingSecret": "a"},
     "consortium.": {"validators": 2, "network.name": "bank", "consortium.hosts": ["a.example", "b.example"]},
     "serviceAccount.annotations": {"serviceAccount.create": True},
@@ -75,6 +79,10 @@ SAMPLES: dict[str, Any] = {
     "keys.seal": "vault://vault.example/transit/key",
     "keys.offline": settings.SAMPLES["keys.offline"],
     "keys.ca": "-----BEGIN CERTIFICATE-----",
+    "backup.to": "s3://other",
+    "backup.recipients": [str(pyrage.x25519.Identity.generate().to_public())],
+    "backup.schedule": "0 3 * * *",
+    "restore.from": "s3://other",
     "persistence.consensusLabel": False,
     "hostAliases": [{"ip": "10.0.0.1", "hostnames": ["other"]}],
     "podDisruptionBudget.minAvailable": 1,

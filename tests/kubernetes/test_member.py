@@ -8,7 +8,6 @@ import re
 from pathlib import Path
 from typing import Any
 
-import psutil
 import pytest
 from Crypto.PublicKey import ECC, RSA
 
@@ -113,9 +112,7 @@ def test_sealed_member_replaces_its_keys(default_tag: str, members: list[Member]
     """The bank's token for Vault is in a Secret, and the insurer logs in with its service account. Vault listens on the
     address of the cluster's node, which must be this machine."""
     bank, insurer = members
-    host = bank.kubectl("get", "nodes", "-o", "jsonpath={.items[0].status.addresses[?(@.type=='InternalIP')].address}")
-    if host not in {each.address for addresses in psutil.net_if_addrs().values() for each in addresses}:
-        pytest.skip("the cluster's node is not this machine")
+    host = bank.this_machine()
 
     def in_pod(member: Member) -> Run:
         def run(*words: str) -> str:

@@ -5,6 +5,9 @@ from __future__ import annotations
 import json
 from typing import Any
 
+import psutil
+import pytest
+
 from support.cluster import CHART, Release, command, eventually
 
 
@@ -24,6 +27,18 @@ class Member(Release):
         """Applies the chart as Argo CD would: rendered without a cluster."""
         words = ("helm", "template", "-n", self.namespace, self.name, CHART, "--kube-version=1.34.0", "--values=-")
         self.kubectl("apply", "--filename=-", input=command(*words, input=self.values(tag, member, **more)).stdout)
+
+    def create_secret(self, name: str, **data: str) -> None:
+        secret = {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": data}
+        self.kubectl("create", "--filename=-", input=json.dumps(secret))
+
+    def this_machine(self) -> str:
+        """Returns the address at which pods reach the test's servers. Skips the test if the cluster is elsewhere."""
+        path = "jsonpath={.items[0].status.addresses[?(@.type=='InternalIP')].address}"
+        host = self.kubectl("get", "nodes", "-o", path)
+        if host not in {each.address for addresses in psutil.net_if_addrs().values() for each in addresses}:
+            pytest.skip("the cluster's node is not this machine")
+        return host
 
     def quorumkit(self, *words: str, code: int | None = 0) -> str:
         return self.kubectl("exec", f"{self.name}-0", "--", "quorumkit", *words, code=code)

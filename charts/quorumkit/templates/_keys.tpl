@@ -30,9 +30,12 @@ keys:
 {{- with $rule }}{{ toYaml (list .) }}{{ end -}}
 {{- end -}}
 
-{{/* Sources of the node program's environment, as a list: the key service's credentials, and `envFrom`. */}}
+{{/* Sources of the node program's environment, as a list: the credentials of the key service and of the object store,
+     and `envFrom`. */}}
 {{- define "quorumkit.envFrom" -}}
 {{- $sources := .Values.envFrom | default list -}}
-{{- with (.Values.keys | default dict).existingSecret }}{{ $sources = prepend $sources (dict "secretRef" (dict "name" .)) }}{{ end -}}
+{{- range compact (list (.Values.backup | default dict).existingSecret (.Values.keys | default dict).existingSecret) -}}
+{{- $sources = prepend $sources (dict "secretRef" (dict "name" .)) -}}
+{{- end -}}
 {{- with $sources }}{{ tpl (toYaml .) $ }}{{ end -}}
 {{- end -}}

@@ -56,8 +56,8 @@ securityContext:
 {{- $containers := list -}}
 {{- range .containers -}}
 {{- $container := tpl (toYaml .) $top | fromYaml -}}
-{{- if eq $container.name "node" -}}
-{{- fail (printf "%s: the name node is reserved for the chart's container" $field) -}}
+{{- if or (eq $container.name "node") (and (eq $container.name "restore") (include "quorumkit.restoreFrom" $top)) -}}
+{{- fail (printf "%s: the name %s is reserved for the chart's container" $field $container.name) -}}
 {{- end -}}
 {{- if and (not (hasKey $container "securityContext")) $top.Values.securityContext -}}
 {{- $_ := set $container "securityContext" $top.Values.securityContext -}}
@@ -70,7 +70,7 @@ securityContext:
 {{/* Volumes from users. */}}
 {{- define "quorumkit.volumes" -}}
 {{- range .Values.extraVolumes -}}
-{{- if has .name (list "cluster-api" "data" "spec" "join" "operator" "rpc-tls" "tmp") -}}
+{{- if has .name (list "quorumkit-cluster" "quorumkit-restore" "data" "spec" "join" "operator" "rpc-tls" "tmp") -}}
 {{- fail (printf "extraVolumes: the name %s is reserved for a volume of the chart" .name) -}}
 {{- end -}}
 {{- end -}}
@@ -130,7 +130,7 @@ securityContext:
 {{- $env = append $env (dict "name" (first .) "value" (last .)) -}}
 {{- end -}}
 {{- end -}}
-{{- range include "quorumkit.operatorKeyEnv" . | fromYamlArray -}}
+{{- range print (include "quorumkit.operatorKeyEnv" .) (include "quorumkit.storeEnv" .) | fromYamlArray -}}
 {{- if not (hasKey $named .name) }}{{ $env = append $env . }}{{ end -}}
 {{- end -}}
 {{- range $variable, $_ := .Values.secretEnv -}}

@@ -43,6 +43,7 @@ monitoring: serviceMonitor, prometheusRule and dashboard
 dashboard: dashboardPod.enabled
 member: member
 keys: keys
+backup: backup
 {{- end -}}
 
 {{/* Fails if the value `spec` has a field that the chart sets. The chart derives ports, labels and checks from its own
@@ -179,7 +180,7 @@ genesis:
 {{- with merge (include "quorumkit.rpc" . | fromYaml) (include "quorumkit.access" . | fromYaml) ($more.rpc | default dict) }}
 rpc: {{ toJson . }}
 {{- end }}
-{{- with include "quorumkit.fields" (merge (omit $more "consensus" "engine" "transaction_manager" "genesis" "rpc") (include "quorumkit.memberSpec" . | fromYaml) (include "quorumkit.keysSpec" . | fromYaml)) }}
+{{- with include "quorumkit.fields" (merge (omit $more "consensus" "engine" "transaction_manager" "genesis" "rpc") (include "quorumkit.memberSpec" . | fromYaml) (include "quorumkit.keysSpec" . | fromYaml) (include "quorumkit.backupSpec" . | fromYaml)) }}
 {{ . }}
 {{- end }}
 {{- end -}}

@@ -85,6 +85,9 @@ spec:
     {{- with include "quorumkit.keysEgress" . }}
     {{- . | nindent 4 }}
     {{- end }}
+    {{- with include "quorumkit.storeEgress" . }}
+    {{- . | nindent 4 }}
+    {{- end }}
     {{- with .Values.networkPolicy.extraEgress }}
     {{- toYaml . | nindent 4 }}
     {{- end }}

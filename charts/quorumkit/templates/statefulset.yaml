@@ -3,6 +3,7 @@
 {{- include "quorumkit.checkScale" . -}}
 {{- include "quorumkit.checkGenesis" . -}}
 {{- include "quorumkit.checkClaims" . -}}
+{{- include "quorumkit.checkBackup" . -}}
 {{- include "quorumkit.checkMistakes" . -}}
 {{- $name := include "quorumkit.name" . -}}
 {{- $peers := include "quorumkit.peersService" . -}}
@@ -61,9 +62,11 @@ spec:
       {{- with include "quorumkit.placement" . | trim }}
       {{- . | nindent 6 }}
       {{- end }}
-      {{- with include "quorumkit.containers" (dict "top" . "field" "initContainers" "containers" .Values.initContainers) }}
+      {{- $own := include "quorumkit.containers" (dict "top" . "field" "initContainers" "containers" .Values.initContainers) }}
+      {{- /* The user's containers come first, as one of them may be the way to the store. */}}
+      {{- with compact (list $own (include "quorumkit.restoreContainer" .)) }}
       initContainers:
-        {{- . | nindent 8 }}
+        {{- join "\n" . | nindent 8 }}
       {{- end }}
       containers:
         - name: node
@@ -148,7 +151,7 @@ spec:
               readOnly: true
             {{- end }}
             {{- if include "quorumkit.marksFounding" . }}
-            - name: cluster-api
+            - name: quorumkit-cluster
               mountPath: /etc/quorumkit-cluster
               readOnly: true
             {{- end }}
@@ -193,7 +196,7 @@ spec:
             defaultMode: 0440
         {{- end }}
         {{- if include "quorumkit.marksFounding" . }}
-        - name: cluster-api
+        - name: quorumkit-cluster
           projected:
             defaultMode: 0440
             sources:
@@ -201,6 +204,17 @@ spec:
               - configMap: {name: kube-root-ca.crt}
               - downwardAPI:
                   items: [{path: namespace, fieldRef: {fieldPath: metadata.namespace}}]
+        {{- end }}
+        {{- if include "quorumkit.restoreFrom" . }}
+        - name: quorumkit-restore
+          secret:
+            secretName: {{ .Values.restore.existingSecret | quote }}
+            # Only a start with an empty volume reads the private key.
+            optional: true
+            defaultMode: 0440
+            items:
+              - key: {{ .Values.restore.key | default "identity" | quote }}
+                path: identity
         {{- end }}
         {{- with .Values.persistence.existingClaim }}
         - name: data

@@ -1,4 +1,4 @@
-"""The chart's README matches values.yaml."""
+"""The chart's page of values matches values.yaml."""
 
 from __future__ import annotations
 

@@ -11,7 +11,7 @@ import pytest
 from quorumkit.cli.main import cli
 from support.paths import ROOT
 
-PAGES = [ROOT / "README.md", ROOT / "charts/quorumkit/README.md", *sorted((ROOT / "docs").rglob("*.md"))]
+PAGES = [ROOT / "README.md", *sorted([*(ROOT / "charts").rglob("*.md"), *(ROOT / "docs").rglob("*.md")])]
 
 SHOWN = re.compile(r"(?:^|[`$;] ?|&& )quorumkit ([a-z][^`\n]*)", re.MULTILINE)
 ENDS = re.compile(r" -- | #|[|;>…]|&&")

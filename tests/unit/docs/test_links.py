@@ -77,8 +77,9 @@ def test_pages_that_other_files_name_exist() -> None:
     assert gone == {}
 
 
-def test_chart_readme_has_no_links_outside_the_chart() -> None:
+def test_chart_has_no_links_outside_the_chart() -> None:
     """A packaged chart has only its own folder."""
     folder = ROOT / "charts/quorumkit"
-    links = LINK.finditer(without_code((folder / "README.md").read_text(encoding="utf-8")))
-    assert [link[0] for link in links if link["path"] and folder not in (folder / link["path"]).resolve().parents] == []
+    for page in folder.rglob("*.md"):
+        paths = [link["path"] for link in LINK.finditer(without_code(page.read_text(encoding="utf-8")))]
+        assert [path for path in paths if path and folder not in (page.parent / path).resolve().parents] == []

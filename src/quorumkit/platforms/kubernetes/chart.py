@@ -20,7 +20,7 @@ CHART = (Path(__file__).parent.parent / "chart").resolve()
 
 _MONITORING = ("serviceMonitor", "prometheusRule", "dashboard")
 _NOT_PASSED_THROUGH: dict[str, Any] = {
-    **dict.fromkeys(["format", "name", "runtime", "identities", "chain_id", "nodes", "keys"], True),
+    **dict.fromkeys(["format", "name", "runtime", "identities", "chain_id", "nodes", "keys", "backup"], True),
     **dict.fromkeys(["monitoring", "gateway", "dashboard", "ports", "compose", "kubernetes"], True),
     "consensus": {
         "kind",
@@ -120,6 +120,7 @@ def chart_values(spec: NetworkSpec, *, image: str, network_id: str) -> dict[str,
         },
         **({part: {"enabled": True} for part in _MONITORING} if spec.monitoring else {}),
         **({"keys": spec.keys.model_dump(exclude_none=True)} if spec.keys else {}),
+        **({"backup": spec.backup.model_dump(mode="json")} if spec.backup else {}),
         **({"dashboardPod": {"enabled": True}} if spec.dashboard else {}),
         "persistence": {"size": kubernetes.storage, "storageClass": kubernetes.storage_class or ""},
         # The chart's hook would wait for minutes for a missing image. `up` changes no running pod, and `upgrade`

@@ -1,0 +1,142 @@
+"""Scheduled backups of pods, and their return through `restore.from`."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pyrage
+import pytest
+
+from support.cluster import eventually
+from support.key_services import needs_vault, running_vault
+from support.member_releases import Member
+from support.object_store import needs_weed, running_store
+from support.rendered_chart import FOUNDER, INVITED, refused, rendered, spec_in
+
+IDENTITY = pyrage.x25519.Identity.generate()
+BACKUP = {"to": "s3://backups/bank", "recipients": [str(IDENTITY.to_public())]}
+RESTORE = {"from": "s3://backups/bank", "existingSecret": "identity"}
+
+
+def test_invited_member_has_its_own_schedule() -> None:
+    backup = spec_in(rendered(INVITED | {"backup": BACKUP | {"schedule": "5 3 * * *", "keep": 3}})).backup
+    assert backup is not None
+    assert (backup.to, backup.schedule, backup.keep) == (BACKUP["to"], "5 3 * * *", 3)
+
+
+def test_only_the_init_container_gets_the_private_key() -> None:
+    backup = BACKUP | {"existingSecret": "store", "endpoint": "https://s3.example"}
+    documents = rendered(FOUNDER | {"backup": backup, "restore": RESTORE, "initContainers": [{"name": "own"}]})
+    pod = documents["StatefulSet", "mynet"]["spec"]["template"]["spec"]
+    [_, restore], [node] = pod["initContainers"], pod["containers"]
+    [volume] = [each["name"] for each in pod["volumes"] if each.get("secret", {}).get("secretName") == "identity"]
+    for container in (restore, node):
+        assert (volume in [mount["name"] for mount in container["volumeMounts"]]) == (container is restore)
+        assert container["envFrom"] == [{"secretRef": {"name": "store"}}]
+        assert {"name": "AWS_ENDPOINT_URL", "value": "https://s3.example"} in container["env"]
+
+
+@pytest.mark.parametrize(
+    ("store", "rule"),
+    [
+        ({}, {"ports": [{"protocol": "TCP", "port": 443}]}),
+        ({"endpoint": "http://s3.example"}, {"ports": [{"protocol": "TCP", "port": 80}]}),
+        ({"endpoint": "https://s3.example:9000/"}, {"ports": [{"protocol": "TCP", "port": 9000}]}),
+        ({"peers": [{"namespaceSelector": {}}]}, {"to": [{"namespaceSelector": {}}]}),
+    ],
+)
+def test_policy_lets_the_pods_reach_the_store(store: dict[str, Any], rule: dict[str, Any]) -> None:
+    assert rule in rendered({"backup": BACKUP | store})["NetworkPolicy", "mynet"]["spec"]["egress"]
+
+
+@pytest.mark.parametrize(
+    ("values", "message"),
+    [
+        ({"backup": {"to": "s3://backups"}}, "backup.recipients: needed"),
+        ({"backup": {"keep": 3}}, "only with backup.to"),
+        ({"backup": BACKUP | {"to": "/node/backups"}}, "is on no volume of its own"),
+        ({"backup": BACKUP | {"to": "/tmp"}}, "is on no volume of its own"),
+        ({"backup": BACKUP, "network": {"consensus": {"kind": "clique"}}}, "only with the consensus kind bft"),
+        ({"restore": {"from": "s3://backups"}}, "restore.existingSecret: set both"),
+    ],
+)
+def test_values_that_would_give_no_backup_are_refused(values: dict[str, Any], message: str) -> None:
+    assert message in refused(values)
+
+
+def test_directory_on_a_volume_of_its_own_is_accepted() -> None:
+    volume = {"extraVolumes": [{"name": "own"}], "extraVolumeMounts": [{"name": "own", "mountPath": "/backups"}]}
+    backup = spec_in(rendered({"backup": BACKUP | {"to": "/backups/bank"}, **volume})).backup
+    assert backup is not None
+    assert backup.to == "/backups/bank"
+
+
+@pytest.mark.slow
+@needs_weed
+@needs_vault
+def test_members_return_from_their_backups(default_tag: str, members: list[Member], tmp_path: Path) -> None:
+    """The bank has sealed keys and a release of Helm. The insurer's chart is rendered without a cluster."""
+    bank, insurer = members
+    host = bank.this_machine()
+    with running_store(tmp_path / "store", host) as store, running_vault(tmp_path, host) as vault:
+        assert vault.authority
+
+        def settings(member: Member, schedule: str = "0 0 1 1 *") -> dict[str, Any]:
+            place = {"to": f"{store.address}/{member.name}", "endpoint": store.endpoint, "existingSecret": "store"}
+            return {"backup": BACKUP | place | {"schedule": schedule}}
+
+        def restoring(member: Member) -> dict[str, Any]:
+            return settings(member) | {"restore": RESTORE | {"from": f"{store.address}/{member.name}"}}
+
+        def backups(member: Member) -> list[str]:
+            return [name for name in store.objects(member.name) if name.endswith(".backup")]
+
+        for member in members:
+            credentials = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_REGION")
+            member.create_secret("store", **{name: store.environment[name] for name in credentials})
+            member.create_secret("identity", identity=str(IDENTITY))
+        bank.create_secret("vault", VAULT_TOKEN=vault.token)
+        own = {
+            "network": {"name": "ledger", "privateTransactions": True},
+            "keys": {"seal": vault.key, "ca": vault.authority.read_text(), "existingSecret": "vault"},
+        }
+        bank.start(default_tag, {"name": "bank"}, **own, **settings(bank))
+        before = bank.running(peers=0)
+        invitation = json.loads(bank.quorumkit("members", "invite", "insurer", "--json"))["invitation"]
+        insurer.create_secret("invitation", invitation=invitation)
+        invited = {"invitation": {"existingSecret": "invitation"}}
+        insurer.apply(default_tag, invited, **settings(insurer, "*/20 * * * * *"))
+        joined = insurer.running(peers=1)
+        eventually(lambda: backups(bank), "the bank's first backup")
+        last = backups(bank)
+        contract = insurer.console(0, "storage.deploy(7, ['bank']).address")
+
+        def reads_contract(member: Member) -> None:
+            read = ("console", "--exec", f"storage.at({contract}).get()")
+            eventually(lambda: member.quorumkit(*read, code=None).strip() == "7", "the private value", pause=2)
+
+        reads_contract(bank)
+        bank.lose_volume()
+        bank.waiting_for_backup()
+        assert backups(bank) == last
+        bank.start(default_tag, {"name": "bank"}, **own, **restoring(bank))
+        bank.delete_pods(0)
+        eventually(lambda: (node := bank.node(0)) and node["peers"] == 1, "the bank is back")
+        bank.quorumkit("validators", "resume")  # it is the only validator
+        assert bank.running(peers=1)["account"] == before["account"]
+        reads_contract(bank)
+
+        eventually(lambda: len(backups(insurer)) > 1, "a backup by the schedule")
+        insurer.kubectl("delete", "secret", "invitation")
+        insurer.lose_volume()
+        eventually(lambda: insurer.pods() and "is lost" in insurer.last_words(0), "the pod names the loss")
+        insurer.apply(default_tag, invited, **restoring(insurer))
+        insurer.delete_pods(0)
+        assert insurer.running(peers=1)["account"] == joined["account"]
+        reads_contract(insurer)
+
+        insurer.kubectl("delete", "secret", "identity")  # a volume with data needs none
+        insurer.delete_pods(0)
+        assert insurer.running(peers=1)["account"] == joined["account"]
