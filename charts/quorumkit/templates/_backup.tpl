@@ -79,10 +79,10 @@ backup:
 - name: restore
   image: {{ include "quorumkit.image" $ | quote }}
   imagePullPolicy: {{ include "quorumkit.pullPolicy" $ }}
-  {{- if include "quorumkit.isMember" $ }}
+  {{- if include "quorumkit.invitation" $ }}
   command: [quorumkit, restore]
   {{- else }}
-  # The pods share one folder of backups, and each takes its own node's. Kubernetes turns $$ into $.
+  # Several nodes may share one folder of backups, and each takes its own node's. Kubernetes turns $$ into $.
   command: [sh, -c, 'exec quorumkit restore "$$@" --node "node$$(($${POD_NAME##*-} + 1))"', sh]
   {{- end }}
   args: [{{ quote . }}, /node, --if-empty, --identity, /etc/quorumkit-restore/identity]
