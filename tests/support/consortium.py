@@ -6,6 +6,7 @@ import asyncio
 from dataclasses import replace
 
 from quorumkit.engines.bft.cometbft_files import VALIDATOR
+from quorumkit.engines.node_files import record_of
 from quorumkit.model.rotation import Rotation
 from quorumkit.operations.governance.rules_votes import current_rules
 from quorumkit.operations.membership import rotation
@@ -72,10 +73,10 @@ class Consortium(World):
     def _switch(self, name, identity):
         chain, plan = self.chain, self.network.plan
         self.former[name] = (*self.former.get(name, ()), chain.records[name].identity)
-        chain.change(name, node=replace(chain.records[name].node, identity=identity))
         chain.accounts[name] = identity.account
         nodes = tuple(replace(each, identity=identity) if each.name == name else each for each in plan.nodes)
-        self.network.plan = replace(plan, nodes=nodes)
+        self.network.plan = plan = replace(plan, nodes=nodes)
+        chain.records.update({node.name: record_of(plan, node) for node in nodes})
         chain.follow_expulsions()
 
     async def _call(self, name, method, *params):
