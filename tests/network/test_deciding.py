@@ -23,6 +23,7 @@ def members(bft, tmp_path: Path) -> Iterator[list[RunningNetwork]]:
 def test_members_vote_at_different_times_and_expel_their_founder(members: list[RunningNetwork]) -> None:
     bank, insurer, carrier, auditor = members
     contract = send(bank, [carrier, auditor], data=cells.CREATION)["contractAddress"]
+    eventually(lambda: insurer.on_node("permissions", "--json").json["contract"], "the rules contract, before any vote")
     bank.on_node("permissions enable", *(word for name in NAMES for word in ("--allow", name)))
     assert "insurer: validator as of block" in bank.on_node("validators add insurer").out
     assert "votes approve add-carrier" in bank.on_node("validators add carrier", code=3).out

@@ -267,7 +267,7 @@ def test_members_continue_without_their_founder(member, tmp_path, monkeypatch):
     approve(carrier, "add-shipper", 0)
     eventually(lambda: own_status(shipper)["role"] == "validator", "the new validator", pause=0.5)
 
-    insurer.on_node("rules set", "--gas-limit", "800000000", code=3)  # only the founder had ether for the contract
+    insurer.on_node("rules set", "--gas-limit", "800000000", code=3)
     approve(shipper, "gas", 0)
 
     assert "continues without" in bank.on_node("recover apply", plan, code=1).err

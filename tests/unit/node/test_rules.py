@@ -7,8 +7,10 @@ from types import SimpleNamespace
 import pytest
 
 from quorumkit.engines.bft import rules_client, rules_contract
+from quorumkit.engines.bft.bridge.grant import GRANT_REQUEST
 from quorumkit.engines.node_files import record_of
 from quorumkit.errors import NodeError, WaitTimeoutError
+from quorumkit.model.rules import EXPELLED
 from quorumkit.node.rules import rules_methods
 from support import rules_network
 from support.rules_network import RulesNetwork
@@ -42,12 +44,36 @@ async def test_deployment_pays_only_what_its_sender_lacks_and_happens_once(netwo
 
 async def test_deployment_names_what_prevents_it(network):
     network.balances[network.accounts["node1"]] = 0
-    with pytest.raises(NodeError, match=r"costs 0\.75 ether") as refusal:
+    network.earlier_release.add("node2")
+    with pytest.raises(NodeError, match="node2: the release lacks the grant"):
         await change(network, "deploy")
-    assert DEPLOYER in refusal.value.hint
+    network.change("node1", gas_price=1)
+    with pytest.raises(NodeError, match="cannot pay for a vote") as refusal:
+        await change(network, "deploy")
+    assert network.accounts["node1"] in refusal.value.hint.lower()
     network.gas_limit = 10_000_000
     with pytest.raises(NodeError, match="needs a block gas limit of 15,000,000"):
         await change(network, "deploy")
+
+
+async def test_member_with_an_earlier_release_cannot_prevent_the_grant_for_its_expulsion(
+    network, tmp_path, monkeypatch
+):
+    monkeypatch.chdir(tmp_path)
+    request = tmp_path / "node1" / GRANT_REQUEST
+    request.parent.mkdir(parents=True)
+    network.balances[network.accounts["node1"]] = 0
+    network.earlier_release.add("node2")
+    new_block = network.new_block
+
+    def propose():
+        if request.exists():
+            network.balances[DEPLOYER] = rules_contract.DEPLOYMENT_COST
+        new_block()
+
+    monkeypatch.setattr(network, "new_block", propose)
+    await change(network, "deploy", f"{EXPELLED}2")
+    assert network.is_deployed
 
 
 async def test_refusals_come_before_any_transaction(network):

@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from quorumkit.engines.bft.bridge.grant import GRANT
 from quorumkit.engines.bft.cometbft import VALIDATORS_PER_PAGE, CometSession
 from quorumkit.engines.bft.cometbft_files import Powers, address_of, light_urls, named_members
 from quorumkit.engines.bft.fork_time import NEVER
@@ -52,6 +53,8 @@ class Height:
     """Time of the fork that the member's geth runs with, if it was voted for."""
     can_idle: bool = False
     """Whether the member's release knows the period for empty blocks."""
+    reads_grant: bool = False
+    """Whether the member's release can read a block with the grant (`bridge/grant.py`)."""
 
 
 @dataclass(frozen=True)
@@ -165,8 +168,9 @@ async def heights_of(chain_id: str, urls: Sequence[str], ask: Ask) -> dict[str, 
             forks = dict(status.get("forks", {}))
             fork_time = min(int(forks.get(AMSTERDAM) or NEVER), NEVER)
             skips_up_to = int(status.get("skips_up_to", 0))
-            latest, can_idle = int(info["latest_block_height"]), EMPTY_BLOCK_PERIOD in status.get("features", ())
-            return Height(latest, earliest, skips_up_to, AMSTERDAM in forks, fork_time, can_idle)
+            latest, features = int(info["latest_block_height"]), status.get("features", ())
+            can_idle, reads_grant = EMPTY_BLOCK_PERIOD in features, GRANT in features
+            return Height(latest, earliest, skips_up_to, AMSTERDAM in forks, fork_time, can_idle, reads_grant)
         except (RpcError, TimeoutError, KeyError, TypeError, ValueError, OverflowError):
             return None
 

@@ -16,6 +16,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from quorumkit.engines.bft.bridge.grant import GRANT
 from quorumkit.engines.bft.cometbft import VALIDATORS_PER_PAGE, CometSession, comet_session
 from quorumkit.engines.bft.light_client import (
     MAX_RESPONSE_SIZE,
@@ -160,5 +161,5 @@ def _status(status: Mapping[str, Any], skips_up_to: int, forks: Mapping[str, int
         "sync_info": {name: status["sync_info"][name] for name in names},
         **({"skips_up_to": str(skips_up_to)} if skips_up_to else {}),
         **({"forks": forks} if forks else {}),
-        "features": [EMPTY_BLOCK_PERIOD],
+        "features": [EMPTY_BLOCK_PERIOD, GRANT],
     }

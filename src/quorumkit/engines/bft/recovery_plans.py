@@ -106,8 +106,7 @@ async def _unpayable_rules(rpc: Rpc, record: NodeRecord, survivors: Sequence[Sea
     if await rpc.call("eth_getCode", address, block) != "0x":
         return None
     balances = await asyncio.gather(*(rpc.call("eth_getBalance", seat.account, block) for seat in survivors))
-    cost = rules_contract.DEPLOYMENT_GAS * rules_contract.DEPLOYMENT_PRICE
-    return address if all(int(balance, 16) < cost for balance in balances) else None
+    return address if all(int(balance, 16) < rules_contract.DEPLOYMENT_COST for balance in balances) else None
 
 
 async def sign(rpc: Rpc, directory: Path, record: NodeRecord, recovery: Recovery) -> dict[str, Any]:

@@ -4,23 +4,32 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 from quorumkit.engines.bft import rules_contract, validator_contract
 from quorumkit.engines.bft.bridge.engine_api import SLOT, fork_times, max_gas_for_free
+from quorumkit.engines.bft.bridge.grant import GRANT_REQUEST
 from quorumkit.engines.bft.cometbft import CometRpc
 from quorumkit.engines.bft.cometbft_files import LIGHT_PORT, RPC_SOCKET, VALIDATOR, endpoint_of
 from quorumkit.engines.bft.fork_time import NEVER, has_amsterdam
-from quorumkit.engines.bft.light_client import peer_heights
+from quorumkit.engines.bft.light_client import Height, peer_heights
 from quorumkit.engines.bft.own_transactions import raise_if_dropped, send_as_node, send_signed
 from quorumkit.engines.bft.recovered_chain import lost_validators
-from quorumkit.engines.bft.rules_contract import DEPLOYMENT_GAS, DEPLOYMENT_PRICE, ROLES, call, read_rows
+from quorumkit.engines.bft.rules_contract import (
+    DEPLOYMENT_COST,
+    DEPLOYMENT_GAS,
+    DEPLOYMENT_PRICE,
+    ROLES,
+    call,
+    read_rows,
+)
 from quorumkit.errors import NodeError, RpcError, WaitTimeoutError
 from quorumkit.ethereum.accounts import TRANSFER_GAS
 from quorumkit.ethereum.rpc import Client, Rpc, expecting, found_at_head
+from quorumkit.model.network import node_name
 from quorumkit.model.node_record import NodeRecord
 from quorumkit.model.rules import (
     AMSTERDAM,
@@ -31,6 +40,7 @@ from quorumkit.model.rules import (
     ForkSupport,
     RulesState,
     RuleVote,
+    expelled_ordinal,
     format_time,
 )
 
@@ -41,6 +51,7 @@ _PAGE_SIZE = 1000  # accounts in one call
 _BLOCK_TIMEOUT = 50.0  # seconds for a transaction to get into a block
 _VOTE_GAS, _GAS_PER_VALIDATOR, _GAS_PER_ACCOUNT = 1_500_000, 50_000, 400_000
 """Gas for a call. It is not estimated, because other votes decide whether a vote also makes the change."""
+_PAYMENT_GAS = 20 * TRANSFER_GAS  # under Amsterdam, a new account costs ten times a transfer
 _MAX_GAS = 2**24  # before Amsterdam (EIP-7825)
 _REFUSALS = {
     "NotAValidator": "this node is no validator, so it has no vote",
@@ -139,14 +150,15 @@ async def change_rules(rpc: Rpc, directory: Path, record: NodeRecord, action: st
     if record.public:
         raise NodeError(f"{record.name}: the node's JSON-RPC is public, so its account is locked")
     if action == "deploy":
-        return await _deploy(rpc, directory, record)
+        return await deploy(rpc, directory, record, *arguments)
     if action == "touch":
         data, accounts = call("adminCount"), 0
     elif action == "vote":
         if arguments[0] == AMSTERDAM and arguments[1]:
             await _check_fork_order(rpc, arguments[1])
         if arguments[0] == EMPTY_BLOCK_PERIOD and arguments[1] > record.consensus.period:
-            await _check_peers_can_idle(directory, record)
+            # An earlier release would report a stalled chain.
+            await _check_releases(directory, record, lambda peer: peer.can_idle, "the period for empty blocks")
         data, accounts = call("vote", rules_contract.encode_name(arguments[0]), arguments[1]), 1
     elif action == "voteToEnable":
         data, accounts = call(action, *arguments), sum(map(len, arguments))
@@ -181,18 +193,35 @@ async def _check_fork_order(rpc: Rpc, time: int) -> None:
             raise NodeError(f"amsterdam cannot begin before {fork}, which the genesis sets to {format_time(earlier)}")
 
 
-async def _check_peers_can_idle(directory: Path, record: NodeRecord) -> None:
-    """Refuses a period for empty blocks while a peer runs an earlier release, which would report a stalled chain."""
-    earlier = {url for url, answer in (await peer_heights(directory, record)).items() if not answer.can_idle}
-    if names := [peer.name for peer in record.peers if f"http://{endpoint_of(peer, LIGHT_PORT)}" in earlier]:
+async def _check_releases(
+    directory: Path, record: NodeRecord, has_feature: Callable[[Height], bool], feature: str, *, ignored: str = ""
+) -> None:
+    """Refuses a step while a peer runs an earlier release without the feature. `ignored` is the name of a peer."""
+    earlier = {url for url, answer in (await peer_heights(directory, record)).items() if not has_feature(answer)}
+    peers = [peer for peer in record.peers if peer.name != ignored]
+    if names := [peer.name for peer in peers if f"http://{endpoint_of(peer, LIGHT_PORT)}" in earlier]:
         raise NodeError(
-            f"{', '.join(names)}: the release lacks the period for empty blocks",
+            f"{', '.join(record.aliases.get(name, name) for name in names)}: the release lacks {feature}",
             hint="run this release on all nodes (quorumkit up --restart), and repeat the command",
         )
 
 
-async def _deploy(rpc: Rpc, directory: Path, record: NodeRecord) -> int:
-    """Pays the contract's deployer from the node's account, and sends its transaction."""
+async def _unpaid(rpc: Rpc, chain_id: int) -> int:
+    """Returns the wei that the sender of the deployment lacks; 0 once it has deployed the contract."""
+    deployment = rules_contract.deployment(chain_id)
+    balance = int(await rpc.call("eth_getBalance", deployment.sender, "latest"), 16)
+    is_deployed = await rpc.call("eth_getCode", deployment.address, "latest") != "0x"
+    return 0 if is_deployed else max(0, DEPLOYMENT_COST - balance)
+
+
+async def can_pay_deployment(rpc: Rpc, chain_id: int, account: str) -> bool:
+    """Returns whether the account has the ether that the deployment of the contract still needs."""
+    return int(await rpc.call("eth_getBalance", account, "latest"), 16) >= await _unpaid(rpc, chain_id)
+
+
+async def deploy(rpc: Rpc, directory: Path, record: NodeRecord, parameter: str = "") -> int:
+    """Deploys the contract if it is missing, and returns the number of a block that has it. The node's account pays, or
+    else the grant (`bridge/grant.py`). `parameter` is the subject of the vote that needs the contract."""
     deployment, own = rules_contract.deployment(record.chain_id), record.identity.account
     header = await rpc.call("eth_getHeaderByNumber", "latest")
     if await rpc.call("eth_getCode", deployment.address, header["number"]) != "0x":
@@ -203,15 +232,28 @@ async def _deploy(rpc: Rpc, directory: Path, record: NodeRecord) -> int:
             f"the rules contract needs a block gas limit of {DEPLOYMENT_GAS:,} or more, and a gas price of at most "
             f"{DEPLOYMENT_PRICE // 10**9} gwei"
         )
-    missing = DEPLOYMENT_GAS * DEPLOYMENT_PRICE - int(await rpc.call("eth_getBalance", deployment.sender, "latest"), 16)
-    if missing > 0:
-        if int(await rpc.call("eth_getBalance", own, "latest"), 16) < missing:
-            raise NodeError(
-                f"{record.name}: the deployment of the rules contract costs 0.75 ether, which the node's account lacks",
-                hint=f"send that amount to {deployment.sender}, and repeat the command",
-            )
-        payment = {"from": own, "to": deployment.sender, "value": hex(missing), "gas": hex(20 * TRANSFER_GAS)}
-        await succeeded(rpc, directory, record, await send_as_node(rpc, directory, record, payment | {"data": "0x"}))
+
+    async def pay(wei: int) -> None:
+        payment = {"from": own, "to": deployment.sender, "value": hex(wei), "gas": hex(_PAYMENT_GAS), "data": "0x"}
+        await succeeded(rpc, directory, record, await send_as_node(rpc, directory, record, payment))
+
+    unpaid, balance = await _unpaid(rpc, record.chain_id), int(await rpc.call("eth_getBalance", own, "latest"), 16)
+    if balance < min(unpaid, price * _PAYMENT_GAS):
+        raise NodeError(
+            f"{record.name}: gas has a price in this network, and the node's account cannot pay for a vote",
+            hint=f"send ether to {own}, and repeat the command",
+        )
+    if balance < unpaid:
+        # A member must not be able to prevent its own expulsion by keeping an earlier release.
+        leaving = node_name(ordinal) if (ordinal := expelled_ordinal(parameter)) else ""
+        feature = "the grant, which pays for the rules contract if a validator has no ether"
+        await _check_releases(directory, record, lambda peer: peer.reads_grant, feature, ignored=leaving)
+        async with _time_limit(record):
+            while await _unpaid(rpc, record.chain_id):
+                (directory / GRANT_REQUEST).touch()
+                await pay(0)  # keeps a sleeping chain going until it is this node's turn to propose
+    elif unpaid:
+        await pay(unpaid)
 
     async def deployed(number: int) -> int | None:
         if await rpc.call("eth_getCode", deployment.address, hex(number)) != "0x":

@@ -25,6 +25,8 @@ DEPLOYMENT_GAS = 15_000_000
 """The deployment uses about a tenth of this gas with Osaka, and three quarters with Amsterdam."""
 DEPLOYMENT_PRICE = 50 * 10**9
 """Wei per gas. geth refuses a transaction whose fee can exceed 1 ether."""
+DEPLOYMENT_COST = DEPLOYMENT_GAS * DEPLOYMENT_PRICE
+"""Wei that the deployment's sender must have."""
 
 _ADMIN_PREFIX = b"admin".ljust(12, b"\0")
 _WORD = 32  # bytes

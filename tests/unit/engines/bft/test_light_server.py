@@ -103,7 +103,7 @@ async def test_light_client_methods_are_served(tmp_path: Path) -> None:
         assert await ask_by_http(url, "status", {}) == {
             "node_info": {"network": "quorumkit-1"},
             "sync_info": {"latest_block_height": "34", "earliest_block_height": "1", "catching_up": False},
-            "features": ["emptyBlockPeriod"],
+            "features": ["emptyBlockPeriod", "grant"],
         }
         comet.answer = {"error": {"code": -32603, "message": "Internal error", "data": "height 9 is not available"}}
         with pytest.raises(RpcError):

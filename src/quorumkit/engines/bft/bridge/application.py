@@ -89,7 +89,10 @@ class Execution(Protocol):
     @property
     def head(self) -> Head: ...
     async def pending(self) -> int: ...
-    async def build(self, *, timestamp: int, height: int, fee_recipient: str, wait: float) -> Payload | None: ...
+    async def requested_withdrawals(self) -> list[dict[str, str]]: ...
+    async def build(
+        self, *, timestamp: int, height: int, fee_recipient: str, wait: float, withdrawals: list[dict[str, str]]
+    ) -> Payload | None: ...
     async def validate(self, payload: Payload) -> str | None: ...
     async def execute(self, payload: Payload) -> None: ...
     async def commit(self, payload: Payload, height: int) -> None: ...
@@ -288,6 +291,8 @@ class Application:
         # Few transactions arrive during the wait, compared to those in the pool.
         # After a failed proposal the height gets a block, as validators of earlier releases accept nothing else.
         needs_block = settings.empty_blocks and (self._proposals > 0 or not self._may_have_no_block(height))
+        withdrawals = await self._execution.requested_withdrawals()
+        needs_block = needs_block or bool(withdrawals)
         at_once = needs_block or self._lag.catches_up
         pending = await (self._execution.pending() if at_once else self._wait_for_transactions(due))
         if not pending and not needs_block:
@@ -299,7 +304,7 @@ class Application:
         release = Instant(before.wall + due - before.steady, due)
         timestamp = chosen_timestamp(head.timestamp, block_time, self._clock, release, seen=self._proposals)
         payload = await self._execution.build(
-            timestamp=timestamp, height=height, fee_recipient=self._fee_recipient, wait=lead
+            timestamp=timestamp, height=height, fee_recipient=self._fee_recipient, wait=lead, withdrawals=withdrawals
         )
         self.metrics.built = self._now().steady - before.steady
         if payload is None:
@@ -357,7 +362,7 @@ class Application:
             return str(error)
         if payload is None:
             return None
-        if not self._settings.empty_blocks and not payload.fields["transactions"]:
+        if not self._settings.empty_blocks and not payload.fields["transactions"] and not payload.withdrawals:
             return "the block has no transactions, but blocks are created on demand"
         self._seen.setdefault(_key(payload), now)
         head = self._execution.head

@@ -323,6 +323,11 @@ class Payload:
         return SLOT in self.fields
 
     @property
+    def withdrawals(self) -> list[dict[str, str]]:
+        """Empty, except in the block with the grant (`grant.py`)."""
+        return list(self.fields.get("withdrawals", ()))
+
+    @property
     def hash(self) -> str:
         return str(self.fields["blockHash"])
 

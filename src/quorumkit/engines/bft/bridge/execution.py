@@ -39,6 +39,7 @@ from quorumkit.engines.bft.bridge.engine_api import (
 )
 from quorumkit.engines.bft.bridge.fork_schedule import ForkSchedule
 from quorumkit.engines.bft.bridge.gas_limit import follow_voted_gas_limit
+from quorumkit.engines.bft.bridge.grant import Grant
 from quorumkit.engines.bft.bridge.permissions import Permissions
 from quorumkit.engines.bft.bridge.pool_content import usable_pending
 from quorumkit.engines.bft.bridge.recovery import BlockStore, activate_head, check_geth, first_head, is_ahead, restore
@@ -71,6 +72,7 @@ class Execution:
         period: float = 1.0,
         permissions: Permissions | None = None,
         forks: ForkSchedule | None = None,
+        grant: Grant | None = None,
         start_height: int = 0,
     ) -> None:
         """Creates the interface. `remembered` is a file in CometBFT's data directory (see `cometbft_files.py`).
@@ -78,6 +80,7 @@ class Execution:
         self._size = BlockSize(period, go_memory_limit(os.environ.get("GOMEMLIMIT", "")))  # geth inherits it
         self._permissions = permissions
         self._forks = forks
+        self._grant = grant
         self._start_height = start_height
         self.last_block_was_full = False
         """Whether the last committed block had no room for further transactions."""
@@ -160,7 +163,20 @@ class Execution:
             senders = pool["pending"].items()
             return {f"{sender} {nonce} {text}" for sender, own in senders for nonce, text in own.items()}
 
-    async def build(self, *, timestamp: int, height: int, fee_recipient: str, wait: float) -> Payload | None:
+    async def requested_withdrawals(self) -> list[dict[str, str]]:
+        """Returns the grant if this node was asked to propose it, and the next block may have it."""
+        if self._grant is not None and self._grant.take_request():
+            with contextlib.suppress(RpcError):  # the request is repeated
+                return await self._allowed_withdrawals()
+        return []
+
+    async def _allowed_withdrawals(self) -> list[dict[str, str]]:
+        grant = self._grant
+        return await self._query(lambda geth: grant.allowed_after(geth, self.head.hash)) if grant else []
+
+    async def build(
+        self, *, timestamp: int, height: int, fee_recipient: str, wait: float, withdrawals: Sequence[Any] = ()
+    ) -> Payload | None:
         """Builds a block after the committed one, from geth's pool; None if geth builds none.
 
         `wait` is the time in seconds for filling the block, for geth versions that do not report when they have
@@ -190,6 +206,7 @@ class Execution:
                     size=self._size,
                     permissions=self._permissions,
                     is_amsterdam=is_amsterdam,
+                    withdrawals=withdrawals,
                 )
                 if payload is not None:
                     return payload
@@ -234,12 +251,18 @@ class Execution:
             verdict = await self._executed(payload)
             if not verdict.valid:
                 return f"{verdict.status}: {verdict.reason or 'no reason given'}"
-            if (permissions := self._permissions) is None:
-                return None
-            transactions = payload.fields["transactions"]
-            return await self._query(lambda geth: permissions.first_problem(geth, payload.parent_hash, transactions))
+            return await self._broken_rule(payload)
         except RpcError as error:
             return error.message
+
+    async def _broken_rule(self, payload: Payload) -> str | None:
+        """Returns how a block that geth accepts breaks the network's own rules; None if it keeps them."""
+        if payload.withdrawals and payload.withdrawals != await self._allowed_withdrawals():
+            return "the block grants ether that the deployment of the rules contract does not need"
+        if (permissions := self._permissions) is None:
+            return None
+        transactions = payload.fields["transactions"]
+        return await self._query(lambda geth: permissions.first_problem(geth, payload.parent_hash, transactions))
 
     async def execute(self, payload: Payload) -> None:
         """Makes geth execute a decided block.
@@ -526,6 +549,7 @@ async def build(
     free_gas: bool = False,
     permissions: Permissions | None = None,
     is_amsterdam: bool = False,
+    withdrawals: Sequence[Any] = (),
 ) -> Payload | None:
     """Builds a payload after `parent`, which must be geth's head; None if geth has another head.
 
@@ -541,7 +565,7 @@ async def build(
         "timestamp": hex(timestamp),
         "prevRandao": prev_randao(parent.hash, height),
         "suggestedFeeRecipient": fee_recipient,
-        "withdrawals": [],
+        "withdrawals": [*withdrawals],
         BEACON_ROOT: root,
         **({SLOT: hex(height)} if is_amsterdam else {}),
     }

@@ -1,9 +1,9 @@
 """Block proposals: encoding, checks and timestamps.
 
 A proposal's bytes come from a validator that may be malicious. So every payload has exactly one encoding, and fields
-that no block of this network may have (withdrawals, blobs) cannot be encoded at all.
+that no block of this network may have (blobs, withdrawals other than the grant) cannot be encoded at all.
 
-    1 byte            version: 1, or 2 from the Amsterdam fork on
+    1 byte            version: 1, or 2 from the Amsterdam fork on; plus 128 if the block has the grant
     8 bytes           mark: when its proposer released it, in microseconds since 1970 (for the pace alone)
     fixed size        the fields of ExecutionPayloadV3 (execution-apis, src/engine/cancun.md) that have a fixed size, in
                       the order of `_FIXED`; numbers are unsigned and big-endian
@@ -12,6 +12,7 @@ that no block of this network may have (withdrawals, blobs) cannot be encoded at
     4 bytes, entries  transactions (EIP-2718): the same
     8 bytes           in version 2: the slot number (EIP-7843)
     4 bytes, bytes    in version 2: the block access list (EIP-7928): length and content
+    20 bytes          with the grant (`grant.py`): its recipient
 
 The block's hash covers everything except the mark. geth checks it.
 """
@@ -34,12 +35,15 @@ from quorumkit.engines.bft.bridge.engine_api import (
     max_gas_for_free,
     prev_randao,
 )
+from quorumkit.engines.bft.bridge.grant import withdrawal
 
 MAX_PROPOSAL_SIZE: Final = 12 * 1024 * 1024
 """Maximum size of an encoded payload, in bytes. A block has at most 8 MiB (EIP-7934), plus execution requests and
 its access list."""
 
 _OSAKA_VERSION, _AMSTERDAM_VERSION = 1, 2
+_WITH_GRANT = 128
+_ADDRESS_LENGTH = 20  # bytes
 _MAX_MICROSECONDS = 1 << 53  # exact in a float; until the year 2255
 _MAX_EXTRA_LENGTH = 32  # bytes (yellow paper, section 4.3.4)
 _BLOB_TRANSACTION = "0x03"  # EIP-4844
@@ -61,7 +65,7 @@ _FIXED: Final[tuple[tuple[str, str, int], ...]] = (
     ("blockHash", _DATA, 32),
     (BEACON_ROOT, _DATA, 32),
 )
-_ABSENT: Final[Mapping[str, Any]] = {"withdrawals": [], "blobGasUsed": "0x0", "excessBlobGas": "0x0"}
+_ABSENT: Final[Mapping[str, Any]] = {"blobGasUsed": "0x0", "excessBlobGas": "0x0"}
 """Fields that have this value in every block of the network, and so are not encoded."""
 
 _HEAD = struct.Struct(">BQ")
@@ -79,12 +83,14 @@ def encode_proposal(payload: Payload) -> bytes:
     for name, value in _ABSENT.items():
         if fields.get(name, value) != value:
             raise ValueError(f"{name} is {fields[name]}")
-    known = {name for name, _, _ in _FIXED} | _ABSENT.keys() | {"extraData", "transactions"}
+    recipient = _grant_recipient(payload)
+    known = {name for name, _, _ in _FIXED} | _ABSENT.keys() | {"extraData", "transactions", "withdrawals"}
     if payload.is_amsterdam:
         known |= {SLOT, ACCESS_LIST}
     if unknown := fields.keys() - known:
         raise ValueError(f"{min(unknown)} cannot be part of a proposal")
-    parts = [_HEAD.pack(_AMSTERDAM_VERSION if payload.is_amsterdam else _OSAKA_VERSION, round(payload.mark * 1e6))]
+    version = (_AMSTERDAM_VERSION if payload.is_amsterdam else _OSAKA_VERSION) + (_WITH_GRANT if recipient else 0)
+    parts = [_HEAD.pack(version, round(payload.mark * 1e6))]
     for name, kind, size in _FIXED:
         if name not in fields:
             raise ValueError(f"{name} is missing")
@@ -105,7 +111,17 @@ def encode_proposal(payload: Payload) -> bytes:
     if payload.is_amsterdam:
         access_list = _bytes(fields.get(ACCESS_LIST, ""))
         parts += _SLOT_AND_LENGTH.pack(int(fields[SLOT], 16), len(access_list)), access_list
-    return b"".join(parts)
+    return b"".join([*parts, recipient])
+
+
+def _grant_recipient(payload: Payload) -> bytes:
+    """Returns the address that gets the payload's grant; empty if it has none."""
+    if not payload.withdrawals:
+        return b""
+    address = payload.withdrawals[0].get("address", "0x")
+    if len(_bytes(address)) != _ADDRESS_LENGTH or payload.withdrawals != [withdrawal(address)]:
+        raise ValueError(f"withdrawals is {payload.withdrawals}")
+    return _bytes(address)
 
 
 def decode_proposal(data: bytes) -> Payload:
@@ -117,9 +133,10 @@ def decode_proposal(data: bytes) -> Payload:
     if len(data) > MAX_PROPOSAL_SIZE:
         raise ValueError(f"{len(data)} bytes")
     reader = _Reader(data)
-    version, microseconds = _HEAD.unpack(reader.read(_HEAD.size))
+    first, microseconds = _HEAD.unpack(reader.read(_HEAD.size))
+    has_grant, version = divmod(first, _WITH_GRANT)
     if version not in (_OSAKA_VERSION, _AMSTERDAM_VERSION):
-        raise ValueError(f"version {version}")
+        raise ValueError(f"version {first}")
     if microseconds > _MAX_MICROSECONDS:
         raise ValueError("the mark is out of range")
     fields: dict[str, Any] = {}
@@ -135,6 +152,7 @@ def decode_proposal(data: bytes) -> Payload:
     if version == _AMSTERDAM_VERSION:
         slot, length = _SLOT_AND_LENGTH.unpack(reader.read(_SLOT_AND_LENGTH.size))
         fields |= {SLOT: hex(slot), ACCESS_LIST: "0x" + reader.read(length).hex()}
+    fields["withdrawals"] = [withdrawal("0x" + reader.read(_ADDRESS_LENGTH).hex())] if has_grant else []
     if reader.left:
         raise ValueError(f"{reader.left} bytes too many")
     return Payload(fields={**fields, **_ABSENT}, requests=tuple(requests), mark=microseconds / 1e6)

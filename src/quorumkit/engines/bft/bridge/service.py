@@ -14,6 +14,7 @@ from quorumkit.engines.bft.bridge.application import Application, BlockSettings,
 from quorumkit.engines.bft.bridge.engine_api import NewStartError
 from quorumkit.engines.bft.bridge.execution import Execution
 from quorumkit.engines.bft.bridge.fork_schedule import ForkSchedule, PeerTimes, no_peer_times
+from quorumkit.engines.bft.bridge.grant import Grant
 from quorumkit.engines.bft.bridge.idling import Idling
 from quorumkit.engines.bft.bridge.mempool import Mempool, Relay, RelaySettings, WakeUp, first_transaction
 from quorumkit.engines.bft.bridge.metrics import BridgeMetrics
@@ -128,6 +129,7 @@ async def run_bridge(
         period=settings.period,
         permissions=permissions,
         forks=forks,
+        grant=Grant(directory, settings.chain_id),
         start_height=start_height(directory),
     )
     mempool = Mempool(directory / RPC_SOCKET)
@@ -248,6 +250,7 @@ async def serve(context: TaskContext) -> None:
     """
     from quorumkit.engines.bft.cometbft_files import peer_names_of
     from quorumkit.engines.bft.light_client import newer_blocks, peer_heights
+    from quorumkit.engines.bft.rules_in_advance import RulesInAdvance
 
     record = context.record()
     if recovery := recovery_to_fetch(context.directory):
@@ -273,4 +276,5 @@ async def serve(context: TaskContext) -> None:
         peer_fork_times=peer_fork_times,
         empty_block_period=record.consensus.empty_block_period,
     )
-    await run_bridge(settings, log=context.log, ready=context.ready, publish=context.publish)
+    async with background_tasks(RulesInAdvance(context).run()):
+        await run_bridge(settings, log=context.log, ready=context.ready, publish=context.publish)

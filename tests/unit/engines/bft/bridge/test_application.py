@@ -58,7 +58,10 @@ class Geth:
             **{BEACON_ROOT: beacon_root(height)},
         )
 
-    async def build(self, *, timestamp: int, height: int, fee_recipient: str, wait: float) -> Payload | None:
+    async def requested_withdrawals(self) -> list[dict[str, str]]:
+        return []
+
+    async def build(self, *, timestamp: int, height: int, **_: object) -> Payload | None:
         return None if self.none else self.block(height, timestamp, self.pool)
 
     async def validate(self, payload: Payload) -> str | None:
