@@ -26,6 +26,12 @@ FIRST_BLOCK_FIELD = "firstBlock"
 _MAX_HEADER = 4096
 
 
+def own_or_shared(directory: Path, name: str) -> Path:
+    """Returns a file of the genesis for the node in that directory: its own copy, or else the network's."""
+    own = directory / name
+    return own if own.exists() else directory.parent.parent / name
+
+
 def _open(state: Path) -> TextIO:
     """Opens an export as editors and shells save it: with any line ends, in UTF-8, or in UTF-16 with a byte-order
     mark."""

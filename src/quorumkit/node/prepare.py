@@ -20,7 +20,13 @@ from quorumkit.engines.transaction_managers import manager_of
 from quorumkit.errors import CorruptFileError, EngineError, GenesisMismatchError, NodeError
 from quorumkit.ethereum.hashing import genesis_block_hash
 from quorumkit.ethereum.rpc import Rpc, expecting
-from quorumkit.model.genesis_state import DIGEST_FIELD, FIRST_BLOCK_FIELD, STATE_NAME, write_whole_genesis
+from quorumkit.model.genesis_state import (
+    DIGEST_FIELD,
+    FIRST_BLOCK_FIELD,
+    STATE_NAME,
+    own_or_shared,
+    write_whole_genesis,
+)
 from quorumkit.model.node_keys import check_identity
 from quorumkit.model.node_record import ClientBuild, NodeRecord
 from quorumkit.node.log import ErrorReporter, LogSink, format_log_line
@@ -275,17 +281,12 @@ class Genesis:
 
 def genesis_of(directory: Path) -> Path:
     """The genesis file of a node: the node's own copy, or the one in its network directory."""
-    return _own_or_shared(directory, "genesis.json")
+    return own_or_shared(directory, "genesis.json")
 
 
 def state_file_of(directory: Path) -> Path:
     """Like `genesis_of`, for `genesis.state`. Most networks do not have that file."""
-    return _own_or_shared(directory, STATE_NAME)
-
-
-def _own_or_shared(directory: Path, name: str) -> Path:
-    own = directory / name
-    return own if own.exists() else directory.parent.parent / name
+    return own_or_shared(directory, STATE_NAME)
 
 
 def read_genesis(directory: Path) -> Genesis:

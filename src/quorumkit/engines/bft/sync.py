@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import json
 import os
 import random
 import statistics
@@ -80,6 +81,7 @@ from quorumkit.engines.bft.signing_height import (
 )
 from quorumkit.engines.geth_common.engine import toml_lines
 from quorumkit.errors import NodeError, QuorumkitError, RestartNeededError, RpcError
+from quorumkit.model.genesis_state import FIRST_BLOCK_FIELD, own_or_shared
 from quorumkit.model.rules import AMSTERDAM
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.files import (
@@ -277,7 +279,7 @@ async def prepare(directory: Path, record: NodeRecord, log: LogFunction, ask: As
         log("WARN", "state sync found no snapshot: fetching all blocks one by one")
     trusted_at = settings["trust_height"] if settings else 0
     has_blocks = copy.height if (copy := read_committed(directory / COPIED_AT)) else height or start_height(directory)
-    snap = trusted_at > 0 and has_blocks == 0 and not executes_all(record, trusted_at)
+    snap = trusted_at > 0 and has_blocks == 0 and not executes_all(record, trusted_at) and _can_snap(directory)
     _set_write_buffer(directory, record, 0 if snap else trusted_at - has_blocks)
     if snap and record.engine.state == "history":
         log("WARN", f"there are too many blocks to execute: the states before block {trusted_at} will be missing")
@@ -314,6 +316,12 @@ def executes_all(record: NodeRecord, height: int) -> bool:
     that lost its private state, and on the chain of any node in a backup."""
     state = record.engine.state
     return record.tm is not None or state == "archive" or (state == "history" and height <= MAX_EXECUTED_BLOCKS)
+
+
+def _can_snap(directory: Path) -> bool:
+    """Returns False after filler blocks: a geth that has blocks with their state refuses snap sync."""
+    genesis = own_or_shared(directory, "genesis.json")
+    return not genesis.exists() or FIRST_BLOCK_FIELD not in json.loads(genesis.read_bytes())
 
 
 def with_sync_mode(config: bytes, *, snap: bool) -> bytes:

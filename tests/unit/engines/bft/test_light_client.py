@@ -363,6 +363,17 @@ def test_node_with_private_transactions_executes_even_a_long_chain(
 
 
 @pytest.mark.usefixtures("near")
+def test_node_after_filler_blocks_executes_all_with_a_write_buffer(tmp_path, monkeypatch):
+    monkeypatch.setattr(sync, "MIN_BUFFERED_BLOCKS", 10)
+    directory = node(tmp_path)
+    (directory / "data").mkdir(exist_ok=True)
+    (directory / "genesis.json").write_text('{"firstBlock": 5000}')
+    prepare(directory, Members({"http://a.example:7001": (34, 1), "http://[::1]:7002": (34, 1)}))
+    assert tomllib.loads((directory / "geth.toml").read_text()) == {"Eth": {"SyncMode": "full"}}
+    assert (directory / sync.CATCHING_UP).exists()
+
+
+@pytest.mark.usefixtures("near")
 def test_only_a_node_without_blocks_uses_state_sync(tmp_path: Path) -> None:
     directory = node(tmp_path)
     config, client = directory / "cometbft/config/config.toml", directory / "geth.toml"
