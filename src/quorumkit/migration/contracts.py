@@ -11,6 +11,7 @@ from typing import Any
 import orjson
 
 from quorumkit.errors import CorruptFileError, UsageError
+from quorumkit.ethereum.contracts import predeploys
 from quorumkit.ethereum.hashing import EMPTY_ROOT, keccak256
 from quorumkit.migration.bytecode import analyse
 from quorumkit.model.genesis_state import first_line
@@ -83,6 +84,12 @@ class Contract:
                 if "slot" not in row:
                     return
                 yield row.get("key"), int(row["value"], 16)
+
+
+def is_predeploy(address: str) -> bool:
+    """Returns whether the address has a well-known contract. These store no time and no block number, and only pass
+    them on, so an operator has nothing to check."""
+    return any(address.lower() == each.address.lower() for each in predeploys().values())
 
 
 def contracts_in(path: Path) -> dict[str, Contract]:

@@ -7,7 +7,7 @@ from itertools import chain
 
 from quorumkit.ethereum.hashing import keccak256
 from quorumkit.migration.bytecode import NUMBER, SELFDESTRUCT, Code, analyse
-from quorumkit.migration.contracts import Contract
+from quorumkit.migration.contracts import Contract, is_predeploy
 from quorumkit.migration.report import Finding
 from quorumkit.operations.exports.state import MissingPreimagesError
 
@@ -36,7 +36,8 @@ def block_number_findings(contracts: Iterable[Contract], *, old_block: int, firs
     if first_block > old_block:
         return []
     message = f"reads the block number, which goes back from {old_block} to {first_block}"
-    return [Finding(each.address, "block_number", message) for each in contracts if NUMBER in each.opcodes()]
+    readers = (each.address for each in contracts if NUMBER in each.opcodes())
+    return [Finding(address, "block_number", message) for address in readers if not is_predeploy(address)]
 
 
 def preimage_findings(error: MissingPreimagesError, *, private: bool) -> list[Finding]:

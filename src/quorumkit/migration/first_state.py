@@ -8,7 +8,7 @@ from typing import Any
 
 from quorumkit.errors import UsageError
 from quorumkit.migration.bytecode import NUMBER, analyse
-from quorumkit.migration.contracts import origin_of
+from quorumkit.migration.contracts import is_predeploy, origin_of
 from quorumkit.migration.times import undecided_words
 from quorumkit.model.genesis_state import accounts_in
 from quorumkit.model.spec import NetworkSpec
@@ -63,10 +63,12 @@ def warnings_about_alloc(spec: NetworkSpec) -> list[str]:
 
 
 def _number_readers(codes: Iterable[tuple[str, str]], spec: NetworkSpec) -> str:
-    """Lists the contracts whose code reads the block number, without the engine's own."""
+    """Lists the contracts whose code reads the block number, without the engine's own and the well-known ones."""
     built_in = spec.engine_profile.built_in_contracts()
     return ", ".join(
         address
         for address, code in codes
-        if address.lower() not in built_in and NUMBER in analyse(bytes.fromhex(code[2:])).opcodes
+        if address.lower() not in built_in
+        and not is_predeploy(address)
+        and NUMBER in analyse(bytes.fromhex(code[2:])).opcodes
     )

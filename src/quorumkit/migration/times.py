@@ -19,7 +19,7 @@ import orjson
 from quorumkit.errors import UsageError
 from quorumkit.ethereum.hashing import TrieRoot, encode_account, rlp_encode
 from quorumkit.migration.bytecode import CALLCODE, DELEGATECALL, TIMESTAMP
-from quorumkit.migration.contracts import Contract, Origin, first_row, origin_of
+from quorumkit.migration.contracts import Contract, Origin, first_row, is_predeploy, origin_of
 from quorumkit.migration.report import Finding
 from quorumkit.operations.exports.state import MAX_LISTED, read_header, read_rows
 from quorumkit.util.files import new_file
@@ -93,7 +93,7 @@ class TimeChoices:
 def time_findings(contracts: Iterable[Contract], choices: TimeChoices) -> list[Finding]:
     """Returns a finding for each contract that reads the time. Those with `slots` need a decision."""
     findings = []
-    for contract in contracts:
+    for contract in (each for each in contracts if not is_predeploy(each.address)):
         opcodes = contract.opcodes()
         reads = TIMESTAMP in opcodes
         # A proxy stores what the code of another contract reads.

@@ -7,9 +7,11 @@ from dataclasses import replace
 
 import pytest
 
+from quorumkit.ethereum.contracts import predeploys
 from quorumkit.ethereum.hashing import keccak256
 from quorumkit.migration.contracts import contracts_in
-from quorumkit.migration.findings import find_changes
+from quorumkit.migration.findings import block_number_findings, find_changes
+from quorumkit.migration.times import TimeChoices, time_findings
 
 FIRST, SECOND = "0x" + "11" * 20, "0x" + "22" * 20
 
@@ -49,3 +51,10 @@ def test_reference_to_a_contract_with_other_parties(tmp_path, code, stored, part
     findings = find_changes((), private)
 
     assert all(finding.message.endswith(effect) for finding, effect in zip(findings, effects, strict=True))
+
+
+def test_multicall3_is_no_finding(tmp_path):
+    multicall = predeploys()["multicall3"]
+    both = [contract(tmp_path, address, multicall.code[2:]) for address in (multicall.address.lower(), FIRST)]
+    findings = [*time_findings(both, TimeChoices()), *block_number_findings(both, old_block=9, first_block=1)]
+    assert [(each.address, each.kind) for each in findings] == [(FIRST, "time"), (FIRST, "block_number")]
