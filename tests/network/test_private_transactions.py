@@ -156,8 +156,7 @@ def test_contract_is_extended_to_a_party_that_can_lose_its_state(network: Runnin
         assert console(network, 1, f"quorumExtension.getExtensionStatus('{extension}')") == '"ACTIVE"'
         vote = f"approveExtension('{extension}', true, {by(1)})"
         assert outcome(number, vote, "status") == "0x1"
-    read = f"storage.at('{address}').get()"
-    eventually(lambda: console(network, 3, read) == "8", "the value at the new party")
+    eventually(lambda: has_value(network, 3, address, 8), "the value at the new party")
     if is_goquorum(network):
         return
     assert console(network, 3, "quorumExtension.activeExtensionContracts") == "[]"
@@ -167,7 +166,7 @@ def test_contract_is_extended_to_a_party_that_can_lose_its_state(network: Runnin
     shutil.rmtree(network.node(3) / "data/private")
     network.on_node("node start", "node3")
     for number in (1, 2, 3):
-        eventually(lambda number=number: console(network, number, read) == "9", f"the value at node{number}")
+        eventually(lambda number=number: has_value(network, number, address, 9), f"the value at node{number}")
     assert network.run("check", "--json").json["ok"]
 
 
@@ -235,12 +234,17 @@ def console(network: RunningNetwork, number: int, code: str, *, exit_code: int =
     return (result.out + result.err).strip()
 
 
+def has_value(network: RunningNetwork, number: int, address: str, value: int) -> bool:
+    read = f"eth.getCode('{address}') != '0x' && storage.at('{address}').get()"
+    return console(network, number, read) == str(value)
+
+
 def test_in_the_console(network: RunningNetwork) -> None:
     made = f"var c = storage.deploy(7, ['{key_of(network, 2)}']); storage.set(c, 8); c.address + ' ' + c.get()"
     address, value = console(network, 1, made).strip('"').split()
     assert value == "8"
-    read = f"storage.at('{address}').get()"
-    eventually(lambda: console(network, 2, read) == "8", "the value at the party")
+    eventually(lambda: has_value(network, 2, address, 8), "the value at the party")
+    assert "not a party" in console(network, 3, f"storage.at('{address}').get()", exit_code=1)
     assert console(network, 3, f"eth.getCode('{address}')") == '"0x"'
 
 

@@ -28,7 +28,7 @@ def replace_keys(bank: Run, insurer: Run, restart: Callable[[], None]) -> None:
 
     bank("validators", "add", "insurer")
     contract = bank("console", "--exec", "storage.deploy(7, ['insurer']).address").strip()
-    read = ("console", "--exec", f"'value ' + storage.at({contract}).get()")
+    read = ("console", "--exec", f"eth.getCode({contract}) != '0x' && 'value ' + storage.at({contract}).get()")
     until(insurer, "value 7", *read)
 
     rotate("tm", votes=1)

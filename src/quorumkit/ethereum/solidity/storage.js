@@ -88,6 +88,10 @@ var storage = (function () {
   return {
     abi: artifact.abi,
     at: function (address) {
+      // web3 reads the empty answer of an address without code as 0.
+      if (eth.getCode(address) === "0x") {
+        throw new Error("this node has no contract at " + address + ": if it is private, the node is not a party");
+      }
       return factory.at(address);
     },
     last: function (depth) {
