@@ -19,7 +19,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from quorumkit.engines.bft.bridge.grant import GRANT
 from quorumkit.engines.bft.cometbft import VALIDATORS_PER_PAGE, CometSession
 from quorumkit.engines.bft.cometbft_files import Powers, address_of, light_urls, named_members
 from quorumkit.engines.bft.fork_time import NEVER
@@ -31,6 +30,9 @@ from quorumkit.model.rules import AMSTERDAM, EMPTY_BLOCK_PERIOD
 if TYPE_CHECKING:
     from quorumkit.model.node_record import NodeRecord
 
+
+GRANT = "grant"
+"""Name of the feature by which a node says that it can read a block with the grant (`bridge/grant.py`)."""
 
 _TIMEOUT = 3.0  # seconds for one response of a member
 _FETCH_BLOCK_TIMEOUT = 3.0  # seconds for all members to show a block; slower members are ignored
@@ -54,7 +56,7 @@ class Height:
     can_idle: bool = False
     """Whether the member's release knows the period for empty blocks."""
     reads_grant: bool = False
-    """Whether the member's release can read a block with the grant (`bridge/grant.py`)."""
+    """Whether the member's release has the feature `GRANT`."""
 
 
 @dataclass(frozen=True)

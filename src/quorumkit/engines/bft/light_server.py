@@ -16,9 +16,9 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from quorumkit.engines.bft.bridge.grant import GRANT
 from quorumkit.engines.bft.cometbft import VALIDATORS_PER_PAGE, CometSession, comet_session
 from quorumkit.engines.bft.light_client import (
+    GRANT,
     MAX_RESPONSE_SIZE,
 )
 from quorumkit.errors import PortError, RpcError

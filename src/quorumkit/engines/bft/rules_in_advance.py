@@ -85,3 +85,10 @@ class RulesInAdvance:
         pool = await rpc.call("txpool_contentFrom", own)
         with expecting("geth: txpool_contentFrom"):
             return any(each["to"] == sender for part in pool.values() for each in part.values())
+
+
+async def serve(context: TaskContext) -> None:
+    """Runs as a task of the node until it is cancelled."""
+    context.ready()
+    await RulesInAdvance(context).run()
+    await asyncio.Event().wait()

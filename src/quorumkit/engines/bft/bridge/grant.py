@@ -16,8 +16,6 @@ from quorumkit.engines.bft import rules_contract
 from quorumkit.engines.bft.bridge.engine_api import Geth
 from quorumkit.ethereum.rpc import expecting
 
-GRANT: Final = "grant"
-"""Name of the feature by which a node tells its peers that it can read such a block."""
 GRANT_REQUEST: Final = Path("data/grant-request")
 """Marker file that asks the node's bridge to put the grant into its next proposal."""
 

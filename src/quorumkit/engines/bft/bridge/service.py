@@ -250,7 +250,6 @@ async def serve(context: TaskContext) -> None:
     """
     from quorumkit.engines.bft.cometbft_files import peer_names_of
     from quorumkit.engines.bft.light_client import newer_blocks, peer_heights
-    from quorumkit.engines.bft.rules_in_advance import RulesInAdvance
 
     record = context.record()
     if recovery := recovery_to_fetch(context.directory):
@@ -276,5 +275,4 @@ async def serve(context: TaskContext) -> None:
         peer_fork_times=peer_fork_times,
         empty_block_period=record.consensus.empty_block_period,
     )
-    async with background_tasks(RulesInAdvance(context).run()):
-        await run_bridge(settings, log=context.log, ready=context.ready, publish=context.publish)
+    await run_bridge(settings, log=context.log, ready=context.ready, publish=context.publish)
