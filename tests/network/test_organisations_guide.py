@@ -64,7 +64,7 @@ class Organisations:
 
     names = ("bank", "insurer", "port", "customs")
 
-    def __init__(self, folder: Path, source: Path) -> None:
+    def __init__(self, folder: Path, source: Path, more_spec: str) -> None:
         self.folder = folder
         self._source = source
         self._programs: dict[str, subprocess.Popen[bytes]] = {}
@@ -72,7 +72,7 @@ class Organisations:
             (folder / name).mkdir(mode=0o700)
             (folder / name / "join-secret").write_text("a join secret of some length")
             spec = "name: ledger\nchain_id: 4711\nnodes: {validators: 4}\ntransaction_manager: {}\n"
-            (folder / name / "ledger.yaml").write_text(spec)
+            (folder / name / "ledger.yaml").write_text(spec + more_spec)
 
     def start(self, name: str, *, earlier: bool) -> None:
         ordinal = self.names.index(name) + 1
@@ -115,7 +115,7 @@ class Organisations:
 
 
 @pytest.fixture
-def earlier_network(bft: Binary, tmp_path: Path) -> Iterator[Organisations]:
+def earlier_network(bft: Binary, tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Organisations]:
     archive = subprocess.run(["git", "-C", ROOT, "archive", EARLIER], capture_output=True, check=False)
     if archive.returncode:
         pytest.skip(f"needs a checkout with the commit {EARLIER}")
@@ -127,7 +127,7 @@ def earlier_network(bft: Binary, tmp_path: Path) -> Iterator[Organisations]:
         "from quorumkit.engines.base import installer_of as of; of('geth', 'bft').install('1.17.11', progress=print)"
     )
     subprocess.run([sys.executable, "-P", "-c", build], env=os.environ | {"PYTHONPATH": str(source)}, check=True)
-    network = Organisations(tmp_path, source)
+    network = Organisations(tmp_path, source, getattr(request, "param", ""))
     try:
         for name in network.names:
             network.start(name, earlier=True)
@@ -180,3 +180,20 @@ def test_middle_of_the_story_with_nodes_of_an_earlier_release(earlier_network: O
     until_insurer_reads(9)
     network.wait_for("port", '"peers": 0', "status", "--json")
     eventually(lambda: quorumkit("status", shipper, "--json").json["nodes"][0]["expected_peers"] == 3, "the shipper")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("earlier_network", ["genesis: {node_balance: 0}\n"], indirect=True, ids=["no-ether"])
+def test_members_without_ether_expel_one_that_keeps_an_earlier_release(earlier_network: Organisations) -> None:
+    network, others = earlier_network, ("insurer", "port", "customs")
+    for name in others:
+        network.stop(name)
+        network.start(name, earlier=False)
+        network.until_running(name)
+
+    refused = quorumkit("rules", "set", "--gas-limit", "800000000", "-d", network.folder / "insurer/node")
+    assert (refused.code, "node1: the release lacks the grant" in refused.err) == (1, True), refused.err
+
+    for name in others:
+        network.run(name, "members", "expel", "node1")
+    network.wait_for("port", "node1.*expelled", "members", "list")
