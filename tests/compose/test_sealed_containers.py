@@ -78,3 +78,37 @@ def test_owner_of_sealed_containers_replaces_a_key(vault: Vault, tmp_path: Path,
         assert {key["sealed"] for node in found.values() for key in node["keys"]} == {True}
     finally:
         quorumkit("destroy", path, "--yes", code=None)
+
+
+def test_new_token_reaches_containers_one_at_a_time_or_if_they_wait(vault: Vault, tmp_path: Path) -> None:
+    (path := tmp_path / "mynet").mkdir()
+    name = f"qk{os.getpid()}-token"
+    spec = {"name": name, "runtime": "compose", "nodes": {"validators": 2}, "keys": {"seal": vault.key}}
+    (path / "quorumkit.yaml").write_text(json.dumps(spec))
+    first, second, third = ({"VAULT_TOKEN": vault.new_token()} for _ in range(3))
+
+    def containers() -> list[str]:
+        return [
+            docker("ps", "-q", "-f", f"label=com.docker.compose.project={name}", "-f", f"name={node}").strip()
+            for node in ("node1", "node2")
+        ]
+
+    try:
+        quorumkit("up", path, env=first)
+        before = containers()
+        seen = docker("exec", before[0], "quorumkit", "doctor")
+        assert "in the image, at /usr/local/bin/geth" in seen and "room for" not in seen
+        said = quorumkit("up", path, env=second | {"VAULT_NAMESPACE": "root"}).out
+        assert "node1, node2 need a restart for another VAULT_TOKEN, another VAULT_NAMESPACE" in said
+        assert containers() == before
+
+        vault.revoke(first["VAULT_TOKEN"])
+        docker("restart", before[0])
+        assert "waiting for its key service" in quorumkit("up", path, "--timeout", "20", env=first, code=None).err
+        assert "node2 needs a restart" in quorumkit("up", path, env=second, code=None).out
+        assert [now == earlier for now, earlier in zip(containers(), before, strict=True)] == [False, True]
+
+        assert "restarted: node1, node2" in quorumkit("up", path, "--restart", env=third).out
+        assert "restart" not in quorumkit("up", path, env=third).out
+    finally:
+        quorumkit("destroy", path, "--yes", code=None)

@@ -6,6 +6,7 @@ import json
 import os
 import shutil
 
+import psutil
 import pytest
 
 from support import tutorial
@@ -70,6 +71,37 @@ def test_runbook_with_vault(tmp_path, monkeypatch):
         assert_stored(network, before, after, store_secret(network))
 
 
+@needs_vault
+def test_node_reports_a_token_that_has_ended_and_takes_a_new_one(tmp_path, monkeypatch):
+    def new_token() -> str:
+        monkeypatch.setenv("VAULT_TOKEN", token := vault.new_token())
+        return token
+
+    def problems() -> list[str]:
+        return [problem["code"] for problem in network.status()["node1"]["problems"]]
+
+    with running_vault(tmp_path) as vault, brought_up(tmp_path / "mynet", "-n", "1") as network:
+        token = new_token()
+        assert quorumkit("keys", "seal", network.path, "--with", vault.key).code == 0
+        assert problems() == []
+        vault.revoke(token)
+        quorumkit("up", network.path)  # has the node ask Vault now
+        checked = quorumkit("check", network.path)
+        assert (checked.code, problems()) == (1, ["key_service_fails"])
+        assert "its next start would fail" in checked.out + checked.err
+        token = new_token()
+        network.up()
+        assert problems() == []
+
+        vault.revoke(token)
+        network.run("down")
+        assert "waiting for its key service" in quorumkit("up", network.path, "--timeout", "5").err
+        token = new_token()
+        network.up()
+        for pid in network.status()["node1"]["processes"].values():
+            assert token not in psutil.Process(pid).environ().values()
+
+
 @needs_softhsm
 def test_member_is_sealed_from_its_first_start_and_restored_from_a_backup(tmp_path, monkeypatch):
     for name, value in softhsm_token(tmp_path).items():
@@ -83,6 +115,10 @@ def test_member_is_sealed_from_its_first_start_and_restored_from_a_backup(tmp_pa
     with brought_up(path) as network:
         contract = store_secret(network)
         assert files_with(path, [*secrets_of(network.node(1)), contract[1]]) == []
+        with monkeypatch.context() as mistyped:
+            mistyped.setenv("QUORUMKIT_PKCS11_PIN", "654321")
+            assert "refuses the PIN" in quorumkit("up", path).err
+        network.up()
         assert quorumkit("members", "invite", "insurer", "-d", path).out.strip()
         network.run("backup", "--output", tmp_path / "bank.backup", *passphrase)
     done = quorumkit("restore", tmp_path / "bank.backup", tmp_path / "restored", *passphrase)
