@@ -1,9 +1,13 @@
 """Public requests a second through a node's JSON-RPC port, against the HTTP server of the same geth.
 
-    .venv/bin/python benchmarks/rpc.py [--seconds 2] [--rounds 7] [--connections 1 16 64]
+    .venv/bin/python benchmarks/rpc.py [--seconds 2] [--rounds 7] [--connections 1 16 64] [--blocks 20000]
 
 One `bft` node with private transactions runs; geth opens its own port on loopback for the comparison. `wrk` sends to
 both ports in turn, from the same processors.
+
+The second table compares an indexer's backfill at a group's URL with one at the plain URL of a network without private
+transactions, by the nodes' processor time. It reads a few blocks again and again, so geth answers from its caches, and
+the port's share is as large as it can be.
 """
 
 from __future__ import annotations
@@ -13,15 +17,18 @@ import json
 import re
 import shutil
 import sys
+from itertools import cycle
 from pathlib import Path
 from statistics import median
 from typing import Any
 
-from measuring import Table, options, ratios, rounds_of, run, running_network, skip
+from measuring import Table, options, processor_seconds, ratios, rounds_of, run, running_network, skip, spread
 from quorumkit import open_network
 from quorumkit.engines.bft.cometbft_files import GETH_IPC
+from quorumkit.ethereum.accounts import AccountKey, Transaction, sign
 from quorumkit.ethereum.contracts import storage_contract
 from quorumkit.ethereum.rpc import HttpRpc, IpcRpc, found_at_head
+from quorumkit.model.directory import NetworkDirectory
 from support.ports import free_ports
 
 _BATCH = 100
@@ -61,10 +68,71 @@ def per_second(url: str, script: Path, connections: int, seconds: int) -> float:
     return float(found[1])
 
 
+class Backfill:
+    """An indexer's requests at one URL, where a user's key has called a contract in a few blocks."""
+
+    def __init__(self, directory: NetworkDirectory, url: str) -> None:
+        self._directory, self._url = directory, url
+        self._contract, self._called = asyncio.run(self._call_contract())
+
+    def seconds(self, blocks: int, distance: int) -> float:
+        """Returns the node's processor time for this many blocks, of which one in `distance` has a call."""
+        before = processor_seconds(self._directory)
+        asyncio.run(self._read(blocks, distance))
+        return processor_seconds(self._directory) - before
+
+    async def _call_contract(self) -> tuple[str, list[str]]:
+        storage, key = storage_contract(), AccountKey.fresh()
+        async with HttpRpc(self._url) as rpc:
+            chain_id = int(await rpc.call("eth_chainId"), 16)
+
+            async def send(to: str, data: str) -> Any:
+                nonce = int(await rpc.call("eth_getTransactionCount", key.account, "pending"), 16)
+                unsigned = Transaction(chain_id, nonce, 1_000_000, bytes.fromhex(to[2:]), 0, bytes.fromhex(data[2:]))
+                return await rpc.call("eth_sendRawTransactionSync", sign(unsigned, key).raw, 20_000)
+
+            contract = (await send("0x", storage.deploy_data(0)))["contractAddress"]
+            return contract, [(await send(contract, storage.set_data(value)))["blockNumber"] for value in (1, 2)]
+
+    async def _read(self, blocks: int, distance: int) -> None:
+        """Reads each block, and the receipts and logs of those with a call."""
+        called = cycle(self._called)
+        async with HttpRpc(self._url) as rpc:
+            for _ in range(blocks // _BATCH):
+                filled = [next(called) for _ in range(_BATCH // distance)]
+                numbers = filled + ["0x0"] * (_BATCH - len(filled))
+                query = {"address": self._contract, "fromBlock": filled[0], "toBlock": filled[0]}
+                answers = [
+                    *await rpc.batch("eth_getBlockByNumber", [[number, True] for number in numbers]),
+                    *await rpc.batch("eth_getBlockReceipts", [[number] for number in filled]),
+                    await rpc.call("eth_getLogs", query),
+                ]
+                if not all(answer and isinstance(answer, list | dict) for answer in answers):
+                    sys.exit(f"{self._url}: a request of the backfill failed")
+
+
+def compare_backfills(private: NetworkDirectory, blocks: int, rounds: int) -> None:
+    """Prints the table of backfills."""
+
+    async def group_url(url: str) -> str:
+        async with HttpRpc(url) as rpc:
+            return url + str((await rpc.call("quorumkit_privateGroup", []))["path"])
+
+    at_group = Backfill(private, asyncio.run(group_url(open_network(private.path).nodes[0].rpc_url)))
+    with running_network("bft", validators=1) as public:
+        at_plain = Backfill(public, open_network(public.path).nodes[0].rpc_url)
+        table = Table("backfill", "without private transactions, s for a million blocks", "at a group's URL, ratio")
+        for name, distance in (("a call in one block of 50", 50), ("a call in every block", 1)):
+            pairs = [[each.seconds(blocks, distance) for each in (at_group, at_plain)] for _ in range(rounds)]
+            ours, reference = zip(*pairs, strict=True)
+            table.row(name, spread([each * 1_000_000 / blocks for each in reference]), ratios(ours, reference))
+
+
 def main() -> None:
     parser = options(__doc__, rounds=7)
     parser.add_argument("--seconds", type=int, default=2, help="of each round, for each port")
     parser.add_argument("--connections", type=int, nargs="+", default=[1, 16, 64], help="clients that send at once")
+    parser.add_argument("--blocks", type=int, default=20_000, help="of each round of the backfill, at least 2000")
     arguments = parser.parse_args()
     if shutil.which("wrk") is None:
         skip("wrk is not on PATH")
@@ -84,6 +152,7 @@ def main() -> None:
                 ours, alone = zip(*pairs, strict=True)
                 cells.append(ratios(ours, alone))
             table.row(name, f"{median(alone):.0f}/s", *cells)
+        compare_backfills(directory, 2000 if arguments.quick else max(arguments.blocks, 2000), rounds_of(arguments))
 
 
 if __name__ == "__main__":
