@@ -34,6 +34,7 @@ SPEC = {
 }
 GAS = 2_000_000
 SEED = 7
+ANY_LOG = "0x" + "ff" * 256
 TOO_MUCH = 10**30
 PONDER_FINALITY = 30
 """Ponder backfills only blocks that are this deep, and reads newer ones as it follows the head."""
@@ -165,9 +166,12 @@ async def test_each_url_shows_one_consistent_chain(traffic, connect):
                 assert {listed[sent][1] for sent in token.sent if sent in listed} == {MARKER}, (url, name)
 
         headers, logs = traffic.pushed[url]
-        headers = [{name: value for name, value in each.items() if value is not None} for each in headers]
-        assert headers == [block["header"] for block in blocks[-len(headers) :]]
-        assert logs == [log for block in blocks[-len(headers) :] for log in block["logs"]]
+        followed = blocks[-len(headers) :]
+        assert logs == [log for block in followed for log in block["logs"]]
+        for header, block in zip(headers, followed, strict=True):
+            # The plain URL does not hold a header back until its private transactions have run.
+            early = {"logsBloom": ANY_LOG} if header["logsBloom"] == ANY_LOG and "/private/" not in url else {}
+            assert {name: value for name, value in header.items() if value is not None} == block["header"] | early
 
 
 async def test_non_party_answers_as_geth_does(network, nodes, traffic):
