@@ -90,7 +90,8 @@ def run_in(path, *command, **variables):
 def assert_only_markers_since(first_block, node):
     blocks = [node("eth_getBlockByNumber", hex(n), True) for n in range(first_block + 1, height_of(node) + 1)]
     transactions = [transaction for block in blocks for transaction in block["transactions"]]
-    assert {(each["to"], len(each["input"]), each["from"]) for each in transactions} == {(MARKER, 130, node.account)}
+    assert {(each["to"], len(each["input"])) for each in transactions} == {(MARKER, 130)}
+    assert {each["from"] for each in transactions} <= {node.account, node("quorumkit_markerAccount")["address"]}
 
 
 def assert_only_parties_have(contract, nodes):

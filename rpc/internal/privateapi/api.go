@@ -39,7 +39,6 @@ type API struct {
 	aliases   *lru.Cache[common.Hash, common.Hash] // see chainHash
 	tables    *lru.Cache[string, *methods.Table]   // of private URLs, by path
 	signers   signers
-	lookups   lookups
 	reverts   revertReasons
 	async     chan struct{} // has an element for each asynchronous transaction under way
 }
@@ -57,7 +56,6 @@ func newAPI(x executor, client *geth.Client, box *outbox.Outbox) *API {
 		aliases:   lru.NewCache[common.Hash, common.Hash](cacheSize),
 		tables:    lru.NewCache[string, *methods.Table](maxCachedURLs),
 		signers:   signers{known: lru.NewBasicLRU[signerKey, *signer](cacheSize)},
-		lookups:   newLookups(),
 		reverts:   revertReasons{blocks: lru.NewBasicLRU[common.Hash, func() map[common.Hash]hexutil.Bytes](maxTracedBlocks)},
 		async:     make(chan struct{}, maxAsync),
 	}
@@ -143,7 +141,7 @@ func (api *API) Register(table *methods.Table) {
 		"eth_getContractPrivacyMetadata":  {Right: auth.Read, Route: api.privacyMetadata},
 		"eth_getPrivacyPrecompileAddress": {Right: auth.Read, Route: methods.Constant(private.MarkerAddress)},
 		"eth_getPSI":                      {Right: auth.Read, Route: methods.Constant("private")}, // as in GoQuorum
-		"quorumkit_privateStatus":         {Route: api.status},
+		"quorumkit_privateStatus":         {Right: auth.Read, Route: api.status, Module: "eth"},
 		"quorumkit_privateGroup":          {Right: auth.Read, Route: api.privateGroup, Module: "eth"},
 
 		// A client that can send private transactions can also extend private contracts.

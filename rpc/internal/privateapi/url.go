@@ -81,7 +81,6 @@ func (u *privateURL) register(table *methods.Table) {
 		"net_version":                {Route: u.chainID(func(id *big.Int) any { return id.String() })},
 		"eth_config":                 {Amend: u.showChainID},
 		"eth_getTransactionCount":    {Route: u.transactionCount},
-		"eth_getCode":                {Route: u.api.lookups.noteCode},
 		"eth_getTransactionByHash":   {Amend: u.showPrivateCall},
 		"eth_call":                   {Route: u.read(u.api.callResult)},
 		"eth_estimateGas":            {Route: u.read(u.api.gasEstimate)},
@@ -139,7 +138,6 @@ func (u *privateURL) showChainID(ctx context.Context, req *jsonrpc.Request, resp
 func (u *privateURL) read(answer callFunc) methods.Route {
 	return func(req *jsonrpc.Request) (methods.Handler, error) {
 		removeChainID(req)
-		u.api.lookups.noteCaller(req)
 		return u.api.routeCall(req, u, answer)
 	}
 }
