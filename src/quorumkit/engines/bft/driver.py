@@ -29,6 +29,7 @@ from quorumkit.engines.bft.cometbft_files import GETH_IPC, RPC_SOCKET, VALIDATOR
 from quorumkit.engines.bft.expulsions import Expulsions
 from quorumkit.engines.bft.halts import resume_voting, voting_pause
 from quorumkit.engines.bft.light_client import FLAG_COMMIT
+from quorumkit.engines.bft.marker_account import follow_marker_account
 from quorumkit.engines.bft.network_contracts import network_contracts
 from quorumkit.engines.bft.open_votes import publish_open_votes
 from quorumkit.engines.bft.own_transactions import send_as_node, send_signed
@@ -208,6 +209,7 @@ class BftMonitor:
             if not self._has_run:
                 self._report.publish(PRIVATE_SYNCING, "opening its private state")
             tasks.append(asyncio.create_task(publish_private_state(self._json_rpc, self._report)))
+            tasks.append(asyncio.create_task(follow_marker_account(self._json_rpc, self._report)))
         self._has_run = True
         account_task = asyncio.create_task(self._wait_for_account(ipc))
         try:
