@@ -4,7 +4,6 @@ import (
 	"context"
 	"strings"
 
-	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
 )
 
@@ -19,10 +18,3 @@ func forksChains(ctx context.Context) bool {
 	name := methods.UserAgent(ctx)
 	return name == "" || strings.HasPrefix(name, "foundry/") || strings.HasPrefix(name, "edr ")
 }
-
-// lookups is no longer used, and goes with its calls in api.go and url.go.
-type lookups struct{}
-
-func newLookups() lookups                                          { return lookups{} }
-func (lookups) noteCode(*jsonrpc.Request) (methods.Handler, error) { return nil, nil }
-func (lookups) noteCaller(*jsonrpc.Request)                        {}
