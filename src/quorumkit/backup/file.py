@@ -46,6 +46,7 @@ _MAX_IDENTITY_SIZE = 65536  # bytes
 _BUFFER = 1 << 20
 _LEVEL = 3
 _MAX_WORKERS = 4
+_JOB_SIZE = 4 << 20  # bytes; half of zstd's own choice, which saves memory in each worker
 
 _COPY_AGAIN = "copy it again, or take another backup"
 
@@ -280,6 +281,7 @@ def _encrypted(file: IO[bytes], lock: Lock) -> Iterator[BufferedIOBase]:
         zstd.CompressionParameter.compression_level: _LEVEL,
         zstd.CompressionParameter.checksum_flag: 1,
         zstd.CompressionParameter.nb_workers: min(os.cpu_count() or 1, _MAX_WORKERS),
+        zstd.CompressionParameter.job_size: _JOB_SIZE,
     }
     broken: BrokenPipeError | None = None
     try:
