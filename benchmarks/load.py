@@ -42,7 +42,7 @@ CASES = ("burst", "storage", "steady", "overload", "private", "alone")
 
 _STEADY_RATE = 300.0
 _PUBLIC_SPEC = "genesis: {gas_limit: 1000000000}"
-_PRIVATE_SPECS = {"bft": "transaction_manager: {}", "goquorum": ""}
+PRIVATE_SPECS = {"bft": "transaction_manager: {}", "goquorum": ""}
 """Spec for private calls, by engine. It keeps the default gas limit: with a higher limit, GoQuorum makes only empty
 blocks."""
 
@@ -122,8 +122,8 @@ def run_round(engine: str, arguments: argparse.Namespace) -> Iterator[tuple[str,
                     yield "overload", asyncio.run(run_load(directory, overload))
             if "storage" in cases:
                 yield "storage", asyncio.run(run_load(directory, replace(burst, kind="storage")))
-    if "private" in cases and engine in _PRIVATE_SPECS:
-        with running_network(engine, _PRIVATE_SPECS[engine]) as directory:
+    if "private" in cases and engine in PRIVATE_SPECS:
+        with running_network(engine, PRIVATE_SPECS[engine]) as directory:
             calls = replace(burst, kind="private", burst=arguments.private_count)
             yield "private", asyncio.run(run_load(directory, calls))
     if "alone" in cases:
