@@ -202,11 +202,11 @@ def clients_below(path: Path) -> Iterator[psutil.Process]:
 
 
 def supervisors_of(path: Path) -> Iterator[psutil.Process]:
-    """Every node program of that network."""
-    state = str((path / ".state").absolute())
+    """Every node program of that network. A node that generates its own keys has one to itself."""
+    states = {str(each.absolute() / ".state") for each in (path, *path.glob("nodes/*"))}
     for process in psutil.process_iter():
         with contextlib.suppress(psutil.Error):
-            if state in process.cmdline() and process.status() != psutil.STATUS_ZOMBIE:
+            if states.intersection(process.cmdline()) and process.status() != psutil.STATUS_ZOMBIE:
                 yield process
 
 
