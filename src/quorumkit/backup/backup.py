@@ -67,6 +67,8 @@ LOST_AND_FOUND = "lost+found"
 """Belongs to a volume's file system, and not to the node on it."""
 
 _MEGABYTE = 1_000_000
+_ROOM_IN_TMP = 60 * _MEGABYTE
+"""The chart limits a pod's /tmp to 64 MiB. The disk does not show that limit, and a pod that exceeds it is evicted."""
 
 
 @dataclass(frozen=True)
@@ -142,7 +144,8 @@ def back_up(
 
         backed_up = _summary(directory, network.spec.name, names, source, made)
         content = _write(directory, backed_up, backup_rules, still, path, lock, progress)
-    if len(names) == len(network.plan.nodes) and not isinstance(path, Pipe):  # a pipe does not tell what has arrived
+    # Nobody knows whether a backup in a pipe or in a container's /tmp ever arrives in a safe place.
+    if len(names) == len(network.plan.nodes) and not isinstance(path, Pipe) and not is_temporary(path):
         directory.last_backup.touch()
     warning = None
     if backed_up.node_directory and not (read_launch(directory.path) or start_files(directory.path)):
@@ -177,19 +180,33 @@ def back_up_running(
 
 
 def check_outside(place: Location | Bucket, directory: NetworkDirectory) -> None:
-    """Refuses a place that would be lost together with the node, or become a part of its next backup.
+    """Refuses a place that would become a part of the next backup, or get the node's pod evicted.
 
     Raises:
-        UsageError: it is in a node's directory, or in a container's /tmp.
+        UsageError: it is in a node's directory, or in a container's /tmp, and may not fit there.
     """
     if not isinstance(place, Path):
         return
     hint = "name another disk or an address such as s3://BUCKET/FOLDER; `--output -` writes to standard output"
-    nodes = [directory.path] if isinstance(directory, NodeDirectory) else [directory.nodes]
-    if any(place.resolve().is_relative_to(node.resolve()) for node in nodes):
+    nodes = directory.path if isinstance(directory, NodeDirectory) else directory.nodes
+    if place.resolve().is_relative_to(nodes.resolve()):
         raise UsageError(f"{place}: is in the directory that the backup saves", hint=hint)
-    if read_path_variable(NODE_VARIABLE) == Path("/node") and place.resolve().is_relative_to(tempfile.gettempdir()):
-        raise UsageError(f"{place}: is lost with this container, and has too little room", hint=hint)
+    if is_temporary(place) and _bytes_in(nodes) + _bytes_in(Path(tempfile.gettempdir())) > _ROOM_IN_TMP:
+        raise UsageError(f"{place}: a container has too little room there for this backup", hint=hint)
+
+
+def is_temporary(place: Location | Bucket) -> bool:
+    """Returns whether a place is in the /tmp of a node's container, which is lost with the container."""
+    in_container = read_path_variable(NODE_VARIABLE) == Path("/node")
+    return in_container and isinstance(place, Path) and place.resolve().is_relative_to(tempfile.gettempdir())
+
+
+def _bytes_in(folder: Path) -> int:
+    total = 0
+    for path in folder.rglob("*"):
+        with contextlib.suppress(OSError):  # deleted meanwhile
+            total += 0 if is_hidden(PurePosixPath(path.relative_to(folder))) else path.lstat().st_size
+    return total
 
 
 def _check_new(path: Location) -> None:

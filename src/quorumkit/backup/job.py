@@ -13,7 +13,7 @@ import sys
 from datetime import UTC, datetime
 from pathlib import Path
 
-from quorumkit.backup.backup import back_up_running, check_outside, genesis_digest
+from quorumkit.backup.backup import back_up_running, check_outside, genesis_digest, is_temporary
 from quorumkit.backup.file import key_for_recipients
 from quorumkit.backup.places import ALL, Series, as_folder, delete_old, delete_unfinished, place_at
 from quorumkit.backup.schedule import home_of
@@ -29,6 +29,8 @@ def make_scheduled_backup(node: Path) -> str:
         raise UsageError("the spec has no section `backup` any more")
     if (folder := as_folder(place_at(record.backup.to))) is None:
         raise UsageError(f"{record.backup.to}: no such directory", hint="create it, or mount its disk")
+    if is_temporary(folder):
+        raise UsageError(f"{folder}: is lost with this container")
     check_outside(folder, home)
     spec = home.read_spec()
     names = node_names(spec)

@@ -8,7 +8,9 @@ import shutil
 import socket
 import subprocess
 import sys
+import tempfile
 from datetime import UTC, datetime, timedelta
+from pathlib import Path
 
 import pyrage
 import pytest
@@ -122,6 +124,21 @@ def test_backup_does_not_go_into_the_directory_that_it_saves(tmp_path, capsys):
     bank = network_in(tmp_path)
     assert run(["backup", str(bank.path), "--output", str(bank.node("node1")), "--recipient", RECIPIENT]) == 2
     assert "is in the directory that the backup saves" in capsys.readouterr().err
+
+
+def test_tmp_of_a_container_takes_only_a_small_backup_that_does_not_count(tmp_path, monkeypatch, capsys):
+    (tmp := tmp_path / "tmp").mkdir()
+    bank = network_in(tmp_path, tmp)
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp))
+    monkeypatch.setattr("quorumkit.backup.backup.read_path_variable", lambda name: Path("/node"))
+    command = ["backup", str(bank.path), "--recipient", RECIPIENT, "--output"]
+    assert run([*command, str(tmp / "small")]) == 0
+    assert not bank.last_backup.exists()
+    with pytest.raises(UsageError, match="lost with this container"):
+        make_scheduled_backup(bank.node("node1"))
+    os.truncate(bank.node("node1") / TABLE, 80_000_000)
+    assert run([*command, str(tmp / "large")]) == 2
+    assert "too little room" in capsys.readouterr().err
 
 
 def test_only_the_oldest_of_the_own_backups_are_deleted(folder):
