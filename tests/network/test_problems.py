@@ -17,6 +17,7 @@ from ruamel.yaml import YAML
 from quorumkit.dashboard.health import summarize_health
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.platforms.addons import prometheus_config, shared_file
+from quorumkit.util.files import cache_directory
 from support import cells
 from support.members import NAMES, four_members, own_status, send, waiting_for
 from support.networks import RunningNetwork, destroy, eventually, kill_all, quorumkit
@@ -26,6 +27,9 @@ pytestmark = [
     pytest.mark.network,
     pytest.mark.skipif(shutil.which("prometheus") is None, reason="needs Prometheus (Debian: prometheus)"),
 ]
+
+UNRELATED = {"QuorumkitValidatorMissesTurns", "QuorumkitDiskFills"}
+"""The first alert remembers for ten minutes that a validator was away. The second is about this machine's disk."""
 
 
 @dataclass
@@ -73,8 +77,7 @@ class Consortium:
             eventually(lambda member=member: not codes_of(member), f"no problem on {member.path}", pause=0.5)
         checked = self.insurer.run("check", "--json").json
         assert not any("ports" in text for text in checked["others"]["not_checked"])
-        # This alert looks back for ten minutes, at a validator that was really away.
-        eventually(lambda: self.alerts() <= {"QuorumkitValidatorMissesTurns"}, "no alert", timeout=30, pause=0.5)
+        eventually(lambda: self.alerts() <= UNRELATED, "no alert", timeout=30, pause=0.5)
 
 
 def get(url: str) -> str:
@@ -151,7 +154,10 @@ def old_machine_boots_after_a_move(net: Consortium) -> None:
     edit_spec(net.carrier, "member", host=host)
     edit_spec(net.carrier, "ports", rpc=free_ports(1)[0])
     net.carrier.up()
-    done = quorumkit("up", old.path)
+    # A cache of its own makes it another machine, where `up` does not see the running copy.
+    (cache := net.folder / "cache").mkdir()
+    (cache / "engines").symlink_to(cache_directory() / "engines")
+    done = quorumkit("up", old.path, env={"QUORUMKIT_CACHE": str(cache)})
     assert (done.code, f"its node runs at {host}" in done.err) == (1, True), done.err + done.out
     assert not old.clients()
     contract = send(net.bank, [net.carrier], data=cells.CREATION)["contractAddress"]
