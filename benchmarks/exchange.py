@@ -28,9 +28,9 @@ import aiohttp
 from aiohttp import web
 
 from measuring import Table, options, rounds_of, spread
-from quorumkit.bootstrap.exchange import Exchange
-from quorumkit.bootstrap.local_node import own_identity
-from quorumkit.bootstrap.settings import ExchangeSettings, Names
+from quorumkit.membership.exchange import Exchange
+from quorumkit.membership.local_node import own_identity
+from quorumkit.membership.settings import ExchangeSettings, Names
 from quorumkit.model.spec_file import parse_spec
 from quorumkit.util.addresses import Endpoint
 from support.clique import on_clique

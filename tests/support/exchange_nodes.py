@@ -8,9 +8,9 @@ from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from quorumkit.bootstrap.exchange import Exchange
-from quorumkit.bootstrap.settings import ExchangeSettings, Names, parse_peers
 from quorumkit.errors import NodeError
+from quorumkit.membership.exchange import Exchange
+from quorumkit.membership.settings import ExchangeSettings, Names, parse_peers
 from quorumkit.model.node_record import NodeRecord, read_record
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.util.addresses import Endpoint

@@ -8,9 +8,9 @@ from collections.abc import Sequence
 
 import coincurve
 
-from quorumkit.bootstrap.agreement import Agreement, Genesis
-from quorumkit.bootstrap.messages import Admission, Commitment, Document, Signed, VerifiedDocument, digest_of, sign
-from quorumkit.bootstrap.settings import shared_settings
+from quorumkit.membership.agreement import Agreement, Genesis
+from quorumkit.membership.messages import Admission, Commitment, Document, Signed, VerifiedDocument, digest_of, sign
+from quorumkit.membership.settings import shared_settings
 from quorumkit.model.node_keys import PublicIdentity
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import parse_spec

@@ -7,11 +7,11 @@ import shutil
 from dataclasses import replace
 from pathlib import Path
 
-from quorumkit.bootstrap.exchange import Exchange
-from quorumkit.bootstrap.invitations import Invitation, parse_invitation
-from quorumkit.bootstrap.joining import redeem
-from quorumkit.bootstrap.settings import ExchangeSettings, Names, member_spec
-from quorumkit.bootstrap.store import ExchangeStore, Joined
+from quorumkit.membership.exchange import Exchange
+from quorumkit.membership.invitations import Invitation, parse_invitation
+from quorumkit.membership.joining import redeem
+from quorumkit.membership.settings import ExchangeSettings, Names, member_spec
+from quorumkit.membership.store import ExchangeStore, Joined
 from quorumkit.model.node_keys import (
     KEYSTORE,
     NODEKEY,

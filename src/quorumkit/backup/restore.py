@@ -28,10 +28,10 @@ from quorumkit.backup.backup import (
     read_backed_up,
 )
 from quorumkit.backup.file import DecryptionKeys, Location, open_encrypted, read_backup_header
-from quorumkit.bootstrap.exchange import derive_genesis
 from quorumkit.engines.base import engine_of
 from quorumkit.engines.transaction_managers import manager_of
 from quorumkit.errors import CorruptFileError, QuorumkitError, UsageError
+from quorumkit.membership.exchange import derive_genesis
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.directory import (
     NETWORK_ID_NAME,

@@ -182,7 +182,7 @@ def join(
     \b
     quorumkit join ledger --invitation-file invitation --host node.insurer.example
     """
-    from quorumkit.bootstrap.joining import read_invitation
+    from quorumkit.membership.joining import read_invitation
     from quorumkit.operations.lifecycle.join import OwnSettings, join_network
 
     invitation, directory = read_invitation(invitation_file), NetworkDirectory(path.expanduser())

@@ -1,7 +1,7 @@
 """Remote control: votes over HTTP, for an operator who cannot reach the control socket, such as a hook of the Helm
 chart, which may not run commands in pods.
 
-Requests are authenticated and encrypted like those of the bootstrap exchange (`util.sealed_http`), with a key that
+Requests are authenticated and encrypted like those of the exchange (`util.sealed_http`), with a key that
 only this node and its operator have. A key shared by all nodes would let each node vote as any other. Only the
 methods for voting are available.
 """

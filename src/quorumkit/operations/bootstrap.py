@@ -221,7 +221,7 @@ def _check_can_enter(directory: NetworkDirectory, spec: NetworkSpec) -> None:
     """Refuses to start a node that only an invitation could bring into the network. A founder that has lost its files
     would even found another network."""
     if member := spec.member:
-        from quorumkit.bootstrap.store import ExchangeStore  # `status` starts faster without it
+        from quorumkit.membership.store import ExchangeStore  # `status` starts faster without it
 
         node = directory.node(node_name(member.ordinal))
         is_founding = member.ordinal == spec.nodes.total == 1 and not directory.genesis.exists()

@@ -1,4 +1,4 @@
-"""Gives a founder in a network directory the place for its mark; see `bootstrap.founding`."""
+"""Gives a founder in a network directory the place for its mark; see `membership.founding`."""
 
 from __future__ import annotations
 

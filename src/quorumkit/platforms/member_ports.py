@@ -6,8 +6,8 @@ import contextlib
 from dataclasses import dataclass
 from pathlib import Path
 
-from quorumkit.bootstrap.store import ExchangeStore
 from quorumkit.errors import CorruptFileError, SpecError
+from quorumkit.membership.store import ExchangeStore
 from quorumkit.model.network import NodeEndpoints
 from quorumkit.model.node_record import read_record
 from quorumkit.model.spec import NetworkSpec

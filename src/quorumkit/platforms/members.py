@@ -6,8 +6,8 @@ import contextlib
 from dataclasses import replace
 from pathlib import Path
 
-from quorumkit.bootstrap.store import ExchangeStore
 from quorumkit.errors import CorruptFileError
+from quorumkit.membership.store import ExchangeStore
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.members import Member
 from quorumkit.model.network import Network, node_name

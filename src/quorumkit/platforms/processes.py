@@ -341,7 +341,7 @@ class ProcessPlatform:
 
     def _places(self) -> dict[str, list[str]]:
         """Returns the arguments with each node's ordinal, ports and peers, in a directory that has all nodes."""
-        from quorumkit.bootstrap.store import ExchangeStore  # `status` starts faster without these
+        from quorumkit.membership.store import ExchangeStore  # `status` starts faster without these
         from quorumkit.platforms.member_ports import MemberPorts
 
         names = [*self._programs]

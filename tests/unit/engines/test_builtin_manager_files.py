@@ -5,8 +5,8 @@ from __future__ import annotations
 import tomllib
 from dataclasses import replace
 
-from quorumkit.bootstrap.membership import ExtendedNetwork
 from quorumkit.engines.transaction_managers import manager_of
+from quorumkit.membership.membership import ExtendedNetwork
 from quorumkit.model.network import Node, plan
 from quorumkit.util.addresses import Endpoint
 from support.samples import endpoints_number, identity_number, spec_of

@@ -10,12 +10,12 @@ from typing import Any
 import pytest
 from ruamel.yaml import YAML
 
-from quorumkit.bootstrap.settings import shared_settings
 from quorumkit.engines.base import Binary
 from quorumkit.engines.geth_common.engine import POOL_FLAGS
 from quorumkit.engines.node_files import record_of
 from quorumkit.engines.process_spec import client_of
 from quorumkit.errors import SpecError
+from quorumkit.membership.settings import shared_settings
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import parse_spec, spec_to_yaml
 from quorumkit.node.memory import clients_limit

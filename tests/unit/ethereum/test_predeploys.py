@@ -8,13 +8,13 @@ from typing import Any
 import coincurve
 import pytest
 
-from quorumkit.bootstrap.settings import shared_settings
 from quorumkit.engines.node_files import render_genesis
 from quorumkit.errors import SpecError
 from quorumkit.ethereum import hashing
 from quorumkit.ethereum.accounts import contract_address
 from quorumkit.ethereum.contracts import NAMES, predeploys
 from quorumkit.ethereum.hashing import checksum_address, keccak256
+from quorumkit.membership.settings import shared_settings
 from quorumkit.model.drift import drift_of
 from quorumkit.model.spec_file import parse_spec, spec_to_yaml
 from quorumkit.model.spec_sections import AccountSpec

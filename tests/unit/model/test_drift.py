@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from quorumkit.bootstrap.exchange import other_genesis
 from quorumkit.errors import GenesisMismatchError
+from quorumkit.membership.exchange import other_genesis
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.drift import check_drift, drift_of
 from quorumkit.model.node_status import NodeStatus

@@ -11,12 +11,12 @@ from typing import Any
 
 import pytest
 
-from quorumkit.bootstrap.membership import Membership
-from quorumkit.bootstrap.store import ExchangeStore
 from quorumkit.cli.main import run
 from quorumkit.engines.bft.cometbft_files import has_signed
 from quorumkit.engines.node_files import render_genesis
 from quorumkit.errors import NodeError
+from quorumkit.membership.membership import Membership
+from quorumkit.membership.store import ExchangeStore
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.network import NodeEndpoints
 from quorumkit.model.node_keys import check_identity, load_identity

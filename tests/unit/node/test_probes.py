@@ -11,11 +11,11 @@ import pytest
 from aiohttp import web
 from click.testing import CliRunner
 
-from quorumkit.bootstrap.exchange import IdentityExchange
 from quorumkit.cli.main import run
 from quorumkit.cli.programs import run_
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import connect_when_up
+from quorumkit.membership.exchange import IdentityExchange
 from quorumkit.model.node_status import NodeStatus, State
 from quorumkit.node.http_api import HealthServer
 from quorumkit.platforms.remote import UrlNodes

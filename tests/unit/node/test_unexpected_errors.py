@@ -15,8 +15,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from quorumkit.bootstrap.exchange import IdentityExchange
 from quorumkit.errors import NodeError
+from quorumkit.membership.exchange import IdentityExchange
 from quorumkit.node import log as trouble
 from quorumkit.node import process
 from quorumkit.node.log import ErrorReporter, RotatedFile, SafeSink, StandardOutput, restart_on_error

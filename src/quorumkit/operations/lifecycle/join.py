@@ -10,13 +10,13 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from quorumkit.bootstrap.http_api import ExchangeClient
-from quorumkit.bootstrap.invitations import Invitation
-from quorumkit.bootstrap.joining import redeem
-from quorumkit.bootstrap.settings import ExchangeSettings, Names, Resolver, member_spec, shared_fields
-from quorumkit.bootstrap.state_file import fetch_state
-from quorumkit.bootstrap.store import ExchangeStore, Joined
 from quorumkit.errors import NodeError, UsageError
+from quorumkit.membership.http_api import ExchangeClient
+from quorumkit.membership.invitations import Invitation
+from quorumkit.membership.joining import redeem
+from quorumkit.membership.settings import ExchangeSettings, Names, Resolver, member_spec, shared_fields
+from quorumkit.membership.state_file import fetch_state
+from quorumkit.membership.store import ExchangeStore, Joined
 from quorumkit.model.directory import NetworkDirectory, ensure_spec, locked
 from quorumkit.model.genesis_state import STATE_NAME
 from quorumkit.model.network import node_names

@@ -36,7 +36,7 @@ _RECORD_TIMEOUT = 60.0  # seconds
 _POLL_INTERVAL = 0.5  # seconds
 
 Ask = Callable[[str], Awaitable[dict[str, Any]]]
-"""Asks a node to sign and returns its answer (`bootstrap.exchange.Replacement`). Raises QuorumkitError."""
+"""Asks a node to sign and returns its answer (`membership.exchange.Replacement`). Raises QuorumkitError."""
 
 
 @dataclass(frozen=True)

@@ -233,7 +233,7 @@ class ComposePlatform:
         """Returns the number of nodes that agreed on the genesis; None if there are no nodes yet. Reads it from
         restored nodes, or else from the existing project. Nodes may run without a record here, if the user started them
         with `docker compose`."""
-        from quorumkit.bootstrap.store import ExchangeStore  # `status` starts faster without it
+        from quorumkit.membership.store import ExchangeStore  # `status` starts faster without it
 
         for name in restored_nodes(self._directory):
             return ExchangeStore(self._directory.node(name)).locked_nodes()

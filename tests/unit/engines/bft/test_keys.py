@@ -13,7 +13,6 @@ from typing import Any
 
 import pytest
 
-from quorumkit.bootstrap.local_node import own_identity
 from quorumkit.engines.bft.cometbft_files import (
     KEYS,
     NODE_KEY,
@@ -25,6 +24,7 @@ from quorumkit.engines.bft.cometbft_files import (
 )
 from quorumkit.engines.node_files import record_of
 from quorumkit.errors import CorruptFileError
+from quorumkit.membership.local_node import own_identity
 from quorumkit.model.network import plan
 from quorumkit.model.node_keys import (
     NODEKEY,

@@ -14,11 +14,11 @@ from typing import Any
 import pytest
 from ruamel.yaml import YAML
 
-from quorumkit.bootstrap import state_file
-from quorumkit.bootstrap.joining import invited_settings
-from quorumkit.bootstrap.store import ExchangeStore
 from quorumkit.cli import main, programs
 from quorumkit.errors import NodeError, SpecError, UsageError
+from quorumkit.membership import state_file
+from quorumkit.membership.joining import invited_settings
+from quorumkit.membership.store import ExchangeStore
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.network import node_names
 from quorumkit.model.node_keys import NODEKEY

@@ -1,0 +1,123 @@
+"""Turns what happens between this node and the other members into problems, so that no refusal is only in the log."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection
+
+from quorumkit.membership.http_api import RefusedError
+from quorumkit.model.health import KEYS_OUTDATED, PORT_CLOSED, SECOND_COPY
+from quorumkit.model.network import node_name
+from quorumkit.model.problems import Problem
+from quorumkit.node.roster import LiveRoster
+from quorumkit.util.sealed_http import Refusal
+
+WAY_BACK = "ask a member for `quorumkit members invite NAME --returning`, and use it with `quorumkit join`"
+
+_REMEMBERED = 120.0
+"""Seconds for which a refusal of this node stays a problem. A node that still runs repeats its request sooner."""
+_MAX_REMEMBERED = 20
+"""Limit for those problems, as everybody with the join secret can cause them."""
+
+
+class Contacts:
+    """The results of the latest contact with each member, by ordinal."""
+
+    def __init__(self, roster: LiveRoster, label: Callable[[int], str]) -> None:
+        self._roster, self._label = roster, label
+        self._refusing: dict[int, Problem] = {}
+        self._closed: dict[int, Collection[int]] = {}
+        self._outdated: set[int] = set()
+        self._passing: dict[object, tuple[Problem, asyncio.TimerHandle]] = {}
+
+    @property
+    def troubled(self) -> set[int]:
+        """The members to ask again soon, to notice the end of a problem."""
+        return {*self._refusing, *self._closed, *self._outdated}
+
+    @property
+    def closed_ports(self) -> set[int]:
+        return {port for ports in self._closed.values() for port in ports}
+
+    def refused_by(self, ordinal: int, error: RefusedError) -> None:
+        """Notes that a member has refused this node's request."""
+        label = self._label(ordinal)
+        if error.code == "replaced" and error.authentic:
+            text = "the other members refuse its keys, which were replaced after this copy of the node was made"
+            remedy = (
+                "restore a later backup, or run `quorumkit keys rotate` for each key that has changed since; "
+                "if that is the node key, the validators must run `quorumkit node replace`"
+            )
+            self._refusing[ordinal] = Problem(KEYS_OUTDATED, text, remedy)
+        else:  # the other node may be the one that is wrong, or may not have heard the news yet
+            text = f"{label} refuses this node ({error.message})"
+            self._refusing[ordinal] = Problem("refused", text, error.hint or "", label, warning=True)
+        self._publish()
+
+    def reached(self, ordinal: int) -> None:
+        """Notes that a member has answered this node's request."""
+        self._refusing.pop(ordinal, None)
+        self._publish()
+
+    def lost(self, ordinal: int) -> None:
+        """Forgets a member that does not answer or has left, as nothing shows any more that its problems last."""
+        self._closed.pop(ordinal, None)
+        self._outdated.discard(ordinal)
+        self.reached(ordinal)
+
+    def connected_back(self, ordinal: int, closed: Collection[int]) -> None:
+        """Notes the ports of this node to which a member could not connect."""
+        self._closed.pop(ordinal, None)
+        if closed:
+            self._closed[ordinal] = closed
+        self._publish()
+
+    def accepted(self, ordinal: int) -> None:
+        """Notes that this node has accepted the document that a member sent about itself."""
+        self._outdated.discard(ordinal)
+        self._end(ordinal)
+
+    def refuse(self, ordinal: int, refusal: Refusal, *, is_holder: bool) -> None:
+        """Notes that this node has refused the document that a node sent about itself. `is_holder` says whether it has
+        the member's present node key."""
+        if refusal.code == "replaced" and is_holder:
+            self._outdated.add(ordinal)
+            self._publish()
+        elif refusal.code in ("not_invited", "identity_changed") and not is_holder:
+            text = f"it refuses a node that calls itself {self._label(ordinal)}, as no validator that it knows vouches"
+            remedy = f"if this node was away while the members changed, {WAY_BACK}"
+            self._remember(ordinal, Problem("unknown_member", f"{text} for it", remedy, warning=True))
+        elif refusal.code not in ("expelled", "replaced"):
+            text = f"it refuses {self._label(ordinal)} ({refusal.message})"
+            self._remember(ordinal, Problem("refusing", text, refusal.hint or "", warning=True))
+
+    def saw_older_copy(self, host: str) -> None:
+        text = f"an older copy of this node has started at {host}, and does not take part"
+        self._remember(SECOND_COPY, Problem("older_copy", text, "stop it, and delete its keys", warning=True))
+
+    def _remember(self, about: object, problem: Problem) -> None:
+        if known := self._passing.pop(about, None):
+            known[1].cancel()
+        if len(self._passing) < _MAX_REMEMBERED:
+            self._passing[about] = problem, asyncio.get_running_loop().call_later(_REMEMBERED, self._end, about)
+        self._publish()
+
+    def _end(self, about: object) -> None:
+        if known := self._passing.pop(about, None):
+            known[1].cancel()
+        self._publish()
+
+    def _publish(self) -> None:
+        closed = [
+            Problem(
+                PORT_CLOSED,
+                f"{self._label(ordinal)} cannot connect to this node's "
+                f"{'ports' if len(ports) > 1 else 'port'} {', '.join(map(str, sorted(ports)))}",
+                "open them in the firewall, and check that `member.host` leads to this machine",
+                self._label(ordinal),
+            )
+            for ordinal, ports in sorted(self._closed.items())
+        ]
+        passing = [problem for problem, _ in self._passing.values()]
+        self._roster.problems.set("contacts", [*self._refusing.values(), *closed, *passing])
+        self._roster.see_outdated({*map(node_name, self._outdated)})
