@@ -1,1 +1,1 @@
-"""Identity exchange: nodes make their own keys and agree on a genesis over HTTP."""
+"""The exchange: nodes make their own keys, agree on a genesis over HTTP, and then keep their members in step."""

@@ -526,7 +526,8 @@ class IdentityExchange:
     def __init__(
         self, settings: ExchangeSettings, client_of: Callable[[Node], ClientRunner], invitation_file: Path | None = None
     ) -> None:
-        self._invitation_file = None if str(invitation_file) == "-" else invitation_file
+        # Standard input and pipes can be read only once.
+        self._invitation_file = invitation_file if invitation_file and invitation_file.is_file() else None
         self.settings = settings
         self._client_of = client_of
 

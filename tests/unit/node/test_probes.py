@@ -15,7 +15,7 @@ from quorumkit.cli.main import run
 from quorumkit.cli.programs import run_
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import connect_when_up
-from quorumkit.membership.exchange import IdentityExchange
+from quorumkit.membership.founding import FoundOnce
 from quorumkit.model.node_status import NodeStatus, State
 from quorumkit.node.http_api import HealthServer
 from quorumkit.platforms.remote import UrlNodes
@@ -104,7 +104,7 @@ def test_json_rpc_accepts_extra_host_names(tmp_path: Path, monkeypatch: pytest.M
     given: dict[str, Any] = {}
 
     def keep(options: Any) -> None:
-        (exchange,) = (each for each in options.extensions if isinstance(each, IdentityExchange))
+        (exchange,) = (each._exchange for each in options.extensions if isinstance(each, FoundOnce))
         given["names"] = exchange.settings.rpc_names
 
     monkeypatch.setattr("quorumkit.node.program.run", keep)

@@ -222,6 +222,8 @@ class Exchanging:
 class Extension(IdentityExchange):
     """Runs that exchange in the node program."""
 
+    _invitation_file = None
+
     def __init__(self, exchange: Exchanging) -> None:
         self._exchange: Any = exchange
 
