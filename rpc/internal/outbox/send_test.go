@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -105,9 +106,9 @@ func TestNodeTakesTheNextFreeNonce(t *testing.T) {
 }
 
 func TestPayloadIsNotDeliveredForARefusedTransaction(t *testing.T) {
-	roles := "00"
+	var roles atomic.Int32 // the outbox also asks in the background
 	o, _, _ := withFakeGeth(t, func(method, _ string) string {
-		return map[string]string{"eth_call": `"result":"0x` + strings.Repeat("00", 64) + roles + `"`, "eth_getBalance": `"result":"0x0"`}[method]
+		return map[string]string{"eth_call": fmt.Sprintf(`"result":"0x%0130x"`, roles.Load()), "eth_getBalance": `"result":"0x0"`}[method]
 	})
 	o.Roles = permissions.Start(t.Context(), o.geth, common.Address{1})
 	refuses := func(d Draft, expected string) {
@@ -123,15 +124,15 @@ func TestPayloadIsNotDeliveredForARefusedTransaction(t *testing.T) {
 	from, _ := json.Marshal(alice)
 	refuses(Draft{Fields: map[string]json.RawMessage{"from": from, "to": from}}, "may not send")
 	refuses(Draft{Signed: transfer(aliceKey, 5)}, "may not send")
-	roles = "01"
+	roles.Store(1)
 	refuses(Draft{Signed: transfer(aliceKey, 4)}, "nonce too low")
 	refuses(Draft{Signed: transfer(aliceKey, 5)}, "insufficient funds")
 }
 
 func TestPasswordsAndResendingPassTheChecks(t *testing.T) {
-	roles := "01"
+	// The account has no role. The outbox asks for roles only at the end of the test.
 	o, fake, table := withFakeGeth(t, func(method, _ string) string {
-		return map[string]string{"eth_call": `"result":"0x` + strings.Repeat("00", 64) + roles + `"`}[method]
+		return map[string]string{"eth_call": `"result":"0x` + strings.Repeat("00", 65) + `"`}[method]
 	})
 	call := func(method, params, expected string) {
 		t.Helper()
@@ -154,7 +155,7 @@ func TestPasswordsAndResendingPassTheChecks(t *testing.T) {
 		t.Error(fills)
 	}
 
-	roles, o.Roles = "00", permissions.Start(t.Context(), o.geth, common.Address{1})
+	o.Roles = permissions.Start(t.Context(), o.geth, common.Address{1})
 	call("personal_sendTransaction", `[`+tx("")+`,"secret"]`, "may not send")
 	call("eth_resend", `[`+tx(`,"nonce":"0x5"`)+`,"0x8"]`, "may not send")
 }
