@@ -526,8 +526,7 @@ class IdentityExchange:
     def __init__(
         self, settings: ExchangeSettings, client_of: Callable[[Node], ClientRunner], invitation_file: Path | None = None
     ) -> None:
-        # Standard input and pipes can be read only once.
-        self._invitation_file = invitation_file if invitation_file and invitation_file.is_file() else None
+        self._invitation_file = invitation_file
         self.settings = settings
         self._client_of = client_of
 
@@ -593,7 +592,8 @@ class IdentityExchange:
         while self._invitation_file is not None:
             problems = []
             with contextlib.suppress(QuorumkitError, OSError):  # the file is not needed after the first start
-                invitation = parse_invitation(read_text(self._invitation_file), "the invitation")
+                is_file = self._invitation_file.is_file()  # standard input and pipes can be read only once
+                invitation = parse_invitation(read_text(self._invitation_file) if is_file else "", "the invitation")
                 try:
                     if invitation.returns:
                         await self._exchange.come_back(invitation)
