@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from quorumkit.engines.base import BackupRules, Binary
+from quorumkit.engines.geth_common.freezer import clear_unfinished_freezer
 from quorumkit.engines.geth_common.json_rpc import rpc_settings
 from quorumkit.engines.geth_common.log_messages import SIGNED_RECENTLY, exit_reason
 from quorumkit.errors import EngineError
@@ -179,11 +180,12 @@ class GethEngine:
 
     def clear_unfinished(self, directory: Path) -> None:
         """Deletes an incomplete secret of the Engine API. geth does not write it atomically, and does not start with an
-        incomplete one (node/node.go, obtainJWTSecret); it creates another."""
+        incomplete one (node/node.go, obtainJWTSecret); it creates another. Also see `clear_unfinished_freezer`."""
         path = directory / _JWT_SECRET
         with contextlib.suppress(FileNotFoundError):
             if not re.fullmatch(_WHOLE_JWT_SECRET, path.read_bytes()):
                 path.unlink()
+        clear_unfinished_freezer(directory / self.chain)
 
     def commands_before_start(self, binary: Binary, directory: Path) -> list[list[str]]:
         return []

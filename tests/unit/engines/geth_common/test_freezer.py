@@ -1,0 +1,33 @@
+"""Only a freezer whose first blocks were partly flushed is removed."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from quorumkit.engines.geth_common.freezer import clear_unfinished_freezer
+
+EMPTY, FULL, CUT = "c3028006", "c4028081d8", "c3022306"
+
+
+@pytest.mark.parametrize(
+    ("hashes", "bodies", "blocks", "stays"),
+    [
+        (FULL, FULL, 35, True),
+        (FULL, CUT, 35, True),  # its old blocks were pruned
+        (EMPTY, FULL, 35, False),
+        (FULL, EMPTY, 35, False),
+        (CUT, CUT, 35, False),  # geth has failed on it already
+        (EMPTY, FULL, 40_000, True),
+        ("", FULL, 35, True),
+    ],
+)
+def test_freezer_is_removed_only_if_its_first_move_was_interrupted(tmp_path: Path, hashes, bodies, blocks, stays):
+    freezer = tmp_path / "ancient/chain"
+    freezer.mkdir(parents=True)
+    for name, note in {"hashes": hashes, "headers": FULL, "bodies": bodies, "receipts": FULL, "bals": EMPTY}.items():
+        (freezer / f"{name}.meta").write_bytes(bytes.fromhex(note))
+    (freezer / "headers.cidx").write_bytes(bytes(6 * (blocks + 1)))
+    clear_unfinished_freezer(tmp_path)
+    assert [each.name for each in freezer.parent.iterdir()] == (["chain"] if stays else [])
