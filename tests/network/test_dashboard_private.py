@@ -214,7 +214,8 @@ def test_tokens_events_are_listed_in_pages_and_exported(token, page):
     expect(page.get_by_role("button", name="Older events")).to_be_disabled()
     lines = exported(page)
     assert [(line["event"], line["value_3"]) for line in lines] == [("Transfer", each) for each in reversed(amounts)]
-    assert lines[-1]["transaction"] == token.last
+    search(page, lines[-1]["transaction"])  # the marker, which the block lists
+    expect(fact(page, "Hash as signed")).to_have_text(token.last)
 
 
 def test_account_shows_its_public_and_private_tokens(token, sent, page):
