@@ -253,6 +253,10 @@ def test_early_backup_finds_the_network_with_an_invitation(bft, tmp_path: Path) 
         for _ in range(2):
             done = quorumkit("join", insurer.path, "--invitation-file", "-", input=invitation)
             assert done.code == 0, done.err + done.out
+        # A node that is in sync restarts too, and must not be told that its ports are closed meanwhile.
+        invitation = heir.on_node("members invite insurer --returning", "--json").json["invitation"]
+        done = quorumkit("join", insurer.path, "--invitation-file", "-", input=invitation)
+        assert done.code == 0, done.err + done.out
         after = own_status(insurer)
         assert [after[key] for key in ("enode", "tm_key", "state")] == [before["enode"], before["tm_key"], "running"]
         assert insurer.ask(2, "eth_getCode", contract, "latest") != "0x"

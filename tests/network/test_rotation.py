@@ -100,7 +100,7 @@ def test_founder_with_new_keys_is_restored_and_admits_a_member(bft: Binary, tmp_
         insurer.down()
         stack.callback(destroy, tmp_path / "outdated")
         assert quorumkit("restore", tmp_path / "early", tmp_path / "outdated", *passphrase).code == 0
-        assert "0 of 1 peers" in quorumkit("up", tmp_path / "outdated", "--timeout", "20").err
+        assert "the other members refuse its keys" in quorumkit("up", tmp_path / "outdated", "--timeout", "20").err
         assert not own_status(bank)["peers"]
         RunningNetwork(tmp_path / "outdated").down()
         assert quorumkit("restore", tmp_path / "backup", tmp_path / "restored", *passphrase).code == 0

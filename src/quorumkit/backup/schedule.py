@@ -81,7 +81,7 @@ class Notes:
         last = "there is none yet" if self.made is None else f"the last one is {duration_words(now - self.made)} old"
         found = []
         if self.failure:
-            remedy = "the node tries again by itself; check `backup.to` and the store's credentials"
+            remedy = "the node tries again by itself; check `backup.to`, and the credentials if it is a bucket"
             found.append(Problem("backup_failed", f"its backup failed ({self.failure})", remedy))
         elif self.not_deleted:
             text = f"its old backups cannot be deleted ({self.not_deleted})"

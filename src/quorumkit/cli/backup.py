@@ -234,7 +234,7 @@ def list_(place: str, as_json: bool) -> None:
 
     if (folder := as_folder(place_at(place))) is None:
         raise UsageError(
-            f"{place}: not a folder of backups", hint="name a directory, or an address: s3://BUCKET/FOLDER"
+            f"{place}: no such folder of backups", hint="name a directory, or an address: s3://BUCKET/FOLDER"
         )
     found = backups_in(folder)
     if as_json:

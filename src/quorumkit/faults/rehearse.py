@@ -330,6 +330,7 @@ _PROMISES: dict[Invariant, str] = {
     "validators": "All nodes count the same validators",
     "peers": "All nodes run and are connected to all peers",
     "clocks": "The nodes' clocks agree",
+    "health": "No node reports another problem",
 }
 
 

@@ -550,10 +550,12 @@ class IdentityExchange:
         self._exchange, self._reporter = exchange, node.reporter
         node.gate = exchange
         status = node.status
-        exchange.watch_client(
-            lambda: (status.restarts, *status.processes.values()) if status.started and not status.opening else None,
-            node.interrupt,
-        )
+
+        def client_run() -> object:
+            listens = node.is_to_run and status.started and not status.opening
+            return (status.restarts, *status.processes.values()) if listens else None
+
+        exchange.watch_client(client_run, node.interrupt)
         node.before_removing = exchange.sync_all
         self._problems = node.problems
         node.status.name, node.status.ordinal = node_name(settings.ordinal), settings.ordinal

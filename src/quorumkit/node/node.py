@@ -130,7 +130,9 @@ class Node:
         if self._preparation is not None:
             self._preparation.stop()
         if self._group is not None:
+            self._group.lost = self._group.lost or reason  # the node must not look ready while its processes stop
             self._group.refuse(reason)
+            self._set_state(self.status.state, self.status.error)
 
     def restart_for_keys(self) -> None:
         """See `Group.restart_for_keys`."""

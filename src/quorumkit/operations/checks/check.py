@@ -14,7 +14,17 @@ from typing import Any, Literal, get_args
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import Rpc, expecting, quantity
 from quorumkit.model.consensus import consensus_of
-from quorumkit.model.health import CLOCK, KEYS_OUTDATED, NOT_READY, PEERS_MISSING, PRIVATE, STUCK, label_of, problems_in
+from quorumkit.model.health import (
+    CLOCK,
+    KEYS_OUTDATED,
+    NOT_READY,
+    PEERS_MISSING,
+    PORT_CLOSED,
+    PRIVATE,
+    STUCK,
+    label_of,
+    problems_in,
+)
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.operations.other_chains import OtherChains, compare_with_others, connect_back
 from quorumkit.operations.privacy.private_contracts import blocked_contracts, can_change_parties, counted, listed
@@ -311,11 +321,11 @@ class Checker:
 # The invariants. These functions are pure, except for reading blocks.
 
 
-Invariant = Literal["blocks", "heights", "validators", "peers", "clocks", "transactions", "private"]
+Invariant = Literal["blocks", "heights", "validators", "peers", "clocks", "transactions", "private", "health"]
 """blocks: no height has two final blocks. heights: no final block has disappeared. validators: all nodes count the same
 number. peers: all nodes are connected. clocks: the nodes' clocks agree. transactions: all acknowledged transactions are
 in a block. private: all parties of a private contract have the same state,
-nobody else has it, and all of them are members."""
+nobody else has it, and all of them are members. health: no node has another problem."""
 
 INVARIANTS: tuple[Invariant, ...] = get_args(Invariant)
 
@@ -415,8 +425,9 @@ _INVARIANT_OF: Mapping[str, Invariant] = {
     "behind": "heights",
     "validator_absent": "validators",
     "no_quorum": "validators",
+    **dict.fromkeys((NOT_READY, PORT_CLOSED, KEYS_OUTDATED, "member_absent", "name_unresolved"), "peers"),
 }
-"""Invariants by the codes of problems. All other problems keep a node from being a full member, so they are `peers`."""
+"""Invariants by the codes of problems. All others are `health`."""
 
 
 def violations_in(statuses: Sequence[NodeStatus], *, whole: bool = True) -> list[Violation]:
@@ -424,7 +435,7 @@ def violations_in(statuses: Sequence[NodeStatus], *, whole: bool = True) -> list
     has removed nodes on purpose; a single member must learn that it was removed."""
     return [
         Violation(
-            _INVARIANT_OF.get(problem.code, "peers"),
+            _INVARIANT_OF.get(problem.code, "health"),
             f"{label_of(status)}: {problem}",
             (status.name,),
             block=status.figures.get("private_block") if problem.code == PRIVATE else None,

@@ -131,11 +131,15 @@ def _come_back(
     if not directory.exists():
         raise UsageError(
             f"the invitation is for the existing node of {invitation.name}, and {directory.path} has none",
-            hint="name the member's directory, or restore its backup first; without either, ask for --replace",
+            hint="name the member's directory, or restore its backup first; without either, "
+            "ask a validator for `quorumkit members invite NAME --replace`",
         )
     spec = directory.read_spec()
     if spec.member is None or spec.member.name != invitation.name:
-        raise _in_use(directory)
+        raise UsageError(
+            f"the invitation is for the existing node of {invitation.name}, and {directory.path} has another",
+            hint=f"run the command in {invitation.name}'s directory",
+        )
     if own.file or own.binary or own.chain or own.state or own.keys:
         raise UsageError("a returning node keeps its settings, keys and chain", hint="give only --invitation-file")
     check_request(spec, own.fields, directory)
