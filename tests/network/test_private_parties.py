@@ -185,7 +185,7 @@ def test_the_regulator_cannot_be_removed_and_its_successor_gets_old_and_new_cont
 
 @pytest.mark.slow
 def test_an_interrupted_replace_finishes_when_it_is_repeated(network: RunningNetwork, monkeypatch) -> None:
-    async def interrupt(*arguments: Any) -> None:
+    async def interrupt(*arguments: Any, **options: Any) -> None:
         raise InterruptedError
 
     contract = create(network, 3)

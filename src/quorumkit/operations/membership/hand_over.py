@@ -45,6 +45,8 @@ class Succession:
     """The member with its new keys; None if it leaves."""
     keeps_chain_id: bool | None = None
     """Whether its groups of private contracts keep their chain ids; see `plan_changes`."""
+    had_seat: bool = False
+    """Whether the new keys get a seat even if the old ones have none left, as raft drops those to admit the new."""
 
 
 @dataclass(frozen=True)
@@ -98,11 +100,12 @@ async def _move_seat(
         return (), ()
     overview, name, new = await load_validators(nodes), succession.name, succession.new
     seats = tuple(sorted(overview.chain.addresses.intersection(succession.old)))
-    if not seats or not (wait or any(map(overview.is_own, overview.chain.addresses))):
+    if not (seats or succession.had_seat) or not (wait or any(map(overview.is_own, overview.chain.addresses))):
         return seats, ()
     label = old_account(nodes.label(name)) if new else nodes.label(name)
     votes = [([new], True)] if new else []
-    for candidates, admits in [*votes, ([Candidate(name, address, alias=label) for address in seats], False)]:
+    votes += [([Candidate(name, address, alias=label) for address in seats], False)] if seats else []
+    for candidates, admits in votes:
         # With `force`, as an old seat must go even if fewer validators may fail afterwards, as from four to three.
         changes = await change_validators(nodes, candidates, progress, admits=admits, force=True, wait=wait, stay=False)
         if waiting := tuple(change.open for change in changes if change.open):
@@ -110,7 +113,9 @@ async def _move_seat(
     return (), ()
 
 
-async def pass_to_successor(nodes: OpenNetwork, name: str, old: Collection[str], progress: Progress) -> Remaining:
+async def pass_to_successor(
+    nodes: OpenNetwork, name: str, old: Collection[str], progress: Progress, *, had_seat: bool = False
+) -> Remaining:
     """Hands everything over to a member's present keys, with which its node is in sync.
 
     Raises:
@@ -120,7 +125,7 @@ async def pass_to_successor(nodes: OpenNetwork, name: str, old: Collection[str],
         overview = await load_validators(nodes, blocks=WITNESSED)
         if seats := overview.chain.addresses.intersection(old):
             check_replaceable(overview, name, seats)
-    succession = Succession(name, old, candidate_of(nodes, name, admits=True))
+    succession = Succession(name, old, candidate_of(nodes, name, admits=True), had_seat=had_seat)
     return await hand_over(nodes, succession, ["seat", "roles", "contracts"], progress, wait=nodes.controls_all)
 
 

@@ -359,7 +359,7 @@ async def replace_lost(
     network = await apply_nodes(directory, progress, replaced=name)
     await _wait_for_started(network, _stopped(directory, overview) - {name})
     await wait_until_synced(network, name, progress)
-    left = await pass_to_successor(network, name, former, progress)
+    left = await pass_to_successor(network, name, former, progress, had_seat=bool(old))
     return replace(result, account=network.member(name).identity.account, roles_left=left.roles, parties=left.parties)
 
 
