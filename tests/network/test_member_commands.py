@@ -97,7 +97,8 @@ def test_member_checks_uses_names_and_denies_a_node(place: Callable[[str], Path]
 def test_logs_show_why_a_member_did_not_start(place: Callable[[str], Path]) -> None:
     failed = found(path := place("bank"), engine={"client_arguments": ["--no-such-flag"]})
     assert (failed.code, "quorumkit logs" in failed.err) == (1, True), failed.err
-    assert "no-such-flag" in RunningNetwork(path).on_node("logs bank").out
+    # geth keeps restarting, and may be in the middle of its long help text.
+    assert "no-such-flag" in RunningNetwork(path).on_node("logs bank --lines 2000").out
 
 
 def test_whole_directory_knows_the_members_that_it_has_invited(place: Callable[[str], Path]) -> None:
