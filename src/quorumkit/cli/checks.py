@@ -170,9 +170,9 @@ def doctor(directory: NetworkDirectory, as_json: bool) -> None:
     from quorumkit.operations.network import load_network
 
     readiness = _readiness(directory)
-    findings = run_checks(directory, only_for=load_network(directory).spec if readiness else None)
-    missing = [finding for finding in findings if finding.verdict == "missing"]
     network = load_network(directory) if readiness else None
+    findings = run_checks(directory, only_for=network.spec if network else None)
+    missing = [finding for finding in findings if finding.verdict == "missing"]
     statuses = asyncio.run(network.status()) if network else []
     whole = network is None or network.controls_all
     problems = [(status, each) for status, each in problems_in(statuses) if not (whole and status.state == "removed")]

@@ -557,7 +557,6 @@ class IdentityExchange:
 
         exchange.watch_client(client_run, node.interrupt)
         node.before_removing = exchange.sync_all
-        self._problems = node.problems
         node.status.name, node.status.ordinal = node_name(settings.ordinal), settings.ordinal
         node.network = settings.spec.name
         node.further_names = frozenset([settings.host, *settings.rpc_names])
@@ -602,7 +601,7 @@ class IdentityExchange:
                 except QuorumkitError as error:
                     text = f"its invitation cannot be used ({error.message})"
                     problems = [Problem("invitation", text, error.hint or "", warning=True)]
-            self._problems.set("invitation", problems)
+            self._exchange.roster.problems.set("invitation", problems)
             await asyncio.sleep(_INVITATION_POLL)
         await asyncio.Event().wait()
 

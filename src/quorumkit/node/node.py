@@ -100,7 +100,6 @@ class Node:
             log=self.log,
             on_new_role=lambda role: note_role(self.directory, role),
             roster=self.roster,
-            problems=self.problems,
         )
 
     def set_waiting(self, text: str) -> None:

@@ -41,12 +41,10 @@ class RunningState:
         log: LogFunction = lambda level, text: None,
         on_new_role: Callable[[str], None] = lambda role: None,
         roster: LiveRoster | None = None,
-        problems: ProblemList | None = None,
     ) -> None:
-        self._problems = problems or ProblemList()
         self._sources: set[str] = set()
         """Sources of the problems that the current client's driver has reported."""
-        self._roster = roster or LiveRoster(status, self._problems)
+        self._roster = roster or LiveRoster(status, ProblemList())
         self._roster.on_change = self._on_new_roster
         self._on_new_role = on_new_role
         self.log = log
@@ -88,7 +86,7 @@ class RunningState:
         status.figures, status.opening = {}, False
         self._roster.see_connected(None)
         while self._sources:
-            self._problems.set(self._sources.pop(), ())
+            self._roster.problems.set(self._sources.pop(), ())
 
     @property
     def was_ready(self) -> bool:
@@ -125,7 +123,7 @@ class RunningState:
     def on_problems(self, source: str, problems: Iterable[Problem]) -> None:
         if self._record is not None:
             self._sources.add(source)
-            self._problems.set(source, problems)
+            self._roster.problems.set(source, problems)
 
     def on_seats(self, seats: dict[str, str]) -> None:
         self._roster.see_seats(seats)

@@ -164,12 +164,13 @@ class Checker:
                 Violation("peers", f"{name}: its client does not answer", (name,)) for name in sorted(silent)
             ]
             checked.breaches += violations_in(statuses, whole=self._network.controls_all)
-            checked.warnings = [f"{label_of(each)}: {found}" for each, found in problems_in(statuses) if found.warning]
+            problems = problems_in(statuses)
+            checked.warnings = [f"{label_of(each)}: {problem}" for each, problem in problems if problem.warning]
             checked.breaches += filter(None, [validators_differ(statuses), await self._look_at_clocks()])
             if checked.ok:
                 await self._look_at_private_state(checked, connections)
             # A node that the others refuse does not learn of their new keys, and would blame them.
-            is_outdated = any(problem.code == KEYS_OUTDATED for _, problem in problems_in(statuses))
+            is_outdated = any(problem.code == KEYS_OUTDATED for _, problem in problems)
             if can_change_parties(self._network.spec) and not is_outdated:
                 checked.breaches += await private_blocked(found)
         return checked
