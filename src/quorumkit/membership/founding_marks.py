@@ -31,7 +31,7 @@ class Mark(Protocol):
 
     @property
     def start_over(self) -> str:
-        """How the operator lets the node found a new network."""
+        """The step by which the operator lets the node found a new network."""
         ...
 
     async def exists(self) -> bool: ...

@@ -15,7 +15,7 @@ Standing = Literal["member", "denied", "expelled"]
 
 @dataclass(frozen=True)
 class ChainReading:
-    """What the validators have decided, at one block."""
+    """The validators' decisions at one block."""
 
     seats: Mapping[str, str] = field(default_factory=dict)
     """Each validator's key in hex, by account in lower case. Empty until the chain was read."""
@@ -66,7 +66,7 @@ def _accounts(*identities: PublicIdentity) -> list[str]:
 
 @dataclass(frozen=True)
 class Attendance:
-    """Which members of a roster take part now, as one node sees it. Members are named as nodes: `node2`."""
+    """The members of a roster that take part now, as one node sees it. Members are named as nodes: `node2`."""
 
     roster: Roster
     unconnected: Collection[str] = ()

@@ -35,7 +35,7 @@ _PATIENCE = 5.0
 
 @dataclass(frozen=True)
 class _Outlook:
-    """What a node's next start would meet, and the seconds until the next check; None if no check is needed."""
+    """The outlook for a node's next start, and the seconds until the next check; None if no check is needed."""
 
     problem: Problem | None = None
     pause: float | None = None

@@ -1,4 +1,4 @@
-"""What goes wrong between members becomes a problem on the node that can act. On real sockets, without clients."""
+"""Faults between members become problems on the node that can act. On real sockets, without clients."""
 
 from __future__ import annotations
 

@@ -51,7 +51,7 @@ class Succession:
 
 @dataclass(frozen=True)
 class Remaining:
-    """What a hand-over has left for others, or for a later run."""
+    """The steps that a hand-over has left for others, or for a later run."""
 
     seats: tuple[str, ...] = ()
     """The old addresses that are still validators."""

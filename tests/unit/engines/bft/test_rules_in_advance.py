@@ -1,4 +1,4 @@
-"""Which node pays for the rules contract before the first vote."""
+"""The choice of the node that pays for the rules contract before the first vote."""
 
 from __future__ import annotations
 
