@@ -11,7 +11,7 @@ import pytest
 from filelock import FileLock
 
 from quorumkit.engines.bft.fork_time import FORK_TIMES
-from quorumkit.engines.bft.sync import MIN_STATE_SYNC_BLOCKS
+from quorumkit.engines.bft.joining.sync import MIN_STATE_SYNC_BLOCKS
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.accounts import AccountKey, Transaction, sign
 from support import cells

@@ -11,12 +11,12 @@ from typing import Any
 import pytest
 
 from quorumkit.engines.base import Binary
-from quorumkit.engines.bft import sync
 from quorumkit.engines.bft.bridge import application
 from quorumkit.engines.bft.bridge.proposal import Times
 from quorumkit.engines.bft.cometbft_files import RPC_SOCKET
-from quorumkit.engines.bft.light_client import ask_by_http
-from quorumkit.engines.bft.light_server import LightServer
+from quorumkit.engines.bft.joining import sync
+from quorumkit.engines.bft.light.light_client import ask_by_http
+from quorumkit.engines.bft.light.light_server import LightServer
 from quorumkit.util.addresses import Endpoint
 from support.bft_network import BftNetwork, BftNode
 from support.ports import free_ports

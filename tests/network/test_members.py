@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from quorumkit.engines.base import Binary
-from quorumkit.engines.bft import validator_contract
-from quorumkit.engines.bft.validator_contract import ADDRESS
+from quorumkit.engines.bft.validators import validator_contract
+from quorumkit.engines.bft.validators.validator_contract import ADDRESS
 from quorumkit.errors import RpcError
 from support.networks import RunningNetwork, begin, brought_up, eventually
 

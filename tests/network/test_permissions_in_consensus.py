@@ -6,8 +6,9 @@ import contextlib
 
 import pytest
 
-from quorumkit.engines.bft import rules_contract, validator_contract
 from quorumkit.engines.bft.bridge.application import Application
+from quorumkit.engines.bft.rules import rules_contract
+from quorumkit.engines.bft.validators import validator_contract
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.accounts import AccountKey, Transaction, sign
 from support.bft_geth import CHAIN_ID

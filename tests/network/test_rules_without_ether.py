@@ -7,8 +7,8 @@ import shutil
 
 import pytest
 
-from quorumkit.engines.bft import rules_contract
 from quorumkit.engines.bft.bridge.grant import GRANT_REQUEST, withdrawal
+from quorumkit.engines.bft.rules import rules_contract
 from support.networks import eventually
 
 pytestmark = [pytest.mark.network, pytest.mark.usefixtures("bft")]

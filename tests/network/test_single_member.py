@@ -12,7 +12,7 @@ import pytest
 
 from quorumkit.engines.base import Binary
 from quorumkit.engines.bft.cometbft_files import LAST_HEIGHT
-from quorumkit.engines.bft.signing_height import last_signed
+from quorumkit.engines.bft.recovery.signing_height import last_signed
 from quorumkit.model.engine import engine_profile
 from support.command_table import check_commands
 from support.commands import COMMAND, Result

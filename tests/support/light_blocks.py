@@ -6,7 +6,7 @@ import copy
 import json
 from typing import Any
 
-from quorumkit.engines.bft.light_client import (
+from quorumkit.engines.bft.light.light_client import (
     genesis_validators,
 )
 from support.paths import DATA

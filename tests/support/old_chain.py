@@ -20,7 +20,7 @@ from quorumkit.engines.bft.bridge.abci_server import Server
 from quorumkit.engines.bft.bridge.engine_api import Geth, beacon_root, geth_rpc
 from quorumkit.engines.bft.cometbft_files import COMMITTED_FILE, GENESIS, CommittedFile
 from quorumkit.engines.bft.engine import COMETBFT
-from quorumkit.engines.bft.sync import TRUSTED_DISTANCE, forget_blocks, mark_offline
+from quorumkit.engines.bft.joining.sync import TRUSTED_DISTANCE, forget_blocks, mark_offline
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import IpcRpc
 from quorumkit.util.tasks import until

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from quorumkit.engines.bft import rules_contract
+from quorumkit.engines.bft.rules import rules_contract
 from quorumkit.ethereum.hashing import keccak256
 
 

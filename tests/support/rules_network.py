@@ -14,10 +14,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from quorumkit.engines.bft import driver, expulsions, rules_client, rules_contract, validator_contract
+from quorumkit.engines.bft import driver
 from quorumkit.engines.bft.cometbft_files import VALIDATOR, light_urls, validator_address
 from quorumkit.engines.bft.driver import BftDriver
-from quorumkit.engines.bft.light_client import Height
+from quorumkit.engines.bft.governance import expulsions, rules_client
+from quorumkit.engines.bft.light.light_client import Height
+from quorumkit.engines.bft.rules import rules_contract
+from quorumkit.engines.bft.validators import validator_contract
 from quorumkit.engines.node_files import record_of
 from quorumkit.errors import NotRunningError, RpcError
 from quorumkit.model.network import plan

@@ -10,7 +10,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
-from quorumkit.engines.bft.signer import serve
+from quorumkit.engines.bft.accounts.signer import serve
 from quorumkit.model.node_keys import KEYSTORE
 
 

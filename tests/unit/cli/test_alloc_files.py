@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from quorumkit.cli.main import run
-from quorumkit.engines.bft.validator_contract import ADDRESS
+from quorumkit.engines.bft.validators.validator_contract import ADDRESS
 from quorumkit.errors import CorruptFileError, SpecError
 from quorumkit.model.genesis_state import accounts_in, rows_in
 from quorumkit.model.spec_file import read_spec

@@ -9,7 +9,7 @@ from quorumkit.dashboard.lookup import NothingFoundError
 from quorumkit.dashboard.view import DirectoryView
 from quorumkit.dashboard.votes import open_decisions
 from quorumkit.engines.base import driver_of
-from quorumkit.engines.bft.rules_contract import address, call, encode_name
+from quorumkit.engines.bft.rules.rules_contract import address, call, encode_name
 from quorumkit.model.rules import RulesState, RuleVote
 from support.branching_chain import hash_of
 from support.dashboard import SENDER, Fixture, receipt, shown, transaction

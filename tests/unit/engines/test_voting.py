@@ -17,10 +17,10 @@ from eth_utils.crypto import keccak
 from hexbytes import HexBytes
 
 from quorumkit.engines.base import Validator, ValidatorSet, Vote, driver_of
-from quorumkit.engines.bft import own_transactions
+from quorumkit.engines.bft.accounts import own_transactions
 from quorumkit.engines.bft.cometbft_files import RPC_SOCKET, VALIDATOR, validator_address
-from quorumkit.engines.bft.validator_contract import ADDRESS, genesis_account
-from quorumkit.engines.bft.validator_contract import Validator as Seat
+from quorumkit.engines.bft.validators.validator_contract import ADDRESS, genesis_account
+from quorumkit.engines.bft.validators.validator_contract import Validator as Seat
 from quorumkit.engines.node_files import record_of
 from quorumkit.errors import NodeError, RpcError
 from quorumkit.ethereum.accounts import AccountKey

@@ -11,7 +11,7 @@ from unittest.mock import Mock
 import pytest
 
 from quorumkit.cli import migrate as migrate_command
-from quorumkit.engines.bft.validator_contract import ADDRESS
+from quorumkit.engines.bft.validators.validator_contract import ADDRESS
 from quorumkit.engines.goquorum.driver import GoQuorumState
 from quorumkit.engines.node_files import record_of
 from quorumkit.engines.transaction_managers import TM_SOCKET

@@ -11,7 +11,7 @@ import pytest
 
 from quorumkit.cli.main import run
 from quorumkit.engines.base import Binary
-from quorumkit.engines.bft.validator_contract import ADDRESS
+from quorumkit.engines.bft.validators.validator_contract import ADDRESS
 from quorumkit.engines.geth_common.state import _preimages_in
 from quorumkit.errors import CorruptFileError
 from quorumkit.model.directory import NetworkDirectory

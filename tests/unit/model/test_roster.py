@@ -8,8 +8,8 @@ from dataclasses import replace
 import pytest
 
 from quorumkit.engines.base import ChainComparison
-from quorumkit.engines.bft.open_votes import waits_for
-from quorumkit.engines.bft.peer_chains import chain_problems
+from quorumkit.engines.bft.governance.open_votes import waits_for
+from quorumkit.engines.bft.light.peer_chains import chain_problems
 from quorumkit.engines.node_files import record_of
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.members import Member

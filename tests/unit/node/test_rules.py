@@ -6,8 +6,9 @@ from types import SimpleNamespace
 
 import pytest
 
-from quorumkit.engines.bft import rules_client, rules_contract
 from quorumkit.engines.bft.bridge.grant import GRANT_REQUEST
+from quorumkit.engines.bft.governance import rules_client
+from quorumkit.engines.bft.rules import rules_contract
 from quorumkit.engines.node_files import record_of
 from quorumkit.errors import NodeError, WaitTimeoutError
 from quorumkit.model.rules import EXPELLED

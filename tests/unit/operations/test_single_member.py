@@ -14,7 +14,7 @@ from quorumkit.cli.checks import show_checked
 from quorumkit.cli.display import show_verification
 from quorumkit.cli.main import run
 from quorumkit.engines.bft.driver import BftDriver
-from quorumkit.engines.bft.open_votes import publish_open_votes
+from quorumkit.engines.bft.governance.open_votes import publish_open_votes
 from quorumkit.engines.node_files import record_of
 from quorumkit.errors import SpecError, UsageError
 from quorumkit.model.directory import NetworkDirectory

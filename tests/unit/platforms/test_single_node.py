@@ -20,7 +20,7 @@ import pytest
 from quorumkit.cli.main import run
 from quorumkit.cli.programs import run_
 from quorumkit.engines.bft.cometbft_files import LAST_HEIGHT
-from quorumkit.engines.bft.signing_height import last_signed
+from quorumkit.engines.bft.recovery.signing_height import last_signed
 from quorumkit.errors import CorruptFileError, NotRunningError, UsageError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_directory import NodeDirectory

@@ -16,7 +16,13 @@ from importlib.resources import files
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from quorumkit.engines.bft.validator_contract import ADDRESS, CONSENSUS_POWER, Validator, artifact, genesis_account
+from quorumkit.engines.bft.validators.validator_contract import (
+    ADDRESS,
+    CONSENSUS_POWER,
+    Validator,
+    artifact,
+    genesis_account,
+)
 from quorumkit.engines.geth_common.engine import FORKS, MAX_HANDSHAKES, GethEngine, alloc_of, toml_lines, toml_tables
 from quorumkit.errors import CorruptFileError, QuorumkitError
 from quorumkit.model.engine import BuiltInContract
@@ -182,6 +188,8 @@ KEYS = ConsensusKeys()
 
 COMMITTED_FILE: Final = Path("cometbft/data/committed.json")
 """Path below the node's directory."""
+COPIED_AT: Final = Path("data/geth/chaindata/copied-at.json")
+"""The `COMMITTED_FILE` of the node whose chain was copied, as it was then. It exists until this node has joined."""
 
 _STORE = "blockstore.db"
 

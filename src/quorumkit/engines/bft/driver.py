@@ -20,23 +20,24 @@ from quorumkit.engines.base import (
     ValidatorSet,
     Vote,
 )
-from quorumkit.engines.bft import recovery_plans, rules_contract
+from quorumkit.engines.bft.accounts.marker_account import follow_marker_account
+from quorumkit.engines.bft.accounts.own_transactions import send_as_node, send_signed
 from quorumkit.engines.bft.bridge.engine_api import BEACON_ROOT, SLOT, Geth, Payload, beacon_root
 from quorumkit.engines.bft.bridge.permissions import read_roles
 from quorumkit.engines.bft.catch_up import has_write_buffer
 from quorumkit.engines.bft.cometbft import CometRpc, PeerDialer, Progress
 from quorumkit.engines.bft.cometbft_files import GETH_IPC, RPC_SOCKET, VALIDATOR, peer_names_of, validator_address
-from quorumkit.engines.bft.expulsions import Expulsions
-from quorumkit.engines.bft.halts import resume_voting, voting_pause
-from quorumkit.engines.bft.light_client import FLAG_COMMIT
-from quorumkit.engines.bft.marker_account import follow_marker_account
-from quorumkit.engines.bft.network_contracts import network_contracts
-from quorumkit.engines.bft.open_votes import publish_open_votes
-from quorumkit.engines.bft.own_transactions import send_as_node, send_signed
-from quorumkit.engines.bft.peer_chains import compare_chains, follow_other_chains
-from quorumkit.engines.bft.rules_client import chain_rules, change_rules, fork_support, read_rules
-from quorumkit.engines.bft.rules_contract import DEPLOY, SEND
-from quorumkit.engines.bft.validator_contract import (
+from quorumkit.engines.bft.governance.expulsions import Expulsions
+from quorumkit.engines.bft.governance.network_contracts import network_contracts
+from quorumkit.engines.bft.governance.open_votes import publish_open_votes
+from quorumkit.engines.bft.governance.rules_client import chain_rules, change_rules, fork_support, read_rules
+from quorumkit.engines.bft.light.light_client import FLAG_COMMIT
+from quorumkit.engines.bft.light.peer_chains import compare_chains, follow_other_chains
+from quorumkit.engines.bft.recovery import recovery_plans
+from quorumkit.engines.bft.recovery.halts import resume_voting, voting_pause
+from quorumkit.engines.bft.rules import rules_contract
+from quorumkit.engines.bft.rules.rules_contract import DEPLOY, SEND
+from quorumkit.engines.bft.validators.validator_contract import (
     ADDRESS,
     NO_KEY,
     UPDATE_TOPIC,
@@ -70,7 +71,7 @@ from quorumkit.model.rules import ForkSupport, RulesState
 
 if TYPE_CHECKING:
     from quorumkit.engines.base import StateReader
-    from quorumkit.engines.bft.validator_contract import Validator as Seat
+    from quorumkit.engines.bft.validators.validator_contract import Validator as Seat
     from quorumkit.model.node_record import NodeRecord
 
 

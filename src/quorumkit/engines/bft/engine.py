@@ -30,7 +30,7 @@ from quorumkit.engines.bft.cometbft_files import (
     signing_state,
 )
 from quorumkit.engines.bft.fork_time import fork_flags
-from quorumkit.engines.bft.validator_contract import MAX_VALIDATORS
+from quorumkit.engines.bft.validators.validator_contract import MAX_VALIDATORS
 from quorumkit.engines.geth_common.engine import (
     EXCLUDED,
     POOL_FLAGS,
@@ -212,12 +212,12 @@ class BftEngine(GethEngine):
         return last.height if last else 0
 
     def copyable_height(self, directory: Path) -> int:
-        from quorumkit.engines.bft.chain_copy import copyable_height
+        from quorumkit.engines.bft.joining.chain_copy import copyable_height
 
         return copyable_height(directory)
 
     def copy_chain(self, source: Tree, target: Path, copied: Callable[[int], None], *, move: bool = False) -> None:
-        from quorumkit.engines.bft.chain_copy import copy_chain
+        from quorumkit.engines.bft.joining.chain_copy import copy_chain
 
         copy_chain(source, target, copied, move=move)
 
@@ -248,7 +248,7 @@ class BftEngine(GethEngine):
         return [[str(binary.helpers[RPC_SERVER].path), "recover", str(self.chain), *arguments]] if arguments else []
 
     def processes(self, binary: Binary, record: NodeRecord) -> list[PartSpec]:
-        from quorumkit.engines.bft import rules_contract  # only nodes need it
+        from quorumkit.engines.bft.rules import rules_contract  # only nodes need it
 
         signer = None if record.public else SIGNER_SOCKET
         server = json_rpc_server(binary, record, self, open_once=CAUGHT_UP, signer=signer)
@@ -384,7 +384,7 @@ def node_processes(
     binary: Binary, record: NodeRecord, geth_flags: Sequence[str], json_rpc_server: ProcessSpec
 ) -> list[PartSpec]:
     """Returns the processes and tasks of the node, its client first."""
-    signer = [] if record.public else [TaskSpec(name="signer", run=_task(".signer"), title="signer")]
+    signer = [] if record.public else [TaskSpec(name="signer", run=_task(".accounts.signer"), title="signer")]
     return [
         ProcessSpec(
             name=record.engine.kind,
@@ -401,7 +401,7 @@ def node_processes(
         ),
         *signer,
         # Starts before geth, because it also decides how the node syncs.
-        TaskSpec(name="light", run=_task(".sync"), title="data for joining nodes", ready_timeout=60.0),
+        TaskSpec(name="light", run=_task(".joining.sync"), title="data for joining nodes", ready_timeout=60.0),
         # Starts before geth, to read the last committed block before the bridge commits new blocks.
         TaskSpec(name="caught-up", run=_task(".bridge.recovery"), title="search for the last committed block"),
         TaskSpec(name="bridge", run=_task(".bridge.service"), title="bridge", after=(record.engine.kind,)),
@@ -422,7 +422,7 @@ def node_processes(
             is_hang_message=lambda line: _CONSENSUS_STOPPED.search(line) is not None,
             unlink_first=(RPC_SOCKET,),
         ),
-        TaskSpec(name="rules", run=_task(".rules_in_advance"), title="rules task", after=(COMETBFT,), stop_timeout=1.0),
+        TaskSpec(name="rules", run=_task(".governance.rules_in_advance"), title="rules task", after=(COMETBFT,), stop_timeout=1.0),
         json_rpc_server,
         *json_rpc_tasks(record),
     ]

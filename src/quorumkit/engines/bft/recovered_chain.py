@@ -14,7 +14,6 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from quorumkit.engines.bft import rules_contract
 from quorumkit.engines.bft.cometbft_files import (
     COMMITTED_FILE,
     CONFIG,
@@ -26,7 +25,8 @@ from quorumkit.engines.bft.cometbft_files import (
     CommittedFile,
     named_validator,
 )
-from quorumkit.engines.bft.validator_contract import ADDRESS, CONSENSUS_POWER, Validator, storage_without
+from quorumkit.engines.bft.rules import rules_contract
+from quorumkit.engines.bft.validators.validator_contract import ADDRESS, CONSENSUS_POWER, Validator, storage_without
 from quorumkit.errors import CorruptFileError, UsageError
 from quorumkit.model.recovery import Recovery, Seat
 from quorumkit.util.files import private_directory, read_json, to_json, write_atomic, write_if_changed

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from quorumkit.engines.bft.accounts.own_transactions import send_as_node
 from quorumkit.engines.bft.cometbft import CometRpc
 from quorumkit.engines.bft.cometbft_files import (
     KEYS,
@@ -14,9 +15,8 @@ from quorumkit.engines.bft.cometbft_files import (
     VALIDATOR_KEY,
     validator_address,
 )
-from quorumkit.engines.bft.own_transactions import send_as_node
-from quorumkit.engines.bft.rules_client import succeeded
-from quorumkit.engines.bft.validator_contract import MAX_VALIDATORS
+from quorumkit.engines.bft.governance.rules_client import succeeded
+from quorumkit.engines.bft.validators.validator_contract import MAX_VALIDATORS
 from quorumkit.ethereum.accounts import FUNDING_GAS
 from quorumkit.ethereum.rpc import Rpc, expecting
 from quorumkit.model.node_keys import NewKeys, PublicIdentity

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from quorumkit.engines.bft import sync as behind
 from quorumkit.engines.bft.cometbft import CometRpc, CometStatus
+from quorumkit.engines.bft.joining import sync as behind
 from quorumkit.errors import RestartNeededError, RpcError
 from quorumkit.model.consensus import ConsensusSpec
 from quorumkit.model.node_record import PeerRecord

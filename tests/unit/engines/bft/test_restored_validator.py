@@ -14,13 +14,13 @@ import pytest
 from quorumkit.engines.base import CHAIN_LOST
 from quorumkit.engines.bft.cometbft_files import COMMITTED_FILE, LAST_HEIGHT, SIGNED, VALIDATOR, signing_state
 from quorumkit.engines.bft.cometbft_files import GENESIS as GENESIS_FILE
-from quorumkit.engines.bft.light_client import Ask, LightBlock, parse
-from quorumkit.engines.bft.signing_height import (
+from quorumkit.engines.bft.joining.sync import find_blocks
+from quorumkit.engines.bft.light.light_client import Ask, LightBlock, parse
+from quorumkit.engines.bft.recovery.signing_height import (
     find_last_signed_height,
     last_height_signed,
     restart_when_height_is_known,
 )
-from quorumkit.engines.bft.sync import find_blocks
 from quorumkit.engines.node_files import record_of
 from quorumkit.errors import NodeError, RestartNeededError, RpcError
 from quorumkit.model.network import Network, plan
@@ -155,7 +155,7 @@ async def test_geth_is_refilled_from_a_complete_store(tmp_path: Path, record: No
 async def test_long_chain_is_fetched_from_peers(
     tmp_path: Path, record: NodeRecord, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("quorumkit.engines.bft.sync.MIN_STATE_SYNC_BLOCKS", 8)
+    monkeypatch.setattr("quorumkit.engines.bft.joining.sync.MIN_STATE_SYNC_BLOCKS", 8)
     store = lose_chain(tmp_path, height=9)
     assert "from CometBFT's store" in await find(tmp_path, record, {21002})  # state sync needs two peers
     assert store.exists()

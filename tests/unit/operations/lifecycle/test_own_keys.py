@@ -7,7 +7,7 @@ import json
 import pytest
 from eth_keyfile import create_keyfile_json
 
-from quorumkit.engines.bft.signer import AccountKey, Requests
+from quorumkit.engines.bft.accounts.signer import AccountKey, Requests
 from quorumkit.errors import UsageError
 from quorumkit.model.node_keys import account_of, complete_secrets, load_account_keys
 from quorumkit.model.tm_keys import encode_private_key, generate_key_pair

@@ -14,7 +14,7 @@ from eth_abi import encode
 
 from quorumkit.cli.display import show_statuses
 from quorumkit.cli.main import run
-from quorumkit.engines.bft import recovered_chain, recovery_plans, rules_contract, sync
+from quorumkit.engines.bft import recovered_chain
 from quorumkit.engines.bft.cometbft_files import (
     COMMITTED_FILE,
     LAST_HEIGHT,
@@ -25,9 +25,12 @@ from quorumkit.engines.bft.cometbft_files import (
     signing_state,
 )
 from quorumkit.engines.bft.driver import BftDriver
-from quorumkit.engines.bft.expulsions import role_step
+from quorumkit.engines.bft.governance.expulsions import role_step
+from quorumkit.engines.bft.joining import sync
 from quorumkit.engines.bft.recovered_chain import IN_CHAIN, consensus_genesis_of, read_recoveries
-from quorumkit.engines.bft.signing_height import last_signed
+from quorumkit.engines.bft.recovery import recovery_plans
+from quorumkit.engines.bft.recovery.signing_height import last_signed
+from quorumkit.engines.bft.rules import rules_contract
 from quorumkit.errors import NodeError, RestartNeededError, RpcError
 from quorumkit.model.directory import NetworkDirectory, write_fields
 from quorumkit.model.node_record import read_record

@@ -69,7 +69,7 @@ from quorumkit.engines.bft.bridge.proposal import (
 from quorumkit.engines.bft.bridge.state_sync import Snapshots
 from quorumkit.engines.bft.bridge.unused_requests import REFUSED, UNUSED_HANDLERS
 from quorumkit.engines.bft.bridge.valid_proposals import ValidProposals
-from quorumkit.engines.bft.validator_contract import CONSENSUS_POWER, POWER
+from quorumkit.engines.bft.validators.validator_contract import CONSENSUS_POWER, POWER
 from quorumkit.util.reporting import LogFunction
 
 APP_VERSION: Final = 1

@@ -45,7 +45,7 @@ from quorumkit.engines.bft.bridge.pool_content import usable_pending
 from quorumkit.engines.bft.bridge.recovery import BlockStore, activate_head, check_geth, first_head, is_ahead, restore
 from quorumkit.engines.bft.bridge.state_sync import PROVABLE_AFTER, Newer, fetch_state, no_newer
 from quorumkit.engines.bft.cometbft_files import CommittedFile
-from quorumkit.engines.bft.validator_contract import may_have_updates, updates_filter, validator_updates
+from quorumkit.engines.bft.validators.validator_contract import may_have_updates, updates_filter, validator_updates
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import expecting
 from quorumkit.util.reporting import LogFunction

@@ -18,7 +18,6 @@ from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import NoReturn
 
-from quorumkit.engines.bft import rules_contract, validator_contract
 from quorumkit.engines.bft.bridge.engine_api import (
     SLOT,
     ExecutionError,
@@ -30,6 +29,8 @@ from quorumkit.engines.bft.bridge.engine_api import (
     fork_times,
 )
 from quorumkit.engines.bft.fork_time import FIRST_GETH, NEVER, write_fork_time
+from quorumkit.engines.bft.rules import rules_contract
+from quorumkit.engines.bft.validators import validator_contract
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import expecting
 from quorumkit.model.rules import AMSTERDAM, RESTART_TURN, format_time

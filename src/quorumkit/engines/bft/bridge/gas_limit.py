@@ -6,8 +6,8 @@ own choice, and no rule of consensus.
 
 from __future__ import annotations
 
-from quorumkit.engines.bft import rules_contract
 from quorumkit.engines.bft.bridge.engine_api import Geth, GethGoneError
+from quorumkit.engines.bft.rules import rules_contract
 from quorumkit.errors import RpcError
 from quorumkit.model.rules import GAS_LIMIT, GAS_LIMITS
 

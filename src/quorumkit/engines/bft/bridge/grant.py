@@ -12,8 +12,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from quorumkit.engines.bft import rules_contract
 from quorumkit.engines.bft.bridge.engine_api import Geth
+from quorumkit.engines.bft.rules import rules_contract
 from quorumkit.ethereum.rpc import expecting
 
 GRANT_REQUEST: Final = Path("data/grant-request")

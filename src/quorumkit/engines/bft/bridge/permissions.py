@@ -11,9 +11,10 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
-from quorumkit.engines.bft import rules_contract, validator_contract
 from quorumkit.engines.bft.bridge.engine_api import Payload
-from quorumkit.engines.bft.rules_contract import ADMIN, DEPLOY, SEND, VALIDATOR
+from quorumkit.engines.bft.rules import rules_contract
+from quorumkit.engines.bft.rules.rules_contract import ADMIN, DEPLOY, SEND, VALIDATOR
+from quorumkit.engines.bft.validators import validator_contract
 from quorumkit.ethereum.hashing import keccak256_hex
 from quorumkit.ethereum.rpc import expecting
 from quorumkit.ethereum.signed import Addresses, addresses_in

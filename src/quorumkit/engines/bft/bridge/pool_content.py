@@ -15,7 +15,7 @@ from pathlib import Path
 
 from quorumkit.engines.bft.bridge.engine_api import geth_rpc
 from quorumkit.engines.bft.bridge.permissions import Caller, Permissions, read_roles
-from quorumkit.engines.bft.rules_contract import VALIDATOR
+from quorumkit.engines.bft.rules.rules_contract import VALIDATOR
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import expecting
 from quorumkit.ethereum.signed import Addresses

@@ -23,9 +23,15 @@ from quorumkit.engines.bft.bridge.engine_api import (
     Payload,
 )
 from quorumkit.engines.bft.catch_up import has_write_buffer
-from quorumkit.engines.bft.chain_copy import COPIED_AT
 from quorumkit.engines.bft.cometbft import CometSession, comet_session
-from quorumkit.engines.bft.cometbft_files import CAUGHT_UP, COMMITTED_FILE, GETH_IPC, Committed, CommittedFile
+from quorumkit.engines.bft.cometbft_files import (
+    CAUGHT_UP,
+    COMMITTED_FILE,
+    COPIED_AT,
+    GETH_IPC,
+    Committed,
+    CommittedFile,
+)
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import expecting, result_of
 from quorumkit.util.reporting import LogFunction

@@ -249,7 +249,7 @@ async def serve(context: TaskContext) -> None:
         QuorumkitError: the node cannot continue; its processes must be restarted.
     """
     from quorumkit.engines.bft.cometbft_files import peer_names_of
-    from quorumkit.engines.bft.light_client import newer_blocks, peer_heights
+    from quorumkit.engines.bft.light.light_client import newer_blocks, peer_heights
 
     record = context.record()
     if recovery := recovery_to_fetch(context.directory):

@@ -12,12 +12,12 @@ from typing import Any
 
 import pytest
 
-from quorumkit.engines.bft import validator_contract
 from quorumkit.engines.bft.bridge import execution, recovery
 from quorumkit.engines.bft.bridge.engine_api import ExecutionError, Payload
 from quorumkit.engines.bft.bridge.execution import Execution, fitting_count
 from quorumkit.engines.bft.cometbft_files import CommittedFile
-from quorumkit.engines.bft.validator_contract import ADDRESS
+from quorumkit.engines.bft.validators import validator_contract
+from quorumkit.engines.bft.validators.validator_contract import ADDRESS
 from support.fake_geth import GAS_LIMIT, GAS_OF_EACH, FakeGeth, Refusal, Store, ends_once, running
 
 NOBODY = "0x" + "00" * 20

@@ -8,12 +8,12 @@ from dataclasses import replace
 
 import pytest
 
-from quorumkit.engines.bft import validator_contract
 from quorumkit.engines.bft.bridge import execution, fork_schedule
 from quorumkit.engines.bft.bridge.engine_api import ExecutionError, NewStartError
 from quorumkit.engines.bft.bridge.execution import Execution
 from quorumkit.engines.bft.bridge.fork_schedule import ForkSchedule, restart_delay
 from quorumkit.engines.bft.fork_time import FORK_TIMES, NEVER, fork_flags, read_fork_time, write_fork_time
+from quorumkit.engines.bft.validators import validator_contract
 from support.evm import Evm
 from support.fake_geth import Refusal, Store, running
 from support.rules_network import RULES

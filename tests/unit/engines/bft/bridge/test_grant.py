@@ -6,11 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from quorumkit.engines.bft import rules_contract
 from quorumkit.engines.bft.bridge.execution import Execution
 from quorumkit.engines.bft.bridge.grant import Grant, withdrawal
 from quorumkit.engines.bft.bridge.proposal import decode_proposal, encode_proposal
-from quorumkit.engines.bft.rules_contract import DEPLOYMENT_COST
+from quorumkit.engines.bft.rules import rules_contract
+from quorumkit.engines.bft.rules.rules_contract import DEPLOYMENT_COST
 from support.bft_payloads import payload
 from support.fake_geth import Store, running
 

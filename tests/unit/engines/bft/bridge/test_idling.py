@@ -10,12 +10,12 @@ from typing import Any
 
 import pytest
 
-from quorumkit.engines.bft import rules_contract
 from quorumkit.engines.bft.bridge import idling as module
 from quorumkit.engines.bft.bridge.engine_api import Head, Payload
 from quorumkit.engines.bft.bridge.idling import Idling
 from quorumkit.engines.bft.cometbft_files import IDLE
-from quorumkit.engines.bft.validator_contract import bloom_bits
+from quorumkit.engines.bft.rules import rules_contract
+from quorumkit.engines.bft.validators.validator_contract import bloom_bits
 from support.bft_payloads import payload
 
 HEAD = Head(1, f"0x{1:064x}", 1000, 1)

@@ -11,7 +11,7 @@ from quorumkit.engines.bft.bridge import permissions as permissions_module
 from quorumkit.engines.bft.bridge import pool_content
 from quorumkit.engines.bft.bridge.permissions import Permissions
 from quorumkit.engines.bft.bridge.pool_content import follow_senders, usable_pending
-from quorumkit.engines.bft.rules_contract import SEND, VALIDATOR
+from quorumkit.engines.bft.rules.rules_contract import SEND, VALIDATOR
 from quorumkit.ethereum.signed import Addresses
 from quorumkit.util.tasks import background_tasks
 from support.json_rpc_socket import json_rpc_socket

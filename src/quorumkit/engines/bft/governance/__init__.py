@@ -1,0 +1,1 @@
+"""Reads the validators' decisions, casts the node's votes, and carries out expulsions."""

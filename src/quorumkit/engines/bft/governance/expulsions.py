@@ -1,0 +1,157 @@
+"""Carries out the validators' decisions to expel members.
+
+The decision is one parameter of the rules contract. Each node reads it from its own chain, so it also reaches nodes
+that were away or join later. What follows needs no operator: validators vote the member out as validator and as admin,
+and admins revoke its other roles. The node then notes the member in its roster, and the exchange refuses it.
+The same happens to the validators that a recovery has removed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Awaitable, Callable, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from quorumkit.engines.base import ClientEvents
+from quorumkit.engines.bft.cometbft import CometRpc
+from quorumkit.engines.bft.cometbft_files import peer_names_of
+from quorumkit.engines.bft.governance.rules_client import chain_rules, change_rules, read_parameters
+from quorumkit.engines.bft.recovered_chain import lost_validators
+from quorumkit.engines.bft.rules import rules_contract
+from quorumkit.engines.bft.validators import validator_contract
+from quorumkit.errors import QuorumkitError, RpcError
+from quorumkit.ethereum.rpc import Rpc, expecting
+from quorumkit.model.consensus import consensus_of
+from quorumkit.model.network import node_name
+from quorumkit.model.node_record import NodeRecord
+from quorumkit.model.rules import ADMIN, RESTART_TURN, RulesState, expelled_in
+
+_POLL = 2.0  # seconds
+_FIRST_TURN, _TURNS = 2, 16  # of restarts, each of `RESTART_TURN` seconds
+_HANDOVER_BLOCKS = 3
+"""Blocks for which a validator that was voted out keeps its peers: consensus needs its signature for two more."""
+
+VoteOut = Callable[[str], Awaitable[None]]
+"""Votes, as this node, to remove the validator with that account."""
+
+
+class Expulsions:
+    """Follows the expulsions on one node's chain."""
+
+    def __init__(self, directory: Path, record: NodeRecord, report: ClientEvents, comet: CometRpc) -> None:
+        self._directory, self._report, self._comet = directory, report, comet
+        self._own = record.identity.account.lower()
+        self._rules = rules_contract.address(record.chain_id)
+        self._lost = lost_validators(directory)
+        self._refused = {*filter(None, self._lost.values())}
+        self._ever_peers: dict[str, str] = {}
+        """Names of all nodes that were peers since CometBFT started, by id."""
+        self._restart_at: float | None = None
+        self._problem: str | None = None
+        self.update_record(record)
+
+    def update_record(self, record: NodeRecord) -> None:
+        self._record = record
+        self._ever_peers |= peer_names_of(record)
+
+    async def follow(self, rpc: Rpc, vote_out: VoteOut) -> None:
+        """Runs until it is cancelled."""
+        if self._refused:
+            self._report.on_expelled(self._refused)
+        while True:
+            with contextlib.suppress(RpcError):  # a client is busy, or stops
+                await self.look(rpc, vote_out)
+            await asyncio.sleep(_POLL)
+
+    async def look(self, rpc: Rpc, vote_out: VoteOut) -> None:
+        """Publishes the members to refuse, and takes this node's next step, if it has one. A step that fails is logged
+        once, and tried again."""
+        with expecting("the rules contract"):
+            await self._end_connections()
+            expelled = expelled_in(read_parameters(await _call(rpc, self._rules, rules_contract.call("parameters"))))
+            if not expelled and not self._lost:
+                return
+            head = int(await rpc.call("eth_blockNumber"), 16)
+            seats = await _seats(rpc, head)
+            can_leave = len(seats) != consensus_of(self._record.consensus.kind).protected_size
+            if new := {ordinal: account for ordinal, account in expelled.items() if ordinal not in self._refused}:
+                just_left = {*await _seats(rpc, max(0, head - _HANDOVER_BLOCKS))} - {*seats}
+                needed = just_left | {*(seats if can_leave else ())}
+                self._refused |= {ordinal for ordinal, account in new.items() if account not in needed}
+                self._report.on_expelled(self._refused)
+            for account in () if self._record.public else (*expelled.values(), *self._lost):
+                if (
+                    account in seats
+                    and can_leave
+                    and self._own in seats
+                    and await self._lacks_vote(rpc, account, seats)
+                ):
+                    await self._attempt(vote_out(account))
+                roles = int(await _call(rpc, self._rules, rules_contract.call("rolesOf", int(account, 16))), 16)
+                state = replace(await chain_rules(rpc, self._record.chain_id), lost=self._lost) if roles else None
+                if step := state and role_step(state, self._own, account):
+                    await self._attempt(change_rules(rpc, self._directory, self._record, *step))
+
+    async def _attempt(self, step: Awaitable[object]) -> None:
+        try:
+            await step
+            await asyncio.sleep(self._record.consensus.period)  # lets a vote reach a block
+        except QuorumkitError as error:
+            if error.message != self._problem:
+                self._report.log("WARN", f"cannot carry out the expulsion of a member yet: {error.message}")
+            self._problem = error.message
+
+    async def _lacks_vote(self, rpc: Rpc, account: str, seats: Sequence[str]) -> bool:
+        """Returns whether this node has not voted the validator out, or must repeat its vote, as all votes that were
+        needed came in a block with another change."""
+        votes = await _call(rpc, validator_contract.ADDRESS, validator_contract.votes_call())
+        voters = [
+            vote.voter.lower()
+            for vote in validator_contract.read_votes(votes)
+            if (vote.account.lower(), vote.key) == (account, validator_contract.NO_KEY)
+        ]
+        return self._own not in voters or 2 * len(voters) > len(seats)
+
+    async def _end_connections(self) -> None:
+        """Restarts the node if it is still connected to an expelled node, or to a replaced key, as CometBFT checks a
+        peer only when it connects, and cannot be told to drop one. An expelled node goes first, which spares the others
+        their turns."""
+        record, names = self._record, {*map(node_name, self._refused)}
+        peers = peer_names_of(record)
+        gone = {each: name for each, name in self._ever_peers.items() if each not in peers}
+        former = {each for each, name in gone.items() if {name, record.name} & names or name in peers.values()}
+        connected = former and {str(peer["node_info"]["id"]) for peer in (await self._comet.call("net_info"))["peers"]}
+        if not former & connected:
+            self._restart_at = None
+        elif self._restart_at is None:
+            turn = 0 if record.name in names else _FIRST_TURN + record.ordinal % _TURNS
+            self._restart_at = time.monotonic() + RESTART_TURN * turn
+        elif time.monotonic() >= self._restart_at:
+            self._report.refuse("only a restart ends the connections of an expelled member, or of a replaced key")
+
+
+def role_step(state: RulesState, own: str, account: str) -> tuple[str, Sequence[Any]] | None:
+    """Returns the next call of the rules contract by which the node with the account `own` helps to leave an expelled
+    account without roles; None if it can do nothing now. Pure."""
+    roles = state.roles.get(account, [])
+    if {*roles} - {"admin"} and own in state.admins:
+        return "revoke", [[account], ["send", "deploy"]]
+    if "admin" not in roles or own not in state.validators:
+        return None
+    heir = state.heir_of([*state.expelled.values(), *state.lost])
+    name, value = (f"{ADMIN}{heir}", 1) if heir else (f"{ADMIN}{account}", 0)
+    voters = [vote.voter for vote in state.votes if (vote.name, vote.value) == (name, value)]
+    return None if own in voters and len(voters) < state.needed else ("vote", [name, value])
+
+
+async def _seats(rpc: Rpc, block: int) -> list[str]:
+    answer = await _call(rpc, validator_contract.ADDRESS, validator_contract.validators_call(), hex(block))
+    return [seat.account.lower() for seat in validator_contract.read_validators(answer)]
+
+
+async def _call(rpc: Rpc, to: str, data: str, block: str = "latest") -> str:
+    return str(await rpc.call("eth_call", {"to": to, "data": data}, block))

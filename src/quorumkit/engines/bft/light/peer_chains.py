@@ -1,0 +1,98 @@
+"""Compares a node's chain with those of its peers, which may belong to other operators.
+
+The peers' JSON-RPC is closed to this node, but their port for joining nodes shows signed headers. A header commits to
+all earlier decisions, so one equal header proves an equal chain up to its height.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import statistics
+import time
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any
+
+from quorumkit.engines.base import ChainComparison, ClientEvents
+from quorumkit.engines.bft.cometbft import CometRpc
+from quorumkit.engines.bft.cometbft_files import LIGHT_PORT, RPC_SOCKET, endpoint_of
+from quorumkit.engines.bft.light.light_client import (
+    Ask,
+    InvalidLightBlock,
+    Member,
+    UnknownValidators,
+    ask_by_http,
+    heights_of,
+    verify,
+)
+from quorumkit.errors import RpcError
+from quorumkit.model.node_record import NodeRecord
+from quorumkit.model.problems import Problem
+
+_POLL = 30.0  # seconds
+_BEHIND = 20
+"""Heights by which a node may be behind the other members without a problem."""
+
+
+async def follow_other_chains(directory: Path, record: Callable[[], NodeRecord], report: ClientEvents) -> None:
+    """Reports a fork, and that the node is behind, until it is cancelled. Only a network of named members needs this:
+    the operator of a whole network compares its nodes directly."""
+    while True:
+        await asyncio.sleep(_POLL)
+        if record().aliases:
+            with contextlib.suppress(RpcError):  # CometBFT is starting or stopping
+                ahead: dict[str, int] = {}
+                found = await compare_chains(directory, record(), ahead)
+                report.on_problems("other chains", chain_problems(found, ahead, record().aliases))
+
+
+def chain_problems(found: ChainComparison, ahead: Mapping[str, int], aliases: Mapping[str, str]) -> list[Problem]:
+    """Describes a comparison. `ahead` are the peers' leads, which they do not prove, so most of them must agree."""
+    problems = [
+        Problem(
+            "fork",
+            f"{aliases.get(name, name)} has decided another block at consensus height {height}",
+            "stop sending, and compare with the other members: quorumkit check",
+            aliases.get(name, name),
+        )
+        for name, height in found.different.items()
+    ]
+    if ahead and (lead := statistics.median_low(ahead.values())) > _BEHIND:
+        text = f"it is {lead} blocks behind the other members"
+        problems.append(Problem("behind", text, "look at its log, its disk and its processor"))
+    return problems
+
+
+async def compare_chains(directory: Path, record: NodeRecord, ahead: dict[str, int] | None = None) -> ChainComparison:
+    """See `ChainComparer`, and `compare` for `ahead`."""
+    comet = CometRpc(directory / RPC_SOCKET)
+
+    async def ask_own(url: str, method: str, params: Mapping[str, Any]) -> Any:
+        return await comet.call(method, **params)
+
+    status = await comet.status()
+    urls = {peer.name: f"http://{endpoint_of(peer, LIGHT_PORT)}" for peer in record.peers}
+    return await compare(Member("", status.chain_id, ask_own), status.height, urls, ask_by_http, ahead)
+
+
+async def compare(
+    own: Member, height: int, urls: Mapping[str, str], ask: Ask, ahead: dict[str, int] | None = None
+) -> ChainComparison:
+    """Compares each peer's header with the own one, at the last height that both have. Another header counts only if
+    the validators have signed it, so that a peer cannot raise a false alarm. `ahead` gets each peer's lead."""
+    found = ChainComparison(height)
+    heights = await heights_of(own.chain_id, [*urls.values()], ask)
+    if ahead is not None:
+        ahead |= {name: heights[url].latest - height for name, url in urls.items() if url in heights}
+
+    async def compare_with(name: str) -> None:
+        at = min(height, heights[urls[name]].latest)
+        with contextlib.suppress(RpcError, InvalidLightBlock, UnknownValidators):
+            ours, theirs = await own.block(at), await Member(urls[name], own.chain_id, ask).block(at)
+            if theirs.hash != ours.hash:
+                verify(theirs, ours.validators, chain_id=own.chain_id, now=time.time())
+            (found.same if theirs.hash == ours.hash else found.different)[name] = at
+
+    await asyncio.gather(*(compare_with(name) for name, url in urls.items() if url in heights))
+    return found

@@ -1,0 +1,1 @@
+"""Continues a chain after validators have lost their data."""

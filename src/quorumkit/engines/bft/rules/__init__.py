@@ -1,0 +1,1 @@
+"""The rules contract: its source, its ABI and its calls."""

@@ -1,0 +1,1 @@
+"""The validator contract: its source, its ABI and its calls."""
