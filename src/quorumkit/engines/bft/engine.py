@@ -422,7 +422,13 @@ def node_processes(
             is_hang_message=lambda line: _CONSENSUS_STOPPED.search(line) is not None,
             unlink_first=(RPC_SOCKET,),
         ),
-        TaskSpec(name="rules", run=_task(".governance.rules_in_advance"), title="rules task", after=(COMETBFT,), stop_timeout=1.0),
+        TaskSpec(
+            name="rules",
+            run=_task(".governance.rules_in_advance"),
+            title="rules task",
+            after=(COMETBFT,),
+            stop_timeout=1.0,
+        ),
         json_rpc_server,
         *json_rpc_tasks(record),
     ]
