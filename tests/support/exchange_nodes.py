@@ -42,10 +42,14 @@ class Participant:
             set_waiting=lambda text: setattr(self, "waits_for", text),
             files_changed=lambda: None,
             client=self.client,
-            chain=self.chain,
+            refresh_seats=self._refresh_seats,
             clock=lambda: time.time() + self.clock_off,
         )
         self.task = asyncio.create_task(self.exchange.run())
+
+    async def _refresh_seats(self) -> None:
+        if self.chain and self.chain.addresses:
+            self.exchange.roster.see_seats(dict.fromkeys(self.chain.addresses, ""), self.chain.block)
 
     async def die(self) -> None:
         assert self.task is not None
@@ -144,15 +148,8 @@ class Chain:
 
     block: int = 0
     addresses: frozenset[str] = frozenset()
-    expelled_ordinals: frozenset[int] = frozenset()
 
     def vote_in(self, *validators: Participant) -> None:
         """Makes these nodes the only validators, from the next block on."""
         self.block += 1
         self.addresses = frozenset(each.record.identity.account.lower() for each in validators)
-
-    async def validators(self) -> tuple[int, Collection[str]] | None:
-        return (self.block, self.addresses) if self.addresses else None
-
-    def expelled(self) -> Collection[int]:
-        return self.expelled_ordinals

@@ -517,7 +517,7 @@ class ClientEvents(Protocol):
         ...
 
     def on_seats(self, seats: dict[str, str]) -> None:
-        """Reports the chain's validators; see `ChainReading.seats`."""
+        """Reports the chain's validators at `head`; see `ChainReading.seats`."""
         ...
 
     def on_expelled(self, ordinals: Collection[int]) -> None:

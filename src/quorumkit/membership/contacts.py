@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable, Collection
 
 from quorumkit.membership.http_api import RefusedError
+from quorumkit.membership.membership import HAS_OLD_KEYS
 from quorumkit.model.health import KEYS_OUTDATED, PORT_CLOSED, SECOND_COPY
 from quorumkit.model.network import node_name
 from quorumkit.model.problems import Problem
@@ -44,10 +45,7 @@ class Contacts:
         label = self._label(ordinal)
         if error.code == "replaced" and error.authentic:
             text = "the other members refuse its keys, which were replaced after this copy of the node was made"
-            remedy = (
-                "restore a later backup, or run `quorumkit keys rotate` for each key that has changed since; "
-                "if that is the node key, the validators must run `quorumkit node replace`"
-            )
+            remedy = f"restore a later backup, or {_renewal(error.message)}"
             self._refusing[ordinal] = Problem(KEYS_OUTDATED, text, remedy)
         else:  # the other node may be the one that is wrong, or may not have heard the news yet
             text = f"{label} refuses this node ({error.message})"
@@ -121,3 +119,14 @@ class Contacts:
         passing = [problem for problem, _ in self._passing.values()]
         self._roster.problems.set("contacts", [*self._refusing.values(), *closed, *passing])
         self._roster.see_outdated({*map(node_name, self._outdated)})
+
+
+def _renewal(refusal: str) -> str:
+    """Returns the way to new keys, given another member's reason for refusing the old ones."""
+    _, has_node_key, named = refusal.partition(HAS_OLD_KEYS)
+    if not has_node_key:
+        return "join in a new directory, for which a validator runs `quorumkit members invite NAME --replace`"
+    # A new account comes with a new validator key. The parties approve a TM key only once all others are accepted.
+    keys = [key for key in ("account" if "account" in named else "validator", "tm") if key in named]
+    commands = " and then ".join(f"`quorumkit keys rotate --key {key} --again`" for key in keys)
+    return f"run {commands or '`quorumkit keys rotate` for each key that has changed since'}"

@@ -25,7 +25,7 @@ from quorumkit.membership.http_api import ExchangeClient, ExchangeServer
 from quorumkit.membership.invitations import Invitation, parse_invitation
 from quorumkit.membership.inviting import Inviter
 from quorumkit.membership.local_node import ErrorReports, LocalNode, LoggedErrors, own_identity
-from quorumkit.membership.maintain import ChainReader, ClientRunner, MembershipUpdater
+from quorumkit.membership.maintain import ClientRunner, MembershipUpdater, RefreshSeats
 from quorumkit.membership.membership import UNKNOWN_ADDRESS, Membership
 from quorumkit.membership.messages import (
     CONNECT_BACK_TERM,
@@ -41,12 +41,11 @@ from quorumkit.membership.messages import (
     check,
     digest_of,
 )
-from quorumkit.membership.node_chain import NodeChain
 from quorumkit.membership.peer_files import NodeFileUpdater
 from quorumkit.membership.returning import fetch_members
 from quorumkit.membership.rotation import announce, take_new_keys
 from quorumkit.membership.second_copy import stand_aside
-from quorumkit.membership.settings import SHORT_SYNC_TIMEOUT, ExchangeSettings, Resolver
+from quorumkit.membership.settings import CHAIN_TIMEOUT, SHORT_SYNC_TIMEOUT, ExchangeSettings, Resolver
 from quorumkit.membership.state_file import read_part, wait_for_state
 from quorumkit.membership.store import ExchangeStore
 from quorumkit.model.drift import drift_of
@@ -62,6 +61,7 @@ from quorumkit.model.values import chain_id_too_large
 from quorumkit.node.log import ErrorReporter, restart_on_error
 from quorumkit.node.roster import LiveRoster
 from quorumkit.node.sealing import wait_for_seal
+from quorumkit.node.seats import SeatReader
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.files import private_directory, read_json
 from quorumkit.util.reporting import LogFunction
@@ -90,15 +90,14 @@ class Exchange:
         set_waiting: Callable[[str], None],
         files_changed: Callable[[], None],
         client: ClientRunner | None = None,
-        chain: ChainReader | None = None,
+        refresh_seats: RefreshSeats | None = None,
         reporter: ErrorReports | None = None,
         clock: Callable[[], float] = time.time,
         roster: LiveRoster | None = None,
     ) -> None:
         """`set_waiting` receives a text that says what the node waits for. `files_changed` is called when the node's
         files were written again. `client` runs the node's client; it is None in measurements, which have no client.
-        `chain` reads that client's chain. `reporter` receives unexpected errors, and `roster` the members and
-        the problems with them.
+        `reporter` receives unexpected errors, and `roster` the members and the problems with them.
 
         Raises:
             UsageError: a setting is wrong.
@@ -116,7 +115,7 @@ class Exchange:
         self.port: int | None = None
         self._settings = settings
         self._directory = directory
-        self._runner, self._chain = client, chain
+        self._runner, self._refresh_seats = client, refresh_seats
         reporter = reporter or LoggedErrors(log)
         keys = read_join_secret(settings.secret)
         self._secret = settings.secret.read_bytes()
@@ -427,7 +426,7 @@ class Exchange:
             local.agreement.commit(check(Commitment, signed, source="lock"), signed)
         if local.agreement.genesis is None or local.agreement.genesis.digest != membership.lock.genesis:
             raise other_genesis(self._settings.spec, self._directory, nodes=membership.total)
-        updater = MembershipUpdater(local, membership, self._file_updater, self._runner, self._chain)
+        updater = MembershipUpdater(local, membership, self._file_updater, self._runner, self._refresh_seats)
         if not updater.is_member:
             if replaces and local.own.document.enode_key not in membership.admissions.retired:
                 return updater
@@ -456,7 +455,7 @@ class Exchange:
         assert self._collector is not None
         lock = await self._collector.until_locked()
         membership = Membership(lock, validators=self._settings.spec.nodes.validators)
-        updater = MembershipUpdater(local, membership, self._file_updater, self._runner, self._chain)
+        updater = MembershipUpdater(local, membership, self._file_updater, self._runner, self._refresh_seats)
         if local.agreement.joins:
             # Write the lock only once this node is a member. If it is killed before, it starts from the beginning.
             local.membership = membership
@@ -543,7 +542,7 @@ class IdentityExchange:
             set_waiting=node.set_waiting,
             files_changed=node.reload,
             client=self._client_of(node),
-            chain=NodeChain(node),
+            refresh_seats=SeatReader(node, CHAIN_TIMEOUT).refresh,
             reporter=node.reporter,
             roster=node.roster,
         )

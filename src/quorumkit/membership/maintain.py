@@ -10,7 +10,7 @@ import asyncio
 import contextlib
 import random
 import time
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator
 from typing import Protocol
 
 from quorumkit.errors import QuorumkitError
@@ -24,7 +24,6 @@ from quorumkit.membership.messages import WELCOMES_TERM, Document, PullAnswer, P
 from quorumkit.membership.peer_files import NodeFileUpdater
 from quorumkit.membership.second_copy import runs_elsewhere
 from quorumkit.membership.settings import (
-    EXPULSION_INTERVAL,
     SHORT_SYNC_TIMEOUT,
     SYNC_ALL_TIMEOUT,
     SYNC_INTERVAL,
@@ -64,16 +63,8 @@ class ClientRunner(Protocol):
         ...
 
 
-class ChainReader(Protocol):
-    """Tells what the validators have decided on the chain."""
-
-    async def validators(self) -> tuple[int, Collection[str]] | None:
-        """Returns the client's latest block and the validators' addresses at it, in lower case; None if unknown."""
-        ...
-
-    def expelled(self) -> Collection[int]:
-        """Returns the ordinals of the expelled nodes, as far as the client knows them now."""
-        ...
+RefreshSeats = Callable[[], Awaitable[None]]
+"""Reads the chain's validators into the node's roster."""
 
 
 class MembershipUpdater:
@@ -85,12 +76,12 @@ class MembershipUpdater:
         membership: Membership,
         file_updater: NodeFileUpdater,
         runner: ClientRunner | None,
-        chain: ChainReader | None = None,
+        refresh_seats: RefreshSeats | None = None,
     ) -> None:
         self.membership = membership
         self.redeeming = False
         """Whether this node is about to give the next ordinal to an invited node."""
-        self._chain = chain
+        self._refresh_seats = refresh_seats
         self._local = local
         self._file_updater = file_updater
         self._runner = runner
@@ -130,7 +121,7 @@ class MembershipUpdater:
             group.create_task(self._sync())
             group.create_task(self._keep_in_touch())
             group.create_task(self._keep_admitted())
-            group.create_task(self._follow_expulsions())
+            group.create_task(self._follow_roster())
 
     @property
     def is_member(self) -> bool:
@@ -140,13 +131,30 @@ class MembershipUpdater:
 
     async def read_validators(self) -> None:
         """Takes the present validators from the chain. Call it before any signature is counted or given."""
-        membership = self.membership
-        found = await self._chain.validators() if self._chain else None
+        if self._refresh_seats is not None:
+            await self._refresh_seats()
+        self._take_decisions()
+
+    async def _follow_roster(self) -> None:
+        while True:
+            changed = self._local.roster.changed
+            self._take_decisions()
+            await changed.wait()
+
+    def _take_decisions(self) -> None:
+        """Stores the roster's validators and expulsions, so that they also hold before the client's next start."""
+        local, membership = self._local, self.membership
+        roster = local.roster.current
+        if expelled := sorted(roster.expelled - membership.expelled):
+            membership.expelled.update(expelled)
+            for ordinal in expelled:
+                local.contacts.lost(ordinal)
+            local.log("WARN", f"the validators have expelled {format_nodes(expelled)}")
         addresses: Collection[str] = ()
-        if found is not None and found[0] >= membership.block:  # a client that catches up reports former validators
-            membership.block, addresses = found
+        if local.roster.block >= membership.block:  # a client that catches up reports former validators
+            membership.block, addresses = local.roster.block, {seat.account for seat in roster.seats}
         changed = self._use_validators(addresses)
-        if confirm_members(self._local, membership) or changed:
+        if confirm_members(local, membership) or changed or expelled:
             self.members_changed()
 
     def _use_validators(self, addresses: Collection[str]) -> bool:
@@ -168,19 +176,6 @@ class MembershipUpdater:
             return False
         admissions.use_validators(validators)
         return True
-
-    async def _follow_expulsions(self) -> None:
-        """Shuts out the nodes that the validators expel, now and after restarts."""
-        membership = self.membership
-        while self._chain is not None:
-            if new := set(self._chain.expelled()) - membership.expelled:
-                membership.expelled |= new
-                self._use_validators(())
-                for ordinal in new:
-                    self._local.contacts.lost(ordinal)
-                self._local.log("WARN", f"the validators have expelled {format_nodes(sorted(new))}")
-                self.members_changed()
-            await asyncio.sleep(EXPULSION_INTERVAL)
 
     async def until_member(self) -> None:
         """Waits until a joining node is admitted. The node gets the current members from another node, which gets this

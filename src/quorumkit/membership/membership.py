@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Collection, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from quorumkit.membership.messages import (
     MAX_NODES,
@@ -26,16 +26,17 @@ from quorumkit.membership.messages import (
 )
 from quorumkit.membership.replacements import ApprovalCount, Replacements
 from quorumkit.membership.welcomes import Welcomes
-from quorumkit.model.consensus import consensus_of
 from quorumkit.model.members import Member
-from quorumkit.model.network import FULL_MESH, Network, Node, NodeEndpoints, node_name, peer_ordinals, plan
+from quorumkit.model.network import FULL_MESH, NodeEndpoints, node_name, peer_ordinals
 from quorumkit.model.node_keys import PublicIdentity
-from quorumkit.model.spec import NetworkSpec
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.sealed_http import Refusal
 
 UNKNOWN_ADDRESS = "0.0.0.0"  # noqa: S104
 """Placeholder for the address of a node that is no peer of this node: permissions need only its key."""
+
+HAS_OLD_KEYS = "has keys that it has replaced since"
+"""Words of a refusal, which the names of those keys follow."""
 
 _MAX_FORMER = 20
 
@@ -103,8 +104,24 @@ class Membership:
         """The ordinal for the next invited node."""
         return max({*self.current, *self._established}) + 1
 
-    def members(self, own: int, denied: Collection[int]) -> list[Member]:
-        """Returns the members for the roster of node `own`."""
+    def members(
+        self,
+        own: int,
+        endpoints: NodeEndpoints,
+        addresses: Mapping[int, str],
+        managers: Mapping[int, Endpoint],
+        denied: Collection[int] = (),
+    ) -> list[Member]:
+        """Returns the members for the roster of node `own`, which has these `endpoints`. `addresses` and `managers`
+        (the transaction managers' endpoints) are those of the other nodes."""
+
+        def endpoints_of(document: Document) -> NodeEndpoints:
+            """The endpoints that node `own` needs to connect to another node; the other fields are placeholders."""
+            p2p = Endpoint(addresses.get(document.ordinal, UNKNOWN_ADDRESS), document.p2p_port)
+            return NodeEndpoints(
+                p2p, p2p, p2p, "", ports=document.ports, tm=managers.get(document.ordinal, document.tm)
+            )
+
         return [
             Member(
                 ordinal,
@@ -113,6 +130,7 @@ class Membership:
                 own=ordinal == own,
                 denied=ordinal in denied,
                 former=tuple(self.former.get(ordinal, ())),
+                endpoints=endpoints if ordinal == own else endpoints_of(verified.document),
             )
             for ordinal, verified in self.current.items()
         ]
@@ -270,8 +288,11 @@ class Membership:
         name, was, now = node_name(document.ordinal), known.generation or 0, document.generation or 0
         if known.enode_key != document.enode_key or now == was:
             return False
-        if now < was:
-            raise Refusal("replaced", f"{source}: {name} has keys that it has replaced since")
+        # A node from an old backup renews its keys one by one, and must not bring back another, which may be stolen.
+        former = [*self.former.get(document.ordinal, ()), *([document.identity] if now < was else [])]
+        outdated = _outdated_keys(document.identity, known.identity, former)
+        if outdated or now < was:
+            raise Refusal("replaced", f"{source}: {name} {HAS_OLD_KEYS}: {', '.join(outdated)}")
         if self._same_keys(document):
             raise Refusal("identity_changed", f"{source}: {name}'s new key belongs to another node")
         return True
@@ -360,92 +381,15 @@ class Membership:
         ordinals = {*self.current, *(step.ordinal for step in self.admissions.steps)} - {ordinal}
         return {key for other in ordinals if (key := self.holder(other)) is not None}
 
-    def network(
-        self,
-        spec: NetworkSpec,
-        own: int,
-        endpoints: NodeEndpoints,
-        addresses: Mapping[int, str],
-        managers: Mapping[int, Endpoint] | None = None,
-    ) -> Network:
-        """The network as node `own` sees it. `addresses` and `managers` (the transaction managers' endpoints) are those
-        of the other nodes, `endpoints` are its own. A node without a known address is a member, but no peer.
 
-        A replaced node is an observer: the genesis names its old account as the validator, and only the validators'
-        votes can change that.
-        """
-        lock = self.lock.documents
-        managers = managers or {}
+def _outdated_keys(offered: PublicIdentity, present: PublicIdentity, former: Collection[PublicIdentity]) -> list[str]:
+    """Returns the names of the offered keys that a member has had, but has no more."""
 
-        def endpoints_of(document: Document) -> NodeEndpoints:
-            """The endpoints that node `own` needs to connect to another node; the other fields are placeholders."""
-            if document.ordinal == own:
-                return endpoints
-            p2p = Endpoint(addresses.get(document.ordinal, UNKNOWN_ADDRESS), document.p2p_port)
-            return NodeEndpoints(
-                p2p=p2p,
-                p2p_bind=p2p,
-                rpc_bind=p2p,
-                rpc_url="",
-                ports=document.ports,
-                tm=managers.get(document.ordinal, document.tm),
-            )
+    def keys_of(identity: PublicIdentity) -> set[tuple[str, str | None]]:
+        return {("account", identity.account), ("tm", identity.tm_key), *identity.further_keys.items()}
 
-        current = [self.current[verified.document.ordinal].document for verified in lock]
-        planned = plan(
-            spec, [verified.document.identity for verified in lock], [endpoints_of(document) for document in current]
-        )
-        nodes = tuple(
-            replace(
-                node,
-                identity=self.current[node.ordinal].document.identity,
-                role="observer" if self.is_replaced(node.ordinal) else node.role,
-            )
-            for node in planned.nodes
-        )
-        joined_later = tuple(
-            Node(
-                ordinal,
-                "observer",
-                self.current[ordinal].document.identity,
-                endpoints_of(self.current[ordinal].document),
-            )
-            for ordinal in sorted(self.current)
-            if ordinal > self.total
-        )
-        invited = frozenset(filter(self.is_invited, self.current))
-        aliases = {node_name(ordinal): name for ordinal, name in self.welcomes.names.items()}
-        return ExtendedNetwork(
-            spec, nodes, planned.genesis, planned.genesis_validators, joined_later, invited, aliases=aliases
-        )
-
-
-@dataclass(frozen=True)
-class ExtendedNetwork(Network):
-    """A network with the nodes that joined after the genesis."""
-
-    joined_later: tuple[Node, ...] = ()
-    invited: frozenset[int] = frozenset()
-    """Ordinals of those that joined with an invitation."""
-
-    @property
-    def all_nodes(self) -> tuple[Node, ...]:
-        return (*self.nodes, *self.joined_later)
-
-    def node(self, ordinal: int) -> Node:
-        if ordinal <= len(self.nodes):
-            return super().node(ordinal)
-        return next(node for node in self.joined_later if node.ordinal == ordinal)
-
-    def peers_of(self, node: Node) -> tuple[Node, ...]:
-        """See `member_peers`. A denied node is not replaced by another peer, because each node has its own list of
-        denied nodes. A node that joined later is a peer only while its address is known."""
-        if node.ordinal in self.spec.nodes.denied:
-            return ()
-        total, full_mesh = len(self.nodes), consensus_of(self.spec.consensus.kind).full_mesh
-        ordinals = member_peers(node.ordinal, total, [each.ordinal for each in self.all_nodes], self.invited, full_mesh)
-        peers = (self.node(ordinal) for ordinal in ordinals if ordinal not in self.spec.nodes.denied)
-        return tuple(peer for peer in peers if peer.ordinal <= total or peer.endpoints.p2p.host != UNKNOWN_ADDRESS)
+    retired = {key for identity in former for key in keys_of(identity)} - keys_of(present)
+    return sorted(name for name, _ in keys_of(offered) & retired)
 
 
 def member_peers(

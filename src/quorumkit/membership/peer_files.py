@@ -17,6 +17,7 @@ from quorumkit.errors import UsageError
 from quorumkit.membership.local_node import LocalNode, report_errors
 from quorumkit.membership.membership import UNKNOWN_ADDRESS, Membership
 from quorumkit.membership.messages import Document
+from quorumkit.membership.roster_plan import plan_of
 from quorumkit.membership.settings import (
     ABSENT_AFTER,
     FIRST_RESOLVE_INTERVAL,
@@ -26,8 +27,10 @@ from quorumkit.membership.settings import (
     format_nodes,
 )
 from quorumkit.model.consensus import consensus_of
+from quorumkit.model.members import Member
 from quorumkit.model.network import Network, NodeEndpoints, node_name
 from quorumkit.model.problems import Problem
+from quorumkit.model.roster import Roster
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.files import write_if_changed
 from quorumkit.util.tasks import wait_for_event
@@ -46,7 +49,7 @@ class NodeFileUpdater:
         self._wake = asyncio.Event()
         self._addresses = local.store.read_addresses()
         self._denied: frozenset[int] | None = None
-        self._rendered_from: tuple[object, ...] | None = None
+        self._rendered_from: tuple[Member, ...] = ()
         """The input of the files that were written last."""
         self._missing_since: dict[int, float] = {}
         self.own: Document | None = None
@@ -180,16 +183,14 @@ class NodeFileUpdater:
         return endpoint.host if endpoint else UNKNOWN_ADDRESS
 
     def _write(self, membership: Membership) -> None:
-        """Writes the node's files if their input has changed."""
+        """Writes the node's files from the roster, if its members have changed."""
         own = membership.current.get(self._settings.ordinal)
         if self.own is not None and (own is None or not own.document.same_identity(self.own)):
             return  # this node was replaced: its client must not run with the new node's identity
-        addresses, managers = sorted(self._addresses.items()), self._managers(membership).items()
-        denied = self.denied | membership.expelled
-        basis = (membership.digest, tuple(addresses), tuple(managers), denied, membership.welcomes.digest)
-        if basis == self._rendered_from:
+        roster = self._update_roster(membership)
+        if roster.members == self._rendered_from:
             return
-        network = self.network(membership)
+        network = plan_of(roster, self._settings.spec, membership.lock)
         node = network.node(self._settings.ordinal)
         written = write_if_changed(self._local.directory / "genesis.json", render_genesis(network))
         for name, content in render_node(network, node).items():
@@ -199,13 +200,16 @@ class NodeFileUpdater:
             except UsageError as error:
                 # A user's mistake in a file that is only read at the next start must not stop the running node.
                 self._local.log("ERROR", f"{error.message}; the file stays unchanged")
-        self._rendered_from = basis
-        self._local.roster.see_members(membership.members(self._settings.ordinal, denied), membership.expelled)
+        self._rendered_from = roster.members
         if written:
             self._files_changed()
 
     def network(self, membership: Membership) -> Network:
         """Returns the network as this node sees it."""
+        return plan_of(self._update_roster(membership), self._settings.spec, membership.lock)
+
+    def _update_roster(self, membership: Membership) -> Roster:
+        """Gives the members, with their present addresses, to the node's roster."""
         settings, managers = self._settings, self._managers(membership)
         own = settings.ordinal
         endpoints = NodeEndpoints(
@@ -218,6 +222,6 @@ class NodeFileUpdater:
             tm=managers.get(own),
             tm_bind=settings.tm_bind,
         )
-        nodes = settings.spec.nodes.model_copy(update={"denied": tuple(sorted(self.denied | membership.expelled))})
-        spec = settings.spec.model_copy(update={"nodes": nodes})
-        return membership.network(spec, own, endpoints, self._addresses, managers)
+        members = membership.members(own, endpoints, self._addresses, managers, self.denied)
+        self._local.roster.see_members(members, membership.expelled)
+        return self._local.roster.current

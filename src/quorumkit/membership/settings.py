@@ -332,8 +332,6 @@ TROUBLED_INTERVAL = 3.0
 SHORT_SYNC_TIMEOUT = 2.0
 """Time that a node waits for the others' news before its client starts or votes a validator out, in seconds."""
 
-EXPULSION_INTERVAL = 0.5
-"""Interval at which the exchange looks for expelled nodes in the node's roster."""
 CHAIN_TIMEOUT = 3.0
 """Timeout for reading the validators from the node's client."""
 

@@ -30,6 +30,10 @@ class Member:
     """Whether this operator's nodes refuse its connections."""
     former: tuple[PublicIdentity, ...] = ()
     """The identities that it had before, where they are known."""
+    expelled: bool = False
+    """Whether the validators have shut it out, by a vote or a recovery. It is then denied too."""
+    endpoints: NodeEndpoints | None = None
+    """Its addresses, as a running node has resolved them."""
 
     @property
     def name(self) -> str:

@@ -135,6 +135,8 @@ class NodeStatus:
     absent_validators: tuple[str, ...] | None = None
     """Addresses of the chain's validators, in lower case, that cannot vote as far as this node sees: they are not
     connected to it, or run without their validator key. None if the node does not know, or runs an earlier release."""
+    expelled: list[int] = field(default_factory=list)
+    """Ordinals of the members that the validators have shut out, from the node's roster."""
     problems: list[Problem] | None = None
     """All that is wrong. None if the node is stopped or runs an earlier release; `health.problems_of` covers those."""
     last_backup: float | None = None
@@ -200,6 +202,8 @@ class NodeStatus:
             status.build = ClientBuild.from_json(status.build)
         if status.absent_validators is not None:
             status.absent_validators = tuple(status.absent_validators)
+        if "expelled" not in value and isinstance(status.figures, dict):  # earlier releases had it only as a figure
+            status.expelled = status.figures.get("expelled") or []
         if status.problems is not None:
             status.problems = [*map(Problem.from_json, value["problems"])]
         return status

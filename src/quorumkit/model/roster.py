@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Mapping
-from dataclasses import dataclass, field
-from typing import Literal
+from dataclasses import dataclass, field, replace
 
 from quorumkit.model.members import NO_ACCOUNT, Member
 from quorumkit.model.node_keys import PublicIdentity
 from quorumkit.model.problems import Problem
-
-Standing = Literal["member", "denied", "expelled"]
 
 
 @dataclass(frozen=True)
@@ -18,7 +15,8 @@ class ChainReading:
     """The validators' decisions at one block."""
 
     seats: Mapping[str, str] = field(default_factory=dict)
-    """Each validator's key in hex, by account in lower case. Empty until the chain was read."""
+    """Each validator's key in hex, by its address in lower case. Empty until the chain was read. The keys are empty
+    with a consensus in which the address itself signs."""
     expelled: frozenset[int] = frozenset()
     """Ordinals of the members that an expulsion or a recovery has shut out."""
 
@@ -44,13 +42,13 @@ class Roster:
     """Number of seats that blocks need; 0 until the chain was read."""
     expelled: frozenset[int] = frozenset()
 
-    def standing(self, member: Member) -> Standing:
-        return "expelled" if member.ordinal in self.expelled else "denied" if member.denied else "member"
-
 
 def derive_roster(members: Iterable[Member], chain: ChainReading, quorum_of: Callable[[int], int]) -> Roster:
-    """Gives each seat to its member. The result does not depend on the order of the members or of the seats."""
-    known = tuple(sorted(members, key=lambda member: member.ordinal))
+    """Gives each seat to its member, and denies the expelled. The order of the members and seats does not matter."""
+    known = tuple(
+        replace(member, denied=True, expelled=True) if member.ordinal in chain.expelled else member
+        for member in sorted(members, key=lambda member: member.ordinal)
+    )
     by_key = {key: member for member in known for key in member.identity.further_keys.values()}
     by_account = {account: member for member in known for account in _accounts(*member.former, member.identity)}
     seats = tuple(
@@ -116,8 +114,10 @@ class Attendance:
             remedy = "finish the `quorumkit keys rotate` or `quorumkit node replace` that changed the key"
         elif member.own:
             return None
-        elif (standing := self.roster.standing(member)) != "member":
-            why, remedy = f"is {standing}, but still has a seat", f"run `quorumkit validators remove {member.label}`"
+        elif member.expelled:  # the nodes vote it out, unless it is one of the last four
+            why, remedy = "is expelled, but still has a seat", "vote in a successor with `quorumkit validators add`"
+        elif member.denied:
+            why, remedy = "is denied, but still has a seat", f"run `quorumkit validators remove {member.label}`"
         elif member.name in self.outdated:
             why, remedy = "runs with keys that it has replaced", "its operator must run `quorumkit keys rotate`"
         elif member.name in self.unconnected:

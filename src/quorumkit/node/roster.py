@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import replace
 
@@ -27,12 +28,14 @@ class LiveRoster:
         self._chain = ChainReading()
         self._connected: Collection[str] | None = None
         self._outdated: Collection[str] = set()
-        self.attendance = Attendance(Roster())
+        self.current = Roster()
+        self.block = 0
+        """The block at which the seats were last read."""
+        self.lacks_quorum = False
+        """Whether this node is connected to too few validators for a block. Only `bft` tells."""
+        self.changed = asyncio.Event()
+        """Set when `current` changes, and then replaced. To miss no change, get it before you read `current`."""
         self.on_change: Callable[[], None] = lambda: None
-
-    @property
-    def current(self) -> Roster:
-        return self.attendance.roster
 
     def see_record(self, record: NodeRecord) -> None:
         self._record = record
@@ -49,8 +52,9 @@ class LiveRoster:
             self._outdated = names
             self._derive()
 
-    def see_seats(self, seats: dict[str, str]) -> None:
+    def see_seats(self, seats: dict[str, str], block: int = 0) -> None:
         """See `ChainReading.seats`."""
+        self.block = block
         if seats != self._chain.seats:
             self._chain = replace(self._chain, seats=seats)
             self._derive()
@@ -67,12 +71,19 @@ class LiveRoster:
 
     def _derive(self) -> None:
         record, status = self._record, self._status
+        members = _in_record(record) if record and self._exchanged is None else self._exchanged or ()
+        # The first record is written from the roster, which has no seats then.
+        roster = derive_roster(members, self._chain, consensus_of(record.consensus.kind).quorum if record else int)
+        if roster != self.current:
+            self.current = roster
+            self.changed.set()
+            self.changed = asyncio.Event()
         if record is None:
             return
-        members = _in_record(record) if self._exchanged is None else self._exchanged
-        roster = derive_roster(members, self._chain, consensus_of(record.consensus.kind).quorum)
         unconnected = {peer.name for peer in record.peers}.difference(self._connected or ())
-        self.attendance = attendance = Attendance(roster, unconnected, self._outdated)
+        attendance = Attendance(roster, unconnected, self._outdated)
+        self.lacks_quorum = any(self._chain.seats.values()) and not attendance.has_quorum
+        status.expelled = sorted(roster.expelled)
         is_known = self._connected is not None and bool(roster.seats)
         is_out = record.denied or record.ordinal in roster.expelled
         status.quorum = roster.quorum or status.quorum

@@ -126,10 +126,10 @@ class RunningState:
             self._roster.problems.set(source, problems)
 
     def on_seats(self, seats: dict[str, str]) -> None:
-        self._roster.see_seats(seats)
+        self._roster.see_seats(seats, self._status.block or 0)
 
     def on_expelled(self, ordinals: Collection[int]) -> None:
-        self.publish(EXPELLED, sorted(ordinals))
+        self.publish(EXPELLED, sorted(ordinals))  # for commands of earlier releases
         self._roster.see_expelled(ordinals)
 
     def on_voting_peers(self, names: Collection[str]) -> None:
@@ -236,7 +236,7 @@ class RunningState:
         in_sync = consensus is not None and status.block is not None and not alone if on_demand else advanced
         problem = "its client does not answer" if self._is_silent else consensus.trouble if consensus else None
         is_joining = consensus is not None and consensus.fetches and not self._was_ready
-        if advanced and not self._was_ready and not self._roster.attendance.has_quorum:
+        if advanced and not self._was_ready and self._roster.lacks_quorum:
             # After a crash, a validator finishes its last block alone. That does not show that blocks continue.
             in_sync = in_sync and (status.block or 0) > (self._first_block or 0) + _REPLAYED
         if self._record.denied and self._record.ordinal in self._roster.current.expelled:

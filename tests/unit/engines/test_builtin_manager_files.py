@@ -6,7 +6,7 @@ import tomllib
 from dataclasses import replace
 
 from quorumkit.engines.transaction_managers import manager_of
-from quorumkit.membership.membership import ExtendedNetwork
+from quorumkit.membership.roster_plan import ExtendedNetwork
 from quorumkit.model.network import Node, plan
 from quorumkit.util.addresses import Endpoint
 from support.samples import endpoints_number, identity_number, spec_of

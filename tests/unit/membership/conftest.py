@@ -21,7 +21,7 @@ def short_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(settings, "MAX_BACKOFF", 0.3)
     monkeypatch.setattr(collect, "ASK_AGAIN_DELAY", 0.2)
     monkeypatch.setattr(inviting, "_STEP_BACK", 0.2)
-    for name in ("EXPULSION_INTERVAL", "SYNC_PAUSE", "TROUBLED_INTERVAL"):
+    for name in ("SYNC_PAUSE", "TROUBLED_INTERVAL"):
         monkeypatch.setattr(maintain, name, getattr(maintain, name) / 5)
     for name in ("FIRST_RESOLVE_INTERVAL", "RESOLVE_INTERVAL", "LATE_LOOKUP_TIMEOUT"):
         monkeypatch.setattr(peer_files, name, getattr(peer_files, name) / 5)

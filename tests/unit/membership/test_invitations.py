@@ -241,12 +241,10 @@ async def test_expelled_member_is_refused_by_all_also_later(exchange_nodes) -> N
         insurer, port = await join(nodes, bank, "insurer"), await join(nodes, bank, "port")
         await until_all_are_peers(bank, insurer, port)
         await asyncio.gather(insurer.die(), port.die())
-        chain = chain_of(bank)
-        chain.expelled_ordinals = frozenset({3})
-        await started(insurer)
+        for node in (bank, await started(insurer)):
+            exchange_of(node).roster.see_expelled({3})
         await until(lambda: (peer_names(bank), peer_names(insurer)) == ({"insurer"}, {"bank"}), "the expulsion")
-        chain.expelled_ordinals = frozenset()  # as while a client restarts or catches up
-        await insurer.die()
+        await insurer.die()  # after its start, no client tells it again
         assert peer_names(await started(insurer)) == {"bank"}
         assert peer_names(await join(nodes, bank, "customs")) == {"bank", "insurer"}
         await started(port)

@@ -15,7 +15,9 @@ from pydantic import ValidationError
 
 from quorumkit.membership.membership import AgreedGenesis, Membership, joined_peer_ordinals
 from quorumkit.membership.messages import LATEST_REVISION, Signed, VerifiedDocument
+from quorumkit.membership.roster_plan import plan_of
 from quorumkit.model.network import NodeEndpoints
+from quorumkit.model.roster import ChainReading, derive_roster
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.sealed_http import Refusal
 from support.exchange_samples import (
@@ -62,13 +64,16 @@ def endpoints(ordinal: int) -> NodeEndpoints:
 ADDRESSES = {ordinal: f"10.0.0.{ordinal}" for ordinal in range(1, 8)}
 
 
+def seen_by(own, members):
+    roster = derive_roster(members.members(own, endpoints(own), ADDRESSES, {}), ChainReading(), int)
+    return plan_of(roster, spec_of(), members.lock)
+
+
 def test_moved_node_keeps_its_ordinal() -> None:
     members = membership_of()
     assert members.offer(proven_of(2, revision=2, host="elsewhere", p2p_port=1), source="x")
     assert not members.offer(proven_of(2), source="x")
-    peers = members.network(spec_of(), 1, endpoints(1), ADDRESSES).peers_of(
-        members.network(spec_of(), 1, endpoints(1), ADDRESSES).node(1)
-    )
+    peers = seen_by(1, members).peers_of(seen_by(1, members).node(1))
     assert [str(peer.endpoints.p2p) for peer in peers] == ["10.0.0.2:1", "10.0.0.3:30303"]
 
 
@@ -91,10 +96,10 @@ def test_new_identity_needs_a_majority_of_admissions() -> None:
 
 def test_replaced_validator_follows_and_the_genesis_stays() -> None:
     members = membership_of()
-    before = members.network(spec_of(), 1, endpoints(1), ADDRESSES)
+    before = seen_by(1, members)
     admit(members, 3, "new")
     members.offer(proven_of(3, "new"), source="x")
-    after = members.network(spec_of(), 1, endpoints(1), ADDRESSES)
+    after = seen_by(1, members)
     assert after.genesis == before.genesis
     assert [node.role for node in after.nodes] == ["validator", "validator", "observer"]
     assert after.node(3).enode.key == enode_key("new")
@@ -255,9 +260,9 @@ def test_revisions_are_bounded_when_parsed(revision: int) -> None:
 def test_late_node_and_founders_peer_with_each_other() -> None:
     members = membership_of()
     assert members.offer(proven_of(6), source="x")
-    seen = members.network(spec_of(), 1, endpoints(1), ADDRESSES)
+    seen = seen_by(1, members)
     assert [peer.ordinal for peer in seen.peers_of(seen.node(1))] == [2, 3, 6]
-    own = members.network(spec_of(), 6, endpoints(6), ADDRESSES)
+    own = seen_by(6, members)
     assert own.node(6).role == "observer"
     assert [peer.ordinal for peer in own.peers_of(own.node(6))] == [1, 2, 3]
     assert own.genesis == seen.genesis

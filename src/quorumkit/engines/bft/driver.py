@@ -246,7 +246,8 @@ class BftMonitor:
             head = self._report.head
             with contextlib.suppress(RpcError), expecting("the contract of validators"):  # geth still fetches the state
                 seats = read_validators(await _read(rpc, validators_call()))
-                self._report.on_seats({seat.account.lower(): seat.key.hex() for seat in seats})
+                if head == self._report.head:  # else it is not known at which block they were read
+                    self._report.on_seats({seat.account.lower(): seat.key.hex() for seat in seats})
             if head == self._report.head:
                 await self._report.wait_for_head(_POOL_POLL)
             await asyncio.sleep(_SEATS_PAUSE)

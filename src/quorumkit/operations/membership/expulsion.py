@@ -145,7 +145,7 @@ async def _wait_until_refused(network: OpenNetwork, member: Member, progress: Pr
 
     async def is_done() -> bool:
         running = [status for status in await network.status() if status.name in names and status.ready]
-        if not running or any(member.ordinal not in (status.figures.get(EXPELLED) or ()) for status in running):
+        if not running or any(member.ordinal not in status.expelled for status in running):
             return False
         state = await current_rules(network)
         admins = {status.account.lower() for status in running} & {*state.admins}

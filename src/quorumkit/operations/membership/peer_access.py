@@ -20,7 +20,6 @@ from quorumkit.model.members import NO_ACCOUNT, Member
 from quorumkit.model.network import node_names
 from quorumkit.model.node_record import read_record, unknown_to_first_release
 from quorumkit.model.node_status import NodeStatus
-from quorumkit.model.rules import EXPELLED
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.operations.admission import rejoin_member_list, remove_from_member_list
 from quorumkit.operations.governance.rules_votes import rules_if_any
@@ -85,7 +84,7 @@ class MemberInfo:
 async def list_members(nodes: Nodes) -> list[MemberInfo]:
     """Returns all members, with what this operator's nodes know about them."""
     statuses = {status.name: status for status in await nodes.status()}
-    expelled = {ordinal for status in statuses.values() for ordinal in status.figures.get(EXPELLED) or ()}
+    expelled = {ordinal for status in statuses.values() for ordinal in status.expelled}
     enodes = {peer.name: str(peer.enode) for peer in nodes.plan.peers_of(nodes.plan.nodes[0])}
     seats = None
     if not all(member.own for member in nodes.members) or not nodes.controls_all:
@@ -93,7 +92,7 @@ async def list_members(nodes: Nodes) -> list[MemberInfo]:
             seats = (await load_validators(nodes)).chain.addresses
 
     def describe(member: Member) -> MemberInfo:
-        is_expelled = member.ordinal in expelled and member.denied
+        is_expelled = member.expelled or (member.ordinal in expelled and member.denied)
         known = member.name, member.alias, member.own, not member.denied, is_expelled
         if status := statuses.get(member.name):
             return MemberInfo(*known, status.role, status.peers, status.enode)
