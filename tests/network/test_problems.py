@@ -12,14 +12,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from ruamel.yaml import YAML
 
 from quorumkit.dashboard.health import summarize_health
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.platforms.addons import prometheus_config, shared_file
 from quorumkit.util.files import cache_directory
 from support import cells
-from support.members import NAMES, four_members, own_status, send, waiting_for
+from support.members import NAMES, edit_spec, four_members, own_status, send, waiting_for
 from support.networks import RunningNetwork, destroy, eventually, kill_all, quorumkit
 from support.ports import free_ports
 
@@ -87,13 +86,6 @@ def get(url: str) -> str:
 
 def codes_of(member: RunningNetwork) -> set[str]:
     return {problem["code"] for problem in own_status(member)["problems"] or ()}
-
-
-def edit_spec(member: RunningNetwork, section: str, **fields: object) -> None:
-    yaml, path = YAML(), member.path / "quorumkit.yaml"
-    spec = yaml.load(path)
-    spec.setdefault(section, {}).update(fields)
-    yaml.dump(spec, path)
 
 
 def vote_in(name: str, voters: list[RunningNetwork]) -> None:

@@ -8,6 +8,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+from ruamel.yaml import YAML
+
 from quorumkit.errors import RpcError
 from support import cells
 from support.networks import RunningNetwork, destroy, eventually, quorumkit
@@ -61,3 +63,10 @@ def waiting_for(member: RunningNetwork, start: str) -> str:
         return next((each["id"] for each in decisions if each["id"].startswith(start) and each["waits_for"]), None)
 
     return str(eventually(look, f"the decision {start}", pause=0.5))
+
+
+def edit_spec(member: RunningNetwork, section: str, **fields: object) -> None:
+    yaml, path = YAML(), member.path / "quorumkit.yaml"
+    spec = yaml.load(path)
+    spec.setdefault(section, {}).update(fields)
+    yaml.dump(spec, path)

@@ -107,7 +107,7 @@ class NodeFileUpdater:
         ordinals = self._peers(membership)
         answers = await asyncio.gather(*(self._addresses_of(membership, ordinal) for ordinal in ordinals))
         before = dict(self._addresses)
-        absent = await self._absent(membership, ordinals)
+        absent = await self._absent(membership, dict(zip(ordinals, answers, strict=True)))
         for ordinal, found in zip(ordinals, answers, strict=True):
             if ordinal in absent:
                 self._addresses.pop(ordinal, None)
@@ -119,10 +119,11 @@ class NodeFileUpdater:
             self._local.store.write_addresses(self._addresses)
         return [ordinal for ordinal in ordinals if ordinal not in self._addresses and ordinal <= membership.total]
 
-    async def _absent(self, membership: Membership, peers: list[int]) -> set[int]:
+    async def _absent(self, membership: Membership, peers: dict[int, list[str]]) -> set[int]:
         """Returns the observers that joined with the join secret, and whose names could not be resolved for
         `ABSENT_AFTER` seconds: most likely, they were scaled down. They stay members, and become peers again when their
-        names can be resolved. Established members keep their last address, as blocks may need them."""
+        names can be resolved. Established members keep their last address, as blocks may need them. `peers` has the
+        addresses that were just found."""
         joined_later = [ordinal for ordinal in peers if ordinal > membership.total]
         if self._engine.looks_up_host_names(self._settings.spec.consensus.kind):  # then no lookup was made yet
             await asyncio.gather(*(self._look_up(self._host(ordinal), separately=True) for ordinal in joined_later))
@@ -130,10 +131,12 @@ class NodeFileUpdater:
         self._missing_since = {
             ordinal: self._missing_since.get(ordinal, now)
             for ordinal in peers
-            if ordinal != local.ordinal and self._resolver.is_missing(self._host(ordinal))
+            if ordinal != local.ordinal and (not peers[ordinal] or self._resolver.is_missing(self._host(ordinal)))
         }
         missing = {ordinal for ordinal, since in self._missing_since.items() if now - since >= ABSENT_AFTER}
-        absent = {ordinal for ordinal in missing if not membership.is_established(ordinal)}
+        # A name server that does not answer is a problem too, but does not show that a node is gone.
+        gone = {ordinal for ordinal in missing if self._resolver.is_missing(self._host(ordinal))}
+        absent = {ordinal for ordinal in gone if not membership.is_established(ordinal)}
         for ordinal in absent & self._addresses.keys():
             local.log("INFO", f"{node_name(ordinal)} can no longer be resolved, and is not a peer until it can")
         named = sorted(missing.intersection(membership.welcomes.names) - self.denied)

@@ -136,12 +136,21 @@ class NodeProgram:
         private_directory(self.state)
         try:
             with FileLock(self.state / "start.lock", mode=SECRET_MODE, timeout=2 * CONTROL_TIMEOUT):
+                self._wait_for_abandoned_start()
                 yield
         except Timeout:
             raise NodeError(
                 f"{self._network}: another quorumkit command is starting or stopping this network",
                 hint="wait until it has finished, or stop it",
             ) from None
+
+    def _wait_for_abandoned_start(self) -> None:
+        """Waits until a node program has come up whose command was killed. Until then, only its log file shows it."""
+        if self.log_path.exists() and not self.process() and not self.is_orphaned():
+            starting, deadline = process_writing(self.log_path, _SUBCOMMAND), time.monotonic() + CONTROL_TIMEOUT
+            while starting and not self.process() and time.monotonic() < deadline:
+                if _ends(starting, CONTROL_POLL):
+                    return
 
     def spawn(self, arguments: Sequence[str]) -> None:
         """Starts the node program and waits until its control socket listens. `arguments` are added to those of `node

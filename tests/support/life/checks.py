@@ -1,0 +1,130 @@
+"""Compares the running members with the model. Each check holds after any step."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+
+from quorumkit.errors import RpcError
+from support import cells
+from support.life.operators import together
+from support.networks import eventually
+
+WITHIN = 60.0
+"""Seconds within which a change must show on every node."""
+
+
+def becomes(look, expected, what):
+    """Waits until `look` returns the expected value. A node may refuse to answer until then."""
+    deadline = time.monotonic() + WITHIN
+    while True:
+        try:
+            found = look()
+        except RpcError as error:
+            found = error.message
+        if found == expected:
+            return
+        assert time.monotonic() < deadline, f"{what}: {found}, but expected {expected}"
+        time.sleep(0.25)
+
+
+def send(operator, **fields):
+    """Sends a transaction from a member's account, which must take it at the first try. Returns the receipt."""
+    sent = operator.ask("eth_sendTransaction", {"from": operator.status["account"], "gas": cells.GAS, **fields})
+
+    def look():
+        with contextlib.suppress(RpcError):  # geth indexes transactions after its start
+            return operator.ask("eth_getTransactionReceipt", sent)
+
+    receipt = eventually(look, f"{operator.name}'s receipt of {sent}", timeout=WITHIN, pause=0.2)
+    assert receipt["status"] == "0x1", (operator.name, receipt)
+    return receipt
+
+
+def value_at(operator, address):
+    """Returns a cell's value on a member's node; None if it has no such contract."""
+    if operator.ask("eth_getCode", address, "latest") == "0x":
+        return None
+    return int(operator.ask("eth_getStorageAt", address, "0x0", "latest"), 16)
+
+
+def check_problems(model, operators):
+    def differences():
+        found = {}
+        for operator in operators:
+            status = operator.status
+            problems = [each for each in status.get("problems") or () if each["code"] != "disk"]  # this machine's
+            is_expected = operator.release or {(each["code"], each["member"]) for each in problems} == model.problems
+            if status["state"] != "running" or not is_expected:
+                found[operator.name] = [status["state"], *(f"{each['code']}: {each['text']}" for each in problems)]
+        return found
+
+    becomes(differences, {}, f"members whose problems are not {model.problems or 'none'}")
+
+
+def check_rosters(model, operators):
+    def roster_of(operator):
+        members = operator.run("members list --json").json["members"]
+        return {
+            each["member"]: (each["role"], "expelled" if each["expelled"] else (each["enode"] or "").partition("?")[0])
+            for each in members
+            if each["member"] not in model.away
+        }
+
+    places = {each.name: each.status["enode"].partition("?")[0] for each in operators}
+    expected = {
+        name: ("validator" if name in model.seats else "observer", places.get(name, "expelled"))
+        for name in model.running | model.expelled
+    }
+    together(lambda each: becomes(lambda: roster_of(each), expected, f"{each.name}'s roster"), operators)
+
+
+def check_rules(model, witness):
+    def roles():
+        found = witness.run("permissions --json").json
+        admins = {each["node"] for each in found["accounts"] if "admin" in each["roles"]}
+        return found["enabled"], admins, {each["node"] or each["address"] for each in found["accounts"]} - model.members
+
+    becomes(roles, (model.has_permissions, model.admins, set()), "permissions, admins, and strangers with roles")
+    assert witness.run("rules --json").json["voted_gas_limit"] == model.gas_limit
+    assert witness.run("votes --json").json["decisions"] == []
+
+    def count():
+        found = witness.run("validators --json").json
+        return len(found["validators"]), found["running"]
+
+    becomes(count, (len(model.seats), len(model.voters)), f"seats and running validators for {witness.name}")
+
+
+def check_public_writes(operators):
+    """Returns the last block with one of the writes."""
+    receipts = together(lambda each: send(each, data=cells.CREATION), operators)
+    expected = [each["blockHash"] for each in receipts]
+
+    def blocks_at(operator):
+        found = (operator.ask("eth_getTransactionReceipt", each["transactionHash"]) for each in receipts)
+        return [each and each["blockHash"] for each in found]
+
+    together(lambda each: becomes(lambda: blocks_at(each), expected, f"the writes on {each.name}"), operators)
+    return max(int(each["blockNumber"], 16) for each in receipts)
+
+
+def check_private_contract(contract, operators, random):
+    parties = [each for each in operators if each.name in contract.parties]
+    # A node that reports no problem must not serve an old value, so there is nothing to wait for.
+    values = {each.name: value_at(each, contract.address) for each in parties}
+    assert {*values.values()} == {contract.value}, (contract, values)
+    if len(parties) < len(contract.parties):  # it takes no transactions while a party is away
+        return
+    sender, number = random.choice(parties), random.randrange(1, 1000)
+    others = sorted(contract.parties - {sender.name})
+    send(sender, to=contract.address, data=cells.call("write", number), privateFor=others)
+    contract.value = cells.after_write(contract.value, number)
+    for each in parties:
+        becomes(lambda each=each: value_at(each, contract.address), contract.value, f"{contract} on {each.name}")
+    for each in operators:
+        if each.name in contract.former - contract.parties:
+            with contextlib.suppress(RpcError):  # it may refuse to show its old state
+                assert value_at(each, contract.address) != contract.value, f"{each.name} still follows {contract}"
+        elif each not in parties:
+            assert value_at(each, contract.address) is None, f"{each.name} has {contract}"
