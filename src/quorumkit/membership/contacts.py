@@ -10,10 +10,9 @@ from quorumkit.membership.membership import HAS_OLD_KEYS
 from quorumkit.model.health import KEYS_OUTDATED, PORT_CLOSED, SECOND_COPY
 from quorumkit.model.network import node_name
 from quorumkit.model.problems import Problem
+from quorumkit.model.roster import WAY_BACK
 from quorumkit.node.roster import LiveRoster
 from quorumkit.util.sealed_http import Refusal
-
-WAY_BACK = "ask a member for `quorumkit members invite NAME --returning`, and use it with `quorumkit join`"
 
 _REMEMBERED = 120.0
 """Seconds for which a refusal of this node stays a problem. A node that still runs repeats its request sooner."""
@@ -33,8 +32,9 @@ class Contacts:
 
     @property
     def troubled(self) -> set[int]:
-        """The members to ask again soon, to notice the end of a problem."""
-        return {*self._refusing, *self._closed, *self._outdated}
+        """The members to ask again soon, to notice the end of a problem. One that is not connected may be back from an
+        old backup, and learn the present addresses only in this way."""
+        return {*self._refusing, *self._closed, *self._outdated, *self._roster.unconnected}
 
     @property
     def closed_ports(self) -> set[int]:

@@ -9,6 +9,8 @@ from quorumkit.model.members import NO_ACCOUNT, Member
 from quorumkit.model.node_keys import PublicIdentity
 from quorumkit.model.problems import Problem
 
+WAY_BACK = "ask a member for `quorumkit members invite NAME --returning`, and use it with `quorumkit join`"
+
 
 @dataclass(frozen=True)
 class ChainReading:
@@ -98,7 +100,10 @@ class Attendance:
         ]
         if not self.has_quorum:
             count = f"{len(roster.seats) - len(absent)} of {len(roster.seats)} validators can vote"
-            found.append(Problem("no_quorum", f"{count}, but blocks need {roster.quorum}", "start the others"))
+            is_alone = all(each.own or each.denied or each.name in self.unconnected for each in roster.members)
+            can_return = is_alone and any(each.own and each.alias for each in roster.members)
+            remedy = f"start the others{f'; if they have all moved or left, {WAY_BACK}' if can_return else ''}"
+            found.append(Problem("no_quorum", f"{count}, but blocks need {roster.quorum}", remedy))
         return found
 
     def _absence(self, seat: Seat) -> Problem | None:

@@ -37,6 +37,12 @@ class LiveRoster:
         """Set when `current` changes, and then replaced. To miss no change, get it before you read `current`."""
         self.on_change: Callable[[], None] = lambda: None
 
+    @property
+    def unconnected(self) -> set[int]:
+        """Ordinals of the named members to which the running consensus client has no connection."""
+        peers = (each for each in self.current.members if each.alias and not each.own and not each.denied)
+        return {each.ordinal for each in peers if self._connected is not None and each.name not in self._connected}
+
     def see_record(self, record: NodeRecord) -> None:
         self._record = record
         self._derive()

@@ -302,7 +302,8 @@ class ProcessPlatform:
             private_directory(self._directory.node(name))
             with program.starting_or_stopping():
                 if program.process():
-                    await program.call("node_start", [name])
+                    async with await program.connect(wait_for_start=True) as control:
+                        await control.call("node_start", [name])
                 else:
                     await spawn(program, arguments(name, self._binary))
                     self._started.add(program)

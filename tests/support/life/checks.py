@@ -54,6 +54,8 @@ def check_problems(model, operators):
         for operator in operators:
             status = operator.status
             problems = [each for each in status.get("problems") or () if each["code"] != "disk"]  # this machine's
+            if model.away:  # a node that has restarted since cannot know whether it lacks that member's transactions
+                problems = [each for each in problems if "could not compare with" not in each["text"]]
             is_expected = operator.release or {(each["code"], each["member"]) for each in problems} == model.problems
             if status["state"] != "running" or not is_expected:
                 found[operator.name] = [status["state"], *(f"{each['code']}: {each['text']}" for each in problems)]

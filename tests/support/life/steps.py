@@ -17,6 +17,9 @@ from support.life.operators import INCOMPLETE, Operator, answer_votes, pass_on_r
 from support.members import NAMES, edit_spec
 from support.networks import destroy, eventually, kill_all
 
+_UP_SECONDS = 45
+"""Time after which `up` must have succeeded, or must name the cause."""
+
 
 class Life:
     """A consortium in one folder. A step's text also decides who acts in it, so a script repeats a run."""
@@ -283,12 +286,12 @@ class Life:
         """Starts a node, and follows each remedy that `up` and `status` name."""
         name, tried = operator.name, set()
         self._interrupt(operator, "up")
-        while (result := operator.attempt("up")).code:
+        while (result := operator.attempt(f"up --timeout {_UP_SECONDS}")).code:
             said = result.err + result.out
             if "quorumkit recover apply" in said and "recover" not in tried:
                 tried.add("recover")
                 operator.attempt(f"recover apply {self.folder / 'recovery.json'}")
-            elif "--returning" in said and "return" not in tried:
+            elif "no validator that it knows vouches" in said and "return" not in tried:
                 tried.add("return")
                 self._join(operator, " --returning")
             elif keys := [key for key in re.findall(r"keys rotate --key (\w+)", said) if key not in tried]:

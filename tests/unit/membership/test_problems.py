@@ -115,7 +115,7 @@ async def test_node_from_before_its_rotations_says_so_and_a_rotation_heals_it(ex
         await insurer.die()
 
         await started(restored)
-        assert "quorumkit keys rotate" in problems(restored)["keys_outdated"]
+        assert "`quorumkit keys rotate --key account --again`" in problems(restored)["keys_outdated"]
         assert exchange_of(bank)._local.contacts.troubled == {2}
 
         identity = await change_files(restored, "account")
@@ -163,3 +163,14 @@ async def test_members_that_have_all_moved_find_each_other_with_invitations(exch
             await exchange_of(each).come_back(await invite_back(bank, each.directory.name))
         expected = [each.settings.bind.port for each in members]
         await until(lambda: all([port_of(n, each) for n in (1, 2, 3)] == expected for each in members), "the addresses")
+
+
+async def test_unconnected_member_is_told_the_present_addresses(exchange_nodes) -> None:
+    async with exchange_nodes(1) as nodes:
+        bank = await found(nodes)
+        insurer = await join(nodes, bank, "insurer")
+        await asyncio.gather(bank.die(), insurer.die())
+        exchange_of(await started(move(bank))).roster.see_connected(())
+        await exchange_of(bank).sync_all()
+        await started(insurer)
+        await until(lambda: port_of(1, insurer) == bank.settings.bind.port, "before a routine sync", timeout=15)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import subprocess
 import sys
 from collections.abc import Callable
 from pathlib import Path
@@ -77,3 +78,12 @@ async def test_program_that_is_starting_is_waited_for_only_on_request(
     async with await connecting as control:
         assert await control.call("node_status") == await program.call("node_status") == []
     await server.close()
+
+
+def test_program_that_a_killed_command_has_started_is_waited_for(program: NodeProgram, script: Script) -> None:
+    script(f"echo started; /bin/sleep 0.3; : >{program.state / SOCKET_NAME}; read line")
+    command = [sys.executable, "node", "run", "--state"]
+    with program.log_path.open("w") as log, subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log) as abandoned:
+        poll(program.log_path.read_text, "its start", timeout=60, pause=0.01)
+        with program.starting_or_stopping():
+            assert program.process().pid == abandoned.pid
