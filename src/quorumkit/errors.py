@@ -9,6 +9,8 @@ from __future__ import annotations
 import re
 from typing import ClassVar
 
+METHOD_NOT_FOUND = -32601  # JSON-RPC 2.0, section 5.1
+
 
 class QuorumkitError(Exception):
     """Base class of all errors: a correct request failed. `hint` describes the way out."""
@@ -93,6 +95,11 @@ class RpcError(QuorumkitError):
     data: str | None = None
     """The error's data, if it is text: for a reverted call, the encoded error of the contract (contract ABI
     specification)."""
+
+
+def is_unknown_method(error: BaseException | None) -> bool:
+    """Returns whether a node lacks the method that was called. No other error shows that it runs an earlier release."""
+    return isinstance(error, RpcError) and error.code == METHOD_NOT_FOUND
 
 
 class WaitTimeoutError(QuorumkitError):

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from quorumkit.errors import NotRunningError, QuorumkitError, RpcError
+from quorumkit.errors import METHOD_NOT_FOUND, NotRunningError, QuorumkitError, RpcError
 from quorumkit.ethereum.rpc import Rpc
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.members import Member
@@ -20,7 +20,6 @@ from quorumkit.model.network import Network, Node, NodeEndpoints
 from quorumkit.model.node_record import ClientBuild
 from quorumkit.model.node_status import DiskUsage, NodeStatus, State, stopped_status
 from quorumkit.model.spec import NetworkSpec
-from quorumkit.node.control import METHOD_NOT_FOUND
 from quorumkit.platforms.base import Command, PlatformTerms, Tunnel, Unit
 from quorumkit.platforms.handle import Nodes
 from quorumkit.platforms.nodes import OpenNetwork

@@ -22,11 +22,10 @@ from quorumkit.engines.bft.light.light_client import Height
 from quorumkit.engines.bft.rules import rules_contract
 from quorumkit.engines.bft.validators import validator_contract
 from quorumkit.engines.node_files import record_of
-from quorumkit.errors import NotRunningError, RpcError
+from quorumkit.errors import METHOD_NOT_FOUND, NotRunningError, RpcError
 from quorumkit.model.network import plan
 from quorumkit.model.rules import AMSTERDAM
 from quorumkit.model.spec_file import parse_spec
-from quorumkit.node.control import METHOD_NOT_FOUND
 from quorumkit.node.methods import voting_methods
 from quorumkit.node.rules import rules_methods
 from quorumkit.operations.governance import rules, voting

@@ -16,15 +16,15 @@ import click
 from quorumkit.cli.display import show_other_chains, show_verification
 from quorumkit.cli.options import Seconds, directory_argument, given_on_command_line, json_option, refuse_unused
 from quorumkit.cli.output import ProgressLine, print_done, print_json, print_line, print_table
-from quorumkit.errors import QuorumkitError
-from quorumkit.model.directory import NetworkDirectory, not_running
+from quorumkit.errors import NotANetworkError, QuorumkitError
+from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.health import label_of, problems_in
 from quorumkit.operations.verify import TIMEOUT
+from quorumkit.util.reporting import Finding
 from quorumkit.util.text import MAX_DATA_SIZE, read_stream
 
 if TYPE_CHECKING:
     from quorumkit.operations.checks.check import Checked, Checker
-    from quorumkit.util.reporting import Finding
 
 
 @click.command()
@@ -166,14 +166,21 @@ def doctor(directory: NetworkDirectory, as_json: bool) -> None:
     quorumkit doctor
     quorumkit doctor ledger
     """
-    from quorumkit.operations.checks.doctor import run_checks
-    from quorumkit.operations.network import load_network
+    from quorumkit.operations.checks.doctor import look_at_network, run_checks
+    from quorumkit.operations.checks.readiness import check_readiness
 
-    readiness = _readiness(directory)
-    network = load_network(directory) if readiness else None
-    findings = run_checks(directory, only_for=network.spec if network else None)
+    unchecked = []
+    try:
+        network, statuses = look_at_network(directory)
+        readiness = asyncio.run(check_readiness(network, statuses))
+    except (QuorumkitError, OSError) as error:
+        if given_on_command_line("directory"):  # a network that the user has named must run
+            raise
+        network, statuses, readiness = None, [], []
+        if not isinstance(error, NotANetworkError):
+            unchecked = [Finding("network", "note", str(error), getattr(error, "hint", None))]
+    findings = [*run_checks(statuses, only_for=network.spec if network else None), *unchecked]
     missing = [finding for finding in findings if finding.verdict == "missing"]
-    statuses = asyncio.run(network.status()) if network else []
     whole = network is None or network.controls_all
     problems = [(status, each) for status, each in problems_in(statuses) if not (whole and status.state == "removed")]
     is_ok = not missing and all(problem.warning for _, problem in problems)
@@ -192,21 +199,6 @@ def doctor(directory: NetworkDirectory, as_json: bool) -> None:
         for status, problem in problems:
             print_line(f"{'warning' if problem.warning else 'PROBLEM'}: {label_of(status)}: {problem}")
     raise click.exceptions.Exit(0 if is_ok else 1)
-
-
-def _readiness(directory: NetworkDirectory) -> list[Finding]:
-    """Checks the network. One that the user has named must run; the default one is left out if it does not."""
-    from quorumkit.operations.checks.readiness import check_readiness
-    from quorumkit.operations.network import load_network
-
-    try:
-        if found := asyncio.run(check_readiness(load_network(directory))):
-            return found
-        raise not_running(directory)
-    except (QuorumkitError, OSError):
-        if given_on_command_line("directory"):
-            raise
-        return []
 
 
 def _show_findings(title: str, findings: Sequence[Finding]) -> None:

@@ -45,7 +45,7 @@ def problems_of(status: NodeStatus, parties: Mapping[str, str] | None = None) ->
 def _from_status(status: NodeStatus, parties: Mapping[str, str]) -> Iterator[Problem]:
     if status.error or not status.ready:
         yield Problem(NOT_READY, status.error or f"its state is {status.state}", "", warning=status.ready)
-    if status.ready and not status.complete and not _names_an_absent_member(status):
+    if status.ready and not status.complete and not any(each.names_an_absent_member for each in status.problems or ()):
         yield Problem(PEERS_MISSING, f"{status.peers or 0} of {status.expected_peers} peers", "")
     if status.trouble:
         yield Problem("error", status.trouble, "")
@@ -64,10 +64,6 @@ def _from_status(status: NodeStatus, parties: Mapping[str, str]) -> Iterator[Pro
         yield Problem(SLOW_BLOCK, str(waits_for), "", warning=True)
     if missed := status.figures.get(MISSED_RECOVERY):
         yield Problem("missed_recovery", missed, "")
-
-
-def _names_an_absent_member(status: NodeStatus) -> bool:
-    return any(each.member and each.code.endswith("_absent") for each in status.problems or ())
 
 
 def _split(code: str, words: str, *, warning: bool = False) -> Problem:

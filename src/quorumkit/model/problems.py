@@ -22,6 +22,10 @@ class Problem:
     warning: bool = False
     """Whether all still works. `check` shows a warning, but passes."""
 
+    @property
+    def names_an_absent_member(self) -> bool:
+        return self.member is not None and self.code.endswith("_absent")
+
     def __str__(self) -> str:
         return f"{self.text}: {self.remedy}" if self.remedy else self.text
 

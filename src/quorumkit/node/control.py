@@ -15,7 +15,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
-from quorumkit.errors import CorruptFileError, QuorumkitError
+from quorumkit.errors import METHOD_NOT_FOUND, CorruptFileError, QuorumkitError
 from quorumkit.util.files import to_json, write_atomic
 from quorumkit.util.unix_sockets import bound_socket
 
@@ -26,7 +26,6 @@ _MAX_REQUEST = 4 * 2**20
 """Limit for one request, in bytes. A request may contain the environment of the operator's shell."""
 
 SOCKET_NAME = "control.sock"
-METHOD_NOT_FOUND = -32601  # JSON-RPC 2.0, section 5.1
 _NOTIFY_INTERVAL = 0.02  # seconds; changes within this time are sent as one notification
 
 Methods = Mapping["ControlMethod", Callable[..., Any]]

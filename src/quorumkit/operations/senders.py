@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Protocol
 
-from quorumkit.errors import RpcError
+from quorumkit.errors import RpcError, is_unknown_method
 from quorumkit.ethereum.accounts import FUNDING_GAS, AccountKey, Transaction, sign
 from quorumkit.ethereum.client_errors import NO_FUNDS, NONCE_TAKEN, NOT_READY, is_one_of
 from quorumkit.ethereum.rpc import Rpc, expecting, found_at_head, quantity
@@ -123,7 +123,7 @@ async def _enforces_roles(rpc: Rpc) -> bool:
     try:
         return await rpc.call("quorumkit_accountRoles", "0x" + "00" * 20) is not None
     except RpcError as error:
-        if error.code is None:
+        if not is_unknown_method(error):
             raise
         return False  # another client, or an earlier release
 

@@ -321,6 +321,9 @@ async def _read_private(rpc: Rpc, contract: str, block: int, payload_hash: str) 
     call = {"to": contract, "data": storage_contract().get_data()}
     read = await rpc.call("eth_call", call, hex(block))
     payload = "0x"
-    with contextlib.suppress(RpcError):  # some versions answer with an error where there is none
+    try:
         payload = await rpc.call("eth_getQuorumPayload", payload_hash)
+    except RpcError as error:
+        if error.code is None:  # some versions answer with an error where there is none, but silence proves nothing
+            raise
     return (None if read == "0x" else int(read, 16)), payload not in ("0x", "", None)

@@ -11,7 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from quorumkit.engines.base import ChainComparison, ValidatorSet
-from quorumkit.errors import QuorumkitError, UsageError
+from quorumkit.errors import QuorumkitError, UsageError, is_unknown_method
 from quorumkit.ethereum.rpc import Rpc, connect_when_up, expecting
 from quorumkit.model.api_keys import ApiKey
 from quorumkit.model.members import Member
@@ -215,6 +215,11 @@ class Answers(Generic[T]):
     def reasons(self) -> dict[str, str]:
         """The messages of the failures."""
         return {name: error.message for name, error in self.failures.items()}
+
+    @property
+    def errors(self) -> dict[str, QuorumkitError]:
+        """The failures, except those of nodes that only lack the method, as earlier releases do."""
+        return {name: error for name, error in self.failures.items() if not is_unknown_method(error)}
 
     def of_all(self) -> dict[str, T]:
         """Returns the answers, or raises the first failure."""

@@ -16,12 +16,14 @@ from typing import TYPE_CHECKING, Any
 
 from quorumkit.engines.base import engine_of, installer_of
 from quorumkit.errors import (
+    METHOD_NOT_FOUND,
     NodeError,
     NotRunningError,
     QuorumkitError,
     RpcError,
     RuntimeUnavailableError,
     UsageError,
+    is_unknown_method,
 )
 from quorumkit.ethereum.contracts import console_script
 from quorumkit.ethereum.rpc import HttpRpc, IpcRpc, KeySource, Rpc
@@ -39,7 +41,6 @@ from quorumkit.model.node_record import (
 from quorumkit.model.node_status import NodeStatus, lacks_private_details, of_spec, stopped_status
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import SPEC_NAME
-from quorumkit.node.control import METHOD_NOT_FOUND
 from quorumkit.platforms.base import (
     CALL_TIMEOUT,
     CONTROL_TIMEOUT,
@@ -577,7 +578,7 @@ async def call_program(platform: Platform, name: str, method: ControlMethod, *pa
             try:
                 return await control.call(method, *params, timeout=CONTROL_TIMEOUT)
             except RpcError as error:
-                if error.code != METHOD_NOT_FOUND:
+                if not is_unknown_method(error):
                     raise
                 too_old = unknown_to_first_release(name)
                 raise _no_such_method(too_old.message, too_old.hint) from None

@@ -14,7 +14,7 @@ import pytest
 
 from quorumkit.engines.base import Binary
 from quorumkit.engines.node_files import record_of
-from quorumkit.errors import NodeError, NotRunningError, RpcError
+from quorumkit.errors import METHOD_NOT_FOUND, NodeError, NotRunningError, RpcError
 from quorumkit.ethereum.rpc import IpcRpc, result_of
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_keys import generate_secrets, load_identity, write_secrets
@@ -22,7 +22,6 @@ from quorumkit.model.node_record import RECORD_NAME, ClientBuild, read_record
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import changed_spec
-from quorumkit.node.control import METHOD_NOT_FOUND
 from quorumkit.operations.lifecycle.create import generate
 from quorumkit.platforms import processes
 from quorumkit.platforms.base import Command, Route, open_platform

@@ -8,10 +8,10 @@ import itertools
 import json
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Mapping, Sequence
-from dataclasses import asdict, dataclass, field
+from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Literal, get_args
 
-from quorumkit.errors import RpcError
+from quorumkit.errors import NodeError, RpcError
 from quorumkit.ethereum.rpc import Rpc, expecting, quantity
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.health import (
@@ -166,13 +166,15 @@ class Checker:
             checked.breaches += violations_in(statuses, whole=self._network.controls_all)
             problems = problems_in(statuses)
             checked.warnings = [f"{label_of(each)}: {problem}" for each, problem in problems if problem.warning]
-            checked.breaches += filter(None, [validators_differ(statuses), await self._look_at_clocks()])
+            checked.breaches += filter(None, [validators_differ(statuses), await self._look_at_clocks(statuses)])
             if checked.ok:
                 await self._look_at_private_state(checked, connections)
             # A node that the others refuse does not learn of their new keys, and would blame them.
             is_outdated = any(problem.code == KEYS_OUTDATED for _, problem in problems)
             if can_change_parties(self._network.spec) and not is_outdated:
-                checked.breaches += await private_blocked(found)
+                ready = {status.name for status in statuses if status.ready} - silent  # the others are reported above
+                asked = {name: rpc for name, rpc in connections.items() if name in ready}
+                checked.breaches += await private_blocked(replace(found, answers=asked))
         return checked
 
     async def _look_at_blocks(self, checked: Checked, clients: Connections) -> None:
@@ -275,7 +277,7 @@ class Checker:
             text = f"{len(missing)} of {len(missing) + (self._found or 0)} acknowledged are in no final block: {named}"
             checked.breaches.append(Violation("transactions", text))
 
-    async def _look_at_clocks(self) -> Violation | None:
+    async def _look_at_clocks(self, statuses: Sequence[NodeStatus]) -> Violation | None:
         """Compares the nodes' clocks. Runs rarely, as containers and pods need a command for each answer."""
         if time.monotonic() - self._clocks_at < _CLOCKS_INTERVAL:
             return self._clocks
@@ -285,7 +287,11 @@ class Checker:
             clock = float(await self._network.call(name, "supervisor_clock"))
             return clock - time.time(), clock - before
 
-        self._clocks = clocks_apart((await self._network.each(offset)).answers)  # earlier images lack the method
+        found = await self._network.each(offset)
+        for status in statuses:
+            if status.ready and (error := found.errors.get(status.name)):
+                return Violation("clocks", f"not compared: {error.message}", (status.name,))
+        self._clocks = clocks_apart(found.answers)
         self._clocks_at = time.monotonic()
         return self._clocks
 
@@ -388,11 +394,12 @@ async def find_fork(finals: Mapping[str, int], hash_at: HashAt) -> Violation | N
 
 
 def peers_missing(statuses: Sequence[NodeStatus]) -> list[Violation]:
-    """Nodes that are not running with all their peers."""
+    """Nodes that are not running with all their peers, unless their problems name the member that is absent."""
+    named = {status.name for status, problem in problems_in(statuses) if problem.names_an_absent_member}
     return [
         Violation("peers", status.line(), (status.name,), block=status.block)
         for status in statuses
-        if not status.complete and status.state != "removed"
+        if not status.complete and status.state != "removed" and not (status.ready and status.name in named)
     ]
 
 
@@ -449,7 +456,11 @@ def violations_in(statuses: Sequence[NodeStatus], *, whole: bool = True) -> list
 
 async def private_blocked(clients: Connections) -> list[Violation]:
     """Finds private contracts that take no transactions, because one of their parties is no member any more."""
-    if not (blocked := await blocked_contracts(clients)):
+    try:
+        blocked = await blocked_contracts(clients)
+    except (NodeError, RpcError) as error:
+        return [Violation("private", f"not checked for blocked contracts: {error.message}")]
+    if not blocked:
         return []
     departed = dict.fromkeys(party for each in blocked for party in each.parties if party.membership != "member")
     text = (

@@ -12,18 +12,21 @@ import re
 import resource
 import shutil
 import sys
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from urllib.parse import urlsplit
 
+import yaml
+
 from quorumkit.engines.base import installer_of
 from quorumkit.errors import QuorumkitError, RuntimeUnavailableError
-from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.directory import NetworkDirectory, not_running, with_last_runtime
 from quorumkit.model.engine import all_engine_profiles, engine_profile, kinds
-from quorumkit.model.node_directory import NODE_VARIABLE
-from quorumkit.model.node_status import clock_words
+from quorumkit.model.node_directory import NODE_VARIABLE, NodeDirectory
+from quorumkit.model.node_status import NodeStatus, clock_words
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.operations.network import load_network
+from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.files import cache_directory
 from quorumkit.util.reporting import Finding
 
@@ -35,13 +38,32 @@ _OTHER_ROOM = 500_000_000
 _NOT_SYNCHRONISED = 5
 """`TIME_ERROR` in linux/timex.h."""
 _CLUSTER_TIMEOUT = 10.0  # seconds
+_SERVICE_ACCOUNT = "/var/run/secrets/kubernetes.io/serviceaccount/token"
+"""With this file, kubectl in a pod needs no kubeconfig."""
 OLDEST_KUBERNETES = (1, 28)
 OLDEST_COMPOSE = (1, 29)
 
 
-def run_checks(directory: NetworkDirectory | None = None, *, only_for: NetworkSpec | None = None) -> list[Finding]:
-    """Runs all checks, or those of one network's engine and runtime; changes nothing. If the network in `directory`
-    runs, compares the clock with its time."""
+def look_at_network(directory: NetworkDirectory) -> tuple[OpenNetwork, list[NodeStatus]]:
+    """Returns a running network and its statuses.
+
+    Raises:
+        NotRunningError: no node's client runs.
+        QuorumkitError: see `load_network` and `OpenNetwork.status`.
+    """
+    spec = with_last_runtime(directory, directory.read_spec())
+    if spec.runtime == "kubernetes" and not isinstance(directory, NodeDirectory):
+        _require_cluster(spec.kubernetes.context)
+    network = load_network(directory)
+    statuses = asyncio.run(network.status())
+    if not any(status.started for status in statuses):
+        raise not_running(directory)
+    return network, statuses
+
+
+def run_checks(statuses: Sequence[NodeStatus] = (), *, only_for: NetworkSpec | None = None) -> list[Finding]:
+    """Runs all checks, or those of one network's engine and runtime; changes nothing. Compares the clock with the
+    chain's time in the `statuses`."""
     kinds = [(each.kind, each.consensus[0]) for each in all_engine_profiles()]
     runtimes = {"compose", "kubernetes"}
     if only_for:
@@ -49,13 +71,13 @@ def run_checks(directory: NetworkDirectory | None = None, *, only_for: NetworkSp
     if os.environ.get(NODE_VARIABLE) and (client := os.environ.get(_CLIENT_VARIABLE)):
         # The node image has its clients, builds nothing, and starts no other nodes.
         found = [_python(), _client_of_image(Path(client), kinds), _memory_of_container(), _open_files()]
-        return [*_untested(), *found, *_clock(directory)]
+        return [*_untested(), *found, *_clock(statuses)]
     engines = _worst_of_each(finding for each in kinds for finding in installer_of(*each).findings())
     return [
         *_untested(),
-        *(_python(), *engines, _java(), _disk(), _memory(), _open_files(), *_clock(directory)),
+        *(_python(), *engines, _java(), _disk(), _memory(), _open_files(), *_clock(statuses)),
         *(_containers() if runtimes & {"compose", "kubernetes"} else ()),  # Docker builds the pods' image too
-        *(_kubernetes() if "kubernetes" in runtimes else ()),
+        *(_kubernetes(only_for.kubernetes.context if only_for else None) if "kubernetes" in runtimes else ()),
     ]
 
 
@@ -155,10 +177,11 @@ def _open_files() -> Finding:
     return Finding("open files", "ok", f"{text}, {os.cpu_count()} processors")
 
 
-def _clock(directory: NetworkDirectory | None) -> list[Finding]:
+def _clock(statuses: Sequence[NodeStatus]) -> list[Finding]:
     """Checks whether the clock is synchronised, by the kernel (adjtimex(2)) and by the network's nodes."""
-    if directory and (off := _far_from_chain(directory)):
-        return [Finding("clock", "note", *off)]
+    if words := next(filter(None, map(clock_words, statuses)), None):
+        text, _, advice = words.partition(": ")
+        return [Finding("clock", "note", text, advice)]
     if platform.system() != "Linux":
         return []
     # A structure of zeros only reads the state. It has 208 bytes on 64-bit systems.
@@ -166,17 +189,6 @@ def _clock(directory: NetworkDirectory | None) -> list[Finding]:
         advice = "block times follow the validators' clocks: have the machine follow NTP (timedatectl set-ntp true)"
         return [Finding("clock", "note", "not synchronised with a time server", advice)]
     return [Finding("clock", "ok", "synchronised with a time server")]
-
-
-def _far_from_chain(directory: NetworkDirectory) -> tuple[str, str] | None:
-    """Returns the clock's difference from the chain's time, and advice, if the difference is large."""
-    with contextlib.suppress(QuorumkitError):
-        network = load_network(directory)
-        found = [words for status in asyncio.run(network.status()) if (words := clock_words(status))]
-        if found:
-            text, _, advice = found[0].partition(": ")
-            return text, advice
-    return None
 
 
 def _containers() -> list[Finding]:
@@ -244,17 +256,33 @@ def _image() -> Finding:
     return Finding("node image", "ok", text)
 
 
-def _kubernetes() -> list[Finding]:
+def _require_cluster(context: str | None) -> None:
+    """Raises `RuntimeUnavailableError` unless a cluster is configured. Without one, kubectl would ask whatever listens
+    on localhost:8080. `context` is the one that the spec selects."""
+    if os.environ.get("KUBERNETES_SERVICE_HOST") and Path(_SERVICE_ACCOUNT).exists():
+        return
+    for path in (os.environ.get("KUBECONFIG") or f"{os.environ.get('HOME', '')}/.kube/config").split(os.pathsep):
+        with contextlib.suppress(OSError, yaml.YAMLError):
+            config = yaml.safe_load(Path(path).read_bytes())
+            if isinstance(config, dict) and (context or config.get("current-context")):
+                return
+    raise RuntimeUnavailableError(
+        "no kubeconfig selects a cluster", hint="set KUBECONFIG, or run `kubectl config use-context NAME`"
+    )
+
+
+def _kubernetes(context: str | None) -> list[Finding]:
     """Checks the needs of the `kubernetes` runtime. Findings are notes only, as other runtimes do not need them."""
     from quorumkit.platforms.kubernetes.cluster import Cluster, run
 
     async def ask() -> tuple[str, str]:
         async with asyncio.timeout(_CLUSTER_TIMEOUT):
             helm = await run(["helm", "version", "--template={{.Version}}"])
-            answer = json.loads(await run(Cluster(None, None).kubectl("version", "--output=json")))
+            answer = json.loads(await run(Cluster(context=context, namespace=None).kubectl("version", "--output=json")))
             return helm.strip(), str(answer["serverVersion"]["gitVersion"])
 
     try:
+        _require_cluster(context)
         helm, version = asyncio.run(ask())
     except RuntimeUnavailableError as error:
         return [Finding("kubernetes", "note", f"{error.message}: no `kubernetes` runtime", error.hint)]

@@ -23,10 +23,10 @@ _BACKUP_DAYS = 7
 _DAY = 86_400  # seconds
 
 
-async def check_readiness(nodes: OpenNetwork) -> list[Finding]:
+async def check_readiness(nodes: OpenNetwork, statuses: Sequence[NodeStatus]) -> list[Finding]:
     """Returns a finding for each item of the checklist; none if no node runs. All are `ok` or notes, as a network for
     tests needs none of them."""
-    statuses = [status for status in await nodes.status() if status.started]
+    statuses = [status for status in statuses if status.started]
     if not statuses:
         return []
     spec = nodes.spec

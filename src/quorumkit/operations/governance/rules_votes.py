@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
 from quorumkit.engines.base import RulesKeeper, driver_of
-from quorumkit.errors import NodeError, NotRunningError, QuorumkitError, UsageError, WaitTimeoutError
+from quorumkit.errors import NodeError, NotRunningError, UsageError, WaitTimeoutError
+from quorumkit.model.decision_ids import rule_prefix
 from quorumkit.model.members import NO_ACCOUNT
 from quorumkit.model.rules import (
     ADMIN,
@@ -70,7 +70,9 @@ async def rules_of_each(nodes: Nodes) -> Answers[RulesState]:
     if not found.answers:
         raise NotRunningError(
             f"no node reports the rules: {next(iter(found.reasons.values()), 'the other nodes deny this one')}",
-            hint="start the network with this release: quorumkit up --restart",
+            hint=f"see `quorumkit status{nodes.option}`; `quorumkit up` starts stopped nodes"
+            if found.errors
+            else "start the network with this release: quorumkit up --restart",
         )
     return found
 
@@ -81,9 +83,19 @@ async def current_rules(nodes: Nodes) -> RulesState:
 
 
 async def rules_if_any(nodes: Nodes) -> RulesState | None:
-    """Returns the rules; None if the network has none, or its nodes are stopped or run an earlier release."""
-    with contextlib.suppress(QuorumkitError):
-        return await current_rules(nodes)
+    """Returns the rules; None if the network has none, or its nodes are not in sync or run an earlier release.
+
+    Raises:
+        QuorumkitError: no node reports them, although one is in sync.
+    """
+    if not has_rules(nodes.spec):
+        return None
+    found = await nodes.each(lambda name: nodes.at(name).rules())
+    if found.answers:
+        return newest(found.answers)
+    for status in await nodes.status() if found.errors else ():
+        if status.ready and status.name in found.errors:
+            raise found.errors[status.name]
     return None
 
 
@@ -207,15 +219,11 @@ class RuleMotion(Motion):
 
 
 def _id_of(name: str, value: int, labels: Mapping[str, str]) -> str:
-    if name == PERMISSIONS:
-        return f"enable-permissions-{short(f'{value:064x}')}" if value else "disable-permissions"
-    if name.startswith(ADMIN):
-        account = name.removeprefix(ADMIN)
-        return f"{'add' if value else 'remove'}-admin-{labels.get(account) or short(account)}"
-    if expelled_ordinal(name) is not None:
-        account = f"0x{value:040x}"
-        return f"expel-{labels.get(account) or short(account)}"
-    return f"{re.sub('(?=[A-Z])', '-', name).lower()}-{value}"
+    prefix = rule_prefix(name, value)
+    if name.startswith(ADMIN) or expelled_ordinal(name):
+        account = name.removeprefix(ADMIN) if name.startswith(ADMIN) else f"0x{value:040x}"
+        return prefix + (labels.get(account) or short(account))
+    return prefix + short(f"{value:064x}") if name == PERMISSIONS and value else prefix
 
 
 async def vote(nodes: Nodes, motion: RuleMotion, progress: Progress) -> Outcome:

@@ -19,6 +19,7 @@ from quorumkit.errors import NotRunningError, QuorumkitError, RpcError, WaitTime
 from quorumkit.ethereum.accounts import TRANSFER_GAS
 from quorumkit.ethereum.rpc import Rpc
 from quorumkit.model.consensus import consensus_of
+from quorumkit.model.decision_ids import ADD_VALIDATOR, CHANGE_KEY, REMOVE_VALIDATOR
 from quorumkit.operations.admission import rejoin_member_list
 from quorumkit.operations.governance.rules_votes import has_rules
 from quorumkit.operations.governance.validators import Candidate, ValidatorOverview, preview_change
@@ -169,11 +170,11 @@ class ValidatorMotion(Motion):
         self._key = candidate.keys.get(overview.chain.key_name or "") if admits else None
         name = overview.name_of(candidate.address) if candidate.address in overview.names else short(candidate.address)
         if candidate.changes_key:
-            name, subject = f"key-{name}-{short(self._key or '')}", f"give {name} the validator key {self._key}"
+            name, subject = f"{CHANGE_KEY}{name}-{short(self._key or '')}", f"give {name} the validator key {self._key}"
         elif admits:
-            name, subject = f"add-{name}", f"make {candidate.label} a validator"
+            name, subject = ADD_VALIDATOR + name, f"make {candidate.label} a validator"
         else:
-            name, subject = f"remove-{name}", f"remove the validator {candidate.label}"
+            name, subject = REMOVE_VALIDATOR + name, f"remove the validator {candidate.label}"
         super().__init__(name, subject, lambda voter: overview.aliases.get(voter, voter))
         self.patience = _VOTE_TIMEOUT + _PERIODS_WITHIN * nodes.spec.consensus.period * (
             len(overview.chain.addresses) + 2

@@ -9,11 +9,10 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, TypeVar
 
-from quorumkit.errors import NodeError, RpcError, UsageError
+from quorumkit.errors import NodeError, UsageError, is_unknown_method
 from quorumkit.model.members import Member
 from quorumkit.model.rotation import Rotation
 from quorumkit.model.rules import AMSTERDAM, EMPTY_BLOCK_PERIOD, GAS_LIMIT, PERMISSIONS, RulesState, expelled_ordinal
-from quorumkit.node.control import METHOD_NOT_FOUND
 from quorumkit.operations.governance.permissions import first_lists
 from quorumkit.operations.governance.rules import set_empty_block_period, set_fork, set_gas_limit
 from quorumkit.operations.governance.rules_votes import (
@@ -143,13 +142,9 @@ async def answer(
     return Answer(after.get(decision.id, ended), tuple(further), finder.is_complete)
 
 
-def _is_from_earlier_release(error: BaseException | None) -> bool:
-    return isinstance(error, RpcError) and error.code == METHOD_NOT_FOUND
-
-
 def _failure(found: Answers[Any]) -> str | None:
     """Returns the reason if no node has answered, unless they all just lack the method."""
-    reasons = (error.message for error in found.failures.values() if not _is_from_earlier_release(error))
+    reasons = (error.message for error in found.errors.values())
     return None if found.answers else next(reasons, None)
 
 
@@ -384,7 +379,7 @@ class _Finder:
             # Open changes come with any page, and a node may have very many contracts.
             overview = self._private = await load_overview(parties, page=None if expelled else Page(limit=1))
         except NodeError as error:
-            if not _is_from_earlier_release(error.__cause__):
+            if not is_unknown_method(error.__cause__):
                 self.unread.append(f"cannot read the changes of parties: {error.message}")
             return []
         found, proposals = [], []

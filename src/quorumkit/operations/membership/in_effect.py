@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from quorumkit.model.decision_ids import ENABLE_PERMISSIONS
 from quorumkit.model.rules import ADMIN, EXPELLED, PERMISSIONS, RulesState
 from quorumkit.operations.governance.rules_votes import RuleMotion
 from quorumkit.operations.governance.validator_votes import ValidatorMotion
@@ -12,8 +13,6 @@ from quorumkit.operations.governance.voting import Decision, Kind, Motion, short
 from quorumkit.operations.membership.identity_approval import describe_replacement
 from quorumkit.operations.privacy.private_contracts import Overview, listed
 from quorumkit.platforms.handle import Nodes
-
-_ENABLE = "enable-permissions-"
 
 
 def in_effect(
@@ -29,7 +28,9 @@ def in_effect(
         if proposal.state in ("approved", "done"):
             known[f"parties-{short(proposal.address)}"] = "parties", f"change the parties to {listed(proposal.after)}"
     name = name.lower()
-    if rules and rules.has_permissions and name.startswith(_ENABLE):  # the chain does not keep the hash in the id
+    if (
+        rules and rules.has_permissions and name.startswith(ENABLE_PERMISSIONS)
+    ):  # the chain does not keep the hash in the id
         known[name] = "rules", "enable permissions"
     if name not in known:
         return None

@@ -9,13 +9,12 @@ from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from typing import Any, Literal
 
-from quorumkit.errors import NodeError, RpcError, UsageError
+from quorumkit.errors import NodeError, RpcError, UsageError, is_unknown_method
 from quorumkit.ethereum.contracts import MARK, MARK_SLOT
 from quorumkit.ethereum.hashing import checksum_address
 from quorumkit.ethereum.rpc import IpcRpc, Rpc, expecting, quantity
 from quorumkit.model.node_status import CATCHING_UP, NodeStatus
 from quorumkit.model.spec import NetworkSpec
-from quorumkit.node.control import METHOD_NOT_FOUND
 from quorumkit.platforms.handle import Connections
 from quorumkit.platforms.nodes import OpenNetwork
 
@@ -235,7 +234,7 @@ async def load_overview(
     found = await clients.each(lambda name, rpc: _ask(name, rpc, page, is_behind=name in behind))
     answers, unreachable = found.answers, clients.reasons | found.reasons
     for name, error in found.failures.items():
-        if isinstance(error, RpcError) and error.code == METHOD_NOT_FOUND:
+        if is_unknown_method(error):
             unreachable[name] = f"{name} runs an earlier Quorumkit, which cannot list private contracts"
     if not answers:
         name, reason = next(iter(unreachable.items()))
@@ -277,21 +276,24 @@ async def label_contracts(clients: Connections, overview: Overview) -> Overview:
 
 
 async def blocked_contracts(clients: Connections) -> list[Contract]:
-    """Returns the contracts that take no transactions because a party is no member, apart from those of `verify`. Skips
-    nodes that do not answer, and lists no contracts unless a group has such a party."""
+    """Returns the contracts that take no transactions because a party is no member, apart from those of `verify`. Lists
+    no contracts unless a group has such a party.
+
+    Raises:
+        NodeError, RpcError: a node cannot tell, and not because it runs an earlier release.
+    """
 
     async def has_some(name: str, rpc: Rpc) -> bool:
         with expecting(name):
             members = {each.key for each in await members_seen_by(rpc) if each.membership == "member"}
             return any({*group["parties"]} - members for group in await rpc.call("quorumkit_privateGroups"))
 
-    found = (await clients.each(has_some)).answers
-    if not (holders := {name: clients.answers[name] for name in found if found[name]}):
+    found = await clients.each(has_some)
+    for error in found.errors.values():
+        raise error
+    if not (holders := {name: clients.answers[name] for name, has in found.answers.items() if has}):
         return []
-    try:
-        overview = await load_overview(replace(clients, answers=holders), ())
-    except NodeError:
-        return []
+    overview = await load_overview(replace(clients, answers=holders), ())
     blocked = {address: each for address, each in overview.contracts.items() if each.state == "blocked"}
     labelled = await label_contracts(clients, replace(overview, contracts=blocked))
     return [contract for contract in labelled.contracts.values() if contract.label is None]
@@ -345,8 +347,11 @@ async def _ask(name: str, rpc: Rpc, page: Page | None, *, is_behind: bool) -> _A
         # One more than the limit shows whether another page follows.
         contracts = await _contracts_of(rpc, page.after, page.limit + 1 if page.limit else sys.maxsize)
     if page.after or page.limit:
-        with contextlib.suppress(RpcError):  # earlier releases have no groups
+        try:
             groups = await rpc.call("quorumkit_privateGroups", timeout=SLOW_CALL)
+        except RpcError as error:
+            if not is_unknown_method(error):  # earlier releases have no groups
+                raise
     block = quantity(await rpc.call("eth_blockNumber"), "eth_blockNumber", name)
     if isinstance(rpc, IpcRpc):  # only the socket has this method, whose answer is more recent than the node's status
         with expecting(name):

@@ -9,6 +9,7 @@ from collections.abc import AsyncGenerator
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -16,6 +17,7 @@ from quorumkit.cli.checks import _watch
 from quorumkit.errors import NotRunningError, RpcError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_status import NodeStatus
+from quorumkit.model.problems import Problem
 from quorumkit.operations.checks import check as checking
 from quorumkit.operations.checks.check import (
     Checked,
@@ -267,3 +269,18 @@ def test_stopped_private_contracts_and_lagging_nodes_are_named() -> None:
     assert violations_in(statuses)[1].text == "node2: private transactions are 30 blocks behind"
     statuses[1].figures["private_problem"] = "the disk is full"
     assert violations_in(statuses)[1].text == "node2: private transactions wait: the disk is full"
+
+
+def test_absent_member_is_reported_once():
+    status = NodeStatus("node1", state="running", peers=2, expected_peers=3)
+    assert len(checking.peers_missing([status])) == 1
+    status.problems = [Problem("validator_absent", "the validator insurer is not connected", "", "insurer")]
+    (found,) = [*checking.peers_missing([status]), *violations_in([status], whole=False)]
+    assert "insurer" in found.text
+
+
+def test_clocks_are_skipped_only_for_an_earlier_release(bank):
+    bank.platform.answers["supervisor_clock"] = Mock(side_effect=RpcError("no answer"))
+    assert only(bank.check()) == ("clocks", "not compared: no answer")
+    del bank.platform.answers["supervisor_clock"]
+    assert bank.check().ok

@@ -14,9 +14,19 @@ from quorumkit.engines.base import Binary
 from quorumkit.engines.goquorum.install import GoQuorumInstaller
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_status import NodeStatus
+from quorumkit.model.spec_file import spec_to_yaml
 from quorumkit.operations.checks.doctor import run_checks
 from quorumkit.util.reporting import Finding
 from support.samples import spec_of
+
+
+@pytest.fixture(autouse=True)
+def kubeconfig(tmp_path, monkeypatch):
+    path = tmp_path / "kubeconfig"
+    path.write_text("current-context: test")
+    monkeypatch.setenv("KUBECONFIG", f"{tmp_path / 'missing'}:{path}")
+    monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
+    return path
 
 
 def found() -> dict[str, Finding]:
@@ -171,15 +181,25 @@ def test_cached_goquorum_binary_is_listed(
     assert kept.verdict == "ok" and "24.4.1 copied from" in kept.text and "abababab" in kept.text
 
 
-def test_clock_far_from_network_time_is_reported(
-    programs: Callable[[str, str], None], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
-    class Platform:
-        async def status(self) -> list[NodeStatus]:
-            return [NodeStatus("node1", figures={"clock_ahead_seconds": -7200.0})]
-
-    monkeypatch.setattr("quorumkit.operations.checks.doctor.load_network", lambda directory: Platform())
-    clock = next(finding for finding in run_checks(NetworkDirectory(tmp_path)) if finding.subject == "clock")
+def test_clock_far_from_network_time_is_reported(programs: Callable[[str, str], None]) -> None:
+    statuses = [NodeStatus("node1", figures={"clock_ahead_seconds": -7200.0})]
+    clock = next(finding for finding in run_checks(statuses) if finding.subject == "clock")
     assert clock.text.startswith("its clock is 2 hours behind the chain's time")
     assert clock.advice is not None
     assert "NTP" in clock.advice
+
+
+@pytest.mark.parametrize("content", [None, "", 'current-context: ""', "{"])
+def test_kubectl_does_not_run_without_a_configured_cluster(content, programs, kubeconfig, tmp_path, monkeypatch):
+    for name in ("helm", "kubectl"):
+        programs(name, f"echo > {tmp_path}/asked")
+    if content is None:
+        monkeypatch.delenv("KUBECONFIG")
+        monkeypatch.setenv("HOME", str(tmp_path))
+    else:
+        kubeconfig.write_text(content)
+    monkeypatch.chdir(tmp_path)
+    assert CliRunner().invoke(doctor, []).output.count("no kubeconfig selects a cluster") == 1
+    NetworkDirectory(tmp_path).spec.write_bytes(spec_to_yaml(spec_of(1, runtime="kubernetes")))
+    assert CliRunner().invoke(doctor, []).output.count("no kubeconfig selects a cluster") == 2
+    assert not (tmp_path / "asked").exists()

@@ -55,7 +55,7 @@ def network_in(
 
 
 async def notes(network: Any) -> dict[str, str]:
-    findings = await check_readiness(network)
+    findings = await check_readiness(network, await network.status())
     assert len(findings) == 9
     assert all(each.advice for each in findings if each.verdict != "ok")
     return {each.subject: each.text for each in findings if each.verdict != "ok"}
@@ -105,7 +105,8 @@ def test_doctor_checks_a_network_only_while_it_runs(
     assert run(["doctor", "mynet"]) == 1
     assert "mynet: not running" in capsys.readouterr().err
     code = run(["doctor", "--json"])
-    assert "production" not in json.loads(capsys.readouterr().out)
+    answer = json.loads(capsys.readouterr().out)
+    assert "production" not in answer and answer["findings"][-1]["text"] == "mynet: not running"
 
     FakeNetwork(NetworkDirectory(Path("mynet")).load(), running=True).replace_all(monkeypatch)
     assert run(["doctor"]) == code, "notes do not change the exit code"

@@ -40,7 +40,7 @@ def assert_that_none_may_fail(world, operator):
     shown = world.run(operator, "validators --json")
     assert (shown["may_fail"], [each["node"] for each in shown["validators"] if not each["running"]]) == (0, ["node4"])
     nodes = world.nodes_of(operator)
-    finding = asyncio.run(check_readiness(nodes))[0]
+    finding = asyncio.run(check_readiness(nodes, asyncio.run(nodes.status())))[0]
     assert (finding.verdict, finding.text) == ("note", f"{ONE_ABSENT}; not signing: node4")
     assert "Blocks stop: 2 of 4" in asyncio.run(load_seats(nodes)).stop_warning(["node1"])
     assert "2 other validators run, but blocks would need 3" in world.run(operator, "members expel node3", code=1)

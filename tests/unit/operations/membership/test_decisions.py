@@ -11,8 +11,7 @@ from dataclasses import dataclass, replace
 import pytest
 
 from quorumkit.cli import votes
-from quorumkit.errors import NotRunningError, RpcError
-from quorumkit.node.control import METHOD_NOT_FOUND
+from quorumkit.errors import METHOD_NOT_FOUND, NotRunningError, RpcError
 from quorumkit.operations.membership import identity_approval
 from support.fake_parties import FakeParties
 from support.operators import World, on_chain

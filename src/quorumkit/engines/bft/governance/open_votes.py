@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import re
 from collections.abc import Collection, Mapping
 from pathlib import Path
 
@@ -15,10 +14,11 @@ from quorumkit.engines.bft.rules import rules_contract
 from quorumkit.engines.bft.validators import validator_contract
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import Rpc, expecting
+from quorumkit.model.decision_ids import ADD_VALIDATOR, CHANGE_KEY, REMOVE_VALIDATOR, rule_prefix
 from quorumkit.model.declined import read_declined
 from quorumkit.model.health import WAITING_DECISION
 from quorumkit.model.node_record import NodeRecord
-from quorumkit.model.rules import ADMIN, AMSTERDAM, OPEN_VOTES, PERMISSIONS, expelled_ordinal
+from quorumkit.model.rules import AMSTERDAM, OPEN_VOTES
 
 _POLL = 5.0  # seconds
 
@@ -71,7 +71,9 @@ async def _read_motions(rpc: Rpc, chain_id: int) -> tuple[Motions, Collection[st
             await read(validator_contract.ADDRESS, validator_contract.votes_call())
         ):
             admits = vote.key != validator_contract.NO_KEY
-            start = "remove-" if not admits else "key-" if vote.account.lower() in validators else "add-"
+            start = (
+                REMOVE_VALIDATOR if not admits else CHANGE_KEY if vote.account.lower() in validators else ADD_VALIDATOR
+            )
             motions.setdefault((start, vote.account + vote.key.hex()), set()).add(vote.voter.lower())
         if rules_contract.read_rows(await read(rules_contract.address(chain_id), rules_contract.call("votes")), 4):
             rules = await chain_rules(rpc, chain_id)
@@ -79,13 +81,5 @@ async def _read_motions(rpc: Rpc, chain_id: int) -> tuple[Motions, Collection[st
                 is_void = each.name == AMSTERDAM and (rules.fork == AMSTERDAM or each.value <= rules.time)
                 if not is_void and not rules.is_in_effect(each.name, each.value):
                     content = f"{each.name}={each.value}"
-                    motions.setdefault((_start_of_id(each.name, each.value), content), set()).add(each.voter)
+                    motions.setdefault((rule_prefix(each.name, each.value), content), set()).add(each.voter)
     return motions, validators
-
-
-def _start_of_id(rule: str, value: int) -> str:
-    if rule == PERMISSIONS:
-        return "enable-permissions" if value else "disable-permissions"
-    if rule.startswith(ADMIN):
-        return "add-admin-" if value else "remove-admin-"
-    return "expel-" if expelled_ordinal(rule) else f"{re.sub('(?=[A-Z])', '-', rule).lower()}-{value}"

@@ -42,8 +42,7 @@ async def follow_other_chains(directory: Path, record: Callable[[], NodeRecord],
         await asyncio.sleep(_POLL)
         if record().aliases:
             with contextlib.suppress(RpcError):  # CometBFT is starting or stopping
-                ahead: dict[str, int] = {}
-                found = await compare_chains(directory, record(), ahead)
+                found, ahead = await _compare_with_peers(directory, record())
                 report.on_problems("other chains", chain_problems(found, ahead, record().aliases))
 
 
@@ -64,8 +63,13 @@ def chain_problems(found: ChainComparison, ahead: Mapping[str, int], aliases: Ma
     return problems
 
 
-async def compare_chains(directory: Path, record: NodeRecord, ahead: dict[str, int] | None = None) -> ChainComparison:
-    """See `ChainComparer`, and `compare` for `ahead`."""
+async def compare_chains(directory: Path, record: NodeRecord) -> ChainComparison:
+    """See `ChainComparer`."""
+    found, _ = await _compare_with_peers(directory, record)
+    return found
+
+
+async def _compare_with_peers(directory: Path, record: NodeRecord) -> tuple[ChainComparison, dict[str, int]]:
     comet = CometRpc(directory / RPC_SOCKET)
 
     async def ask_own(url: str, method: str, params: Mapping[str, Any]) -> Any:
@@ -73,18 +77,17 @@ async def compare_chains(directory: Path, record: NodeRecord, ahead: dict[str, i
 
     status = await comet.status()
     urls = {peer.name: f"http://{endpoint_of(peer, LIGHT_PORT)}" for peer in record.peers}
-    return await compare(Member("", status.chain_id, ask_own), status.height, urls, ask_by_http, ahead)
+    return await compare(Member("", status.chain_id, ask_own), status.height, urls, ask_by_http)
 
 
 async def compare(
-    own: Member, height: int, urls: Mapping[str, str], ask: Ask, ahead: dict[str, int] | None = None
-) -> ChainComparison:
+    own: Member, height: int, urls: Mapping[str, str], ask: Ask
+) -> tuple[ChainComparison, dict[str, int]]:
     """Compares each peer's header with the own one, at the last height that both have. Another header counts only if
-    the validators have signed it, so that a peer cannot raise a false alarm. `ahead` gets each peer's lead."""
+    the validators have signed it, so that a peer cannot raise a false alarm. Also returns each peer's lead."""
     found = ChainComparison(height)
     heights = await heights_of(own.chain_id, [*urls.values()], ask)
-    if ahead is not None:
-        ahead |= {name: heights[url].latest - height for name, url in urls.items() if url in heights}
+    ahead = {name: heights[url].latest - height for name, url in urls.items() if url in heights}
 
     async def compare_with(name: str) -> None:
         at = min(height, heights[urls[name]].latest)
@@ -94,5 +97,5 @@ async def compare(
                 verify(theirs, ours.validators, chain_id=own.chain_id, now=time.time())
             (found.same if theirs.hash == ours.hash else found.different)[name] = at
 
-    await asyncio.gather(*(compare_with(name) for name, url in urls.items() if url in heights))
-    return found
+    await asyncio.gather(*map(compare_with, ahead))
+    return found, ahead

@@ -27,7 +27,9 @@ async def ask(url, method, params):
 
 async def test_peers_are_compared_at_the_last_common_height():
     urls = {name: name for name in ("ahead", "behind", "away")}
-    assert await compare(Member("", CHAIN, ask), 14, urls, ask) == ChainComparison(14, {"ahead": 14, "behind": 9})
+    found, leads = await compare(Member("", CHAIN, ask), 14, urls, ask)
+    assert leads["ahead"] > 0 and leads["behind"] == -5
+    assert found == ChainComparison(14, {"ahead": 14, "behind": 9})
 
 
 async def test_another_header_counts_only_if_the_validators_have_signed_it(monkeypatch: pytest.MonkeyPatch):
@@ -40,5 +42,5 @@ async def test_another_header_counts_only_if_the_validators_have_signed_it(monke
         return block if member.url else replace(block, hash=b"another")
 
     monkeypatch.setattr(Member, "block", on_another_branch)
-    found = await compare(Member("", CHAIN, ask), 14, {"ahead": "ahead", "forging": "forging"}, ask)
+    found, _ = await compare(Member("", CHAIN, ask), 14, {"ahead": "ahead", "forging": "forging"}, ask)
     assert (found.same, found.different) == ({}, {"ahead": 14})
