@@ -11,7 +11,6 @@ from quorumkit.model.rotation import Rotation
 from quorumkit.operations.governance.rules_votes import current_rules
 from quorumkit.operations.membership import rotation
 from quorumkit.operations.membership.decisions import answer, list_decisions
-from quorumkit.platforms.handle import Nodes
 from quorumkit.util.reporting import silent
 from support.operators import World, on_chain
 
@@ -21,15 +20,9 @@ class Consortium(World):
 
     def __init__(self, monkeypatch, capsys, path, *, validators):
         world = on_chain(monkeypatch, capsys, path, validators=validators)
-        super().__init__(world.network, monkeypatch, capsys, world.stopped)
-        self.chain, self.former, self.rotations, self._keys = world.chain, {}, {}, 100
-        self.network.call = self._call
-        members = Nodes.members.fget
-
-        def with_former(nodes):
-            return tuple(replace(each, former=self.former.get(each.name, ())) for each in members(nodes))
-
-        monkeypatch.setattr(Nodes, "members", property(with_former))
+        super().__init__(world.platform, monkeypatch, capsys, world.stopped)
+        self.chain, self.former, self.rotations, self._keys = world.chain, self.platform.former, {}, 100
+        self.platform.call = self._call
         monkeypatch.setattr(rotation, "write_network", lambda *_: None)
 
     def rules(self):
@@ -71,13 +64,14 @@ class Consortium(World):
         return replace(identity, account=f"0x{self._keys:02x}".ljust(42, "c"), further_keys=keys)
 
     def _switch(self, name, identity):
-        chain, plan = self.chain, self.network.plan
+        chain, plan = self.chain, self.platform.plan
         self.former[name] = (*self.former.get(name, ()), chain.records[name].identity)
         chain.accounts[name] = identity.account
         nodes = tuple(replace(each, identity=identity) if each.name == name else each for each in plan.nodes)
-        self.network.plan = plan = replace(plan, nodes=nodes)
+        self.platform.plan = plan = replace(plan, nodes=nodes)
         chain.records.update({node.name: record_of(plan, node) for node in nodes})
         chain.follow_expulsions()
+        self.platform.store_members(name)
 
     async def _call(self, name, method, *params):
         if name in self.stopped:

@@ -19,11 +19,11 @@ from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.network import Node
 from quorumkit.model.node_status import NodeStatus
 from support.branching_chain import BranchingChain, hash_of
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakePlatform
 from support.waiting import until
 
 
-class ChainPlatform(FakeNetwork):
+class ChainPlatform(FakePlatform):
     """A fake network whose running nodes are at the head, or as far back as `behind` says."""
 
     chain: BranchingChain

@@ -30,12 +30,29 @@ class Outcome:
     """Gas used by the code, before refunds."""
 
 
+class _State(PragueState):
+    """Notes the storage slots that are read, and those that are written."""
+
+    reads: set[tuple[bytes, int]]
+    writes: set[tuple[bytes, int]]
+
+    def get_storage(self, address, slot, from_journal=True):
+        self.reads.add((address, slot))
+        return super().get_storage(address, slot, from_journal)
+
+    def set_storage(self, address, slot, value):
+        self.writes.add((address, slot))
+        super().set_storage(address, slot, value)
+
+
 class Evm:
     def __init__(self, alloc: Mapping[str, Mapping[str, Any]]) -> None:
         self.number, self.timestamp = 1, 1_700_000_000
         self.gas_of_last = 0
         """Gas used by the code, before refunds."""
-        self._state = PragueState(AtomicDB(), self._block(), BLANK_ROOT_HASH)
+        self._state = _State(AtomicDB(), self._block(), BLANK_ROOT_HASH)
+        self._state.reads, self._state.writes = set(), set()
+        self._calls: dict[tuple[Any, ...], tuple[Outcome, frozenset[tuple[bytes, int]]]] = {}
         for account, value in alloc.items():
             place = address(account)
             self._state.set_code(place, address(value.get("code", "0x")))
@@ -50,17 +67,19 @@ class Evm:
     ) -> Outcome:
         """Sends a transaction. Its changes are reverted if it fails, or if `keep` is false."""
         state, target = self._state, address(to)
-        before = state.snapshot()
+        before, state.reads, state.writes = state.snapshot(), set(), set()
         state.execution_context = self._block()
         message = Message(gas, target, address(sender), value, address(data), state.get_code(target))
         context = state.get_transaction_context_class()(gas_price=0, origin=address(sender))
         done = state.computation_class.apply_message(state, message, context)
         logs = [] if done.is_error else done.get_log_entries()
         self.gas_of_last = done.get_gas_used()
-        if not keep:
+        if keep:
+            state.commit(before)
+            self._calls = {call: known for call, known in self._calls.items() if state.writes.isdisjoint(known[1])}
+        else:
             state.revert(before)
         state.lock_changes()  # makes storage cold again and resets refunds
-        state.persist()
         return Outcome(
             not done.is_error,
             "0x" + bytes(done.output).hex(),
@@ -75,6 +94,14 @@ class Evm:
             ],
             self.gas_of_last,
         )
+
+    def call(self, sender: str, to: str, data: str) -> Outcome:
+        """`eth_call`, for tests of other code than the contract. As py-evm is slow, the outcome is reused until a slot
+        that it has read is written, or the hour changes."""
+        call = sender, to, data, self.timestamp // 3600
+        if call not in self._calls:
+            self._calls[call] = self.send(sender, to, data, keep=False), frozenset(self._state.reads)
+        return self._calls[call][0]
 
     def create(self, at: str, code: str) -> None:
         """Runs creation code, and stores its contract at this address."""
@@ -95,10 +122,9 @@ class Evm:
         Raises:
             AssertionError: it failed.
         """
-        before = self._state.make_state_root()
         answer = self.send("0x" + "00" * 20, to, data, gas=50_000_000)
         assert answer.ok, answer.output
-        assert self._state.make_state_root() == before
+        assert not self._state.writes
         return answer.output
 
     def next_block(self, after: int = 1) -> None:

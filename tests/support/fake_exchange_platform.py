@@ -1,4 +1,4 @@
-"""A fake network whose nodes agree on their identities when the test says so."""
+"""A fake platform whose nodes agree on their identities when the test says so."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ from quorumkit.model.node_status import NodeStatus, of_spec
 from quorumkit.platforms.base import Unit
 from quorumkit.platforms.storage import Inventory
 from quorumkit.util.reporting import Progress
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakePlatform
 
 
-class ExchangingNetwork(FakeNetwork):
+class ExchangingPlatform(FakePlatform):
     """`plan` is the network to be agreed on. Only its endpoints and names are used."""
 
     def __init__(self, plan: Network) -> None:
@@ -24,8 +24,6 @@ class ExchangingNetwork(FakeNetwork):
         self.runs = False
         self.lost: list[str] = []
         """The nodes whose disks are gone."""
-        self.restored: list[str] = []
-        """Lost nodes that were restored and get new disks."""
         self.on_start: Callable[[], object] = lambda: None
         self.on_look: Callable[[int], object] = lambda count: None
         """Called before each poll with the number of polls so far. May change `statuses` or raise."""
@@ -37,12 +35,6 @@ class ExchangingNetwork(FakeNetwork):
 
     async def units(self) -> Mapping[str, Unit]:
         return {"node1": Unit("unknown")} if self.runs else {}
-
-    async def is_running(self) -> bool:
-        return self.runs
-
-    async def copy_restored(self, progress: Progress) -> Sequence[str]:
-        return self.restored
 
     async def start(self, names: Sequence[str] | None, progress: Progress) -> bool:
         was_running, self.runs = self.runs, True
@@ -63,7 +55,7 @@ class ExchangingNetwork(FakeNetwork):
         self.calls.append("stop")
         return was_running
 
-    async def look(self) -> list[NodeStatus]:
+    async def report(self) -> list[NodeStatus]:
         self.on_look(self.looks)
         self.looks += 1
         return [self.statuses.get(each.name, each) for each in of_spec(self.spec)]

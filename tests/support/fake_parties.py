@@ -18,7 +18,7 @@ from quorumkit.operations.lifecycle.create import generate
 from quorumkit.operations.privacy import private
 from quorumkit.operations.privacy.private_contracts import group_path
 from quorumkit.util.reporting import silent
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakePlatform
 from support.fake_rpc import FakeRpc, refusal
 from support.samples import bft_addresses
 
@@ -29,14 +29,14 @@ class FakeParties:
     def __init__(self, path: Path, monkeypatch: pytest.MonkeyPatch, **manager: Any) -> None:
         """Creates four nodes, which commands in `path` open. `manager` is the spec's `transaction_manager`."""
         spec = parse_spec({"name": "bank", "nodes": {"validators": 4}, "transaction_manager": manager})
-        self.network = FakeNetwork(generate(NetworkDirectory(path), spec, bft_addresses(spec), silent), running=True)
-        self.network.replace_all(monkeypatch)
+        self.platform = FakePlatform(generate(NetworkDirectory(path), spec, bft_addresses(spec), silent), running=True)
+        self.platform.replace_all(monkeypatch)
         monkeypatch.chdir(path)
         monkeypatch.delenv("QUORUMKIT_NODE_DIR", raising=False)
         monkeypatch.setattr(private, "_POLL_INTERVAL", 0.001)
         monkeypatch.setattr(voting, "_POLL", 0.001)
         monkeypatch.setattr(private, "_RETRY_DELAY", 0.001)
-        self.keys = {node.name: str(node.identity.tm_key) for node in self.network.plan.nodes}
+        self.keys = {node.name: str(node.identity.tm_key) for node in self.platform.plan.nodes}
         self.members = [_member(key, name) for name, key in self.keys.items()]
         self.contracts: dict[str, set[str]] = {}
         """Keys of the parties, by address."""
@@ -55,7 +55,7 @@ class FakeParties:
         self.when_approved = "done"
         """State of a change after its last approval."""
         self.nodes = {name: self._node(name) for name in self.keys}
-        self.network.clients = {name: partial(self.nodes.get, name) for name in self.nodes}
+        self.platform.clients = {name: partial(self.nodes.get, name) for name in self.nodes}
 
     def add_member(self, name: str, *, former: bool = False) -> str:
         """Adds another operator's node, or a former key of a node. Returns the key."""

@@ -6,40 +6,30 @@ import json
 import shlex
 
 from quorumkit.cli.main import run
-from quorumkit.model.members import MemberNetwork
 from quorumkit.model.spec_file import spec_to_yaml
 from quorumkit.operations.membership import expulsion
-from support.fake_platform import FakeNetwork, open_with
+from support.fake_platform import FakePlatform, open_with
 from support.rules_network import RulesNetwork
-from support.voting_chain import operator_of
 
 
 class World:
     """A network whose operators run commands."""
 
-    def __init__(self, network: FakeNetwork, monkeypatch, capsys, stopped=None):
-        self.network, self.stopped = network, set() if stopped is None else stopped
+    def __init__(self, platform: FakePlatform, monkeypatch, capsys, stopped=None):
+        self.platform, self.stopped = platform, set() if stopped is None else stopped
         self._monkeypatch, self._capsys = monkeypatch, capsys
 
     def nodes_of(self, operator):
         """Returns the handle of the operator of that node, or with None of all nodes."""
-        self.network.put(dict.fromkeys(self.stopped, "stopped"))
-        nodes = operator_of(self.network, *filter(None, [operator]))
-        if operator:
-            member = {"ordinal": nodes.plan.nodes[0].ordinal}
-            nodes.spec = type(nodes.spec).model_validate(
-                nodes.spec.model_dump(exclude_unset=True) | {"member": member, "identities": "exchanged"}
-            )
-            peers = tuple(node for node in self.network.plan.nodes if node.name != operator)
-            nodes.plan = MemberNetwork(**vars(nodes.plan), peers=peers)
-        return nodes
+        self.platform.put(dict.fromkeys(self.stopped, "stopped"))
+        return self.platform.open(*filter(None, [operator]))
 
     def run(self, operator, command, code=0):
         """Runs a command as an operator (see `nodes_of`), and returns its output."""
         nodes = self.nodes_of(operator)
         nodes.directory.path.mkdir(exist_ok=True)
         nodes.directory.spec.write_bytes(spec_to_yaml(nodes.spec))
-        open_with(lambda *_, **__: nodes, self._monkeypatch)
+        open_with(lambda *_, **__: self.platform, self._monkeypatch)
         self._monkeypatch.setattr("quorumkit.operations.network.load_network", lambda _: nodes)
         result = run(shlex.split(command))
         captured = self._capsys.readouterr()
@@ -60,6 +50,6 @@ def on_chain(monkeypatch, capsys, path, validators=5):
         """The files of a network directory are not part of this test."""
 
     monkeypatch.setattr(expulsion, "set_peer_access", deny)
-    world = World(chain.network, monkeypatch, capsys, chain.stopped)
+    world = World(chain.platform, monkeypatch, capsys, chain.stopped)
     world.chain = chain
     return world

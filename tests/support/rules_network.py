@@ -30,10 +30,9 @@ from quorumkit.node.methods import voting_methods
 from quorumkit.node.rules import rules_methods
 from quorumkit.operations.governance import rules, voting
 from support.evm import Evm
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakePlatform
 from support.rules import rules_account
 from support.samples import bft_addresses, planned
-from support.voting_chain import operator_of
 
 RULES = rules_contract.address(1337)
 _NOBODY = "0x" + "00" * 20
@@ -69,8 +68,7 @@ class RulesNetwork:
         """The time of Amsterdam that is in effect."""
         self.sent = []
         self._statuses = []
-        self._outcomes = {}
-        """Results of calls since the last transaction, as py-evm is slow."""
+        self.after_transaction = lambda: None
 
         def node_of(name):
             return SimpleNamespace(record=self.records[name], directory=directory / name, before_removing=None)
@@ -78,8 +76,8 @@ class RulesNetwork:
         self._methods = rules_methods(node_of) | voting_methods(node_of)
         self.behind = {}
         """Blocks that nodes lack, as they tell their peers."""
-        self.network = FakeNetwork(self.plan, running=True)
-        self.network.call = self.call
+        self.platform = FakePlatform(self.plan, running=True)
+        self.platform.call = self.call
         self.expulsions = {}
         """The part of each node's program that carries out expulsions, after `follow_expulsions`."""
         self.connected = set()
@@ -87,7 +85,7 @@ class RulesNetwork:
         self.restarted = []
         self._seats = {}
         """The answer of the validator contract at each earlier block, if it differs from the next one."""
-        self.network.clients = {name: partial(_Client, self, name) for name in self.records}
+        self.platform.clients = {name: partial(_Client, self, name) for name in self.records}
 
         async def connect(_, directory, record):
             return _Geth(self, record.name)
@@ -107,8 +105,8 @@ class RulesNetwork:
 
     def voters(self, *names):
         """Returns the handle of the operator of these nodes; by default of all."""
-        self.network.put({name: "stopped" if name in self.stopped else "running" for name in self.records})
-        return operator_of(self.network, *names)
+        self.platform.put({name: "stopped" if name in self.stopped else "running" for name in self.records})
+        return self.platform.open(*names)
 
     def follow_expulsions(self):
         """Lets the nodes carry out expulsions, one step at each block that a command waits for."""
@@ -118,8 +116,8 @@ class RulesNetwork:
 
         for name, record in self.records.items():
             report = SimpleNamespace(
-                publish=self.network.figures.setdefault(name, {}).__setitem__,
-                on_expelled=lambda found, name=name: self.network.figures[name].update(expelled=sorted(found)),
+                publish=self.platform.figures.setdefault(name, {}).__setitem__,
+                on_expelled=lambda found, name=name: self.platform.figures[name].update(expelled=sorted(found)),
                 log=lambda level, text: pytest.fail(text),
                 refuse=lambda _, name=name: self.restarted.append(name),
             )
@@ -131,6 +129,9 @@ class RulesNetwork:
             rpc = _Geth(self, name)
             vote_out = partial(driver.propose, rpc, Path(name), self.records[name], keys={}, admits=False)
             await self.expulsions[name].look(rpc, vote_out)
+
+    def read(self, to, data):
+        return self.evm.call(_NOBODY, to, data).output
 
     def change(self, name, **fields):
         self.records[name] = self.records[name].model_copy(update=fields)
@@ -187,15 +188,15 @@ class RulesNetwork:
 
     async def _send(self, rpc, directory, record, call):
         if call["to"] == validator_contract.ADDRESS:
-            self._seats[self.evm.number] = self.evm.read(call["to"], validator_contract.validators_call())
+            self._seats[self.evm.number] = self.read(call["to"], validator_contract.validators_call())
         self.new_block()
         self.sent.append(call)
-        self._outcomes.clear()
         self.balances[call["to"]] = self.balances.get(call["to"], 0) + int(call.get("value", "0x0"), 16)
         self._statuses.append(self.evm.send(call["from"], call["to"], call["data"], gas=int(call["gas"], 16)).ok)
-        voted = int(self.evm.read(RULES, rules_contract.call("parameter", rules_contract.encode_name(AMSTERDAM))), 16)
+        voted = int(self.read(RULES, rules_contract.call("parameter", rules_contract.encode_name(AMSTERDAM))), 16)
         if voted > self.evm.timestamp and not self.is_amsterdam:
             self.fork_time = voted
+        self.after_transaction()
         return hex(len(self._statuses) - 1)
 
     async def _peer_heights(self, directory, record):
@@ -249,8 +250,7 @@ class _Geth:
                     return seats
         if call["to"] == RULES and not self._network.is_deployed:
             return "0x"
-        arguments, known = (call.get("from", _NOBODY), call["to"], call["data"]), self._network._outcomes
-        outcome = known[arguments] = known.get(arguments) or self._network.evm.send(*arguments, keep=False)
+        outcome = self._network.evm.call(call.get("from", _NOBODY), call["to"], call["data"])
         if not outcome.ok:
             error = RpcError("execution reverted")
             error.code, error.data = 3, outcome.output

@@ -1,40 +1,22 @@
-"""A fake chain with votes about validators, for nodes of a `FakeNetwork`."""
+"""A fake chain with votes about validators, for nodes of a `FakePlatform`."""
 
 from __future__ import annotations
 
 import asyncio
-import copy
 from collections.abc import AsyncGenerator, Callable
-from dataclasses import replace
 from typing import Any, Self, cast
 
 from quorumkit.engines.base import Validator, ValidatorSet, Vote
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import Rpc
 from quorumkit.model.consensus import consensus_of
-from support.fake_platform import FakeNetwork
-
-
-def operator_of(network: FakeNetwork, *names: str) -> FakeNetwork:
-    """Returns the same network as the operator of only these nodes sees it; without names, the network itself."""
-    if not names:
-        return network
-    seen = copy.copy(network)
-    seen.others = [
-        replace(member, own=False, alias=network.plan.aliases.get(member.name))
-        for member in network.members
-        if member.name not in names
-    ]
-    own = tuple(node for node in network.plan.nodes if node.name in names)
-    seen.plan = replace(network.plan, nodes=own)
-    seen.platform = seen
-    return seen
+from support.fake_platform import FakePlatform
 
 
 class Chain:
     """A chain with contract-style votes. A vote is in the next block, which is made when a caller waits."""
 
-    def __init__(self, platform: FakeNetwork, validators: int) -> None:
+    def __init__(self, platform: FakePlatform, validators: int) -> None:
         known_by = consensus_of(platform.plan.spec.consensus.kind).validator_address
         self.addresses = {known_by(node.identity).lower(): node.name for node in platform.plan.nodes}
         self.of = {name: address for address, name in self.addresses.items()}

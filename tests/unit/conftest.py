@@ -25,6 +25,7 @@ from quorumkit.platforms import ports, processes  # noqa: F401 - see `isolated_p
 from quorumkit.util.addresses import is_literal_address
 from quorumkit.util.commands import compose_command
 from quorumkit.util.reporting import silent
+from support.fake_platform import FakeSocket
 from support.ports import free_ports
 from support.samples import fixed_addresses, spec_of
 
@@ -69,6 +70,17 @@ def only_loopback(monkeypatch: pytest.MonkeyPatch) -> None:
 
     monkeypatch.setattr(socket, "getaddrinfo", look_up_locally)
     monkeypatch.setattr(socket.socket, "connect", connect_locally)
+
+
+@pytest.fixture(autouse=True)
+def fake_sockets(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Lets the handle connect to the nodes of a `FakePlatform`, as well as to real sockets."""
+    monkeypatch.setattr("quorumkit.platforms.nodes.IpcRpc", FakeSocket)
+
+
+@pytest.fixture
+def in_tmp_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
 
 
 @pytest.fixture

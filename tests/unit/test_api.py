@@ -18,7 +18,7 @@ import quorumkit
 from quorumkit.api import open_network, start_network
 from quorumkit.errors import NodeError, QuorumkitError, UsageError, WaitTimeoutError
 from support.fake_parties import FakeParties
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakePlatform
 from support.samples import planned, spec_of
 
 FIRST_OF_ANVIL = (
@@ -28,8 +28,8 @@ FIRST_OF_ANVIL = (
 
 
 @pytest.fixture
-def platform(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[FakeNetwork]:
-    fake = FakeNetwork(planned(spec_of(4, consensus={"kind": "bft"})))
+def platform(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[FakePlatform]:
+    fake = FakePlatform(planned(spec_of(4, consensus={"kind": "bft"})))
     fake.replace_all(monkeypatch)
     temporary = tmp_path / "temporary"
     temporary.mkdir()
@@ -38,7 +38,7 @@ def platform(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[FakeNe
     assert list(temporary.iterdir()) == []
 
 
-def test_temporary_network_is_gone_after_the_block(platform: FakeNetwork) -> None:
+def test_temporary_network_is_gone_after_the_block(platform: FakePlatform) -> None:
     with start_network() as network:
         assert [node.name for node in network.nodes] == ["node1", "node2", "node3", "node4"]
         assert (network.accounts[0].address, network.accounts[0].key) == FIRST_OF_ANVIL
@@ -56,14 +56,14 @@ def test_node_has_its_account_and_no_tm_key_without_private_transactions(platfor
         assert network.nodes[1].tm_key is None
 
 
-def test_error_in_the_block_propagates_and_removes_the_network(platform: FakeNetwork) -> None:
+def test_error_in_the_block_propagates_and_removes_the_network(platform: FakePlatform) -> None:
     with pytest.raises(ZeroDivisionError), start_network(accounts=0) as network:
         assert network.accounts == ()
         raise ZeroDivisionError
     assert set(platform.states.values()) == {"stopped"}
 
 
-def test_node_that_cannot_run_leaves_nothing(platform: FakeNetwork) -> None:
+def test_node_that_cannot_run_leaves_nothing(platform: FakePlatform) -> None:
     platform.becomes["node2"] = "failed"
     platform.errors["node2"] = "no space left"
     with pytest.raises(NodeError, match="node2: no space left"):
@@ -71,7 +71,7 @@ def test_node_that_cannot_run_leaves_nothing(platform: FakeNetwork) -> None:
     assert set(platform.states.values()) == {"stopped"}
 
 
-def test_ctrl_c_ends_a_start(platform: FakeNetwork) -> None:
+def test_ctrl_c_ends_a_start(platform: FakePlatform) -> None:
     platform.becomes["node2"] = "syncing"  # for ever
     platform.when_watched = lambda: os.kill(os.getpid(), signal.SIGINT)
     with pytest.raises(KeyboardInterrupt):
@@ -79,7 +79,7 @@ def test_ctrl_c_ends_a_start(platform: FakeNetwork) -> None:
     assert set(platform.states.values()) == {"stopped"}
 
 
-async def test_calls_work_beside_an_event_loop_and_in_a_thread(platform: FakeNetwork) -> None:
+async def test_calls_work_beside_an_event_loop_and_in_a_thread(platform: FakePlatform) -> None:
     async def use() -> None:
         with start_network() as network:
             network.nodes[0].stop()
@@ -91,7 +91,7 @@ async def test_calls_work_beside_an_event_loop_and_in_a_thread(platform: FakeNet
     assert platform.calls.count(("stop", "node1")) == 2
 
 
-def test_network_with_a_path_is_kept(platform: FakeNetwork, tmp_path: Path) -> None:
+def test_network_with_a_path_is_kept(platform: FakePlatform, tmp_path: Path) -> None:
     with start_network(tmp_path / "bank", blocks_on_demand=True, settings={"genesis.gas_limit": 6_000_000}) as network:
         accounts = network.accounts
         assert accounts[0].address != FIRST_OF_ANVIL[0]
@@ -107,7 +107,7 @@ def test_network_with_a_path_is_kept(platform: FakeNetwork, tmp_path: Path) -> N
     assert set(platform.states.values()) == {"stopped"}
 
 
-def test_network_that_ran_before_keeps_running(platform: FakeNetwork, tmp_path: Path) -> None:
+def test_network_that_ran_before_keeps_running(platform: FakePlatform, tmp_path: Path) -> None:
     start_network(tmp_path / "bank")
     with open_network(tmp_path / "bank") as network:
         network.stop()
@@ -115,7 +115,7 @@ def test_network_that_ran_before_keeps_running(platform: FakeNetwork, tmp_path: 
     assert set(platform.states.values()) == {"running"}
 
 
-def test_started_node_follows_the_chain(platform: FakeNetwork) -> None:
+def test_started_node_follows_the_chain(platform: FakePlatform) -> None:
     with start_network() as network:
         node = network.nodes[3]
         node.stop()
@@ -126,7 +126,7 @@ def test_started_node_follows_the_chain(platform: FakeNetwork) -> None:
         assert node.state == "running"
 
 
-def test_without_a_quorum_a_started_node_only_has_to_answer(platform: FakeNetwork) -> None:
+def test_without_a_quorum_a_started_node_only_has_to_answer(platform: FakePlatform) -> None:
     with start_network() as network:
         for node in network.nodes[1:]:
             node.stop()
@@ -135,7 +135,7 @@ def test_without_a_quorum_a_started_node_only_has_to_answer(platform: FakeNetwor
         assert network.nodes[1].state == "syncing"
 
 
-def test_node_that_stays_behind_is_an_error(platform: FakeNetwork, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_node_that_stays_behind_is_an_error(platform: FakePlatform, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("quorumkit.api.SYNC_TIMEOUT", 0.01)
     with start_network() as network:
         network.nodes[3].stop()
@@ -145,7 +145,7 @@ def test_node_that_stays_behind_is_an_error(platform: FakeNetwork, monkeypatch: 
         assert network.nodes[3].logs(5) == "node4 follow=False lines=5\n"
 
 
-def test_new_keys_of_a_lost_observer_cause_a_warning(platform: FakeNetwork, tmp_path: Path) -> None:
+def test_new_keys_of_a_lost_observer_cause_a_warning(platform: FakePlatform, tmp_path: Path) -> None:
     start_network(tmp_path / "bank", nodes=3, observers=1).close()
     shutil.rmtree(tmp_path / "bank/nodes/node4")
     with pytest.warns(UserWarning, match="node4: its directory was gone"):
@@ -174,7 +174,7 @@ def test_change_that_another_operator_must_approve_is_an_error(tmp_path: Path, m
     )
 
 
-def test_invalid_arguments_are_reported(platform: FakeNetwork) -> None:
+def test_invalid_arguments_are_reported(platform: FakePlatform) -> None:
     with pytest.raises(UsageError, match="mnemonic"):
         start_network(mnemonic="one two")
     with pytest.raises(UsageError, match=r"consensus\.period: 0 needs"):

@@ -8,7 +8,7 @@ import json
 import os
 import re
 from asyncio.subprocess import PIPE, STDOUT, Process
-from collections.abc import AsyncGenerator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cached_property, partial
 from pathlib import Path
@@ -229,13 +229,23 @@ class OpenNetwork(Nodes):
                         if not units:
                             change.set()
 
-        followers = (follow(socket, names) for socket, names in self._programs().items())
-        async with background_tasks(inspect(), *followers):
-            while True:
+        crashes: list[Exception] = []
+
+        async def guarded(work: Callable[[], Awaitable[None]]) -> None:
+            try:
+                await work()
+            except Exception as error:  # the watcher would otherwise show the last statuses for ever
+                crashes.append(error)
+                change.set()
+
+        followers = (partial(follow, socket, names) for socket, names in self._programs().items())
+        async with background_tasks(*map(guarded, [inspect, *followers])):
+            while not crashes:
                 change.clear()
                 yield [statuses[node.name] for node in self.plan.nodes]
                 await change.wait()
                 await self._check_runs([*statuses.values()])
+            raise crashes[0]
 
     def _programs(self) -> dict[Path, list[str]]:
         """Returns the nodes of each node program, by control socket; none if the sockets cannot be reached from
@@ -580,8 +590,8 @@ async def call_program(platform: Platform, name: str, method: ControlMethod, *pa
             except RpcError as error:
                 if not is_unknown_method(error):
                     raise
-                too_old = unknown_to_first_release(name)
-                raise _no_such_method(too_old.message, too_old.hint) from None
+                message = f"{name}: the node runs an earlier Quorumkit, which has no method {method}"
+                raise _no_such_method(message, unknown_to_first_release(name).hint) from None
     command = await asyncio.to_thread(platform.command, name, ["quorumkit", "node", "call", method, "--json"], {})
     async with running(await start(command.arguments, stdin=PIPE, directory=command.directory)) as process:
         try:

@@ -25,7 +25,7 @@ from quorumkit.platforms.copies import copies_of
 from quorumkit.platforms.storage import restored_nodes
 from quorumkit.util.reporting import silent
 from quorumkit.util.tar import Writer
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakePlatform
 from support.samples import bft_addresses, fixed_addresses, spec_of
 
 Capture = pytest.CaptureFixture[str]
@@ -79,16 +79,16 @@ def keys(tmp_path_factory: pytest.TempPathFactory) -> tuple[Lock, DecryptionKeys
 def backed_up(keys: tuple[Lock, DecryptionKeys]) -> Callable[..., BackupResult]:
     """Backs a network up into a file beside it."""
 
-    def make(directory: NetworkDirectory, platform: FakeNetwork | None = None, **options: Any) -> BackupResult:
+    def make(directory: NetworkDirectory, platform: FakePlatform | None = None, **options: Any) -> BackupResult:
         network = directory.load()
-        platform = platform or FakeNetwork(network)
+        platform = platform or FakePlatform(network)
         platform.directory = directory
-        return back_up(platform, directory.path.parent / "a.backup", keys[0], silent, **options)
+        return back_up(platform.open(), directory.path.parent / "a.backup", keys[0], silent, **options)
 
     return make
 
 
-def changes(platform: FakeNetwork) -> list[Any]:
+def changes(platform: FakePlatform) -> list[Any]:
     """Returns the calls of a platform, without those that only ask for the validators."""
     return [call for call in platform.calls if "node_validators" not in call]
 
@@ -151,7 +151,7 @@ def test_nodes_with_own_keys_each_get_the_genesis(
 
 
 def test_backup_stops_and_restarts_one_node(bank: NetworkDirectory, backed_up: Callable[..., BackupResult]) -> None:
-    platform = FakeNetwork(bank.load(), running=True)
+    platform = FakePlatform(bank.load(), running=True)
     made = backed_up(bank, platform, online=True)
     assert changes(platform) == [("stop", "node4"), ("start", "node4")]
     assert (made.stopped, made.stood_still, made.warning) == (["node4"], False, None)
@@ -165,7 +165,7 @@ def test_nodes_with_private_payloads_are_copied_in_turn(
         (bank.node(name) / "data/private").mkdir()
         (bank.node(name) / "data/private/state").write_text(f"state of {name}")
         (bank.node(name) / "tm/payloads.sqlite").write_text(name)
-    platform = FakeNetwork(bank.load(), running=True)
+    platform = FakePlatform(bank.load(), running=True)
     made = backed_up(bank, platform, online=True)
     assert made.stopped == ["node4", "node1", "node2", "node3"]
     assert changes(platform) == [(call, name) for name in made.stopped for call in ("stop", "start")]
@@ -183,7 +183,7 @@ def test_single_nodes_start_from_the_public_part_of_a_long_chain(
 ) -> None:
     CommittedFile(bank.node("node4") / COMMITTED_FILE).commit(5000, "0x" + "0" * 64)
     (bank.node("node4") / "data/genesis.sha256").write_text("digest")
-    made = backed_up(bank, FakeNetwork(bank.load()))
+    made = backed_up(bank, FakePlatform(bank.load()))
     shutil.rmtree(bank.node("node1"))
     restore_nodes(made.path, keys[1], bank, ["node1"], silent)
     assert (bank.node("node1") / CHAIN / "CURRENT").read_text() == "one"
@@ -192,13 +192,13 @@ def test_single_nodes_start_from_the_public_part_of_a_long_chain(
 
 def test_observer_is_stopped_rather_than_a_validator(tmp_path: Path, backed_up: Callable[..., BackupResult]) -> None:
     bank = bft_network(tmp_path / "bank", 2, 1)
-    platform = FakeNetwork(bank.load(), running=True)
+    platform = FakePlatform(bank.load(), running=True)
     assert backed_up(bank, platform, online=True).stopped == ["node3"]
 
 
 def test_backup_reports_when_every_validator_is_needed(tmp_path: Path, backed_up: Callable[..., BackupResult]) -> None:
     bank = bft_network(tmp_path / "bank", 3)
-    platform = FakeNetwork(bank.load(), running=True)
+    platform = FakePlatform(bank.load(), running=True)
     with pytest.raises(UsageError, match="node3 cannot be stopped for its copy, as blocks need every validator"):
         backed_up(bank, platform, online=True)
     assert changes(platform) == []
@@ -214,7 +214,7 @@ def test_nodes_with_separate_chains_are_stopped_in_turn(
     for node in generated.load().nodes:
         (generated.node(node.name) / CHAIN).mkdir()
         (generated.node(node.name) / CHAIN / "CURRENT").write_text(node.name)
-    platform = FakeNetwork(generated.load(), running=True)
+    platform = FakePlatform(generated.load(), running=True)
     made = backed_up(generated, platform, names=["node2", "node4"])
     assert changes(platform) == [
         ("stop", "node2"),
@@ -233,7 +233,7 @@ def test_nodes_with_separate_chains_are_stopped_in_turn(
 def test_backup_aborts_if_a_node_does_not_restart(
     generated: NetworkDirectory, backed_up: Callable[..., BackupResult]
 ) -> None:
-    platform = FakeNetwork(generated.load(), running=True)
+    platform = FakePlatform(generated.load(), running=True)
     platform.becomes["node1"] = "failed"
     platform.errors["node1"] = "no room"
 
@@ -250,7 +250,7 @@ def test_backup_aborts_if_a_node_does_not_restart(
 def test_complete_backup_is_kept_when_its_node_restarts_late(
     bank: NetworkDirectory, backed_up: Callable[..., BackupResult]
 ) -> None:
-    platform = FakeNetwork(bank.load(), running=True)
+    platform = FakePlatform(bank.load(), running=True)
     platform.becomes["node4"] = "failed"
 
     def hurry() -> None:
@@ -265,7 +265,7 @@ def test_complete_backup_is_kept_when_its_node_restarts_late(
 def test_ctrl_c_starts_the_node_again_and_leaves_no_file(
     bank: NetworkDirectory, backed_up: Callable[..., BackupResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    platform = FakeNetwork(bank.load(), running=True)
+    platform = FakePlatform(bank.load(), running=True)
 
     def pressed(self: Writer, name: str, descriptor: int) -> None:
         if platform.states["node4"] == "stopped":
@@ -282,7 +282,7 @@ def test_ctrl_c_starts_the_node_again_and_leaves_no_file(
 def test_next_backup_starts_nodes_that_a_killed_backup_left_stopped(
     bank: NetworkDirectory, backed_up: Callable[..., BackupResult]
 ) -> None:
-    platform = FakeNetwork(bank.load(), running=True)
+    platform = FakePlatform(bank.load(), running=True)
     platform.put({"node2": "stopped"})
     (bank.state / "paused").write_text("node2")
     backed_up(bank, platform)
@@ -293,7 +293,7 @@ def test_next_backup_starts_nodes_that_a_killed_backup_left_stopped(
 def test_starting_a_node_during_its_backup_invalidates_the_copy(
     bank: NetworkDirectory, backed_up: Callable[..., BackupResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    platform = FakeNetwork(bank.load(), running=True)
+    platform = FakePlatform(bank.load(), running=True)
     add = Writer.add_file
 
     def started(self: Writer, name: str, descriptor: int) -> None:
@@ -327,7 +327,7 @@ def test_raft_is_copied_as_a_whole_or_not_at_all(
 
     generate(directory, spec, addresses, silent)
     with pytest.raises(UsageError, match="with raft the copies are consistent only if no node is running"):
-        backed_up(directory, FakeNetwork(directory.load(), running=True))
+        backed_up(directory, FakePlatform(directory.load(), running=True))
     made = backed_up(directory)
     shutil.rmtree(directory.node("node2"))
     with pytest.raises(UsageError, match="node2 cannot be restored alone: raft relies on what a member"):
@@ -429,9 +429,9 @@ def test_network_can_be_restored_without_shared_data(
     for node in bank.load().nodes:  # the state of a node that was started there
         shutil.copy(bank.genesis, copy.node(node.name))
         shutil.copy(bank.node(node.name) / "node.json", copy.node(node.name))
-    platform = FakeNetwork(bank.load())
+    platform = FakePlatform(bank.load())
     platform.directory = copy
-    back_up(platform, back.path, keys[0], silent)
+    back_up(platform.open(), back.path, keys[0], silent)
     home = NetworkDirectory(tmp_path / "home")
     spec = restore_network(back.path, keys[1], home, silent, runtime="process").spec
     assert (spec.runtime, spec.identities, read_network_id(home.path)) == (
@@ -553,7 +553,7 @@ def test_clique_keeps_no_signing_state() -> None:
 def test_halted_network_is_copied_from_the_highest_node(
     bank: NetworkDirectory, backed_up: Callable[..., BackupResult]
 ) -> None:
-    platform = FakeNetwork(bank.load(), running=True)
+    platform = FakePlatform(bank.load(), running=True)
     platform.put(dict.fromkeys(["node1", "node2", "node3", "node4"], "stalled"))
     made = backed_up(bank, platform, online=True)
     assert (made.stopped, made.stood_still, made.warning) == (["node4"], True, None)

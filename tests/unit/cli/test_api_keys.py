@@ -15,7 +15,7 @@ from quorumkit.model.api_keys import change_keys
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_record import read_record
 from quorumkit.model.spec_file import parse_spec
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakePlatform
 
 JWT = {"issuer": "https://id.example", "jwks_url": "https://id.example/keys"}
 
@@ -135,10 +135,10 @@ def test_private_right_needs_private_transactions(tmp_path, capsys):
 def containers(network, monkeypatch):
     """The network with its keys on volumes, where only running nodes can be reached."""
     directory = NetworkDirectory(network)
-    platform = FakeNetwork(directory.load(), running=True)
+    platform = FakePlatform(directory.load(), running=True)
     platform.spec = platform.spec.model_copy(update={"runtime": "compose", "identities": "exchanged"})
     platform.answers["node_api_keys"] = lambda name, _, add, remove: change_keys(directory.node(name), add, remove)
-    monkeypatch.setattr("quorumkit.operations.network.load_network", lambda _: platform)
+    monkeypatch.setattr("quorumkit.operations.network.load_network", lambda _: platform.open())
     return platform
 
 

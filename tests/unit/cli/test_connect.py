@@ -20,9 +20,8 @@ from quorumkit.model.spec_file import parse_spec
 from quorumkit.operations.applications.connect import NO_KEY, TOOLS, connection_to, snippet
 from quorumkit.operations.applications.developer_accounts import AccountOptions, add_developer_accounts
 from quorumkit.operations.lifecycle.create import generate
-from quorumkit.platforms.base import Tunnel
 from quorumkit.util.reporting import silent
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakePlatform
 from support.fake_rpc import FakeRpc, refusal
 from support.samples import bft_addresses, fixed_addresses, spec_of
 
@@ -32,19 +31,19 @@ KEY = "0xac0974bec39a17e36ba4a6b4d238ff944bacb478cbed5efcae784d7bf4f2ff80"
 URL = "http://127.0.0.1:8545"
 
 
-def network_in(path: Path, monkeypatch: pytest.MonkeyPatch, *, accounts: int) -> FakeNetwork:
+def network_in(path: Path, monkeypatch: pytest.MonkeyPatch, *, accounts: int) -> FakePlatform:
     """Creates three running nodes."""
     directory = NetworkDirectory(path)
     asked = AccountOptions(count=accounts, mnemonic=WELL_KNOWN if accounts else None)
     spec = spec_of(rpc={"developer": True})
     generate(directory, add_developer_accounts(directory, spec, asked), fixed_addresses, silent)
-    platform = FakeNetwork(directory.load(), running=True)
+    platform = FakePlatform(directory.load(), running=True)
     platform.replace_all(monkeypatch)
     return platform
 
 
 @pytest.fixture
-def platform(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeNetwork:
+def platform(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakePlatform:
     monkeypatch.chdir(tmp_path)
     return network_in(tmp_path / "mynet", monkeypatch, accounts=2)
 
@@ -59,7 +58,7 @@ def variables(text: str) -> dict[str, str]:
     return dict(words[1].split("=", 1) for line in text.splitlines() if (words := shlex.split(line))[0] == "export")
 
 
-def test_shows_the_url_and_no_key(platform: FakeNetwork, capsys: Capture) -> None:
+def test_shows_the_url_and_no_key(platform: FakePlatform, capsys: Capture) -> None:
     out, err = printed(capsys)
     for reported in ("http://127.0.0.1:10001", "ws://127.0.0.1:10001", "1337", ACCOUNT, *TOOLS):
         assert reported in out
@@ -71,12 +70,12 @@ def test_shows_the_url_and_no_key(platform: FakeNetwork, capsys: Capture) -> Non
     assert KEY in json.loads(printed(capsys, "--json", "--to", "viem")[0])["snippet"]
 
 
-def test_account_is_named_as_a_developer_account(platform: FakeNetwork, capsys: Capture) -> None:
+def test_account_is_named_as_a_developer_account(platform: FakePlatform, capsys: Capture) -> None:
     assert f"{ACCOUNT}  (developer account, for tests only: its key is public)" in printed(capsys)[0]
     assert json.loads(printed(capsys, "--json")[0])["account_kind"] == "developer"
 
 
-def test_uses_the_first_ready_node_or_the_named_node(platform: FakeNetwork, capsys: Capture) -> None:
+def test_uses_the_first_ready_node_or_the_named_node(platform: FakePlatform, capsys: Capture) -> None:
     platform.states["node1"] = "syncing"
     assert variables(printed(capsys, "--to", "env")[0])["ETH_RPC_URL"].endswith(":10002")
     assert variables(printed(capsys, "--to", "env", "--node", "3")[0])["ETH_RPC_URL"].endswith(":10003")
@@ -90,13 +89,13 @@ def test_node_after_a_removed_node_is_found_by_name(
     monkeypatch.chdir(tmp_path)
     spec = spec_of(3, 1, nodes={"validators": 3, "observers": 1, "removed": [2]})
     generate(NetworkDirectory(tmp_path / "mynet"), spec, fixed_addresses, silent)
-    platform = FakeNetwork(NetworkDirectory(tmp_path / "mynet").load(), running=True)
+    platform = FakePlatform(NetworkDirectory(tmp_path / "mynet").load(), running=True)
     platform.replace_all(monkeypatch)
     for name in ("node3", "node4"):
         assert json.loads(printed(capsys, "--json", "--node", name)[0])["node"] == name
 
 
-def test_snippet_goes_to_stdout_and_warnings_to_stderr(platform: FakeNetwork, capsys: Capture) -> None:
+def test_snippet_goes_to_stdout_and_warnings_to_stderr(platform: FakePlatform, capsys: Capture) -> None:
     platform.states.update(dict.fromkeys(platform.states, "stopped"))
     out, err = printed(capsys, "--to", "env")
     assert variables(out)["PRIVATE_KEY"] == KEY
@@ -111,8 +110,8 @@ def test_unknown_account_gets_a_placeholder(tmp_path: Path, monkeypatch: pytest.
     assert printed(capsys, str(tmp_path / "bank"), "--to", "curl")[1] == "", "that takes no key"
 
 
-def test_unreachable_node_gets_a_tunnel(platform: FakeNetwork, capsys: Capture) -> None:
-    platform.tunnels["node1"] = Tunnel(["kubectl", "port-forward", "pod/bank-0", "8545"], URL)
+def test_unreachable_node_gets_a_tunnel(platform: FakePlatform, capsys: Capture) -> None:
+    platform.tunnels["node1"] = ["kubectl", "port-forward", "pod/bank-0"]
     out, err = printed(capsys, "--to", "env")
     assert variables(out)["ETH_RPC_URL"] == URL
     assert "kubectl port-forward pod/bank-0 8545" in err
@@ -132,7 +131,7 @@ def test_each_snippet_is_complete(tool: str) -> None:
         assert "4242" in text
 
 
-def test_hardhat_gets_an_entry_with_the_keys_of_all_developer_accounts(platform: FakeNetwork, capsys: Capture) -> None:
+def test_hardhat_gets_an_entry_with_the_keys_of_all_developer_accounts(platform: FakePlatform, capsys: Capture) -> None:
     text = printed(capsys, "--to", "hardhat")[0]
     assert "defineConfig" not in text, "it would replace the plugins and the compiler of the user's project"
     assert text.count("'0x") == 2
@@ -175,12 +174,12 @@ def test_node_status_is_not_evaluated_by_the_shell() -> None:
 
 
 @pytest.fixture
-def with_spec(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., FakeNetwork]:
+def with_spec(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., FakePlatform]:
     """Returns a function that creates three running `bft` nodes with these fields in their spec."""
 
-    def create(**fields: object) -> FakeNetwork:
+    def create(**fields: object) -> FakePlatform:
         directory, spec = NetworkDirectory(tmp_path), parse_spec({"name": "bank", "nodes": {"validators": 3}, **fields})
-        network = FakeNetwork(generate(directory, spec, bft_addresses(spec), silent), running=True)
+        network = FakePlatform(generate(directory, spec, bft_addresses(spec), silent), running=True)
         network.answers["node_api_keys"] = lambda name, _, add, remove: change_keys(directory.node(name), add, remove)
         network.replace_all(monkeypatch)
         return network
@@ -279,7 +278,7 @@ def test_private_url_needs_parties_and_a_running_node(with_spec, capsys: Capture
     assert "only a running node knows the chain id" in refused(capsys, "--private-for", "2", code=1)
 
 
-def test_private_url_needs_private_transactions(platform: FakeNetwork, capsys: Capture) -> None:
+def test_private_url_needs_private_transactions(platform: FakePlatform, capsys: Capture) -> None:
     assert "bank has no private transactions" in refused(capsys, "--private-for", "2")
 
 

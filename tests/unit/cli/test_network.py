@@ -21,13 +21,13 @@ from quorumkit.operations.lifecycle.url_changes import UrlChange
 from quorumkit.operations.verify import VALUE, PrivateVerification, Verification
 from quorumkit.platforms.base import Command
 from support.clique import CLIQUE
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakePlatform, echo_console
 from support.fake_storage_node import Chain, FakeNode
 
 Capture = pytest.CaptureFixture[str]
 
 
-def with_clients(platform: FakeNetwork, **values: int) -> None:
+def with_clients(platform: FakePlatform, **values: int) -> None:
     """Gives the nodes clients on a new chain. `values` sets the contract's value on some nodes."""
     chain = Chain()
     for name in platform.states:
@@ -35,10 +35,10 @@ def with_clients(platform: FakeNetwork, **values: int) -> None:
 
 
 @pytest.fixture
-def platform(generated: NetworkDirectory, monkeypatch: pytest.MonkeyPatch) -> FakeNetwork:
+def platform(generated: NetworkDirectory, monkeypatch: pytest.MonkeyPatch) -> FakePlatform:
     """The platform of `bank`, in the working directory."""
     monkeypatch.chdir(generated.path.parent)
-    platform = FakeNetwork(generated.load())
+    platform = FakePlatform(generated.load())
     with_clients(platform)
 
     platform.replace_all(monkeypatch)
@@ -51,7 +51,7 @@ def printed(capsys: Capture, *words: str, code: int = 0) -> str:
     return capsys.readouterr().out
 
 
-def test_up_shows_the_nodes(platform: FakeNetwork, capsys: Capture) -> None:
+def test_up_shows_the_nodes(platform: FakePlatform, capsys: Capture) -> None:
     out = printed(capsys, "up", "bank").splitlines()
     assert out[0] == "bank: 3 validators, 1 observer, geth 1.13.15, clique every 1 s, chain id 1337: running"
     assert out[1].split() == ["NODE", "ROLE", "STATE", "BLOCK", "PEERS", "RPC"]
@@ -59,7 +59,7 @@ def test_up_shows_the_nodes(platform: FakeNetwork, capsys: Capture) -> None:
     assert out[6:] == ["connect your tools: quorumkit connect bank"]
 
 
-def test_up_and_verify_shows_both(platform: FakeNetwork, capsys: Capture) -> None:
+def test_up_and_verify_shows_both(platform: FakePlatform, capsys: Capture) -> None:
     out = printed(capsys, "up", "bank", "--verify")
     assert "holds 42 on all 4 nodes at block 5, with the same hash" in out.splitlines()[-1]
     with_clients(platform)
@@ -68,7 +68,7 @@ def test_up_and_verify_shows_both(platform: FakeNetwork, capsys: Capture) -> Non
     assert answer["verify"]["ok"] is True
 
 
-def test_up_reports_a_needed_restart_and_restarts_on_request(platform: FakeNetwork, capsys: Capture) -> None:
+def test_up_reports_a_needed_restart_and_restarts_on_request(platform: FakePlatform, capsys: Capture) -> None:
     platform.configured = None  # by an earlier Quorumkit
     names = ["node1", "node2", "node3", "node4"]
     advice = "node1, node2, node3, node4 need a restart for a newer Quorumkit: quorumkit up --restart bank"
@@ -81,7 +81,7 @@ def test_up_reports_a_needed_restart_and_restarts_on_request(platform: FakeNetwo
     assert json.loads(printed(capsys, "up", "bank", "--restart", "--json"))["restart"]["done"] is True
 
 
-def test_up_stops_no_node_that_lacks_its_certificate(platform: FakeNetwork, capsys: Capture) -> None:
+def test_up_stops_no_node_that_lacks_its_certificate(platform: FakePlatform, capsys: Capture) -> None:
     spec = Path("bank/quorumkit.yaml")
     spec.write_text(spec.read_text() + "rpc: {tls: true}\n")
     platform.configured = None
@@ -91,7 +91,7 @@ def test_up_stops_no_node_that_lacks_its_certificate(platform: FakeNetwork, caps
 
 
 def test_up_waits_for_the_gateway_only_if_the_running_nodes_have_it(
-    platform: FakeNetwork, capsys: Capture, monkeypatch: pytest.MonkeyPatch
+    platform: FakePlatform, capsys: Capture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def noted(spec: object) -> None:
         platform.calls.append("gateway")
@@ -104,7 +104,7 @@ def test_up_waits_for_the_gateway_only_if_the_running_nodes_have_it(
 
 
 def test_up_verifies_the_nodes_once_they_have_the_current_settings(
-    platform: FakeNetwork, capsys: Capture, monkeypatch: pytest.MonkeyPatch
+    platform: FakePlatform, capsys: Capture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     whole = verify.verify_network
 
@@ -119,7 +119,7 @@ def test_up_verifies_the_nodes_once_they_have_the_current_settings(
 
 
 def test_up_reports_outdated_settings_when_it_cannot_verify(
-    platform: FakeNetwork, capsys: Capture, monkeypatch: pytest.MonkeyPatch
+    platform: FakePlatform, capsys: Capture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def refused(*arguments: Any, **options: Any) -> Any:
         raise RpcError("node1: this network has no private transactions")
@@ -134,14 +134,14 @@ def test_up_reports_outdated_settings_when_it_cannot_verify(
     assert "quorumkit up --verify --restart bank" in stderr
 
 
-def test_up_exits_with_1_where_verification_fails(platform: FakeNetwork, capsys: Capture) -> None:
+def test_up_exits_with_1_where_verification_fails(platform: FakePlatform, capsys: Capture) -> None:
     with_clients(platform, node2=7)
     assert "  node2: reads 7, not 42" in printed(capsys, "up", "bank", "--verify", code=1)
     with_clients(platform, node2=7)
     assert json.loads(printed(capsys, "verify", "bank", "--json", code=1))["reads"]["node2"] == 7
 
 
-def test_up_reports_changes(platform: FakeNetwork, capsys: Capture, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_up_reports_changes(platform: FakePlatform, capsys: Capture, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(up, "check_programs", lambda *arguments, **options: ["geth is another one"])
     moved = [UrlChange("node1", "http://a", "http://b", "port 1 is taken")]
     monkeypatch.setattr("quorumkit.operations.lifecycle.up.changed_urls", lambda *arguments: moved)
@@ -152,7 +152,7 @@ def test_up_reports_changes(platform: FakeNetwork, capsys: Capture, monkeypatch:
     assert answer["moved"] == [moved[0].to_json()]
 
 
-def test_status_shows_what_is_wrong(platform: FakeNetwork, capsys: Capture) -> None:
+def test_status_shows_what_is_wrong(platform: FakePlatform, capsys: Capture) -> None:
     platform.put(dict.fromkeys(platform.states, "running"))
     platform.put({"node2": "stalled"})
     platform.errors["node2"] = "its client does not answer"
@@ -163,7 +163,7 @@ def test_status_shows_what_is_wrong(platform: FakeNetwork, capsys: Capture) -> N
     assert out[-1] == "node2: its client does not answer"
 
 
-def test_watched_status_prints_a_line_per_change(platform: FakeNetwork, capsys: Capture) -> None:
+def test_watched_status_prints_a_line_per_change(platform: FakePlatform, capsys: Capture) -> None:
     platform.put(dict.fromkeys(platform.states, "running"))
     platform.when_watched = lambda: platform.put(dict.fromkeys(platform.states, "stopped"))
     assert run(["status", "bank", "--watch", "--json"]) == 1
@@ -175,7 +175,7 @@ def test_watched_status_prints_a_line_per_change(platform: FakeNetwork, capsys: 
     assert "4 of 4 running  (Ctrl-C ends)" in printed(capsys, "status", "bank", "-w", code=130)
 
 
-def test_down_and_destroy_print_their_results(platform: FakeNetwork, capsys: Capture) -> None:
+def test_down_and_destroy_print_their_results(platform: FakePlatform, capsys: Capture) -> None:
     assert printed(capsys, "down", "bank") == "bank: was not running\n"
     platform.put({"node1": "running"})
     assert json.loads(printed(capsys, "down", "bank", "--json")) == {"network": "bank", "stopped": True}
@@ -184,7 +184,7 @@ def test_down_and_destroy_print_their_results(platform: FakeNetwork, capsys: Cap
     assert not Path("bank").exists()
 
 
-def test_nodes_are_stopped_started_and_restarted(platform: FakeNetwork, capsys: Capture) -> None:
+def test_nodes_are_stopped_started_and_restarted(platform: FakePlatform, capsys: Capture) -> None:
     assert printed(capsys, "node", "stop", "2", "node3", "-d", "bank") == "node2, node3: stopped\n"
     answer = json.loads(printed(capsys, "node", "restart", "1", "-d", "bank", "--json"))
     assert answer == {"network": "bank", "nodes": ["node1"], "done": "restarted"}
@@ -192,9 +192,9 @@ def test_nodes_are_stopped_started_and_restarted(platform: FakeNetwork, capsys: 
 
 
 def test_restart_returns_once_the_port_is_open(
-    platform: FakeNetwork, capsys: Capture, monkeypatch: pytest.MonkeyPatch
+    platform: FakePlatform, capsys: Capture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    look, opening = platform.look, [False, True, True]
+    look, opening = platform.report, [False, True, True]
 
     async def look_while_it_opens() -> list[NodeStatus]:
         statuses = await look()
@@ -202,13 +202,13 @@ def test_restart_returns_once_the_port_is_open(
         platform.put({})
         return statuses
 
-    monkeypatch.setattr(platform, "look", look_while_it_opens)
+    monkeypatch.setattr(platform, "report", look_while_it_opens)
     assert printed(capsys, "node", "restart", "1", "-d", "bank") == "node1: restarted\n"
     assert not opening
 
 
 @pytest.mark.parametrize("change", ["start", "restart"])
-def test_node_that_keeps_exiting_is_not_called_started(change: str, platform: FakeNetwork, capsys: Capture) -> None:
+def test_node_that_keeps_exiting_is_not_called_started(change: str, platform: FakePlatform, capsys: Capture) -> None:
     platform.becomes["node2"], platform.errors["node2"] = "failed", "nodekey: does not match"
     assert run(["node", change, "1", "2", "-d", "bank"]) == 1
     out, err = capsys.readouterr()
@@ -216,7 +216,7 @@ def test_node_that_keeps_exiting_is_not_called_started(change: str, platform: Fa
     assert "node2 did not start: nodekey: does not match\n  try: see `quorumkit logs node2 -d bank`" in err
 
 
-def test_stop_warns_if_it_halts_the_chain(platform: FakeNetwork, capsys: Capture) -> None:
+def test_stop_warns_if_it_halts_the_chain(platform: FakePlatform, capsys: Capture) -> None:
     running = dict.fromkeys(platform.states, "running")
     platform.put(running)
     stops = ["node", "stop", "1", "2", "3", "-d", "bank"]
@@ -228,7 +228,7 @@ def test_stop_warns_if_it_halts_the_chain(platform: FakeNetwork, capsys: Capture
     assert "warning: Blocks stop: " in capsys.readouterr().err
 
 
-def test_stop_that_halts_the_chain_asks_at_a_terminal(platform: FakeNetwork, monkeypatch: Any) -> None:
+def test_stop_that_halts_the_chain_asks_at_a_terminal(platform: FakePlatform, monkeypatch: Any) -> None:
     platform.put(dict.fromkeys(platform.states, "running"))
     stops = ["node", "stop", "1", "2", "3", "-d", "bank"]
     monkeypatch.setattr(nodes, "is_terminal", lambda stream: True)
@@ -238,13 +238,13 @@ def test_stop_that_halts_the_chain_asks_at_a_terminal(platform: FakeNetwork, mon
     assert run([*stops, "--yes"]) == 0
 
 
-def test_json_logs_are_for_one_node(platform: FakeNetwork, capsys: Capture) -> None:
+def test_json_logs_are_for_one_node(platform: FakePlatform, capsys: Capture) -> None:
     line = json.loads(printed(capsys, "logs", "2", "-d", "bank", "--json", "--lines", "3"))
     assert line == {"node": "node2", "line": "node2 follow=False lines=3"}
     assert run(["logs", "-d", "bank", "--json"]) == 2
 
 
-def test_exec_runs_in_the_nodes_environment(platform: FakeNetwork, capsys: Capture) -> None:
+def test_exec_runs_in_the_nodes_environment(platform: FakePlatform, capsys: Capture) -> None:
     words = ["exec", "node2", "-d", "bank", "--json", "--"]
     answer = json.loads(printed(capsys, *words, "sh", "-c", "echo $QUORUMKIT_NODE; echo x >&2; exit 3", code=3))
     assert answer == {"node": "node2", "exit_code": 3, "stdout": "node2\n", "stderr": "x\n"}
@@ -252,7 +252,7 @@ def test_exec_runs_in_the_nodes_environment(platform: FakeNetwork, capsys: Captu
     assert "is it installed, and on PATH?" in capsys.readouterr().out
 
 
-def test_exec_without_json_replaces_the_process(platform: FakeNetwork, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_exec_without_json_replaces_the_process(platform: FakePlatform, monkeypatch: pytest.MonkeyPatch) -> None:
     ran: list[tuple[str, list[str], str]] = []
 
     class Replaced(Exception):
@@ -270,7 +270,8 @@ def test_exec_without_json_replaces_the_process(platform: FakeNetwork, monkeypat
     assert ran[1][1] == ["echo", "node1", "node2", "node3", "node4", "follow=True", "lines=100"]
 
 
-def test_console_evaluates_an_expression(platform: FakeNetwork, capsys: Capture) -> None:
+def test_console_evaluates_an_expression(platform: FakePlatform, capsys: Capture, monkeypatch) -> None:
+    monkeypatch.setattr("quorumkit.platforms.nodes.client_console", echo_console)
     platform.put({"node2": "running"})
     answer = json.loads(printed(capsys, "console", "2", "-d", "bank", "--exec", "eth.blockNumber", "--json"))
     assert answer == {"node": "2", "result": "node2 eth.blockNumber"}
@@ -280,10 +281,10 @@ def test_console_evaluates_an_expression(platform: FakeNetwork, capsys: Capture)
     assert run(["console", "-d", "bank"]) == 2
 
 
-def test_failing_javascript_sets_the_exit_code(platform: FakeNetwork, capsys: Capture) -> None:
+def test_failing_javascript_sets_the_exit_code(platform: FakePlatform, capsys: Capture, monkeypatch) -> None:
     platform.put({"node1": "running"})
     failing = Command(["printf", "some words\nFAILED\n"], Path(), failure="FAILED")
-    platform.console = lambda node, *, execute: failing  # type: ignore[method-assign]
+    monkeypatch.setattr("quorumkit.platforms.nodes.client_console", lambda *_, **__: failing)
     assert printed(capsys, "console", "1", "-d", "bank", "--exec", "x", code=1) == "some words\n"
     answer = json.loads(printed(capsys, "console", "1", "-d", "bank", "--exec", "x", "--json", code=1))
     assert answer["error"]["message"] == "some words"
@@ -293,7 +294,7 @@ def test_failing_javascript_sets_the_exit_code(platform: FakeNetwork, capsys: Ca
     assert answer["error"]["message"] == "broken"
 
 
-def test_nodes_with_own_keys_have_none_before_the_first_start(platform: FakeNetwork, capsys: Capture) -> None:
+def test_nodes_with_own_keys_have_none_before_the_first_start(platform: FakePlatform, capsys: Capture) -> None:
     words = ["init", "other", "-n", "2", "--runtime", "compose", "--no-shared-data"]
     assert printed(capsys, *words).splitlines() == [
         "other: 2 nodes, which create their own keys when they start, in other",
@@ -345,7 +346,7 @@ def replacement(signed: list[str], *, replaced: bool) -> dict[str, Any]:
 
 
 @pytest.fixture
-def exchanged(platform: FakeNetwork, monkeypatch: pytest.MonkeyPatch) -> FakeNetwork:
+def exchanged(platform: FakePlatform, monkeypatch: pytest.MonkeyPatch) -> FakePlatform:
     """A network whose nodes made their own keys; all run."""
     spec = platform.spec.model_copy(update={"identities": "exchanged"})
     monkeypatch.setattr(NetworkDirectory, "read_spec", lambda directory: spec)
@@ -354,7 +355,7 @@ def exchanged(platform: FakeNetwork, monkeypatch: pytest.MonkeyPatch) -> FakeNet
     return platform
 
 
-def test_node_is_replaced_once_enough_have_signed(exchanged: FakeNetwork, capsys: Capture) -> None:
+def test_node_is_replaced_once_enough_have_signed(exchanged: FakePlatform, capsys: Capture) -> None:
     answers = {"node1": replacement(["node1"], replaced=False), "node2": replacement(["node1", "node2"], replaced=True)}
     exchanged.answers["node_replace"] = lambda name, lost: answers[name]
     out = printed(capsys, "node", "replace", "node3", "-d", "bank")
@@ -362,7 +363,7 @@ def test_node_is_replaced_once_enough_have_signed(exchanged: FakeNetwork, capsys
     assert [call[0] for call in exchanged.calls if call[1] == "node_replace"] == ["node1", "node2"]
 
 
-def test_while_signatures_are_missing_the_exit_code_is_3(exchanged: FakeNetwork, capsys: Capture) -> None:
+def test_while_signatures_are_missing_the_exit_code_is_3(exchanged: FakePlatform, capsys: Capture) -> None:
     exchanged.answers["node_replace"] = lambda name, lost: replacement(["node1"], replaced=False)
     exchanged.put({"node2": "stopped"})
     assert run(["node", "replace", "node3", "-d", "bank"]) == 3

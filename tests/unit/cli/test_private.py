@@ -94,20 +94,20 @@ def test_list_marks_the_contracts_of_verify(bank: FakeParties, command: Command)
 def test_list_names_the_nodes_whose_states_differ(bank: FakeParties, command: Command) -> None:
     contract = bank.deploy("node1", "node2")
     bank.states["node3", contract] = "left"
-    bank.network.figures["node2"] = {CATCHING_UP: 1}
+    bank.platform.figures["node2"] = {CATCHING_UP: 1}
     assert rows(command("list"))[0][2] == "active on node1; behind on node2; left on node3"
     assert command("list --json").json["contracts"][0]["state"] == "behind"
 
 
 def test_list_warns_of_nodes_that_it_cannot_ask(bank: FakeParties, command: Command) -> None:
-    bank.network.put({"node2": "stopped"})
+    bank.platform.put({"node2": "stopped"})
     del bank.nodes["node3"].answers["quorumkit_privateMembers"]
     assert command("list").err.splitlines() == [
         "warning: contracts may be missing: node2: cannot be reached",
         "warning: contracts may be missing: node3 runs an earlier Quorumkit, which cannot list private contracts",
     ]
     assert "node2: cannot be reached" in command("list node2", 1).err
-    bank.network.put(dict.fromkeys(bank.nodes, "stopped"))
+    bank.platform.put(dict.fromkeys(bank.nodes, "stopped"))
     assert "not running" in command("list", 1).err
 
 
@@ -234,7 +234,7 @@ def test_node_that_has_left_cannot_change_the_contract(bank: FakeParties, comman
 def test_nothing_is_proposed_if_one_of_the_changes_is_impossible(bank: FakeParties, command: Command) -> None:
     bank.deploy("node1", "node2")
     bank.deploy("node2", "node3")
-    bank.network.put({"node3": "stopped"})
+    bank.platform.put({"node3": "stopped"})
     assert "quorumkit node start node3" in command("remove-party node2 --all", 1).err
     assert not bank.changes
 

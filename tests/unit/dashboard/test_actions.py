@@ -18,7 +18,7 @@ from quorumkit.dashboard.server import Server
 from quorumkit.errors import NodeError
 from quorumkit.model.directory import NetworkDirectory
 from support.dashboard import Fixture
-from support.voting_chain import Chain, operator_of
+from support.voting_chain import Chain
 from support.waiting import until
 
 TOKEN = "a-token"
@@ -145,9 +145,10 @@ async def test_validators_are_voted_in_and_out(fixture: Fixture) -> None:
 
 
 async def test_running_node_of_another_member_is_voted_in_without_a_warning(fixture: Fixture) -> None:
-    Chain(fixture.platform, 3)
-    fixture.platform.answers["node_fork_support"] = lambda *_: [{"node": "node4", "validator": None, "has_fork": True}]
-    view = SimpleNamespace(network=operator_of(fixture.platform, "node1"), changes=ChangeCounter())
+    seats = Chain(fixture.platform, 3).of | {"node4": None}
+    peers = [{"node": name, "validator": seat, "has_fork": True} for name, seat in seats.items()]
+    fixture.platform.answers["node_fork_support"] = lambda *_: peers
+    view = SimpleNamespace(network=fixture.platform.open("node1"), changes=ChangeCounter())
     assert "the vote is open" in (await Actions(view, "token").do("admit", "node4", confirmed=False))["done"]
 
 

@@ -118,6 +118,7 @@ async def test_deleted_directory_is_reported(fixture: Fixture) -> None:
     async with fixture.watching() as watching:
         text = fixture.directory.spec.read_text()
         fixture.directory.spec.unlink()
+        fixture.platform.behind = {"node1": 1}  # the directory is read again when a status changes
         fixture.platform.notify()
         await until(lambda: "not a network" in json.loads(watching.state())["wellbeing"]["detail"])
         fixture.directory.spec.write_text(text)

@@ -24,7 +24,7 @@ from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.operations.privacy.private_contracts import Contract, Overview, Party
 from quorumkit.util.reporting import silent
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakePlatform
 from support.forking_client import Client
 from support.samples import planned, spec_of
 
@@ -35,19 +35,19 @@ LINKS = {
 }
 
 
-class Advancing(FakeNetwork):
+class Advancing(FakePlatform):
     """A network that gains a block each time it is polled."""
 
     height = 7
 
-    async def watch(self) -> AsyncGenerator[list[NodeStatus]]:
+    async def reports(self) -> AsyncGenerator[list[NodeStatus]]:
         while True:
-            yield await self.look()
+            yield await self.report()
             await asyncio.sleep(0)
 
-    async def look(self) -> list[NodeStatus]:
+    async def report(self) -> list[NodeStatus]:
         self.height += 1
-        found = await super().look()
+        found = await super().report()
         for status in found:
             status.block = self.height
         return found
@@ -86,15 +86,15 @@ async def test_clock_shift_that_would_advance_chain_time_is_refused() -> None:
     programs = NodePrograms(planned(spec_of(4, consensus={"kind": "bft"})))
     platform = programs.platform
     for ahead in (-3600, 50):
-        assert len(await put_fault(platform, Fault("clock", ahead=ahead), ["1", "2", "3", "4"])) == 4
-    assert await put_fault(platform, Fault("clock", ahead=3600), ["1"]) == ["node1"]
+        assert len(await put_fault(platform.open(), Fault("clock", ahead=ahead), ["1", "2", "3", "4"])) == 4
+    assert await put_fault(platform.open(), Fault("clock", ahead=3600), ["1"]) == ["node1"]
     with pytest.raises(UsageError, match="with 2 of 4 validators' clocks so far ahead") as refused:
-        await put_fault(platform, Fault("clock", ahead=3600), ["1", "2"])
+        await put_fault(platform.open(), Fault("clock", ahead=3600), ["1", "2"])
     assert "no more than 1 ahead" in str(refused.value.hint)
 
 
 async def put(programs: NodePrograms, fault: Fault, *names: str) -> list[str]:
-    return await put_fault(programs.platform, fault, names)
+    return await put_fault(programs.platform.open(), fault, names)
 
 
 async def test_fault_applies_to_the_named_nodes(programs: NodePrograms) -> None:
@@ -142,20 +142,20 @@ async def test_healing_one_side_of_a_partition_heals_both(
 
     monkeypatch.setattr(platform, "_status", with_faults)
     await put(programs, Fault("partition"), "node1")
-    assert await heal(platform, ["node2"]) == {name: ["partition"] for name in LINKS}
+    assert await heal(platform.open(), ["node2"]) == {name: ["partition"] for name in LINKS}
     await put(programs, Fault("pause"), "node1", "node2")
-    assert await heal(platform, ["node2"]) == {"node2": ["pause"]}
-    assert await heal(platform) == {"node1": ["pause"]}
+    assert await heal(platform.open(), ["node2"]) == {"node2": ["pause"]}
+    assert await heal(platform.open()) == {"node1": ["pause"]}
     platform.put(dict.fromkeys(LINKS, "stopped"))
     with pytest.raises(NotRunningError):
-        await heal(platform)
+        await heal(platform.open())
     with pytest.raises(NotRunningError):
         await put(programs, Fault("partition"), "node1")
 
 
 async def test_interrupt_heals_the_fault(programs: NodePrograms) -> None:
     platform = programs.platform
-    holding = asyncio.create_task(hold_fault(platform, Fault("pause", seconds=60.0), ["1"], silent))
+    holding = asyncio.create_task(hold_fault(platform.open(), Fault("pause", seconds=60.0), ["1"], silent))
     while not programs.present:  # noqa: ASYNC110
         await asyncio.sleep(0)
     await asyncio.sleep(0.01)
@@ -207,7 +207,7 @@ def rehearsed(programs: NodePrograms, path: Path, **options: Any) -> Rehearsal:
     platform.directory = NetworkDirectory(path)
     clients = {name: Ledger(20) for name in platform.states}
     platform.clients = {name: lambda name=name: clients[name] for name in clients}  # type: ignore[misc]
-    return asyncio.run(rehearse(platform, silent, **{"seed": 1, "rounds": 3, "rate": 100} | options))
+    return asyncio.run(rehearse(platform.open(), silent, **{"seed": 1, "rounds": 3, "rate": 100} | options))
 
 
 @pytest.fixture
@@ -252,7 +252,7 @@ def test_lost_private_data_is_a_fault_until_shared_contracts_are_back(
     during = [NodeError("node2 is starting"), [replace(shared, state="behind")], *([[shared]] if returns else [])]
     offered: list[str] = []
 
-    async def list_contracts(network: FakeNetwork, name: str | None = None) -> Overview:
+    async def list_contracts(network: FakePlatform, name: str | None = None) -> Overview:
         is_lost = "node2" in programs.present
         found = [shared, alone] if not is_lost else during.pop(0) if during else []
         if isinstance(found, NodeError):
@@ -308,9 +308,9 @@ async def test_every_second_transaction_is_private_if_supported() -> None:
         network = planned(spec)
         nodes = [replace(node, identity=replace(node.identity, tm_key=f"of {node.name}")) for node in network.nodes]
         network = replace(network, nodes=tuple(nodes))
-        platform = FakeNetwork(network, running=True)
+        platform = FakePlatform(network, running=True)
         platform.clients = dict.fromkeys(LINKS, lambda: Node(7))
-        load = BackgroundLoad(platform, 100.0)
+        load = BackgroundLoad(platform.open(), 100.0)
         asked.clear()
         for node in network.nodes[:2]:
             await load._send(node)
@@ -369,7 +369,7 @@ def test_unhealthy_network_is_not_rehearsed(
 def commanded(programs: NodePrograms, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> NodePrograms:
     """Makes the commands open this network."""
     programs.platform.directory = NetworkDirectory(tmp_path / "bank")
-    monkeypatch.setattr("quorumkit.operations.network.load_network", lambda directory: programs.platform)
+    monkeypatch.setattr("quorumkit.operations.network.load_network", lambda directory: programs.platform.open())
     monkeypatch.setenv("QUORUMKIT_NETWORK", str(tmp_path / "bank"))
     programs.platform.clients = {name: lambda: Ledger(20) for name in programs.platform.states}
     return programs

@@ -25,7 +25,7 @@ from quorumkit.model.spec_file import parse_spec
 from quorumkit.util.reporting import silent
 from quorumkit.util.tasks import background_tasks
 from support.fake_chain import PERIOD, FakeChain
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakePlatform
 from support.samples import planned, spec_of
 
 
@@ -63,7 +63,7 @@ def run_load(
     async def loaded() -> LoadTestResult:
         names = [node.name for node in network.nodes]
         async with chain.serving(names) as urls:
-            platform = FakeNetwork(network, running=True)
+            platform = FakePlatform(network, running=True)
             platform.clients = {name: lambda name=name: HttpRpc(urls[name], where=name) for name in names}  # type: ignore[misc]
             stop = asyncio.Event()
 
@@ -73,7 +73,7 @@ def run_load(
                 if stop_after and "first" not in text and (done or 0) >= stop_after:
                     stop.set()
 
-            return await apply_load(platform, load, progress, stop)
+            return await apply_load(platform.open(), load, progress, stop)
 
     return asyncio.run(loaded())
 
@@ -326,7 +326,7 @@ def test_nothing_is_sent_to_another_network(network: Network) -> None:
 
 async def test_nothing_is_sent_to_a_stopped_network(network: Network) -> None:
     with pytest.raises(NotRunningError) as caught:
-        await apply_load(FakeNetwork(network), Load(), silent)
+        await apply_load(FakePlatform(network).open(), Load(), silent)
     assert caught.value.hint == "start it: quorumkit up"
 
 
@@ -418,7 +418,7 @@ def test_command_shows_the_result(
         return LoadTestResult(outcomes[len(given) - 1], [])
 
     monkeypatch.setattr("quorumkit.loadtest.run.apply_load", applied)
-    monkeypatch.setattr("quorumkit.operations.network.load_network", lambda directory: FakeNetwork(network))
+    monkeypatch.setattr("quorumkit.operations.network.load_network", lambda directory: FakePlatform(network).open())
     page = tmp_path / "load.html"
     assert run(["load", "--rate", "10", "--seconds", "4", "--to", "node1, node2", "--html", str(page)]) == 0
     assert given == [Load(rate=10.0, seconds=4.0, to=("node1", "node2"))]

@@ -13,7 +13,7 @@ from quorumkit.model.node_keys import TM_KEY, TM_PUBLIC_KEY, generate_secrets, w
 from quorumkit.operations.lifecycle.create import generate
 from quorumkit.util.reporting import silent
 from support.fake_migration import FakeImporter, accounts_of
-from support.fake_platform import FakeNetwork, open_with
+from support.fake_platform import FakePlatform, open_with
 from support.migration import EXPORTS
 from support.samples import bft_addresses, spec_of
 from support.states import address
@@ -34,7 +34,7 @@ def nodes(serve, tmp_path, monkeypatch):
         shutil.copyfile(EXPORTS / f"node{number}.key", node / TM_KEY)
         shutil.copyfile(EXPORTS / f"node{number}.pub", node / TM_PUBLIC_KEY)
     generate(directory, spec, bft_addresses(spec), silent)
-    open_with(lambda at, spec, **_: FakeNetwork(at.load_available(), running=True).opened(at, spec), monkeypatch)
+    open_with(lambda at, spec, **_: FakePlatform(at.load_available(), running=True).opened(at, spec), monkeypatch)
     changes = []
     nodes = {number: FakeImporter(key, changes) for number, key in KEYS.items()}
     for number, node in nodes.items():

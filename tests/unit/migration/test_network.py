@@ -24,7 +24,7 @@ from quorumkit.platforms.base import Route
 from quorumkit.util.files import mark_in_use
 from quorumkit.util.reporting import silent
 from support.fake_migration import FakeGoQuorum, FakeImporter, accounts_of_genesis
-from support.fake_platform import FakeNetwork, open_with
+from support.fake_platform import FakePlatform, FakeSocket, open_with
 from support.samples import bft_addresses, planned, spec_of
 from support.states import Account, address, hash_of
 
@@ -53,8 +53,8 @@ class Networks:
         for name, node in self.nodes.items():
             serve(node, directory.node(name) / "geth.ipc")
             serve(node, directory.node(name) / TM_SOCKET, manager=True)
-        self.old = FakeNetwork(plan, running=True)
-        self.old.route = lambda name: Route(client_socket=directory.node(name) / "geth.ipc")
+        self.old = FakePlatform(plan, running=True)
+        self.old.route = lambda name: Route(FakeSocket(self.old), directory.node(name) / "geth.ipc")
         self._readers = {
             node.name: GoQuorumState(self.nodes[node.name], record_of(plan, node), directory.genesis)
             for node in plan.nodes
@@ -69,10 +69,10 @@ class Networks:
         for node in self.nodes.values():
             node.by_hash[hash_of(who)] = who
 
-    def open(self, directory, spec):
+    def open(self, directory, spec, **_):
         if directory.path.name == "old":
             return self.old.opened(directory, spec)
-        new = FakeNetwork(planned(spec))
+        new = FakePlatform(planned(spec))
         new.endpoints = bft_addresses(spec)
         new.clients = {name: lambda name=name: self._started(name, directory) for name in NAMES}
         return new.opened(directory, spec)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -17,9 +18,10 @@ from quorumkit.model.spec_file import SCHEMA_NAME, spec_to_yaml
 from quorumkit.operations.bootstrap import check_spec, record_nodes, start_exchange
 from quorumkit.operations.lifecycle.create import write_before_start, write_network
 from quorumkit.platforms.identities import has_node_records
+from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import silent
-from support.fake_exchange_platform import ExchangingNetwork
-from support.fake_platform import FakeNetwork
+from support.fake_exchange_platform import ExchangingPlatform
+from support.fake_platform import FakePlatform
 from support.samples import identity_number, planned, spec_of
 
 
@@ -29,7 +31,7 @@ class Case:
     def __init__(self, path: Path, spec: NetworkSpec) -> None:
         self.directory = NetworkDirectory(path)
         self.spec = spec
-        self.fake = ExchangingNetwork(planned(spec))
+        self.fake = ExchangingPlatform(planned(spec))
         self.fake.directory = self.directory
         self.messages: list[str] = []
 
@@ -53,7 +55,7 @@ class Case:
             self.fake.statuses[name] = NodeStatus(name, ordinal, "validator", state="exchanging", error=error)
 
     async def form_async(self, timeout: float = 10) -> list[str]:
-        await start_exchange(self.fake, self.progress, timeout)
+        await start_exchange(self.fake.open(), self.progress, timeout)
         return [node.identity.account for node in self.fake.plan.nodes]
 
     def form(self, timeout: float = 10) -> list[str]:
@@ -121,7 +123,7 @@ def test_hanging_poll_respects_the_timeout(case: Case, monkeypatch: pytest.Monke
         await asyncio.sleep(60)
         return []
 
-    monkeypatch.setattr(case.fake, "look", hang)
+    monkeypatch.setattr(case.fake, "report", hang)
     with pytest.raises(WaitTimeoutError, match="no fake answered"):
         case.form(timeout=0.05)
 
@@ -175,13 +177,13 @@ async def test_early_interrupt_stops_nothing(case: Case, monkeypatch: pytest.Mon
     assert case.fake.calls == [] and not case.directory.exists()
 
 
-def test_lost_disk_is_reported_once_the_others_run(case: Case) -> None:
+def test_lost_disk_is_reported_once_the_others_run(case: Case, monkeypatch) -> None:
     case.fake.lost = ["node2"]
     case.fake.on_start = case.agree
     with pytest.raises(NodeError, match="node2: lost its disk"):
         case.form()
     assert case.fake.runs and not has_node_records(case.directory)
-    case.fake.restored = ["node2"]
+    monkeypatch.setattr(OpenNetwork, "copy_restored", AsyncMock(return_value=["node2"]))
     assert case.form() == ACCOUNTS
 
 
@@ -205,7 +207,7 @@ def test_spec_that_drifted_is_refused_before_anything_is_touched(case: Case, tmp
     case.form()
     other = Case(case.directory.path, spec_of(3, identities="exchanged", runtime="compose", chain_id=4242))
     case.directory.spec.write_bytes(spec_to_yaml(other.spec))
-    checks = (lambda: check_spec(other.directory, other.spec), lambda: write_before_start(other.fake, silent))
+    checks = (lambda: check_spec(other.directory, other.spec), lambda: write_before_start(other.fake.open(), silent))
     for attempt in (*checks, other.form):
         with pytest.raises(GenesisMismatchError, match="chain_id"):
             attempt()
@@ -213,7 +215,7 @@ def test_spec_that_drifted_is_refused_before_anything_is_touched(case: Case, tmp
 
 
 def test_init_writes_the_start_files_and_no_keys(case: Case) -> None:
-    write_before_start(case.fake, silent)
+    write_before_start(case.fake.open(), silent)
     assert case.directory.read_spec() == case.spec and read_network_id(case.directory.path)
     assert (case.directory.state / SCHEMA_NAME).exists(), "which the spec's first line names"
     assert case.fake.calls == ["write files"] and not has_node_records(case.directory)
@@ -224,22 +226,22 @@ def test_init_writes_the_start_files_and_no_keys(case: Case) -> None:
 def test_init_is_refused_if_there_is_nothing_to_prepare(case: Case) -> None:
     case = Case(case.directory.path, spec_of(3, identities="exchanged"))
     with pytest.raises(UsageError, match="nothing to prepare"):
-        write_before_start(case.fake, silent)
+        write_before_start(case.fake.open(), silent)
     assert not case.directory.path.exists()
 
 
 def test_init_writes_the_spec_of_a_founder(case: Case) -> None:
     case = Case(case.directory.path, spec_of(1, identities="exchanged", member={"name": "bank", "host": "127.0.0.11"}))
-    write_before_start(case.fake, silent)
+    write_before_start(case.fake.open(), silent)
     assert case.directory.read_spec() == case.spec and not has_node_records(case.directory)
 
 
 async def test_manually_started_nodes_are_recorded_once_all_report(case: Case) -> None:
-    write_before_start(case.fake, silent)
+    write_before_start(case.fake.open(), silent)
     case.exchanging()
-    assert not await record_nodes(case.fake)
+    assert not await record_nodes(case.fake.open())
     case.agree()
-    assert await record_nodes(case.fake)
+    assert await record_nodes(case.fake.open())
     assert [node.identity.account for node in case.fake.plan.nodes] == ACCOUNTS
     assert (case.directory.node("node3") / RECORD_NAME).exists()
 
@@ -256,10 +258,10 @@ def test_records_written_by_local_nodes_are_used(case: Case) -> None:
 
 
 def test_generated_keys_exist_before_any_node_starts(tmp_path: Path) -> None:
-    fake = FakeNetwork(planned(spec_of(3)))
+    fake = FakePlatform(planned(spec_of(3)))
     fake.directory = NetworkDirectory(tmp_path / "bank")
-    write_network(fake, silent)
+    write_network(fake.open(), silent)
     accounts = [node.identity.account for node in fake.plan.nodes]
     assert len(set(accounts)) == 3 and fake.calls == ["write files"], "nothing is started"
-    write_before_start(fake, silent)
+    write_before_start(fake.open(), silent)
     assert [node.identity.account for node in fake.plan.nodes] == accounts

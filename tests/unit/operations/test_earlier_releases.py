@@ -13,7 +13,7 @@ from quorumkit.operations.checks.check import private_blocked
 from quorumkit.operations.governance.rules_votes import rules_if_any
 from quorumkit.operations.privacy.private_contracts import Page, load_overview
 from quorumkit.platforms.handle import Connections
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakePlatform
 from support.fake_rpc import FakeRpc, refusal
 from support.samples import planned, spec_of
 
@@ -30,22 +30,22 @@ def outcome(error):
 
 @pytest.fixture
 def platform():
-    return FakeNetwork(planned(spec_of(1, consensus={"kind": "bft"})), running=True)
+    return FakePlatform(planned(spec_of(1, consensus={"kind": "bft"})), running=True)
 
 
 @pytest.fixture
 def without_groups(platform, error):
     lists = {f"quorumkit_{name}": [] for name in ("privateMembers", "partyChanges", "privateContracts")}
     rpc = FakeRpc(**lists, quorumkit_privateGroups=error, eth_blockNumber="0x1")
-    return Connections({"node1": rpc}, nodes=platform)
+    return Connections({"node1": rpc}, nodes=platform.open())
 
 
 async def test_rules(platform, error, outcome):
     platform.answers["node_rules"] = Mock(side_effect=error)
     with outcome:
-        assert await rules_if_any(platform) is None
+        assert await rules_if_any(platform.open()) is None
     platform.put({"node1": "stopped"})
-    assert await rules_if_any(platform) is None
+    assert await rules_if_any(platform.open()) is None
 
 
 async def test_roles_of_a_sender(error, outcome):

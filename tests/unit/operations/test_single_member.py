@@ -19,7 +19,6 @@ from quorumkit.engines.node_files import record_of
 from quorumkit.errors import SpecError, UsageError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.last_role import note_role
-from quorumkit.model.members import Member
 from quorumkit.model.rules import OPEN_VOTES
 from quorumkit.model.spec_file import parse_spec
 from quorumkit.operations import other_chains, verify
@@ -29,37 +28,38 @@ from quorumkit.operations.membership import decisions
 from quorumkit.operations.membership.members import _check_not_invited
 from quorumkit.operations.other_chains import compare_with_others
 from quorumkit.operations.verify import PrivateVerification, verify_network
-from quorumkit.platforms.nodes import open_nodes
+from quorumkit.platforms.nodes import OpenNetwork, open_nodes
 from quorumkit.util.reporting import silent
 from quorumkit.util.tasks import background_tasks
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakePlatform
 from support.fake_storage_node import Chain, FakeNode
 from support.forking_client import Client
 from support.rules_network import RulesNetwork
 from support.samples import bft_addresses, planned, spec_of
-from support.voting_chain import operator_of
 from support.waiting import until
+
+pytestmark = pytest.mark.usefixtures("in_tmp_path")
 
 ALIASES = {"node1": "bank", "node2": "insurer", "node3": "carrier"}
 
 
 @pytest.fixture
-def bank(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeNetwork:
+def bank(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> OpenNetwork:
     """The first of three members."""
     monkeypatch.setattr(other_chains, "_POLL", 0)
-    network = FakeNetwork(replace(planned(spec_of(3)), aliases=ALIASES), running=True)
+    network = FakePlatform(replace(planned(spec_of(3)), aliases=ALIASES), running=True)
     network.directory = NetworkDirectory(tmp_path)
-    return operator_of(network, "node1")
+    return network.open("node1")
 
 
-def compares(nodes: FakeNetwork, *answers: dict) -> None:
+def compares(nodes: OpenNetwork, *answers: dict) -> None:
     """Lets the node give these answers, and repeat the last."""
     left = [{"height": 9, "same": {}, "different": {}} | answer for answer in answers]
-    nodes.answers["node_compare_chains"] = lambda *_: left.pop(0) if left[1:] else left[0]
+    nodes.platform.answers["node_compare_chains"] = lambda *_: left.pop(0) if left[1:] else left[0]
 
 
-def test_check_compares_the_other_chains_and_names_what_it_leaves_out(bank: FakeNetwork, capsys) -> None:
-    bank.clients["node1"] = lambda: Client(20)
+def test_check_compares_the_other_chains_and_names_what_it_leaves_out(bank: OpenNetwork, capsys) -> None:
+    bank.platform.clients["node1"] = lambda: Client(20)
     compares(bank, {"same": {"node2": 8}})
     show_checked("ledger", asyncio.run(Checker(bank).look()))
     out = capsys.readouterr().out
@@ -70,25 +70,25 @@ def test_check_compares_the_other_chains_and_names_what_it_leaves_out(bank: Fake
     assert (checked.is_broken, checked.to_json()["others"]["different"]) == (True, {"carrier": 7})
 
 
-async def test_peer_that_lacks_the_block_is_waited_for(bank: FakeNetwork) -> None:
+async def test_peer_that_lacks_the_block_is_waited_for(bank: OpenNetwork) -> None:
     compares(bank, {"same": {"node2": 8, "node3": 2}}, {"height": 10, "same": {"node2": 9, "node3": 2}})
     found = await compare_with_others(bank, wait=0.2)
     assert (found.same, found.not_checked) == (["insurer"], ["the chain of carrier: not reached, or too far behind"])
 
 
-async def test_node_that_cannot_compare_says_so(bank: FakeNetwork) -> None:
+async def test_node_that_cannot_compare_says_so(bank: OpenNetwork) -> None:
     assert "no method" in (await compare_with_others(bank)).not_checked[0]
-    bank.answers["node_compare_chains"] = lambda *_: None
+    bank.platform.answers["node_compare_chains"] = lambda *_: None
     assert "nodes do not show them" in (await compare_with_others(bank)).not_checked[0]
 
 
-async def test_verify_adds_an_own_private_contract_and_fails_on_a_fork(bank: FakeNetwork, monkeypatch, capsys) -> None:
+async def test_verify_adds_an_own_private_contract_and_fails_on_a_fork(bank: OpenNetwork, monkeypatch, capsys) -> None:
     async def alone(connections, *_) -> PrivateVerification:
         return PrivateVerification(ok=True, parties=[*connections])
 
     monkeypatch.setattr(verify, "verify_private", alone)
-    monkeypatch.setattr(FakeNetwork, "tm_keys", {"node1": "key"})
-    bank.clients["node1"] = lambda: FakeNode(Chain())
+    monkeypatch.setattr(OpenNetwork, "tm_keys", {"node1": "key"})
+    bank.platform.clients["node1"] = lambda: FakeNode(Chain())
     compares(bank, {"same": {"node2": 9, "node3": 9}})
     show_verification(await verify_network(bank, silent))
     out = capsys.readouterr().out
@@ -111,7 +111,7 @@ def test_always_for_and_auto_approve_take_members_names(tmp_path: Path) -> None:
     managers = [record_of(plan, node).tm for node in plan.nodes]
     assert [each.auto_approve for each in managers] == [True, False, True]
     assert managers[0].always_for == (plan.node(2).identity.tm_key,)
-    assert (operator_of(FakeNetwork(plan), "node1").always_for, named.public_parties) == (["node2"], [])
+    assert (FakePlatform(plan).open("node1").always_for, named.public_parties) == (["node2"], [])
 
 
 async def test_stopped_node_has_the_role_that_it_last_had(tmp_path: Path) -> None:
@@ -133,9 +133,10 @@ def test_logs_of_a_member_that_never_started(tmp_path: Path, monkeypatch: pytest
 
 
 async def test_new_node_cannot_have_the_number_of_an_invited_member() -> None:
-    network = FakeNetwork(planned(spec_of(2, identities="exchanged")), running=True)
+    network = FakePlatform(planned(spec_of(2, identities="exchanged")), running=True).open()
     await _check_not_invited(network, ["node3"])
-    network.others = [Member(3, network.plan.node(1).identity, "insurer")]
+    plan = replace(planned(spec_of(3)), aliases={"node3": "insurer"})
+    network = FakePlatform(plan, running=True).open("node1", "node2")
     with pytest.raises(UsageError, match="would be node3, but insurer has joined with that number"):
         await _check_not_invited(network, ["node3"])
 
@@ -148,8 +149,11 @@ async def test_watch_shows_decisions_when_containers_report_votes(monkeypatch: p
 
     monkeypatch.setattr(decisions, "list_decisions", listed)
     monkeypatch.setattr(votes, "_DECISIONS_POLL", 0.001)
-    network = FakeNetwork(planned(spec_of(2, runtime="compose")), running=True)
-    async with background_tasks(votes.watch_with_decisions(network, lambda _, waiting: shown.append([*waiting]))):
+    network = FakePlatform(planned(spec_of(2, runtime="compose")), running=True)
+    monkeypatch.setattr(OpenNetwork, "is_near", lambda *_: False)
+    async with background_tasks(
+        votes.watch_with_decisions(network.open(), lambda _, waiting: shown.append([*waiting]))
+    ):
         await until(lambda: shown == [[]])
         network.figures["node1"] = {OPEN_VOTES: 1}
         network.put({})

@@ -13,7 +13,7 @@ from quorumkit.ethereum.accounts import contract_address
 from quorumkit.ethereum.contracts import storage_contract
 from quorumkit.operations.verify import Verification, verify
 from quorumkit.util.reporting import silent
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakePlatform
 from support.fake_storage_node import CONTRACT, SENDER, Chain, FakeNode, hash_of
 from support.samples import planned, spec_of
 
@@ -24,9 +24,9 @@ async def run(*nodes: FakeNode | RpcError, timeout: float = 5) -> Verification:
             raise node
         return node
 
-    network = FakeNetwork(planned(spec_of(len(nodes))), running=True)
+    network = FakePlatform(planned(spec_of(len(nodes))), running=True)
     network.clients = {f"node{n}": partial(connect, node) for n, node in enumerate(nodes, start=1)}
-    result = await verify(network, silent, timeout=timeout)
+    result = await verify(network.open(), silent, timeout=timeout)
     assert all(node.closed for node in nodes if isinstance(node, FakeNode))
     return result
 

@@ -32,7 +32,7 @@ from quorumkit.platforms.compose.render import render_compose, render_exchanged_
 from quorumkit.platforms.ports import container_endpoints
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.reporting import silent
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakePlatform
 from support.logs import Log
 from support.ports import free_ports
 from support.samples import fixed_addresses, planned, spec_of
@@ -280,7 +280,7 @@ def test_gateway_is_shown_in_text_and_json(
 ) -> None:
     directory = NetworkDirectory(tmp_path / "bank")
     generate(directory, spec_of(gateway=True), fixed_addresses, silent)
-    platform = FakeNetwork(directory.load(), running=True)
+    platform = FakePlatform(directory.load(), running=True)
     platform.replace_all(monkeypatch)
     monkeypatch.chdir(tmp_path)
 

@@ -262,7 +262,7 @@ async def test_method_missing_in_release_0_1_0_gives_a_hint(
         return result_of({"error": {"code": METHOD_NOT_FOUND, "message": f"no method {method}"}}, method, "node1")
 
     monkeypatch.setattr(program, "call", refuse)
-    with pytest.raises(RpcError, match=r"node1: .* 0\.1\.0") as caught:
+    with pytest.raises(RpcError, match=r"node1: .* an earlier Quorumkit, which has no method") as caught:
         await network.call("node1", "node_fault", "node1", {})
     assert "quorumkit down, then quorumkit up" in str(caught.value.hint)
 

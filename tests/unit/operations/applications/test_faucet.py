@@ -23,7 +23,7 @@ from quorumkit.operations.applications.developer_accounts import (
 from quorumkit.operations.applications.faucet import FaucetPayment, send_ether
 from quorumkit.operations.lifecycle.create import generate
 from quorumkit.util.reporting import silent
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakePlatform
 from support.fake_storage_node import Chain, FakeNode
 from support.samples import fixed_addresses, spec_of
 
@@ -55,12 +55,12 @@ class Bank(FakeNode):
 
 
 @pytest.fixture
-def bank(tmp_path: Path) -> tuple[NetworkDirectory, FakeNetwork, dict[str, Bank]]:
+def bank(tmp_path: Path) -> tuple[NetworkDirectory, FakePlatform, dict[str, Bank]]:
     """Three running nodes. The first two hold 5 and 50 ether, the developer accounts 100."""
     directory = NetworkDirectory(tmp_path / "bank")
     spec = add_developer_accounts(directory, spec_of(), AccountOptions(count=2, mnemonic=WELL_KNOWN))
     generate(directory, spec, fixed_addresses, silent)
-    platform = FakeNetwork(directory.load(), running=True)
+    platform = FakePlatform(directory.load(), running=True)
     platform.directory = directory
     balances = {
         node.identity.account.lower(): wei
@@ -73,9 +73,9 @@ def bank(tmp_path: Path) -> tuple[NetworkDirectory, FakeNetwork, dict[str, Bank]
     return directory, platform, clients
 
 
-async def pay(bank: tuple[NetworkDirectory, FakeNetwork, Any], wei: int, **options: Any) -> FaucetPayment:
+async def pay(bank: tuple[NetworkDirectory, FakePlatform, Any], wei: int, **options: Any) -> FaucetPayment:
     _, platform, _ = bank
-    return await send_ether(platform, SOMEBODY, wei, **options)
+    return await send_ether(platform.open(), SOMEBODY, wei, **options)
 
 
 async def test_first_node_with_enough_ether_pays(bank: Any) -> None:
@@ -145,7 +145,7 @@ async def test_stopped_or_silent_network_is_reported(bank: Any) -> None:
 async def test_balances_are_read_from_any_node(bank: Any) -> None:
     _, platform, clients = bank
     clients["node1"].broken = "eth_blockNumber"
-    found = await balances_now(platform, [SOMEBODY])
+    found = await balances_now(platform.open(), [SOMEBODY])
     assert found == {SOMEBODY: 7 * ETHER}
 
 

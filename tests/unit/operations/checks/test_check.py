@@ -30,7 +30,7 @@ from quorumkit.operations.checks.check import (
 )
 from quorumkit.operations.verify import PrivateVerification
 from quorumkit.util.reporting import silent
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakePlatform
 from support.forking_client import Client
 from support.samples import planned, spec_of
 
@@ -40,14 +40,14 @@ class Bank:
 
     def __init__(self, path: Path, kind: str = "bft") -> None:
         self.clients = {f"node{n}": Client(20 + n) for n in (1, 2, 3)}
-        self.platform = FakeNetwork(planned(spec_of(3, consensus={"kind": kind})), running=True)
+        self.platform = FakePlatform(planned(spec_of(3, consensus={"kind": kind})), running=True)
         self.platform.clients = {name: lambda name=name: self.clients[name] for name in self.clients}  # type: ignore[misc]
         self.platform.answers["supervisor_clock"] = lambda name: time.time() + self.ahead.get(name, 0)
         self.ahead: dict[str, float] = {}
         self.directory = self.platform.directory = NetworkDirectory(path / "bank")
 
     def checker(self, *transactions: str) -> Checker:
-        return Checker(self.platform, transactions)
+        return Checker(self.platform.open(), transactions)
 
     def check(self, *transactions: str, timeout: float = 0) -> Checked:
         return asyncio.run(self.checker(*transactions).check(silent, timeout))

@@ -16,7 +16,7 @@ from quorumkit.model.node_status import CERTIFICATE_EXPIRY, DiskUsage
 from quorumkit.model.rules import PERMISSIONS, RulesState
 from quorumkit.model.spec_file import changed_spec
 from quorumkit.operations.checks.readiness import check_readiness
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakePlatform
 from support.samples import planned, spec_of
 
 READY = {
@@ -37,9 +37,9 @@ def network_in(
     days_left: float = 90,
     service: str | None = "vault",
     **fields: Any,
-) -> FakeNetwork:
+) -> FakePlatform:
     """Returns a member's node that is ready for production, except for what the arguments change."""
-    network = FakeNetwork(planned(spec_of(1, consensus={"kind": "bft"})), running=True)
+    network = FakePlatform(planned(spec_of(1, consensus={"kind": "bft"})), running=True)
     network.spec = changed_spec(network.spec, READY | fields)
     network.directory = NetworkDirectory(folder)
     network.directory.state.mkdir()
@@ -55,7 +55,7 @@ def network_in(
 
 
 async def notes(network: Any) -> dict[str, str]:
-    findings = await check_readiness(network, await network.status())
+    findings = await check_readiness(nodes := network.open(), await nodes.status())
     assert len(findings) == 9
     assert all(each.advice for each in findings if each.verdict != "ok")
     return {each.subject: each.text for each in findings if each.verdict != "ok"}
@@ -108,7 +108,7 @@ def test_doctor_checks_a_network_only_while_it_runs(
     answer = json.loads(capsys.readouterr().out)
     assert "production" not in answer and answer["findings"][-1]["text"] == "mynet: not running"
 
-    FakeNetwork(NetworkDirectory(Path("mynet")).load(), running=True).replace_all(monkeypatch)
+    FakePlatform(NetworkDirectory(Path("mynet")).load(), running=True).replace_all(monkeypatch)
     assert run(["doctor"]) == code, "notes do not change the exit code"
     shown = capsys.readouterr().out.partition("BEFORE PRODUCTION")[2]
     for text in ("developer accounts come from an unencrypted mnemonic", "clique has no account", "none is known"):

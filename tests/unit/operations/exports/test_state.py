@@ -20,7 +20,7 @@ from quorumkit.model.spec_file import read_spec
 from quorumkit.operations import network as network_module
 from quorumkit.operations.exports.state import Exported, IncompleteStateError, export_state, read_rows
 from quorumkit.util.reporting import silent
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakePlatform
 from support.samples import planned, spec_of
 from support.states import Account, DebugApi, address, hash_of
 
@@ -34,7 +34,7 @@ class Nodes:
     """The nodes of a network, each with a client of its own."""
 
     def __init__(self, network: Network, clients: dict[str, DebugApi], genesis: Path) -> None:
-        self.platform = FakeNetwork(network, running=True)
+        self.platform = FakePlatform(network, running=True)
         self._readers = {
             node.name: GethState(cast("Rpc", clients[node.name]), record_of(network, node), genesis)
             for node in network.nodes
@@ -66,7 +66,7 @@ def nodes_of(network: Network, *clients: DebugApi) -> Nodes:
 
 async def exported(network: Network, nodes: Nodes, to: str | None = "a.state", **more: Any) -> Exported:
     path = Path(to) if to else None
-    return await export_state(nodes.platform, path, silent, **more)
+    return await export_state(nodes.platform.open(), path, silent, **more)
 
 
 async def test_export_has_all_accounts_and_slots_and_the_blocks_root(network: Network) -> None:
@@ -276,7 +276,7 @@ def test_export_and_diff_commands_print_their_results(
     }
     for name, state in (("a.state", SOME), ("b.state", later)):
         platform = nodes_of(network, DebugApi(state)).platform
-        monkeypatch.setattr(network_module, "load_network", lambda directory, each=platform: each)
+        monkeypatch.setattr(network_module, "load_network", lambda directory, each=platform: each.open())
         assert run(["export", "state", "--to", name, "--node", "2", "--json"]) == 0
         assert json.loads(capsys.readouterr().out)["node"] == "node2"
     assert run(["export", "state", "--to", "c.state"]) == 0

@@ -17,9 +17,11 @@ from quorumkit.operations.governance.permissions import (
 )
 from quorumkit.operations.governance.rules_votes import current_rules, rules_at
 from quorumkit.util.reporting import silent
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakePlatform
 from support.rules_network import RulesNetwork
 from support.samples import planned, spec_of
+
+pytestmark = pytest.mark.usefixtures("in_tmp_path")
 
 USERS = [f"0x{number:040x}" for number in range(0xA001, 0xA001 + 52)]
 ALICE, BOB = USERS[:2]
@@ -144,10 +146,10 @@ async def test_temporary_roles_end_with_their_block_also_after_an_error(network)
 
 
 async def test_clique_has_no_rules():
-    clique = FakeNetwork(planned(spec_of()))
-    assert not await enforces_roles(clique)
+    clique = FakePlatform(planned(spec_of()))
+    assert not await enforces_roles(clique.open())
     with pytest.raises(UsageError, match="consensus kind clique has no rules"):
-        await current_rules(clique)
+        await current_rules(clique.open())
 
 
 async def test_node_that_stays_behind_ends_the_wait(network, monkeypatch):

@@ -10,16 +10,16 @@ from quorumkit.cli.main import run
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_status import HALTED
 from quorumkit.operations.governance import resume
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakePlatform
 from support.fake_rpc import refusal
 
 Capture = pytest.CaptureFixture[str]
 
 
 @pytest.fixture
-def halted(generated: NetworkDirectory, monkeypatch: pytest.MonkeyPatch) -> FakeNetwork:
+def halted(generated: NetworkDirectory, monkeypatch: pytest.MonkeyPatch) -> FakePlatform:
     """A network that node2 and node3 halt. The vote of one of them is enough."""
-    network = FakeNetwork(generated.load(), running=True)
+    network = FakePlatform(generated.load(), running=True)
     network.figures = {name: {HALTED: 9} for name in ("node2", "node3")}
 
     def resume_voting(name: str, _: str, force: bool, dry_run: bool) -> int | None:
@@ -39,18 +39,18 @@ def printed(capsys: Capture, *options: str, code: int = 0) -> str:
     return capsys.readouterr()[bool(code)]
 
 
-def test_only_as_many_validators_resume_as_needed(halted: FakeNetwork, capsys: Capture) -> None:
+def test_only_as_many_validators_resume_as_needed(halted: FakePlatform, capsys: Capture) -> None:
     assert printed(capsys) == "node2: voting again from height 9 on\n"
     assert "no validator here halts the chain" in printed(capsys)
 
 
-def test_dry_run_names_all_validators_that_halt_the_chain(halted: FakeNetwork, capsys: Capture) -> None:
+def test_dry_run_names_all_validators_that_halt_the_chain(halted: FakePlatform, capsys: Capture) -> None:
     assert printed(capsys, "--dry-run") == "node2, node3: may vote again from height 9 on\n"
     assert json.loads(printed(capsys, "--json", "--force"))["resumed"] == [{"node": "node2", "height": 9}]
     assert ("node2", "node_resume_voting", "node2", True, False) in halted.calls
 
 
-def test_failed_check_stops_before_the_next_validator(halted: FakeNetwork, capsys: Capture) -> None:
+def test_failed_check_stops_before_the_next_validator(halted: FakePlatform, capsys: Capture) -> None:
     def refuse(*_: object) -> None:
         raise refusal("node2: node1 is ahead")
 
@@ -61,7 +61,7 @@ def test_failed_check_stops_before_the_next_validator(halted: FakeNetwork, capsy
     assert [call[0] for call in halted.calls] == ["node2"]
 
 
-def test_chain_that_still_halts_is_an_error(halted: FakeNetwork, capsys: Capture, monkeypatch) -> None:
+def test_chain_that_still_halts_is_an_error(halted: FakePlatform, capsys: Capture, monkeypatch) -> None:
     monkeypatch.setattr(resume, "SYNC_TIMEOUT", 0.01)
     halted.answers["node_resume_voting"] = lambda name, *_: 9 if name == "node2" else None
     assert "node2 may vote again, but blocks have not continued" in printed(capsys, code=1)

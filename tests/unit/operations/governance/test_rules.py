@@ -10,6 +10,8 @@ from quorumkit.operations.governance.rules import blocks_until, set_fork, set_ga
 from quorumkit.util.reporting import silent
 from support.rules_network import RulesNetwork
 
+pytestmark = pytest.mark.usefixtures("in_tmp_path")
+
 DAY = 86_400
 
 

@@ -60,10 +60,10 @@ def test_validator_that_is_far_behind_does_not_count(idle):
 
 @pytest.mark.parametrize("operator", [None, "node4"])
 def test_own_node_with_an_outdated_key_does_not_count(idle, operator):
-    plan = idle.network.plan
+    plan = idle.platform.plan
     identity = plan.nodes[3].identity
     restored = replace(plan.nodes[3], identity=replace(identity, further_keys={VALIDATOR: "01" * 32}))
-    idle.network.plan = replace(plan, nodes=(*plan.nodes[:3], restored, *plan.nodes[4:]))
+    idle.platform.plan = replace(plan, nodes=(*plan.nodes[:3], restored, *plan.nodes[4:]))
     shown = idle.run(operator, "validators")
     assert ONE_ABSENT in shown
     assert "outdated key" in shown

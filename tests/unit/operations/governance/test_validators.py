@@ -24,25 +24,25 @@ from quorumkit.operations.governance.validators import (
 )
 from quorumkit.operations.membership.hand_over import pass_to_successor
 from quorumkit.util.reporting import silent
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakePlatform
 from support.samples import planned, spec_of
 from support.voting_chain import Chain
 
 
-def network_of(validators: int, observers: int = 2, **fields: Any) -> tuple[Network, FakeNetwork, Chain]:
+def network_of(validators: int, observers: int = 2, **fields: Any) -> tuple[Network, FakePlatform, Chain]:
     network = planned(spec_of(validators, observers, **fields))
-    platform = FakeNetwork(network, running=True)
+    platform = FakePlatform(network, running=True)
     return network, platform, Chain(platform, validators)
 
 
-async def changed(platform: FakeNetwork, *names: str, admits: bool = True, **options: Any) -> list[Change]:
-    candidates = [candidate_of(platform, name, admits=admits) for name in names]
+async def changed(platform: FakePlatform, *names: str, admits: bool = True, **options: Any) -> list[Change]:
+    candidates = [candidate_of(platform.open(), name, admits=admits) for name in names]
 
     async with asyncio.timeout(20):
-        return await change_validators(platform, candidates, silent, admits=admits, **options)
+        return await change_validators(platform.open(), candidates, silent, admits=admits, **options)
 
 
-def voters(platform: FakeNetwork) -> list[str]:
+def voters(platform: FakePlatform) -> list[str]:
     return [call[0] for call in platform.calls if call[1] == "node_propose" and call[-1] is not None]
 
 
@@ -133,8 +133,8 @@ async def test_votes_stay_open_at_a_timeout_and_are_withdrawn_at_an_interrupt() 
     chain.when_block = lambda: chain.votes and task.cancel()  # type: ignore[assignment]
     with pytest.raises(asyncio.CancelledError):
         await change_validators(
-            platform,
-            [candidate_of(platform, "node5", admits=True)],
+            platform.open(),
+            [candidate_of(platform.open(), "node5", admits=True)],
             lambda text, *count: messages.append(text),
             admits=True,
         )
@@ -192,13 +192,13 @@ async def test_validator_without_a_node_is_named_by_address() -> None:
     assert (change.node.lower(), change.changed) == (lost, True)
     assert lost not in chain.validators
     with pytest.raises(UsageError, match="not a node of bank"):
-        candidate_of(platform, lost, admits=True)
-    assert candidate_of(platform, chain.of["node2"], admits=True).name == "node2"
+        candidate_of(platform.open(), lost, admits=True)
+    assert candidate_of(platform.open(), chain.of["node2"], admits=True).name == "node2"
     nodes = network.spec.nodes.model_copy(update={"denied": (2,)})
     without = replace(network, spec=network.spec.model_copy(update={"nodes": nodes}))
     with pytest.raises(UsageError, match="node2 is denied"):
-        candidate_of(FakeNetwork(without), "node2", admits=True)
-    assert candidate_of(FakeNetwork(without), "node2", admits=False).name == "node2"
+        candidate_of(FakePlatform(without).open(), "node2", admits=True)
+    assert candidate_of(FakePlatform(without).open(), "node2", admits=False).name == "node2"
 
 
 def test_validator_without_a_record_is_named_by_address() -> None:
@@ -206,7 +206,7 @@ def test_validator_without_a_record_is_named_by_address() -> None:
     lost = replace(network.nodes[2], identity=replace(network.nodes[2].identity, account=NO_ACCOUNT))
     network = replace(network, nodes=(*network.nodes[:2], lost, *network.nodes[3:]))
     with pytest.raises(UsageError, match="node3: its record is lost"):
-        candidate_of(FakeNetwork(network), "3", admits=False)
+        candidate_of(FakePlatform(network).open(), "3", admits=False)
 
 
 async def test_syncing_candidate_must_be_waited_for() -> None:
@@ -221,13 +221,13 @@ async def test_any_reachable_node_is_queried() -> None:
     _, platform, _ = network_of(4)
     platform.put({"node1": "failed"})
 
-    assert (await load_validators(platform)).states["node1"] == "failed"
+    assert (await load_validators(platform.open())).states["node1"] == "failed"
     platform.answers["node_validators"] = lambda name, *rest: {"a": 1}
     with pytest.raises(RpcError, match="unexpected answer"):
-        await load_validators(platform)
+        await load_validators(platform.open())
     platform.put(dict.fromkeys(platform.states, "stopped"))
     with pytest.raises(NotRunningError):
-        await preview_change(platform, [Candidate("node5", "0x")], admits=True)
+        await preview_change(platform.open(), [Candidate("node5", "0x")], admits=True)
 
 
 Capture = pytest.CaptureFixture[str]
@@ -237,7 +237,7 @@ Capture = pytest.CaptureFixture[str]
 def chain(generated: NetworkDirectory, monkeypatch: pytest.MonkeyPatch) -> Chain:
     """The chain of the network in the working directory."""
     monkeypatch.chdir(generated.path)
-    platform = FakeNetwork(generated.load(), running=True)
+    platform = FakePlatform(generated.load(), running=True)
     platform.replace_all(monkeypatch)
     return Chain(platform, len(platform.plan.nodes))
 
@@ -279,7 +279,7 @@ async def test_lost_identity_is_voted_out_although_four_become_three() -> None:
     """With both identities one validator may fail; afterwards none may, as before."""
     _, platform, chain = network_of(3, 1, engine={"kind": "goquorum"}, consensus={"kind": "qbft"})
     lost = chain.of["node3"]
-    await pass_to_successor(platform, "node4", [lost], silent)
+    await pass_to_successor(platform.open(), "node4", [lost], silent)
     assert chain.names == ["node1", "node2", "node4"]
 
 

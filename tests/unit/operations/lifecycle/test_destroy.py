@@ -15,7 +15,7 @@ from quorumkit.model.directory import NetworkDirectory
 from quorumkit.operations.lifecycle import down
 from quorumkit.operations.lifecycle.down import destroy_network, external_paths
 from quorumkit.util.reporting import silent
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakePlatform
 
 Capture = pytest.CaptureFixture[str]
 
@@ -82,9 +82,9 @@ async def test_unconfirmed_link_target_is_kept(bank: NetworkDirectory, tmp_path:
     """A link that came between the question and the answer."""
     agreed = external_paths(bank)
     place = moved(bank.node("node2"), tmp_path / "disk/two")
-    platform = FakeNetwork(bank.load())
+    platform = FakePlatform(bank.load())
     platform.directory = bank
-    left = await destroy_network(platform, silent, linked=agreed)
+    left = await destroy_network(platform.open(), silent, linked=agreed)
     assert [one.target for one in left] == [place]
     assert (place / "password").exists()
 

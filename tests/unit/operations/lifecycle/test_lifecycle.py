@@ -16,7 +16,7 @@ import pytest
 from quorumkit.errors import EngineError, NodeError, NotRunningError, RpcError, UsageError, WaitTimeoutError
 from quorumkit.ethereum.rpc import Rpc
 from quorumkit.model.directory import NetworkDirectory
-from quorumkit.model.network import Network, Node
+from quorumkit.model.network import Network
 from quorumkit.model.node_record import ClientBuild
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec_file import spec_to_yaml
@@ -33,7 +33,7 @@ from quorumkit.operations.verify import VALUE, Verification, verify_network, ver
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.reporting import silent
 from support import voting_chain
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakePlatform, echo_console
 from support.fake_storage_node import Chain, FakeNode
 from support.samples import planned, spec_of
 
@@ -61,20 +61,20 @@ def directory(tmp_path: Path) -> NetworkDirectory:
     return NetworkDirectory(tmp_path / "my bank")
 
 
-def with_clients(platform: FakeNetwork, **fields: Any) -> FakeNetwork:
+def with_clients(platform: FakePlatform, **fields: Any) -> FakePlatform:
     """Gives the nodes clients that share one chain."""
     chain = Chain()
     platform.clients = {name: lambda: FakeNode(chain, **fields) for name in platform.states}
     return platform
 
 
-def started(directory: NetworkDirectory, platform: FakeNetwork, **options: Any) -> StartResult:
+def started(directory: NetworkDirectory, platform: FakePlatform, **options: Any) -> StartResult:
     platform.directory = directory
-    return start_network(platform, **{"timeout": 20.0, "progress": silent, **options})
+    return start_network(platform.open(), **{"timeout": 20.0, "progress": silent, **options})
 
 
 def test_new_network_is_made_and_started(network: Network, directory: NetworkDirectory, checked: list[str]) -> None:
-    platform = FakeNetwork(network)
+    platform = FakePlatform(network)
     result = started(directory, platform)
     assert platform.calls == ["install", "write files", "start"]
     assert [status.state for status in result.statuses] == ["running"] * 3
@@ -86,7 +86,7 @@ def test_new_network_is_made_and_started(network: Network, directory: NetworkDir
 def test_runtime_change_needs_stopped_nodes(
     running: bool, network: Network, directory: NetworkDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    platform = FakeNetwork(network)
+    platform = FakePlatform(network)
     started(directory, platform)
     if not running:
         asyncio.run(platform.stop(None, silent))
@@ -97,7 +97,7 @@ def test_runtime_change_needs_stopped_nodes(
     assert load_for_stop(directory).spec.runtime == load_network(directory).spec.runtime == "process"
     refusal = pytest.raises(UsageError, match="bank still runs with runtime process")
     with refusal if running else contextlib.nullcontext():
-        start_network(platform.opened(directory, compose), timeout=20.0, progress=silent)
+        start_network(platform.opened(directory, compose).open(), timeout=20.0, progress=silent)
     assert ("write files" in platform.calls) is not running
 
 
@@ -105,7 +105,7 @@ def test_unavailable_version_does_not_become_the_default(
     network: Network, directory: NetworkDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A user tries a version in a spec that names none, and removes it again."""
-    platform = FakeNetwork(network)
+    platform = FakePlatform(network)
     started(directory, platform)
     version = f"  version: {network.spec.engine.version}\n"
     written = directory.spec.read_text()
@@ -124,14 +124,14 @@ def test_unavailable_version_does_not_become_the_default(
 
 
 def test_up_starts_the_missing_nodes_of_a_running_network(network: Network, directory: NetworkDirectory) -> None:
-    platform = FakeNetwork(network, running=True)
+    platform = FakePlatform(network, running=True)
     platform.states["node2"] = "stopped"
     assert [status.state for status in started(directory, platform).statuses] == ["running"] * 3
     assert "stop" not in platform.calls
 
 
 def test_lost_observer_of_a_stopped_network_gets_new_keys_with_a_warning(directory: NetworkDirectory) -> None:
-    platform, notes = FakeNetwork(planned(spec_of(2, 1))), []
+    platform, notes = FakePlatform(planned(spec_of(2, 1))), []
     started(directory, platform, notify=notes.append)
     old = directory.load().node(3).identity
     platform.put(dict.fromkeys(platform.states, "stopped"))
@@ -148,7 +148,7 @@ def test_up_and_verify(network: Network, directory: NetworkDirectory) -> None:
     def progress(text: str, done: int | None = None, total: int | None = None) -> None:
         messages.append(text)
 
-    platform = with_clients(FakeNetwork(network))
+    platform = with_clients(FakePlatform(network))
     result = started(directory, platform, verify=True, progress=progress)
     assert result.verification is not None
     assert result.verification.ok
@@ -158,15 +158,15 @@ def test_up_and_verify(network: Network, directory: NetworkDirectory) -> None:
 def test_node_that_does_not_serve_json_rpc_yet_is_waited_for(
     network: Network, directory: NetworkDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    platform = with_clients(FakeNetwork(network))
-    connect, tries = platform.connect, itertools.count()
+    platform = with_clients(FakePlatform(network))
+    connect, tries = platform.client, itertools.count()
 
-    async def refuse_twice(node: Node) -> Rpc:
-        if node.name == "node2" and next(tries) < 2:
+    async def refuse_twice(name: str) -> Rpc:
+        if name == "node2" and next(tries) < 2:
             raise RpcError("node2: not reachable over its socket")
-        return await connect(node)
+        return await connect(name)
 
-    monkeypatch.setattr(platform, "connect", refuse_twice)
+    monkeypatch.setattr(platform, "client", refuse_twice)
     verification = started(directory, platform, verify=True).verification
     assert verification and verification.ok
 
@@ -175,7 +175,7 @@ def test_restarted_network_is_verified_after_its_nodes_have_their_blocks(
     network: Network, directory: NetworkDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Until then an account's nonce is stale, and the transaction would never be mined."""
-    platform = FakeNetwork(network)
+    platform = FakePlatform(network)
     started(directory, platform)
     (directory.node("node1") / network.spec.engine_profile.chain).mkdir(parents=True)
     platform.states["node3"] = "stopped"
@@ -188,7 +188,7 @@ def test_restarted_network_is_verified_after_its_nodes_have_their_blocks(
 
 
 def test_failed_verification_is_a_result_not_an_error(network: Network, directory: NetworkDirectory) -> None:
-    platform = with_clients(FakeNetwork(network), value=7)
+    platform = with_clients(FakePlatform(network), value=7)
     verification = started(directory, platform, verify=True).verification
     assert verification is not None
     assert not verification.ok
@@ -203,7 +203,7 @@ def press_ctrl_c() -> None:
 def test_ctrl_c_in_the_middle_stops_what_was_started(
     verify: bool, network: Network, directory: NetworkDirectory
 ) -> None:
-    platform = FakeNetwork(network)
+    platform = FakePlatform(network)
     platform.becomes["node3"] = "starting"
     platform.when_watched = press_ctrl_c
     with pytest.raises(KeyboardInterrupt):
@@ -213,7 +213,7 @@ def test_ctrl_c_in_the_middle_stops_what_was_started(
 
 
 def test_ctrl_c_leaves_a_previously_running_network(network: Network, directory: NetworkDirectory) -> None:
-    platform = FakeNetwork(network, running=True)
+    platform = FakePlatform(network, running=True)
     platform.states["node3"] = "syncing"
     platform.when_watched = press_ctrl_c
     with pytest.raises(KeyboardInterrupt):
@@ -223,7 +223,7 @@ def test_ctrl_c_leaves_a_previously_running_network(network: Network, directory:
 
 
 def test_late_nodes_are_named_with_a_hint(network: Network, directory: NetworkDirectory) -> None:
-    platform = FakeNetwork(network)
+    platform = FakePlatform(network)
     platform.becomes["node3"] = "syncing"
     platform.errors["node3"] = "no blocks yet"
     platform.becomes["node2"] = "starting"
@@ -238,7 +238,7 @@ def test_late_nodes_are_named_with_a_hint(network: Network, directory: NetworkDi
 
 
 def test_node_that_cannot_run_ends_the_wait(network: Network, directory: NetworkDirectory) -> None:
-    platform = FakeNetwork(network)
+    platform = FakePlatform(network)
     platform.becomes["node2"] = "failed"
     platform.errors["node2"] = "no such file"
     with pytest.raises(NodeError, match="node2: no such file") as caught:
@@ -250,40 +250,40 @@ def test_hints_are_short_for_the_default_network(
     network: Network, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    platform = FakeNetwork(network)
+    platform = FakePlatform(network)
     platform.becomes["node2"] = "failed"
     with pytest.raises(NodeError) as caught:
         started(NetworkDirectory(Path("mynet")), platform)
     assert caught.value.hint == "see `quorumkit logs node2`; `quorumkit down` stops the rest"
 
 
-async def verified(directory: NetworkDirectory, platform: FakeNetwork) -> Verification:
+async def verified(directory: NetworkDirectory, platform: FakePlatform) -> Verification:
     platform.directory = directory
-    return await verify_network(platform, silent, 5)
+    return await verify_network(platform.open(), silent, 5)
 
 
 async def test_network_is_verified(network: Network, directory: NetworkDirectory) -> None:
-    result = await verified(directory, with_clients(FakeNetwork(network, running=True)))
+    result = await verified(directory, with_clients(FakePlatform(network, running=True)))
     assert result.ok
     assert result.reads == dict.fromkeys(("node1", "node2", "node3"), VALUE)
 
 
 async def test_missing_blocks_are_reported_with_a_hint(network: Network, directory: NetworkDirectory) -> None:
-    platform = with_clients(FakeNetwork(network, running=True), heights=(3,))
+    platform = with_clients(FakePlatform(network, running=True), heights=(3,))
     platform.directory = directory
     with pytest.raises(WaitTimeoutError) as caught:
-        await verify_network(platform, silent, 0.1)
+        await verify_network(platform.open(), silent, 0.1)
     assert f"`quorumkit status '{directory.path}'`" in str(caught.value.hint)
 
 
 async def test_stopped_network_is_not_verified(network: Network, directory: NetworkDirectory) -> None:
     with pytest.raises(NotRunningError) as caught:
-        await verified(directory, FakeNetwork(network))
+        await verified(directory, FakePlatform(network))
     assert caught.value.hint == f"start it: quorumkit up '{directory.path}'"
 
 
 async def test_node_that_stops_during_verify_is_named(network: Network, directory: NetworkDirectory) -> None:
-    platform = with_clients(FakeNetwork(network, running=True))
+    platform = with_clients(FakePlatform(network, running=True))
     platform.states["node2"] = "stopped"
     result = await verified(directory, platform)
     assert not result.ok
@@ -293,7 +293,7 @@ async def test_node_that_stops_during_verify_is_named(network: Network, director
 
 async def test_network_that_stops_during_verify_is_an_error(network: Network, directory: NetworkDirectory) -> None:
     """Its clients end between two requests."""
-    platform = with_clients(FakeNetwork(network, running=True), broken="eth_chainId")
+    platform = with_clients(FakePlatform(network, running=True), broken="eth_chainId")
     with pytest.raises(RpcError, match="connection lost"):
         await verified(directory, platform)
 
@@ -321,15 +321,15 @@ def test_version_mismatch_with_the_spec_is_reported(directory: NetworkDirectory)
 
 
 async def test_network_is_stopped_before_it_is_removed(generated: NetworkDirectory) -> None:
-    platform = FakeNetwork(generated.load(), running=True)
+    platform = FakePlatform(generated.load(), running=True)
     platform.directory = generated
-    assert await destroy_network(platform, silent) == []
+    assert await destroy_network(platform.open(), silent) == []
     assert platform.calls == ["stop", "delete storage"]
     assert not generated.path.exists()
 
 
 async def test_network_that_cannot_be_stopped_is_not_removed(generated: NetworkDirectory) -> None:
-    platform = FakeNetwork(generated.load(), running=True)
+    platform = FakePlatform(generated.load(), running=True)
 
     async def refuse(*arguments: Any, **options: Any) -> bool:
         raise NodeError("it does not end")
@@ -338,31 +338,32 @@ async def test_network_that_cannot_be_stopped_is_not_removed(generated: NetworkD
 
     platform.stop = refuse  # type: ignore[method-assign]
     with pytest.raises(NodeError):
-        await destroy_network(platform, silent)
+        await destroy_network(platform.open(), silent)
     assert generated.exists()
     generated.load()
 
 
 @pytest.mark.parametrize("change", ["stop", "start", "restart"])
 async def test_nodes_are_addressed_by_their_usual_names(change: Change, network: Network) -> None:
-    platform = FakeNetwork(network, running=True)
-    assert await change_nodes(change, platform, ["3", "node1"]) == ["node3", "node1"]
+    platform = FakePlatform(network, running=True)
+    assert await change_nodes(change, platform.open(), ["3", "node1"]) == ["node3", "node1"]
     assert platform.calls == [(change, "node3", "node1")]
 
 
-def test_console_needs_a_running_client(network: Network, directory: NetworkDirectory) -> None:
-    platform = FakeNetwork(network, running=True)
+def test_console_needs_a_running_client(network: Network, directory: NetworkDirectory, monkeypatch) -> None:
+    monkeypatch.setattr("quorumkit.platforms.nodes.client_console", echo_console)
+    platform = FakePlatform(network, running=True)
     platform.directory, node = directory, network.node(2)
-    assert console_command(platform, node, execute="1").arguments == ["echo", "node2", "1"]
+    assert console_command(platform.open(), node, execute="1").arguments == ["echo", "node2", "1"]
     platform.states["node2"] = "stopped"
     with pytest.raises(NotRunningError, match="node2 is stopped, so its client has no console") as caught:
-        console_command(platform, node, execute=None)
+        console_command(platform.open(), node, execute=None)
     assert caught.value.hint == f"start it: quorumkit node start node2 -d '{directory.path}'"
     platform.states["node2"], platform.errors["node2"] = "exchanging", "waits for node3"
     with pytest.raises(
         NotRunningError, match=r"exchanging, so its client has no console \(waits for node3\)"
     ) as caught:
-        console_command(platform, node, execute=None)
+        console_command(platform.open(), node, execute=None)
     assert caught.value.hint is None
 
 
@@ -382,16 +383,18 @@ async def take_statuses(
 
 
 async def test_each_change_is_seen(generated: NetworkDirectory) -> None:
-    platform = FakeNetwork(generated.load(), running=True)
-    seen = await take_statuses(lambda: watch_statuses(platform), 2, lambda count: platform.put({"node2": "restarting"}))
+    platform = FakePlatform(generated.load(), running=True)
+    seen = await take_statuses(
+        lambda: watch_statuses(platform.open()), 2, lambda count: platform.put({"node2": "restarting"})
+    )
     assert [statuses[1].state for statuses in seen] == ["running", "restarting"]
 
 
 async def test_watch_ends_when_the_network_stops(generated: NetworkDirectory) -> None:
-    platform = FakeNetwork(generated.load(), running=True)
+    platform = FakePlatform(generated.load(), running=True)
     with pytest.raises(NotRunningError):
         await take_statuses(
-            lambda: watch_statuses(platform),
+            lambda: watch_statuses(platform.open()),
             2,
             lambda count: platform.put(dict.fromkeys(platform.states, "stopped")),
         )
@@ -400,7 +403,7 @@ async def test_watch_ends_when_the_network_stops(generated: NetworkDirectory) ->
 async def test_nodes_are_watched_until_they_agree(generated: NetworkDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(looking, "_POLL_INTERVAL", 0.01)
     network = generated.load()
-    platform = FakeNetwork(network)
+    platform = FakePlatform(network)
     platform.put(dict.fromkeys(platform.states, "exchanging"))
     platform.directory, platform.spec = generated, spec_of(3, 1, identities="exchanged")
     record = generated.node("node1") / "node.json"
@@ -413,7 +416,7 @@ async def test_nodes_are_watched_until_they_agree(generated: NetworkDirectory, m
             hidden.rename(record)
             platform.put(dict.fromkeys(platform.states, "running"))
 
-    seen = await take_statuses(lambda: watch_statuses(platform), 3, go_on)
+    seen = await take_statuses(lambda: watch_statuses(platform.open()), 3, go_on)
     assert [statuses[1].state for statuses in seen] == ["exchanging", "starting", "running"]
 
 
@@ -430,7 +433,7 @@ async def test_other_nodes_sign_for_one_that_lost_its_disk(
     network: Network, directory: NetworkDirectory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(identity_approval, "_POLL_INTERVAL", 0.01)
-    platform = FakeNetwork(network, running=True)
+    platform = FakePlatform(network, running=True)
     platform.states["node1"] = "stopped"
 
     chain = voting_chain.Chain(platform, 3)
@@ -449,7 +452,7 @@ async def test_other_nodes_sign_for_one_that_lost_its_disk(
 
     monkeypatch.setattr(identity_approval, "record_nodes", record)
     monkeypatch.setattr(identity_approval, "_RECORD_TIMEOUT", 0.01)
-    collected = await approve_identity(platform, "node3", silent)
+    collected = await approve_identity(platform.open(), "node3", silent)
     assert collected.failures == {"node1": "node1: not running"}
     assert [call for call in platform.calls if call[1] == "node_replace"] == [
         ("node1", "node_replace", "node3"),
@@ -460,16 +463,16 @@ async def test_other_nodes_sign_for_one_that_lost_its_disk(
     known = True
     platform.states["node1"] = "running"
     for _ in range(2):  # the second call finds it done
-        collected = await approve_identity(platform, "node3", silent)
+        collected = await approve_identity(platform.open(), "node3", silent)
         assert chain.names == ["node1", "node2", "node3"]
         assert outcome(collected).endswith("it has replaced its old identity as a validator")
 
 
 async def test_stopped_network_cannot_sign(network: Network, directory: NetworkDirectory) -> None:
-    stopped = FakeNetwork(network)
+    stopped = FakePlatform(network)
     stopped.directory = directory
     with pytest.raises(NotRunningError) as caught:
-        await approve_identity(stopped, "node3", silent)
+        await approve_identity(stopped.open(), "node3", silent)
     assert caught.value.hint == f"start the network: quorumkit up '{directory.path}'"
 
 

@@ -19,7 +19,7 @@ from quorumkit.model.spec_file import changed_spec
 from quorumkit.operations.lifecycle import restart
 from quorumkit.operations.lifecycle.restart import OUTDATED_PROGRAM, needed_restart, restart_in_turn
 from quorumkit.util.reporting import silent
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakePlatform
 from support.samples import planned, spec_of
 
 SPEC = spec_of(3)
@@ -125,12 +125,12 @@ def test_upgrade_and_new_network_need_no_restart(tmp_path: Path) -> None:
 
 
 async def test_nodes_restart_one_at_a_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    platform = FakeNetwork(planned(SPEC), running=True)
-    await restart_in_turn(platform, ["node1", "node2", "node3"], silent)
+    platform = FakePlatform(planned(SPEC), running=True)
+    await restart_in_turn(platform.open(), ["node1", "node2", "node3"], silent)
     version = SPEC.engine.version
     restarts = [("upgrade", name, version) for name in ("node3", "node2", "node1")]
     assert [call for call in platform.calls if "node_validators" not in call] == restarts
     platform.becomes["node3"] = "failed"
     with pytest.raises(NodeError, match="node3 did not start again"):
-        await restart_in_turn(platform, ["node1", "node3"], silent)
+        await restart_in_turn(platform.open(), ["node1", "node3"], silent)
     assert [call for call in platform.calls if "node_validators" not in call][3:] == restarts[:1], "the others go on"

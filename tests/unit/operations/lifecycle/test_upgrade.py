@@ -24,13 +24,13 @@ from quorumkit.operations.lifecycle import upgrade
 from quorumkit.operations.lifecycle.create import generate
 from quorumkit.operations.lifecycle.upgrade import RequestedClient, UpgradeResult, upgrade_network
 from quorumkit.util.reporting import silent
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakePlatform
 from support.samples import fixed_addresses, spec_of
 
 OLD, NEW = "1.13.14", "1.13.15"
 
 
-class UpgradingNetwork(FakeNetwork):
+class UpgradingPlatform(FakePlatform):
     """Each node runs the build that it was last given, and starts unless it is in `bad`."""
 
     def __init__(self, network: Network) -> None:
@@ -39,7 +39,7 @@ class UpgradingNetwork(FakeNetwork):
         """The state of a node with a version that does not start."""
         self.before_renewal: Callable[[str], None] = lambda name: None
 
-    def opened(self, directory: NetworkDirectory, spec: NetworkSpec, **programs: Any) -> FakeNetwork:
+    def opened(self, directory: NetworkDirectory, spec: NetworkSpec, **programs: Any) -> FakePlatform:
         self.wanted = build_of(spec)
         return super().opened(directory, spec, **programs)
 
@@ -68,10 +68,10 @@ def build_of(spec: NetworkSpec) -> ClientBuild:
     return ClientBuild(spec.engine.version, digest=spec.engine.version)
 
 
-def with_platform(directory: NetworkDirectory, monkeypatch: pytest.MonkeyPatch) -> UpgradingNetwork:
+def with_platform(directory: NetworkDirectory, monkeypatch: pytest.MonkeyPatch) -> UpgradingPlatform:
     """Returns the fake platform of that directory, which follows changes of its spec."""
     network = directory.load()
-    platform = UpgradingNetwork(network)
+    platform = UpgradingPlatform(network)
 
     platform.run_by = dict.fromkeys(platform.states, build_of(network.spec))
     platform.replace_all(monkeypatch)
@@ -88,7 +88,7 @@ def original(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture
-def bank(original: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[NetworkDirectory, UpgradingNetwork]:
+def bank(original: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[NetworkDirectory, UpgradingPlatform]:
     """Five validators and an observer with an outdated geth."""
     directory = NetworkDirectory(Path(shutil.copytree(original, tmp_path / "bank")))
     return directory, with_platform(directory, monkeypatch)
@@ -98,7 +98,7 @@ def upgraded(directory: NetworkDirectory, asked: RequestedClient | None = None, 
     return upgrade_network(directory, asked or RequestedClient(), silent, **{"timeout": 5.0, **options})
 
 
-def test_nodes_get_the_bundled_version_in_reverse_order(bank: tuple[NetworkDirectory, UpgradingNetwork]) -> None:
+def test_nodes_get_the_bundled_version_in_reverse_order(bank: tuple[NetworkDirectory, UpgradingPlatform]) -> None:
     directory, platform = bank
     foreseen = upgraded(directory, dry_run=True)
     assert (platform.renewed, directory.read_spec().engine.version) == ([], OLD)
@@ -116,7 +116,7 @@ def test_nodes_get_the_bundled_version_in_reverse_order(bank: tuple[NetworkDirec
     assert platform.renewed == []
 
 
-def test_failure_of_the_first_node_changes_nothing(bank: tuple[NetworkDirectory, UpgradingNetwork]) -> None:
+def test_failure_of_the_first_node_changes_nothing(bank: tuple[NetworkDirectory, UpgradingPlatform]) -> None:
     directory, platform = bank
     platform.bad = {("node6", NEW): "failed"}
     with pytest.raises(NodeError) as failed:
@@ -128,7 +128,7 @@ def test_failure_of_the_first_node_changes_nothing(bank: tuple[NetworkDirectory,
     assert not (directory.state / "upgrade.json").exists()
 
 
-def test_later_failure_can_be_retried_or_rolled_back(bank: tuple[NetworkDirectory, UpgradingNetwork]) -> None:
+def test_later_failure_can_be_retried_or_rolled_back(bank: tuple[NetworkDirectory, UpgradingPlatform]) -> None:
     directory, platform = bank
     platform.bad = {("node4", NEW): "failed"}
     for _ in range(2):
@@ -144,7 +144,7 @@ def test_later_failure_can_be_retried_or_rolled_back(bank: tuple[NetworkDirector
     assert len(upgraded(directory).nodes) == 6
 
 
-def test_node_that_fails_with_both_versions_is_reported(bank: tuple[NetworkDirectory, UpgradingNetwork]) -> None:
+def test_node_that_fails_with_both_versions_is_reported(bank: tuple[NetworkDirectory, UpgradingPlatform]) -> None:
     directory, platform = bank
     platform.bad = {("node6", NEW): "failed", ("node6", OLD): "failed"}
     with pytest.raises(NodeError, match=r"node6 started neither with geth .* \(no way\) nor .* \(no way\)"):
@@ -153,7 +153,7 @@ def test_node_that_fails_with_both_versions_is_reported(bank: tuple[NetworkDirec
 
 @pytest.mark.parametrize("place", range(8))
 def test_killed_upgrade_is_resumed(
-    bank: tuple[NetworkDirectory, UpgradingNetwork], monkeypatch: pytest.MonkeyPatch, place: int
+    bank: tuple[NetworkDirectory, UpgradingPlatform], monkeypatch: pytest.MonkeyPatch, place: int
 ) -> None:
     directory, platform = bank
     steps = iter(range(100))
@@ -190,7 +190,7 @@ def test_killed_upgrade_is_resumed(
     assert not upgraded(directory).resumed
 
 
-def test_ctrl_c_rolls_back_the_current_node(bank: tuple[NetworkDirectory, UpgradingNetwork]) -> None:
+def test_ctrl_c_rolls_back_the_current_node(bank: tuple[NetworkDirectory, UpgradingPlatform]) -> None:
     directory, platform = bank
     platform.bad = {("node4", NEW): "starting"}
     platform.when_watched = lambda: (
@@ -204,7 +204,7 @@ def test_ctrl_c_rolls_back_the_current_node(bank: tuple[NetworkDirectory, Upgrad
     assert [*upgraded(directory).nodes] == ["node4", "node3", "node2", "node1"]
 
 
-def test_required_node_is_not_restarted(bank: tuple[NetworkDirectory, UpgradingNetwork]) -> None:
+def test_required_node_is_not_restarted(bank: tuple[NetworkDirectory, UpgradingPlatform]) -> None:
     directory, platform = bank
     platform.put({"node2": "syncing", "node3": "syncing"})
     with pytest.raises(NodeError, match="node5 cannot be restarted now: node2, node3 not in sync") as refused:
@@ -236,7 +236,7 @@ def test_small_network_pauses_and_stopped_network_upgrades_at_next_start(
 
 
 def test_command_prints_plan_and_result(
-    bank: tuple[NetworkDirectory, UpgradingNetwork], capsys: pytest.CaptureFixture[str]
+    bank: tuple[NetworkDirectory, UpgradingPlatform], capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert run(["upgrade", "--dry-run"]) == 0
     assert capsys.readouterr().out.splitlines()[:2] == [
@@ -253,7 +253,7 @@ def test_command_prints_plan_and_result(
 
 
 def test_command_reports_a_resumed_upgrade(
-    bank: tuple[NetworkDirectory, UpgradingNetwork], capsys: pytest.CaptureFixture[str]
+    bank: tuple[NetworkDirectory, UpgradingPlatform], capsys: pytest.CaptureFixture[str]
 ) -> None:
     directory, _ = bank
     upgraded(directory)
@@ -264,7 +264,7 @@ def test_command_reports_a_resumed_upgrade(
 
 
 def test_command_reports_the_upgrade_of_a_stopped_network(
-    bank: tuple[NetworkDirectory, UpgradingNetwork], capsys: pytest.CaptureFixture[str]
+    bank: tuple[NetworkDirectory, UpgradingPlatform], capsys: pytest.CaptureFixture[str]
 ) -> None:
     directory, platform = bank
     upgraded(directory)
@@ -278,7 +278,7 @@ def test_command_reports_the_upgrade_of_a_stopped_network(
 
 
 def test_concurrent_upgrade_is_refused(
-    bank: tuple[NetworkDirectory, UpgradingNetwork], capsys: pytest.CaptureFixture[str]
+    bank: tuple[NetworkDirectory, UpgradingPlatform], capsys: pytest.CaptureFixture[str]
 ) -> None:
     directory, _ = bank
     with FileLock(directory.state / "upgrade.lock"):
@@ -286,7 +286,7 @@ def test_concurrent_upgrade_is_refused(
     assert "another quorumkit upgrade is under way" in capsys.readouterr().err
 
 
-def test_version_in_the_spec_is_the_target(bank: tuple[NetworkDirectory, UpgradingNetwork]) -> None:
+def test_version_in_the_spec_is_the_target(bank: tuple[NetworkDirectory, UpgradingPlatform]) -> None:
     directory, platform = bank
     directory.spec.write_text(directory.spec.read_text().replace(OLD, "1.13.13"))
     with pytest.raises(
@@ -297,7 +297,9 @@ def test_version_in_the_spec_is_the_target(bank: tuple[NetworkDirectory, Upgradi
     assert upgraded(directory).client == "geth 1.13.13"
 
 
-def test_named_program_reports_its_own_version(bank: tuple[NetworkDirectory, UpgradingNetwork], tmp_path: Path) -> None:
+def test_named_program_reports_its_own_version(
+    bank: tuple[NetworkDirectory, UpgradingPlatform], tmp_path: Path
+) -> None:
     directory, platform = bank
     program = tmp_path / "geth"
     program.write_text("#!/bin/sh\nprintf 'Geth\\nVersion: 1.13.15-stable\\n'\n")
@@ -352,7 +354,7 @@ def test_upgrade_with_a_named_image() -> None:
 
 
 def test_spec_gets_the_version_of_the_image(
-    bank: tuple[NetworkDirectory, UpgradingNetwork], monkeypatch: pytest.MonkeyPatch
+    bank: tuple[NetworkDirectory, UpgradingPlatform], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     directory, platform = bank
     monkeypatch.setattr(platform, "install", lambda progress: ClientBuild(NEW, digest="image"))
@@ -360,7 +362,7 @@ def test_spec_gets_the_version_of_the_image(
     assert directory.read_spec().engine.version == NEW
 
 
-def test_rollback_to_a_named_program_is_explained(bank: tuple[NetworkDirectory, UpgradingNetwork]) -> None:
+def test_rollback_to_a_named_program_is_explained(bank: tuple[NetworkDirectory, UpgradingPlatform]) -> None:
     directory, platform = bank
     platform.run_by = dict.fromkeys(platform.states, ClientBuild(OLD, "../../my geth", digest="mine"))
     platform.bad = {("node5", NEW): "failed"}
@@ -369,7 +371,7 @@ def test_rollback_to_a_named_program_is_explained(bank: tuple[NetworkDirectory, 
     assert f"quorumkit upgrade --engine-binary '{directory.path / 'my geth'}'" in str(failed.value.hint)
 
 
-def test_unreadable_upgrade_record_is_reported(bank: tuple[NetworkDirectory, UpgradingNetwork]) -> None:
+def test_unreadable_upgrade_record_is_reported(bank: tuple[NetworkDirectory, UpgradingPlatform]) -> None:
     directory, _ = bank
     (directory.state / "upgrade.json").write_text("[]")
     with pytest.raises(CorruptFileError, match="not a note of an upgrade"):

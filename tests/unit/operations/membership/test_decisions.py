@@ -24,17 +24,17 @@ NEW_KEY = "5e" * 64
 def with_parties(monkeypatch, capsys, path):
     parties = FakeParties(path / "bank", monkeypatch)
     parties.deploy("node1", "node2")
-    parties.network.directory = type(parties.network.directory)(path / "mynet")
+    parties.platform.directory = type(parties.platform.directory)(path / "mynet")
     monkeypatch.chdir(path)
-    Chain(parties.network, 4)
-    parties.network.clients = {name: lambda name=name: parties.nodes[name] for name in parties.nodes}
-    return World(parties.network, monkeypatch, capsys)
+    Chain(parties.platform, 4)
+    parties.platform.clients = {name: lambda name=name: parties.nodes[name] for name in parties.nodes}
+    return World(parties.platform, monkeypatch, capsys)
 
 
 def with_lost_node(monkeypatch, capsys, path):
     """node6, an observer, has new keys, for which three of the five validators must sign."""
     world, signed = on_chain(monkeypatch, capsys, path), []
-    network, call = world.network, world.network.call
+    network, call = world.platform, world.platform.call
     network.spec = network.spec.model_copy(update={"identities": "exchanged"})
     monkeypatch.setattr(identity_approval, "_RECORD_TIMEOUT", 0)
 
@@ -126,7 +126,7 @@ def test_members_decide_one_after_the_other(case, create):
 def test_only_a_missing_method_means_an_earlier_release(method, code, create):
     world = create()
     world.run("node1", "validators add node6", code=3)
-    call, error = world.network.call, RpcError("the disk is full")
+    call, error = world.platform.call, RpcError("the disk is full")
     error.code = code
 
     async def failing(name, asked, *params):
@@ -134,7 +134,7 @@ def test_only_a_missing_method_means_an_earlier_release(method, code, create):
             raise error
         return await call(name, asked, *params)
 
-    world.network.call, is_broken = failing, code != METHOD_NOT_FOUND
+    world.platform.call, is_broken = failing, code != METHOD_NOT_FOUND
     shown = world.run("node2", "votes", code=int(is_broken))
     assert ("add-node6" in shown, "the disk is full" in shown) == (True, is_broken)
     world.run("node2", "votes approve gas-limit-50000000", code=1 if is_broken else 2)
@@ -196,14 +196,14 @@ def test_vote_with_own_lists_must_be_repeated_with_them(create):
 
 def test_only_validator_adds_a_second_one_by_name_once_it_is_in_sync(create):
     world = create(validators=1)
-    world.network.plan = replace(world.network.plan, aliases={"node2": "insurer"})
+    world.platform.plan = replace(world.platform.plan, aliases={"node2": "insurer"})
     world.chain.behind["node2"] = 500
     assert "insurer is syncing" in world.run("node1", "validators add insurer", code=1)
     world.stopped.add("node2")
     assert "insurer is not known to run" in world.run("node1", "validators add insurer", code=1)
     world.stopped.clear()
     world.chain.behind.clear()
-    world.network.put({"node2": "running"})
+    world.platform.put({"node2": "running"})
     assert "no running node here has a vote" in world.run("node2", "validators add node2", code=1)
     assert "by the votes of node1" in world.run("node1", "validators add insurer")
     assert "insurer  0x" in world.run("node1", "validators")
@@ -237,10 +237,10 @@ def test_expelled_validator_and_only_admin_loses_everything_by_one_decision(crea
     assert ("node1" in roles, roles["node2"]) == (False, ["send", "deploy", "admin"])
     assert world.decisions("node2") == {}
 
-    assert world.network.figures["node5"] == {}
+    assert world.platform.figures["node5"] == {}
     world.stopped.clear()
     asyncio.run(world.chain.let_nodes_act())
-    assert world.network.figures["node5"] == {"expelled": [1]}
+    assert world.platform.figures["node5"] == {"expelled": [1]}
 
 
 def test_empty_seat_of_one_of_four_goes_when_a_fifth_is_added(create):
@@ -248,7 +248,7 @@ def test_empty_seat_of_one_of_four_goes_when_a_fifth_is_added(create):
     world.stopped.add("node3")
     assert "2 other validators run, but blocks would need 3" in world.run("node1", "members expel node4", code=1)
     world.stopped.clear()
-    world.network.put({"node3": "running"})
+    world.platform.put({"node3": "running"})
     assert "seat as a validator stays empty" in world.run(None, "members expel node4")
     assert world.run(None, "members expel node4 --json")["keeps_seat"]
     world.run(None, "validators add node5")

@@ -10,7 +10,7 @@ from quorumkit.errors import UsageError
 from quorumkit.operations.governance.rules_votes import RuleMotion, current_rules, vote
 from quorumkit.operations.membership.expulsion import check_expulsion
 from quorumkit.util.reporting import silent
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakePlatform
 from support.rules_network import RulesNetwork
 from support.samples import planned, spec_of
 
@@ -28,7 +28,7 @@ async def test_validator_keeps_its_peers_until_consensus_no_longer_needs_it(monk
     await network.let_nodes_act()
     assert len((await current_rules(network.voters())).validators) == 2
     removed_in = network.evm.number
-    while not network.network.figures["node1"]["expelled"]:
+    while not network.platform.figures["node1"]["expelled"]:
         await network.let_nodes_act()
     assert network.evm.number == removed_in + 3
 
@@ -42,7 +42,7 @@ async def test_node_restarts_only_if_the_expelled_member_stays_connected(monkeyp
     network.connected = {ids["node2"]}
     for _ in range(6):
         await network.let_nodes_act()
-    assert (network.network.figures["node1"]["expelled"], network.restarted) == ([3], [])
+    assert (network.platform.figures["node1"]["expelled"], network.restarted) == ([3], [])
     network.connected.add(ids["node3"])
     for _ in range(2):
         await network.let_nodes_act()
@@ -51,5 +51,5 @@ async def test_node_restarts_only_if_the_expelled_member_stays_connected(monkeyp
 
 async def test_clique_names_the_two_commands_that_it_has():
     with pytest.raises(UsageError) as refusal:
-        await check_expulsion(FakeNetwork(planned(spec_of(3))), "node3", force=False)
+        await check_expulsion(FakePlatform(planned(spec_of(3))).open(), "node3", force=False)
     assert "validators remove node3" in refusal.value.hint

@@ -24,7 +24,7 @@ def test_votes_leads_through_the_seat_and_the_roles_of_the_only_admin(world):
     world.stopped.add("node1")
     assert "node1 is not known to run" in world.run("node2", "votes approve hand-over-node1", code=1)
     world.stopped.clear()
-    world.network.put({"node1": "running"})
+    world.platform.put({"node1": "running"})
     assert "pass the seat and roles of node1's old keys on to its new ones" in world.run("node2", "votes")
     assert world.decisions("node5") == {}, "an observer has no part in it"
     assert "no answer: node3, node4\n" in world.run("node2", "votes approve hand-over-node1", code=3)
@@ -67,7 +67,7 @@ def test_expulsion_is_not_finished_while_only_an_outside_admin_can_take_the_role
 
 @pytest.mark.parametrize("admission", ["secret", "invitation"])
 async def test_expulsion_in_a_pod_warns_of_the_join_secret_only_if_that_admits(world, admission, tmp_path):
-    nodes, call, notes = world.nodes_of("node1"), world.network.call, []
+    nodes, call, notes = world.nodes_of("node1"), world.platform.call, []
 
     async def with_admission(name, method, *params):
         return admission if method == "node_admission" else await call(name, method, *params)

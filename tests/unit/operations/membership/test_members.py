@@ -25,12 +25,12 @@ from quorumkit.operations.membership import members
 from quorumkit.operations.membership.members import add_observers, remove_node, replace_lost, without
 from quorumkit.operations.membership.peer_access import allow_again, set_peer_access
 from quorumkit.util.reporting import Progress, silent
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakePlatform
 from support.samples import endpoints_number, fixed_addresses, identity_number, planned, spec_of
 from support.voting_chain import Chain
 
 
-class DirectoryNetwork(FakeNetwork):
+class DirectoryPlatform(FakePlatform):
     """A fake network that follows the nodes in its directory."""
 
     chain: Chain
@@ -47,14 +47,14 @@ class DirectoryNetwork(FakeNetwork):
 
 
 @pytest.fixture
-def bank(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[NetworkDirectory, DirectoryNetwork]:
+def bank(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> tuple[NetworkDirectory, DirectoryPlatform]:
     """Four validators and two observers, which have made blocks."""
     directory = NetworkDirectory(tmp_path / "bank")
     network = generate(directory, spec_of(4, 2), fixed_addresses, silent)
     for node in network.nodes:
         (directory.node(node.name) / "data/geth/chaindata").mkdir(parents=True)
         (directory.node(node.name) / "data/geth/chaindata/CURRENT").write_text("MANIFEST-000001\n")
-    platform = DirectoryNetwork(network, running=True)
+    platform = DirectoryPlatform(network, running=True)
     platform.chain = Chain(platform, 4)
     platform.answers["node_reload"] = lambda name, names: None
     platform.replace_all(monkeypatch)
@@ -71,7 +71,7 @@ def genesis_and_keys(directory: NetworkDirectory, *but: str) -> dict[str, bytes]
     return {str(path): path.read_bytes() for path in files if not any(f"/{name}/" in str(path) for name in but)}
 
 
-async def test_removed_middle_node_leaves_its_ordinal_empty(bank: tuple[NetworkDirectory, DirectoryNetwork]) -> None:
+async def test_removed_middle_node_leaves_its_ordinal_empty(bank: tuple[NetworkDirectory, DirectoryPlatform]) -> None:
     directory, platform = bank
     platform.chain.validators.append(platform.chain.of["node5"])
     before, ports = genesis_and_keys(directory, "node2"), read_record(directory.node("node3")).endpoints
@@ -94,7 +94,7 @@ async def test_removed_middle_node_leaves_its_ordinal_empty(bank: tuple[NetworkD
 
 
 async def test_node_with_a_lost_disk_is_voted_out_and_removed(
-    bank: tuple[NetworkDirectory, DirectoryNetwork],
+    bank: tuple[NetworkDirectory, DirectoryPlatform],
 ) -> None:
     directory, platform = bank
     shutil.rmtree(directory.node("node3"))  # the genesis names it
@@ -109,7 +109,7 @@ async def test_node_with_a_lost_disk_is_voted_out_and_removed(
         await remove_node(directory, "node6", silent)
 
 
-async def test_last_observers_ordinal_can_be_reused(bank: tuple[NetworkDirectory, DirectoryNetwork]) -> None:
+async def test_last_observers_ordinal_can_be_reused(bank: tuple[NetworkDirectory, DirectoryPlatform]) -> None:
     directory, _ = bank
     await remove_node(directory, "node5", silent)
     assert directory.read_spec().nodes == NodesSpec(validators=4, observers=2, removed=(5,))
@@ -123,7 +123,7 @@ async def test_last_observers_ordinal_can_be_reused(bank: tuple[NetworkDirectory
 
 
 def test_dry_run_reports_and_changes_nothing(
-    bank: tuple[NetworkDirectory, DirectoryNetwork], capsys: pytest.CaptureFixture[str]
+    bank: tuple[NetworkDirectory, DirectoryPlatform], capsys: pytest.CaptureFixture[str]
 ) -> None:
     directory, platform = bank
 
@@ -154,7 +154,7 @@ def test_dry_run_reports_and_changes_nothing(
 
 @pytest.mark.parametrize("killed_in", ["_move_to_removed", "apply_nodes"])
 async def test_killed_removal_is_resumed(
-    bank: tuple[NetworkDirectory, DirectoryNetwork], monkeypatch: pytest.MonkeyPatch, killed_in: str
+    bank: tuple[NetworkDirectory, DirectoryPlatform], monkeypatch: pytest.MonkeyPatch, killed_in: str
 ) -> None:
     directory, _ = bank
     with monkeypatch.context() as patched:
@@ -172,7 +172,7 @@ def killed(*arguments: Any, **options: Any) -> None:
 
 
 async def test_lost_validator_gets_new_keys_and_its_old_identity_is_voted_out(
-    bank: tuple[NetworkDirectory, DirectoryNetwork],
+    bank: tuple[NetworkDirectory, DirectoryPlatform],
 ) -> None:
     directory, platform = bank
     before, old = genesis_and_keys(directory, "node3"), platform.chain.of["node3"]
@@ -198,7 +198,7 @@ async def test_lost_validator_gets_new_keys_and_its_old_identity_is_voted_out(
 
 @pytest.mark.parametrize("killed_in", ["apply_nodes", "wait_until_synced", "pass_to_successor"])
 async def test_killed_replacement_resumes_with_the_same_keys(
-    bank: tuple[NetworkDirectory, DirectoryNetwork], monkeypatch: pytest.MonkeyPatch, killed_in: str
+    bank: tuple[NetworkDirectory, DirectoryPlatform], monkeypatch: pytest.MonkeyPatch, killed_in: str
 ) -> None:
     directory, platform = bank
     old = platform.chain.of["node3"]
@@ -215,7 +215,7 @@ async def test_killed_replacement_resumes_with_the_same_keys(
 
 
 async def test_observer_is_replaced_without_votes_and_absence_is_reported(
-    bank: tuple[NetworkDirectory, DirectoryNetwork], monkeypatch: pytest.MonkeyPatch
+    bank: tuple[NetworkDirectory, DirectoryPlatform], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     directory, platform = bank
     platform.put({"node6": "stopped"})
@@ -230,7 +230,7 @@ async def test_observer_is_replaced_without_votes_and_absence_is_reported(
 
 
 async def test_impossible_change_is_refused_before_any_write(
-    bank: tuple[NetworkDirectory, DirectoryNetwork], monkeypatch: pytest.MonkeyPatch
+    bank: tuple[NetworkDirectory, DirectoryPlatform], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     directory, platform = bank
     with pytest.raises(UsageError, match="no node 'node9'"):
@@ -271,7 +271,7 @@ def test_absent_fields_are_omitted() -> None:
     assert value == {"name": "bank", "nodes": {"validators": 4, "observers": 1}, "compose": {"image": "node:2"}}
 
 
-def test_spec_keeps_the_users_text(bank: tuple[NetworkDirectory, DirectoryNetwork]) -> None:
+def test_spec_keeps_the_users_text(bank: tuple[NetworkDirectory, DirectoryPlatform]) -> None:
     directory, _ = bank
     text = directory.spec.read_text().replace("nodes:\n", "nodes:  # in three cities\n")
     directory.spec.write_text(text)
@@ -297,7 +297,7 @@ def test_only_existing_nodes_can_be_removed(nodes: dict[str, Any], problem: str)
         parse_spec({"name": "bank", "identities": "exchanged", "nodes": {"removed": [2]}})
 
 
-async def test_founders_must_be_known_after_removals(bank: tuple[NetworkDirectory, DirectoryNetwork]) -> None:
+async def test_founders_must_be_known_after_removals(bank: tuple[NetworkDirectory, DirectoryPlatform]) -> None:
     directory, _ = bank
     await remove_node(directory, "node4", silent, force=True)
     genesis_validators = directory.genesis_validators.read_bytes()
@@ -313,7 +313,7 @@ async def test_founders_must_be_known_after_removals(bank: tuple[NetworkDirector
 
 
 def test_commands_print_the_result(
-    bank: tuple[NetworkDirectory, DirectoryNetwork], capsys: pytest.CaptureFixture[str]
+    bank: tuple[NetworkDirectory, DirectoryPlatform], capsys: pytest.CaptureFixture[str]
 ) -> None:
     _, platform = bank
 
@@ -331,7 +331,9 @@ def test_commands_print_the_result(
     assert json.loads(printed("replace", "node2", "--json"))["node"] == "node2"
 
 
-async def test_observer_is_denied_and_allowed_without_restarts(bank: tuple[NetworkDirectory, DirectoryNetwork]) -> None:
+async def test_observer_is_denied_and_allowed_without_restarts(
+    bank: tuple[NetworkDirectory, DirectoryPlatform],
+) -> None:
     directory, platform = bank
     assert (await set_peer_access(directory, "5", silent, allowed=False, dry_run=True)).changed
     assert directory.read_spec().nodes.denied == ()
@@ -355,7 +357,7 @@ async def test_observer_is_denied_and_allowed_without_restarts(bank: tuple[Netwo
 
 
 def test_nodes_with_own_keys_are_updated_one_by_one(
-    bank: tuple[NetworkDirectory, DirectoryNetwork], capsys: pytest.CaptureFixture[str]
+    bank: tuple[NetworkDirectory, DirectoryPlatform], capsys: pytest.CaptureFixture[str]
 ) -> None:
     directory, platform = bank
     spec = directory.read_spec()
@@ -383,11 +385,13 @@ def test_nodes_with_own_keys_are_updated_one_by_one(
     assert platform.calls.count(("restart", "node5")) == 1
     del platform.answers["node_let_in"]  # as with an older image
     assert run(["members", "allow", "node5"]) == 1
-    assert "no other node was reached: node1: there is no method" in capsys.readouterr().err
+    assert "no other node was reached: node1: the node runs an earlier Quorumkit" in capsys.readouterr().err
 
 
 def test_last_observer_with_own_keys_can_leave_and_return(
-    bank: tuple[NetworkDirectory, DirectoryNetwork], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    bank: tuple[NetworkDirectory, DirectoryPlatform],
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
 ) -> None:
     directory, platform = bank
     spec = directory.read_spec()
@@ -421,7 +425,7 @@ def test_last_observer_with_own_keys_can_leave_and_return(
 
 
 def test_validator_cannot_be_denied(
-    bank: tuple[NetworkDirectory, DirectoryNetwork], capsys: pytest.CaptureFixture[str]
+    bank: tuple[NetworkDirectory, DirectoryPlatform], capsys: pytest.CaptureFixture[str]
 ) -> None:
     directory, _ = bank
     assert run(["members", "deny", "node2"]) == 2
@@ -431,7 +435,9 @@ def test_validator_cannot_be_denied(
 
 
 def test_denial_is_recorded_although_the_node_stays_connected(
-    bank: tuple[NetworkDirectory, DirectoryNetwork], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    bank: tuple[NetworkDirectory, DirectoryPlatform],
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
 ) -> None:
     directory, _ = bank
     monkeypatch.setattr(waiting, "SYNC_TIMEOUT", 0.01)
@@ -453,7 +459,7 @@ def test_spec_refuses_impossible_denials() -> None:
         parse_spec({"name": "bank", "nodes": {"validators": 1, "denied": [1]}})
 
 
-def refused(capsys: pytest.CaptureFixture[str], bank: tuple[NetworkDirectory, DirectoryNetwork], command: str) -> str:
+def refused(capsys: pytest.CaptureFixture[str], bank: tuple[NetworkDirectory, DirectoryPlatform], command: str) -> str:
     """Returns the error of a command that must be the same with --dry-run, and must change nothing."""
     directory, platform = bank
 
@@ -496,12 +502,12 @@ def test_one_of_two_validators_is_not_replaced(bank, capsys, identities: str) ->
     directory.spec.write_bytes(spec_to_yaml(directory.read_spec().model_copy(update={"identities": identities})))
     del platform.chain.validators[2:]
     platform.put({"node2": "stopped"})
-    look = platform.look
+    look = platform.report
 
     async def without_its_keys() -> list[Any]:
         return [replace(each, account="") if each.name == "node2" else each for each in await look()]
 
-    platform.look = without_its_keys
+    platform.report = without_its_keys
     error = refused(capsys, bank, "node replace node2")
     assert "1 of 2 validators are up, but blocks need 2" in error
     assert "quorumkit restore FILE --node node2" in error

@@ -43,7 +43,7 @@ from quorumkit.operations.membership import recovery as operation
 from quorumkit.operations.membership.members import add_observers
 from quorumkit.util.reporting import silent
 from support.commands import Result
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakePlatform
 from support.samples import bft_addresses, fixed_addresses, spec_of
 
 BLOCK, HASH = 40, "0x" + "ab" * 32
@@ -57,8 +57,8 @@ class Chain:
         spec = spec_of(4, 1, consensus={"kind": "bft"})
         self.directory = NetworkDirectory(root / "mynet")
         self.plan = generate(self.directory, spec, bft_addresses(spec), silent)
-        self.network = FakeNetwork(self.plan, running=True)
-        self.network.put({"node3": "stopped", "node4": "stopped"})
+        self.platform = FakePlatform(self.plan, running=True)
+        self.platform.put({"node3": "stopped", "node4": "stopped"})
         self.head = {"number": hex(BLOCK), "hash": HASH, "parentBeaconBlockRoot": hex(BLOCK)}
         self.names = dict(zip(light_urls(self.record("node5")), ("node1", "node2", "node3", "node4"), strict=True))
         self.dropped, self.validators, self.balance = [], 4, 10**18
@@ -66,7 +66,7 @@ class Chain:
             (self.directory.node(name) / COMMITTED_FILE).with_name("blockstore.db").mkdir()
             CommittedFile(self.directory.node(name) / COMMITTED_FILE).commit(BLOCK, HASH)
         methods = recovery_methods(self._node)
-        self.network.answers = {
+        self.platform.answers = {
             name: lambda _, *params, method=method: method(*params) for name, method in methods.items()
         }
 
@@ -75,7 +75,7 @@ class Chain:
 
     def _node(self, name):
         async def stop():
-            self.network.figures[name] = {"height": BLOCK + 100}
+            self.platform.figures[name] = {"height": BLOCK + 100}
 
         directory, record = self.directory.node(name), self.record(name)
         return SimpleNamespace(directory=directory, record=record, log=lambda *_: None, stop=stop, start=lambda: None)
@@ -99,7 +99,7 @@ class Chain:
 
     async def ask(self, url, method, params):
         name = self.names.get(url, "node5")
-        if self.network.states[name] == "stopped":
+        if self.platform.states[name] == "stopped":
             raise RpcError("not reachable")
         if method == "recoveries":
             return recovery_plans.shown_recoveries(self.directory.node(name))
@@ -124,7 +124,7 @@ def chain(tmp_path, monkeypatch):
         chain.dropped = names
 
     monkeypatch.chdir(tmp_path)
-    chain.network.replace_all(monkeypatch)
+    chain.platform.replace_all(monkeypatch)
     monkeypatch.setattr(BftDriver, "connect", connect)
     monkeypatch.setattr(recovery_plans.CometRpc, "status", status)
     monkeypatch.setattr(recovery_plans, "ask_by_http", chain.ask)
@@ -178,7 +178,7 @@ def test_needless_or_wrong_plan_is_refused(recover, without, reason):
 
 def test_plan_needs_every_survivors_signature(chain, recover):
     recover("plan", "--without", "node3,node4")
-    chain.network.put({"node2": "stopped"})
+    chain.platform.put({"node2": "stopped"})
 
     assert "node2: not running" in recover("sign", PLAN).err
     assert "lacks a valid signature of node2" in recover("apply", PLAN).err
@@ -200,10 +200,10 @@ def test_edited_plan_is_refused(chain, recover, signed, change, reason):
 
 
 def test_plan_is_void_once_a_lost_validator_answers_or_the_chain_has_moved(chain, recover, signed):
-    chain.network.put({"node3": "running"})
+    chain.platform.put({"node3": "running"})
     assert "node3 answers" in recover("apply", PLAN).err
 
-    chain.network.put({"node3": "stopped"})
+    chain.platform.put({"node3": "stopped"})
     chain.head |= {"number": hex(BLOCK + 1), "hash": "0x" + "cd" * 32}
     assert "has block 41" in recover("apply", PLAN).err
     assert "is a signed recovery" in recover("plan", "--without", "node3,node4").err
@@ -219,7 +219,7 @@ def test_last_vote_for_a_block_is_a_warning(chain, recover):
 
 def test_only_a_node_without_blocks_takes_a_recovery_from_its_peers(chain, recover, signed):
     observer = chain.directory.node("node5")
-    chain.network.put({"node5": "stopped"})
+    chain.platform.put({"node5": "stopped"})
     assert recover("apply", PLAN).code == 3
 
     def start(name):
@@ -294,16 +294,16 @@ def test_restored_survivor_votes_from_the_first_new_height_on(chain, recover):
 
 def test_node_that_missed_two_recoveries_needs_only_the_newest(chain, recover, signed):
     first, observer = chain.directory.node("node1"), chain.directory.node("node5")
-    chain.network.put({"node5": "stopped"})
+    chain.platform.put({"node5": "stopped"})
     recover("apply", PLAN)
     (first / IN_CHAIN).write_text("1")
-    chain.network.put({"node2": "stopped"})
+    chain.platform.put({"node2": "stopped"})
     chain.validators = 2
     recover("plan", "--without", "node2", "--output", "second.json")
     recover("sign", "second.json")
     recover("apply", "second.json")
 
-    chain.network.put({"node5": "running"})
+    chain.platform.put({"node5": "running"})
     chain.head = {"number": "0x1"}
     recover("apply", first / recovered_chain.RECOVERIES)
 
@@ -312,7 +312,7 @@ def test_node_that_missed_two_recoveries_needs_only_the_newest(chain, recover, s
 
 def test_first_validator_never_takes_a_recovery_from_its_peers(chain, recover, signed):
     node = chain.directory.node("node2")
-    chain.network.put({"node2": "stopped"})
+    chain.platform.put({"node2": "stopped"})
     recover("apply", PLAN)
     (node / COMMITTED_FILE).with_name("blockstore.db").rmdir()
 
@@ -325,7 +325,7 @@ def test_survivor_does_not_start_without_a_recovery_that_it_has_signed(chain, re
         asyncio.run(recovery_plans.check_signed_recoveries(chain.directory.node(name), chain.record(name), height))
 
     start("node2")  # nobody has applied it
-    chain.network.put({"node2": "stopped", "node5": "stopped"})
+    chain.platform.put({"node2": "stopped", "node5": "stopped"})
     recover("apply", PLAN)
 
     start("node5")
@@ -345,9 +345,9 @@ def test_repeated_apply_spares_a_new_node_with_a_lost_name(chain, recover, signe
 
 
 def test_stopped_network_starts_without_the_nodes_that_are_gone(chain, recover):
-    chain.network.put(dict.fromkeys(chain.network.states, "stopped"))
-    chain.network.becomes = {"node3": "stopped", "node4": "stopped"}
-    chain.network.figures = {name: {"consensus_height": BLOCK + 1} for name in chain.network.states}
+    chain.platform.put(dict.fromkeys(chain.platform.states, "stopped"))
+    chain.platform.becomes = {"node3": "stopped", "node4": "stopped"}
+    chain.platform.figures = {name: {"consensus_height": BLOCK + 1} for name in chain.platform.states}
     assert "no node of yours runs" in recover("plan", "--without", "node3,node4").err
 
     for name in ("node3", "node4"):

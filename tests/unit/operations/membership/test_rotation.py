@@ -37,10 +37,10 @@ class Keys:
     """The methods of node2's program for its keys."""
 
     def __init__(self, world):
-        self._world, self._call = world, world.network.call
+        self._world, self._call = world, world.platform.call
         self.rotation, self.moved, self.has_exchange = None, [], True
         self.finished = None
-        world.network.call = self.call
+        world.platform.call = self.call
 
     async def call(self, name, method, *params):
         if method == "node_has_exchange":

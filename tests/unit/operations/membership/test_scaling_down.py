@@ -20,7 +20,7 @@ from quorumkit.platforms.remote import RemoteNodes
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.reporting import silent
 from quorumkit.util.sealed_http import read_key
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakePlatform
 from support.ports import free_ports
 from support.samples import planned, spec_of
 from support.voting_chain import Chain
@@ -29,27 +29,27 @@ from support.voting_chain import Chain
 class Pods(RemoteNodes):
     """Fake pods."""
 
-    def __init__(self, platform: FakeNetwork, chain: Chain) -> None:
+    def __init__(self, platform: FakePlatform, chain: Chain) -> None:
         super().__init__({name: name for name in platform.states}, Path())
         self.platform = platform
         self.chain = chain
         self.silent: set[str] = set()
 
     async def status(self) -> list[NodeStatus]:
-        statuses = await self.platform.look()
+        statuses = await self.platform.report()
         for status in statuses:
             status.role = "validator" if status.name in self.chain.names else "observer"
         return [NodeStatus(each.name, state="unknown") if each.name in self.silent else each for each in statuses]
 
     async def connect(self, node: Node) -> Rpc:
-        return await self.platform.connect(node)
+        return await self.platform.client(node.name)
 
     async def call(self, name: str, method: str, *params: Any) -> Any:
         return await self.platform.call(name, method, *params)
 
 
 def pods_of(validators: int, observers: int, **fields: Any) -> Pods:
-    platform = FakeNetwork(planned(spec_of(validators, observers, **fields)), running=True)
+    platform = FakePlatform(planned(spec_of(validators, observers, **fields)), running=True)
     return Pods(platform, Chain(platform, validators))
 
 

@@ -11,7 +11,7 @@ from quorumkit.operations.privacy.private import Request, adding, plan_changes, 
 from quorumkit.operations.privacy.private_contracts import Contract, Overview, Party
 from quorumkit.operations.privacy.private_members import Affected
 from quorumkit.platforms.handle import Connections
-from support.fake_platform import FakeNetwork
+from support.fake_platform import FakePlatform
 from support.samples import planned, spec_of
 
 
@@ -74,7 +74,7 @@ async def test_a_change_is_refused_if_a_voter_cannot_approve(other: Party, reaso
     shared = contract(ONE, other)
     with pytest.raises(NodeError, match=reason):
         await plan_changes(
-            Connections(nodes=FakeNetwork(planned(spec_of(3)))),
+            Connections(nodes=FakePlatform(planned(spec_of(3))).open()),
             overview(node2="it is down"),
             Request(add=(THREE.key,)),
             [shared],

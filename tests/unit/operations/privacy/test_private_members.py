@@ -26,8 +26,8 @@ def bank(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> FakeParties:
 
 async def test_contracts_of_a_stopped_node_are_found_at_the_other_parties(bank: FakeParties) -> None:
     shared, _ = bank.deploy("node1", "node2"), bank.deploy("node1", "node3")
-    bank.network.put({"node2": "stopped", "node4": "stopped"})
-    affected, notes = await affected_contracts(bank.network, "node2"), []
+    bank.platform.put({"node2": "stopped", "node4": "stopped"})
+    affected, notes = await affected_contracts(bank.platform.open(), "node2"), []
     affected.announce("deny", "", notes.append)
     assert (affected.addresses, affected.has_former_key) == ((shared,), False)
     assert "quorumkit private remove-party node2 --all" in notes[0]
@@ -36,33 +36,33 @@ async def test_contracts_of_a_stopped_node_are_found_at_the_other_parties(bank: 
 
 async def test_contracts_are_unknown_if_no_node_answers(bank: FakeParties) -> None:
     bank.deploy("node1", "node2")
-    bank.network.clients.clear()
-    affected = await affected_contracts(bank.network, "node2")
+    bank.platform.clients.clear()
+    affected = await affected_contracts(bank.platform.open(), "node2")
     assert (affected.contracts, len(affected.unreachable)) == ((), 1)
 
 
 async def test_new_key_takes_the_places_of_the_former_key(bank: FakeParties) -> None:
     old = bank.add_member("node2", former=True)
     first, second = bank.deploy("node1", old), bank.deploy("node3", old)
-    assert (await affected_contracts(bank.network, "node2")).has_former_key
-    updates = await update_parties(bank.network, "node2", silent)
+    assert (await affected_contracts(bank.platform.open(), "node2")).has_former_key
+    updates = await update_parties(bank.platform.open(), "node2", silent)
     assert (updates.complete, len(updates.changes)) == (True, 2)
     assert (bank.parties_of(first), bank.parties_of(second)) == (["node1", "node2"], ["node2", "node3"])
-    again = await update_parties(bank.network, "node2", silent)
+    again = await update_parties(bank.platform.open(), "node2", silent)
     assert again.to_json() == {"complete": True, "changes": [], "failures": ()}
 
 
 async def test_removed_node_leaves_its_contracts(bank: FakeParties) -> None:
     contract = bank.deploy("node1", "node2", bank.add_member("node5", former=True))
-    assert (await update_parties(bank.network, "node5", silent)).complete
+    assert (await update_parties(bank.platform.open(), "node5", silent)).complete
     assert bank.parties_of(contract) == ["node1", "node2"]
 
 
 async def test_contract_that_cannot_change_does_not_stop_the_others(bank: FakeParties) -> None:
     old = bank.add_member("node5", former=True)
     stuck, free = bank.deploy("node1", "node3", old), bank.deploy("node1", old)
-    bank.network.put({"node3": "stopped"})
-    updates = await update_parties(bank.network, "node5", silent)
+    bank.platform.put({"node3": "stopped"})
+    updates = await update_parties(bank.platform.open(), "node5", silent)
     assert not updates.complete
     assert updates.failures == (
         f"node3 must approve the change of {stuck}, but: node3: cannot be reached",
@@ -74,7 +74,7 @@ async def test_contract_that_cannot_change_does_not_stop_the_others(bank: FakePa
 async def test_refused_vote_is_a_failure_of_the_update(bank: FakeParties) -> None:
     bank.deploy("node1", bank.add_member("node2", former=True))
     bank.nodes["node2"].answers["quorumkit_votePartyChange"] = refusal("node2: disk full")
-    assert (await update_parties(bank.network, "node2", silent)).failures == ("node2: disk full",)
+    assert (await update_parties(bank.platform.open(), "node2", silent)).failures == ("node2: disk full",)
 
 
 async def test_nothing_changes_while_the_old_key_is_a_member(
@@ -82,7 +82,7 @@ async def test_nothing_changes_while_the_old_key_is_a_member(
 ) -> None:
     monkeypatch.setattr(private_members, "_MEMBERS_TIMEOUT", 0.01)
     bank.deploy("node1", bank.add_member("node2"))
-    updates = await update_parties(bank.network, "node2", silent)
+    updates = await update_parties(bank.platform.open(), "node2", silent)
     assert (updates.failures, bank.changes) == (("the other nodes still know node2 by its old key",), {})
 
 
@@ -97,9 +97,9 @@ async def test_new_node_does_not_get_the_name_of_a_former_party(bank: FakePartie
 async def test_functions_of_the_python_api_change_only_named_contracts(bank: FakeParties) -> None:
     contract = bank.deploy("node1", "node2")
     with pytest.raises(UsageError, match="no contract is named"):
-        await remove_party(bank.network, "node2", [], silent)
-    await add_party(bank.network, "node3", [contract], silent)
-    await remove_party(bank.network, "node2", [contract], silent)
+        await remove_party(bank.platform.open(), "node2", [], silent)
+    await add_party(bank.platform.open(), "node3", [contract], silent)
+    await remove_party(bank.platform.open(), "node2", [contract], silent)
     assert bank.parties_of(contract) == ["node1", "node3"]
 
 
@@ -107,16 +107,16 @@ async def test_removal_names_the_contracts_that_join_another_group(bank: FakePar
     bank.found(66, "node1", "node2")
     merging, notes = bank.found(77, "node1", "node2", "node3"), []
     bank.found(88, "node3", "node4")
-    (await affected_contracts(bank.network, "node3")).announce("remove", "", notes.append)
+    (await affected_contracts(bank.platform.open(), "node3")).announce("remove", "", notes.append)
     assert notes[1:] == [f"another chain id for {merging}"]
 
 
 async def test_check_finds_blocked_contracts_apart_from_those_of_verify(bank: FakeParties) -> None:
     bank.deploy("node1", "node2")
-    assert await private_blocked(Connections(bank.nodes, nodes=bank.network)) == []
+    assert await private_blocked(Connections(bank.nodes, nodes=bank.platform.open())) == []
     former = bank.add_member("node2", former=True)
     blocked, probe = bank.deploy("node1", former), bank.deploy("node1", former)
     bank.marked.add(probe)
     bank.states |= {("node1", blocked): "blocked", ("node1", probe): "blocked"}
-    (found,) = await private_blocked(Connections(bank.nodes, nodes=bank.network))
+    (found,) = await private_blocked(Connections(bank.nodes, nodes=bank.platform.open()))
     assert found.text.startswith(f"1 private contract ({blocked}) blocked by node2 (former key)")
