@@ -24,7 +24,9 @@ SYNC_TIMEOUT = 180.0
 """Seconds that a restarted node may take to be in sync, or to make progress towards it."""
 
 _STATE_RATE = 300_000  # bytes a second on a slow machine
-_EXPLAIN_WAITING = frozenset({"no_quorum", "missed_recovery", "unknown_member", "refused", "name_unresolved"})
+_EXPLAIN_WAITING = frozenset(
+    {"no_quorum", "missed_recovery", "unknown_member", "refused", "name_unresolved", *PREVENT_START}
+)
 _NAMED = 4  # how many late nodes to name
 
 
@@ -84,7 +86,8 @@ async def wait_until_complete(
                 if reason := next(filter(None, (status.figures.get(HALTED) for status in statuses)), None):
                     raise NodeError(reason, hint=f"the nodes keep running; `quorumkit down{argument}` stops them")
                 for status, problem in problems_in(statuses):
-                    if problem.code in PREVENT_START:
+                    # `keys rotate` needs a node that is in sync, so that advice waits until it can be followed.
+                    if problem.code in PREVENT_START and (status.ready or "keys rotate" not in problem.remedy):
                         raise NodeError(f"{label_of(status)}: {problem.text}", hint=problem.remedy)
                 if ready == total:
                     return reported

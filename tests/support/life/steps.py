@@ -86,7 +86,8 @@ class Life:
     # Members and validators.
 
     def join(self, name):
-        self._join(self._new_operator(name))
+        operator = self._new_operator(name)
+        self._run(operator, self._invite(operator))
         self.model.members.add(name)
         self._give_roles()
 
@@ -194,7 +195,7 @@ class Life:
     def replace(self, name):
         self._lose_disk(name)
         self.model.sealed.discard(name)
-        result = self._join(self._operators[name], " --replace")
+        result = self._run(self._operators[name], self._invite(self._operators[name], " --replace"))
         assert (result.code, f"quorumkit node replace {name}" in result.out) == (INCOMPLETE, True), result
         self._approve_keys(name)
         self._answer_votes()
@@ -266,10 +267,11 @@ class Life:
         self._run(operator, command)
         self._answer_votes()
 
-    def _join(self, operator, option=""):
+    def _invite(self, operator, option=""):
+        """Has a validator issue an invitation, and returns the command that uses it."""
         issuer, file = self._any(self.model.voters - {operator.name}), operator.folder / "invitation"
         file.write_text(issuer.run(f"members invite {operator.name}{option} --json").json["invitation"])
-        return self._run(operator, f"join {operator.network.path} --invitation-file {file} --host {operator.host}")
+        return f"join {operator.network.path} --invitation-file {file} --host {operator.host}"
 
     def _approve_keys(self, name):
         self._any(self.model.voters - {name}).run(f"node replace {name}")
@@ -293,7 +295,7 @@ class Life:
                 operator.attempt(f"recover apply {self.folder / 'recovery.json'}")
             elif "no validator that it knows vouches" in said and "return" not in tried:
                 tried.add("return")
-                self._join(operator, " --returning")
+                operator.attempt(self._invite(operator, " --returning"))
             elif keys := [key for key in re.findall(r"keys rotate --key (\w+)", said) if key not in tried]:
                 tried.add(keys[0])
                 self.rotate(name, keys[0])

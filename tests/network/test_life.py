@@ -1,0 +1,51 @@
+"""Real members go through the manual's procedures in random order, and are compared with a model after each step.
+
+    QUORUMKIT_LIFE="7 50"                      seed 7, with 50 steps
+    QUORUMKIT_LIFE="move:bank restore:bank:0"  these steps, as a failure prints them
+    QUORUMKIT_LIFE_FROM=DIRECTORY              a checkout of an earlier release, from which the first members upgrade
+"""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from support.life.steps import Life
+
+pytestmark = [pytest.mark.network, pytest.mark.usefixtures("bft"), pytest.mark.timeout(0)]  # each wait has its limit
+
+FOUND = {
+    "all known members have moved": "move:bank restore:insurer:0",
+    "two keys are newer than the backup": "rotate:insurer:tm rotate:insurer:validator restore:insurer:0",
+}
+"""Scripts that have failed, cut to the steps that matter."""
+
+
+def live(folder, text, release=None):
+    life, steps = Life(folder, release), text.split()
+    if steps[0].isdecimal():
+        random = Random(int(steps[0]))
+        steps = (life.model.choose(random) for _ in range(int(steps[1])))
+    try:
+        life.found()
+        for step in steps:
+            life.take(step)
+    except Exception as error:
+        error.add_note(f"QUORUMKIT_LIFE='{text}' failed; QUORUMKIT_LIFE='{' '.join(life.script)}' repeats its steps")
+        raise
+    finally:
+        life.end()
+
+
+def test_members_follow_the_model(tmp_path):
+    release = os.environ.get("QUORUMKIT_LIFE_FROM")
+    live(tmp_path, os.environ.get("QUORUMKIT_LIFE") or "2 10", Path(release).absolute() if release else None)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("script", FOUND.values(), ids=FOUND)
+def test_script_that_has_failed(tmp_path, script):
+    live(tmp_path, script)
