@@ -1,8 +1,8 @@
 """Real members go through the manual's procedures in random order, and are compared with a model after each step.
 
-    QUORUMKIT_LIFE="7 50"                      seed 7, with 50 steps
-    QUORUMKIT_LIFE="move:bank restore:bank:0"  these steps, as a failure prints them
-    QUORUMKIT_LIFE_FROM=DIRECTORY              a checkout of an earlier release, from which the first members upgrade
+QUORUMKIT_LIFE="7 50"                      seed 7, with 50 steps
+QUORUMKIT_LIFE="move:bank restore:bank:0"  these steps, as a failure prints them
+QUORUMKIT_LIFE_FROM=DIRECTORY              a checkout of an earlier release, from which the first members upgrade
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ pytestmark = [pytest.mark.network, pytest.mark.usefixtures("bft"), pytest.mark.t
 FOUND = {
     "all known members have moved": "move:bank restore:insurer:0",
     "two keys are newer than the backup": "rotate:insurer:tm rotate:insurer:validator restore:insurer:0",
+    "a replacement arrives before its welcome": "join:member5 replace:member5 rotate:bank:node restore:carrier:0",
 }
 """Scripts that have failed, cut to the steps that matter."""
 

@@ -14,6 +14,7 @@ import contextlib
 import ctypes
 import errno
 import fcntl
+import functools
 import os
 import platform
 import signal
@@ -149,13 +150,19 @@ def _connection(link: Link) -> _Copy | _Lent | None:
     return None
 
 
+@functools.cache
+def _libc() -> ctypes.CDLL:
+    """Loads the C library once, as a delay calls it for each connection, up to 200 times a second."""
+    return ctypes.CDLL(None, use_errno=True)
+
+
 def _copied(process: int, descriptor: int) -> _Copy | None:
     """Returns a copy of the socket, or None if it is closed.
 
     Raises:
         PermissionError: this system does not allow it.
     """
-    copy = ctypes.CDLL(None, use_errno=True).syscall(_PIDFD_GETFD, process, descriptor, 0)
+    copy = _libc().syscall(_PIDFD_GETFD, process, descriptor, 0)
     if copy >= 0:
         try:
             return _Copy(fileno=copy)
@@ -356,7 +363,7 @@ def _wait(thread: int) -> int:
 
 
 def _ptrace(request: int, thread: int, address: int = 0, data: int = 0) -> None:
-    library = ctypes.CDLL(None, use_errno=True)
+    library = _libc()
     words = (ctypes.c_long(each) for each in (request, thread, address, data))
     if library.ptrace(*words) == -1:
         number = ctypes.get_errno()

@@ -89,6 +89,12 @@ class Contacts:
             text = f"it refuses {self._label(ordinal)} ({refusal.message})"
             self._remember(ordinal, Problem("refusing", text, refusal.hint or "", warning=True))
 
+    def saw_other_member(self, refusal: Refusal) -> None:
+        """Notes that a member has given a number or a name to another node than this node has."""
+        text = f"the members disagree about a newcomer ({refusal.message})"
+        remedy = "compare `quorumkit members list` with the others, expel that member, and invite it again"
+        self._remember(refusal.code, Problem("rosters_differ", text, remedy))
+
     def saw_older_copy(self, host: str) -> None:
         text = f"an older copy of this node has started at {host}, and does not take part"
         self._remember(SECOND_COPY, Problem("older_copy", text, "stop it, and delete its keys", warning=True))

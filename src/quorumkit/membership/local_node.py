@@ -264,6 +264,8 @@ class LocalNode:
             yield
         except Refusal as refusal:
             self.log_refusal(refusal, source)
+            if refusal.code == "ordinal_taken":  # unlike the others, no later message ends it
+                self.contacts.saw_other_member(refusal)
 
     def note_refused(self, ordinal: int, error: RefusedError) -> None:
         """Records the refusal by another node and its reason, which the user must know."""

@@ -326,6 +326,8 @@ class Membership:
         """
         if is_rotation(signed):
             return self.rotate(signed, source=source)
+        if self._is_outdated_confirmation(signed):
+            return False
         admission = check(Admission, signed, source=source, signers=self.admissions.validators)
         self._check_ordinal(admission.ordinal, source)
         check_revision(admission.revision, latest, source)
@@ -336,6 +338,16 @@ class Membership:
             others=self._others(admission.ordinal),
             source=source,
         )
+
+    def _is_outdated_confirmation(self, signed: Signed) -> bool:
+        """Whether a former validator confirms a replacement that has taken effect. Such signatures travel for ever, for
+        nodes that were away, and are no reason for a refusal."""
+        try:
+            admission = Admission.model_validate_json(signed.text)
+        except ValueError:
+            return False
+        is_former = admission.by not in self.admissions.validators
+        return is_former and any(step.is_of(admission) for step in self.admissions.steps)
 
     def holder(self, ordinal: int) -> str | None:
         """The enode key of the node that has this ordinal, even if its document has not arrived yet."""

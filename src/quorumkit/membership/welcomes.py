@@ -17,7 +17,10 @@ from quorumkit.util.sealed_http import Refusal
 
 
 class Welcomes:
-    """Holds one welcome for each ordinal. The first one decides the identity and the name."""
+    """Holds one welcome for each ordinal. The first one decides the identity, and the first one with a name the name.
+
+    A validator that was away may learn of a member from its replacement, and welcome it without a name, before the
+    member's own welcome arrives."""
 
     def __init__(self) -> None:
         self._held: dict[int, tuple[Welcome, Signed]] = {}
@@ -56,7 +59,7 @@ class Welcomes:
         except ValueError:
             return False
         held = self.of(welcome.ordinal)
-        return held is not None and (held.enode_key, held.name) == (welcome.enode_key, welcome.name)
+        return held is not None and held.enode_key == welcome.enode_key and welcome.name in (held.name, None)
 
     def add(self, welcome: Welcome, signed: Signed, *, source: str) -> bool:
         """Adds a verified welcome, or another signature for a known one. Returns whether the welcome is new.
@@ -64,7 +67,8 @@ class Welcomes:
         Raises:
             Refusal: ordinal_taken: another member has the ordinal or the name.
         """
-        node, is_new = node_name(welcome.ordinal), welcome.ordinal not in self._held
+        node, held = node_name(welcome.ordinal), self.of(welcome.ordinal)
+        is_new = held is None or (held.enode_key == welcome.enode_key and not held.name and bool(welcome.name))
         if not is_new and not self.knows(signed):
             raise Refusal("ordinal_taken", f"{source}: {node} was welcomed with another key or name before")
         if welcome.name is not None:

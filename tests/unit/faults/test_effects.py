@@ -494,7 +494,7 @@ async def test_network_faults_are_refused_without_socket_access(
 
         ptrace = syscall
 
-    monkeypatch.setattr(ctypes, "CDLL", lambda *arguments, **options: Refusing())
+    monkeypatch.setattr("quorumkit.faults.linux._libc", Refusing)
     monkeypatch.setattr(ctypes, "get_errno", lambda: 1)
 
     # The rollback needs the same access, and fails with the same message.

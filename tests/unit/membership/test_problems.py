@@ -11,7 +11,9 @@ import pytest
 
 from quorumkit.errors import NodeError
 from quorumkit.membership import peer_files
+from quorumkit.membership.confirming import sign_welcome
 from quorumkit.membership.invitations import parse_invitation
+from quorumkit.membership.membership import Membership
 from quorumkit.membership.settings import Resolver
 from quorumkit.membership.store import ExchangeStore
 from quorumkit.util.addresses import Endpoint
@@ -174,3 +176,20 @@ async def test_unconnected_member_is_told_the_present_addresses(exchange_nodes) 
         await exchange_of(bank).sync_all()
         await started(insurer)
         await until(lambda: port_of(1, insurer) == bank.settings.bind.port, "before a routine sync", timeout=15)
+
+
+async def test_welcome_with_a_name_wins_in_either_order(exchange_nodes) -> None:
+    async with exchange_nodes(1) as nodes:
+        bank = await found(nodes)
+        local = exchange_of(bank)._local
+        nameless, named, other = (
+            sign_welcome(local, local.membership, 2, "ab" * 64, name) for name in (None, "port", "x")
+        )
+        for order in ((nameless, named), (named, nameless)):
+            members = Membership(local.membership.lock)
+            for welcome in order:
+                members.welcome(welcome, source="node3")
+            assert (members.welcomes.names, members.welcomes.signed) == ({2: "port"}, [named])
+        with local.refusals_logged("node3"):
+            members.welcome(other, source="node3")
+        assert "node2 was welcomed with another key or name" in problems(bank)["rosters_differ"]
