@@ -8,6 +8,7 @@ import re
 import shutil
 from random import Random
 
+from quorumkit import __version__
 from quorumkit.errors import RpcError
 from support import cells
 from support.key_services import program_service
@@ -232,6 +233,7 @@ class Life:
         self._operators[name].release = None
         self.model.outdated.remove(name)
         self._operators[name].run("up --restart")
+        assert self._operators[name].status["version"] == __version__
 
     # Parts of several steps.
 
