@@ -61,6 +61,11 @@ class Survey:
         return max(each.latest for each in self.heights.values()) + 1
 
     @property
+    def is_behind(self) -> bool:
+        """Whether this node lacks more than the last decided height."""
+        return self.heights[self.own].latest < self.next_height - 2
+
+    @property
     def skipping(self) -> list[str]:
         """The validators that do not vote at the next height."""
         height = self.next_height
@@ -122,6 +127,8 @@ async def voting_pause(directory: Path, record: NodeRecord, height: int) -> Voti
     if skipped <= max(height, start_height(directory)):
         return None
     found = await survey(directory, record)
+    if found.is_behind:  # its validators are those of an old block, and say nothing about the next one
+        return VotingPause("fetching blocks from other nodes")
     if found.own in found.skipping and found.is_halted:
         return VotingPause(found.halt_reason(), halts=True)
     if skipped == LAST_HEIGHT:

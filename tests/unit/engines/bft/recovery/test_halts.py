@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from unittest.mock import AsyncMock
+
 import pytest
 
 from quorumkit.engines.bft.cometbft_files import LAST_HEIGHT, SIGNED, signing_state, skips_up_to
 from quorumkit.engines.bft.light.light_client import Height
+from quorumkit.engines.bft.recovery import halts
 from quorumkit.engines.bft.recovery.halts import Survey
 
 VOTING, SKIPPING = Height(8, 1), Height(8, 1, skips_up_to=10)
@@ -50,3 +53,12 @@ def test_only_a_record_that_the_node_program_wrote_skips_heights(tmp_path, conte
     (tmp_path / SIGNED).parent.mkdir(parents=True)
     (tmp_path / SIGNED).write_bytes(content)
     assert skips_up_to(tmp_path) == height
+
+
+@pytest.mark.parametrize(("own", "is_halted"), [(288, True), (40, False)])
+async def test_node_that_catches_up_does_not_judge_by_its_old_validators(monkeypatch, tmp_path, own, is_halted):
+    (tmp_path / SIGNED).parent.mkdir(parents=True)
+    (tmp_path / SIGNED).write_bytes(signing_state(290))
+    monkeypatch.setattr(halts, "survey", AsyncMock(return_value=survey(Height(own, 1, 290), Height(288, 1))))
+    monkeypatch.setattr(halts, "start_height", lambda _: 0)
+    assert (await halts.voting_pause(tmp_path, None, own)).halts == is_halted
