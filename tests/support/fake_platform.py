@@ -123,7 +123,8 @@ class FakePlatform:
             "former": {node.ordinal: [*map(vars, self.former.get(node.name, ()))] for node in self.plan.nodes},
             "expelled": expelled,
         }
-        path.parent.mkdir(parents=True, exist_ok=True)
+        for folder in (self.directory.nodes, *path.parents[1::-1]):
+            folder.mkdir(0o700, parents=True, exist_ok=True)
         path.write_text(json.dumps(content))
 
     def replace_all(self, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -247,6 +248,7 @@ class FakePlatform:
         status.state = self.states.get(node.name, "stopped")
         status.error = self.errors.get(node.name)
         status.figures = self.figures.get(node.name, {})
+        status.expelled = status.figures.get("expelled", [])
         status.build = self.run_by.get(node.name)
         if status.started:
             status.configured, status.disk = self.configured, self.disk

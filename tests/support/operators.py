@@ -8,7 +8,7 @@ import shlex
 from quorumkit.cli.main import run
 from quorumkit.model.spec_file import spec_to_yaml
 from quorumkit.operations.membership import expulsion
-from support.fake_platform import FakePlatform, open_with
+from support.fake_platform import FakePlatform
 from support.rules_network import RulesNetwork
 
 
@@ -18,6 +18,7 @@ class World:
     def __init__(self, platform: FakePlatform, monkeypatch, capsys, stopped=None):
         self.platform, self.stopped = platform, set() if stopped is None else stopped
         self._monkeypatch, self._capsys = monkeypatch, capsys
+        self.log = []
 
     def nodes_of(self, operator):
         """Returns the handle of the operator of that node, or with None of all nodes."""
@@ -26,10 +27,11 @@ class World:
 
     def run(self, operator, command, code=0):
         """Runs a command as an operator (see `nodes_of`), and returns its output."""
+        self.log.append(f"{operator}$ quorumkit {command}")
         nodes = self.nodes_of(operator)
         nodes.directory.path.mkdir(exist_ok=True)
         nodes.directory.spec.write_bytes(spec_to_yaml(nodes.spec))
-        open_with(lambda *_, **__: self.platform, self._monkeypatch)
+        self._monkeypatch.setattr("quorumkit.platforms.nodes.OpenNetwork", lambda *_, **__: nodes)
         self._monkeypatch.setattr("quorumkit.operations.network.load_network", lambda _: nodes)
         result = run(shlex.split(command))
         captured = self._capsys.readouterr()

@@ -85,7 +85,8 @@ class RulesNetwork:
         self.restarted = []
         self._seats = {}
         """The answer of the validator contract at each earlier block, if it differs from the next one."""
-        self.platform.clients = {name: partial(_Client, self, name) for name in self.records}
+        for name in self.records:
+            self.serve(name)
 
         async def connect(_, directory, record):
             return _Geth(self, record.name)
@@ -102,6 +103,11 @@ class RulesNetwork:
         monkeypatch.setattr(expulsions, "asyncio", SimpleNamespace(sleep=lambda _: asyncio.sleep(0)))
         monkeypatch.setattr(driver, "_since", self._since)
         monkeypatch.setattr(driver, "_who_signed", self._who_signed)
+
+    def serve(self, name):
+        """Starts a node, with its JSON-RPC."""
+        self.platform.clients[name] = partial(_Client, self, name)
+        self.platform.put({name: "running"})
 
     def voters(self, *names):
         """Returns the handle of the operator of these nodes; by default of all."""

@@ -8,10 +8,11 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from itertools import pairwise
 
+from quorumkit.model.decision_ids import ADD_ADMIN, ADD_VALIDATOR, CHANGE_KEY, REMOVE_ADMIN, REMOVE_VALIDATOR
 from quorumkit.model.members import Member
 from quorumkit.model.rotation import Rotation
 from quorumkit.model.rules import ADMIN, RulesState
-from quorumkit.operations.governance.permissions import role_steps
+from quorumkit.operations.governance.permissions import role_steps, roles_of
 from quorumkit.operations.governance.validators import ValidatorOverview, address_of, old_addresses
 from quorumkit.operations.governance.voting import Decision, Kind, short
 from quorumkit.operations.privacy.private_contracts import Overview
@@ -32,6 +33,8 @@ def next_hand_over(
     if member.denied or not member.former:
         return None
     old, new = old_addresses(nodes, member), address_of(nodes, member)
+    if not (overview.chain.addresses & old or roles_of(rules, old) or private):
+        return None
     accounts = {address_of(nodes, each): each.label for each in nodes.members if each.own and not each.denied}
     validators = {accounts[each] for each in overview.chain.addresses & accounts.keys()}
     owners: dict[str, set[str]] = {}
@@ -68,8 +71,8 @@ def next_rotation_step(label: str, rotation: Rotation, others: Sequence[Decision
     """Returns the step that continues an own node's change of a key; None while one of its votes is open."""
     old, new = short(rotation.old.account), short(rotation.new.account)
     starts = {
-        "validator": (f"key-{label}-",),
-        "account": (f"add-{new}", f"add-admin-{new}", f"remove-{label}", f"remove-admin-{old}"),
+        "validator": (f"{CHANGE_KEY}{label}-",),
+        "account": (ADD_VALIDATOR + new, ADD_ADMIN + new, REMOVE_VALIDATOR + label, REMOVE_ADMIN + old),
         "node": (f"replace-{label}-",),
         "tm": ("parties-",),
     }[rotation.key]

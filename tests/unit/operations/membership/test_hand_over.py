@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 
 from quorumkit.model.node_directory import NodeDirectory
@@ -75,3 +77,14 @@ async def test_expulsion_in_a_pod_warns_of_the_join_secret_only_if_that_admits(w
     nodes.directory, nodes.call = NodeDirectory(tmp_path / "node1"), with_admission
     await check_expulsion(nodes, "node5", force=False, notify=notes.append)
     assert any("join secret" in note for note in notes) == (admission == "secret")
+
+
+def test_declined_decision_waits_again_only_if_it_is_proposed_again(world):
+    world.run("node1", "validators add node6", code=3)
+    world.run("node2", "votes decline add-node6")
+    asyncio.run(world.let_nodes_read_votes())
+    assert world.decisions("node2")["add-node6"]["waits_for"] == []
+    world.run("node1", "votes decline add-node6")
+    asyncio.run(world.let_nodes_read_votes())
+    world.run("node1", "validators add node6", code=3)
+    assert world.decisions("node2")["add-node6"]["waits_for"] == ["node2"]

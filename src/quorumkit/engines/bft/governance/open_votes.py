@@ -14,8 +14,8 @@ from quorumkit.engines.bft.rules import rules_contract
 from quorumkit.engines.bft.validators import validator_contract
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import Rpc, expecting
-from quorumkit.model.decision_ids import ADD_VALIDATOR, CHANGE_KEY, REMOVE_VALIDATOR, rule_prefix
-from quorumkit.model.declined import read_declined
+from quorumkit.model.decision_ids import ADD_VALIDATOR, CHANGE_KEY, REMOVE_VALIDATOR, have_ended, rule_prefix
+from quorumkit.model.declined import change_declined, read_declined
 from quorumkit.model.health import WAITING_DECISION
 from quorumkit.model.node_record import NodeRecord
 from quorumkit.model.rules import AMSTERDAM, OPEN_VOTES
@@ -27,19 +27,24 @@ Motions = Mapping[tuple[str, str], set[str]]
 
 
 async def publish_open_votes(rpc: Rpc, directory: Path, record: NodeRecord, report: ClientEvents) -> None:
-    """Reads the votes again after new blocks, until it is cancelled."""
+    """Reads the votes again after new blocks, until it is cancelled. Forgets that the operator has declined a decision
+    once it has ended, so that the same proposal waits for an answer if it comes again."""
     own, read_at = record.identity.account.lower(), None
     motions: Motions = {}
     validators: Collection[str] = ()
     while True:
+        declined = read_declined(directory)  # before the votes, which may otherwise lack a decision that it names
         with contextlib.suppress(RpcError):  # geth is busy, or still fetches the state
             if (head := await rpc.call("eth_blockNumber")) != read_at:
                 motions, validators = await _read_motions(rpc, record.chain_id)
                 report.publish(OPEN_VOTES, sum(map(len, motions.values())))
                 read_at = head
+            if ended := have_ended(declined, [start for start, _ in motions]):
+                with contextlib.suppress(OSError):  # the status reports a full disk
+                    change_declined(directory, remove=ended)
         # The operator of all nodes casts all votes at once, so only a named member is ever waited for.
         is_asked = own in validators and record.name in record.aliases
-        waits = is_asked and waits_for(own, motions, read_declined(directory))
+        waits = is_asked and waits_for(own, motions, declined)
         report.on_problems("votes", [WAITING_DECISION] if waits else [])
         await asyncio.sleep(_POLL)
 
