@@ -8,7 +8,7 @@ from unittest.mock import Mock
 import pytest
 
 from quorumkit.errors import METHOD_NOT_FOUND, QuorumkitError
-from quorumkit.operations import senders
+from quorumkit.operations import senders, verify
 from quorumkit.operations.checks.check import private_blocked
 from quorumkit.operations.governance.rules_votes import rules_if_any
 from quorumkit.operations.privacy.private_contracts import Page, load_overview
@@ -61,3 +61,11 @@ async def test_groups(without_groups, outcome):
 async def test_blocked_contracts(without_groups, error):
     expected = [] if error.code == METHOD_NOT_FOUND else ["not checked for blocked contracts: it failed"]
     assert [each.text for each in await private_blocked(without_groups)] == expected
+
+
+async def test_silent_node_is_not_taken_for_one_without_the_payload():
+    rpc = FakeRpc(eth_call="0x", eth_getQuorumPayload=refusal("not found"))
+    assert await verify._read_private(rpc, contract="0x1", payload_hash="0x2", block=1) == (None, False)
+    rpc.answers["eth_getQuorumPayload"] = refusal("no answer", None)
+    with pytest.raises(QuorumkitError, match="no answer"):
+        await verify._read_private(rpc, contract="0x1", payload_hash="0x2", block=1)

@@ -136,6 +136,12 @@ def _check_seat(
         )
     if key == "account" and count + 1 == consensus.protected_size:
         raise NodeError("the old account could not leave a set of four validators", hint="add a validator first")
+    if key == "account" and not seats.stopping([name]).makes_blocks:
+        raise NodeError(
+            f"{label} signs nothing from the removal of its old seat until the change continues, so blocks need "
+            f"{seats.quorum} other running validators, not {len(seats.running - {name})}",
+            hint=START_VALIDATORS,
+        )
     needs_approval = _needs_approval(nodes, key, stolen=stolen)
     if needs_approval and 2 * (count - 1) <= count:
         raise NodeError(

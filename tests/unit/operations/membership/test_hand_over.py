@@ -80,11 +80,11 @@ async def test_expulsion_in_a_pod_warns_of_the_join_secret_only_if_that_admits(w
 
 
 def test_declined_decision_waits_again_only_if_it_is_proposed_again(world):
-    world.run("node1", "validators add node6", code=3)
-    world.run("node2", "votes decline add-node6")
+    world.run("node1", "validators add node5", code=3)
+    world.run("node2", "votes decline add-node5")
     asyncio.run(world.let_nodes_read_votes())
-    assert world.decisions("node2")["add-node6"]["waits_for"] == []
-    world.run("node1", "votes decline add-node6")
+    assert world.decisions("node2")["add-node5"]["waits_for"] == []
+    world.run("node1", "votes decline add-node5")
     asyncio.run(world.let_nodes_read_votes())
-    world.run("node1", "validators add node6", code=3)
-    assert world.decisions("node2")["add-node6"]["waits_for"] == ["node2"]
+    world.run("node1", "validators add node5", code=3)
+    assert world.decisions("node2")["add-node5"]["waits_for"] == ["node2"]

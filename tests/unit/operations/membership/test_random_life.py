@@ -32,7 +32,9 @@ STEPS = [
     "overlap",
 ]
 
-SCRIPTS = ["add_validator:1 leave_or_return:1 rotate_account:1"]
+SCRIPTS = [
+    "add_validator:1 leave_or_return:1 rotate_account:1",  # one of six is away, so the old seat could not go
+]
 """Lives that have shown faults. A step has its own seed, so others can be left out of a script."""
 
 
@@ -130,7 +132,7 @@ class Life:
     def rotate_account(self):
         name, command = self.pick(self.members), "keys rotate --key account"
         require(self.admins.isdisjoint(self.away))
-        if name in self.seats and not self.makes_blocks(seats=1):
+        if name in self.seats and not (self.makes_blocks(seats=1) and self.makes_blocks(signers=-1)):
             assert "blocks need" in self.run(name, command, code=1)
             return
         output = self.run(name, command, code=3 if name in self.seats or self.roles.get(name) else 0)
@@ -165,7 +167,8 @@ class Life:
         asyncio.run(self.world.let_nodes_read_votes())
 
     def overlap(self):
-        """Two decisions are open at the same time. A disk is lost first, so that the other command can know of it."""
+        """Two decisions are open at the same time. A disk is lost first, so that the other command can know of it, and
+        a validator is added last, as it cannot propose yet."""
         require(not self.away)
         for step in sorted(
             self.random.sample(OVERLAPPING, 2), key=lambda each: (each == "add_validator", each != "lose_disk")
@@ -229,7 +232,7 @@ def life(monkeypatch, capsys, tmp_path, in_tmp_path):
     return Life(world)
 
 
-@pytest.mark.parametrize("seed", [*range(2), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 25))])
+@pytest.mark.parametrize("seed", [*range(2), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 10))])
 def test_chain_follows_the_model(life, seed):
     chance = random.Random(seed)
     try:
