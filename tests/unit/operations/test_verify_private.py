@@ -18,6 +18,7 @@ from quorumkit.operations.verify import PrivateVerification, verify_private, ver
 from quorumkit.platforms import remote
 from quorumkit.util.reporting import silent
 from support.evm import Evm
+from support.fake_rpc import refusal
 
 KEYS = {"node1": "key1", "node2": "key2", "node3": "key3"}
 
@@ -68,7 +69,7 @@ class Node:
     def eth_getQuorumPayload(self, digest: str) -> str:
         assert digest == "0xdigest"
         if self.reads is None:
-            raise RpcError("no such payload")
+            raise refusal("no such payload")
         return "0x1234"
 
     async def heads(self) -> AsyncGenerator[int]:
