@@ -103,6 +103,8 @@ class Consortium(World):
         """Lets the nodes carry out expulsions, until they send nothing more."""
         sent = None
         while self.rules().expelled and sent != (sent := len(self.chain.sent)):
+            for _ in range(3):  # a validator that was voted out keeps its peers for so many blocks
+                self.chain.new_block()
             asyncio.run(self.chain.let_nodes_act())
 
     async def let_nodes_read_votes(self):

@@ -239,7 +239,7 @@ class OpenNetwork(Nodes):
                 change.set()
 
         followers = (partial(follow, socket, names) for socket, names in self._programs().items())
-        async with background_tasks(*map(guarded, [inspect, *followers])):
+        async with background_tasks(guarded(inspect), *map(guarded, followers)):
             while not crashes:
                 change.clear()
                 yield [statuses[node.name] for node in self.plan.nodes]

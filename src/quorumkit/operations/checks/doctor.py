@@ -16,7 +16,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from urllib.parse import urlsplit
 
-import yaml
+from ruamel.yaml import YAML, YAMLError
 
 from quorumkit.engines.base import installer_of
 from quorumkit.errors import QuorumkitError, RuntimeUnavailableError
@@ -262,8 +262,8 @@ def _require_cluster(context: str | None) -> None:
     if os.environ.get("KUBERNETES_SERVICE_HOST") and Path(_SERVICE_ACCOUNT).exists():
         return
     for path in (os.environ.get("KUBECONFIG") or f"{os.environ.get('HOME', '')}/.kube/config").split(os.pathsep):
-        with contextlib.suppress(OSError, yaml.YAMLError):
-            config = yaml.safe_load(Path(path).read_bytes())
+        with contextlib.suppress(OSError, ValueError, YAMLError):
+            config = YAML(typ="safe", pure=True).load(Path(path).read_bytes())
             if isinstance(config, dict) and (context or config.get("current-context")):
                 return
     raise RuntimeUnavailableError(

@@ -58,6 +58,8 @@ class Life:
         self.has_permissions, self.gas_limit = False, None
         self.busy = set()
         """The members that the open decisions are about, or that have proposed them."""
+        self.keyless = set()
+        """The validators whose seats still have their lost keys."""
 
     @property
     def admins(self):
@@ -69,7 +71,7 @@ class Life:
 
     def makes_blocks(self, *, seats=0, signers=0):
         """Returns whether blocks would continue with so many more seats and signers."""
-        return len(self.seats - self.away) + signers >= quorum_of(len(self.seats) + seats)
+        return len(self.seats - self.away - self.keyless) + signers >= quorum_of(len(self.seats) + seats)
 
     def run(self, operator, command, code=3):
         """Runs a command; by default one whose vote must wait for other operators."""
@@ -127,7 +129,8 @@ class Life:
         require(self.admins.isdisjoint(self.away) and (name not in self.seats or self.makes_blocks(signers=-1)))
         self.busy.add(name)
         self.world.replace_keys(name)
-        self.check_rosters(keyless={name} & self.seats)
+        self.keyless = {name} & self.seats
+        self.check_rosters()
 
     def rotate_account(self):
         name, command = self.pick(self.members), "keys rotate --key account"
@@ -189,6 +192,7 @@ class Life:
         self.world.settle(self.random)
         self.world.let_nodes_finish()
         self.busy.clear()
+        self.keyless.clear()
         self.check_chain()
         self.check_rosters()
 
@@ -204,10 +208,9 @@ class Life:
         assert (world.decisions(witness), world.rotations) == ({}, {})
         assert world.run(witness, "validators --json")["running"] == len(self.seats - self.away)
 
-    def check_rosters(self, keyless=frozenset()):
-        """`keyless` are the validators whose seats still have their lost keys."""
+    def check_rosters(self):
         expected = [
-            ("validator_absent" if name in self.seats else "member_absent", name) for name in self.away | keyless
+            ("validator_absent" if name in self.seats else "member_absent", name) for name in self.away | self.keyless
         ]
         views = []
         for name in sorted(self.members - self.away):
