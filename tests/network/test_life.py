@@ -21,6 +21,9 @@ FOUND = {
     "all known members have moved": "move:bank restore:insurer:0",
     "two keys are newer than the backup": "rotate:insurer:tm rotate:insurer:validator restore:insurer:0",
     "a replacement arrives before its welcome": "join:member5 replace:member5 rotate:bank:node restore:carrier:0",
+    "a contract has an old key of an expelled member": (
+        "remove_party:insurer:1 replace:bank join:member5 vote_in:member5 expel:bank restore:carrier:0 rotate:carrier:tm"
+    ),
 }
 """Scripts that have failed, cut to the steps that matter."""
 

@@ -24,12 +24,18 @@ def rule_prefix(rule: str, value: int) -> str:
     return _EXPEL if expelled_ordinal(rule) else f"{_dashed(rule)}{value}"
 
 
+def has_prefix(decision: str, prefix: str) -> bool:
+    """Returns whether an id is of that kind. Those of admins begin like those of validators."""
+    admins = (ADD_ADMIN, REMOVE_ADMIN)
+    return decision.startswith(prefix) and decision.startswith(admins) == prefix.startswith(admins)
+
+
 def have_ended(ids: Collection[str], open_prefixes: Collection[str]) -> list[str]:
     """Returns the ids of decisions on validators or rules that no open vote can have."""
     kinds = (ADD_VALIDATOR, REMOVE_VALIDATOR, CHANGE_KEY, ENABLE_PERMISSIONS, _DISABLE_PERMISSIONS, _EXPEL)
     rules = map(_dashed, (AMSTERDAM, EMPTY_BLOCK_PERIOD, GAS_LIMIT))
     known = (*kinds, ADD_ADMIN, REMOVE_ADMIN, *rules)
-    return [each for each in ids if each.startswith(known) and not each.startswith(tuple(open_prefixes))]
+    return [each for each in ids if each.startswith(known) and not any(has_prefix(each, one) for one in open_prefixes)]
 
 
 def _dashed(rule: str) -> str:

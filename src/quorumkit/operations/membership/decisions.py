@@ -395,7 +395,7 @@ class _Finder:
                 if expelled.get(member.ordinal) == member.identity.account.lower()
                 and contract.address not in changing
                 and contract.state != "left"
-                and any(party.key == member.identity.tm_key for party in contract.parties)
+                and any(party.name == member.name for party in contract.parties)
                 for name in contract.nodes.keys() - {member.name}
             }
             if holders:

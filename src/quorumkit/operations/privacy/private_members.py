@@ -155,7 +155,10 @@ async def update_parties(
             if any(party.membership == "member" for party in old):
                 raise NodeError(f"the other nodes still know {name} by its old key")
             former = [party.key for party in old]
-            request = Request(replace=dict.fromkeys(former, successor)) if successor else Request(remove=tuple(former))
+            # A change must leave only members, so the expelled go in the same one.
+            leaving = {each.name for each in network.members if each.expelled} | (set() if successor else {name})
+            removed = tuple(party.key for party in overview.parties.values() if party.name in leaving)
+            request = Request(remove=removed, replace=dict.fromkeys(former, successor) if successor else {})
             groups: dict[tuple[Party, ...], list[Contract]] = {}
             for contract in _contracts_of(overview, name):
                 groups.setdefault(contract.parties, []).append(contract)

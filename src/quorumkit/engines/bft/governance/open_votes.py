@@ -14,7 +14,14 @@ from quorumkit.engines.bft.rules import rules_contract
 from quorumkit.engines.bft.validators import validator_contract
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import Rpc, expecting
-from quorumkit.model.decision_ids import ADD_VALIDATOR, CHANGE_KEY, REMOVE_VALIDATOR, have_ended, rule_prefix
+from quorumkit.model.decision_ids import (
+    ADD_VALIDATOR,
+    CHANGE_KEY,
+    REMOVE_VALIDATOR,
+    has_prefix,
+    have_ended,
+    rule_prefix,
+)
 from quorumkit.model.declined import change_declined, read_declined
 from quorumkit.model.health import WAITING_DECISION
 from quorumkit.model.node_record import NodeRecord
@@ -54,7 +61,7 @@ def waits_for(own: str, motions: Motions, declined: Collection[str]) -> bool:
     left = [*declined]
     for (start, _), voters in motions.items():
         if own not in voters:
-            if (answer := next((each for each in left if each.startswith(start)), None)) is None:
+            if (answer := next((each for each in left if has_prefix(each, start)), None)) is None:
                 return True
             left.remove(answer)
     return False
