@@ -55,7 +55,7 @@ func (r *Request) Response(result any, err error) []byte {
 		errors.As(err, &rpcErr)
 		field, result = "error", rpcErr
 	}
-	return fmt.Appendf(nil, `{"jsonrpc":"2.0","id":%s,"%s":%s}`+"\n", id, field, marshal(result))
+	return fmt.Appendf(nil, `{"jsonrpc":"2.0","id":%s,"%s":%s}`+"\n", id, field, Marshal(result))
 }
 
 // ErrorResponse encodes an error that belongs to no request.
@@ -66,11 +66,11 @@ func ErrorResponse(err error) []byte {
 // Notification encodes an event of the subscription with that ID. The method is, for example, "eth_subscription".
 func Notification(method, id string, result any) []byte {
 	const format = `{"jsonrpc":"2.0","method":%s,"params":{"subscription":%s,"result":%s}}` + "\n"
-	return fmt.Appendf(nil, format, marshal(method), marshal(id), marshal(result))
+	return fmt.Appendf(nil, format, Marshal(method), Marshal(id), Marshal(result))
 }
 
-// marshal encodes a value. A json.RawMessage, such as a result from geth, is not validated again.
-func marshal(value any) []byte {
+// Marshal encodes a value. A json.RawMessage, such as a result from geth, is not validated again.
+func Marshal(value any) []byte {
 	if raw, _ := value.(json.RawMessage); raw != nil {
 		return raw
 	}

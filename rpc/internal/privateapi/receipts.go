@@ -47,14 +47,13 @@ func (api *API) receiptByHash(ctx context.Context, hash common.Hash, convert rec
 }
 
 // withHash returns a receipt that, like its logs, names its transaction by another hash.
-func withHash(receipt any, hash common.Hash) map[string]any {
-	fields := fieldsOf(receipt)
-	fields["transactionHash"] = hash
-	logs, _ := fields["logs"].([]any)
-	for _, log := range logs {
-		log.(map[string]any)["transactionHash"] = hash
+func withHash(receipt any, hash common.Hash) json.RawMessage {
+	text := jsonrpc.Marshal(receipt)
+	var logs []any
+	for _, log := range gjson.GetBytes(text, "logs").Array() {
+		logs = append(logs, withFields(json.RawMessage(log.Raw), fields{"transactionHash": hash}))
 	}
-	return fields
+	return withFields(text, fields{"transactionHash": hash, "logs": listOf(logs)})
 }
 
 // mergedReceipt returns the receipt of the private transaction if this node is a party, and the public receipt otherwise. A
@@ -67,7 +66,7 @@ func (api *API) mergedReceipt(ctx context.Context, public json.RawMessage) (any,
 	case err != nil:
 		return nil, err
 	case receipt != nil:
-		return api.merge(public, receipt), nil
+		return api.merge(public, receipt, 0), nil
 	}
 	return api.withRevertReason(ctx, public), nil
 }
@@ -80,18 +79,20 @@ func (api *API) privateReceipt(ctx context.Context, public json.RawMessage) (any
 	} else if receipt == nil || err != nil {
 		return nil, err
 	}
-	return api.merge(public, receipt), nil
+	return api.merge(public, receipt, 0), nil
 }
 
 // blockReceipts answers eth_getBlockReceipts.
 func (api *API) blockReceipts(req *jsonrpc.Request) (methods.Handler, error) {
 	return func(ctx context.Context) (any, error) {
-		var all []json.RawMessage
-		if err := api.geth.Forward(ctx, &all, req); err != nil || all == nil {
+		var list json.RawMessage
+		if err := api.geth.Forward(ctx, &list, req); err != nil || string(list) == "null" {
 			return nil, err
 		}
+		all := gjson.ParseBytes(list).Array()
 		receipts, chainID := make([]any, len(all)), sync.OnceValues(func() (uint64, error) { return viewedChainID(ctx) })
-		for i, public := range all {
+		for i, each := range all {
+			public := json.RawMessage(each.Raw)
 			receipt, _, err := api.privateResult(ctx, public)
 			if err != nil {
 				return nil, err
@@ -104,12 +105,9 @@ func (api *API) blockReceipts(req *jsonrpc.Request) (methods.Handler, error) {
 			if err != nil {
 				return nil, err
 			}
-			receipts[i] = api.merge(public, receipt)
-			if tx := receipt.SignedFor(id); tx != nil {
-				receipts[i] = withHash(receipts[i], tx.Hash())
-			}
+			receipts[i] = api.merge(public, receipt, id)
 		}
-		return receipts, nil
+		return listOf(receipts), nil
 	}, nil
 }
 
@@ -139,40 +137,39 @@ func (api *API) privateResult(ctx context.Context, public json.RawMessage) (_ *p
 	return receipt, false, err
 }
 
-// merge puts the results of a private transaction into the receipt of its marker.
-func (api *API) merge(public json.RawMessage, receipt *private.Receipt) map[string]any {
-	logs := receipt.Logs
-	if logs == nil {
-		logs = []*types.Log{}
-	}
-	fields := fieldsOf(public)
+// merge puts the results of a private transaction into the receipt of its marker. If the transaction was signed for the group
+// with that chain id, the receipt and its logs get the signer's hash.
+func (api *API) merge(public json.RawMessage, receipt *private.Receipt, chainID uint64) json.RawMessage {
 	// Indexers take the difference of cumulativeGasUsed and gasUsed for the gas of the earlier transactions.
 	publicGas, _ := hexutil.DecodeUint64(gjson.GetBytes(public, "gasUsed").Str)
 	cumulativeGas, _ := hexutil.DecodeUint64(gjson.GetBytes(public, "cumulativeGasUsed").Str)
-	fields["publicGasUsed"] = hexutil.Uint64(publicGas)
-	fields["cumulativeGasUsed"] = hexutil.Uint64(cumulativeGas - publicGas + receipt.GasUsed)
-	fields["from"], fields["to"], fields["contractAddress"] = receipt.From, receipt.To, receipt.Contract
-	fields["status"], fields["gasUsed"] = hexutil.Uint64(receipt.Status), hexutil.Uint64(receipt.GasUsed)
-	fields["logs"], fields["logsBloom"] = logs, types.CreateBloom(&types.Receipt{Logs: logs})
-	if tx := new(types.Transaction); tx.UnmarshalBinary(receipt.Signed) == nil {
-		fields["type"] = hexutil.Uint64(tx.Type())
+	changes := fields{
+		"publicGasUsed": hexutil.Uint64(publicGas), "cumulativeGasUsed": hexutil.Uint64(cumulativeGas - publicGas + receipt.GasUsed),
+		"from": receipt.From, "to": receipt.To, "contractAddress": receipt.Contract,
+		"status": hexutil.Uint64(receipt.Status), "gasUsed": hexutil.Uint64(receipt.GasUsed), "logsBloom": bloomOf(receipt.Logs),
 	}
+	tx, isListed := new(types.Transaction), false
+	if tx.UnmarshalBinary(receipt.Signed) == nil {
+		changes["type"] = hexutil.Uint64(tx.Type())
+		if isListed = tx.ChainId().Uint64() == chainID; isListed {
+			changes["transactionHash"] = tx.Hash()
+		}
+	}
+	logs := make([]any, len(receipt.Logs))
+	for i, shared := range receipt.Logs {
+		log := *shared
+		if isListed {
+			log.TxHash = tx.Hash()
+		}
+		text, _ := log.MarshalJSON()
+		logs[i] = json.RawMessage(text)
+	}
+	changes["logs"] = listOf(logs)
 	if len(receipt.Revert) > 0 {
-		fields["revertReason"] = hexutil.Bytes(receipt.Revert) // GoQuorum's name
+		changes["revertReason"] = hexutil.Bytes(receipt.Revert) // GoQuorum's name
 	}
 	if receipt.Reason != "" {
-		fields["reason"] = api.WithNames(receipt.Reason)
+		changes["reason"] = api.WithNames(receipt.Reason)
 	}
-	return fields
-}
-
-// fieldsOf returns the fields of a value that is encoded as a JSON object.
-func fieldsOf(object any) map[string]any {
-	text, isRaw := object.(json.RawMessage)
-	if !isRaw {
-		text, _ = json.Marshal(object)
-	}
-	fields := map[string]any{}
-	json.Unmarshal(text, &fields)
-	return fields
+	return withFields(public, changes)
 }

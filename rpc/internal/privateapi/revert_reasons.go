@@ -43,9 +43,7 @@ func (api *API) withRevertReason(ctx context.Context, public json.RawMessage) an
 	if len(reason) == 0 {
 		return public
 	}
-	fields := fieldsOf(public)
-	fields["revertReason"] = reason
-	return fields
+	return withFields(public, fields{"revertReason": reason})
 }
 
 // traceReverts returns the data that the transactions of a block reverted with, by their hashes.

@@ -15,6 +15,7 @@ import (
 	"github.com/ethereum/go-ethereum/eth/tracers/logger"
 	_ "github.com/ethereum/go-ethereum/eth/tracers/native" // registers callTracer and the others
 	"github.com/ethereum/go-ethereum/rpc"
+	"github.com/tidwall/gjson"
 
 	"quorumkit.invalid/rpc/internal/jsonrpc"
 	"quorumkit.invalid/rpc/internal/methods"
@@ -129,10 +130,10 @@ func (u *privateURL) traceCalls(ctx context.Context, block uint64, calls []group
 
 // frameWithoutCode returns callTracer's result for a transaction that ran no code, such as a message. Indexers need one for
 // each transaction.
-func frameWithoutCode(receipt *private.Receipt, tx map[string]any) map[string]any {
+func frameWithoutCode(receipt *private.Receipt, tx json.RawMessage) map[string]any {
 	frame := map[string]any{
-		"type": "CALL", "from": receipt.From, "to": receipt.To, "input": tx["input"], "value": "0x0",
-		"gas": tx["gas"], "gasUsed": hexutil.Uint64(receipt.GasUsed),
+		"type": "CALL", "from": receipt.From, "to": receipt.To, "input": gjson.GetBytes(tx, "input").Str, "value": "0x0",
+		"gas": gjson.GetBytes(tx, "gas").Str, "gasUsed": hexutil.Uint64(receipt.GasUsed),
 	}
 	if receipt.To == nil {
 		frame["type"], frame["to"] = "CREATE", receipt.Contract

@@ -1,10 +1,10 @@
 package privateapi
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"encoding/json"
-	"maps"
 	"strings"
 	"time"
 
@@ -108,26 +108,26 @@ func (api *API) findByAlias(ctx context.Context, req *jsonrpc.Request, response 
 	if err != nil {
 		return req.Response(nil, err)
 	}
-	fields := fieldsOf(public)
 	if payload != nil {
 		if tx, sender := signedIn(payload); tx != nil {
-			return req.Response(signedFields(tx, sender, fields), nil)
+			return req.Response(describeSigned(tx, sender, tx.Nonce(), public), nil)
 		}
 	}
 	v, _ := hexutil.DecodeUint64(gjson.GetBytes(public, "v").Str)
-	fields["hash"], fields["v"] = alias, hexutil.Uint64(v+privateMark)
-	return req.Response(fields, nil)
+	return req.Response(withFields(public, fields{"hash": alias, "v": hexutil.Uint64(v + privateMark)}), nil)
 }
 
-// signedFields describes a user's transaction, at the place of its marker in the chain.
-func signedFields(tx *types.Transaction, sender common.Address, marker map[string]any) map[string]any {
-	fields := fieldsOf(tx)
-	maps.DeleteFunc(fields, func(name string, value any) bool { return value == nil && name != "to" })
-	fields["from"], fields["gasPrice"] = sender, (*hexutil.Big)(tx.GasPrice())
-	for _, name := range []string{"blockHash", "blockNumber", "blockTimestamp", "transactionIndex"} {
-		fields[name] = marker[name]
+// describeSigned describes a user's transaction, at the place of its marker in the chain.
+func describeSigned(tx *types.Transaction, sender common.Address, nonce uint64, marker json.RawMessage) json.RawMessage {
+	changes := fields{"from": sender, "gasPrice": (*hexutil.Big)(tx.GasPrice()), "nonce": hexutil.Uint64(nonce)}
+	if tx.Type() < types.DynamicFeeTxType {
+		changes["maxFeePerGas"], changes["maxPriorityFeePerGas"] = nil, nil
 	}
-	return fields
+	for _, name := range []string{"blockHash", "blockNumber", "blockTimestamp", "transactionIndex"} {
+		changes[name] = json.RawMessage(cmp.Or(gjson.GetBytes(marker, name).Raw, "null"))
+	}
+	text, _ := tx.MarshalJSON()
+	return withFields(text, changes)
 }
 
 // findRawByAlias amends the methods that return a raw transaction. For the hash that a user has signed at a private URL it
@@ -150,14 +150,13 @@ func (api *API) findRawByAlias(ctx context.Context, req *jsonrpc.Request, respon
 	return req.Response(hexutil.Bytes(payload.Signed), nil)
 }
 
-// withTarget returns a marker with the sender, the recipient and the gas of its private transaction.
-func withTarget(marker json.RawMessage, payload *private.Transaction) map[string]any {
-	fields := fieldsOf(marker)
-	fields["to"], fields["gas"] = payload.To, hexutil.Uint64(payload.Gas)
+// targetFields returns the sender, the recipient and the gas of a private transaction, as changes to its marker.
+func targetFields(payload *private.Transaction) fields {
+	changes := fields{"to": payload.To, "gas": hexutil.Uint64(payload.Gas)}
 	if tx, sender := signedIn(payload); tx != nil {
-		fields["from"] = sender
+		changes["from"] = sender
 	}
-	return fields
+	return changes
 }
 
 // privateTransaction answers eth_getPrivateTransactionByHash. As in GoQuorum, the input stays the payload's hash, for
@@ -175,11 +174,11 @@ func (api *API) privateTransaction(req *jsonrpc.Request) (methods.Handler, error
 		if payload, err := api.payloadOf(ctx, public); err != nil {
 			return nil, err
 		} else if payload != nil {
-			fields := withTarget(public, payload)
-			if fields["parties"] = payload.Parties; payload.Signed != nil {
-				fields["signedHash"] = crypto.Keccak256Hash(payload.Signed)
+			changes := targetFields(payload)
+			if changes["parties"] = payload.Parties; payload.Signed != nil {
+				changes["signedHash"] = crypto.Keccak256Hash(payload.Signed)
 			}
-			return fields, nil
+			return withFields(public, changes), nil
 		}
 		// A transaction with v 37 or 38 is its own marker.
 		if len(common.FromHex(gjson.GetBytes(public, "input").Str)) == payloadHashLength {

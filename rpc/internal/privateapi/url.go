@@ -125,13 +125,13 @@ func (u *privateURL) showChainID(ctx context.Context, req *jsonrpc.Request, resp
 	if err != nil {
 		return req.Response(nil, err)
 	}
-	forks := fieldsOf(json.RawMessage(result.Raw))
-	for _, fork := range forks {
-		if fields, isFork := fork.(map[string]any); isFork {
-			fields["chainId"] = (*hexutil.Big)(g.chainID)
+	forks := fields{}
+	for name, fork := range result.ForEach {
+		if fork.IsObject() {
+			forks[name.Str] = withFields(json.RawMessage(fork.Raw), fields{"chainId": (*hexutil.Big)(g.chainID)})
 		}
 	}
-	return req.Response(forks, nil)
+	return req.Response(withFields(json.RawMessage(result.Raw), forks), nil)
 }
 
 // read returns the route of a method that runs a call as one of the URL's parties.

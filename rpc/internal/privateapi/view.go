@@ -111,14 +111,14 @@ func (u *privateURL) callsIn(ctx context.Context, block uint64) (logs []*types.L
 }
 
 // describe returns a transaction as the group's blocks list it. isOwn is false if it stays a marker.
-func (u *privateURL) describe(ctx context.Context, call groupCall, marker json.RawMessage) (_ map[string]any, isOwn bool, _ error) {
+func (u *privateURL) describe(ctx context.Context, call groupCall, marker json.RawMessage) (_ json.RawMessage, isOwn bool, _ error) {
 	if call.signed != nil {
-		fields := signedFields(call.signed, call.From, fieldsOf(marker))
 		// Indexers store nonces in 32 bits, so blocks count from the group's first nonce.
-		if nonce := call.signed.Nonce(); nonce >= call.group.FirstNonce {
-			fields["nonce"] = hexutil.Uint64(nonce - call.group.FirstNonce)
+		nonce := call.signed.Nonce()
+		if nonce >= call.group.FirstNonce {
+			nonce -= call.group.FirstNonce
 		}
-		return fields, true, nil
+		return describeSigned(call.signed, call.From, nonce, marker), true, nil
 	}
 	payload, err := u.ownPayload(ctx, marker)
 	if payload == nil || payload.Signed != nil { // a signed transaction that was refused never joined the group's chain
@@ -148,10 +148,10 @@ func (u *privateURL) ownPayload(ctx context.Context, marker json.RawMessage) (*p
 }
 
 // withCall returns a marker with the sender, recipient, gas and data of its private transaction.
-func withCall(marker json.RawMessage, payload *private.Transaction) map[string]any {
-	fields := withTarget(marker, payload)
-	fields["input"] = hexutil.Bytes(payload.Data)
-	return fields
+func withCall(marker json.RawMessage, payload *private.Transaction) json.RawMessage {
+	changes := targetFields(payload)
+	changes["input"] = hexutil.Bytes(payload.Data)
+	return withFields(marker, changes)
 }
 
 // showPrivateCall amends eth_getTransactionByHash, as tools expect the call that they sent.

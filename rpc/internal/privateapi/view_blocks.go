@@ -79,11 +79,11 @@ func (api *API) showBlock(ctx context.Context, block gjson.Result) (any, error) 
 	}
 	results, err := api.Results(number)
 	if err != nil || api.IsSyncing() {
-		return withBloom(block, anyLog), nil // the block's private logs are not known yet
+		return withBloom(block, anyLog, fields{}), nil // the block's private logs are not known yet
 	} else if len(results.Logs) == 0 {
 		return nil, nil
 	}
-	return withBloom(block, bloomOf(results.Logs)), nil
+	return withBloom(block, bloomOf(results.Logs), fields{}), nil
 }
 
 // mayHavePrivate reports whether a block has a transaction whose data may be the hash of a payload.
@@ -107,10 +107,9 @@ func (u *privateURL) showBlock(ctx context.Context, number uint64, block gjson.R
 	if err != nil || len(logs) == 0 && len(calls) == 0 {
 		return nil, err
 	}
-	shown := withBloom(block, bloomOf(logs))
-	list := gjson.GetBytes(shown, "transactions")
+	list := block.Get("transactions")
 	if !list.Exists() {
-		return shown, nil
+		return withBloom(block, bloomOf(logs), fields{}), nil
 	}
 	public := list.Array()
 	transactions := make([]any, len(public))
@@ -126,24 +125,19 @@ func (u *privateURL) showBlock(ctx context.Context, number uint64, block gjson.R
 			transactions[call.Index] = fields
 		}
 	}
-	return withField(shown, list, transactions), nil
+	return withBloom(block, bloomOf(logs), fields{"transactions": listOf(transactions)}), nil
 }
 
 func bloomOf(logs []*types.Log) types.Bloom { return types.CreateBloom(&types.Receipt{Logs: logs}) }
 
-// withBloom returns a block or header whose bloom also admits all that another bloom admits.
-func withBloom(block gjson.Result, bloom types.Bloom) json.RawMessage {
+// withBloom returns a block or header with some changes, whose bloom also admits all that another bloom admits.
+func withBloom(block gjson.Result, bloom types.Bloom, changes fields) json.RawMessage {
 	field := gjson.Get(block.Raw, "logsBloom")
 	var public types.Bloom
 	public.UnmarshalText([]byte(field.Str)) // geth wrote it
 	for i := range bloom {
 		bloom[i] |= public[i]
 	}
-	return withField([]byte(block.Raw), field, bloom)
-}
-
-// withField replaces a field that gjson has found in an object. A large block need not be decoded for that.
-func withField(object []byte, field gjson.Result, value any) json.RawMessage {
-	text, _ := json.Marshal(value)
-	return slices.Concat(object[:field.Index], text, object[field.Index+len(field.Raw):])
+	changes["logsBloom"] = bloom
+	return withFields(json.RawMessage(block.Raw), changes)
 }
