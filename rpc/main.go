@@ -81,6 +81,7 @@ func parseFlags(args []string) (o options) {
 	f.StringVar(&o.privateState.Manager, "tm", "", "the socket of the node's transaction manager; enables private transactions")
 	f.StringVar(&o.privateState.Store, "private-state", "data/private", "the directory of the private contracts' state")
 	f.StringVar(&o.stateKey, "private-state-key", "data/private.secret", "a file that, if it exists, has the key for that directory")
+	f.StringVar(&o.privateState.MarkerAccounts, "marker-accounts", "data/marker-accounts.json", "the list of the members' marker accounts")
 	f.StringVar(&o.alwaysFor, "always-for", "", "keys of the parties of every private contract, separated by commas")
 	f.StringVar(&o.callbackHosts, "callback-hosts", "", "hosts that eth_sendTransactionAsync may call, separated by commas")
 	f.BoolVar(&o.autoApprove, "auto-approve", false, "approve the parties that other parties add to this node's contracts")

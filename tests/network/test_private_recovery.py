@@ -16,11 +16,12 @@ import aiohttp
 import pytest
 
 from quorumkit.errors import RpcError
-from quorumkit.ethereum.accounts import AccountKey, Transaction, sign_private
+from quorumkit.ethereum.accounts import AccountKey, Transaction, sign, sign_private
 from quorumkit.ethereum.contracts import storage_contract
 from quorumkit.util.unix_sockets import short_socket_path
 from support.networks import RunningNetwork, brought_up, eventually, quorumkit
 from support.ports import free_ports
+from support.private_client import Client, clients_of
 
 pytestmark = pytest.mark.network
 
@@ -157,17 +158,41 @@ def test_signed_transaction_keeps_its_first_recipients(network):
     wait_for_value(network, contract, 43, 1, 2, 3)
 
 
-def test_old_copy_says_that_it_may_be_behind_and_catches_up(network, tmp_path):
-    contract = transact(network, 2, [3], data=STORAGE.deploy_data(42))["contractAddress"]
+def test_old_copy_refuses_reads_until_its_party_answers(network, tmp_path):
+    node = clients_of(network)[1]
+    group = Client(f"{node.url}/private/node3")
+    contract, other = transact(network, 2, [3], data=STORAGE.deploy_data(42))["contractAddress"], create(network, 2)
     copy_node(network, 2, tmp_path / "copy")
     transact(network, 3, [2], to=contract, data=STORAGE.set_data(43))
+    missed = transact(network, 3, [2], data=STORAGE.deploy_data(7))["contractAddress"]
     with stopped(network, 3):
+        # An ordinary restart, during which another group is busy.
+        with stopped(network, 2):
+            alone, key = Client(f"{clients_of(network)[0].url}/private/node1"), AccountKey.fresh()
+            code = bytes.fromhex(STORAGE.deploy_data(1)[2:])
+            creation = Transaction(int(alone("eth_chainId"), 16), alone.nonce(key.account), 300_000, b"", 0, code)
+            alone.receipt(alone("eth_sendRawTransaction", sign(creation, key).raw))
+            last = alone.deploy(1)
+        assert group.stored(contract, last) == 43
+        assert int(group("eth_blockNumber"), 16) >= int(last["blockNumber"], 16)
+
         with stopped(network, 2):
             put_back(network, 2, tmp_path / "copy")
-        warning = "private contracts may be behind: could not compare with node3"
-        eventually(lambda: f"node2: {warning}" in private_violations(network), "the violation")
+        assert node.stored(other, last) == 42
+        for client, *request in (
+            (node, "eth_call", {"to": contract, "data": STORAGE.get_data()}, "latest"),
+            (node, "eth_call", {"to": missed, "data": STORAGE.get_data()}, "latest"),
+            (node, "eth_getLogs", {"address": missed}),
+            (node, "eth_sendTransaction", {"from": node.account, "to": missed, "data": STORAGE.set_data(8)}),
+            (group, "eth_blockNumber"),
+            (group, "eth_getBlockByNumber", last["blockNumber"], False),
+        ):
+            with pytest.raises(RpcError, match=r"this node may be behind: .* node3 .* has not answered"):
+                client(*request)
+        eventually(lambda: "contracts with node3 cannot be read" in private_violations(network), "the violation")
         shown = network.run("status")
-        assert warning in shown.out + shown.err
+        assert "private contracts may be behind: could not compare with node3" in shown.out + shown.err
+    wait_for_value(network, missed, 7, 2)
     wait_for_value(network, contract, 43, 2)
     transact(network, 3, [2], to=contract, data=STORAGE.set_data(44))
     wait_for_value(network, contract, 44, 2, 3)

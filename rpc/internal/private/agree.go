@@ -46,6 +46,8 @@ type agreement struct {
 	onCurrent func(context.Context)                 // called repeatedly while this node has the payloads of all that answer
 	onMembers func()                                // called when members have joined or left
 
+	markerAccounts string // see Settings
+
 	mu        sync.RWMutex // guards the fields below; taken before the ledger's lock
 	claims    map[common.Address]map[string]*claim
 	pending   map[*claim]bool // not compared yet
@@ -176,7 +178,7 @@ func (a *agreement) receiveDigests(ctx context.Context) {
 	}
 }
 
-// check fails if this node is behind with one of these contracts, or if another party has a different state of one.
+// check fails if this node may be behind with one of these contracts, or if another party has a different state of one.
 func (a *agreement) check(contracts ...common.Address) error {
 	if err := a.awaitCurrent(contracts...); err != nil {
 		return err
@@ -187,6 +189,9 @@ func (a *agreement) check(contracts ...common.Address) error {
 		if found := a.stopped(maps.Values(a.claims[contract])); len(found) > 0 {
 			return fmt.Errorf("private contract %v is stopped: its state at block %d differs from that of party %s",
 				contract, found[0].Block, a.manager.Describe(found[0].Party))
+		}
+		if err := a.checkComplete(a.contracts[contract]); err != nil && a.isParty(contract) {
+			return fmt.Errorf("private contract %v: %w", contract, err)
 		}
 	}
 	return nil

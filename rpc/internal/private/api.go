@@ -26,6 +26,8 @@ type Settings struct {
 	Store   string   // directory of the private state
 	Always  []string // keys of parties that every new contract has
 
+	// MarkerAccounts is the file in which the node program lists the members' marker accounts. It need not exist.
+	MarkerAccounts string
 	// Secret encrypts the store. It is nil on a node whose keys were never sealed.
 	Secret []byte
 	// RulesContract is the public contract with the roles of accounts, or zero. It must be the same on all nodes.

@@ -17,12 +17,13 @@ import (
 
 // block is a block of the chain with the private transactions that this node has payloads for.
 type block struct {
-	header  *types.Header
-	hash    common.Hash
-	private []privateTransaction
-	missing [][]byte                    // hashes of the other payloads
-	aliases map[common.Hash]common.Hash // hashes of transactions, by their markedHash
-	size    int                         // bytes of the block and the payloads
+	header   *types.Header
+	hash     common.Hash
+	private  []privateTransaction
+	missing  [][]byte                    // hashes of the other payloads
+	unopened []common.Address            // senders of the markers with those payloads
+	aliases  map[common.Hash]common.Hash // hashes of transactions, by their markedHash
+	size     int                         // bytes of the block and the payloads
 }
 
 func (b *block) number() uint64 { return b.header.Number.Uint64() }
@@ -112,11 +113,17 @@ func (c *chain) addPayloads(ctx context.Context, candidates []candidate) error {
 	for i, each := range candidates {
 		if payloads[i] == nil {
 			each.block.missing = append(each.block.missing, each.tx.Data())
-			continue
+			if !each.isMarker() && each.tx.Protected() { // a public transaction whose data has the length of a hash
+				continue
+			}
 		}
 		sender, err := types.Sender(signer, each.tx)
 		if err != nil {
 			return fmt.Errorf("transaction %v: %w", each.tx.Hash(), err)
+		}
+		if payloads[i] == nil {
+			each.block.unopened = append(each.block.unopened, sender)
+			continue
 		}
 		each.block.size += len(payloads[i].Payload)
 		found := privateTransaction{sender: payloads[i].Sender, marker: each.tx.Hash(), index: each.index}

@@ -17,26 +17,27 @@ type sum [1024]uint16
 const sumBytes = 2 * len(sum{})
 
 // term hashes one value of a contract. The key identifies the value: the account, a slot or a child.
-func term(key, value []byte) *sum {
+func term(key, value []byte) (raw [sumBytes]byte) {
 	hash := sha3.NewSHAKE128()
 	hash.Write([]byte{byte(len(key))}) // so that no key and value read like another pair
 	hash.Write(key)
 	hash.Write(value)
-	var raw [sumBytes]byte
 	hash.Read(raw[:])
-	return decodeSum(raw[:])
+	return raw
 }
 
 // replace subtracts the old value from the sum and adds the new value. An empty value counts as absent.
 func (s *sum) replace(key, old, new []byte) {
 	if len(old) > 0 {
-		for i, part := range term(key, old) {
-			s[i] -= part
+		raw := term(key, old)
+		for i := range s {
+			s[i] -= binary.LittleEndian.Uint16(raw[2*i:])
 		}
 	}
 	if len(new) > 0 {
-		for i, part := range term(key, new) {
-			s[i] += part
+		raw := term(key, new)
+		for i := range s {
+			s[i] += binary.LittleEndian.Uint16(raw[2*i:])
 		}
 	}
 }

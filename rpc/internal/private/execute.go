@@ -32,6 +32,9 @@ func (x *Executor) runBlock(ctx context.Context, b *block, isLatest bool) error 
 		x.agreement.blockRan(nil)
 		return x.saveHead()
 	}
+	if err := x.unopened.add(b.unopened); err != nil {
+		return err
+	}
 	found := newResults(newState(x.store.db, b.number()-1))
 	found.missing = b.missing
 	for alias, hash := range b.aliases {

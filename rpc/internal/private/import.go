@@ -38,11 +38,11 @@ func (c *Changes) staging() (*privateState, *pebble.DB, error) {
 	c.stagingLock.Lock()
 	defer c.stagingLock.Unlock()
 	if c.staged == nil {
-		opened, err := openStore(c.stagingPath, c.stagingSecret)
+		opened, err := openStore(c.stagingPath, c.stagingSecret, stagingCache)
 		if err != nil {
 			return nil, nil, err
 		}
-		c.staged = opened
+		c.staged, c.stagedDigests = opened, map[common.Address]common.Hash{}
 	}
 	return newState(c.staged.db, 0), c.staged.db, nil
 }
@@ -60,6 +60,9 @@ func (c *Changes) StageImport(parts []ImportPart) error {
 	if err != nil {
 		return err
 	}
+	c.stagingLock.Lock()
+	defer c.stagingLock.Unlock()
+	clear(c.stagedDigests)
 	batch := db.NewBatch()
 	defer batch.Close()
 	for _, part := range parts {
@@ -129,6 +132,21 @@ func (s *privateState) stagedAccount(address common.Address) (*account, error) {
 	return contract, err
 }
 
+// stagedDigest returns the digest of a staged contract. It is kept until more is staged, because planning, proposing and approving
+// each need it, and it is most of an import's work.
+func (c *Changes) stagedDigest(contract common.Address) (common.Hash, error) {
+	c.stagingLock.Lock()
+	defer c.stagingLock.Unlock()
+	if _, isKnown := c.stagedDigests[contract]; !isKnown {
+		total, err := sumAt(c.staged.db, contract, 0)
+		if err != nil {
+			return common.Hash{}, err
+		}
+		c.stagedDigests[contract] = total.digest(contract)
+	}
+	return c.stagedDigests[contract], nil
+}
+
 // newImport returns the proposal to import staged contracts, which must have the same parties.
 func (c *Changes) newImport(contracts []common.Address) (*proposal, error) {
 	state, _, err := c.staging()
@@ -148,11 +166,11 @@ func (c *Changes) newImport(contracts []common.Address) (*proposal, error) {
 		if i > 0 && !slices.Equal(parties, p.Add) {
 			return nil, errOtherParties(contracts[0], p.Add, address, parties)
 		}
-		total, err := sumAt(state.from, address, 0)
+		digest, err := c.stagedDigest(address)
 		if err != nil {
 			return nil, err
 		}
-		p.Add, p.Imports = parties, append(p.Imports, total.digest(address))
+		p.Add, p.Imports = parties, append(p.Imports, digest)
 	}
 	return p, nil
 }

@@ -79,3 +79,21 @@ func TestSinglePartyImports(t *testing.T) {
 	n.change(nodes, "A", ChangeRequest{Contracts: []common.Address{{1}}, Import: true})
 	n.wantValue(common.Address{1}, 1, 11, nodes["A"])
 }
+
+func TestStagedSlotsAreHashedOnce(t *testing.T) {
+	const slots = 3
+	x := newNetwork(t, "A").node("A", t.TempDir())
+	defer x.Close()
+	part := ImportPart{Contract: common.Address{1}, Account: &ImportAccount{Parties: []string{"A"}}, Storage: map[common.Hash]common.Hash{}}
+	for slot := range uint64(slots) {
+		part.Storage[common.BytesToHash(word(slot))] = common.Hash{1}
+	}
+	if err := x.StageImport([]ImportPart{part}); err != nil {
+		t.Fatal(err)
+	}
+	first, _ := x.newImport([]common.Address{part.Contract})
+	x.staged.db.DeleteRange(key(slotKey), upperBound(key(slotKey)), nil) // a second pass would notice this
+	if second, err := x.newImport(first.Contracts); err != nil || second.Imports[0] != first.Imports[0] {
+		t.Error("the slots were read again", err)
+	}
+}

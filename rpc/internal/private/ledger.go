@@ -16,7 +16,8 @@ import (
 
 // ledger is the private state up to the last block that has run. Only the Executor changes it.
 type ledger struct {
-	store *store
+	store    *store
+	unopened unopened
 
 	lock sync.RWMutex // guards the fields below, and is held while blocks are undone
 	head head
@@ -30,7 +31,7 @@ type ledger struct {
 const maxDecodedBlocks = 8
 
 func openLedger(path string, secret []byte) (*ledger, error) {
-	store, err := openStore(path, secret)
+	store, err := openStore(path, secret, stateCache)
 	if err != nil {
 		return nil, err
 	}
@@ -38,7 +39,7 @@ func openLedger(path string, secret []byte) (*ledger, error) {
 	if _, err = store.load(key(headKey), &l.head); err == nil {
 		l.directory, err = store.directory()
 	}
-	if err != nil {
+	if err = errors.Join(err, l.unopened.load(store.db)); err != nil {
 		return nil, errors.Join(err, store.close())
 	}
 	return l, nil

@@ -21,6 +21,7 @@ import (
 
 // fakeManager is a transaction manager that gives payloads to the others in the same process.
 type fakeManager struct {
+	account     *common.Address
 	network     *network
 	party       string
 	socket      string
@@ -85,6 +86,7 @@ func (m *fakeManager) parties(*http.Request) (any, error) {
 		other := m.network.managers[party]
 		members = append(members, tm.Member{
 			Key: party, IsMember: !other.hasLeft, Version: cmp.Or(other.version, latestVersion), Comparison: m.comparisons[party],
+			Account: other.account,
 		})
 	}
 	return map[string]any{

@@ -40,6 +40,7 @@ func Open(settings Settings) (*Node, error) {
 	manager := tm.NewClient(settings.Manager, latestVersion)
 	public := &chain{geth: geth, manager: manager, rulesContract: settings.RulesContract, idleTime: settings.IdleTime}
 	agreed := newAgreement(l, manager)
+	agreed.markerAccounts = settings.MarkerAccounts
 	if err := agreed.loadShared(settings.Store); err != nil {
 		geth.Close()
 		return nil, errors.Join(err, l.store.close())

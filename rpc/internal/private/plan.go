@@ -34,7 +34,8 @@ type Changes struct {
 	stagingPath   string
 	stagingSecret []byte
 	stagingLock   sync.Mutex
-	staged        *store // contracts to import; opened on first use
+	staged        *store                         // contracts to import; opened on first use
+	stagedDigests map[common.Address]common.Hash // see stagedDigest
 }
 
 // ChangeRequest describes a change of parties for contracts that have the same parties.

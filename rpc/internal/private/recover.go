@@ -32,17 +32,20 @@ type NotCompared struct {
 	Party  string `json:"party"`
 	Name   string `json:"name,omitempty"`
 	Reason string `json:"reason"`
+	// MayLack is set if the chain has a marker that may be for both. Their contracts then cannot be read.
+	MayLack bool `json:"mayLack"`
 }
 
 // recovery follows the comparisons of payloads that the transaction manager makes with all members at its start. The node is
 // current with a member once the comparison is done and the fetched payloads have run. agreement.mu guards the fields.
 type recovery struct {
-	identity   *tm.Identity    // nil until the transaction manager has answered
-	startClock uint64          // the manager's clock in its first answer
-	current    map[string]bool // by key; this node's own keys are current once it has run the chain
-	progressed chan struct{}   // closed when the fields above change
-	rewinds    int             // number of times that blocks were undone
-	suspects   map[string]bool // members to compare with again, because digests differ
+	identity   *tm.Identity              // nil until the transaction manager has answered
+	startClock uint64                    // the manager's clock in its first answer
+	current    map[string]bool           // by key; this node's own keys are current once it has run the chain
+	owners     map[common.Address]string // see ownersOf; kept up to date until the node is current with all
+	progressed chan struct{}             // closed when the fields above change
+	rewinds    int                       // number of times that blocks were undone
+	suspects   map[string]bool           // members to compare with again, because digests differ
 	wake       chan struct{}
 }
 
@@ -126,6 +129,11 @@ func (a *agreement) updateRecovery(identity *tm.Identity, current map[string]boo
 		a.onMembers() // a party that was to hand over a contract may have left
 	}
 	r.identity, r.current = identity, current
+	isCurrent := r.isCurrent()
+	if !isCurrent {
+		r.owners = ownersOf(identity, a.markerAccounts)
+	}
+	a.unopened.forget(func(sender common.Address) bool { return isCurrent || current[r.owners[sender]] })
 	close(r.progressed)
 	r.progressed = make(chan struct{})
 	wake(a.wake) // digests may have been held back
@@ -193,15 +201,15 @@ func (a *agreement) recoveryStatus() Recovery {
 		if r.isBehind(member) {
 			status.Behind = append(status.Behind, member.Key)
 		} else if member.IsMember && member.Comparison == tm.ComparisonFailed {
-			status.NotCompared = append(status.NotCompared, NotCompared{member.Key, member.Name, member.Problem})
+			status.NotCompared = append(status.NotCompared, NotCompared{member.Key, member.Name, member.Problem, a.mayLackFrom(member.Key)})
 		}
 	}
 	return status
 }
 
 // awaitCurrent waits while payloads for one of these contracts may be on their way. It fails if that takes too long, or if
-// blocks have run again meanwhile, as the caller may have read the old state. A party that does not answer delays nothing; the
-// status names it.
+// blocks have run again meanwhile, as the caller may have read the old state. A party that does not answer delays nothing; see
+// checkComplete.
 func (a *agreement) awaitCurrent(contracts ...common.Address) error {
 	r := &a.recovery
 	var timeout <-chan time.Time

@@ -1,7 +1,11 @@
 package private
 
 import (
+	"context"
 	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -76,7 +80,7 @@ func TestPartyThatHasLeftNeitherStopsAContractNorKeepsTheNodeBehind(t *testing.T
 	b := n.running("B")
 	n.until("B reports A and the difference", func() bool {
 		status := b.Status()
-		return len(status.Stopped) == 1 && len(status.Behind) == 0 && slices.Equal(status.NotCompared, []NotCompared{{Party: "A"}})
+		return len(status.Stopped) == 1 && len(status.Behind) == 0 && slices.Equal(status.NotCompared, []NotCompared{{Party: "A", MayLack: true}})
 	})
 	n.Lock()
 	n.managers["A"].hasLeft = true
@@ -109,5 +113,40 @@ func TestProblemEndsWithTheNextBlockThatRuns(t *testing.T) {
 	}
 	if status := x.Status(); status.Problem != "" || !status.Syncing {
 		t.Errorf("%+v", status)
+	}
+}
+
+func TestOnlyMarkersThatMayBeFromAnAbsentPartyMakeItsContractsUnreadable(t *testing.T) {
+	const ofA, ofC, markersOfC, ofNobody = 0, 1, 2, 3
+	for sender, isReadable := range map[int]bool{ofA: false, ofC: true, markersOfC: true, ofNobody: false} {
+		n := newNetwork(t, "A", "B", "C")
+		accountA, accountC := n.account(ofA), n.account(ofC)
+		n.managers["A"].account, n.managers["C"].account = &accountA, &accountC
+		links := fmt.Sprintf(`[{"marker": "%v", "owner": "%v"}]`, n.account(markersOfC), accountC)
+		a, c, directory := n.running("A"), n.running("C"), t.TempDir()
+		os.WriteFile(filepath.Join(directory, "links"), []byte(links), 0o600)
+		_, withA := n.private(a, ofA, nil, box, "B")
+		_, withC := n.private(c, ofC, nil, box, "B")
+		n.public(sender, &MarkerAddress, make([]byte, tm.HashBytes))
+		block := n.commit(a, c)
+
+		startAndRead := func(comparison string, isReadable bool) {
+			n.setComparison("B", "A", comparison)
+			b := n.node("B", directory)
+			b.agreement.markerAccounts = filepath.Join(directory, "links")
+			ctx, stop := context.WithCancel(t.Context())
+			done := make(chan error)
+			go func() { done <- b.Run(ctx) }()
+			defer func() { stop(); <-done; b.Close() }()
+			n.wait(b, block)
+			n.value(b, withC, 1)
+			if _, err := b.Code(withA, block); (err == nil) != isReadable || (b.CheckComplete(nil) == nil) != isReadable {
+				t.Errorf("account %d, comparison %s: %v", sender, comparison, err)
+			}
+		}
+		startAndRead(tm.ComparisonFailed, isReadable)
+		startAndRead(tm.ComparisonFailed, isReadable) // a restart does not forget the marker
+		startAndRead("done", true)
+		startAndRead(tm.ComparisonFailed, true)
 	}
 }

@@ -41,6 +41,7 @@ const (
 	blockKey    = 'b' // block: record
 	markerKey   = 't' // hash of a marker: block
 	missingKey  = 'm' // start of a payload's hash, block: nothing; the transaction manager did not have the payload
+	unopenedKey = 'u' // account: nothing; see unopened
 	relevantKey = 'w' // block: nothing; the block has payloads for this node
 	logKey      = 'e' // padded address or first topic, block: nothing; the block may have such a log
 
@@ -87,8 +88,17 @@ func (h head) isBefore(b *block) bool {
 
 type store struct{ db *pebble.DB }
 
+// Sizes of the stores' caches, in bytes.
+const (
+	// The record of a block that changes 10,000 contracts has over a megabyte, and lookups of nearby keys read it too. It must fit
+	// into one shard of the cache beside the memtables' share, and a cache below 32 MiB has only four shards (internal/cache).
+	stateCache = 30 << 20
+	// Staged contracts have no records, and are read in order.
+	stagingCache = 4 << 20
+)
+
 // openStore opens a store. With a secret, its files are encrypted.
-func openStore(directory string, secret []byte) (*store, error) {
+func openStore(directory string, secret []byte, cacheSize int64) (*store, error) {
 	// Pebble creates files that all users can read, so the directory must be closed.
 	if err := errors.Join(os.MkdirAll(directory, 0o700), os.Chmod(directory, 0o700)); err != nil {
 		return nil, err
@@ -97,9 +107,7 @@ func openStore(directory string, secret []byte) (*store, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The record of a block that changes 10,000 contracts has over a megabyte, and lookups of nearby keys read it too. It must fit
-	// into one shard of the cache beside the memtables' share, and a cache below 32 MiB has only four shards (internal/cache).
-	cache := pebble.NewCache(30 << 20)
+	cache := pebble.NewCache(cacheSize)
 	defer cache.Unref()
 	options := &pebble.Options{
 		Cache:        cache,

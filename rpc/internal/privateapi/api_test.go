@@ -86,6 +86,8 @@ func (x *fakeExecutor) WaitForPayloads(ctx context.Context, parties []string) er
 	return ctx.Err()
 }
 
+func (x *fakeExecutor) CheckComplete([]string) error { return nil }
+
 func (x *fakeExecutor) IsSyncing() bool { return x.syncing }
 func (x *fakeExecutor) IsCurrent() bool { return !x.syncing && x.Block() >= 9 }
 

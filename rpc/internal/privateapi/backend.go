@@ -32,6 +32,7 @@ type progress interface {
 	IsCurrent() bool
 	Wait(ctx context.Context, block uint64) error
 	WaitForPayloads(ctx context.Context, parties []string) error
+	CheckComplete(parties []string) error
 	Blocks(ctx context.Context) <-chan private.Block
 }
 

@@ -91,7 +91,17 @@ func (api *API) routeCall(req *jsonrpc.Request, url *privateURL, answer callFunc
 	case *call.To == multicall3 && req.Method != "eth_estimateGas":
 		return api.routeMulticall(data, runPrivately), nil
 	}
-	return api.routeContract(*call.To, runPrivately), nil
+	handler := api.routeContract(*call.To, runPrivately)
+	if handler == nil {
+		return nil, nil
+	}
+	return func(ctx context.Context) (any, error) {
+		result, err := handler(ctx)
+		if err == methods.ErrPass {
+			err = cmp.Or(api.checkNotMissed(ctx, *call.To), err)
+		}
+		return result, err
+	}, nil
 }
 
 // hasPrivateOverrides reports whether a call changes the state of a private contract first. At a private URL, code that the call
@@ -122,7 +132,7 @@ func (api *API) routeMulticall(data []byte, runPrivately methods.Handler) method
 			return nil, err
 		}
 		if !slices.ContainsFunc(arguments, api.isPrivate) {
-			return nil, methods.ErrPass
+			return nil, cmp.Or(api.checkNotMissed(ctx, arguments...), methods.ErrPass)
 		}
 		return runPrivately(ctx)
 	}

@@ -2,6 +2,7 @@ package privateapi
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/ethereum/go-ethereum/common"
@@ -44,6 +45,18 @@ func (api *API) mayBePrivate(ctx context.Context, addresses ...common.Address) b
 		return false
 	}
 	return len(addresses) == 0 || slices.ContainsFunc(addresses, func(a common.Address) bool { return !api.isSurelyPublic(ctx, a) })
+}
+
+// checkNotMissed fails if an address may be a private contract whose creation this node has missed.
+func (api *API) checkNotMissed(ctx context.Context, addresses ...common.Address) error {
+	if err := api.CheckComplete(nil); err != nil {
+		for _, address := range addresses {
+			if !api.isPrivate(address) && !api.creations.Contains(address) && !api.isSurelyPublic(ctx, address) {
+				return fmt.Errorf("%v may be a private contract, and %w", address, err)
+			}
+		}
+	}
+	return nil
 }
 
 // isSurelyPublic reports whether an address is known to be no private contract, however far the executor is behind.

@@ -30,7 +30,7 @@ func (u *privateURL) lastComplete(ctx context.Context) (uint64, error) {
 	status := u.api.Status()
 	if status.Syncing {
 		return 0, errFetching
-	} else if len(status.Behind) == 0 && len(status.Stopped) == 0 {
+	} else if len(status.Behind) == 0 && len(status.NotCompared) == 0 && len(status.Stopped) == 0 {
 		return status.Block, nil
 	}
 	g, err := u.knownGroup(ctx)
@@ -43,6 +43,9 @@ func (u *privateURL) lastComplete(ctx context.Context) (uint64, error) {
 		return 0, errFetching
 	}
 	status = u.api.Status()
+	if err := u.api.CheckComplete(g.Parties); err != nil {
+		return 0, err
+	}
 	for _, stopped := range status.Stopped {
 		if parties, _ := u.api.Contract(stopped.Contract); slices.Equal(parties, g.Parties) {
 			return 0, jsonrpc.Errorf(jsonrpc.CodeServer, "the group's contract %v is stopped, so this node may lack some of "+

@@ -41,6 +41,9 @@ func (api *API) getLogs(req *jsonrpc.Request) (methods.Handler, error) {
 			}
 			return nil, err
 		}
+		if err := api.checkNotMissed(ctx, query.Addresses...); err != nil {
+			return nil, err
+		}
 		limit := api.geth.MaxLogs
 		chainID, err := viewedChainID(ctx)
 		if err != nil {

@@ -136,7 +136,7 @@ func (api *API) isKnownAccount(ctx context.Context, address common.Address) bool
 // routePublic is the route for a public transaction to an address. Most need no handler.
 func (api *API) routePublic(to *common.Address, data []byte) (methods.Handler, error) {
 	// The executor is behind for a moment after each block. A handler would then take each transaction out of its batch.
-	if to == nil || (len(data) == 0 || isReserved(*to) || api.public.Contains(*to) || api.IsCurrent()) &&
+	if to == nil || (len(data) == 0 || isReserved(*to) || api.public.Contains(*to) || api.IsCurrent() && api.CheckComplete(nil) == nil) &&
 		!api.isPrivate(*to) && !api.creations.Contains(*to) {
 		return nil, nil
 	}
@@ -157,6 +157,11 @@ func (api *API) checkPublicTarget(ctx context.Context, to *common.Address, data 
 	if len(data) > 0 && !api.IsCurrent() && !api.isSurelyPublic(ctx, *to) {
 		if isPrivate, err := api.isPrivateNow(ctx, *to); !isPrivate && err != nil {
 			return notSent(fmt.Errorf("this node cannot tell yet whether %v is a private contract: %w", to, err))
+		}
+	}
+	if len(data) > 0 {
+		if err := api.checkNotMissed(ctx, *to); err != nil {
+			return notSent(err)
 		}
 	}
 	keys, isPrivate := api.Contract(*to)
