@@ -230,6 +230,7 @@ def test_http_serves_no_admin_methods(network: RunningNetwork) -> None:
     assert set(network.ask_http(1, "rpc_modules")) == {"eth", "net", "web3", "txpool", "rpc", "quorumkit"}
     refused = [
         "quorumkit_takeRelayed",
+        "quorumkit_replacementToRelay",
         "quorumkit_transactionsToRelay",
         "personal_listAccounts",
         "admin_peers",

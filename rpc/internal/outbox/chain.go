@@ -83,6 +83,10 @@ func (o *Outbox) onPending(fields json.RawMessage) {
 	defer o.mu.Unlock()
 	e := o.entries[r.Hash]
 	if e == nil {
+		if o.isReplaced(r.Hash) { // a peer has sent it again while the pool was empty
+			o.mustClear.Store(true)
+			return
+		}
 		if len(o.entries) >= maxEntries/2 || o.included.Contains(r.Hash) {
 			return
 		}

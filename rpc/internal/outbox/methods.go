@@ -36,6 +36,7 @@ func (o *Outbox) Register(table *methods.Table) {
 
 		// These are for the node program, on the owner's socket.
 		"quorumkit_transactionsToRelay": {Route: o.transactionsToRelay},
+		"quorumkit_replacementToRelay":  {Route: o.nextNotice},
 		"quorumkit_takeRelayed":         {Route: o.takeRelayed},
 	} {
 		table.Add(name, method)

@@ -130,12 +130,14 @@ type Outbox struct {
 
 	retrying  atomic.Int32 // requests in retryRefused
 	mustClear atomic.Bool  // geth's pool may have transactions that must not run
+	notices   chan hexutil.Bytes
 
-	mu      sync.Mutex
-	file    file
-	entries map[common.Hash]*entry
-	slots   map[slot]*entry                   // the entries with a known sender
-	dropped lru.BasicLRU[common.Hash, record] // of the transactions that this node accepted
+	mu       sync.Mutex
+	file     file
+	entries  map[common.Hash]*entry
+	slots    map[slot]*entry                   // the entries with a known sender
+	dropped  lru.BasicLRU[common.Hash, record] // of the transactions that this node accepted
+	replaced lru.BasicLRU[common.Hash, slot]   // see isReplaced
 
 	bytes           int       // of the entries
 	queued, waiting int       // entries that are not pooled, and those that wait for an earlier nonce
@@ -156,6 +158,7 @@ func Open(client *geth.Client, settings Settings) (*Outbox, error) {
 	o := &Outbox{
 		Settings: settings, geth: client, entries: map[common.Hash]*entry{}, slots: map[slot]*entry{}, nextBlock: make(chan struct{}),
 		dropped: lru.NewBasicLRU[common.Hash, record](maxReasons), included: lru.NewBasicLRU[common.Hash, struct{}](maxIncluded),
+		replaced: lru.NewBasicLRU[common.Hash, slot](maxReasons), notices: make(chan hexutil.Bytes, maxNotices),
 	}
 	o.head.Store(new(header))
 	if err := o.load(); err != nil {

@@ -108,6 +108,7 @@ func (o *Outbox) takeRelayed(req *jsonrpc.Request) (methods.Handler, error) {
 		return nil, err
 	}
 	return func(ctx context.Context) (any, error) {
+		raws = slices.DeleteFunc(raws, func(raw hexutil.Bytes) bool { return o.takeNotice(ctx, raw) })
 		var hashes []common.Hash
 		var unknown, missing []hexutil.Bytes
 		o.mu.Lock()

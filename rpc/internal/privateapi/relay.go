@@ -82,7 +82,7 @@ func (api *API) noteAlias(marker common.Hash, alias *outbox.Alias) {
 	api.aliases.Add(alias.Hash, marker)
 	if alias.ChainID != 0 {
 		s := api.signers.get(alias.ChainID, alias.From, true)
-		if last := s.last.Load(); last == nil || last.nonce <= alias.Nonce || !api.outbox.Has(last.marker) {
+		if last := s.last.Load(); last == nil || last.nonce < alias.Nonce || !api.outbox.Has(last.marker) {
 			s.last.Store(&relayed{alias.Nonce, marker})
 		}
 	}
@@ -217,58 +217,66 @@ func (u *privateURL) relay(ctx context.Context, tx *types.Transaction) (marker c
 		return marker, notSent(err)
 	}
 	s := api.signers.get(g.chainID.Uint64(), args.From, true)
+	alias, isReplacement := &outbox.Alias{Hash: tx.Hash()}, false
 	if args.From == nodeAccount && tx.Nonce() < g.firstNonce {
 		args.nonce = (*hexutil.Uint64)(&args.Nonce) // the marker's, as transactionCount reports it
-	} else if err := api.lockForNonce(ctx, g, args.From, s, tx); err != nil {
+	} else if isReplacement, err = api.lockForNonce(ctx, g, args.From, s, tx); err != nil {
 		return marker, err
 	} else {
 		defer s.sending.Unlock()
+		alias.ChainID, alias.From, alias.Nonce = g.chainID.Uint64(), args.From, tx.Nonce()
 	}
 	if err := api.prepare(ctx, args); err != nil {
 		return marker, err
 	}
-	user := args.From
-	if args.nonce == nil {
+	if isReplacement { // a payload runs only with its marker, so the new marker replaces the earlier one
+		from, nonce, isKept := api.outbox.MarkerOf(alias.ChainID, alias.From, alias.Nonce)
+		if !isKept || !api.outbox.CanReplace() {
+			return marker, refuse("%v: a private transaction can be replaced only with free gas, and while its marker is in no "+
+				"block", txpool.ErrReplaceUnderpriced)
+		}
+		args.From, args.nonce = from, (*hexutil.Uint64)(&nonce)
+	} else if args.nonce == nil {
 		if args.From, err = api.outbox.MarkerSender(ctx, nodeAccount, s.lastMarker()); err != nil {
 			return marker, notSent(err)
 		}
 	}
 	args.Signed, _ = tx.MarshalBinary()
-	alias := &outbox.Alias{Hash: tx.Hash()}
-	if args.nonce == nil {
-		alias.ChainID, alias.From, alias.Nonce = g.chainID.Uint64(), user, tx.Nonce()
-	}
 	if marker, err = api.sendPrepared(ctx, args, alias); err == nil {
 		api.noteAlias(marker, alias)
 	}
 	return marker, err
 }
 
-// lockForNonce locks s.sending once the transaction has the signer's next nonce. It holds no lock if it returns an error.
-func (api *API) lockForNonce(ctx context.Context, g *group, account common.Address, s *signer, tx *types.Transaction) error {
+// lockForNonce locks s.sending once the transaction has the signer's next nonce, or that of another one that is pending. It holds
+// no lock if it returns an error.
+func (api *API) lockForNonce(
+	ctx context.Context, g *group, account common.Address, s *signer, tx *types.Transaction,
+) (isReplacement bool, _ error) {
 	var previous uint64
 	for deadline := time.Now(); ; time.Sleep(pollInterval) {
 		s.sending.Lock()
 		next, err := api.pendingNonce(ctx, g, account, s)
 		if err == nil && tx.Nonce() == next {
-			return nil
+			return false, nil
+		}
+		isPending := err == nil && tx.Nonce() < next && api.isPending(ctx, g, account, tx.Nonce())
+		if isPending && !api.aliases.Contains(tx.Hash()) {
+			return true, nil
 		}
 		s.sending.Unlock()
 		if next != previous {
 			previous, deadline = next, time.Now().Add(nonceGapTimeout)
 		}
-		_, isRun := api.Marker(tx.Hash())
 		switch { // with geth's texts, which wallets recognize
 		case err != nil:
-			return err
-		case tx.Nonce() < next && !isRun && api.aliases.Contains(tx.Hash()):
-			return errors.New("already known")
-		case tx.Nonce() < next && api.isPending(ctx, g, account, tx.Nonce()):
-			return refuse("%v: a private transaction cannot be replaced, as its parties have it already", txpool.ErrReplaceUnderpriced)
+			return false, err
+		case isPending:
+			return false, errors.New("already known")
 		case tx.Nonce() < next:
-			return refuse("%v: next nonce %d, tx nonce %d", core.ErrNonceTooLow, next, tx.Nonce())
+			return false, refuse("%v: next nonce %d, tx nonce %d", core.ErrNonceTooLow, next, tx.Nonce())
 		case time.Now().After(deadline):
-			return refuse("%v: next nonce %d, tx nonce %d", core.ErrNonceTooHigh, next, tx.Nonce())
+			return false, refuse("%v: next nonce %d, tx nonce %d", core.ErrNonceTooHigh, next, tx.Nonce())
 		}
 	}
 }
@@ -276,8 +284,8 @@ func (api *API) lockForNonce(ctx context.Context, g *group, account common.Addre
 // isPending reports whether a nonce that an account has used belongs to a transaction that has not run yet.
 func (api *API) isPending(ctx context.Context, g *group, account common.Address, nonce uint64) bool {
 	block, err := api.executedBlock(ctx, nil)
-	if err != nil {
-		return false
+	if err != nil { // the executor is behind
+		block = api.Block()
 	}
 	next, err := api.GroupNonce(g.parties, account, block)
 	return err == nil && nonce >= next

@@ -13,6 +13,8 @@ height. Several nodes may have the same transactions; the first to send them sav
 
 A full block misses transactions anyway, so nodes forward none after it. The next proposer may lack all of them, and
 then requests them through the mempool.
+
+The packs also carry replacements at a price of 0, which geth would refuse (`rpc/internal/outbox/replace.go`).
 """
 
 from __future__ import annotations
@@ -39,6 +41,7 @@ _MAX_RECEIVED = 2000
 """Maximum number of transactions that a node accepts from the others at one height, so that a malicious node cannot
 cause much work."""
 _RETRY_DELAY = 0.2  # seconds
+_NOTICE_TIMEOUT = 30.0  # seconds; the server holds the request for 5 s while it has no replacement
 _MAX_WAITING_PACKS = 200
 _INVALID_PACK_COST = 100  # transactions; counts against the limit for an invalid pack
 
@@ -128,9 +131,10 @@ class Relay:
         """Forwards transactions between the server and CometBFT's mempool, until it is cancelled."""
         while True:
             try:
-                async with await geth_rpc(self._server) as server, asyncio.TaskGroup() as both:
-                    both.create_task(self._forward(server))
-                    both.create_task(self._pass_on(server))
+                async with await geth_rpc(self._server) as server, asyncio.TaskGroup() as tasks:
+                    tasks.create_task(self._forward(server))
+                    tasks.create_task(self._forward_replacements(server))
+                    tasks.create_task(self._pass_on(server))
             except* RpcError:
                 # the server, geth or CometBFT is starting or stopping, which the node program reports
                 await asyncio.sleep(self._settings.retry_delay)
@@ -151,9 +155,20 @@ class Relay:
             with expecting("quorumkit_transactionsToRelay"):
                 raws, asks_again = [bytes.fromhex(raw[2:]) for raw in answer["transactions"]], answer["askAgain"]
             self._to_give -= len(raws)
-            for pack in pack_transactions(raws):
-                self._own.add(pack)
-                await self._put(pack)
+            await self._send(raws)
+
+    async def _forward_replacements(self, server: IpcRpc) -> None:
+        """Waits for no block, as the next one would have the replaced transaction."""
+        while True:
+            if notice := await server.call("quorumkit_replacementToRelay", timeout=_NOTICE_TIMEOUT):
+                with expecting("quorumkit_replacementToRelay"):
+                    raw = bytes.fromhex(notice[2:])
+                await self._send([raw])
+
+    async def _send(self, raws: Sequence[bytes]) -> None:
+        for pack in pack_transactions(raws):
+            self._own.add(pack)
+            await self._put(pack)
 
     def _query(self) -> dict[str, object]:
         """Describes what has happened since the last query."""

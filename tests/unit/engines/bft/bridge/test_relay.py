@@ -68,6 +68,7 @@ class Node:
         self.queries: list[dict] = []
         self.answers: list[dict] = []
         self.received: list[str] = []
+        self.notices: list[str] = []
         self.arrived = asyncio.Event()
         settings = RelaySettings(spread=0.01, retry_delay=0.01, **changes)
         self.relay = Relay(
@@ -83,7 +84,10 @@ class Node:
 
     def server(self):
         return json_rpc_socket(
-            self.socket, quorumkit_transactionsToRelay=self._answer, quorumkit_takeRelayed=self.received.extend
+            self.socket,
+            quorumkit_transactionsToRelay=self._answer,
+            quorumkit_takeRelayed=self.received.extend,
+            quorumkit_replacementToRelay=lambda: self.notices.pop() if self.notices else None,
         )
 
 
@@ -174,3 +178,10 @@ async def test_relay_waits_for_a_restarting_server(tmp_path: Path) -> None:
             node.received.clear()
             async with node.server():
                 await until(lambda: node.relay.accept(pack) and node.received)
+
+
+async def test_replacement_is_relayed_without_a_block(tmp_path: Path) -> None:
+    async with relaying(tmp_path) as node:
+        node.notices.append("0x07")
+        await until(lambda: node.packs)
+    assert unpack_transactions(node.packs[0], maximum=ALL) == [b"\7"]
