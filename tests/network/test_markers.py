@@ -21,7 +21,7 @@ NO_SUCH_METHOD = -32601
 
 @pytest.fixture(scope="module")
 def network(bft, tmp_path_factory):
-    with brought_up(tmp_path_factory.mktemp("free") / "mynet", "-n", "1", "--observers", "1", "--private") as network:
+    with brought_up(tmp_path_factory.mktemp("free") / "mynet", "-n", "1", "--observers", "2", "--private") as network:
         yield network
 
 
@@ -51,15 +51,11 @@ def marker_sender(node, sent):
 
 @contextlib.contextmanager
 def without_blocks(network):
-    engines = [each for each in network.processes() if each.name().startswith("cometbft")]
-    assert engines
-    for each in engines:
-        each.suspend()
+    network.on_node("node stop", "node1", "--yes")
     try:
         yield
     finally:
-        for each in engines:
-            each.resume()
+        network.on_node("node start", "node1")
 
 
 def test_markers_leave_the_nonces_of_the_nodes_account_to_applications(node, private):
@@ -75,24 +71,46 @@ def test_markers_leave_the_nonces_of_the_nodes_account_to_applications(node, pri
             client.deploy(1, **{"from": account})
 
 
-def test_pending_private_transaction_is_not_called_confirmed(network, node, private):
-    key = AccountKey.fresh()
-    node.receipt(send(private, key))
-    nonce = private.nonce(key.account)
+@pytest.mark.parametrize("path", ["", "/private/node3"], ids=["public", "private"])
+def test_account_without_ether_cancels_a_pending_transaction_on_all_nodes(network, path):
+    """node2 gets the transactions, and has passed the first ones on."""
+    _, node, peer = clients_of(network)
+    client, key = Client(node.url + path), AccountKey.fresh()
+
+    def wait_for_peer(sent):
+        public = client("quorumkit_transactionStatus", sent)["hash"]
+        eventually(lambda: peer("eth_getTransactionByHash", public), "the transaction in node3's pool")
+
+    client.receipt(send(client, key))
+    nonce = client.nonce(key.account)
+    cancel = sign(Transaction(int(client("eth_chainId"), 16), nonce, 21_000, key.address, 0, b"", gas_price=0), key)
     with without_blocks(network):
-        height = int(node("eth_blockNumber"), 16)
-        sent = send(private, key)
-        with pytest.raises(RpcError) as refusal:
-            send(private, key, nonce=nonce, value=8)
-        # A block that was under way may still have come, but it was built before the transaction.
-        assert int(node("eth_blockNumber"), 16) <= height + 1
-    assert "replacement transaction underpriced: a private transaction cannot be replaced" in refusal.value.message
-    node.receipt(sent)
+        first, later = send(client, key), send(client, key)
+        wait_for_peer(later)
+        second = client("eth_sendRawTransaction", cancel.raw)
+        with pytest.raises(RpcError, match=r"underpriced|already known"):  # a wallet repeats the first one
+            send(client, key, nonce=nonce)
+        wait_for_peer(second)
+        assert client.nonce(key.account) == nonce + 2
+    assert [client.receipt(each)["status"] for each in (second, later)] == ["0x1", "0x1"]
+    assert client("quorumkit_transactionStatus", first)["state"] == "dropped"
+    assert client("eth_getTransactionReceipt", first) is None
     with pytest.raises(RpcError, match="nonce too low"):
-        send(private, key, nonce=nonce, value=8)
+        send(client, key, nonce=nonce, value=8)
 
 
-def test_account_without_ether_replaces_a_waiting_transaction(network, node):
+def test_programs_that_share_the_nodes_account_do_not_replace_each_other(network):
+    node = clients_of(network)[1]
+    node.receipt(node.send(to=node.account))
+    fields = {"to": node.account, "nonce": hex(node.nonce()), "gasPrice": "0x0"}
+    with without_blocks(network):
+        sent = node.send(**fields)
+        with pytest.raises(RpcError, match=r"underpriced: .* at least 1 wei"):
+            node.send(**fields, data="0x01")
+    node.receipt(sent)
+
+
+def test_account_without_ether_replaces_a_waiting_transaction(node):
     key = AccountKey.fresh()
     node.receipt(send(node, key))
     first, later = send(node, key, nonce=2, value=1), send(node, key, nonce=3)
@@ -100,10 +118,7 @@ def test_account_without_ether_replaces_a_waiting_transaction(network, node):
     second = send(node, key, nonce=2, value=2)
 
     assert node("quorumkit_transactionStatus", first)["replacedBy"] == second
-    with without_blocks(network):
-        send(node, key, nonce=1)
-        with pytest.raises(RpcError, match=r"underpriced: .* may have reached other nodes"):
-            send(node, key, nonce=1, value=2)
+    send(node, key, nonce=1)
     assert [node.receipt(each)["status"] for each in (second, later)] == ["0x1", "0x1"]
     assert node("eth_getTransactionByHash", first) is None
 
@@ -132,31 +147,80 @@ def test_port_has_every_documented_method(node):
     }
 
 
-def test_prices_and_markers_with_a_gas_price_and_permissions(bft, tmp_path):
+def priced_network(path, **nodes):
     genesis = {"base_fee": "1 gwei", "gas_price": "1 gwei"}
-    spec = {"name": "priced", "nodes": {"validators": 1, "observers": 1}, "genesis": genesis, "transaction_manager": {}}
-    (tmp_path / "priced").mkdir()
-    (tmp_path / "priced/quorumkit.yaml").write_text(json.dumps(spec))
-    with brought_up(tmp_path / "priced") as network:
-        node, key = clients_of(network)[0], AccountKey.fresh()
-        private, account = Client(f"{node.url}/private/node2"), node("quorumkit_markerAccount")["address"]
+    spec = {"name": "priced", "nodes": nodes, "genesis": genesis, "transaction_manager": {}}
+    (path / "priced").mkdir()
+    (path / "priced/quorumkit.yaml").write_text(json.dumps(spec))
+    return brought_up(path / "priced")
+
+
+def marker_account(node):
+    return node("quorumkit_markerAccount")["address"]
+
+
+def wait_until_able(node):
+    eventually(lambda: "lacks" not in node("quorumkit_markerAccount"), "the marker account's role and ether")
+
+
+def test_prices_and_markers_with_a_gas_price_and_permissions(bft, tmp_path):
+    with priced_network(tmp_path, validators=1, observers=1) as network:
+        (node, observer), key = clients_of(network), AccountKey.fresh()
+        private, account = Client(f"{observer.url}/private/node1"), marker_account(observer)
 
         def remedies():
-            problems = network.status()["node1"].get("problems") or ()
+            problems = network.status()["node2"].get("problems") or ()
             return "".join(each["remedy"] for each in problems if each["code"] == "marker_account")
 
         with pytest.raises(RpcError, match="never less than 1000000007; nothing was sent"):
             node.send(to=key.account, gasPrice=hex(GWEI))
 
-        assert marker_sender(node, send(private, key)) == node.account
+        network.on_node("faucet", observer.account, "0.01", "ether")  # too little to share
+        eventually(lambda: observer("eth_getBalance", observer.account, "latest") != "0x0", "the ether on node2")
+        assert marker_sender(observer, send(private, key)) == observer.account
         eventually(lambda: f"quorumkit faucet {account} 1 ether`" in remedies(), "the warning about ether")
-        network.on_node("faucet", account, "1", "ether")
-        assert marker_sender(node, send(private, key)) == account
-
+        network.on_node("faucet", observer.account, "100", "ether")
         network.on_node("permissions enable")
         network.on_node("permissions grant", key.account, "--role", "deploy")
-        assert marker_sender(node, send(private, key)) == node.account
-        assert node("quorumkit_markerAccount") == {"address": account, "lacks": "role", "wasMissed": True}
-        network.on_node("permissions grant", account, "--role", "send")
-        assert marker_sender(node, send(private, key)) == account
+        wait_until_able(observer)
+        nonce = observer.nonce()
+        assert marker_sender(observer, send(private, key)) == account
         eventually(lambda: not remedies(), "the end of the warning")
+
+        network.on_node("permissions revoke", "node2", "--role", "send")
+        wait_for_roles(node, account)
+        assert observer.nonce() == nonce == 2, "one marker and one payment"
+
+
+def wait_for_roles(node, account, *roles):
+    eventually(lambda: node("quorumkit_accountRoles", account) == [*roles], f"the roles {roles} of {account}")
+
+
+@pytest.mark.slow
+def test_new_account_gets_the_role_and_ether_of_the_old_marker_account(bft, tmp_path):
+    with priced_network(tmp_path, validators=1, observers=1) as network:
+        node, observer = clients_of(network)
+        old = marker_account(observer)
+        network.on_node("faucet", observer.account, "100", "ether")
+        network.on_node("permissions enable")
+        wait_until_able(observer)
+        network.on_node("keys rotate node2 --key account")
+        wait_for_roles(node, old)
+        assert int(node("eth_getBalance", old, "latest"), 16) < 10**16
+        wait_until_able(observer)
+
+
+@pytest.mark.slow
+def test_no_role_stays_after_the_only_admin_is_replaced_or_a_node_removed(bft, tmp_path):
+    with brought_up(tmp_path / "mynet", "-n", "4", "--observers", "1", "--private") as network:
+        network.on_node("permissions enable")
+        admin, witness, *_, leaving = clients_of(network)
+        old = [marker_account(admin), marker_account(leaving)]
+        for account in old:
+            wait_for_roles(witness, account, "send")
+        network.on_node("node stop node1")
+        network.on_node("node replace node1")
+        network.on_node("node remove node5 --yes")
+        for account in old:
+            wait_for_roles(witness, account)
+        wait_until_able(admin)

@@ -56,6 +56,7 @@ func (api *API) privateMembers(*jsonrpc.Request) (methods.Handler, error) {
 		for i, m := range members {
 			all[i] = map[string]any{
 				"key": m.Key, "name": m.Name, "alias": m.Alias, "member": m.IsMember, "denied": m.IsDenied, "version": m.Version,
+				"account": m.Account,
 			}
 		}
 		return all, err

@@ -20,7 +20,6 @@ from quorumkit.engines.base import (
     ValidatorSet,
     Vote,
 )
-from quorumkit.engines.bft.accounts.marker_account import follow_marker_account
 from quorumkit.engines.bft.accounts.own_transactions import send_as_node, send_signed
 from quorumkit.engines.bft.bridge.engine_api import BEACON_ROOT, SLOT, Geth, Payload, beacon_root
 from quorumkit.engines.bft.bridge.permissions import read_roles
@@ -28,6 +27,7 @@ from quorumkit.engines.bft.catch_up import has_write_buffer
 from quorumkit.engines.bft.cometbft import CometRpc, PeerDialer, Progress
 from quorumkit.engines.bft.cometbft_files import GETH_IPC, RPC_SOCKET, VALIDATOR, peer_names_of, validator_address
 from quorumkit.engines.bft.governance.expulsions import Expulsions
+from quorumkit.engines.bft.governance.marker_accounts import MarkerAccounts
 from quorumkit.engines.bft.governance.network_contracts import network_contracts
 from quorumkit.engines.bft.governance.open_votes import publish_open_votes
 from quorumkit.engines.bft.governance.rules_client import chain_rules, change_rules, fork_support, read_rules
@@ -210,7 +210,8 @@ class BftMonitor:
             if not self._has_run:
                 self._report.publish(PRIVATE_SYNCING, "opening its private state")
             tasks.append(asyncio.create_task(publish_private_state(self._json_rpc, self._report)))
-            tasks.append(asyncio.create_task(follow_marker_account(self._json_rpc, self._report)))
+            markers = MarkerAccounts(self._directory, lambda: self._record, self._report)
+            tasks.append(asyncio.create_task(markers.follow(ipc)))
         self._has_run = True
         account_task = asyncio.create_task(self._wait_for_account(ipc))
         try:
@@ -300,7 +301,9 @@ def _publish_recovery(status: Mapping[str, Any], report: ClientEvents) -> bool:
     report.publish(CATCHING_UP, len(behind))
     report.publish(NOT_COMPARED, len(not_compared))
     names = ", ".join(each.get("name") or each["party"] or "any member" for each in not_compared)
-    report.publish(COMPARISON_PROBLEM, f"{names} ({not_compared[0]['reason']})" if not_compared else None)
+    lacking = ", ".join(each.get("name") or each["party"] for each in not_compared if each.get("mayLack"))
+    effect = lacking and f"; contracts with {lacking} cannot be read, as this node may have missed their transactions"
+    report.publish(COMPARISON_PROBLEM, f"{names} ({not_compared[0]['reason']}){effect}" if not_compared else None)
     return not behind and not not_compared
 
 

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 from pathlib import Path
 
-from quorumkit.engines.bft.accounts.own_transactions import send_as_node
+from quorumkit.engines.bft.accounts.own_transactions import account_key, send_as_node
+from quorumkit.engines.bft.accounts.signer import marker_key
 from quorumkit.engines.bft.cometbft import CometRpc
 from quorumkit.engines.bft.cometbft_files import (
     KEYS,
@@ -17,7 +19,8 @@ from quorumkit.engines.bft.cometbft_files import (
 )
 from quorumkit.engines.bft.governance.rules_client import succeeded
 from quorumkit.engines.bft.validators.validator_contract import MAX_VALIDATORS
-from quorumkit.ethereum.accounts import FUNDING_GAS
+from quorumkit.errors import RpcError
+from quorumkit.ethereum.accounts import FUNDING_GAS, AccountKey
 from quorumkit.ethereum.rpc import Rpc, expecting
 from quorumkit.model.node_keys import NewKeys, PublicIdentity
 from quorumkit.model.node_record import NodeRecord
@@ -51,7 +54,16 @@ class BftRotation:
         return after and not before
 
     async def move_ether(self, rpc: Rpc, directory: Path, record: NodeRecord, to: str, percent: int) -> int:
-        own = record.identity.account
+        """The last move also empties the marker account, which changes with the node's."""
+        key = await account_key(directory, record)
+        moved = await self._move(rpc, directory, record, key, to, percent)
+        if percent == 100:
+            with contextlib.suppress(RpcError):  # it has no role
+                moved += await self._move(rpc, directory, record, marker_key(key), to, percent)
+        return moved
+
+    async def _move(self, rpc: Rpc, directory: Path, record: NodeRecord, key: AccountKey, to: str, percent: int) -> int:
+        own = key.account
         call = {"from": own, "to": to, "gas": hex(FUNDING_GAS), "data": "0x"}
         with expecting("geth"):
             balance = int(await rpc.call("eth_getBalance", own, "latest"), 16)
@@ -62,7 +74,7 @@ class BftRotation:
         if value <= 0:
             return 0
         await succeeded(
-            rpc, directory, record, await send_as_node(rpc, directory, record, call | {"value": hex(value)})
+            rpc, directory, record, await send_as_node(rpc, directory, record, call | {"value": hex(value)}, key=key)
         )
         return value
 

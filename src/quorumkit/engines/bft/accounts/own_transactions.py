@@ -26,12 +26,22 @@ _SHORT_DELAY = 0.1  # seconds
 _FEES = ("maxPriorityFeePerGas", "maxFeePerGas")
 
 
+async def account_key(directory: Path, record: NodeRecord) -> AccountKey:
+    return AccountKey(await asyncio.to_thread(load_account_key, directory, record.identity.account))
+
+
 async def send_as_node(
-    rpc: Rpc, directory: Path, record: NodeRecord, call: Mapping[str, str], *, free: bool = False
+    rpc: Rpc,
+    directory: Path,
+    record: NodeRecord,
+    call: Mapping[str, str],
+    *,
+    free: bool = False,
+    key: AccountKey | None = None,
 ) -> str:
     """Signs and sends a call with `from`, `to`, `gas`, `data` and optionally `value`, and returns its hash. With `free`
-    it pays nothing, whatever price geth suggests."""
-    key = AccountKey(await asyncio.to_thread(load_account_key, directory, record.identity.account))
+    it pays nothing, whatever price geth suggests. `key` is that of `from`, if that is not the node's account."""
+    key = key or await account_key(directory, record)
     to, data = (bytes.fromhex(call[name].removeprefix("0x")) for name in ("to", "data"))
     gas, value = int(call["gas"], 16), int(call.get("value", "0x0"), 16)
     deadline = asyncio.get_running_loop().time() + _SEND_TIMEOUT

@@ -26,6 +26,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from quorumkit.engines.base import CHAIN_LOST
+from quorumkit.engines.bft.accounts.marker_links import stored_links
 from quorumkit.engines.bft.bridge.execution import MIN_KEPT_BLOCKS
 from quorumkit.engines.bft.bridge.state_sync import (
     NO_STATE_SYNC,
@@ -407,6 +408,7 @@ async def serve(context: TaskContext) -> None:
         context.directory / RPC_SOCKET,
         skips_up_to=partial(skips_up_to, context.directory),
         recoveries=partial(shown_recoveries, context.directory),
+        marker_accounts=partial(stored_links, context.directory),
         forks=lambda: {AMSTERDAM: read_fork_time(context.directory)} if has_amsterdam(record.engine.version) else {},
     )
     restarts = [] if may_vote else [restart_when_height_is_known(context.directory, record, context.log)]

@@ -16,6 +16,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from quorumkit.engines.bft.accounts.marker_links import LINKS_METHOD
 from quorumkit.engines.bft.cometbft import VALIDATORS_PER_PAGE, CometSession, comet_session
 from quorumkit.engines.bft.light.light_client import (
     GRANT,
@@ -43,6 +44,7 @@ _INVALID_REQUEST, _NO_SUCH_METHOD, _INVALID_PARAMS, _INTERNAL = -32600, -32601, 
 _METHODS: Mapping[str, Mapping[str, int]] = {
     "status": {},
     "recoveries": {},
+    LINKS_METHOD: {},
     "commit": {"height": 1 << 62},
     "validators": {"height": 1 << 62, "page": 1000, "per_page": VALIDATORS_PER_PAGE},
     "consensus_params": {"height": 1 << 62},
@@ -67,11 +69,12 @@ class LightServer:
         skips_up_to: Callable[[], int] = lambda: 0,
         forks: Callable[[], Mapping[str, int | None]] = dict,
         recoveries: Callable[[], Any] = list,
+        marker_accounts: Callable[[], Any] = list,
     ) -> None:
         """`skips_up_to` returns the height up to which the node does not vote, for its status (see `halts`). `forks`
-        returns the forks that the node can follow by vote, each with its voted time. `recoveries` returns the answer to
-        the method of that name, which is not CometBFT's."""
-        self._recoveries = recoveries
+        returns the forks that the node can follow by vote, each with its voted time. `recoveries` and `marker_accounts`
+        answer the methods of those names, which are not CometBFT's."""
+        self._own_methods = {"recoveries": recoveries, LINKS_METHOD: marker_accounts}
         self._forks = forks
         self._skips_up_to = skips_up_to
         self._socket = socket
@@ -113,7 +116,8 @@ class LightServer:
             if len(body) > _MAX_REQUEST_SIZE:
                 return web.Response(status=413)
             number, method, params = _parse_request(body)
-            answer = {"result": self._recoveries() if method == "recoveries" else await self._ask(method, params)}
+            own = self._own_methods.get(method)
+            answer = {"result": own() if own else await self._ask(method, params)}
         except TimeoutError:
             return web.Response(status=408)
         except _Refused as refusal:
