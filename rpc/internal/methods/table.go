@@ -273,8 +273,12 @@ func (t *Table) forward(ctx context.Context, req *jsonrpc.Request) []byte {
 }
 
 func (t *Table) amend(ctx context.Context, req *jsonrpc.Request, response []byte, start time.Time) []byte {
-	if amend := t.methods[req.Method].Amend; amend != nil && response != nil && ctx.Err() == nil {
-		return amend(ctx, req, response, start)
+	switch e := t.methods[req.Method]; {
+	case e.Amend == nil || response == nil:
+	case ctx.Err() == nil:
+		return e.Amend(ctx, req, response, start)
+	case e.Private: // geth's answer would silently lack the private transactions
+		return req.Response(nil, jsonrpc.ErrTimeout)
 	}
 	return response
 }

@@ -125,7 +125,6 @@ func (api *API) Register(table *methods.Table) {
 
 		"eth_getTransactionReceipt":        {Route: api.getReceipt(api.mergedReceipt), Concurrent: true},
 		"eth_getPrivateTransactionReceipt": {Right: auth.Read, Route: api.getReceipt(api.privateReceipt), Concurrent: true},
-		"eth_getBlockReceipts":             {Route: api.blockReceipts},
 		"eth_getPrivateTransactionByHash":  {Right: auth.Read, Route: api.privateTransaction},
 		"eth_getQuorumPayload":             {Right: auth.Read, Route: api.quorumPayload},
 		"eth_getTransactionByHash":         {Amend: api.findByAlias},

@@ -82,33 +82,27 @@ func (api *API) privateReceipt(ctx context.Context, public json.RawMessage) (any
 	return api.merge(public, receipt, 0), nil
 }
 
-// blockReceipts answers eth_getBlockReceipts.
-func (api *API) blockReceipts(req *jsonrpc.Request) (methods.Handler, error) {
-	return func(ctx context.Context) (any, error) {
-		var list json.RawMessage
-		if err := api.geth.Forward(ctx, &list, req); err != nil || string(list) == "null" {
+// blockReceipts returns geth's result of eth_getBlockReceipts as the request's URL shows it.
+func (api *API) blockReceipts(ctx context.Context, list gjson.Result) (any, error) {
+	all := list.Array()
+	receipts, chainID := make([]any, len(all)), sync.OnceValues(func() (uint64, error) { return viewedChainID(ctx) })
+	for i, each := range all {
+		public := json.RawMessage(each.Raw)
+		receipt, _, err := api.privateResult(ctx, public)
+		if err != nil {
 			return nil, err
 		}
-		all := gjson.ParseBytes(list).Array()
-		receipts, chainID := make([]any, len(all)), sync.OnceValues(func() (uint64, error) { return viewedChainID(ctx) })
-		for i, each := range all {
-			public := json.RawMessage(each.Raw)
-			receipt, _, err := api.privateResult(ctx, public)
-			if err != nil {
-				return nil, err
-			}
-			if receipt == nil {
-				receipts[i] = api.withRevertReason(ctx, public)
-				continue
-			}
-			id, err := chainID()
-			if err != nil {
-				return nil, err
-			}
-			receipts[i] = api.merge(public, receipt, id)
+		if receipt == nil {
+			receipts[i] = api.withRevertReason(ctx, public)
+			continue
 		}
-		return listOf(receipts), nil
-	}, nil
+		id, err := chainID()
+		if err != nil {
+			return nil, err
+		}
+		receipts[i] = api.merge(public, receipt, id)
+	}
+	return listOf(receipts), nil
 }
 
 // privateResult returns the executor's receipt for one of geth's, or nil if this node is no party. If the block has not run

@@ -52,10 +52,10 @@ func (u *privateURL) registerView(table *methods.Table) {
 		"eth_getHeaderByNumber": {Route: u.pinHead},
 		"eth_getBlockReceipts":  {Route: u.pinHead},
 
-		"eth_getTransactionByBlockHashAndIndex":      {Amend: amendResult(u.showTransaction)},
-		"eth_getTransactionByBlockNumberAndIndex":    {Amend: amendResult(u.showTransaction)},
-		"eth_getRawTransactionByBlockHashAndIndex":   {Amend: amendResult(u.showRawTransaction)},
-		"eth_getRawTransactionByBlockNumberAndIndex": {Amend: amendResult(u.showRawTransaction)},
+		"eth_getTransactionByBlockHashAndIndex":      {Amend: amendResult(u.showTransaction), Private: true},
+		"eth_getTransactionByBlockNumberAndIndex":    {Amend: amendResult(u.showTransaction), Private: true},
+		"eth_getRawTransactionByBlockHashAndIndex":   {Amend: amendResult(u.showRawTransaction), Private: true},
+		"eth_getRawTransactionByBlockNumberAndIndex": {Amend: amendResult(u.showRawTransaction), Private: true},
 
 		"debug_traceBlockByHash":   {Route: u.traceBlock},
 		"debug_traceBlockByNumber": {Route: u.traceBlock},
