@@ -18,7 +18,7 @@ from quorumkit.ethereum.accounts import AccountKey, Transaction, sign
 from quorumkit.ethereum.contracts import token_contract
 from quorumkit.ethereum.rpc import HttpRpc, IpcRpc
 from support.chain_views import MARKER, walk, websocket
-from support.networks import TIMEOUT, brought_up, eventually
+from support.networks import TIMEOUT, brought_up, eventually, quorumkit
 from support.ports import free_ports
 from support.private_client import Client, clients_of
 from support.tools import NPM, install_or_skip
@@ -280,3 +280,46 @@ def test_ponder_indexes_a_public_and_a_private_token(network, nodes, tmp_path):
 
     for client in (nodes[1], tokens["private"].client, nodes[2], group_at(nodes[2], "node2")):
         asyncio.run(walk_at(client.url))
+
+
+@pytest.mark.slow
+def test_views_and_markers_continue_after_a_restore(bft, tmp_path):
+    """First one party is restored, and then the whole network, which loses the transfers since the backup."""
+    path, file, secret = tmp_path / "mynet", tmp_path / "backup", {"QUORUMKIT_PASSPHRASE": "correct horse"}
+    path.mkdir()
+    (path / "quorumkit.yaml").write_text(json.dumps(SPEC))
+
+    def run(*words):
+        result = quorumkit(*words, env=secret)
+        assert result.code == 0, result.err
+
+    async def hashes_at(url, last):
+        async with HttpRpc(url) as rpc:
+            return {tx["hash"] for block in await walk(rpc, range(1, last + 1)) for tx in block["transactions"]}
+
+    def transfer_and_walk(amount):
+        sent = token.transfer("type 2", amount)
+        assert token.client.receipt(sent)["status"] == "0x1"
+        assert node("quorumkit_transactionStatus", sent)["from"] == marker_account
+        last = int(other.receipt(sent)["blockNumber"], 16)
+        asyncio.run(hashes_at(node.url, last))
+        for client in (token.client, group_at(other, "node2")):
+            assert token.sent.keys() <= asyncio.run(hashes_at(client.url, last))
+
+    with brought_up(path) as network:
+        other, node, _ = clients_of(network)
+        token, marker_account = Token(group_at(node, "node1")), node("quorumkit_markerAccount")["address"]
+        backed_up = token.nonce, dict(token.sent)
+        run("backup", path, "--to", file)
+        transfer_and_walk(1)
+        network.on_node("node stop node2")
+        shutil.rmtree(network.node(2))
+        run("restore", file, path, "--node", "2")
+        network.up()
+        transfer_and_walk(2)
+        network.down()
+        run("restore", file, tmp_path / "copy")
+    with brought_up(tmp_path / "copy") as network:
+        other, node, _ = clients_of(network)
+        token.client, (token.nonce, token.sent) = group_at(node, "node1"), backed_up
+        transfer_and_walk(3)
