@@ -6,13 +6,13 @@ import asyncio
 from collections.abc import Callable, Collection
 
 from quorumkit.membership.http_api import RefusedError
+from quorumkit.membership.membership import HAS_OLD_KEYS
 from quorumkit.model.health import KEYS_OUTDATED, PORT_CLOSED, SECOND_COPY
 from quorumkit.model.network import node_name
 from quorumkit.model.problems import Problem
+from quorumkit.model.roster import WAY_BACK
 from quorumkit.node.roster import LiveRoster
 from quorumkit.util.sealed_http import Refusal
-
-WAY_BACK = "ask a member for `quorumkit members invite NAME --returning`, and use it with `quorumkit join`"
 
 _REMEMBERED = 120.0
 """Seconds for which a refusal of this node stays a problem. A node that still runs repeats its request sooner."""
@@ -32,8 +32,9 @@ class Contacts:
 
     @property
     def troubled(self) -> set[int]:
-        """The members to ask again soon, to notice the end of a problem."""
-        return {*self._refusing, *self._closed, *self._outdated}
+        """The members to ask again soon, to notice the end of a problem. One that is not connected may be back from an
+        old backup, and learn the present addresses only in this way."""
+        return {*self._refusing, *self._closed, *self._outdated, *self._roster.unconnected}
 
     @property
     def closed_ports(self) -> set[int]:
@@ -44,10 +45,7 @@ class Contacts:
         label = self._label(ordinal)
         if error.code == "replaced" and error.authentic:
             text = "the other members refuse its keys, which were replaced after this copy of the node was made"
-            remedy = (
-                "restore a later backup, or run `quorumkit keys rotate` for each key that has changed since; "
-                "if that is the node key, the validators must run `quorumkit node replace`"
-            )
+            remedy = f"restore a later backup, or {_renewal(error.message)}"
             self._refusing[ordinal] = Problem(KEYS_OUTDATED, text, remedy)
         else:  # the other node may be the one that is wrong, or may not have heard the news yet
             text = f"{label} refuses this node ({error.message})"
@@ -91,6 +89,12 @@ class Contacts:
             text = f"it refuses {self._label(ordinal)} ({refusal.message})"
             self._remember(ordinal, Problem("refusing", text, refusal.hint or "", warning=True))
 
+    def saw_other_member(self, refusal: Refusal) -> None:
+        """Notes that a member has given a number or a name to another node than this node has."""
+        text = f"the members disagree about a newcomer ({refusal.message})"
+        remedy = "compare `quorumkit members list` with the others, expel that member, and invite it again"
+        self._remember(refusal.code, Problem("rosters_differ", text, remedy))
+
     def saw_older_copy(self, host: str) -> None:
         text = f"an older copy of this node has started at {host}, and does not take part"
         self._remember(SECOND_COPY, Problem("older_copy", text, "stop it, and delete its keys", warning=True))
@@ -121,3 +125,14 @@ class Contacts:
         passing = [problem for problem, _ in self._passing.values()]
         self._roster.problems.set("contacts", [*self._refusing.values(), *closed, *passing])
         self._roster.see_outdated({*map(node_name, self._outdated)})
+
+
+def _renewal(refusal: str) -> str:
+    """Returns the way to new keys, given another member's reason for refusing the old ones."""
+    _, has_node_key, named = refusal.partition(HAS_OLD_KEYS)
+    if not has_node_key:
+        return "join in a new directory, for which a validator runs `quorumkit members invite NAME --replace`"
+    # A new account comes with a new validator key. The parties approve a TM key only once all others are accepted.
+    keys = [key for key in ("account" if "account" in named else "validator", "tm") if key in named]
+    commands = " and then ".join(f"`quorumkit keys rotate --key {key} --again`" for key in keys)
+    return f"run {commands or '`quorumkit keys rotate` for each key that has changed since'}"

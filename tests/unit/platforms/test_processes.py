@@ -14,7 +14,7 @@ import pytest
 
 from quorumkit.engines.base import Binary
 from quorumkit.engines.node_files import record_of
-from quorumkit.errors import NodeError, NotRunningError, RpcError
+from quorumkit.errors import METHOD_NOT_FOUND, NodeError, NotRunningError, RpcError
 from quorumkit.ethereum.rpc import IpcRpc, result_of
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_keys import generate_secrets, load_identity, write_secrets
@@ -22,7 +22,6 @@ from quorumkit.model.node_record import RECORD_NAME, ClientBuild, read_record
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import changed_spec
-from quorumkit.node.control import METHOD_NOT_FOUND
 from quorumkit.operations.lifecycle.create import generate
 from quorumkit.platforms import processes
 from quorumkit.platforms.base import Command, Route, open_platform
@@ -263,7 +262,7 @@ async def test_method_missing_in_release_0_1_0_gives_a_hint(
         return result_of({"error": {"code": METHOD_NOT_FOUND, "message": f"no method {method}"}}, method, "node1")
 
     monkeypatch.setattr(program, "call", refuse)
-    with pytest.raises(RpcError, match=r"node1: .* 0\.1\.0") as caught:
+    with pytest.raises(RpcError, match=r"node1: .* an earlier Quorumkit, which has no method") as caught:
         await network.call("node1", "node_fault", "node1", {})
     assert "quorumkit down, then quorumkit up" in str(caught.value.hint)
 
