@@ -34,6 +34,7 @@ def network(bft, tmp_path_factory):
     with brought_up(path) as network:
         assert network.on_node("permissions", "--json").json["enabled"] is False
         assert network.on_node("permissions enable", "--json").json["enabled"] is True
+        eventually(lambda: all("lacks" not in network.ask(n, "quorumkit_markerAccount") for n in (1, 2)), "all roles")
         yield network
 
 

@@ -73,8 +73,11 @@ def test_survivors_continue_the_chain(tmp_path, monkeypatch):
         assert network.ask(2, "eth_getTransactionReceipt", receipt["transactionHash"]) == receipt
         assert [*network.status()] == ["node1", "node2"]
 
+        markers = {network.ask(number, "quorumkit_markerAccount")["address"] for number in (1, 2)}
+
         def roles():
-            return {each["node"]: each["roles"] for each in network.on_node("permissions", "--json").json["accounts"]}
+            accounts = network.on_node("permissions", "--json").json["accounts"]
+            return {each["node"]: each["roles"] for each in accounts if each["address"].lower() not in markers}
 
         eventually(lambda: roles().keys() <= {"node1", "node2"}, "the lost validators to lose their roles", pause=0.5)
         assert "deploy" in roles()["node1"] and sum("admin" in each for each in roles().values()) == 1
