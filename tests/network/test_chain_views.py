@@ -295,7 +295,12 @@ def test_views_and_markers_continue_after_a_restore(bft, tmp_path):
 
     async def hashes_at(url, last):
         async with HttpRpc(url) as rpc:
-            return {tx["hash"] for block in await walk(rpc, range(1, last + 1)) for tx in block["transactions"]}
+            await walk(rpc, range(last, last + 1))  # just after a start, geth cannot trace older blocks
+            blocks = await rpc.batch("eth_getBlockByNumber", [[hex(number), False] for number in range(last + 1)])
+            logs = await rpc.call("eth_getLogs", {"fromBlock": "0x0", "toBlock": hex(last)})
+        assert logs
+        assert all(log["transactionHash"] in blocks[int(log["blockNumber"], 16)]["transactions"] for log in logs)
+        return {sent for block in blocks for sent in block["transactions"]}
 
     def transfer_and_walk(amount):
         sent = token.transfer("type 2", amount)

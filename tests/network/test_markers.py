@@ -220,7 +220,7 @@ def test_no_role_stays_after_the_only_admin_is_replaced_or_a_node_removed(bft, t
             wait_for_roles(witness, account, "send")
         network.on_node("node stop node1")
         network.on_node("node replace node1")
-        network.on_node("node remove node5 --yes")
+        network.on_node("node remove node5")
         for account in old:
             wait_for_roles(witness, account)
         wait_until_able(admin)
