@@ -10,7 +10,7 @@ from quorumkit.errors import (
     NodeError,
     WaitTimeoutError,
 )
-from quorumkit.model.health import PREVENT_START, label_of, problems_in
+from quorumkit.model.health import NOT_READY, PEERS_MISSING, PREVENT_START, SLOW_BLOCK, label_of, problems_in
 from quorumkit.model.node_status import HALTED, NodeStatus, SyncProgress
 from quorumkit.model.spec import NetworkSpec, gateway_url
 from quorumkit.operations.admission import admit_newcomers
@@ -24,7 +24,8 @@ SYNC_TIMEOUT = 180.0
 """Seconds that a restarted node may take to be in sync, or to make progress towards it."""
 
 _STATE_RATE = 300_000  # bytes a second on a slow machine
-_EXPLAIN_WAITING = frozenset({"no_quorum", "missed_recovery", "unknown_member", "refused", "name_unresolved"})
+_SHORTCOMINGS = frozenset({NOT_READY, PEERS_MISSING, SLOW_BLOCK})
+"""Problems that `_shortcoming` describes already."""
 _NAMED = 4  # how many late nodes to name
 
 
@@ -95,7 +96,7 @@ async def wait_until_complete(
         if not _is_complete(status):
             missing.setdefault(_shortcoming(status), []).append(status.name)
     late = [f"{', '.join(names)} {'is' if len(names) == 1 else 'are'} {text}" for text, names in missing.items()]
-    late += dict.fromkeys(str(each) for _, each in problems_in(statuses) if each.code in _EXPLAIN_WAITING)
+    late += dict.fromkeys(str(each) for _, each in problems_in(statuses) if each.code not in _SHORTCOMINGS)
     raise WaitTimeoutError(
         f"not complete after {timeout or round(clock() - began):g} s: {'; '.join(late) or 'no node answered'}",
         hint=f"the network keeps running: see `quorumkit status{argument}` and `quorumkit logs NODE{option}`; "
