@@ -1,5 +1,5 @@
 # Alerts for Prometheus, based on the metrics of the node programs (/metrics). tests/unit/platforms/test_monitoring.py triggers
-# each alert with promtool.
+# each alert with promtool, and tests/network/test_alerts.py and test_problems.py do so with real faults.
 groups:
   - name: quorumkit
     rules:
@@ -88,7 +88,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.node }} of {{ $labels.network }} voted against a proposed block'
-          description: A proposer's clock or client is wrong, or it misbehaves. `quorumkit status --json` has the reason (`rejected_because`).
+          description: The clock or client of the proposer or of this node is wrong, or the proposer misbehaves. `quorumkit status --json` has the reason (`rejected_because`).
 
       - alert: QuorumkitNodeNotReady
         expr: quorumkit_node_ready == 0
@@ -99,7 +99,10 @@ groups:
           description: '`quorumkit status` says why.'
 
       - alert: QuorumkitNodeGone
-        expr: quorumkit_node_ready offset 10m unless on (network, node) quorumkit_node_ready
+        # A node that is no target any more is reported for 10 minutes. A target that is down is reported for a week.
+        expr: |
+          (quorumkit_node_ready offset 10m or last_over_time(quorumkit_node_ready[7d]) and on (job, instance) up == 0)
+          unless on (network, node) quorumkit_node_ready
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -125,7 +128,14 @@ groups:
           description: Its state at block {{ $value }} differs from another party's. `quorumkit check` names the contract and the party.
 
       - alert: QuorumkitPrivateTransactionsBehind
-        expr: quorumkit_block_number - quorumkit_private_block > 20
+        # The second condition is for transactions that wait on a chain with few blocks. It leaves out the problems
+        # that have an alert of their own.
+        expr: |
+          quorumkit_block_number - quorumkit_private_block > 20
+          or quorumkit_block_number - quorumkit_private_block
+            and on (network, node) quorumkit_problem{code="private"}
+            unless on (network, node) quorumkit_stopped_private_contracts
+            unless on (network, node) quorumkit_private_catching_up + quorumkit_private_not_compared > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -161,12 +171,15 @@ groups:
           description: A client ends itself when little room is left. Enlarge the disk (docs/how-to/disks.md).
 
       - alert: QuorumkitClockOff
-        expr: abs(quorumkit_clock_seconds - timestamp(quorumkit_clock_seconds)) > 5
+        # A Prometheus on the node's machine has the same clock, so the node's comparison with the chain counts too.
+        expr: |
+          abs(quorumkit_clock_seconds - timestamp(quorumkit_clock_seconds)) > 5
+          or on (network, instance) abs(quorumkit_clock_ahead_seconds) and on (network, node) quorumkit_problem{code="clock"}
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: 'a clock in {{ $labels.network }} is off by {{ $value | humanizeDuration }}'
-          description: That of {{ $labels.instance }}, against Prometheus' own. Have both follow NTP.
+          description: That of {{ $labels.instance }}, against Prometheus' own or the chain's time. Have all machines follow NTP.
 
       - alert: QuorumkitCertificateEnds
         expr: |
