@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import contextlib
-import json
-import os
 from functools import partial
 
 import pytest
 
 from quorumkit.platforms.ports import can_listen
+from support.host_names import own_ports, resolve_test_names
 from support.members import own_status, send
 from support.networks import RunningNetwork, destroy, eventually, quorumkit
-from support.ports import free_ports
 from support.private_client import STORAGE
 
 pytestmark = [
@@ -20,14 +18,6 @@ pytestmark = [
     pytest.mark.usefixtures("bft"),
     pytest.mark.skipif(not can_listen("::1", 0), reason="this machine has no IPv6"),
 ]
-
-NAME_SERVER = """
-import socket
-
-usual = socket.getaddrinfo
-socket.getaddrinfo = lambda host, *rest, **more: usual("::1" if str(host).endswith(".test") else host, *rest, **more)
-"""
-"""Gives every name below .test the address ::1, in Python. The node program resolves names for geth and CometBFT."""
 
 FOUNDER = """\
 name: bank
@@ -38,15 +28,8 @@ transaction_manager: {}
 """
 
 
-def own_ports():
-    """Returns a spec's line with free ports: on all addresses, the usual ones would be in the way of other tests."""
-    kinds = ("rpc", "p2p", "exchange", "bft", "light", "tm")
-    return f"ports: {json.dumps(dict(zip(kinds, free_ports(len(kinds)), strict=True)))}\n"
-
-
 def test_member_joins_and_private_transactions_arrive(tmp_path, monkeypatch):
-    (tmp_path / "sitecustomize.py").write_text(NAME_SERVER)
-    monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
+    resolve_test_names("::1", tmp_path, monkeypatch)
     bank, insurer = RunningNetwork(tmp_path / "bank"), RunningNetwork(tmp_path / "insurer")
     with contextlib.ExitStack() as stack:
         for member in (bank, insurer):

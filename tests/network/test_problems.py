@@ -3,51 +3,36 @@
 from __future__ import annotations
 
 import contextlib
-import json
-import shutil
-import subprocess
-import urllib.request
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
+from urllib.parse import urlsplit
 
+import psutil
 import pytest
 
-from quorumkit.dashboard.health import summarize_health
-from quorumkit.model.node_status import NodeStatus
-from quorumkit.platforms.addons import prometheus_config, shared_file
+from quorumkit.faults.linux import cut, links_of
 from quorumkit.util.files import cache_directory
 from support import cells
-from support.members import NAMES, edit_spec, four_members, own_status, send, waiting_for
-from support.networks import RunningNetwork, destroy, eventually, kill_all, quorumkit
+from support.host_names import own_ports, resolve_test_names
+from support.members import NAMES, edit_spec, four_members, own_status, running_members, send, waiting_for
+from support.monitoring import Monitor, codes_of, monitored, needs_prometheus
+from support.networks import RunningNetwork, destroy, eventually, kill_all, processes_of, quorumkit
 from support.ports import free_ports
 
-pytestmark = [
-    pytest.mark.network,
-    pytest.mark.skipif(shutil.which("prometheus") is None, reason="needs Prometheus (Debian: prometheus)"),
-]
-
-UNRELATED = {"QuorumkitValidatorMissesTurns", "QuorumkitDiskFills"}
-"""The first alert remembers for ten minutes that a validator was away. The second is about this machine's disk."""
+pytestmark = [pytest.mark.network, needs_prometheus]
 
 
 @dataclass
 class Consortium:
-    """Four validators, each a member of its own. A Prometheus scrapes only the insurer's node."""
+    """Four members. A Prometheus scrapes only the insurer's node."""
 
     bank: RunningNetwork
     insurer: RunningNetwork
     carrier: RunningNetwork
     auditor: RunningNetwork
     folder: Path
-    metrics_url: str
-    prometheus_url: str
-
-    def alerts(self) -> set[str]:
-        """Returns the alerts whose conditions hold. They fire once these have lasted."""
-        with contextlib.suppress(OSError):
-            return {each["labels"]["alertname"] for each in json.loads(get(self.prometheus_url))["data"]["alerts"]}
-        return {"Prometheus is starting"}
+    monitor: Monitor
 
     def back_up(self, member: RunningNetwork) -> Path:
         backup = self.folder / f"{member.path.parent.name}.backup"
@@ -58,34 +43,8 @@ class Consortium:
         done = quorumkit("restore", backup, path, "--passphrase-file", self.folder / "passphrase")
         assert done.code == 0, done.err
 
-    def assert_shown(self, code: str, words: str, alert: str, *, fails: bool = True) -> None:
-        """Asserts that all of the insurer's outputs show the problem, within a minute."""
-        insurer = self.insurer
-        eventually(lambda: code in codes_of(insurer), f"the problem {code}", timeout=60, pause=0.5)
-        assert words in insurer.run("status").out
-        for command in (("check", "--timeout", "0"), ("doctor",)):
-            done = quorumkit(*command, insurer.path)
-            assert (done.code, words in done.out) == (int(fails), True), done.out + done.err
-        health = summarize_health("bft", [NodeStatus.from_json(own_status(insurer))], unseen=3)
-        assert health.level != "good" and any(words in reason.text for reason in health.reasons)
-        assert f'code="{code}"' in get(self.metrics_url)
-        eventually(lambda: alert in self.alerts(), alert, timeout=30, pause=0.5)
-
     def assert_healthy(self) -> None:
-        for member in (self.bank, self.insurer, self.carrier, self.auditor):
-            eventually(lambda member=member: not codes_of(member), f"no problem on {member.path}", pause=0.5)
-        checked = self.insurer.run("check", "--json").json
-        assert not any("ports" in text for text in checked["others"]["not_checked"])
-        eventually(lambda: self.alerts() <= UNRELATED, "no alert", timeout=30, pause=0.5)
-
-
-def get(url: str) -> str:
-    with urllib.request.urlopen(url, timeout=10) as answer:
-        return answer.read().decode()
-
-
-def codes_of(member: RunningNetwork) -> set[str]:
-    return {problem["code"] for problem in own_status(member)["problems"] or ()}
+        self.monitor.assert_healthy(self.bank, self.carrier, self.auditor)
 
 
 def vote_in(name: str, voters: list[RunningNetwork]) -> None:
@@ -96,43 +55,51 @@ def vote_in(name: str, voters: list[RunningNetwork]) -> None:
 
 @pytest.fixture
 def consortium(bft, tmp_path: Path) -> Iterator[Consortium]:
-    with four_members(tmp_path) as members, contextlib.ExitStack() as stack:
-        bank, insurer, *_ = members
-        health, web = free_ports(2)
-        (tmp_path / "passphrase").write_text("a long passphrase for the test")
-        found = Consortium(
-            *members, tmp_path, f"http://127.0.0.1:{health}/metrics", f"http://127.0.0.1:{web}/api/v1/alerts"
-        )
-        insurer.down()
-        edit_spec(insurer, "ports", health=health)
-        insurer.up()
-        for name, voters in zip(NAMES[1:], ([bank], [bank, insurer], [bank, insurer]), strict=True):
-            vote_in(name, voters)
-        config = prometheus_config([f"127.0.0.1:{health}"], "rules.yaml")
-        config["global"] = {"scrape_interval": "1s", "evaluation_interval": "1s"}
-        (tmp_path / "rules.yaml").write_bytes(shared_file("rules.yaml"))
-        (tmp_path / "prometheus.yml").write_text(json.dumps(config))
-        log = stack.enter_context((tmp_path / "prometheus.log").open("w"))
-        command = ["prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=samples"]
-        server = stack.enter_context(
-            subprocess.Popen([*command, f"--web.listen-address=127.0.0.1:{web}"], cwd=tmp_path, stderr=log)
-        )
-        stack.callback(server.kill)
-        yield found
+    (tmp_path / "passphrase").write_text("a long passphrase for the test")
+    with four_members(tmp_path) as members, monitored(members[1], tmp_path) as monitor:
+        yield Consortium(*members, tmp_path, monitor)
 
 
 def validator_is_down(net: Consortium) -> None:
-    assert 'quorumkit_quorum{network="ledger",node="node2",role="validator"} 3.0' in get(net.metrics_url)
+    assert 'quorumkit_quorum{network="ledger",node="node2",role="validator"} 3.0' in net.monitor.metrics()
     kill_all(net.auditor.path)
-    net.assert_shown("validator_absent", "the validator auditor is not connected", "QuorumkitValidatorAbsent")
+    net.monitor.assert_shown("validator_absent", "the validator auditor is not connected", "QuorumkitValidatorAbsent")
     assert "the validator auditor is not connected" in net.insurer.run("up").out
     assert "4 validators, 3 running" in net.insurer.run("validators").out
     net.auditor.up()
 
 
+def validator_stays_down(net: Consortium) -> None:
+    with net.monitor.raises("QuorumkitValidatorMissesTurns"):
+        kill_all(net.auditor.path)
+        for _ in range(30):  # an idle chain has few turns
+            if not net.monitor.query("quorumkit_missed_turns_total > 3"):
+                send(net.bank, [], data=cells.CREATION)
+    net.auditor.up()
+
+
+def incoming_ports_are_closed(net: Consortium) -> None:
+    """Packets for new connections are dropped, as by a firewall."""
+    net.insurer.down()
+    # Go listens with Multipath TCP by default, and such a socket ignores `cut`.
+    net.insurer.on_node("up", env={"GODEBUG": "multipathtcp=0"})
+    processes = processes_of(net.insurer.path)
+    listening = [each for one in processes for each in one.net_connections() if each.status == psutil.CONN_LISTEN]
+    ports = {each.laddr.port for each in listening if each.laddr.ip != "127.0.0.1"}
+    ports.discard(urlsplit(own_status(net.insurer)["rpc_url"]).port)  # not for other members
+    links = [link for link in links_of([each.pid for each in processes], ports) if link.remote is None]
+    for link in links:
+        cut(link)
+    net.monitor.assert_shown("port_closed", "cannot connect to this node's port", "QuorumkitProblem")
+    checked = quorumkit("check", "--timeout", "0", net.insurer.path).out
+    assert f"ports {', '.join(map(str, sorted(ports)))}" in checked, checked
+    for link in links:
+        cut(link, through=True)
+
+
 def decision_waits(net: Consortium) -> None:
     net.bank.on_node("rules set", "--gas-limit", "90000000", code=3)
-    net.assert_shown("decision_waits", "a decision waits for", "QuorumkitDecisionWaits", fails=False)
+    net.monitor.assert_shown("decision_waits", "a decision waits for", "QuorumkitDecisionWaits", fails=False)
     for member in (net.insurer, net.carrier, net.auditor):
         member.on_node("votes decline", waiting_for(member, "gas-limit"))
 
@@ -175,7 +142,7 @@ def restored_from_before_a_new_validator_key(net: Consortium) -> None:
     done = quorumkit("up", net.insurer.path)
     assert (done.code, "quorumkit keys rotate" in done.err) == (1, True), done.err + done.out
     eventually(lambda: own_status(net.insurer)["state"] == "running", "it has the chain", pause=0.5)
-    net.assert_shown("keys_outdated", "the other members refuse its keys", "QuorumkitProblem")
+    net.monitor.assert_shown("keys_outdated", "the other members refuse its keys", "QuorumkitProblem")
     assert "the validator insurer runs with keys that it has replaced" in net.bank.run("status").out
     rotate()
 
@@ -187,7 +154,7 @@ def validator_starts_alone_after_a_crash(net: Consortium) -> None:
         kill_all(member.path)
     done = quorumkit("up", net.insurer.path, "--timeout", "20")
     assert (done.code != 0, "1 of 4 validators can vote, but blocks need 3" in done.err) == (True, True), done.err
-    net.assert_shown("no_quorum", "1 of 4 validators can vote", "QuorumkitTooFewPeers")
+    net.monitor.assert_shown("no_quorum", "1 of 4 validators can vote", "QuorumkitTooFewPeers")
     quorumkit("up", net.bank.path, "--timeout", "1")
     for member in (net.carrier, net.auditor):
         member.up()
@@ -202,10 +169,14 @@ def validator_starts_alone_after_a_crash(net: Consortium) -> None:
             id="copies",
             marks=pytest.mark.slow,
         ),
+        pytest.param([incoming_ports_are_closed, validator_stays_down], id="unreachable", marks=pytest.mark.slow),
         pytest.param([validator_starts_alone_after_a_crash], id="crash", marks=pytest.mark.slow),
     ],
 )
 def test_all_outputs_show_each_fault_and_its_end(consortium: Consortium, faults) -> None:
+    bank, insurer = consortium.bank, consortium.insurer
+    for name, voters in zip(NAMES[1:], ([bank], [bank, insurer], [bank, insurer]), strict=True):
+        vote_in(name, voters)
     try:
         consortium.assert_healthy()
         for fault in faults:
@@ -216,10 +187,34 @@ def test_all_outputs_show_each_fault_and_its_end(consortium: Consortium, faults)
 
 
 @pytest.mark.slow
-def test_early_backup_finds_the_network_with_an_invitation(bft, tmp_path: Path) -> None:
-    with four_members(tmp_path) as (bank, insurer, carrier, auditor), contextlib.ExitStack() as stack:
-        net = Consortium(bank, insurer, carrier, auditor, tmp_path, "", "")
-        (tmp_path / "passphrase").write_text("a long passphrase for the test")
+def test_validator_stays_a_peer_while_its_name_does_not_resolve(bft, tmp_path: Path, monkeypatch) -> None:
+    address = resolve_test_names("127.0.0.1", tmp_path, monkeypatch)
+    insurer = RunningNetwork(tmp_path / "insurer")
+    with running_members(tmp_path, 1) as (bank,), monitored(bank, tmp_path) as monitor, contextlib.ExitStack() as stack:
+        stack.callback(destroy, insurer.path)
+        (tmp_path / "own.yaml").write_text(own_ports())
+        options = ["--invitation-file", "-", "--host", "insurer.test", "--spec", tmp_path / "own.yaml"]
+        joined = quorumkit("join", insurer.path, *options, input=bank.on_node("members invite", "insurer").out)
+        assert joined.code == 0, joined.err
+        vote_in("insurer", [bank])
+        monitor.assert_healthy(insurer)
+
+        address.write_text("")
+        monitor.assert_shown("name_unresolved", "insurer.test, cannot be resolved", "QuorumkitProblem")
+        for member in (insurer, bank):
+            member.down()
+            member.up()
+            send(bank, [], data=cells.CREATION)  # its block needs both
+        eventually(lambda: "name_unresolved" in codes_of(bank), "the problem after the restart", timeout=60, pause=0.5)
+        address.write_text("127.0.0.1")
+        monitor.assert_healthy(insurer)
+
+
+@pytest.mark.slow
+def test_early_backup_finds_the_network_with_an_invitation(consortium: Consortium, tmp_path: Path) -> None:
+    net = consortium
+    bank, insurer, carrier, auditor = net.bank, net.insurer, net.carrier, net.auditor
+    with contextlib.ExitStack() as stack:
         contract = send(insurer, [], data=cells.CREATION)["contractAddress"]
         before, backup = own_status(insurer), net.back_up(insurer)
         destroy(insurer.path)
@@ -240,7 +235,8 @@ def test_early_backup_finds_the_network_with_an_invitation(bft, tmp_path: Path) 
 
         net.restore(backup, insurer.path)
         assert quorumkit("up", insurer.path, "--timeout", "5").code != 0
-        eventually(lambda: "--returning" in insurer.run("status").out, "the way back", timeout=60, pause=1)
+        # The problem is a warning, as a stranger can cause it. `check` and the alert go by the missing blocks.
+        net.monitor.assert_shown("unknown_member", "--returning", "QuorumkitNodeNotReady")
         invitation = heir.on_node("members invite insurer --returning", "--json").json["invitation"]
         for _ in range(2):
             done = quorumkit("join", insurer.path, "--invitation-file", "-", input=invitation)
@@ -251,6 +247,7 @@ def test_early_backup_finds_the_network_with_an_invitation(bft, tmp_path: Path) 
         assert done.code == 0, done.err + done.out
         after = own_status(insurer)
         assert [after[key] for key in ("enode", "tm_key", "state")] == [before["enode"], before["tm_key"], "running"]
+        eventually(lambda: "QuorumkitNodeNotReady" not in net.monitor.alerts(), "the alert's end", pause=0.5)
         assert insurer.ask(2, "eth_getCode", contract, "latest") != "0x"
         shared = send(heir, [insurer], data=cells.CREATION)["contractAddress"]
         eventually(lambda: insurer.ask(2, "eth_getCode", shared, "latest") != "0x", "a new private contract arrives")

@@ -30,14 +30,12 @@ def authority(folder: Path) -> Path:
     return folder
 
 
-def certify(ca: Path, folder: Path, name: str, *, address: str = "127.0.0.1") -> None:
+def certify(ca: Path, folder: Path, name: str, *, address: str = "127.0.0.1", days: int = 2) -> None:
     """Creates `NAME.key` and `NAME.pem` for an IP address, signed by the authority."""
     _openssl(folder, "req", *_KEY, "-subj", f"/CN={name}", "-keyout", f"{name}.key", "-out", f"{name}.csr")
     (folder / "names").write_text(f"subjectAltName = IP:{address}\n")
-    signer = ("-CA", str(ca / "ca.pem"), "-CAkey", str(ca / "ca.key"), "-CAcreateserial")
-    _openssl(
-        folder, "x509", "-req", "-days", "2", *signer, "-extfile", "names", "-in", f"{name}.csr", "-out", f"{name}.pem"
-    )
+    signer = ("-CA", str(ca / "ca.pem"), "-CAkey", str(ca / "ca.key"), "-CAcreateserial", "-days", str(days))
+    _openssl(folder, "x509", "-req", *signer, "-extfile", "names", "-in", f"{name}.csr", "-out", f"{name}.pem")
 
 
 def _openssl(folder: Path, *arguments: str) -> None:

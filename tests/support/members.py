@@ -1,4 +1,4 @@
-"""Four members with one node each, of which the first is the only validator."""
+"""Up to four members with one node each, of which the first is the only validator."""
 
 from __future__ import annotations
 
@@ -17,16 +17,25 @@ from support.networks import RunningNetwork, destroy, eventually, quorumkit
 NAMES = ("bank", "insurer", "carrier", "auditor")
 
 
+def four_members(tmp_path: Path) -> contextlib.AbstractContextManager[list[RunningNetwork]]:
+    return running_members(tmp_path, 4)
+
+
 @contextlib.contextmanager
-def four_members(tmp_path: Path) -> Iterator[list[RunningNetwork]]:
-    paths = [tmp_path / name / "ledger" for name in NAMES]
+def running_members(tmp_path: Path, count: int, **consensus: int) -> Iterator[list[RunningNetwork]]:
+    """`consensus` has fields of the founder's spec. By default, an idle chain gets a block every 60 s."""
+    paths = [tmp_path / name / "ledger" for name in NAMES[:count]]
     hosts = [f"127.{100 + os.getpid() % 100}.{os.getpid() // 100 % 250}.{number}" for number in range(11, 15)]
     with contextlib.ExitStack() as stack:
-        for name, path, host in zip(NAMES, paths, hosts, strict=True):
+        for name, path, host in zip(NAMES, paths, hosts, strict=False):
             path.parent.mkdir()
             stack.callback(destroy, path)
             if name == NAMES[0]:
-                started = quorumkit("up", path, "-n", "1", "--private", "--member", name, "--host", host)
+                options = ["-n", "1", "--private", "--member", name, "--host", host]
+                if consensus:
+                    RunningNetwork(path).run("init", *options)
+                    edit_spec(RunningNetwork(path), "consensus", **consensus)
+                started = quorumkit("up", path, *([] if consensus else options))
             else:
                 invitation = RunningNetwork(paths[0]).on_node("members invite", name, "--json").json["invitation"]
                 started = quorumkit("join", path, "--invitation-file", "-", "--host", host, input=invitation)

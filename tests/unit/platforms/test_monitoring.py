@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import json
 import re
 import shutil
@@ -24,6 +25,7 @@ from quorumkit.node.state import RunningState
 from quorumkit.platforms.addons import SERVICES, prometheus_config, shared_file
 from quorumkit.platforms.compose.render import render_compose, render_exchanged_compose
 from support.certificates import authority
+from support.paths import ROOT
 from support.samples import planned, spec_of
 
 RULES: dict[str, Any] = YAML(typ="safe", pure=True).load(shared_file("rules.yaml"))
@@ -35,6 +37,7 @@ BFT_FIGURES = {
     "pooled_transactions": {"pending": 4},
     "block_build_seconds": 0.01,
     "proposal_check_seconds": 0.02,
+    "clock_ahead_seconds": 0.1,
     "waits_for": None,
     "consensus_step": "propose",
     "empty_block_period_seconds": 60,
@@ -282,16 +285,39 @@ CASES: dict[str, tuple[list[dict[str, str]], list[dict[str, str]]]] = {
 }
 
 
+PRIVATE_WAITS = [problem("private"), node("block_number", "9x70"), node("private_block", "8x70")]
 OF_ONE_NODE = {
     # A member scrapes only its own node, which has compared itself with the others.
     "QuorumkitFork": ([problem("fork")], [node("checkpoint_hash", "7x70"), node("checkpoint_number", "100x70")]),
     "QuorumkitNodeBehind": ([problem("behind")], [node("block_number", "0+60x70")]),
     "QuorumkitTooFewPeers": ([problem("no_quorum")], [problem("validator_absent")]),
+    "QuorumkitClockOff": (
+        [problem("clock"), node("clock_ahead_seconds", "-20x70")],
+        [node("clock_ahead_seconds", "7x70")],
+    ),
+    "QuorumkitNodeGone": (
+        [node("node_ready", "1x10 stale"), series("up", "1x10 0x60")],
+        [node("node_ready", "1x10 stale"), series("up", "1x10 stale")],
+    ),
+    "QuorumkitPrivateTransactionsBehind": (PRIVATE_WAITS, [*PRIVATE_WAITS, node("stopped_private_contracts", "7x70")]),
 }
 
 
 def test_each_alert_has_a_test_case() -> None:
     assert sorted(CASES) == sorted(ALERTS)
+
+
+def test_each_alert_has_a_test_with_a_real_fault() -> None:
+    """Those tests pass the alert's name to a method of `support.monitoring.Monitor`."""
+    awaited = {
+        argument.value
+        for name in ("test_alerts.py", "test_problems.py")
+        for call in ast.walk(ast.parse((ROOT / "tests/network" / name).read_text()))
+        if isinstance(call, ast.Call) and getattr(call.func, "attr", None) in ("raises", "assert_shown")
+        for argument in call.args
+        if isinstance(argument, ast.Constant)
+    }
+    assert set(ALERTS) - awaited == set()
 
 
 @promtool
