@@ -81,11 +81,15 @@ def check_rosters(model, operators):
     together(lambda each: becomes(lambda: roster_of(each), expected, f"{each.name}'s roster"), operators)
 
 
-def check_rules(model, witness):
+def check_rules(model, operators, witness):
+    markers = {each.ask("quorumkit_markerAccount")["address"].lower() for each in operators if not each.release}
+
     def roles():
         found = witness.run("permissions --json").json
         admins = {each["node"] for each in found["accounts"] if "admin" in each["roles"]}
-        return found["enabled"], admins, {each["node"] or each["address"] for each in found["accounts"]} - model.members
+        others = {each["node"] or each["address"].lower() for each in found["accounts"]} - model.members - markers
+        # A member that is away cannot be asked for its marker account.
+        return found["enabled"], admins, others if len(others) > len(model.away) else set()
 
     becomes(roles, (model.has_permissions, model.admins, set()), "permissions, admins, and strangers with roles")
     assert witness.run("rules --json").json["voted_gas_limit"] == model.gas_limit

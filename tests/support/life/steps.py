@@ -70,7 +70,7 @@ class Life:
                 checks.becomes(lambda each=each, address=address: checks.value_at(each, address), 0, "the new contract")
         for contract in model.contracts:
             checks.check_private_contract(contract, running, self._random)
-        checks.check_rules(model, self._any(model.running))
+        checks.check_rules(model, running, self._any(model.running))
         for name in model.expelled & self._operators.keys():
             self._check_gets_nothing(self._operators[name], block)
             self._lose_disk(name)

@@ -93,6 +93,6 @@ def test_one_member_cannot_make_a_node_call_itself_behind() -> None:
 def test_decision_waits_until_it_has_a_vote_or_is_declined() -> None:
     motions = {("add-", "port"): {"bank"}, ("gas-limit-5", "5"): {"bank", "insurer"}}
     assert not waits_for("bank", motions, [])
-    assert waits_for("insurer", motions, ["gas-limit-5"])
+    assert waits_for("insurer", motions, ["gas-limit-5", "add-admin-port"])
     assert not waits_for("insurer", motions, ["add-port"])
     assert waits_for("insurer", motions | {("add-", "customs"): {"bank"}}, ["add-port"])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -120,3 +121,11 @@ async def test_check_finds_blocked_contracts_apart_from_those_of_verify(bank: Fa
     bank.states |= {("node1", blocked): "blocked", ("node1", probe): "blocked"}
     (found,) = await private_blocked(Connections(bank.nodes, nodes=bank.platform.open()))
     assert found.text.startswith(f"1 private contract ({blocked}) blocked by node2 (former key)")
+
+
+async def test_new_key_and_removal_of_an_expelled_party_are_one_change(bank: FakeParties, monkeypatch) -> None:
+    contract = bank.deploy("node1", bank.add_member("node2", former=True), bank.add_member("node4", former=True))
+    nodes = bank.platform.open()
+    monkeypatch.setattr(type(nodes), "members", [replace(each, expelled=each.ordinal == 4) for each in nodes.members])
+    assert (await update_parties(nodes, "node2", silent)).complete
+    assert bank.parties_of(contract) == ["node1", "node2"]
