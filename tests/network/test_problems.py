@@ -80,9 +80,6 @@ def validator_stays_down(net: Consortium) -> None:
 
 def incoming_ports_are_closed(net: Consortium) -> None:
     """Packets for new connections are dropped, as by a firewall."""
-    net.insurer.down()
-    # Go listens with Multipath TCP by default, and such a socket ignores `cut`.
-    net.insurer.on_node("up", env={"GODEBUG": "multipathtcp=0"})
     processes = processes_of(net.insurer.path)
     listening = [each for one in processes for each in one.net_connections() if each.status == psutil.CONN_LISTEN]
     ports = {each.laddr.port for each in listening if each.laddr.ip != "127.0.0.1"}
@@ -102,6 +99,14 @@ def decision_waits(net: Consortium) -> None:
     net.monitor.assert_shown("decision_waits", "a decision waits for", "QuorumkitDecisionWaits", fails=False)
     for member in (net.insurer, net.carrier, net.auditor):
         member.on_node("votes decline", waiting_for(member, "gas-limit"))
+
+
+def party_has_a_new_key(net: Consortium) -> None:
+    send(net.bank, [net.insurer], data=cells.CREATION)
+    with net.monitor.raises("QuorumkitDecisionWaits"):
+        net.bank.on_node("keys rotate --key tm", code=3)
+    net.monitor.assert_shown("contracts_blocked", "private contract", "QuorumkitProblem")
+    net.insurer.on_node("votes approve", waiting_for(net.insurer, "parties-"))
 
 
 def old_machine_boots_after_a_move(net: Consortium) -> None:
@@ -169,7 +174,11 @@ def validator_starts_alone_after_a_crash(net: Consortium) -> None:
             id="copies",
             marks=pytest.mark.slow,
         ),
-        pytest.param([incoming_ports_are_closed, validator_stays_down], id="unreachable", marks=pytest.mark.slow),
+        pytest.param(
+            [party_has_a_new_key, incoming_ports_are_closed, validator_stays_down],
+            id="unreachable",
+            marks=pytest.mark.slow,
+        ),
         pytest.param([validator_starts_alone_after_a_crash], id="crash", marks=pytest.mark.slow),
     ],
 )

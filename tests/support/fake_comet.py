@@ -71,7 +71,7 @@ class FakeComet:
                     }
                 }
             case "commit":
-                proposer, signers = self.commits[int(parameters["height"])]
+                proposer, signers = self.commits.get(int(parameters["height"]), ("", []))
                 signatures = [{"block_id_flag": 2, "validator_address": signer} for signer in signers]
                 signatures.append({"block_id_flag": 1, "validator_address": ""})
                 header = {"header": {"proposer_address": proposer}, "commit": {"signatures": signatures}}

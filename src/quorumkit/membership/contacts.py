@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 
 from quorumkit.membership.http_api import RefusedError
 from quorumkit.membership.membership import HAS_OLD_KEYS
@@ -63,10 +63,10 @@ class Contacts:
         self._outdated.discard(ordinal)
         self.reached(ordinal)
 
-    def connected_back(self, ordinal: int, closed: Collection[int]) -> None:
-        """Notes the ports of this node to which a member could not connect."""
-        self._closed.pop(ordinal, None)
-        if closed:
+    def connected_back(self, ordinal: int, is_open: Mapping[int, bool]) -> None:
+        """Notes whether a member could connect to these ports of this node. Other ports keep their last result."""
+        results = {**dict.fromkeys(self._closed.pop(ordinal, ()), False), **is_open}
+        if closed := [port for port, result in results.items() if not result]:
             self._closed[ordinal] = closed
         self._publish()
 

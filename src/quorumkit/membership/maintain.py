@@ -33,6 +33,9 @@ from quorumkit.membership.settings import (
     new_backoff,
 )
 from quorumkit.model.consensus import consensus_of
+from quorumkit.model.decision_ids import replacement_id
+from quorumkit.model.declined import read_declined
+from quorumkit.model.health import WAITING_DECISION
 from quorumkit.model.network import node_name
 from quorumkit.util.sealed_http import Refusal
 from quorumkit.util.tasks import run_until_first_exit
@@ -330,10 +333,20 @@ class MembershipUpdater:
             due = clock() + SYNC_INTERVAL * random.uniform(0.7, 1.3)  # noqa: S311
             while clock() < due:
                 await asyncio.sleep(TROUBLED_INTERVAL)
+                local.roster.problems.set("replacements", [WAITING_DECISION] if self._is_asked_to_sign() else [])
                 await self._sync_some(local.contacts.troubled, ports=self._ports_to_try())
             for ordinal in self._others_at_random()[:_ASKED]:
                 if await self._try_to_sync(ordinal, self._ports_to_try()):
                     break
+
+    def _is_asked_to_sign(self) -> bool:
+        """Whether a replacement lacks this member's signature, and its operator has not declined it."""
+        local = self._local
+        return self._is_named and any(
+            local.ordinal in count.missing
+            and replacement_id(local.label(ordinal), key) not in read_declined(local.directory)
+            for ordinal, key, count in self.membership.admissions.open_replacements()
+        )
 
     def _ports_to_try(self) -> set[int]:
         own = self._local.own.document
@@ -399,9 +412,7 @@ class MembershipUpdater:
         answer = await local.pull(ordinal, "members", membership=membership.digest, connect_back=ports if run else ())
         local.contacts.reached(ordinal)
         if answer.open_ports and run == local.client_run():
-            local.contacts.connected_back(
-                ordinal, [port for port in ports if not answer.open_ports.get(str(port), True)]
-            )
+            local.contacts.connected_back(ordinal, {port: answer.open_ports.get(str(port), True) for port in ports})
         if later := await self._later_copy_in(answer, node_name(ordinal)):
             if not self._later_copy.done():
                 self._later_copy.set_result(later)

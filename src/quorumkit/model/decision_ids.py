@@ -1,4 +1,4 @@
-"""The ids of decisions on validators and rules, as `quorumkit votes` shows them.
+"""The ids of decisions, as `quorumkit votes` shows them.
 
 An id starts with the kind of change, and may go on to name a member, an account or a key.
 """
@@ -22,6 +22,11 @@ def rule_prefix(rule: str, value: int) -> str:
     if rule.startswith(ADMIN):
         return ADD_ADMIN if value else REMOVE_ADMIN
     return _EXPEL if expelled_ordinal(rule) else f"{_dashed(rule)}{value}"
+
+
+def replacement_id(label: str, enode_key: str) -> str:
+    """Returns the id of the decision to give a member a new node key."""
+    return f"replace-{label}-{enode_key[:12]}"
 
 
 def has_prefix(decision: str, prefix: str) -> bool:

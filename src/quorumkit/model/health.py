@@ -22,12 +22,12 @@ NOT_READY, PEERS_MISSING, SLOW_BLOCK = "not_ready", "peers_missing", "slow_block
 CLOCK, PRIVATE, STUCK = "clock", "private", "transactions_stuck"
 
 KEYS_OUTDATED, SECOND_COPY, PORT_CLOSED = "keys_outdated", "second_copy", "port_closed"
-DECISION_WAITS = "decision_waits"
+DECISION_WAITS, BLOCKED = "decision_waits", "contracts_blocked"
 
 WAITING_DECISION = Problem(DECISION_WAITS, "a decision waits for its operator", "see `quorumkit votes`", warning=True)
 
 PREVENT_START = frozenset({KEYS_OUTDATED, SECOND_COPY})
-"""Problems with which `up` fails at once, as waiting cannot end them."""
+"""Problems with which `up` fails, as waiting cannot end them."""
 
 _FROM_STATUS = frozenset(
     {NOT_READY, PEERS_MISSING, SLOW_BLOCK, CLOCK, PRIVATE, STUCK}

@@ -107,6 +107,8 @@ def run(options: Options) -> None:
         asyncio.set_child_watcher(asyncio.PidfdChildWatcher())
     if limit := clients_limit():
         os.environ.setdefault("GOMEMLIMIT", limit)
+    # Go listens with Multipath TCP by default, which no peer uses, and whose sockets `quorumkit fault` cannot cut.
+    os.environ.setdefault("GODEBUG", "multipathtcp=0")
     asyncio.run(_run(options))
 
 

@@ -87,7 +87,9 @@ def check_rules(model, operators, witness):
     def roles():
         found = witness.run("permissions --json").json
         admins = {each["node"] for each in found["accounts"] if "admin" in each["roles"]}
-        others = {each["node"] or each["address"].lower() for each in found["accounts"]} - model.members - markers
+        # A former marker account loses its role only while roles count.
+        accounts = [each for each in found["accounts"] if found["enabled"] or each["roles"] != ["send"]]
+        others = {each["node"] or each["address"].lower() for each in accounts} - model.members - markers
         # A member that is away cannot be asked for its marker account.
         return found["enabled"], admins, others if len(others) > len(model.away) else set()
 

@@ -328,7 +328,7 @@ class Progress:
         status = await self._comet.status()
         state = round_state(await self._comet.call("consensus_state"))
         seconds = self._height.look(state, time.monotonic())
-        self._missed.look(state)
+        await self._missed.look(state, self._deciding_round)
         self._is_behind = status.fetches or self._follows_old_blocks(status, seconds) or self._restarts_soon()
         waits_for = await self._waiting_reason(state, seconds) if not self._is_behind else None
         halted = False
@@ -346,6 +346,11 @@ class Progress:
         )
         self._report.on_consensus_status(self._standing)
         self.is_known.set()
+
+    async def _deciding_round(self, height: int) -> int:
+        with contextlib.suppress(RpcError), expecting("CometBFT: commit"):  # a node that joins lacks old heights
+            return int((await self._comet.call("commit", height=str(height)))["signed_header"]["commit"]["round"])
+        return 0
 
     def _follows_old_blocks(self, status: CometStatus, seconds: float) -> bool:
         """Returns whether the node receives blocks one by one that were decided long ago. CometBFT does not report
@@ -595,8 +600,11 @@ class MissedProposals:
         """Counts by address, since the node's processes started."""
         self._last: RoundState | None = None
 
-    def look(self, state: RoundState) -> None:
-        """Updates the counts. If several rounds failed since the last call, only the first one counts."""
+    async def look(self, state: RoundState, deciding_round: Callable[[int], Awaitable[int]]) -> None:
+        """Updates the counts. If several rounds failed since the last call, only the first one counts. The round after
+        a failed one is usually over between two calls, so a decided height is asked for its round."""
         last, self._last = self._last, state
-        if last is not None and state.height == last.height and state.round > last.round:
+        if last is not None and last.round < (
+            state.round if state.height == last.height else await deciding_round(last.height)
+        ):
             self.by_proposer[last.proposer] = self.by_proposer.get(last.proposer, 0) + 1

@@ -30,6 +30,7 @@ from quorumkit.engines.bft.governance.expulsions import Expulsions
 from quorumkit.engines.bft.governance.marker_accounts import MarkerAccounts
 from quorumkit.engines.bft.governance.network_contracts import network_contracts
 from quorumkit.engines.bft.governance.open_votes import publish_open_votes
+from quorumkit.engines.bft.governance.parties import PartyWatch
 from quorumkit.engines.bft.governance.rules_client import chain_rules, change_rules, fork_support, read_rules
 from quorumkit.engines.bft.light.light_client import FLAG_COMMIT
 from quorumkit.engines.bft.light.peer_chains import compare_chains, follow_other_chains
@@ -212,6 +213,7 @@ class BftMonitor:
             tasks.append(asyncio.create_task(publish_private_state(self._json_rpc, self._report)))
             markers = MarkerAccounts(self._directory, lambda: self._record, self._report)
             tasks.append(asyncio.create_task(markers.follow(ipc)))
+            tasks.append(asyncio.create_task(PartyWatch(self._record).follow(self._json_rpc, self._report)))
         self._has_run = True
         account_task = asyncio.create_task(self._wait_for_account(ipc))
         try:

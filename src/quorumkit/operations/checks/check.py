@@ -15,6 +15,7 @@ from quorumkit.errors import NodeError, RpcError
 from quorumkit.ethereum.rpc import Rpc, expecting, quantity
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.health import (
+    BLOCKED,
     CLOCK,
     KEYS_OUTDATED,
     NOT_READY,
@@ -450,6 +451,7 @@ def violations_in(statuses: Sequence[NodeStatus], *, whole: bool = True) -> list
         )
         for status, problem in problems_in(statuses)
         if not problem.warning
+        and problem.code != BLOCKED  # `private_blocked` names the contracts, also for earlier releases
         and (not whole if status.state == "removed" else problem.code not in (NOT_READY, PEERS_MISSING))
     ]
 

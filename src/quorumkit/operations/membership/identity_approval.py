@@ -18,12 +18,13 @@ from quorumkit.engines.base import ValidatorSet
 from quorumkit.errors import NodeError, NotRunningError, QuorumkitError, UsageError
 from quorumkit.ethereum.hashing import checksum_address
 from quorumkit.model.consensus import consensus_of
+from quorumkit.model.decision_ids import replacement_id
 from quorumkit.model.network import node_names
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.operations.bootstrap import record_nodes, reported_identity
 from quorumkit.operations.governance.rules_votes import has_rules
 from quorumkit.operations.governance.validators import WITNESSED, candidate_of, load_validators, with_peer_states
-from quorumkit.operations.governance.voting import Decision, Motion, Tally, decide, short
+from quorumkit.operations.governance.voting import Decision, Motion, Tally, decide
 from quorumkit.operations.membership.hand_over import check_replaceable, has_roles_or_contracts, pass_to_successor
 from quorumkit.operations.membership.members import check_not_denied
 from quorumkit.operations.privacy.private_members import PartyUpdates
@@ -191,7 +192,7 @@ def nodes_to_ask(spec: NetworkSpec, name: str) -> list[str]:
 
 def describe_replacement(label: str, enode_key: str) -> tuple[str, str]:
     """Returns the id and the subject of the decision to give a member a new node key."""
-    return f"replace-{label}-{short(enode_key)}", f"give {label} the new node key {enode_key[:16]}…"
+    return replacement_id(label, enode_key), f"give {label} the new node key {enode_key[:16]}…"
 
 
 class ReplacementMotion(Motion):
