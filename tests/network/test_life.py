@@ -25,6 +25,7 @@ FOUND = {
         "remove_party:insurer:1 replace:bank join:member5 vote_in:member5 expel:bank "
         "restore:carrier:0 rotate:carrier:tm"
     ),
+    "the founder's backup knows no other member": "restore:bank:0",
 }
 """Scripts that have failed, cut to the steps that matter."""
 

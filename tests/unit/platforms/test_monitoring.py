@@ -106,14 +106,19 @@ def test_checkpoint_round_trips_through_json() -> None:
     assert NodeStatus.from_json(json.loads(json.dumps(status.to_json()))) == status
 
 
-def test_undecided_round_counts_as_a_missed_turn() -> None:
+async def test_undecided_round_counts_as_a_missed_turn() -> None:
     def at(height: int, number: int, proposer: str) -> RoundState:
         return RoundState(height, number, Step.PROPOSE, proposer, (), ())
 
+    async def deciding_round(height: int) -> int:
+        return {7: 1, 8: 2, 9: 1}[height]
+
     missed = MissedProposals()
     for state in (at(7, 0, "A"), at(7, 0, "A"), at(7, 1, "B"), at(8, 0, "C"), at(8, 2, "E"), at(9, 0, "A")):
-        missed.look(state)
+        await missed.look(state, deciding_round)
     assert missed.by_proposer == {"A": 1, "C": 1}
+    await missed.look(at(10, 0, "C"), deciding_round)  # the second round was over between two looks
+    assert missed.by_proposer == {"A": 2, "C": 1}
 
 
 def test_certificate_expiry(tmp_path: Path) -> None:

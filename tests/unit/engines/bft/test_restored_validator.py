@@ -124,8 +124,9 @@ async def test_node_with_blocks_starts_without_voting_and_restarts_once_others_a
     (tmp_path / SIGNED).with_name("blockstore.db").mkdir()
     await learn(tmp_path, record, set(), timeout=0.1)
     assert (tmp_path / SIGNED).read_bytes() == signing_state(LAST_HEIGHT)
+    records = iter([record.model_copy(update={"peers": ()}), record])  # an early backup learns of its peers later
     with pytest.raises(RestartNeededError):
-        await restart_when_height_is_known(tmp_path, record, print, members({21002, 21003}))
+        await restart_when_height_is_known(tmp_path, records.__next__, print, members({21002, 21003}))
     assert (tmp_path / SIGNED).read_bytes() == signing_state(11)
 
 

@@ -411,7 +411,7 @@ async def serve(context: TaskContext) -> None:
         marker_accounts=partial(stored_links, context.directory),
         forks=lambda: {AMSTERDAM: read_fork_time(context.directory)} if has_amsterdam(record.engine.version) else {},
     )
-    restarts = [] if may_vote else [restart_when_height_is_known(context.directory, record, context.log)]
+    restarts = [] if may_vote else [restart_when_height_is_known(context.directory, context.record, context.log)]
     if has_write_buffer(context.directory):
         restarts.append(restart_without_buffer(context.directory))
     await run_until_first_exit(

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -87,7 +87,7 @@ async def find_last_signed_height(
     timeout = timeout or (_TIMEOUT_WITH_BLOCKS if has_blocks else _RESTORE_TIMEOUT)
     try:
         async with asyncio.timeout(timeout if record.peers else 0):
-            await _learn_height(directory, record, log, ask)
+            await _learn_height(directory, lambda: record, log, ask)
     except TimeoutError:
         problem = f"{reason}, and it may vote only once enough other nodes have reported their height"
         if not has_blocks:
@@ -100,9 +100,10 @@ async def find_last_signed_height(
 
 
 async def restart_when_height_is_known(
-    directory: Path, record: NodeRecord, log: LogFunction, ask: Ask = ask_by_http
+    directory: Path, record: Callable[[], NodeRecord], log: LogFunction, ask: Ask = ask_by_http
 ) -> None:
-    """Keeps asking the other nodes while the node runs and signs nothing.
+    """Keeps asking the other nodes while the node runs and signs nothing. `record` returns its present record: a
+    node from an old backup learns of its peers only now.
 
     Raises:
         RestartNeededError: the height is known. CometBFT reads its record only when it starts.
@@ -111,11 +112,12 @@ async def restart_when_height_is_known(
     raise RestartNeededError("enough other nodes have reported their height")
 
 
-async def _learn_height(directory: Path, record: NodeRecord, log: LogFunction, ask: Ask) -> None:
+async def _learn_height(directory: Path, present: Callable[[], NodeRecord], log: LogFunction, ask: Ask) -> None:
     """Asks the other nodes until enough have answered, and writes the record."""
     genesis = consensus_genesis_of(directory)
-    keys = {url: bytes.fromhex(key) for url, key in validator_keys_by_url(record).items()}
     while True:
+        record = present()
+        keys = {url: bytes.fromhex(key) for url, key in validator_keys_by_url(record).items()}
         shown = await latest_blocks(genesis, [*keys], ask, named=named_members(record))
         height = last_height_signed({keys[url]: block for url, block in shown.items()}, keys.values())
         if height is not None:
