@@ -19,7 +19,7 @@ pytestmark = [pytest.mark.network, pytest.mark.usefixtures("bft"), pytest.mark.t
 
 FOUND = {
     "all known members have moved": "move:bank restore:insurer:0",
-    "two keys are newer than the backup": "rotate:insurer:tm rotate:insurer:validator restore:insurer:0",
+    "two keys are newer than the backup": "rotate:carrier:tm rotate:carrier:validator restore:carrier:0",
     "a replacement arrives before its welcome": "join:member5 replace:member5 rotate:bank:node restore:carrier:0",
     "a contract has an old key of an expelled member": (
         "remove_party:insurer:1 replace:bank join:member5 vote_in:member5 expel:bank "

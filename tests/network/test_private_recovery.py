@@ -183,6 +183,7 @@ def test_old_copy_refuses_reads_until_its_party_answers(network, tmp_path):
             (node, "eth_call", {"to": contract, "data": STORAGE.get_data()}, "latest"),
             (node, "eth_call", {"to": missed, "data": STORAGE.get_data()}, "latest"),
             (node, "eth_getLogs", {"address": missed}),
+            (node, "eth_getLogs", {"fromBlock": "0x0"}),
             (node, "eth_sendTransaction", {"from": node.account, "to": missed, "data": STORAGE.set_data(8)}),
             (group, "eth_blockNumber"),
             (group, "eth_getBlockByNumber", last["blockNumber"], False),

@@ -101,7 +101,7 @@ func (a *agreement) mayLackFrom(party string) bool {
 func (a *agreement) checkComplete(parties []string) error {
 	if i := slices.IndexFunc(parties, a.mayLackFrom); i >= 0 {
 		return fmt.Errorf("this node may be behind: the chain has private transactions that it cannot open, and %s has not "+
-			"answered whether they are for this node; start that node, or remove it if it is gone", a.manager.Describe(parties[i]))
+			"answered whether they are for this node; `quorumkit status` says why", a.manager.Describe(parties[i]))
 	}
 	return nil
 }

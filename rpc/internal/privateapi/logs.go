@@ -44,6 +44,11 @@ func (api *API) getLogs(req *jsonrpc.Request) (methods.Handler, error) {
 		if err := api.checkNotMissed(ctx, query.Addresses...); err != nil {
 			return nil, err
 		}
+		if urlOf(ctx) == nil && len(query.Addresses) == 0 { // any group may have matching logs
+			if err := api.CheckComplete(nil); err != nil {
+				return nil, err
+			}
+		}
 		limit := api.geth.MaxLogs
 		chainID, err := viewedChainID(ctx)
 		if err != nil {

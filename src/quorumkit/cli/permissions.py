@@ -103,9 +103,14 @@ def enable(admins: tuple[str, ...], allowed: tuple[str, ...], nodes: OpenNetwork
     with ProgressLine(quiet=as_json) as progress:
         outcome = asyncio.run(permissions.enable(nodes, *named, progress, developers=developers))
     roles = outcome.state.roles
-    without = [each.label for each in nodes.members if each.own and each.identity.account.lower() not in roles]
+    senders = {NO_ACCOUNT, *(account for account, has in roles.items() if {*has} - {"admin"})}
+    without = [each.label for each in nodes.members if not each.denied and each.identity.account.lower() not in senders]
     if outcome.passed and without and not as_json:
-        warn(f"no role, so no transactions from the node's own account: {', '.join(without)}")
+        private = ", and no private ones through that node" if nodes.spec.transaction_manager else ""
+        warn(
+            f"no role, so no transactions from the node's own account{private}: {', '.join(without)}; an admin can run "
+            f"`quorumkit permissions grant {' '.join(without)} --role deploy`"
+        )
     _finish(nodes, outcome, f"account permissions are on; accounts with roles: {len(roles)}", as_json=as_json)
 
 

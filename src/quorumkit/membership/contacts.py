@@ -135,4 +135,5 @@ def _renewal(refusal: str) -> str:
     # A new account comes with a new validator key. The parties approve a TM key only once all others are accepted.
     keys = [key for key in ("account" if "account" in named else "validator", "tm") if key in named]
     commands = " and then ".join(f"`quorumkit keys rotate --key {key} --again`" for key in keys)
-    return f"run {commands or '`quorumkit keys rotate` for each key that has changed since'}"
+    parties = "; the other parties then give your contracts back, in `quorumkit votes`" if "tm" in keys else ""
+    return f"run {commands or '`quorumkit keys rotate` for each key that has changed since'}{parties}"

@@ -14,6 +14,9 @@ from typing import Any, BinaryIO, TextIO
 
 import orjson
 
+GENESIS_MARKER = Path("data/genesis.sha256")
+"""File with the digest of the genesis from which the chain was created. It is written when that is complete."""
+
 STATE_NAME = "genesis.state"
 """Name of the file, in the network's directory or in a node's."""
 

@@ -23,6 +23,7 @@ from quorumkit.ethereum.rpc import Rpc, expecting
 from quorumkit.model.genesis_state import (
     DIGEST_FIELD,
     FIRST_BLOCK_FIELD,
+    GENESIS_MARKER,
     STATE_NAME,
     own_or_shared,
     write_whole_genesis,
@@ -257,9 +258,6 @@ async def _wait_for_payloads(marker: Path, context: TaskContext) -> None:
 
 # A node's chain: created from the network's genesis, and checked against it.
 
-
-GENESIS_MARKER = Path("data/genesis.sha256")
-"""File with the digest of the genesis from which the chain was created."""
 
 _WHOLE_GENESIS = Path("data/whole-genesis.json")
 """The genesis with the accounts of `genesis.state`. It exists only while the client creates the chain."""

@@ -144,6 +144,7 @@ async def test_validators_are_voted_in_and_out(fixture: Fixture) -> None:
         assert re.fullmatch("node4: validator as of block .*", answer["done"])
 
 
+@pytest.mark.usefixtures("in_tmp_path")
 async def test_running_node_of_another_member_is_voted_in_without_a_warning(fixture: Fixture) -> None:
     seats = Chain(fixture.platform, 3).of | {"node4": None}
     peers = [{"node": name, "validator": seat, "has_fork": True} for name, seat in seats.items()]

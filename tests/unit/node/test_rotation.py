@@ -160,7 +160,7 @@ async def test_node_switches_by_itself_once_consensus_expects_only_the_new_key(d
 async def test_ether_is_moved_less_the_fee(directory, monkeypatch, balance, percent, moved):
     sent = []
 
-    async def send(rpc, directory, record, call):
+    async def send(rpc, directory, record, call, key):
         sent.append(call)
 
     monkeypatch.setattr(bft, "send_as_node", send)

@@ -55,6 +55,7 @@ from quorumkit.engines.process_spec import (
     TaskSpec,
 )
 from quorumkit.model.engine import BuiltInContract, GenesisContent, NamedPort, PrivateTransactions
+from quorumkit.model.genesis_state import GENESIS_MARKER
 from quorumkit.model.node_keys import NODEKEY
 from quorumkit.model.values import version_numbers
 
@@ -69,7 +70,7 @@ _STORE = Path("cometbft/data")
 _DECIDED = ("blockstore.db", "state.db", "evidence.db", "committed.json")
 """Databases in CometBFT's store that are the same on every node."""
 _STATE_JOURNAL = Path("data/geth/triedb")
-_CLIENT_CHAIN = (Path("data/geth/chaindata"), _STATE_JOURNAL, Path("data/genesis.sha256"))
+_CLIENT_CHAIN = (Path("data/geth/chaindata"), _STATE_JOURNAL, GENESIS_MARKER)
 
 _LOG_INDEX = Path("data/log-index")
 """The JSON-RPC server builds it again from the chain if it is missing."""
@@ -187,6 +188,8 @@ class BftEngine(GethEngine):
         ancient = directory / self.chain / "ancient"
         if (ancient / "state").is_dir():
             return ("pruned", "history")
+        if not (directory / GENESIS_MARKER).exists():  # `geth init` still runs or was killed, and adds that folder last
+            return ()
         return ("archive",) if ancient.is_dir() and not (directory / _STATE_JOURNAL).exists() else ()
 
     def keeps_blocks(self, directory: Path) -> bool:

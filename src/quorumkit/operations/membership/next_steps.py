@@ -6,7 +6,6 @@ They have no open vote that would show them, so `quorumkit votes` lists each as 
 from __future__ import annotations
 
 from collections.abc import Collection, Sequence
-from itertools import pairwise
 
 from quorumkit.model.decision_ids import ADD_ADMIN, ADD_VALIDATOR, CHANGE_KEY, REMOVE_ADMIN, REMOVE_VALIDATOR
 from quorumkit.model.members import Member
@@ -58,10 +57,11 @@ def next_hand_over(
 
 
 def _has_lost_key(member: Member, private: Overview) -> bool:
-    """Returns whether contracts have a key that the member lost with its disk, and no open change replaces it. A member
-    that only changes that key keeps its account, and proposes the changes itself."""
-    changes = pairwise([*member.former, member.identity])
-    lost = {old.tm_key for old, new in changes if old.account != new.account and old.tm_key != new.tm_key}
+    """Returns whether contracts have an old key of the member, and no open change replaces it. The member itself
+    may not know these contracts: it may have lost its disk, or come from a backup that is older than that key."""
+    if member.own and member.former[-1].account == member.identity.account:  # `keys rotate` has its own next step
+        return False
+    lost = {each.tm_key for each in member.former} - {member.identity.tm_key}
     changing = {proposal.before for proposal in private.pending}
     groups = (group for group in private.groups if group.parties not in changing)
     return any(party.key in lost for group in groups for party in group.parties)

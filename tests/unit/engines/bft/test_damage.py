@@ -34,7 +34,9 @@ def test_missing_ancient_folder_is_damage_and_no_other_state_scheme(node, state)
 def test_missing_state_history_is_not_taken_for_an_archive(node):
     shutil.rmtree(node / ENGINE.chain / "ancient/state")
     check_state_scheme(ENGINE, "history", [node])
-    shutil.rmtree(node / "data/geth/triedb")  # now the files are those of an archive
+    shutil.rmtree(node / "data/geth/triedb")
+    check_state_scheme(ENGINE, "history", [node])  # as during `geth init`
+    (node / "data/genesis.sha256").touch()  # now the files are those of an archive
     with pytest.raises(GenesisMismatchError) as raised:
         check_state_scheme(ENGINE, "history", [node])
     assert "If you did not change it, the database is damaged" in raised.value.hint

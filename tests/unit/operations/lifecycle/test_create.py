@@ -430,5 +430,6 @@ def test_state_scheme_of_an_existing_chain_is_kept(tmp_path: Path) -> None:
     assert before == {path: path.read_bytes() for path in directory.path.rglob("*") if path.is_file()}
     make(spec)
     (chain / "ancient/state").rmdir()
+    (directory.node("node2") / "data/genesis.sha256").touch()
     with pytest.raises(GenesisMismatchError, match="created with archive"):
         make(spec)

@@ -20,6 +20,7 @@ from quorumkit.engines.bft.catch_up import has_write_buffer
 from quorumkit.engines.bft.cometbft_files import COMMITTED_FILE, COPIED_AT, read_committed
 from quorumkit.engines.bft.fork_time import FORK_TIMES
 from quorumkit.errors import NodeError
+from quorumkit.model.genesis_state import GENESIS_MARKER
 from quorumkit.util.files import private_directory, remove_leftovers, remove_tree, staged_directory, sync_trees
 from quorumkit.util.tar import PathFilter, Tree, files_in
 
@@ -27,7 +28,6 @@ _CHAIN = Path("data/geth/chaindata")
 
 _FREEZER = _CHAIN / "ancient"
 _JOURNAL = Path("data/geth/triedb")
-_GENESIS_MARKER = Path("data/genesis.sha256")
 _FREEZER_ORDER = ((".meta",), (".cidx", ".ridx"), (".cdat", ".rdat"))
 """Suffixes of the freezer's files. Each kind points into the next, which must therefore not be older."""
 _MAX_ATTEMPTS = 50
@@ -36,7 +36,7 @@ _MAX_ATTEMPTS = 50
 def copyable_height(directory: Path) -> int:
     """See `ChainCopier.copyable_height`."""
     last = read_committed(directory / COMMITTED_FILE) or read_committed(directory / COPIED_AT)
-    is_settled = (directory / _GENESIS_MARKER).exists() and not has_write_buffer(directory)
+    is_settled = (directory / GENESIS_MARKER).exists() and not has_write_buffer(directory)
     return last.height if last and is_settled and (directory / _FREEZER).is_dir() else 0
 
 
@@ -54,7 +54,7 @@ def copy_chain(source: Tree, target: Path, copied: Callable[[int], None], *, mov
         for suffixes in _FREEZER_ORDER:
             copy.files(_FREEZER, stage / _FREEZER.name, suffixes=suffixes)
         sync_trees([stage, home])
-    copy.files(_GENESIS_MARKER, target / _GENESIS_MARKER)  # without it, the node checks the chain with `geth init`
+    copy.files(GENESIS_MARKER, target / GENESIS_MARKER)  # without it, the node checks the chain with `geth init`
 
 
 class _Copy:
