@@ -49,7 +49,7 @@ def look_at_network(directory: NetworkDirectory) -> tuple[OpenNetwork, list[Node
     """Returns a running network and its statuses.
 
     Raises:
-        NotRunningError: no node's client runs.
+        NotRunningError: all nodes are stopped.
         QuorumkitError: see `load_network` and `OpenNetwork.status`.
     """
     spec = with_last_runtime(directory, directory.read_spec())
@@ -57,7 +57,7 @@ def look_at_network(directory: NetworkDirectory) -> tuple[OpenNetwork, list[Node
         _require_cluster(spec.kubernetes.context)
     network = load_network(directory)
     statuses = asyncio.run(network.status())
-    if not any(status.started for status in statuses):
+    if all(status.state == "stopped" for status in statuses):
         raise not_running(directory)
     return network, statuses
 
