@@ -20,8 +20,8 @@ from quorumkit.membership.local_node import LocalNode
 from quorumkit.membership.membership import Membership
 from quorumkit.membership.messages import StateAnswer, StateRequest
 from quorumkit.membership.settings import new_backoff
-from quorumkit.model.genesis_state import STATE_NAME
-from quorumkit.node.prepare import GENESIS_MARKER, state_file_of
+from quorumkit.model.genesis_state import GENESIS_MARKER, STATE_NAME
+from quorumkit.node.prepare import state_file_of
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.files import PUBLIC_MODE, new_file, sha256_of
 from quorumkit.util.reporting import Progress

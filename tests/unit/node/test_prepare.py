@@ -15,9 +15,10 @@ from quorumkit.errors import CorruptFileError, GenesisMismatchError, NodeError, 
 from quorumkit.ethereum.hashing import genesis_block_hash
 from quorumkit.ethereum.rpc import Rpc
 from quorumkit.model.engine import engine_profile
+from quorumkit.model.genesis_state import GENESIS_MARKER
 from quorumkit.model.node_record import NodeRecord
 from quorumkit.node.log import ErrorReporter, StandardOutput
-from quorumkit.node.prepare import GENESIS_MARKER, Preparation, check_first_block, must_create_chain, read_genesis
+from quorumkit.node.prepare import Preparation, check_first_block, must_create_chain, read_genesis
 from support.samples import planned, spec_of
 
 CHAIN = Path("data/geth/chaindata")

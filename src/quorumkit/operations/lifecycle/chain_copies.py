@@ -8,9 +8,9 @@ from pathlib import Path
 from quorumkit.engines.base import ChainCopier, engine_of
 from quorumkit.errors import NodeError, UsageError
 from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.genesis_state import GENESIS_MARKER
 from quorumkit.model.network import node_names
 from quorumkit.model.spec import NetworkSpec
-from quorumkit.node.prepare import GENESIS_MARKER
 from quorumkit.util.files import remove_abandoned, staged_directory
 from quorumkit.util.reporting import Progress
 from quorumkit.util.tar import Tree

@@ -29,6 +29,7 @@ from quorumkit.model.directory import (
     with_last_runtime,
 )
 from quorumkit.model.drift import check_drift, differences
+from quorumkit.model.genesis_state import GENESIS_MARKER
 from quorumkit.model.network import Network, NodeEndpoints, node_name, node_names, plan
 from quorumkit.model.node_keys import (
     PublicIdentity,
@@ -203,8 +204,6 @@ def _check_spec(directory: NetworkDirectory, spec: NetworkSpec) -> None:
 
 def _has_chain(directory: NetworkDirectory, spec: NetworkSpec) -> bool:
     """Whether any node has a chain, or had one that can be restored, so that the genesis must not change."""
-    from quorumkit.node.prepare import GENESIS_MARKER
-
     nodes = directory.nodes.glob("node*")
     return any(engine_of(spec).has_chain(node) or (node / GENESIS_MARKER).exists() for node in nodes)
 
