@@ -225,7 +225,9 @@ def running_ponder(path, tokens):
             names = ("token", "kind", "hash", "sender", "target", "amount")
             return sorted(tuple(row[name] for name in names) for row in json.load(answer))
 
-    with log.open("w") as out, subprocess.Popen(command, cwd=path, env=environment, stdout=out, stderr=out) as ponder:
+    # Linux shares the processors between sessions (sched(7), autogroup). Each node has its own, all tests only one.
+    options = {"cwd": path, "env": environment, "start_new_session": True}
+    with log.open("w") as out, subprocess.Popen(command, stdout=out, stderr=out, **options) as ponder:
         try:
             yield rows
         finally:
@@ -237,6 +239,7 @@ def running_ponder(path, tokens):
 def test_ponder_indexes_a_public_and_a_private_token(network, nodes, tmp_path):
     """The tokens share blocks. Ponder backfills, and then follows through a restart and a change of parties."""
     shutil.copytree(Path(__file__).parents[1] / "data/ponder", tmp_path, dirs_exist_ok=True)
+    install_or_skip("Ponder", NPM, tmp_path)  # first, or Ponder would have to trace each block of these minutes
     tokens = {"public": Token(nodes[1]), "private": Token(group_at(nodes[1]))}
     expected = []
 
@@ -258,7 +261,6 @@ def test_ponder_indexes_a_public_and_a_private_token(network, nodes, tmp_path):
 
     send_transfers()
     final = network.height(2) + PONDER_FINALITY
-    install_or_skip("Ponder", NPM, tmp_path)
     while network.height(2) <= final:
         nodes[1].receipt(nodes[1].send(to=nodes[1].account))
     with running_ponder(tmp_path, tokens) as rows:
