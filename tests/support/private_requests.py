@@ -12,7 +12,8 @@ import aiohttp
 from quorumkit.util.unix_sockets import short_socket_path
 from support.networks import RunningNetwork, eventually
 
-SECRET = "5ec2e7"
+SECRET = "5ec2e7" * 4
+"""Long enough not to occur by chance among the hashes and signatures of a full block."""
 _FIELDS = f'"from": "ACCOUNT", "gas": "0x30000", "data": "0x60{SECRET}"'
 REQUESTS = [
     f'{{"jsonrpc": "2.0", "id": 7, "method": "{method}", "params": [{{{_FIELDS}, {field}}}]{more}}}'
