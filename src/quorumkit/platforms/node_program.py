@@ -118,10 +118,10 @@ class NodeProgram:
 
         return await retry(reach, every=CONTROL_POLL, timeout=CONTROL_TIMEOUT if wait_for_start else 0)
 
-    async def call(self, method: ControlMethod, *params: Any) -> Any:
+    async def call(self, method: ControlMethod, *params: Any, wait_for_start: bool = False) -> Any:
         """Calls a method of the node program. Raises the errors of `connect`, and RpcError if the node program
         refuses."""
-        async with await self.connect() as control:
+        async with await self.connect(wait_for_start=wait_for_start) as control:
             return await control.call(method, *params, timeout=CONTROL_TIMEOUT)
 
     @contextlib.contextmanager
@@ -146,9 +146,11 @@ class NodeProgram:
 
     def _wait_for_abandoned_start(self) -> None:
         """Waits until a node program has come up whose command was killed. Until then, only its log file shows it."""
-        if self.log_path.exists() and not self.process() and not self.is_orphaned():
-            starting, deadline = process_writing(self.log_path, _SUBCOMMAND), time.monotonic() + CONTROL_TIMEOUT
-            while starting and not self.process() and time.monotonic() < deadline:
+        if not self.log_path.exists() or self.process():
+            return
+        if (starting := process_writing(self.log_path, _SUBCOMMAND)) and not self.is_orphaned():
+            deadline = time.monotonic() + CONTROL_TIMEOUT
+            while not self.process() and time.monotonic() < deadline:
                 if _ends(starting, CONTROL_POLL):
                     return
 

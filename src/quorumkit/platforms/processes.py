@@ -302,8 +302,7 @@ class ProcessPlatform:
             private_directory(self._directory.node(name))
             with program.starting_or_stopping():
                 if program.process():
-                    async with await program.connect(wait_for_start=True) as control:
-                        await control.call("node_start", [name])
+                    await program.call("node_start", [name], wait_for_start=True)
                 else:
                     await spawn(program, arguments(name, self._binary))
                     self._started.add(program)

@@ -107,7 +107,7 @@ class Program:
             raise NotRunningError("not running")
         return Control(self)
 
-    async def call(self, method: str, *params: Any) -> Any:
+    async def call(self, method: str, *params: Any, wait_for_start: bool = False) -> Any:
         if not self.runs:
             raise NotRunningError("not running")
         self.calls.append((method, *params))
