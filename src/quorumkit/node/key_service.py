@@ -10,6 +10,7 @@ import contextlib
 import functools
 import os
 import time
+from collections import defaultdict
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -51,6 +52,7 @@ class KeyServiceWatch:
         self._attached: asyncio.Queue[Node] = asyncio.Queue()
         self._outlooks: dict[Node, _Outlook] = {}
         self._wake: dict[Node, asyncio.Event] = {}
+        self._checking: defaultdict[Node, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._offers: set[asyncio.Task[None]] = set()
 
     def attach(self, node: Node) -> None:
@@ -96,8 +98,9 @@ class KeyServiceWatch:
     async def _check(self, node: Node) -> None:
         # A container or a unit starts again with its own environment, whatever a command has passed since.
         manager = "systemd unit" if self._by_systemd else "container" if node.directory == Path("/node") else None
-        credentials = dict(os.environ) if manager else own_credentials()
-        outlook = await asyncio.to_thread(_look_ahead, node.directory, credentials, _remedy(manager))
+        async with self._checking[node]:  # a slow check would otherwise overwrite the result of a later one
+            credentials = dict(os.environ) if manager else own_credentials()
+            outlook = await asyncio.to_thread(_look_ahead, node.directory, credentials, _remedy(manager))
         if outlook.problem and outlook.problem != self._outlooks[node].problem:
             node.log("WARN", f"{node.status.name}: {outlook.problem}")
         self._outlooks[node] = outlook

@@ -6,11 +6,13 @@ import asyncio
 import contextlib
 import os
 import threading
+import time
 
 import pytest
 
 from quorumkit.model import seal
 from quorumkit.model.node_keys import generate_secrets, write_secrets
+from quorumkit.model.problems import Problem
 from quorumkit.model.seal import KeysSpec, own_credentials
 from quorumkit.node import key_service
 from quorumkit.node.key_service import KeyServiceWatch
@@ -101,3 +103,22 @@ async def test_program_gets_the_variables_of_the_command_but_a_unit_starts_witho
         await node.methods["node_keys"]("node", {"action": "seal", "wanted": wanted, "credentials": {"CLOUD_KEY": "k"}})
         assert ["into its systemd unit" in problem.remedy for problem in node.node.problems.all] == [True] * by_systemd
         assert "CLOUD_KEY" not in os.environ
+
+
+async def test_slow_check_does_not_hide_the_result_of_a_later_one(watched, monkeypatch):
+    failure = key_service._Outlook(Problem("key_service_fails", "the token was revoked", ""), 60)
+    began, shown = threading.Event(), []
+
+    def look_ahead(*_):
+        if began.is_set():
+            return failure
+        began.set()
+        time.sleep(0.3)
+        return key_service._Outlook(None, 60)
+
+    monkeypatch.setattr(key_service, "_look_ahead", look_ahead)
+    async with watched(None) as node:
+        monkeypatch.setattr(node.node.problems, "set", lambda _, problems: shown.append(problems))
+        await asyncio.to_thread(began.wait)
+        await node.offer()
+    assert shown[:2] == [[], [failure.problem]]
