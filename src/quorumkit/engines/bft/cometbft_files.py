@@ -366,6 +366,12 @@ def gossip_pause(peers: int) -> int:
     return min(max(25, 6 * peers), 100)
 
 
+def flush_pause(peers: int) -> int:
+    """Returns the time for which messages to a peer are collected, in milliseconds. A node tells each peer of each
+    vote, and CometBFT pads each write to a kilobyte. So its default of 10 suits only small networks."""
+    return min(max(10, 5 * peers // 2), 50)
+
+
 def listening_pause(validators: int, period: float) -> int:
     """Returns the time after each decision in which a node does not propose, in milliseconds. A proposer processes no
     messages until its block is due. With a single proposer, nodes that were behind therefore received one height every
@@ -410,6 +416,7 @@ def config_of(network: Network, node: Node) -> bytes:
             "persistent_peers": ",".join(map(peer_address, peers)),
             "unconditional_peer_ids": ",".join(node_id(peer.identity.further_keys[PEER]) for peer in peers),
             "persistent_peers_max_dial_period": "2s",
+            "flush_throttle_timeout": f"{flush_pause(len(peers))}ms",
             "send_rate": _MAX_RATE,
             "recv_rate": _MAX_RATE,
             "max_packet_msg_payload_size": 65536,

@@ -18,6 +18,7 @@ from quorumkit.engines.bft.cometbft_files import (
     NODE_KEY,
     SIGNED,
     VALIDATOR_KEY,
+    flush_pause,
     gossip_pause,
     listening_pause,
     node_id,
@@ -135,6 +136,10 @@ def test_record_without_bft_keys_is_unchanged(tmp_path: Path) -> None:
 @pytest.mark.parametrize(("peers", "pause"), [(0, 25), (4, 25), (6, 36), (15, 90), (99, 100)])
 def test_gossip_interval_grows_with_the_number_of_peers(peers: int, pause: int) -> None:
     assert gossip_pause(peers) == pause
+
+
+def test_only_larger_networks_collect_their_messages_for_longer():
+    assert [flush_pause(peers) for peers in (0, 4, 12, 99)] == [10, 10, 30, 50]
 
 
 @pytest.mark.parametrize(("validators", "period", "pause"), [(1, 1.0, 300), (1, 5.0, 1500), (2, 1.0, 0), (4, 1.0, 0)])
