@@ -173,7 +173,7 @@ def _git(*arguments: str) -> str:
 
 def _short(value: float) -> str:
     """Rounds to about three digits. Counts stay whole numbers."""
-    if value == int(value):
+    if float(value).is_integer():
         return str(int(value))
     for digits, below in ((3, 0.1), (2, 10), (1, 100)):
         if value < below:

@@ -2,13 +2,13 @@
 
     .venv/bin/python benchmarks/members.py [--validators 4 7 13 19] [--round-trips 0 100 250] [--seconds 30]
 
-Each round starts a network of each size for each engine in turn, with one block a second. For each round trip,
-`quorumkit fault delay` delays all traffic between the nodes by half of it. The network then gets five transfers a
-second, and then five private calls a second. GoQuorum takes part if QUORUMKIT_GOQUORUM names its binary.
+Each round starts a network of each size for each engine in turn. For each round trip, all packets between the nodes are
+delayed by half of it (`distance.py`). The network then gets five transfers for each period, and then as many private
+calls. GoQuorum takes part if QUORUMKIT_GOQUORUM names its binary.
 
-A node's figures are the network's, divided by the number of nodes, during the transfers. Traffic is all that crosses
-the loopback interface, so the machine must be otherwise idle. Processor time includes the work of delaying. Failed
-rounds are those that the first node saw during both loads; only bft reports them.
+A node's figures are the network's, divided by the number of nodes, during the transfers. Failed rounds are those that
+the first node saw during both loads; only bft reports them. A time of `inf` means that transactions were in no block
+after 30 s. Where the machine is busy nearly all the time, the times show its limit, so repeat with a longer --period.
 """
 
 from __future__ import annotations
@@ -17,6 +17,8 @@ import argparse
 import asyncio
 import itertools
 import json
+import math
+import sys
 import time
 from collections import defaultdict
 from collections.abc import Iterator
@@ -24,15 +26,16 @@ from dataclasses import dataclass, replace
 
 import psutil
 
+from distance import Distance, enter_namespace
 from load import PRIVATE_SPECS, run_load
 from measuring import (
+    ENGINES,
     QUORUMKIT,
     Table,
     engines_here,
     options,
     processes_of,
     processor_seconds,
-    quorumkit,
     ratios,
     rounds_of,
     run,
@@ -43,7 +46,7 @@ from quorumkit.errors import QuorumkitError
 from quorumkit.loadtest.send import Load
 from quorumkit.model.directory import NetworkDirectory
 
-_RATE = 5.0  # transactions a second
+_RATE = 5.0  # transactions for each period
 _ACCOUNTS = 20
 
 
@@ -62,6 +65,8 @@ class Figures:
     """Percent of a core that a node uses."""
     memory: float
     """A node's PSS, in megabytes."""
+    busy: float
+    """Percent of the machine's processors that were in use."""
 
 
 def failed_rounds(directory: NetworkDirectory) -> int:
@@ -72,23 +77,22 @@ def failed_rounds(directory: NetworkDirectory) -> int:
 
 def final_within(directory: NetworkDirectory, load: Load) -> float:
     """Sends a load, and returns the seconds in which 95 % of it were final."""
-    result = asyncio.run(run_load(directory, load))
-    if result.lost:
-        raise QuorumkitError(f"{result.lost} transactions are in no block")
-    return result.latency.p95
+    try:
+        result = asyncio.run(run_load(directory, load))
+    except QuorumkitError as error:  # the other sizes still count
+        print(error, file=sys.stderr)
+        return math.inf
+    return math.inf if result.lost else result.latency.p95
 
 
-def loopback_bytes() -> int:
-    return int(psutil.net_io_counters(pernic=True)["lo"].bytes_sent)
-
-
-def measure(directory: NetworkDirectory, nodes: int, seconds: float) -> Figures:
+def measure(directory: NetworkDirectory, nodes: int, distance: Distance, load: Load) -> Figures:
     """Sends both loads to a running network."""
-    load, failed = Load(rate=_RATE, seconds=seconds, accounts=_ACCOUNTS, timeout=60.0), failed_rounds(directory)
-    began, sent, used = time.monotonic(), loopback_bytes(), processor_seconds(directory)
+    failed = failed_rounds(directory)
+    began, sent, used = time.monotonic(), distance.bytes_sent, processor_seconds(directory)
+    psutil.cpu_percent()  # starts its measurement
     public = final_within(directory, load)
-    node_seconds = nodes * (time.monotonic() - began)
-    sent, used = loopback_bytes() - sent, processor_seconds(directory) - used
+    node_seconds, busy = nodes * (time.monotonic() - began), psutil.cpu_percent()
+    sent, used = distance.bytes_sent - sent, processor_seconds(directory) - used
     memory = sum(process.memory_full_info().pss for process in processes_of(directory))
     return Figures(
         public=public,
@@ -97,24 +101,29 @@ def measure(directory: NetworkDirectory, nodes: int, seconds: float) -> Figures:
         traffic=sent / 1e3 / node_seconds,
         processor=100 * used / node_seconds,
         memory=memory / 1e6 / nodes,
+        busy=busy,
     )
 
 
-def run_round(engine: str, size: int, arguments: argparse.Namespace) -> Iterator[tuple[int, Figures]]:
+def run_round(
+    engine: str, size: int, distance: Distance, arguments: argparse.Namespace
+) -> Iterator[tuple[int, Figures]]:
     """Yields the figures of a new network for each round trip."""
-    names = [f"node{number}" for number in range(1, size + 1)]
-    with running_network(engine, PRIVATE_SPECS[engine], validators=size) as directory:
-        for round_trip in sorted(arguments.round_trips):  # each delay replaces the one before
-            if round_trip:
-                quorumkit("fault", "delay", *names, "--latency", str(round_trip // 2), "--dir", directory.path)
-            yield round_trip, measure(directory, size, arguments.seconds)
+    load = Load(rate=_RATE / arguments.period, seconds=arguments.seconds, accounts=_ACCOUNTS, timeout=30.0)
+    with (
+        running_network(engine, PRIVATE_SPECS[engine], validators=size) as directory,
+        distance.between(port for node in directory.load().nodes for port in node.endpoints.peer_ports),
+    ):
+        for round_trip in arguments.round_trips:
+            distance.set_round_trip(round_trip)
+            yield round_trip, measure(directory, size, distance, load)
 
 
 def print_table(results: dict[tuple[int, int, str], list[Figures]]) -> None:
     """Prints a row for each size, round trip and engine. `results` has the figures of all rounds."""
     table = Table(
         *("validators", "round trip", "engine", "95 % final", "`bft` / this", "95 % final, private", "`bft` / this"),
-        *("failed rounds", "a node's traffic", "of a core", "memory (PSS)"),
+        *("failed rounds", "a node's traffic", "of a core", "memory (PSS)", "machine busy"),
     )
     for (size, round_trip, engine), rounds in sorted(results.items()):
         ours, is_reference = results[size, round_trip, "bft"], engine != "bft"
@@ -129,6 +138,7 @@ def print_table(results: dict[tuple[int, int, str], list[Figures]]) -> None:
             spread([each.traffic for each in rounds], " kB/s"),
             spread([each.processor for each in rounds], " %"),
             spread([each.memory for each in rounds], " MB"),
+            spread([round(each.busy) for each in rounds], " %"),
         )
 
 
@@ -137,13 +147,19 @@ def main() -> None:
     parser.add_argument("--validators", type=int, nargs="+", default=[4, 7, 13, 19], help="(default: 4 7 13 19)")
     parser.add_argument("--round-trips", type=int, nargs="+", default=[0, 100, 250], help="in ms (default: 0 100 250)")
     parser.add_argument("--seconds", type=float, default=30.0, help="duration of each load (default: 30)")
+    parser.add_argument("--period", type=int, default=1, help="seconds between blocks (default: 1)")
     arguments = parser.parse_args()
+    enter_namespace()
+    distance = Distance()
     engines = [engine for engine in engines_here() if engine in PRIVATE_SPECS]
+    for engine in engines:
+        ENGINES[engine] = ENGINES[engine].replace("consensus: {", f"consensus: {{period: {arguments.period}, ")
     if arguments.quick:
         arguments.validators, arguments.round_trips, arguments.seconds = [2], [100], 1.0
     results: dict[tuple[int, int, str], list[Figures]] = defaultdict(list)
     for _, size, engine in itertools.product(range(rounds_of(arguments)), arguments.validators, engines):
-        for round_trip, figures in run_round(engine, size, arguments):
+        for round_trip, figures in run_round(engine, size, distance, arguments):
+            print(f"{size} validators, {round_trip} ms, {engine}: {figures}", file=sys.stderr)
             results[size, round_trip, engine].append(figures)
     print_table(results)
 

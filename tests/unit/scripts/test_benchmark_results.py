@@ -35,7 +35,7 @@ def test_results_replace_their_tables_and_other_tables_count_as_earlier():
 
 def test_readme_has_a_block_for_each_benchmark():
     folder = measuring.ROOT / "benchmarks"
-    scripts = {path.stem for path in folder.glob("*.py")} - {"all", "measuring", "results"}
+    scripts = {path.stem for path in folder.glob("*.py")} - {"all", "distance", "measuring", "results"}
     assert blocks((folder / "README.md").read_text(encoding="utf-8")).keys() == {"machine", *scripts}
 
 
@@ -53,7 +53,7 @@ def test_unavailable_benchmark_is_skipped_with_a_message(name: str, tool: str, t
 
 
 def test_every_benchmark_has_the_common_options() -> None:
-    scripts = {path.stem for path in (measuring.ROOT / "benchmarks").glob("*.py")} - {"all", "measuring", "results"}
+    scripts = {path.stem for path in (measuring.ROOT / "benchmarks").glob("*.py")} - {"all", "distance", "measuring", "results"}
     assert len(scripts) >= 7
     for name in scripts:
         text = (measuring.ROOT / f"benchmarks/{name}.py").read_text(encoding="utf-8")
