@@ -26,6 +26,7 @@ FOUND = {
         "restore:carrier:0 rotate:carrier:tm"
     ),
     "the founder's backup knows no other member": "restore:bank:0",
+    "an expelled member is still connected": "join:member5 expel:auditor",
 }
 """Scripts that have failed, cut to the steps that matter."""
 

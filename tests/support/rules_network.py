@@ -82,7 +82,7 @@ class RulesNetwork:
         """The part of each node's program that carries out expulsions, after `follow_expulsions`."""
         self.connected = set()
         """Ids of the peers that every node's CometBFT is connected to."""
-        self.restarted = []
+        self.restarted, self.problems = [], {}
         self._seats = {}
         """The answer of the validator contract at each earlier block, if it differs from the next one."""
         for name in self.records:
@@ -124,6 +124,7 @@ class RulesNetwork:
             report = SimpleNamespace(
                 publish=self.platform.figures.setdefault(name, {}).__setitem__,
                 on_expelled=lambda found, name=name: self.platform.figures[name].update(expelled=sorted(found)),
+                on_problems=lambda _, found, name=name: self.problems.update({name: found}),
                 log=lambda level, text: pytest.fail(text),
                 refuse=lambda _, name=name: self.restarted.append(name),
             )

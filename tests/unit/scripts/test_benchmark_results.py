@@ -53,7 +53,12 @@ def test_unavailable_benchmark_is_skipped_with_a_message(name: str, tool: str, t
 
 
 def test_every_benchmark_has_the_common_options() -> None:
-    scripts = {path.stem for path in (measuring.ROOT / "benchmarks").glob("*.py")} - {"all", "distance", "measuring", "results"}
+    scripts = {path.stem for path in (measuring.ROOT / "benchmarks").glob("*.py")} - {
+        "all",
+        "distance",
+        "measuring",
+        "results",
+    }
     assert len(scripts) >= 7
     for name in scripts:
         text = (measuring.ROOT / f"benchmarks/{name}.py").read_text(encoding="utf-8")

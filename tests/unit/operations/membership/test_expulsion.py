@@ -49,6 +49,17 @@ async def test_node_restarts_only_if_the_expelled_member_stays_connected(monkeyp
     assert network.restarted == ["node1"]
 
 
+async def test_expelled_member_is_a_problem_for_as_long_as_it_is_connected(monkeypatch):
+    network = await with_expelled_node3(monkeypatch)
+    network.connected = {*peer_names_of(network.records["node1"])}
+    while not network.platform.figures["node1"].get("expelled"):
+        await network.let_nodes_act()
+    assert [(each.code, each.member) for each in network.problems["node1"]] == [("still_connected", "node3")]
+    network.connected = {*peer_names_of(network.records["node3"])}
+    await network.let_nodes_act()
+    assert network.problems["node1"] == []
+
+
 async def test_clique_names_the_two_commands_that_it_has():
     with pytest.raises(UsageError) as refusal:
         await check_expulsion(FakePlatform(planned(spec_of(3))).open(), "node3", force=False)

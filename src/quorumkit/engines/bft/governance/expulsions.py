@@ -28,6 +28,7 @@ from quorumkit.ethereum.rpc import Rpc, expecting
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.network import node_name
 from quorumkit.model.node_record import NodeRecord
+from quorumkit.model.problems import Problem
 from quorumkit.model.rules import ADMIN, RESTART_TURN, RulesState, expelled_in
 
 _POLL = 2.0  # seconds
@@ -82,7 +83,10 @@ class Expulsions:
                 just_left = {*await _seats(rpc, max(0, head - _HANDOVER_BLOCKS))} - {*seats}
                 needed = just_left | {*(seats if can_leave else ())}
                 self._refused |= {ordinal for ordinal, account in new.items() if account not in needed}
-                self._report.on_expelled(self._refused)
+                try:
+                    await self._end_connections()  # first, so that the expulsion never looks complete before it is
+                finally:
+                    self._report.on_expelled(self._refused)
             for account in () if self._record.public else (*expelled.values(), *self._lost):
                 if (
                     account in seats
@@ -124,7 +128,13 @@ class Expulsions:
         peers = peer_names_of(record)
         gone = {each: name for each, name in self._ever_peers.items() if each not in peers}
         former = {each for each, name in gone.items() if {name, record.name} & names or name in peers.values()}
-        connected = former and {str(peer["node_info"]["id"]) for peer in (await self._comet.call("net_info"))["peers"]}
+        unwanted = former | {each for each, name in peers.items() if name in names}
+        connected = unwanted and {
+            str(peer["node_info"]["id"]) for peer in (await self._comet.call("net_info"))["peers"]
+        }
+        staying = () if record.name in names else sorted({self._ever_peers[each] for each in unwanted & connected})
+        problems = [_still_connected(record.aliases.get(name, name), is_expelled=name in names) for name in staying]
+        self._report.on_problems("expulsions", problems)
         if not former & connected:
             self._restart_at = None
         elif self._restart_at is None:
@@ -132,6 +142,14 @@ class Expulsions:
             self._restart_at = time.monotonic() + RESTART_TURN * turn
         elif time.monotonic() >= self._restart_at:
             self._report.refuse("only a restart ends the connections of an expelled member, or of a replaced key")
+
+
+def _still_connected(member: str, *, is_expelled: bool) -> Problem:
+    who = f"the expelled {member}" if is_expelled else f"a node with a former key of {member}"
+    remedy = "this node restarts within three minutes to end that"
+    if is_expelled:  # a directory with generated keys changes its nodes' peers only through the command
+        remedy += f"; if it does not, repeat `quorumkit members expel {member}`"
+    return Problem("still_connected", f"{who} is still connected, and gets new blocks", remedy, member, warning=True)
 
 
 def role_step(state: RulesState, own: str, account: str) -> tuple[str, Sequence[Any]] | None:
