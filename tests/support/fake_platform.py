@@ -23,6 +23,7 @@ from quorumkit.model.network import Network, Node, NodeEndpoints
 from quorumkit.model.node_keys import PublicIdentity
 from quorumkit.model.node_record import RECORD_NAME, ClientBuild, record_bytes
 from quorumkit.model.node_status import DiskUsage, NodeStatus, State, stopped_status
+from quorumkit.model.problems import Problem
 from quorumkit.model.spec import MemberSpec, NetworkSpec
 from quorumkit.platforms.base import Command, PlatformTerms, Route, Storage, Unit
 from quorumkit.platforms.nodes import OpenNetwork
@@ -65,6 +66,7 @@ class FakePlatform:
         self.states: dict[str, State] = dict.fromkeys((node.name for node in plan.nodes), "stopped")
         self.errors: dict[str, str] = {}
         self.figures: dict[str, dict[str, Any]] = {}
+        self.problems: dict[str, list[Problem]] = {}
         self.clients: dict[str, Callable[[], Rpc]] = {}
         """Client factories for `connect`, by node."""
         self.tunnels: dict[str, list[str]] = {}
@@ -249,6 +251,7 @@ class FakePlatform:
         status.error = self.errors.get(node.name)
         status.figures = self.figures.get(node.name, {})
         status.expelled = status.figures.get("expelled", [])
+        status.problems = self.problems.get(node.name, status.problems)
         status.build = self.run_by.get(node.name)
         if status.started:
             status.configured, status.disk = self.configured, self.disk

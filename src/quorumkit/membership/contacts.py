@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Mapping
 
 from quorumkit.membership.http_api import RefusedError
 from quorumkit.membership.membership import HAS_OLD_KEYS
-from quorumkit.model.health import KEYS_OUTDATED, PORT_CLOSED, SECOND_COPY
+from quorumkit.model.health import KEYS_OUTDATED, PORT_CLOSED, SECOND_COPY, UNKNOWN_MEMBER
 from quorumkit.model.network import node_name
 from quorumkit.model.problems import Problem
 from quorumkit.model.roster import WAY_BACK
@@ -84,7 +84,7 @@ class Contacts:
         elif refusal.code in ("not_invited", "identity_changed") and not is_holder:
             text = f"it refuses a node that calls itself {self._label(ordinal)}, as no validator that it knows vouches"
             remedy = f"if this node was away while the members changed, {WAY_BACK}"
-            self._remember(ordinal, Problem("unknown_member", f"{text} for it", remedy, warning=True))
+            self._remember(ordinal, Problem(UNKNOWN_MEMBER, f"{text} for it", remedy, warning=True))
         elif refusal.code not in ("expelled", "replaced"):
             text = f"it refuses {self._label(ordinal)} ({refusal.message})"
             self._remember(ordinal, Problem("refusing", text, refusal.hint or "", warning=True))

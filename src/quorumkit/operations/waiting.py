@@ -10,7 +10,15 @@ from quorumkit.errors import (
     NodeError,
     WaitTimeoutError,
 )
-from quorumkit.model.health import NOT_READY, PEERS_MISSING, PREVENT_START, SLOW_BLOCK, label_of, problems_in
+from quorumkit.model.health import (
+    NOT_READY,
+    PEERS_MISSING,
+    PREVENT_START,
+    SLOW_BLOCK,
+    UNKNOWN_MEMBER,
+    label_of,
+    problems_in,
+)
 from quorumkit.model.node_status import HALTED, NodeStatus, SyncProgress
 from quorumkit.model.spec import NetworkSpec, gateway_url
 from quorumkit.operations.admission import admit_newcomers
@@ -83,6 +91,7 @@ async def wait_until_complete(
                         f"`quorumkit down{argument}` stops the rest",
                     )
                 if reason := next(filter(None, (status.figures.get(HALTED) for status in statuses)), None):
+                    check_halt_is_real(statuses)
                     raise NodeError(reason, hint=f"the nodes keep running; `quorumkit down{argument}` stops them")
                 for status, problem in problems_in(statuses):
                     # `keys rotate` needs a node that is in sync, so that advice waits until it can be followed.
@@ -103,6 +112,20 @@ async def wait_until_complete(
         hint=f"the network keeps running: see `quorumkit status{argument}` and `quorumkit logs NODE{option}`; "
         f"`quorumkit down{argument}` stops it",
     )
+
+
+def check_halt_is_real(statuses: Sequence[NodeStatus]) -> None:
+    """Checks that no node sees a halt only because its backup is older than the other validators.
+
+    Raises:
+        NodeError: members that such a node does not know have contacted it, so its vote could begin a second chain.
+    """
+    for status, problem in problems_in(statuses):
+        if problem.code == UNKNOWN_MEMBER and status.figures.get(HALTED):
+            raise NodeError(
+                f"{label_of(status)} must not vote, as the chain may have continued without it: {problem.text}",
+                hint=f"{problem.remedy}. Only if that node is no member, run `quorumkit validators resume --force`",
+            )
 
 
 async def wait_until_synced(network: Nodes, name: str, progress: Progress) -> None:

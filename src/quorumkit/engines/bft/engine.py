@@ -364,7 +364,8 @@ _BLOCK_BY_BLOCK = RepeatedLine(
     re.compile(
         r"(INFO|WARN) *\[[^\]]*\] "
         r"(Imported new potential chain segment|Chain head was updated|Starting work on payload|Updated payload"
-        r"|Stopping work on payload|Ignoring already known beacon payload|Submitted transaction)"
+        r"|Stopping work on payload|Ignoring already known beacon payload|Submitted transaction"
+        r"|Served debug_dbGet .*not found)"  # a node that is behind asks for the progress several times a second
     ),
     "what geth does with each block and transaction",
 )

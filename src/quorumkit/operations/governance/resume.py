@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from quorumkit.errors import NodeError, RpcError, WaitTimeoutError
 from quorumkit.model.node_status import HALTED, NodeStatus
-from quorumkit.operations.waiting import SYNC_TIMEOUT
+from quorumkit.operations.waiting import SYNC_TIMEOUT, check_halt_is_real
 from quorumkit.platforms.handle import Nodes
 from quorumkit.util.reporting import Progress
 
@@ -31,14 +31,16 @@ async def resume_validators(
     checks, and returns all validators that halt the chain.
 
     Raises:
-        NodeError: a validator does not answer, or a node is ahead.
+        NodeError: a validator does not answer, or a node is or may be ahead.
         WaitTimeoutError: a restarted validator did not come back in time.
         NotRunningError: the network does not run.
     """
     progress("waiting for the nodes")
     await nodes.until(_have_started, timeout=_SETTLE_TIMEOUT)
-    resumed = []
-    for name in [status.name for status in await nodes.status() if status.figures.get(HALTED)]:
+    resumed, statuses = [], await nodes.status()
+    if not force:
+        check_halt_is_real(statuses)
+    for name in [status.name for status in statuses if status.figures.get(HALTED)]:
         progress(f"{name}: checking that all validators answer and none is ahead")
         try:
             height = await nodes.at(name).resume_voting(force=force, dry_run=dry_run)

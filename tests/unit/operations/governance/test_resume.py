@@ -9,6 +9,7 @@ import pytest
 from quorumkit.cli.main import run
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_status import HALTED
+from quorumkit.model.problems import Problem
 from quorumkit.operations.governance import resume
 from support.fake_platform import FakePlatform
 from support.fake_rpc import refusal
@@ -65,3 +66,12 @@ def test_chain_that_still_halts_is_an_error(halted: FakePlatform, capsys: Captur
     monkeypatch.setattr(resume, "SYNC_TIMEOUT", 0.01)
     halted.answers["node_resume_voting"] = lambda name, *_: 9 if name == "node2" else None
     assert "node2 may vote again, but blocks have not continued" in printed(capsys, code=1)
+
+
+def test_validator_that_unknown_members_contact_does_not_begin_a_second_chain(halted, capsys):
+    halted.problems["node2"] = [Problem("unknown_member", "it refuses node9", "use an invitation", warning=True)]
+    for command in (["up"], ["validators", "resume"]):
+        assert run(command) == 1
+        error = capsys.readouterr().err
+        assert "node2 must not vote" in error and "use an invitation" in error
+    assert printed(capsys, "--force") == "node2: voting again from height 9 on\n"

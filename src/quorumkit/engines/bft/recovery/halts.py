@@ -81,10 +81,11 @@ class Survey:
 
     def halt_reason(self) -> str:
         who = "it" if len(self.skipping) == 1 else "they"
+        caution = ", unless other validators were added since then" if len(self.powers) == 1 else ""
         return (
             f"blocks cannot continue: height {self.next_height} needs the vote of {self.named(self.skipping)}, and"
             f" {who} may have voted there before losing the record of the last vote or being restored."
-            f" Start all validators, then run `{RESUME_COMMAND}`"
+            f" Start all validators, then run `{RESUME_COMMAND}`{caution}"
         )
 
     def risk(self) -> str | None:
