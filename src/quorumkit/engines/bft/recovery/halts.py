@@ -31,6 +31,7 @@ from quorumkit.engines.bft.cometbft_files import (
 )
 from quorumkit.engines.bft.light.light_client import Ask, Height, ask_by_http, heights_of
 from quorumkit.engines.bft.recovered_chain import consensus_genesis_of, start_height
+from quorumkit.engines.bft.recovery.recovery_plans import lacks_recovery
 from quorumkit.errors import NodeError, RpcError
 from quorumkit.ethereum.rpc import expecting
 from quorumkit.util.files import SECRET_MODE, write_atomic
@@ -131,7 +132,9 @@ async def voting_pause(directory: Path, record: NodeRecord, height: int) -> Voti
     if found.is_behind:  # its validators are those of an old block, and say nothing about the next one
         return VotingPause("fetching blocks from other nodes")
     if found.own in found.skipping and found.is_halted:
-        return VotingPause(found.halt_reason(), halts=True)
+        # After a recovery the others have a new consensus chain, so the survey lacks their heights.
+        left_behind = VotingPause("it must not vote, as the other nodes have continued the chain by a recovery")
+        return left_behind if await lacks_recovery(directory, record) else VotingPause(found.halt_reason(), halts=True)
     if skipped == LAST_HEIGHT:
         return VotingPause("it may vote only once enough other nodes have reported their height: start the other nodes")
     if record.consensus.blocks_on_demand:

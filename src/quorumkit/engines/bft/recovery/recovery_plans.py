@@ -263,6 +263,12 @@ async def _peers_recoveries(record: NodeRecord) -> list[list[Recovery]]:
     return [shown for shown in await asyncio.gather(*map(one, light_urls(record))) if shown is not None]
 
 
+async def lacks_recovery(directory: Path, record: NodeRecord) -> bool:
+    """Returns whether another node has a recovery that this node lacks."""
+    known = len(read_recoveries(directory))
+    return any(len(shown) > known for shown in await _peers_recoveries(record))
+
+
 async def look_for_recoveries(directory: Path, record: NodeRecord) -> str | None:
     """Returns advice if other nodes have a recovery that this node lacks. Only a node without blocks takes it from
     them, if most of them have it and the node is none of the first validators: otherwise one validator could declare

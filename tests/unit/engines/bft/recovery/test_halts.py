@@ -61,4 +61,7 @@ async def test_node_that_catches_up_does_not_judge_by_its_old_validators(monkeyp
     (tmp_path / SIGNED).write_bytes(signing_state(290))
     monkeypatch.setattr(halts, "survey", AsyncMock(return_value=survey(Height(own, 1, 290), Height(288, 1))))
     monkeypatch.setattr(halts, "start_height", lambda _: 0)
+    monkeypatch.setattr(halts, "lacks_recovery", AsyncMock(return_value=False))
     assert (await halts.voting_pause(tmp_path, None, own)).halts == is_halted
+    halts.lacks_recovery.return_value = True
+    assert not (await halts.voting_pause(tmp_path, None, own)).halts
