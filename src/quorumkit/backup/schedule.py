@@ -122,7 +122,7 @@ async def _follow(node: Node) -> None:
 
 def _report(node: Node) -> BackupSpec | None:
     """Puts the state of the backups into the node's status. Returns their settings; None if the node has none."""
-    settings = node.record.backup if node.network else None  # the name is known once the record has been read
+    settings = node.record.backup if node.has_record else None
     if settings is None or not node.directory.is_dir():
         node.problems.set("backups", [])
         return None

@@ -121,8 +121,7 @@ class Node:
     @property
     def wanted_seal(self) -> KeysSpec | None:
         """The spec's section `keys`, if the node's record has been read."""
-        record: NodeRecord | None = getattr(self, "_record", None)
-        return record.keys if record else None
+        return self.record.keys if self.has_record else None
 
     def interrupt(self, reason: str) -> None:
         """Ends the node's processes, if they run. They start again as soon as the start condition allows it."""
@@ -158,9 +157,14 @@ class Node:
         return self._record
 
     @property
+    def has_record(self) -> bool:
+        """Whether the record could be read. A node that makes its own keys has none until it is admitted."""
+        return hasattr(self, "_record")
+
+    @property
     def host_names(self) -> frozenset[str]:
         """The host names of the node, if its record could be read."""
-        record = getattr(self, "_record", None)
+        record = self.record if self.has_record else None
         known = [record.endpoints.p2p.host, *record.endpoints.rpc_names] if record else []
         return self.further_names.union(known)
 
@@ -341,7 +345,7 @@ class Node:
         self.changed()
 
     def _explain_disk_problem(self, reason: str) -> str:
-        record = getattr(self, "_record", None)  # missing if it could not be read
+        record = self.record if self.has_record else None
         chain = None
         if record and not chain_reset_problem(self.directory, record, had_chain=True):
             chain = record.engine_profile.chain

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import contextlib
 from dataclasses import replace
 from datetime import UTC, datetime
 
+from quorumkit.backup import schedule
 from quorumkit.backup.schedule import Notes
 from quorumkit.model.backup_spec import BackupSpec
+from quorumkit.node.log import Sinks
+from quorumkit.node.node import Node
 from support.settings import SAMPLES
 
 NIGHTLY = BackupSpec(**SAMPLES["backup"])
@@ -41,3 +45,10 @@ def test_failed_and_overdue_backups_are_problems():
     assert codes(replace(MADE, seconds=HOUR), TWO + DAY + 2 * HOUR) == [], "a long chain takes longer"
     assert codes(Notes(since=TWO, failure="full"), TWO + DAY) == ["backup_failed", "backup_overdue"]
     assert codes(replace(MADE, not_deleted="refused"), TWO + 2) == ["backups_not_deleted"]
+
+
+async def test_node_that_waits_for_its_admission_has_no_problem_with_backups(tmp_path):
+    with contextlib.closing(Sinks(tmp_path / "logs")) as logs:
+        node = Node(tmp_path / "node", override=None, log=logs.sink("node", alone=False), changed=lambda: None)
+        node.network = "ledger"  # the exchange knows the name before there is a record
+        assert (schedule._report(node), node.problems.all) == (None, [])
