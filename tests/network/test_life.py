@@ -27,6 +27,7 @@ FOUND = {
     ),
     "the founder's backup knows no other member": "restore:bank:0",
     "an expelled member is still connected": "join:member5 expel:auditor",
+    "an admin has no seat": "join:member5 switch_permissions switch_admin:member5 rotate:member5:account",
     "the founder's backup sees a halt, and trusts no member": "rotate:bank:node:stolen restore:bank:0",
     "the founder's backup sees a halt, and lacks a recovery": (
         "join:member5 join:member6 recover:carrier:insurer vote_in:member5 vote_in:member6 restore:bank:0"

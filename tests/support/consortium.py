@@ -154,7 +154,9 @@ class Consortium(World):
         self._keys += 1
         identity = self.chain.records[name].identity
         keys = dict.fromkeys(identity.further_keys, f"{self._keys:064x}")
-        return replace(identity, account=f"0x{self._keys:02x}".ljust(42, "c"), further_keys=keys)
+        account = f"0x{self._keys:02x}".ljust(42, "c")
+        self.chain.balances[account] = 10**21  # this chain has no bridge to grant the ether for the rules contract
+        return replace(identity, account=account, further_keys=keys)
 
     def _switch(self, name, identity):
         self.former[name] = (*self.former.get(name, ()), self.chain.records[name].identity)

@@ -35,6 +35,7 @@ class World:
         self._monkeypatch.setattr("quorumkit.operations.network.load_network", lambda _: nodes)
         result = run(shlex.split(command))
         captured = self._capsys.readouterr()
+        self.log.append((captured.err + captured.out).rstrip())
         assert result == code, captured
         return json.loads(captured.out) if "--json" in command else captured.out + captured.err
 

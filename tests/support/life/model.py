@@ -123,6 +123,8 @@ class Model:
         if is_spare:
             yield "rotate", "node", "stolen"
         partners = self.admins.union(*(each.parties for each in self.contracts if name in each.parties))
+        if name in self.admins - self.seats:  # its message may ask any validator to propose its new account
+            partners |= self.seats
         if partners & self.away:
             return
         yield from [("rotate", "tm"), ("rotate", "tm", "stolen")]

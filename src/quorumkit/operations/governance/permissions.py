@@ -180,6 +180,8 @@ async def hand_over_roles(
             if "admin" not in step.roles:
                 await _as_admin(nodes, "grant" if step.grant else "revoke", step.accounts, step.roles, progress)
                 continue
+            if state and not nodes.controls_all and {*state.validators}.isdisjoint(_own_accounts(nodes)):
+                return _ask_validator(nodes, state, step)
             outcome = await change_role(nodes, step.accounts, "admin", grant=step.grant, progress=progress)
             (decision,) = outcome.decisions
             if not decision.passed:
@@ -191,6 +193,14 @@ async def hand_over_roles(
 
 def _own_accounts(nodes: Nodes) -> list[str]:
     return [node.identity.account.lower() for node in nodes.plan.members]
+
+
+def _ask_validator(nodes: Nodes, state: RulesState, step: RoleStep) -> str:
+    """Says how a change of admins begins, for an operator who has no vote."""
+    labels = labels_by_account(nodes)
+    who = next((f"{labels[each]} or another" for each in state.validators if each in labels), "a")
+    command = f"permissions {'grant' if step.grant else 'revoke'} {' '.join(step.accounts)} --role admin"
+    return f"ask {who} validator to run `quorumkit {command}`"
 
 
 def _ask_admin(nodes: Nodes, state: RulesState, action: str, accounts: Sequence[str], roles: Sequence[str]) -> str:

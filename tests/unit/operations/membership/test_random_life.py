@@ -34,6 +34,7 @@ STEPS = [
 
 SCRIPTS = [
     "add_validator:1 leave_or_return:1 rotate_account:1",  # one of six is away, so the old seat could not go
+    "switch_permissions:1 change_admin:5 rotate_account:1",  # an admin without a seat got no way forward
 ]
 """Lives that have shown faults. A step has its own seed, so others can be left out of a script."""
 
@@ -141,6 +142,8 @@ class Life:
         output = self.run(name, command, code=3 if name in self.seats or self.roles.get(name) else 0)
         if asked := re.search(r"ask (\w+) to run `quorumkit (.*?)`", output):  # only the message tells the admin
             self.run(*asked.groups(), code=0)
+        elif asked := re.search(r"another validator to run `quorumkit (.*?)`", output):
+            self.run(self.random.choice(sorted(self.seats - self.away - self.keyless)), asked[1])
 
     def rotate_validator_key(self):
         name = self.pick(self.members)
@@ -235,7 +238,7 @@ def life(monkeypatch, capsys, tmp_path, in_tmp_path):
     return Life(world)
 
 
-@pytest.mark.parametrize("seed", [*range(2), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 10))])
+@pytest.mark.parametrize("seed", [*range(2), *(pytest.param(seed, marks=pytest.mark.slow) for seed in range(2, 50))])
 def test_chain_follows_the_model(life, seed):
     chance = random.Random(seed)
     try:
