@@ -152,7 +152,8 @@ class Inviter:
             raise Refusal(
                 "invitation",
                 f"the invitation is for the present node key of {issued.name}, which this node does not have; "
-                "a node with another key needs an invitation with --replace",
+                "restore a later backup, or stop this node and join in a new directory, with new keys of all kinds and "
+                f"an invitation from `quorumkit members invite {issued.name} --replace`",
             )
         await self._updater.read_validators()
         with local.refusals_logged(source):  # its other keys may be outdated, which it learns once it is back
@@ -192,7 +193,7 @@ class Inviter:
             return None if ordinal not in (None, local.ordinal) else f"no other member is called {name}"
         if ordinal is not None:
             return (
-                f"{name} is a member already; if it has lost its node and has no backup, invite it with --replace; "
+                f"{name} is a member already; if it has lost its present node key, invite it with --replace; "
                 "if its node cannot find the network, with --returning"
             )
         if membership.next_ordinal > membership.max_ordinal:

@@ -297,7 +297,7 @@ class Life:
                 operator.attempt(f"recover apply {self.folder / 'recovery.json'}")
             elif "no validator that it knows vouches" in said and "return" not in tried:
                 tried.add("return")
-                if "--replace" in operator.attempt(self._invite(operator, " --returning")).err:
+                if "join in a new directory" in operator.attempt(self._invite(operator, " --returning")).err:
                     self.replace(name)
             elif keys := [key for key in re.findall(r"keys rotate --key (\w+)", said) if key not in tried]:
                 tried.add(keys[0])

@@ -369,6 +369,7 @@ def test_while_signatures_are_missing_the_exit_code_is_3(exchanged: FakePlatform
     assert run(["node", "replace", "node3", "-d", "bank"]) == 3
     captured = capsys.readouterr()
     assert captured.out.startswith("node3: 1 of 2 signatures (node1); it takes effect when 1 more of node2 have signed")
+    assert "compare with node3's operator: account 0xab, node key " in captured.out
     assert captured.err == "node2: node2: not running\n"
     answer = json.loads(printed(capsys, "node", "replace", "node3", "-d", "bank", "--json", code=3))
     assert answer["failures"] == {"node2": "node2: not running"}

@@ -171,6 +171,7 @@ def _enter(directory: NetworkDirectory, invitation: Invitation, own: OwnSettings
             raise _in_use(directory)
         check_request(spec, own.fields, directory)
         if _is_of_network(directory, directory.node(node_names(spec)[0]), invitation):
+            progress("this directory has joined before, and keeps its keys; new keys need a new directory")
             own.keys.install(directory.node(node_names(spec)[0]))
             _bring_state(directory, spec, own.state)
             return spec

@@ -279,5 +279,6 @@ def outcome(collected: Collected, label: Callable[[str], str] = str) -> str:
     )
     return (
         f"{name}: {len(answer['signed'])} of {needed} signatures ({signed}){own}; it takes effect when "
-        f"{needed - len(answer['signed'])} more {left}"
+        f"{needed - len(answer['signed'])} more {left}\n"
+        f"compare with {name}'s operator: account {answer['account']}, node key {answer['enode_key'][:16]}…"
     )

@@ -185,6 +185,7 @@ async def test_join_writes_a_members_directory_and_can_be_repeated(stage: Stage)
     assert (stage.ledger.path / "join-secret").read_bytes() == stage.bank.settings.secret.read_bytes()
     key = (node / NODEKEY).read_bytes()
     assert (await stage.join("--json", name=None)).json["member"] == "insurer"
+    assert "new keys need a new directory" in (await stage.join(name=None)).err
 
     node.rename(stage.ledger.node("joining"))  # as if the command was killed before its last step
     with pytest.raises(NodeError, match="files are missing"):
