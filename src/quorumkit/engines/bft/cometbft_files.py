@@ -333,6 +333,7 @@ LIGHT_PORT = "light"
 """Name of the port that serves joining nodes."""
 
 _MAX_RATE = 104_857_600  # bytes per second and connection
+_DEFAULT_FLUSH_PAUSE = 10  # milliseconds
 _TIMEOUTS = {"timeout_prevote": "300ms", "timeout_precommit": "300ms"}
 _TIMEOUT_DELTAS = {"timeout_prevote_delta": "500ms", "timeout_precommit_delta": "500ms", "timeout_propose_delta": "1s"}
 """Added to the timeouts after each round without a decision: on a busy machine, a large block may take many times as
@@ -368,8 +369,8 @@ def gossip_pause(peers: int) -> int:
 
 def flush_pause(peers: int) -> int:
     """Returns the time for which messages to a peer are collected, in milliseconds. A node tells each peer of each
-    vote, and CometBFT pads each write to a kilobyte. So its default of 10 suits only small networks."""
-    return min(max(10, 5 * peers // 2), 50)
+    vote, and CometBFT pads each write to a kilobyte. So its default suits only small networks."""
+    return min(max(_DEFAULT_FLUSH_PAUSE, 5 * peers // 2), 50)
 
 
 def listening_pause(validators: int, period: float) -> int:
@@ -416,7 +417,6 @@ def config_of(network: Network, node: Node) -> bytes:
             "persistent_peers": ",".join(map(peer_address, peers)),
             "unconditional_peer_ids": ",".join(node_id(peer.identity.further_keys[PEER]) for peer in peers),
             "persistent_peers_max_dial_period": "2s",
-            "flush_throttle_timeout": f"{flush_pause(len(peers))}ms",
             "send_rate": _MAX_RATE,
             "recv_rate": _MAX_RATE,
             "max_packet_msg_payload_size": 65536,
@@ -438,6 +438,8 @@ def config_of(network: Network, node: Node) -> bytes:
         "storage": {"discard_abci_responses": True},
         "tx_index": {"indexer": "null"},
     }
+    if (pause := flush_pause(len(peers))) != _DEFAULT_FLUSH_PAUSE:
+        tables["p2p"]["flush_throttle_timeout"] = f"{pause}ms"
     head = f"# {node.name} of {network.spec.name}: rendered from quorumkit.yaml; edit that instead.\n"
     return f"{head}{toml_lines(root)}\n{toml_tables(tables)}".encode()
 
