@@ -40,6 +40,8 @@ def network(bft, tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningNe
     path.mkdir()
     (path / "quorumkit.yaml").write_text(SPEC)
     with brought_up(path) as running:
+        # node1 pays its marker account by itself, in a block that must not come while a test counts blocks.
+        eventually(lambda: "lacks" not in running.ask(1, "quorumkit_markerAccount"), "the marker account's ether")
         yield running
 
 
