@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 import measuring
+from all import NAMES
 from results import EARLIER, blocks, with_results
 
 PAGE = """<!-- machine -->
@@ -35,8 +36,7 @@ def test_results_replace_their_tables_and_other_tables_count_as_earlier():
 
 def test_readme_has_a_block_for_each_benchmark():
     folder = measuring.ROOT / "benchmarks"
-    scripts = {path.stem for path in folder.glob("*.py")} - {"all", "distance", "measuring", "results"}
-    assert blocks((folder / "README.md").read_text(encoding="utf-8")).keys() == {"machine", *scripts}
+    assert blocks((folder / "README.md").read_text(encoding="utf-8")).keys() == {"machine", *NAMES}
 
 
 def test_row_has_median_and_range(capsys):
@@ -53,13 +53,7 @@ def test_unavailable_benchmark_is_skipped_with_a_message(name: str, tool: str, t
 
 
 def test_every_benchmark_has_the_common_options() -> None:
-    scripts = {path.stem for path in (measuring.ROOT / "benchmarks").glob("*.py")} - {
-        "all",
-        "distance",
-        "measuring",
-        "results",
-    }
-    assert len(scripts) >= 7
-    for name in scripts:
+    assert len(NAMES) >= 7
+    for name in NAMES:
         text = (measuring.ROOT / f"benchmarks/{name}.py").read_text(encoding="utf-8")
         assert "parser = options(__doc__" in text and "rounds_of(arguments)" in text and "Table(" in text, name
