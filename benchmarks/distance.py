@@ -2,7 +2,7 @@
 
 `quorumkit fault delay` can only hold back all data of a connection, so later messages pass with the first one, and it
 does not delay handshakes. Here the benchmark gets a network namespace, whose routes send the nodes' packets through a
-TUN device. That needs neither root nor the kernel's netem module, and changes nothing outside the namespace.
+TUN device. That works without the kernel's netem module, and changes nothing outside the namespace.
 """
 
 from __future__ import annotations

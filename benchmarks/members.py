@@ -162,6 +162,9 @@ def main() -> None:
             print(f"{size} validators, {round_trip} ms, {engine}: {figures}", file=sys.stderr)
             results[size, round_trip, engine].append(figures)
     print_table(results)
+    ours = (each for (_, _, engine), rounds in results.items() if engine == "bft" for each in rounds)
+    if any(math.inf in (each.public, each.private) for each in ours):
+        sys.exit("bft did not get all transactions into blocks")
 
 
 if __name__ == "__main__":
