@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import socket
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -193,6 +194,29 @@ def test_all_outputs_show_each_fault_and_its_end(consortium: Consortium, faults)
             consortium.assert_healthy()
     finally:
         destroy(consortium.carrier.path)
+
+
+def test_node_is_not_ready_while_its_json_rpc_server_cannot_start(bft, tmp_path: Path) -> None:
+    with running_members(tmp_path, 1) as (bank,), monitored(bank, tmp_path) as monitor:
+        before = own_status(bank)
+        url, server = urlsplit(before["rpc_url"]), psutil.Process(before["processes"]["rpc"])
+
+        def take_port() -> socket.socket | None:
+            with contextlib.suppress(OSError):
+                return socket.create_server((url.hostname, url.port))
+
+        program = server.parent()
+        program.suspend()  # so that the test gets the port before the next server
+        try:
+            server.kill()
+            taken = eventually(take_port, "the port is free")
+        finally:
+            program.resume()
+        with taken:
+            monitor.assert_shown("process_down", "its JSON-RPC server is restarting", "QuorumkitNodeNotReady")
+            assert "address already in use" in bank.run("status").out
+        monitor.assert_healthy()
+        assert own_status(bank)["pid"] == before["pid"]
 
 
 @pytest.mark.slow

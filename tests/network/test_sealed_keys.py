@@ -45,6 +45,7 @@ def test_runbook_with_vault(tmp_path, monkeypatch):
 
         tutorial.follow("Seal a running network", "Seal a node from its first start", tmp_path, here, PAGE)
 
+        assert {node["state"] for node in network.reported().values()} == {"running"}
         network.on_node("keys rotate node1", "--key", "tm")
         assert "keeps it" in network.on_node("keys rotate node1", "--key", "tm").out
         secrets += secrets_of(network.node(1))

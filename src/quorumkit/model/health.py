@@ -22,7 +22,7 @@ NOT_READY, PEERS_MISSING, SLOW_BLOCK = "not_ready", "peers_missing", "slow_block
 CLOCK, PRIVATE, STUCK = "clock", "private", "transactions_stuck"
 
 KEYS_OUTDATED, SECOND_COPY, PORT_CLOSED = "keys_outdated", "second_copy", "port_closed"
-UNKNOWN_MEMBER = "unknown_member"
+UNKNOWN_MEMBER, PROCESS_DOWN = "unknown_member", "process_down"
 DECISION_WAITS, BLOCKED = "decision_waits", "contracts_blocked"
 
 WAITING_DECISION = Problem(DECISION_WAITS, "a decision waits for its operator", "see `quorumkit votes`", warning=True)

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from quorumkit.engines.process_spec import GROUP_STOP_TIMEOUT, PartSpec, TaskSpec, in_order, stop_share
+from quorumkit.engines.process_spec import GROUP_STOP_TIMEOUT, PartSpec, ProcessSpec, TaskSpec, in_order, stop_share
 from quorumkit.errors import NodeError, QuorumkitError
 from quorumkit.model.node_record import NodeRecord
 from quorumkit.node.log import ErrorReporter, LogSink, format_log_line
@@ -50,7 +50,7 @@ class Group:
         services: TaskServices | None = None,
     ) -> None:
         """`main` is the name of the client's process; messages about it omit the name. `changed` is called when a
-        process starts or ends. `services` is required if there are tasks.
+        process starts, ends or is ready again. `services` is required if there are tasks.
 
         Raises:
             ValueError: see `in_order`.
@@ -79,6 +79,11 @@ class Group:
     def pids(self) -> dict[str, int]:
         """Pids of the running processes, by name."""
         return {name: part.pid for name, part in self._parts.items() if part.pid is not None}
+
+    @property
+    def outages(self) -> list[tuple[ProcessSpec, str]]:
+        """The processes that restart on their own and are not ready again, each with the reason."""
+        return [(part.spec, part.outage) for part in self._parts.values() if isinstance(part, Process) and part.outage]
 
     async def run(self) -> GroupExit:
         """Starts all parts, each as soon as the parts before it are ready. Returns when all have ended: after a part

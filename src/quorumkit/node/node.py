@@ -304,7 +304,7 @@ class Node:
             self._log,
             self.reporter,
             main=client,
-            changed=self._update_pids,
+            changed=self._update_processes,
             services=TaskServices(record=lambda: self.record, publish=self._state.publish),
         )
         watch = Watch(self.directory, self.record, prepared.genesis, self._state)
@@ -329,10 +329,11 @@ class Node:
         await watch.is_checked.wait()  # a client that is about to be refused must not count as started
         self._state.on_all_ready()
 
-    def _update_pids(self) -> None:
+    def _update_processes(self) -> None:
         if self._group is not None:
             self.status.processes = self._group.pids
             self.status.pid = self._group.pids.get(self._client)
+            self._state.on_outages(self._group.outages)
             for notify in self.processes_changed:
                 notify()
             self._set_state(self.status.state, self.status.error)

@@ -51,10 +51,12 @@ class Process:
         *,
         changed: Callable[[], None] = lambda: None,
     ) -> None:
-        """`changed` is called when the process starts or ends."""
+        """`changed` is called when the process starts or ends, and when `outage` changes."""
         self.spec = spec
         self.ready = asyncio.Event()
         """Set once the process is ready; stays set during restarts."""
+        self.outage: str | None = None
+        """The reason why a process that was ready restarts on its own, until it is ready again."""
         self.failure: NodeError | None = None
         """The reason for which the process was given up, if it was."""
         self.exit_message: str | None = None
@@ -142,7 +144,19 @@ class Process:
     def restart_for_keys(self) -> None:
         """Ends the process if it restarts on its own and reads keys, so that it gets the current ones."""
         if self.spec.restarts_alone and self.spec.keys and self._process is not None:
+            self._note_outage("it reads its keys again")
             _send(self._process, self.spec.stop)
+
+    def _note_outage(self, reason: str) -> None:
+        if self.spec.restarts_alone and self.ready.is_set() and not self._stop_requested.is_set():
+            self.outage = reason
+        self._changed()
+
+    def _note_ready(self) -> None:
+        self.ready.set()
+        if self.outage:
+            self.outage = None
+            self._changed()
 
     async def run_to_end(self) -> str | None:
         """Runs a command that is expected to end. Returns the error if it failed.
@@ -171,6 +185,7 @@ class Process:
                 how = f"ended with {self.returncode}"
             except EngineError as error:
                 self.exit_message = how = error.message
+                self._note_outage(how)
             if self._stop_requested.is_set():
                 return
             if time.monotonic() - began > ALONE_MAX_RESTART_DELAY:
@@ -197,7 +212,7 @@ class Process:
                 os.close(write_end)
             self._changed()
             if self.spec.ready is None:
-                self.ready.set()
+                self._note_ready()
             # After an error the same iterator is read on, so that only the failing line is lost.
             copy = functools.partial(self._copy_output, lines_of(output))
             read = restart_on_error(copy, f"the log of its {self.spec.words}", self._reporter)
@@ -210,7 +225,7 @@ class Process:
             finally:
                 await _cancelled(*watches, *ends)
                 await self._end(process, reading)
-                self._changed()
+                self._note_outage(self.reason)
 
     async def _spawn(self, output: int) -> asyncio.subprocess.Process:
         try:
@@ -236,8 +251,9 @@ class Process:
         spec = self.spec
         noise = RepeatedLineFilter(spec.noise)
         async for line in lines:
-            if isinstance(spec.ready, LogReadinessProbe) and not self.ready.is_set() and spec.ready.matches(line):
-                self.ready.set()
+            is_starting = self.outage or not self.ready.is_set()
+            if is_starting and isinstance(spec.ready, LogReadinessProbe) and spec.ready.matches(line):
+                self._note_ready()
             if not noise.matches(line):
                 self._log.line(spec.log_prefix + line)
             self.exit_message = spec.exit_reason(line) or self.exit_message
@@ -259,7 +275,7 @@ class Process:
         if isinstance(check := self.spec.ready, HttpReadinessProbe):
             while not await is_answered(self._directory / check.socket, check.path, check.word):  # noqa: ASYNC110
                 await asyncio.sleep(_POLL)
-        self.ready.set()
+        self._note_ready()
 
     async def _stop_if_unresponsive(self, pid: int, silent: asyncio.Event) -> None:
         """Ends a process that runs but no longer answers. It restarts on its own or together with its group."""

@@ -10,8 +10,10 @@ from pathlib import Path
 from typing import Any
 
 from quorumkit.engines.base import ClientEvents, ConsensusStatus, driver_of
+from quorumkit.engines.process_spec import ProcessSpec
 from quorumkit.errors import GenesisMismatchError, RpcError
 from quorumkit.ethereum.rpc import Rpc
+from quorumkit.model.health import PROCESS_DOWN
 from quorumkit.model.node_record import NodeRecord
 from quorumkit.model.node_status import CHECKPOINT_INTERVAL, HALTED, IDLE_PERIOD, PRIVATE_SYNCING, NodeStatus, State
 from quorumkit.model.problems import Problem, ProblemList
@@ -57,6 +59,7 @@ class RunningState:
         self._first_block: int | None = None
         self._highest = -1
         self._account_open = False
+        self._is_port_down = False
         self._was_ready = False
         self._is_stalled = False
         self._is_held = False
@@ -77,7 +80,7 @@ class RunningState:
         """Notes that the client has ended."""
         self._record = self._consensus = self._first_block = None
         self._highest = -1
-        self._account_open = self._was_ready = self._is_stalled = self._is_silent = False
+        self._account_open = self._was_ready = self._is_stalled = self._is_silent = self._is_port_down = False
         if self._stall_timer is not None:
             self._stall_timer.cancel()
         status = self._status
@@ -156,6 +159,14 @@ class RunningState:
         """Notes that all parts of the node are ready, such as the JSON-RPC server."""
         self._status.opening = False
         self._update_state()
+
+    def on_outages(self, outages: Collection[tuple[ProcessSpec, str]]) -> None:
+        """Notes the processes that restart while the client runs, each with the reason."""
+        texts = [f"its {spec.words} is restarting ({reason})" for spec, reason in outages]
+        self.on_problems("processes", [Problem(PROCESS_DOWN, text, "see `quorumkit logs`") for text in texts])
+        was_down, self._is_port_down = self._is_port_down, any(spec.serves_json_rpc for spec, _ in outages)
+        if was_down != self._is_port_down and self._status.started:
+            self._update_state()
 
     def on_consensus_status(self, consensus: ConsensusStatus) -> None:
         """Applies the node's consensus status. The chain decides the node's current role; the node's files only contain
@@ -249,7 +260,7 @@ class RunningState:
             self._set_state("stalled", problem)
         elif in_sync and self._account_open and not status.opening and not problem:
             self._was_ready = True
-            progress = status.figures.get(PRIVATE_SYNCING)
+            progress = "it does not serve JSON-RPC" if self._is_port_down else status.figures.get(PRIVATE_SYNCING)
             self._set_state("syncing" if progress else "running", progress)
         else:
             self._set_state("waiting" if alone else "syncing", problem)

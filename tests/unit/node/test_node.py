@@ -138,6 +138,19 @@ async def test_process_that_restarts_alone_leaves_the_node_running(directory: Pa
         assert (supervised.node.status.restarts, supervised.node.status.pid) == (0, before["client"])
 
 
+async def test_process_that_restarts_alone_is_a_problem_until_it_is_ready_again(directory):
+    async with supervised_node(directory) as supervised:
+        node = supervised.node
+        node.start()
+        await supervised.is_running()
+        (directory / "store.does").write_text("dies")
+        supervised.kill("store")
+        await until(lambda: [each.text for each in node.problems.all] == ["its store is restarting (it dies)"])
+        assert node.status.ready
+        (directory / "store.does").unlink()
+        await until(lambda: not node.problems.all)
+
+
 async def test_node_that_keeps_crashing_is_failed_until_it_is_repaired(directory: Path) -> None:
     (directory / "store.does").write_text("dies")
 

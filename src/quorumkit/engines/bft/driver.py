@@ -141,6 +141,7 @@ _POOL_POLL = 5.0  # seconds
 _SEATS_PAUSE = 0.2  # seconds
 _PRIVATE_POLL = 2.0  # seconds
 _RECOVERY_POLL = 0.25  # seconds
+_OPENING = "opening its private state"
 
 GETH, COMETBFT = "geth", "cometbft"
 
@@ -209,7 +210,7 @@ class BftMonitor:
             tasks.append(asyncio.create_task(keep_gas_price_zero(ipc, self._directory, self._record)))
         if self._record.tm is not None:
             if not self._has_run:
-                self._report.publish(PRIVATE_SYNCING, "opening its private state")
+                self._report.publish(PRIVATE_SYNCING, _OPENING)
             tasks.append(asyncio.create_task(publish_private_state(self._json_rpc, self._report)))
             markers = MarkerAccounts(self._directory, lambda: self._record, self._report)
             tasks.append(asyncio.create_task(markers.follow(ipc)))
@@ -282,7 +283,12 @@ async def publish_private_state(socket: Path, report: ClientEvents) -> None:
                         report.publish("private_problem", status.get("problem") or None)
                         is_current = _publish_recovery(status, report) and not status.get("syncing")
                         report.publish(PRIVATE_SYNCING, _private_progress(status))
-                    await asyncio.sleep(_PRIVATE_POLL if is_current else _RECOVERY_POLL)
+                    with contextlib.suppress(TimeoutError):
+                        async with asyncio.timeout(_PRIVATE_POLL if is_current else _RECOVERY_POLL):
+                            await rpc.closed()
+            except RpcError:
+                if not rpc.is_open:  # the server has ended, and the next one syncs first
+                    report.publish(PRIVATE_SYNCING, _OPENING)
             finally:
                 await rpc.close()
         await asyncio.sleep(_RECOVERY_POLL)

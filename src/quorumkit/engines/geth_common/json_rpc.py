@@ -115,6 +115,7 @@ def json_rpc_server(
         liveness=LivenessProbe(engine.ipc, "rpc_modules"),  # the JSON-RPC server answers this without geth
         keys=(KeyFile(str(PRIVATE_STATE_KEY), flag="--private-state-key"),),
         restarts_alone=True,
+        serves_json_rpc=True,
         log_prefix="JSON-RPC: ",
         exit_reason=exit_reason,
         unlink_first=(engine.ipc,),

@@ -9,9 +9,12 @@ from functools import partial
 from typing import Any
 
 from quorumkit.errors import NodeError, NotRunningError, RpcError, UsageError, WaitTimeoutError
+from quorumkit.model.health import PROCESS_DOWN
+from quorumkit.model.node_status import PRIVATE_SYNCING, NodeStatus
 from quorumkit.model.seal import KeysSpec, own_credentials
 from quorumkit.model.spec import sealing_problem
 from quorumkit.node.sealing import manage_keys
+from quorumkit.operations.waiting import wait_until_status
 from quorumkit.platforms.credentials import shell_credentials, try_pin
 from quorumkit.platforms.handle import Answers
 from quorumkit.platforms.nodes import OpenNetwork
@@ -34,7 +37,7 @@ async def seal_keys(
     nodes: OpenNetwork, names: Sequence[str], wanted: KeysSpec, identity: str | None, progress: Progress
 ) -> dict[str, NodeKeys]:
     """Seals the keys of these nodes, or moves their seals to another service. Waits until the running nodes have
-    encrypted their stores too; blocks continue meanwhile. `identity` is the text of an offline key's file.
+    encrypted and opened their stores; blocks continue meanwhile. `identity` is the text of an offline key's file.
 
     Raises:
         UsageError: the engine cannot seal keys.
@@ -53,7 +56,15 @@ async def seal_keys(
     if outdated := [name for name, keys in found.items() if keys["stores_in_clear"] and name in running]:
         progress("encrypting the private contracts and payloads")
         found |= _all(await nodes.each(partial(_until_encrypted, nodes), outdated))
+        for name in outdated:
+            await wait_until_status(nodes, name, _has_reopened, "sealed, but its private state is not open", progress)
     return found
+
+
+def _has_reopened(status: NodeStatus) -> bool:
+    """Whether the restarted processes work again. The node need not be ready, as the chain may lack its quorum."""
+    is_down = any(problem.code == PROCESS_DOWN for problem in status.problems or ())
+    return not is_down and not status.figures.get(PRIVATE_SYNCING)
 
 
 async def _until_encrypted(nodes: OpenNetwork, name: str) -> NodeKeys:

@@ -12,6 +12,7 @@ import pytest
 from quorumkit.engines.base import ConsensusStatus
 from quorumkit.engines.bft import driver
 from quorumkit.engines.node_files import record_of
+from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import IpcRpc
 from quorumkit.model.node_status import NodeStatus, State
 from quorumkit.node.state import RunningState
@@ -24,11 +25,21 @@ class FakeServer:
 
     def __init__(self) -> None:
         self.status = {"block": 1200, "head": 30000, "contracts": 0, "stopped": [], "syncing": True}
+        self.ended = asyncio.Event()
+
+    @property
+    def is_open(self) -> bool:
+        return not self.ended.is_set()
+
+    async def closed(self) -> None:
+        await self.ended.wait()
 
     async def connect(self, socket: Path, *, where: str) -> FakeServer:
         return self
 
     async def call(self, method: str) -> dict[str, Any]:
+        if not self.is_open:
+            raise RpcError("the connection is closed")
         return self.status
 
     async def close(self) -> None:
@@ -38,6 +49,7 @@ class FakeServer:
 async def test_node_is_not_ready_while_it_rebuilds_its_private_state(monkeypatch: pytest.MonkeyPatch) -> None:
     server, network, status = FakeServer(), planned(spec_of(1)), NodeStatus("node1")
     monkeypatch.setattr(IpcRpc, "connect", server.connect)
+    monkeypatch.setattr(driver, "_PRIVATE_POLL", 3600)  # the end of the server must show without a poll
 
     def set_state(state: State, error: str | None) -> None:
         status.state, status.error = state, error
@@ -56,6 +68,8 @@ async def test_node_is_not_ready_while_it_rebuilds_its_private_state(monkeypatch
         await until(lambda: status.error == "fetching private transactions from the other members")
         server.status["syncing"] = False
         await until(lambda: status.ready and status.error is None)
+        server.ended.set()
+        await until(lambda: (status.state, status.error) == ("syncing", "opening its private state"))
     finally:
         state.forget()
         publishing.cancel()
