@@ -125,7 +125,7 @@ def write_before_start(network: OpenNetwork, progress: Progress) -> None:
     if network.spec.runtime == "process" and not network.spec.member:  # a founder edits its spec before the start
         raise UsageError(
             "with exchanged identities there is nothing to prepare: each node generates its own keys",
-            hint=f"quorumkit up --exchange {network.directory.path}",
+            hint=f"quorumkit up --exchange {network.directory.path}, with your other options",
         )
     write_start_files(network)
 
