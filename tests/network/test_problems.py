@@ -213,10 +213,25 @@ def test_node_is_not_ready_while_its_json_rpc_server_cannot_start(bft, tmp_path:
         finally:
             program.resume()
         with taken:
-            monitor.assert_shown("process_down", "its JSON-RPC server is restarting", "QuorumkitNodeNotReady")
+            eventually(lambda: "keeps exiting" in bank.run("status").out, "the third crash")
+            monitor.assert_shown("process_down", "its JSON-RPC server keeps exiting", "QuorumkitNodeNotReady")
             assert "address already in use" in bank.run("status").out
         monitor.assert_healthy()
         assert own_status(bank)["pid"] == before["pid"]
+
+
+def test_node_names_its_processes_that_hang(bft, tmp_path: Path) -> None:
+    with running_members(tmp_path, 1) as (bank,):
+        pids = own_status(bank)["processes"]
+        with contextlib.ExitStack() as stack:
+            for name in ("rpc", "tm"):
+                (process := psutil.Process(pids[name])).suspend()
+                stack.callback(process.resume)
+            for text in ("its JSON-RPC server does not answer", "its transaction manager does not answer"):
+                eventually(lambda text=text: text in bank.run("status").out, text, timeout=60, pause=2)
+            assert own_status(bank)["state"] == "syncing"
+        eventually(lambda: not codes_of(bank), "the end of the problems", pause=0.5)
+        assert own_status(bank)["processes"] == pids
 
 
 @pytest.mark.slow

@@ -125,7 +125,7 @@ class ProcessSpec:
     unlink_first: tuple[Path, ...] = ()
     """Files below the node's directory that a killed process leaves behind, and that would prevent its next start."""
     serves_json_rpc: bool = False
-    """Whether applications reach the node through this process, so that the node is not ready while it restarts."""
+    """Whether applications reach the node through this process, so that the node is not ready while it is down."""
 
     @property
     def words(self) -> str:

@@ -95,12 +95,22 @@ class Manager(Protocol):
 
 
 def manager_process(
-    argv: list[str], *, ready_timeout: float, apart: bool, environment: dict[str, str] | None = None
+    argv: list[str],
+    *,
+    ready_timeout: float,
+    apart: bool,
+    environment: dict[str, str] | None = None,
+    probed: bool = False,
 ) -> ProcessSpec:
     """Returns the process of any transaction manager. It starts before the client, which needs it from the start. It
     restarts without the client, which tolerates a short interruption. On SIGHUP it reads its files again, or exits and
-    is restarted."""
-    from quorumkit.engines.process_spec import HttpReadinessProbe, KeyFile, ProcessSpec  # only needed to run nodes
+    is restarted. If it is `probed`, it is also restarted when it hangs."""
+    from quorumkit.engines.process_spec import (
+        HttpReadinessProbe,
+        KeyFile,
+        LivenessProbe,
+        ProcessSpec,
+    )  # only needed to run nodes
 
     return ProcessSpec(
         name=TM_PROCESS,
@@ -110,6 +120,7 @@ def manager_process(
         keys=(KeyFile("tm/*.key"), KeyFile(str(PAYLOADS_KEY))),
         ready=HttpReadinessProbe(TM_SOCKET, word="up!"),
         ready_timeout=ready_timeout,
+        liveness=LivenessProbe(TM_SOCKET, "upcheck", is_http=True) if probed else None,
         restarts_alone=True,
         is_external=apart,
         stop_timeout=_STOP_TIMEOUT,

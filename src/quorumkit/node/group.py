@@ -50,7 +50,7 @@ class Group:
         services: TaskServices | None = None,
     ) -> None:
         """`main` is the name of the client's process; messages about it omit the name. `changed` is called when a
-        process starts, ends or is ready again. `services` is required if there are tasks.
+        process starts or ends, or `outages` change. `services` is required if there are tasks.
 
         Raises:
             ValueError: see `in_order`.
@@ -82,7 +82,7 @@ class Group:
 
     @property
     def outages(self) -> list[tuple[ProcessSpec, str]]:
-        """The processes that restart on their own and are not ready again, each with the reason."""
+        """The processes that are down while the others run; see `Process.outage`."""
         return [(part.spec, part.outage) for part in self._parts.values() if isinstance(part, Process) and part.outage]
 
     async def run(self) -> GroupExit:

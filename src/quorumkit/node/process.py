@@ -11,29 +11,31 @@ import time
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from pathlib import Path
-from typing import Any, Self
+from typing import Any
 
 from quorumkit.engines.process_spec import (
     MARK,
     HttpReadinessProbe,
-    LivenessProbe,
     LogReadinessProbe,
     ProcessSpec,
     RepeatedLine,
 )
-from quorumkit.errors import EngineError, NodeError, RpcError
-from quorumkit.ethereum.rpc import IpcRpc
+from quorumkit.errors import EngineError, NodeError
 from quorumkit.model.node_status import FAILED_AFTER
+from quorumkit.node import liveness
 from quorumkit.node.log import ErrorReporter, LogSink, format_log_line, restart_on_error
 from quorumkit.node.sealing import handed_over
 from quorumkit.util.tasks import Backoff
-from quorumkit.util.unix_sockets import is_answered, unix_http_get
+from quorumkit.util.unix_sockets import is_answered
 
 _POLL = 0.02
 
 _OUTPUT_TIMEOUT = 3.0
 """Seconds within which the output must close after the process has ended. Otherwise a child process still holds it, and
 is stopped too."""
+
+HANG_STOP_TIMEOUT = 10.0
+"""Seconds that a hung client gets to exit after SIGTERM before it is killed. A hang mostly also blocks a clean exit."""
 
 _LOG_SAYS = "see its lines in the log"
 
@@ -55,8 +57,6 @@ class Process:
         self.spec = spec
         self.ready = asyncio.Event()
         """Set once the process is ready; stays set during restarts."""
-        self.outage: str | None = None
-        """The reason why a process that was ready restarts on its own, until it is ready again."""
         self.failure: NodeError | None = None
         """The reason for which the process was given up, if it was."""
         self.exit_message: str | None = None
@@ -74,6 +74,20 @@ class Process:
         self._ending: asyncio.Timeout | None = None
         self._has_ended = False
         self._deaths = 0
+        self._recent_crashes = 0
+        self._restart_reason = ""
+        self._is_restarting = self._is_late = False
+
+    @property
+    def outage(self) -> str | None:
+        """What is wrong with a process that was ready and restarts on its own, as the end of a sentence."""
+        if not self.spec.restarts_alone or not self.ready.is_set():
+            return None
+        if self._recent_crashes >= ALONE_MAX_CRASHES:
+            return f"keeps exiting ({self._restart_reason})"
+        if self._is_restarting:
+            return f"is restarting ({self._restart_reason})"
+        return "does not answer" if self._is_late else None
 
     @property
     def pid(self) -> int | None:
@@ -144,18 +158,23 @@ class Process:
     def restart_for_keys(self) -> None:
         """Ends the process if it restarts on its own and reads keys, so that it gets the current ones."""
         if self.spec.restarts_alone and self.spec.keys and self._process is not None:
-            self._note_outage("it reads its keys again")
+            self._note_restart("it reads its keys again")
             _send(self._process, self.spec.stop)
 
-    def _note_outage(self, reason: str) -> None:
-        if self.spec.restarts_alone and self.ready.is_set() and not self._stop_requested.is_set():
-            self.outage = reason
+    def _note_restart(self, reason: str) -> None:
+        if not self._stop_requested.is_set():
+            self._restart_reason, self._is_restarting = reason, True
         self._changed()
 
     def _note_ready(self) -> None:
         self.ready.set()
-        if self.outage:
-            self.outage = None
+        if self._is_restarting:
+            self._is_restarting = False
+            self._changed()
+
+    def _note_late(self, is_late: bool) -> None:
+        if is_late != self._is_late:
+            self._is_late = is_late
             self._changed()
 
     async def run_to_end(self) -> str | None:
@@ -185,7 +204,7 @@ class Process:
                 how = f"ended with {self.returncode}"
             except EngineError as error:
                 self.exit_message = how = error.message
-                self._note_outage(how)
+                self._note_restart(how)
             if self._stop_requested.is_set():
                 return
             if time.monotonic() - began > ALONE_MAX_RESTART_DELAY:
@@ -225,7 +244,10 @@ class Process:
             finally:
                 await _cancelled(*watches, *ends)
                 await self._end(process, reading)
-                self._note_outage(self.reason)
+                self._is_late = False
+                if process.returncode and self.ready.is_set() and not self._stop_requested.is_set():
+                    self._recent_crashes += 1
+                self._note_restart(self.reason)
 
     async def _spawn(self, output: int) -> asyncio.subprocess.Process:
         try:
@@ -251,7 +273,7 @@ class Process:
         spec = self.spec
         noise = RepeatedLineFilter(spec.noise)
         async for line in lines:
-            is_starting = self.outage or not self.ready.is_set()
+            is_starting = self._is_restarting or not self.ready.is_set()
             if is_starting and isinstance(spec.ready, LogReadinessProbe) and spec.ready.matches(line):
                 self._note_ready()
             if not noise.matches(line):
@@ -270,6 +292,13 @@ class Process:
         if self.spec.liveness is not None:
             watch = functools.partial(self._stop_if_unresponsive, pid, silent)
             yield restart_on_error(watch, "the liveness check", self._reporter)
+        if self._recent_crashes:
+            yield self._forget_crashes()
+
+    async def _forget_crashes(self) -> None:
+        await asyncio.sleep(ALONE_MAX_RESTART_DELAY)
+        self._recent_crashes = 0
+        self._changed()
 
     async def _wait_until_ready(self) -> None:
         if isinstance(check := self.spec.ready, HttpReadinessProbe):
@@ -282,14 +311,14 @@ class Process:
         sign = self.spec.liveness
         assert sign is not None
         await self.ready.wait()
-        await until_unresponsive(self._directory, sign, pid)
+        await liveness.until_unresponsive(self._directory, sign, pid, self._note_late)
         if self._stop_requested.is_set():
             return
         self._stop_timeout = HANG_STOP_TIMEOUT
-        reason = f"its {self.spec.words} has not answered for {SILENT_AFTER:g} s"
+        reason = f"its {self.spec.words} has not answered for {liveness.SILENT_AFTER:g} s"
         self._write_log("WARN", f"{reason}: stopping it")
         if not self.spec.restarts_alone:
-            self.silent_since = time.monotonic() - SILENT_AFTER
+            self.silent_since = time.monotonic() - liveness.SILENT_AFTER
             self._give_up(reason)
         silent.set()
 
@@ -453,7 +482,8 @@ ALONE_MAX_RESTART_DELAY = 10.0
 resets the delay."""
 
 ALONE_MAX_CRASHES = 3
-"""Number of exits before the process was ever ready, after which it is given up for this start of the node."""
+"""Number of exits before the process was ever ready, after which it is given up for this start of the node.
+After so many later crashes in a row, it counts as down until a run has lasted for the maximum delay."""
 
 MAX_CRASHES = 30
 CRASH_WINDOW = 600.0
@@ -518,118 +548,3 @@ class RestartPolicy:
     def _start_over(self) -> None:
         self._consecutive = 0
         self._backoff.start_over()
-
-
-# Liveness check: tells a hung client from one that is slow or paused on purpose.
-
-
-SILENT_AFTER = 120.0
-"""Seconds after which an unanswered request counts as a hang. The request costs a client nothing (`LivenessProbe`):
-with twenty busy processes next to four nodes on two cores, the slowest of 1482 answers took 0.3 s. So an answer that
-takes this long is not due to load, but to a deadlock. For example, GoQuorum's raft takes a read lock twice
-(raft/handler.go, NodeInfo), and hangs permanently if a writer comes in between."""
-
-PROBE_INTERVAL = 10.0
-"""Seconds between an answer and the next request."""
-
-POLL_INTERVAL = 1.0
-"""Seconds between two checks of an unanswered request."""
-
-MAX_DELAY = 0.5
-"""Maximum delay of a check, in seconds. If more time has passed, the machine was busy or suspended, perhaps with the
-client, and that time is not counted."""
-
-HANG_STOP_TIMEOUT = 10.0
-"""Seconds that a hung client gets to exit after SIGTERM before it is killed. A hang mostly also blocks a clean exit."""
-
-
-class AnswerTimer:
-    """Measures the waiting time for one answer. Pure; times are in seconds of any one clock."""
-
-    def __init__(self, now: float) -> None:
-        """Starts measuring at `now`."""
-        self._last = now
-        self._seconds = 0.0
-
-    def look(self, now: float, *, stopped: bool) -> float:
-        """The waiting time that counts until now. A stopped process was paused on purpose, so its waiting time starts
-        again at 0 when it continues."""
-        elapsed, self._last = now - self._last, now
-        if stopped:
-            self._seconds = 0.0
-        elif elapsed <= POLL_INTERVAL + MAX_DELAY:
-            self._seconds += elapsed
-        return self._seconds
-
-
-async def until_unresponsive(directory: Path, sign: LivenessProbe, pid: int) -> None:
-    """Returns once the client in a node directory has answered at least once and then not for `SILENT_AFTER`; otherwise
-    never.
-
-    An error counts as an answer. If nothing listens on the socket, the client is still starting or already ending, and
-    does not count as hung.
-    """
-    socket = directory / sign.socket
-    has_answered = False
-    while True:
-        try:
-            connection = await (_HttpConnection if sign.is_http else IpcRpc).connect(socket)
-        except RpcError:
-            await asyncio.sleep(POLL_INTERVAL)
-            continue
-        async with connection:
-            while connection.is_open:
-                answered = await _is_answered(connection, sign.method, pid)
-                if has_answered and not answered:
-                    return
-                has_answered |= answered and connection.is_open
-                await asyncio.sleep(PROBE_INTERVAL if connection.is_open else POLL_INTERVAL)
-
-
-class _HttpConnection:
-    """Connection to a process with HTTP probes. Each request opens its own connection."""
-
-    def __init__(self, socket: Path) -> None:
-        self._socket = socket
-        self.is_open = True
-
-    @classmethod
-    async def connect(cls, socket: Path) -> Self:
-        return cls(socket)
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(self, *exc: object) -> None:
-        pass
-
-    async def call(self, method: str, *params: Any, timeout: float) -> Any:
-        try:
-            return await unix_http_get(self._socket, f"/{method}", timeout=None)
-        except RpcError:
-            self.is_open = False
-            raise
-
-
-async def _is_answered(rpc: IpcRpc | _HttpConnection, method: str, pid: int) -> bool:
-    """Whether the request is answered, or the connection closed, within `SILENT_AFTER`."""
-    waiting = AnswerTimer(time.monotonic())
-    request = asyncio.create_task(rpc.call(method, timeout=float("inf")))
-    try:
-        while not (await asyncio.wait([request], timeout=POLL_INTERVAL))[0]:
-            if waiting.look(time.monotonic(), stopped=_is_stopped(pid)) >= SILENT_AFTER:
-                return False
-        return True
-    finally:
-        request.cancel()
-        await asyncio.gather(request, return_exceptions=True)
-
-
-def _is_stopped(pid: int) -> bool:
-    """Whether the process is stopped, by SIGSTOP or by a debugger."""
-    import psutil
-
-    try:
-        return psutil.Process(pid).status() in (psutil.STATUS_STOPPED, psutil.STATUS_TRACING_STOP)
-    except psutil.Error:
-        return False

@@ -13,7 +13,7 @@ from quorumkit.engines.base import ClientEvents, ConsensusStatus, driver_of
 from quorumkit.engines.process_spec import ProcessSpec
 from quorumkit.errors import GenesisMismatchError, RpcError
 from quorumkit.ethereum.rpc import Rpc
-from quorumkit.model.health import PROCESS_DOWN
+from quorumkit.model.health import PROCESS_DOWN, label_of
 from quorumkit.model.node_record import NodeRecord
 from quorumkit.model.node_status import CHECKPOINT_INTERVAL, HALTED, IDLE_PERIOD, PRIVATE_SYNCING, NodeStatus, State
 from quorumkit.model.problems import Problem, ProblemList
@@ -161,9 +161,11 @@ class RunningState:
         self._update_state()
 
     def on_outages(self, outages: Collection[tuple[ProcessSpec, str]]) -> None:
-        """Notes the processes that restart while the client runs, each with the reason."""
-        texts = [f"its {spec.words} is restarting ({reason})" for spec, reason in outages]
-        self.on_problems("processes", [Problem(PROCESS_DOWN, text, "see `quorumkit logs`") for text in texts])
+        """Notes the processes that are down while the client runs; see `Process.outage`."""
+        name = label_of(self._status)
+        remedy = f"see `quorumkit logs {name}`; if it lasts, run `quorumkit node restart {name}`"
+        problems = [Problem(PROCESS_DOWN, f"its {spec.words} {outage}", remedy) for spec, outage in outages]
+        self.on_problems("processes", problems)
         was_down, self._is_port_down = self._is_port_down, any(spec.serves_json_rpc for spec, _ in outages)
         if was_down != self._is_port_down and self._status.started:
             self._update_state()

@@ -159,7 +159,7 @@ class Builtin:
 
     def process(self, program: Path | None, *, apart: bool = False) -> ProcessSpec:
         command = [sys.executable, "-P", "-m", "quorumkit.tm", self.config]
-        return manager_process(command, ready_timeout=self.ready_timeout, apart=apart)
+        return manager_process(command, ready_timeout=self.ready_timeout, apart=apart, probed=True)
 
     def image(self, spec: TransactionManagerSpec) -> str | None:
         return None

@@ -24,12 +24,13 @@ from quorumkit.model.engine import engine_profile
 from quorumkit.model.network import plan
 from quorumkit.model.node_record import NodeRecord
 from quorumkit.model.node_status import State
+from quorumkit.node import liveness
 from quorumkit.node import process as silence
 from quorumkit.node.group import Group
+from quorumkit.node.liveness import MAX_DELAY, POLL_INTERVAL, AnswerTimer, until_unresponsive
 from quorumkit.node.log import ErrorReporter, StandardOutput
 from quorumkit.node.node import Node
 from quorumkit.node.prepare import Genesis, Prepared
-from quorumkit.node.process import MAX_DELAY, POLL_INTERVAL, AnswerTimer, until_unresponsive
 from support.logs import Log
 from support.running_node import run_node
 from support.samples import endpoints_number, identity_number, planned, spec_of
@@ -70,9 +71,9 @@ def test_paused_client_gets_a_full_timeout_after_resuming() -> None:
 
 @pytest.fixture
 def quick(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(silence, "PROBE_INTERVAL", 0.01)
-    monkeypatch.setattr(silence, "POLL_INTERVAL", 0.02)
-    monkeypatch.setattr(silence, "SILENT_AFTER", 0.2)
+    monkeypatch.setattr(liveness, "PROBE_INTERVAL", 0.01)
+    monkeypatch.setattr(liveness, "POLL_INTERVAL", 0.02)
+    monkeypatch.setattr(liveness, "SILENT_AFTER", 0.2)
     monkeypatch.setattr(silence, "HANG_STOP_TIMEOUT", 0.2)
     monkeypatch.setattr(silence, "FIRST_RESTART_DELAY", 0.01)
 
@@ -243,7 +244,7 @@ async def test_silent_client_is_restarted_with_the_reason(tmp_path: Path, capsys
         assert not psutil.pid_exists(first)
         assert ("restarting", "its client has not answered for 0.2 s") in reported
         [(ended, ran_for)] = deaths
-        assert ran_for <= ended - began - silence.SILENT_AFTER  # the silence does not count
+        assert ran_for <= ended - began - liveness.SILENT_AFTER  # the silence does not count
     output = capsys.readouterr().out
     assert "its client has not answered for 0.2 s: stopping it" in output
     assert re.search(r"did not end in \S+ s and is killed", output)  # the count depends on the machine's load

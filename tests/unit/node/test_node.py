@@ -138,16 +138,26 @@ async def test_process_that_restarts_alone_leaves_the_node_running(directory: Pa
         assert (supervised.node.status.restarts, supervised.node.status.pid) == (0, before["client"])
 
 
-async def test_process_that_restarts_alone_is_a_problem_until_it_is_ready_again(directory):
+async def test_process_that_keeps_exiting_is_a_problem_until_a_run_lasts(directory, monkeypatch):
+    monkeypatch.setattr(process, "ALONE_MAX_RESTART_DELAY", 3600)
     async with supervised_node(directory) as supervised:
-        node = supervised.node
+        node, seen = supervised.node, []
+        node.processes_changed.append(lambda: seen.append([each.text for each in node.problems.all]))
         node.start()
         await supervised.is_running()
-        (directory / "store.does").write_text("dies")
-        supervised.kill("store")
-        await until(lambda: [each.text for each in node.problems.all] == ["its store is restarting (it dies)"])
-        assert node.status.ready
-        (directory / "store.does").unlink()
+
+        async def crash():
+            """Returns the problems at the end of the process, at its start, and when it is ready."""
+            seen.clear()
+            supervised.kill("store")
+            await until(lambda: len(seen) >= 3)
+            return seen[:3]
+
+        restarting = ["its store is restarting (killed by SIGKILL)"]
+        assert await crash() == await crash() == [restarting, restarting, []]
+        assert await crash() == [["its store keeps exiting (killed by SIGKILL)"]] * 3
+        monkeypatch.setattr(process, "ALONE_MAX_RESTART_DELAY", 0.01)
+        await crash()
         await until(lambda: not node.problems.all)
 
 
