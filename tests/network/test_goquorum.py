@@ -199,6 +199,7 @@ def test_killed_transaction_manager_is_started_again(tmp_path: Path) -> None:
             ),
             "another one",
         )
+        eventually(network.complete, "it answers")
         assert network.verify()["private"]["ok"] is True
 
 

@@ -109,8 +109,10 @@ class RunningNetwork:
             return thread.submit(asyncio.run, call()).result()
 
     def complete(self) -> bool:
-        """Whether every node runs and sees all its peers, as the node program says."""
+        """Whether every node runs with all its processes and peers, as the node program says."""
         nodes = self.reported().values()
+        if any(problem["code"] == "process_down" for node in nodes for problem in node.get("problems") or ()):
+            return False
         return all(node["state"] == "running" and node["peers"] == node["expected_peers"] for node in nodes)
 
     def verify(self) -> dict[str, Any]:
