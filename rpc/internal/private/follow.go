@@ -4,14 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/ethereum/go-ethereum/core/types"
-	"github.com/ethereum/go-ethereum/params"
 	"github.com/ethereum/go-ethereum/rpc"
-	"github.com/ethereum/go-ethereum/version"
 
 	"quorumkit.invalid/rpc/internal/filler"
 )
@@ -70,27 +67,9 @@ func (x *Executor) follow(ctx context.Context, onReady func()) error {
 
 // prepare checks that geth, the transaction manager and the store fit together.
 func (x *Executor) prepare(ctx context.Context) error {
-	var (
-		client string
-		info   struct {
-			Protocols struct {
-				Eth struct{ Config *params.ChainConfig }
-			}
-		}
-	)
-	err := callAll(ctx, x.geth, []rpc.BatchElem{
-		{Method: "web3_clientVersion", Result: &client}, {Method: "admin_nodeInfo", Result: &info},
-	})
+	config, err := readChainRules(ctx, x.geth)
 	if err != nil {
-		return fmt.Errorf("geth: %w", err)
-	}
-	// Another version of geth may have other rules, and so other results.
-	if err := checkVersion(client); err != nil {
-		return fatal{err}
-	}
-	config := info.Protocols.Eth.Config
-	if config == nil {
-		return fatal{errors.New("geth does not tell the chain's rules")}
+		return err
 	}
 	x.chain.config.Store(config)
 	genesis, err := headerAt(ctx, x.geth, 0)
@@ -126,15 +105,6 @@ func (x *Executor) prepare(ctx context.Context) error {
 		}
 	}
 	return err
-}
-
-// checkVersion checks that geth has the version whose EVM this program contains.
-func checkVersion(client string) error {
-	own := fmt.Sprintf("%d.%d.%d", version.Major, version.Minor, version.Patch)
-	if !strings.Contains(client, "/v"+own+"-") {
-		return fmt.Errorf("private transactions need geth %s, and the node runs %s", own, client)
-	}
-	return nil
 }
 
 // advance runs all blocks up to the present one.
