@@ -2,13 +2,12 @@
 
 QUORUMKIT_LIFE="7 50"                      seed 7, with 50 steps
 QUORUMKIT_LIFE="move:bank restore:bank:0"  these steps, as a failure prints them
-QUORUMKIT_LIFE_FROM=DIRECTORY              a checkout of an earlier release, from which the first members upgrade
+QUORUMKIT_LIFE_FROM=COMMIT                 an earlier release, from which the first members upgrade
 """
 
 from __future__ import annotations
 
 import os
-from pathlib import Path
 from random import Random
 
 import pytest
@@ -53,8 +52,7 @@ def live(folder, text, release=None):
 
 
 def test_members_follow_the_model(tmp_path):
-    release = os.environ.get("QUORUMKIT_LIFE_FROM")
-    live(tmp_path, os.environ.get("QUORUMKIT_LIFE") or "2 10", Path(release).absolute() if release else None)
+    live(tmp_path, os.environ.get("QUORUMKIT_LIFE") or "2 10", os.environ.get("QUORUMKIT_LIFE_FROM"))
 
 
 @pytest.mark.slow

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import io
 import os
 import re
 import shutil
 import subprocess
 import sys
-import tarfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -19,6 +17,7 @@ from support import tutorial
 from support.commands import Result
 from support.networks import TIMEOUT, destroy, eventually, quorumkit
 from support.paths import ROOT
+from support.releases import release_environment
 
 pytestmark = pytest.mark.network
 
@@ -27,7 +26,7 @@ STORY = ("Found the network", "Settings of your own")
 SUBNET = f"127.{1 + os.getpid() // 256 % 250}.{os.getpid() % 256}"
 """Loopback addresses that no other test process uses."""
 
-EARLIER = "3c8a85f3"
+EARLIER = "3c8a85f35"
 """The last commit before invitations and expulsions."""
 
 
@@ -64,9 +63,8 @@ class Organisations:
 
     names = ("bank", "insurer", "port", "customs")
 
-    def __init__(self, folder: Path, source: Path, more_spec: str) -> None:
+    def __init__(self, folder: Path, more_spec: str) -> None:
         self.folder = folder
-        self._source = source
         self._programs: dict[str, subprocess.Popen[bytes]] = {}
         for name in self.names:
             (folder / name).mkdir(mode=0o700)
@@ -84,7 +82,7 @@ class Organisations:
             self._programs[name] = subprocess.Popen(
                 [sys.executable, "-P", "-m", "quorumkit", "node", "run", "node", *options],
                 cwd=self.folder / name,
-                env=os.environ | ({"PYTHONPATH": str(self._source)} if earlier else {}),
+                env=os.environ | release_environment(EARLIER if earlier else None),
                 stdout=log,
                 stderr=log,
             )
@@ -116,18 +114,7 @@ class Organisations:
 
 @pytest.fixture
 def earlier_network(bft: Binary, tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Organisations]:
-    archive = subprocess.run(["git", "-C", ROOT, "archive", EARLIER], capture_output=True, check=False)
-    if archive.returncode:
-        pytest.skip(f"needs a checkout with the commit {EARLIER}")
-    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
-        files.extraction_filter = getattr(tarfile, "tar_filter", None)  # Python 3.11.4 and later
-        files.extractall(tmp_path / "source")
-    source = tmp_path / "source/src"
-    build = (
-        "from quorumkit.engines.base import installer_of as of; of('geth', 'bft').install('1.17.11', progress=print)"
-    )
-    subprocess.run([sys.executable, "-P", "-c", build], env=os.environ | {"PYTHONPATH": str(source)}, check=True)
-    network = Organisations(tmp_path, source, getattr(request, "param", ""))
+    network = Organisations(tmp_path, getattr(request, "param", ""))
     try:
         for name in network.names:
             network.start(name, earlier=True)

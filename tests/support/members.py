@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +13,7 @@ from ruamel.yaml import YAML
 from quorumkit.errors import RpcError
 from support import cells
 from support.networks import RunningNetwork, destroy, eventually, quorumkit
+from support.releases import PREVIOUS, release_environment
 
 NAMES = ("bank", "insurer", "carrier", "auditor")
 
@@ -22,25 +23,31 @@ def four_members(tmp_path: Path) -> contextlib.AbstractContextManager[list[Runni
 
 
 @contextlib.contextmanager
-def running_members(tmp_path: Path, count: int, **consensus: int) -> Iterator[list[RunningNetwork]]:
-    """`consensus` has fields of the founder's spec. By default, an idle chain gets a block every 60 s."""
-    paths = [tmp_path / name / "ledger" for name in NAMES[:count]]
+def running_members(
+    tmp_path: Path, count: int, *, earlier: Collection[str] = (), **consensus: int
+) -> Iterator[list[RunningNetwork]]:
+    """The members in `earlier` run the previous release. `consensus` has fields of the founder's spec. By default, an
+    idle chain gets a block every 60 s."""
+    members = [
+        RunningNetwork(tmp_path / name / "ledger", PREVIOUS if name in earlier else None) for name in NAMES[:count]
+    ]
     hosts = [f"127.{100 + os.getpid() % 100}.{os.getpid() // 100 % 250}.{number}" for number in range(11, 15)]
     with contextlib.ExitStack() as stack:
-        for name, path, host in zip(NAMES, paths, hosts, strict=False):
+        for name, member, host in zip(NAMES, members, hosts, strict=False):
+            path, env = member.path, release_environment(member.release)
             path.parent.mkdir()
             stack.callback(destroy, path)
             if name == NAMES[0]:
                 options = ["-n", "1", "--private", "--member", name, "--host", host]
                 if consensus:
-                    RunningNetwork(path).run("init", *options)
-                    edit_spec(RunningNetwork(path), "consensus", **consensus)
-                started = quorumkit("up", path, *([] if consensus else options))
+                    member.run("init", *options)
+                    edit_spec(member, "consensus", **consensus)
+                started = quorumkit("up", path, *([] if consensus else options), env=env)
             else:
-                invitation = RunningNetwork(paths[0]).on_node("members invite", name, "--json").json["invitation"]
-                started = quorumkit("join", path, "--invitation-file", "-", "--host", host, input=invitation)
+                invitation = members[0].on_node("members invite", name, "--json").json["invitation"]
+                started = quorumkit("join", path, "--invitation-file", "-", "--host", host, input=invitation, env=env)
             assert started.code == 0, started.err
-        yield [*map(RunningNetwork, paths)]
+        yield members
 
 
 def own_status(member: RunningNetwork) -> dict[str, Any]:

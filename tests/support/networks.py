@@ -24,6 +24,7 @@ from quorumkit.node.control import INFO_NAME, SOCKET_NAME
 from support import evidence
 from support.commands import COMMAND, Result, check_fields
 from support.forked import run_command
+from support.releases import release_environment
 from support.waiting import poll
 
 TIMEOUT = 120.0
@@ -59,10 +60,12 @@ class RunningNetwork:
     """A network's directory, with shortcuts for commands and queries."""
 
     path: Path
+    release: str | None = None
+    """The commit of an earlier release that runs the commands, such as `support.releases.PREVIOUS`."""
 
     def run(self, command: str, *arguments: str | Path) -> Result:
         """A command on this network that must succeed."""
-        result = quorumkit(command, *arguments, self.path)
+        result = quorumkit(command, *arguments, self.path, env=release_environment(self.release))
         assert result.code == 0, f"{result.err or result.out}\n{self.last_words()}"
         return result
 
@@ -78,6 +81,7 @@ class RunningNetwork:
     def on_node(self, command: str, *arguments: str | Path, code: int = 0, **options: Any) -> Result:
         """Runs a command that takes the network as `--dir`."""
         words = command.split()
+        options["env"] = release_environment(self.release) | (options.get("env") or {})
         result = quorumkit(*words, "--dir", self.path, *arguments, **options)
         assert result.code == code, result.err or result.out
         return result

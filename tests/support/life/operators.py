@@ -14,6 +14,7 @@ from pathlib import Path
 
 from support.commands import COMMAND
 from support.networks import RunningNetwork, quorumkit
+from support.releases import release_environment
 
 INCOMPLETE = 3
 _REPEAT = re.compile(r"repeat the command|try again|run (the|this) command again")
@@ -28,8 +29,8 @@ class Operator:
     name: str
     folder: Path
     host: str
-    release: Path | None = None
-    """A checkout of the earlier release that it runs."""
+    release: str | None = None
+    """The commit of the earlier release that it runs."""
 
     @property
     def network(self):
@@ -80,7 +81,7 @@ class Operator:
     @property
     def _environment(self):
         own = {"QUORUMKIT_NETWORK": str(self.network.path), "QUORUMKIT_PASSPHRASE": "these keys guard nothing"}
-        return own | ({"PYTHONPATH": str(self.release / "src")} if self.release else {})
+        return own | release_environment(self.release)
 
 
 def together(work, operators):

@@ -26,7 +26,7 @@ class Life:
     """A consortium in one folder. A step's text also decides who acts in it, so a script repeats a run."""
 
     def __init__(self, folder, release=None):
-        """With `release`, the first four members run that checkout until they upgrade."""
+        """With `release`, the first four members run that commit until they upgrade."""
         self.folder, self.model, self.script = folder, Model(), []
         self._release, self._operators, self._random = release, {}, Random(0)
         self._subnet, self._hosts = f"127.{100 + os.getpid() % 100}.{os.getpid() // 100 % 250}", 30

@@ -1,0 +1,62 @@
+"""Runs earlier releases of Quorumkit, from the history of this checkout.
+
+quorumkit("up", path, env=release_environment())
+RunningNetwork(path, release=PREVIOUS).up()
+running_members(tmp_path, 3, earlier={"insurer"})
+
+To upgrade such a network: `down()`, set `release` to None, and `up()`.
+"""
+
+from __future__ import annotations
+
+import functools
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from filelock import FileLock
+
+from support.paths import ROOT
+
+PREVIOUS = "85bb729df"
+"""The newest commit whose nodes must work beside today's."""
+
+_BUILD = """
+from quorumkit.engines.base import installer_of
+from quorumkit.model.engine import engine_profile
+installer_of("geth", "bft").install(engine_profile("geth", "bft").default_version, progress=lambda *_: None)
+"""
+
+
+def release_environment(commit: str | None = PREVIOUS) -> dict[str, str]:
+    """Returns the variables with which a command and the nodes that it starts run that commit's code, in Python and in
+    Go. The Python libraries are today's. None stands for this checkout."""
+    return {"PYTHONPATH": str(checkout(commit) / "src")} if commit else {}
+
+
+@functools.cache
+def checkout(commit: str) -> Path:
+    """Unpacks a commit in build/releases and builds its clients. If it is missing, tests skip, or fail in CI."""
+    folder = ROOT / "build/releases" / commit
+    folder.parent.mkdir(parents=True, exist_ok=True)
+    with FileLock(f"{folder}.lock"):
+        if not folder.exists():
+            _unpack(commit, folder)
+    subprocess.run([sys.executable, "-P", "-c", _BUILD], env=os.environ | {"PYTHONPATH": f"{folder}/src"}, check=True)
+    return folder
+
+
+def _unpack(commit: str, folder: Path) -> None:
+    archive = subprocess.run(["git", "-C", ROOT, "archive", commit], capture_output=True, check=False)
+    if archive.returncode:
+        give_up = pytest.fail if os.environ.get("CI") else pytest.skip
+        give_up(f"this checkout lacks the commit {commit}: run `git fetch --unshallow`")
+    partial = Path(f"{folder}.partial")
+    shutil.rmtree(partial, ignore_errors=True)
+    partial.mkdir()
+    subprocess.run(["tar", "-x", "-C", partial], input=archive.stdout, check=True)
+    (partial / "src/quorumkit/COMMIT").write_text(commit)  # nodes report it in their version
+    partial.rename(folder)
