@@ -30,7 +30,8 @@ from aiohttp import web
 from measuring import Table, options, rounds_of, spread
 from quorumkit.membership.exchange import Exchange
 from quorumkit.membership.local_node import own_identity
-from quorumkit.membership.settings import ExchangeSettings, Names
+from quorumkit.membership.names import Names
+from quorumkit.membership.settings import ExchangeSettings
 from quorumkit.model.spec_file import parse_spec
 from quorumkit.util.addresses import Endpoint
 from support.clique import on_clique

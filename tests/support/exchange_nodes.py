@@ -10,7 +10,8 @@ from pathlib import Path
 
 from quorumkit.errors import NodeError
 from quorumkit.membership.exchange import Exchange
-from quorumkit.membership.settings import ExchangeSettings, Names, parse_peers
+from quorumkit.membership.names import Names, parse_peers
+from quorumkit.membership.settings import ExchangeSettings
 from quorumkit.model.node_record import NodeRecord, read_record
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.util.addresses import Endpoint

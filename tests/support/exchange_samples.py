@@ -10,7 +10,7 @@ import coincurve
 
 from quorumkit.membership.agreement import Agreement, Genesis
 from quorumkit.membership.messages import Admission, Commitment, Document, Signed, VerifiedDocument, digest_of, sign
-from quorumkit.membership.settings import shared_settings
+from quorumkit.membership.shared_settings import shared_settings
 from quorumkit.model.node_keys import PublicIdentity
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import parse_spec

@@ -10,7 +10,9 @@ from pathlib import Path
 from quorumkit.membership.exchange import Exchange
 from quorumkit.membership.invitations import Invitation, parse_invitation
 from quorumkit.membership.joining import redeem
-from quorumkit.membership.settings import ExchangeSettings, Names, member_spec
+from quorumkit.membership.names import Names
+from quorumkit.membership.settings import ExchangeSettings
+from quorumkit.membership.shared_settings import member_spec
 from quorumkit.membership.store import ExchangeStore, Joined
 from quorumkit.model.node_keys import (
     KEYSTORE,

@@ -35,7 +35,7 @@ def _file(**more: Any) -> click.Path:
 
 
 def exchange_options(command: Callable[..., Any]) -> Callable[..., Any]:
-    """Adds the options; `membership.settings.settings_of` turns their values into settings."""
+    """Adds the options; `membership.options.settings_of` turns their values into settings."""
     from quorumkit.platforms.ports import EXCHANGE_PORT, P2P_PORT, RPC_PORT, TM_PORT
 
     options: list[tuple[str, dict[str, Any], str]] = [
@@ -231,7 +231,7 @@ def run_(
         from quorumkit.membership.exchange import IdentityExchange
         from quorumkit.membership.founding import FoundOnce, suspecting_loss
         from quorumkit.membership.joining import invited_settings
-        from quorumkit.membership.settings import settings_of
+        from quorumkit.membership.options import settings_of
 
         if len(nodes) != 1:
             raise UsageError("--exchange runs one node", hint="start one node program for each node")
@@ -267,7 +267,7 @@ def run_(
 def _remote(bind: str | None, key: Path | None) -> Remote | None:
     if bind is None:
         return None
-    from quorumkit.membership.settings import parse_endpoint
+    from quorumkit.membership.names import parse_endpoint
     from quorumkit.node.remote_control import Remote
 
     if key is None:

@@ -22,10 +22,10 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
 from quorumkit.membership.messages import Admission, Commitment, Document, Report, Signed, Stage, VerifiedDocument
+from quorumkit.membership.refusals import MemberRefusal
 from quorumkit.model.network import node_name
 from quorumkit.model.node_keys import PublicIdentity
 from quorumkit.util.reporting import one_line
-from quorumkit.util.sealed_http import Refusal
 
 
 @dataclass(frozen=True)
@@ -124,16 +124,22 @@ class Agreement:
         name = node_name(document.ordinal)
         own = self.own.document
         if document.chain_id != own.chain_id:
-            raise Refusal("chain_id", f"{source}: {name} has chain id {document.chain_id}, and this is {own.chain_id}")
+            raise MemberRefusal(
+                "chain_id", f"{source}: {name} has chain id {document.chain_id}, and this is {own.chain_id}"
+            )
         if document.spec != self._spec:
-            raise Refusal("spec", f"{source}: {name} was started with other settings{_difference(terms, self._terms)}")
+            raise MemberRefusal(
+                "spec", f"{source}: {name} was started with other settings{_difference(terms, self._terms)}"
+            )
         if document.ordinal > self.total:
             return
         if document.parts != own.parts:
-            raise Refusal("spec", f"{source}: {name}'s document has other optional fields than those of this network")
+            raise MemberRefusal(
+                "spec", f"{source}: {name}'s document has other optional fields than those of this network"
+            )
         if document.ordinal == self.ordinal and not self.joins:
             if not document.same_identity(own):
-                raise Refusal("ordinal_taken", f"{source}: another node claims {name}, which is this one")
+                raise MemberRefusal("ordinal_taken", f"{source}: another node claims {name}, which is this one")
             return
         existing = self.received.documents.get(document.ordinal)
         if existing is None:
@@ -144,7 +150,7 @@ class Agreement:
                 self._changed()
             return
         if self.committed is not None:
-            raise Refusal(
+            raise MemberRefusal(
                 "identity_changed",
                 f"{source}: {name} has another identity than the one this node committed to: "
                 f"{_keys(existing.document, document)}",
@@ -155,7 +161,7 @@ class Agreement:
         ):
             self.disputed[document.ordinal] = verified
             self._changed()
-        raise Refusal("ordinal_taken", f"{source}: two nodes claim {name}: {_keys(existing.document, document)}")
+        raise MemberRefusal("ordinal_taken", f"{source}: two nodes claim {name}: {_keys(existing.document, document)}")
 
     def sign_again(self, own: VerifiedDocument) -> None:
         """Replaces this node's own document after it was signed again."""
@@ -306,7 +312,7 @@ class Agreement:
             other = self._sharing(document)
         if other is not None:
             one, two = sorted((document.ordinal, other))
-            raise Refusal(
+            raise MemberRefusal(
                 "shared_key",
                 f"{source}: {node_name(one)} and {node_name(two)} have an account or a key in common: one of them is "
                 "a copy of the other",

@@ -20,15 +20,16 @@ from quorumkit.membership.messages import (
     check,
     sign,
 )
-from quorumkit.membership.settings import (
+from quorumkit.membership.names import format_nodes
+from quorumkit.membership.refusals import MemberRefusal
+from quorumkit.membership.store import OwnCommitment
+from quorumkit.membership.timeouts import (
     ASK_AGAIN_DELAY,
     FIRST_HOLD_TIMES,
     HOLD_TIME,
     LOG_MISSING_INTERVAL,
-    format_nodes,
     new_backoff,
 )
-from quorumkit.membership.store import OwnCommitment
 from quorumkit.model.network import node_name
 from quorumkit.util.sealed_http import Refusal
 from quorumkit.util.tasks import wait_for_event
@@ -209,7 +210,7 @@ class DocumentCollector:
             with local.refusals_logged(name):
                 sender = local.verified(answer.sender, name)
             if sender is not None and sender.document.ordinal != source:
-                raise Refusal("misdirected", f"{name}: its name leads to {node_name(sender.document.ordinal)}")
+                raise MemberRefusal("misdirected", f"{name}: its name leads to {node_name(sender.document.ordinal)}")
             if agreement.joins and not answer.locked:
                 return  # its documents may differ from those in the lock
             if sender is not None and not agreement.joins:

@@ -7,7 +7,7 @@ import contextlib
 from collections.abc import Collection
 
 from quorumkit.membership.messages import Document
-from quorumkit.membership.settings import Resolver
+from quorumkit.membership.names import Resolver
 
 _TIMEOUT = 3.0  # seconds
 

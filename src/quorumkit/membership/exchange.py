@@ -41,13 +41,16 @@ from quorumkit.membership.messages import (
     check,
     digest_of,
 )
+from quorumkit.membership.names import Resolver
 from quorumkit.membership.peer_files import NodeFileUpdater
+from quorumkit.membership.refusals import MemberRefusal
 from quorumkit.membership.returning import fetch_members
 from quorumkit.membership.rotation import announce, take_new_keys
 from quorumkit.membership.second_copy import stand_aside
-from quorumkit.membership.settings import CHAIN_TIMEOUT, SHORT_SYNC_TIMEOUT, ExchangeSettings, Resolver
+from quorumkit.membership.settings import ExchangeSettings
 from quorumkit.membership.state_file import read_part, wait_for_state
 from quorumkit.membership.store import ExchangeStore
+from quorumkit.membership.timeouts import CHAIN_TIMEOUT, SHORT_SYNC_TIMEOUT
 from quorumkit.model.drift import drift_of
 from quorumkit.model.network import Network, NodeEndpoints, node_name, plan
 from quorumkit.model.node_keys import (
@@ -310,7 +313,7 @@ class Exchange:
         sender = verified.document.ordinal
         source = f"{node_name(sender)} at {source}"
         if request.to != local.ordinal:
-            raise Refusal(
+            raise MemberRefusal(
                 "misdirected", f"{source}: the request is for {node_name(request.to)}, but this is {local.name}"
             )
         if self._updater is not None:

@@ -34,15 +34,14 @@ from quorumkit.membership.messages import (
     parse,
     to_wire,
 )
-from quorumkit.membership.settings import ANSWER_TIMEOUT, CONNECT_TIMEOUT, Resolver
+from quorumkit.membership.names import Resolver
+from quorumkit.membership.refusals import MemberRefusal
+from quorumkit.membership.timeouts import ANSWER_TIMEOUT, CONNECT_TIMEOUT
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.http_server import LimitedServer, RateLimiter, ServerLimits
 from quorumkit.util.reporting import one_line
 from quorumkit.util.sealed_http import (
     ANSWER_HEADER,
-    HINTS,
-    STATUS,
-    Code,
     JoinKeys,
     Nonces,
     Refusal,
@@ -341,7 +340,7 @@ class ExchangeServer:
             self._handler.refused(refusal, source=source)
             if not self._unknown_peers.allow(source, time.monotonic()):
                 self._guard.drop(request.protocol)
-            return _plain(STATUS[refusal.code], refusal.code, refusal.message.removeprefix(f"{source}: "))
+            return _plain(refusal.status, refusal, refusal.message.removeprefix(f"{source}: "))
 
     async def _accept(self, request: web.BaseRequest, source: str) -> web.Response:
         path = request.path
@@ -363,7 +362,7 @@ class ExchangeServer:
             if not self._refused.allow(source, time.monotonic()):
                 self._guard.drop(request.protocol)
             problem = {"error": refusal.code, "message": refusal.message, "hint": refusal.hint}
-            status, content = STATUS[refusal.code], json.dumps(problem).encode()
+            status, content = refusal.status, json.dumps(problem).encode()
         proof, body = seal_answer(keys, status, ticket.nonce, content)
         return web.Response(status=status, body=body, headers={ANSWER_HEADER: proof, "Content-Type": CONTENT_TYPE})
 
@@ -389,7 +388,7 @@ class ExchangeServer:
     def _invitation_keys(self, header: str, source: str) -> JoinKeys:
         keys = self.invited.keys_of(key_id_in(header)) if self.invited else None
         if keys is None:
-            raise Refusal("invitation", f"{source}: this node does not know the invitation")
+            raise MemberRefusal("invitation", f"{source}: this node does not know the invitation")
         return keys
 
     async def _body(self, request: web.BaseRequest, source: str) -> bytes:
@@ -411,12 +410,12 @@ class ExchangeServer:
         self._handler.refused(refusal, source=source)
         if not self._unknown_peers.allow(source, time.monotonic()):
             self._guard.drop(request.protocol)
-        return _plain(status, "rubbish", text, {"Allow": "POST"} if status == 405 else {})
+        return _plain(status, refusal, text, {"Allow": "POST"} if status == 405 else {})
 
 
-def _plain(status: int, code: Code, message: str, headers: dict[str, str] | None = None) -> web.Response:
+def _plain(status: int, refusal: Refusal, message: str, headers: dict[str, str] | None = None) -> web.Response:
     """Returns an unsealed error response, for a client that has not proven the secret. It closes the connection."""
-    content = {"error": code, "message": message, "hint": HINTS[code]}
+    content = {"error": refusal.code, "message": message, "hint": refusal.hint}
     response = web.json_response(content, status=status, headers=headers)
     response.force_close()
     return response

@@ -22,12 +22,13 @@ from quorumkit.membership.invitations import Invitation, IssuedInvitation
 from quorumkit.membership.local_node import LocalNode
 from quorumkit.membership.maintain import MembershipUpdater
 from quorumkit.membership.messages import JoinAnswer, JoinDetails, JoinRequest, VerifiedDocument, signature_of
-from quorumkit.membership.settings import shared_spec
+from quorumkit.membership.refusals import MemberRefusal
+from quorumkit.membership.shared_settings import shared_spec
 from quorumkit.membership.store import lock_json, members_json
 from quorumkit.model.membership_spec import checked_member_name
 from quorumkit.model.network import node_name
 from quorumkit.model.rules import format_time
-from quorumkit.util.sealed_http import JoinKeys, Refusal
+from quorumkit.util.sealed_http import JoinKeys
 
 MAX_OPEN = 100
 """Maximum number of open invitations of one validator. Void ones count too, because they can become usable again."""
@@ -149,7 +150,7 @@ class Inviter:
         key = verified.document.enode_key if verified else None
         issued, ordinal = self._usable(key_id, key)
         if verified is None or (verified.document.ordinal, key) != (ordinal, membership.holder(ordinal)):
-            raise Refusal(
+            raise MemberRefusal(
                 "invitation",
                 f"the invitation is for the present node key of {issued.name}, which this node does not have; "
                 "restore a later backup, or stop this node and join in a new directory, with new keys of all kinds and "
@@ -172,13 +173,13 @@ class Inviter:
         issued, membership = self._issued[key_id], self._membership
         is_retry = enode_key is not None and issued.used_by == enode_key
         if refusal := issued.refusal(enode_key, self._now):
-            raise Refusal("invitation", f"the invitation for {issued.name} {refusal}")
+            raise MemberRefusal("invitation", f"the invitation for {issued.name} {refusal}")
         ordinal = membership.welcomes.ordinal_of(issued.name)
         is_done = is_retry and ordinal is not None and membership.holder(ordinal) == enode_key
         if (not is_done or ordinal in membership.expelled) and (
             problem := self._problem(issued.name, replaces=issued.replaces, returns=issued.returns)
         ):
-            raise Refusal("invitation", f"the invitation for {issued.name} is void: {problem}")
+            raise MemberRefusal("invitation", f"the invitation for {issued.name} is void: {problem}")
         return issued, ordinal or membership.next_ordinal
 
     def _problem(self, name: str, *, replaces: bool, returns: bool) -> str | None:
@@ -208,11 +209,11 @@ class Inviter:
         """
         local, membership, key = self._local, self._membership, verified.document.enode_key
         if verified.document.ordinal != ordinal:
-            raise Refusal("ordinal_taken", f"{source}: {issued.name} must be {node_name(ordinal)} now")
+            raise MemberRefusal("ordinal_taken", f"{source}: {issued.name} must be {node_name(ordinal)} now")
         if issued.replaces:
             old, new = membership.current[ordinal].document, verified.document
             if (old.host, old.exchange_port) != (new.host, new.exchange_port):
-                raise Refusal(
+                raise MemberRefusal(
                     "invitation",
                     f"the validators look for {issued.name}'s new node at {old.host}, port {old.exchange_port}: join "
                     "with that host and ports.exchange, and change them once the node is approved",

@@ -18,8 +18,11 @@ from quorumkit.membership.invitations import PREFIX, Invitation, parse_invitatio
 from quorumkit.membership.local_node import own_identity, signed_document
 from quorumkit.membership.membership import Membership
 from quorumkit.membership.messages import LATEST_REVISION, JoinRequest
-from quorumkit.membership.settings import ExchangeSettings, Resolver, TlsFiles, new_backoff, settings_of, tls_of
+from quorumkit.membership.names import Resolver
+from quorumkit.membership.options import settings_of, tls_of
+from quorumkit.membership.settings import ExchangeSettings, TlsFiles
 from quorumkit.membership.store import MALFORMED, ExchangeStore, Joined, add_members, lock_in
+from quorumkit.membership.timeouts import new_backoff
 from quorumkit.model.node_keys import NODEKEY, load_identity
 from quorumkit.model.node_record import RECORD_NAME
 from quorumkit.node.sealing import seal_node

@@ -33,8 +33,11 @@ from quorumkit.membership.messages import (
     sign,
     verify_document,
 )
-from quorumkit.membership.settings import LOG_REPEATED_INTERVAL, ExchangeSettings, shared_settings
+from quorumkit.membership.refusals import MemberRefusal
+from quorumkit.membership.settings import ExchangeSettings
+from quorumkit.membership.shared_settings import shared_settings
 from quorumkit.membership.store import ExchangeStore
+from quorumkit.membership.timeouts import LOG_REPEATED_INTERVAL
 from quorumkit.model.key_files import read_key
 from quorumkit.model.network import node_name
 from quorumkit.model.node_keys import (
@@ -253,7 +256,7 @@ class LocalNode:
         message = key_message(document.enode_key)
         for name, key in keys.items():
             if not further.is_proven(key, message, proofs.get(name, "")):
-                raise Refusal(
+                raise MemberRefusal(
                     "signature",
                     f"{source}: {node_name(document.ordinal)} does not prove that it owns its key `{name}`",
                 )

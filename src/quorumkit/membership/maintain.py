@@ -21,15 +21,16 @@ from quorumkit.membership.http_api import RefusedError, UnreachableError
 from quorumkit.membership.local_node import LocalNode, report_errors
 from quorumkit.membership.membership import Membership, joined_peer_ordinals
 from quorumkit.membership.messages import WELCOMES_TERM, Document, PullAnswer, PullRequest, VerifiedDocument
+from quorumkit.membership.names import format_nodes
 from quorumkit.membership.peer_files import NodeFileUpdater
+from quorumkit.membership.refusals import MemberRefusal
 from quorumkit.membership.second_copy import runs_elsewhere
-from quorumkit.membership.settings import (
+from quorumkit.membership.timeouts import (
     SHORT_SYNC_TIMEOUT,
     SYNC_ALL_TIMEOUT,
     SYNC_INTERVAL,
     SYNC_PAUSE,
     TROUBLED_INTERVAL,
-    format_nodes,
     new_backoff,
 )
 from quorumkit.model.consensus import consensus_of
@@ -212,7 +213,7 @@ class MembershipUpdater:
         """
         membership, local, ordinal = self.membership, self._local, verified.document.ordinal
         if ordinal in membership.expelled:
-            raise Refusal("expelled", f"{source}: the validators have expelled this node")
+            raise MemberRefusal("expelled", f"{source}: the validators have expelled this node")
         if self._is_own_elsewhere(verified.document):  # never stored, as this node would then send it on
             local.contacts.saw_older_copy(verified.document.host)
             return

@@ -24,6 +24,7 @@ from quorumkit.membership.messages import (
     is_rotation,
     verify_document,
 )
+from quorumkit.membership.refusals import MemberRefusal
 from quorumkit.membership.replacements import ApprovalCount, Replacements
 from quorumkit.membership.welcomes import Welcomes
 from quorumkit.model.members import Member
@@ -165,12 +166,14 @@ class Membership:
         welcome = check(Welcome, signed, source=source, signers=None if trusted else self.admissions.current_validators)
         name = node_name(welcome.ordinal)
         if welcome.genesis != self.lock.genesis:
-            raise Refusal("not_invited", f"{source}: {name}'s welcome is for another network")
+            raise MemberRefusal("not_invited", f"{source}: {name}'s welcome is for another network")
         self._check_ordinal(welcome.ordinal, source)
         former = [step.old for step in self.admissions.steps if step.ordinal == welcome.ordinal]
         holder = self.holder(welcome.ordinal)
         if holder is not None and welcome.enode_key not in (holder, *former):
-            raise Refusal("ordinal_taken", f"{source}: a welcome gives {name} to another node than the one that has it")
+            raise MemberRefusal(
+                "ordinal_taken", f"{source}: a welcome gives {name} to another node than the one that has it"
+            )
         return self.welcomes.add(welcome, signed, source=source)
 
     def add_invited(self, welcome: Signed, verified: VerifiedDocument, *, source: str, latest: int) -> None:
@@ -199,9 +202,11 @@ class Membership:
         """Checks the first document of an ordinal."""
         name, welcome = node_name(document.ordinal), self.welcomes.of(document.ordinal)
         if welcome is None and self.needs_welcome:
-            raise Refusal("not_invited", f"{source}: {name} has no invitation, which this network requires")
+            raise MemberRefusal("not_invited", f"{source}: {name} has no invitation, which this network requires")
         if welcome is not None and welcome.enode_key != document.enode_key:
-            raise Refusal("identity_changed", f"{source}: {name} has another identity than the one that was invited")
+            raise MemberRefusal(
+                "identity_changed", f"{source}: {name} has another identity than the one that was invited"
+            )
 
     def offer(self, verified: VerifiedDocument, *, source: str, latest: int | None = None) -> bool:
         """Adds or updates a member's document. Returns whether anything changed.
@@ -219,7 +224,7 @@ class Membership:
         name = node_name(document.ordinal)
         self._check_network(document, source)
         if document.enode_key in self.admissions.retired:
-            raise Refusal("replaced", f"{source}: the node with the key {document.enode_key[:16]}… was replaced")
+            raise MemberRefusal("replaced", f"{source}: the node with the key {document.enode_key[:16]}… was replaced")
         self._check_ordinal(document.ordinal, source)
         check_revision(document.revision, latest, source)
         existing = self.current.get(document.ordinal)
@@ -246,11 +251,11 @@ class Membership:
         if document.enode_key in self._others(document.ordinal) or (
             sharing and not ((admitted or owns) and sharing.isdisjoint(self._established))
         ):
-            raise Refusal("identity_changed", f"{source}: {name} has the identity of another node")
+            raise MemberRefusal("identity_changed", f"{source}: {name} has the identity of another node")
         if existing is not None or step is not None:
             held = existing.document.enode_key if existing else ""
             if step is None or step.new != document.enode_key or held == document.enode_key:
-                raise Refusal(
+                raise MemberRefusal(
                     "identity_changed",
                     f"{source}: {name} has another identity ({document.enode_key[:16]}…) than the one that the "
                     f"nodes agreed on ({(step.new if step else held)[:16]}…)",
@@ -266,11 +271,15 @@ class Membership:
     def _check_network(self, document: Document, source: str) -> None:
         ours, name = self.lock.documents[0].document, node_name(document.ordinal)
         if document.chain_id != ours.chain_id:
-            raise Refusal("chain_id", f"{source}: {name} has chain id {document.chain_id}, and this is {ours.chain_id}")
+            raise MemberRefusal(
+                "chain_id", f"{source}: {name} has chain id {document.chain_id}, and this is {ours.chain_id}"
+            )
         if document.spec != ours.spec:
-            raise Refusal("spec", f"{source}: {name} was started with other settings")
+            raise MemberRefusal("spec", f"{source}: {name} was started with other settings")
         if not document.has_parts_of(ours):
-            raise Refusal("spec", f"{source}: {name}'s document has other optional fields than those of this network")
+            raise MemberRefusal(
+                "spec", f"{source}: {name}'s document has other optional fields than those of this network"
+            )
 
     def _succeed(self, verified: VerifiedDocument) -> None:
         """Gives an ordinal to a new identity, and remembers the old one, which may still have a seat or roles."""
@@ -292,9 +301,9 @@ class Membership:
         former = [*self.former.get(document.ordinal, ()), *([document.identity] if now < was else [])]
         outdated = _outdated_keys(document.identity, known.identity, former)
         if outdated or now < was:
-            raise Refusal("replaced", f"{source}: {name} {HAS_OLD_KEYS}: {', '.join(outdated)}")
+            raise MemberRefusal("replaced", f"{source}: {name} {HAS_OLD_KEYS}: {', '.join(outdated)}")
         if self._same_keys(document):
-            raise Refusal("identity_changed", f"{source}: {name}'s new key belongs to another node")
+            raise MemberRefusal("identity_changed", f"{source}: {name}'s new key belongs to another node")
         return True
 
     def rotate(self, signed: Signed, *, source: str, trusted: bool = False) -> bool:
@@ -313,7 +322,9 @@ class Membership:
         welcome = self.welcomes.of(rotation.ordinal)
         holder = self.holder(rotation.ordinal) or (welcome.enode_key if welcome else None)
         if holder != rotation.old and not (trusted and holder is None):
-            raise Refusal("not_admitted", f"{source}: {node_name(rotation.ordinal)}'s new key is not signed by its old")
+            raise MemberRefusal(
+                "not_admitted", f"{source}: {node_name(rotation.ordinal)}'s new key is not signed by its old"
+            )
         self.admissions.rotate(rotation, signed, others=self._others(rotation.ordinal), source=source)
         return True
 
@@ -447,5 +458,5 @@ def lock_from(genesis: str, documents: list[Signed], commitments: list[Signed], 
         (verify_document(signed, source=source) for signed in documents), key=lambda each: each.document.ordinal
     )
     if [each.document.ordinal for each in verified] != list(range(1, len(verified) + 1)):
-        raise Refusal("format", f"{source}: its ordinals are not 1 to {len(verified)}")
+        raise MemberRefusal("format", f"{source}: its ordinals are not 1 to {len(verified)}")
     return AgreedGenesis(genesis, tuple(verified), tuple(commitments))

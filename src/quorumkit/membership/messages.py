@@ -16,13 +16,13 @@ from typing import Annotated, Any, ClassVar, Literal, TypeVar
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, ValidationError
 
+from quorumkit.membership.refusals import MemberRefusal
 from quorumkit.model.membership_spec import Host, MemberName, checked_host
 from quorumkit.model.node_keys import PublicIdentity
 from quorumkit.model.tm_keys import TmKeyError, format_public_key, parse_public_key
 from quorumkit.model.values import StrictModel
 from quorumkit.util.addresses import Endpoint, HttpUrl, normalise_url
 from quorumkit.util.reporting import one_line
-from quorumkit.util.sealed_http import Refusal
 
 # Field types of the messages. Each has a size limit, because a message can come from anyone.
 
@@ -498,14 +498,16 @@ def check(kind: type[Part], signed: Signed, *, source: str, signers: Collection[
     try:
         part = kind.model_validate_json(signed.text)
     except ValidationError as error:
-        raise Refusal("format", f"{source}: not a {what}: {_first(error)}") from None
+        raise MemberRefusal("format", f"{source}: not a {what}: {_first(error)}") from None
     key = part.by if isinstance(part, Admission | LegacyAdmission | Welcome) else part.enode_key
     if signers is not None and key not in signers:
         if isinstance(part, Welcome):
-            raise Refusal("not_invited", f"{source}: node{part.ordinal}'s welcome is not signed by a validator")
-        raise Refusal("not_admitted", f"{source}: the replacement of node{part.ordinal} is not signed by a validator")
+            raise MemberRefusal("not_invited", f"{source}: node{part.ordinal}'s welcome is not signed by a validator")
+        raise MemberRefusal(
+            "not_admitted", f"{source}: the replacement of node{part.ordinal} is not signed by a validator"
+        )
     if not is_signed_by(key, kind, signed):
-        raise Refusal("signature", f"{source}: node{part.ordinal}'s {what} is not signed by its key")
+        raise MemberRefusal("signature", f"{source}: node{part.ordinal}'s {what} is not signed by its key")
     return part
 
 
@@ -528,7 +530,7 @@ def parse(kind: type[Model], content: bytes, *, source: str) -> Model:
     try:
         return kind.model_validate_json(content)
     except ValidationError as error:
-        raise Refusal("format", f"{source}: not a message that this version knows: {_first(error)}") from None
+        raise MemberRefusal("format", f"{source}: not a message that this version knows: {_first(error)}") from None
 
 
 Model = TypeVar("Model", bound=BaseModel)

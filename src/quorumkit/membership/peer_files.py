@@ -17,15 +17,9 @@ from quorumkit.errors import UsageError
 from quorumkit.membership.local_node import LocalNode, report_errors
 from quorumkit.membership.membership import UNKNOWN_ADDRESS, Membership
 from quorumkit.membership.messages import Document
+from quorumkit.membership.names import Resolver, format_nodes
 from quorumkit.membership.roster_plan import plan_of
-from quorumkit.membership.settings import (
-    ABSENT_AFTER,
-    FIRST_RESOLVE_INTERVAL,
-    LATE_LOOKUP_TIMEOUT,
-    RESOLVE_INTERVAL,
-    Resolver,
-    format_nodes,
-)
+from quorumkit.membership.timeouts import ABSENT_AFTER, FIRST_RESOLVE_INTERVAL, LATE_LOOKUP_TIMEOUT, RESOLVE_INTERVAL
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.members import Member
 from quorumkit.model.network import Network, NodeEndpoints, node_name

@@ -26,8 +26,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from quorumkit.membership.messages import Admission, Rotation, Signed
+from quorumkit.membership.refusals import MemberRefusal
 from quorumkit.model.network import node_name
-from quorumkit.util.sealed_http import Refusal
 
 
 @dataclass
@@ -173,7 +173,7 @@ class Replacements:
         """
         name = node_name(admission.ordinal)
         if admission.genesis != self._genesis:
-            raise Refusal("not_admitted", f"{source}: the replacement of {name} is for another network")
+            raise MemberRefusal("not_admitted", f"{source}: the replacement of {name} is for another network")
         for step in self.steps:
             if step.is_of(admission):
                 # The replacement took effect already: a further signature only helps to convince other nodes.
@@ -182,15 +182,17 @@ class Replacements:
                 step.signatures[admission.by] = signed
                 return True
         if admission.by not in self.current_validators:
-            raise Refusal("not_admitted", f"{source}: the replacement of {name} is not signed by a current validator")
+            raise MemberRefusal(
+                "not_admitted", f"{source}: the replacement of {name} is not signed by a current validator"
+            )
         if admission.enode_key in self.retired:
-            raise Refusal("replaced", f"{source}: {name} cannot get the identity of a node that was replaced")
+            raise MemberRefusal("replaced", f"{source}: {name} cannot get the identity of a node that was replaced")
         if admission.enode_key in others:
-            raise Refusal("identity_changed", f"{source}: {name} cannot get the identity of another node")
+            raise MemberRefusal("identity_changed", f"{source}: {name} cannot get the identity of another node")
         last = self.last(admission.ordinal)
         contested = last is not None and not last.by_operator and last.old == admission.old
         if not contested and existing not in (None, admission.old):
-            raise Refusal(
+            raise MemberRefusal(
                 "not_admitted", f"{source}: the replacement of {name} names an old identity that {name} does not have"
             )
         if contested and last is not None and admission.revision <= last.latest:
@@ -212,13 +214,15 @@ class Replacements:
         """
         name = node_name(rotation.ordinal)
         if rotation.genesis != self._genesis or rotation.by != rotation.old:
-            raise Refusal("not_admitted", f"{source}: the new key of {name} is not signed for this network by its old")
+            raise MemberRefusal(
+                "not_admitted", f"{source}: the new key of {name} is not signed for this network by its old"
+            )
         if any(ordinal == rotation.ordinal for _, ordinal in self._pending):
-            raise Refusal("not_admitted", f"{source}: {name} cannot change its key while validators replace it")
+            raise MemberRefusal("not_admitted", f"{source}: {name} cannot change its key while validators replace it")
         if rotation.enode_key in {*self.retired, rotation.old}:
-            raise Refusal("replaced", f"{source}: {name} cannot return to a key that was replaced")
+            raise MemberRefusal("replaced", f"{source}: {name} cannot return to a key that was replaced")
         if rotation.enode_key in others:
-            raise Refusal("identity_changed", f"{source}: {name} cannot get the identity of another node")
+            raise MemberRefusal("identity_changed", f"{source}: {name} cannot get the identity of another node")
         self.retired.add(rotation.old)
         self.steps.append(Step(rotation.ordinal, rotation.old, rotation.enode_key, rotation=signed))
         self._pending = {key: value for key, value in self._pending.items() if key[0] != rotation.old}

@@ -13,7 +13,7 @@ from quorumkit.membership.invitations import Invitation
 from quorumkit.membership.local_node import LocalNode
 from quorumkit.membership.membership import Membership
 from quorumkit.membership.messages import LATEST_REVISION, JoinRequest
-from quorumkit.membership.settings import Resolver
+from quorumkit.membership.names import Resolver
 from quorumkit.membership.store import MALFORMED, add_members
 
 

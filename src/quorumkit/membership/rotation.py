@@ -13,7 +13,7 @@ from quorumkit.membership.local_node import LocalNode
 from quorumkit.membership.maintain import MembershipUpdater
 from quorumkit.membership.membership import Membership
 from quorumkit.membership.messages import Rotation, sign
-from quorumkit.membership.settings import format_nodes
+from quorumkit.membership.names import format_nodes
 from quorumkit.membership.store import NewKeys
 from quorumkit.model.node_keys import PublicIdentity
 

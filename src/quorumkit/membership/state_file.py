@@ -19,7 +19,7 @@ from quorumkit.membership.http_api import ExchangeClient
 from quorumkit.membership.local_node import LocalNode
 from quorumkit.membership.membership import Membership
 from quorumkit.membership.messages import StateAnswer, StateRequest
-from quorumkit.membership.settings import new_backoff
+from quorumkit.membership.timeouts import new_backoff
 from quorumkit.model.genesis_state import GENESIS_MARKER, STATE_NAME
 from quorumkit.node.prepare import state_file_of
 from quorumkit.util.addresses import Endpoint

@@ -12,8 +12,8 @@ import hashlib
 from collections.abc import Collection
 
 from quorumkit.membership.messages import Signed, Welcome, canonical
+from quorumkit.membership.refusals import MemberRefusal
 from quorumkit.model.network import node_name
-from quorumkit.util.sealed_http import Refusal
 
 
 class Welcomes:
@@ -70,10 +70,10 @@ class Welcomes:
         node, held = node_name(welcome.ordinal), self.of(welcome.ordinal)
         is_new = held is None or (held.enode_key == welcome.enode_key and not held.name and bool(welcome.name))
         if not is_new and not self.knows(signed):
-            raise Refusal("ordinal_taken", f"{source}: {node} was welcomed with another key or name before")
+            raise MemberRefusal("ordinal_taken", f"{source}: {node} was welcomed with another key or name before")
         if welcome.name is not None:
             if self.ordinal_of(welcome.name) not in (None, welcome.ordinal):
-                raise Refusal("ordinal_taken", f"{source}: {node} cannot be {welcome.name}, as another member is")
+                raise MemberRefusal("ordinal_taken", f"{source}: {node} cannot be {welcome.name}, as another member is")
             self.names[welcome.ordinal] = welcome.name
         self._held[welcome.ordinal] = welcome, signed
         return is_new

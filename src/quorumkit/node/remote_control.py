@@ -26,7 +26,6 @@ from quorumkit.util.http_server import LimitedServer, ServerLimits
 from quorumkit.util.reporting import LogFunction
 from quorumkit.util.sealed_http import (
     ANSWER_HEADER,
-    STATUS,
     JoinKeys,
     Nonces,
     Refusal,
@@ -91,7 +90,7 @@ class _RemoteServer:
         try:
             nonce, message = await self._opened(request, source)
         except Refusal as refusal:
-            return web.json_response({"error": refusal.code}, status=STATUS[refusal.code])
+            return web.json_response({"error": refusal.code}, status=refusal.status)
         answer = json.dumps(await answer_to(message, self._methods)).encode()
         proof, body = seal_answer(self._keys, 200, nonce, answer)
         return web.Response(body=body, headers={ANSWER_HEADER: proof})

@@ -20,7 +20,7 @@ import re
 import stat
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Literal
+from typing import Literal, cast
 
 from quorumkit.errors import QuorumkitError, UsageError
 from quorumkit.util.text import secret_bytes
@@ -40,17 +40,6 @@ _HEADER = re.compile(
 )
 _PROOF = re.compile(r"[0-9a-f]{64}")
 _MAX_NONCES = 100_000
-
-
-def hkdf_sha256(secret: bytes, *, salt: bytes, info: bytes, length: int = 32) -> bytes:
-    """HKDF with SHA-256 (RFC 5869)."""
-    extracted = hmac.digest(salt or bytes(32), secret, "sha256")
-    output, block, counter = b"", b"", 1
-    while len(output) < length:
-        block = hmac.digest(extracted, block + info + bytes([counter]), "sha256")
-        output += block
-        counter += 1
-    return output[:length]
 
 
 @dataclass(frozen=True)
@@ -74,11 +63,14 @@ class JoinKeys:
 
     @classmethod
     def derive(cls, secret: bytes) -> JoinKeys:
-        def key(info: bytes) -> bytes:
-            return hkdf_sha256(secret, salt=_SALT, info=info)
+        from Crypto.Hash import SHA256
+        from Crypto.Protocol.KDF import HKDF
+
+        def key(purpose: bytes) -> bytes:
+            return cast("bytes", HKDF(secret, 32, _SALT, SHA256, context=purpose))
 
         return cls(
-            hkdf_sha256(secret, salt=_SALT, info=b"key id", length=8).hex(),
+            key(b"key id")[:8].hex(),
             key(b"request mac"),
             key(b"request box"),
             key(b"answer mac"),
@@ -256,86 +248,30 @@ def _open(key: bytes, body: bytes, context: str, source: str) -> bytes:
 # Reasons for refusing a message from the network. Each has its own code for logs and answers.
 
 
-Code = Literal[
-    "rubbish",
-    "wrong_secret",
-    "tampered",
-    "clock",
-    "replay",
-    "too_large",
-    "too_slow",
-    "too_many",
-    "misdirected",
-    "format",
-    "signature",
-    "chain_id",
-    "spec",
-    "ordinal_taken",
-    "identity_changed",
-    "shared_key",
-    "replaced",
-    "not_admitted",
-    "not_invited",
-    "invitation",
-    "expelled",
-]
+Code = Literal["rubbish", "wrong_secret", "tampered", "clock", "replay", "too_large", "too_slow", "too_many"]
 
-STATUS: dict[Code, int] = {
-    "rubbish": 400,
-    "wrong_secret": 401,
-    "tampered": 401,
-    "clock": 401,
-    "replay": 401,
-    "too_large": 413,
-    "too_slow": 408,
-    "too_many": 429,
-    "misdirected": 421,
-    "format": 422,
-    "signature": 422,
-    "chain_id": 409,
-    "spec": 409,
-    "ordinal_taken": 409,
-    "identity_changed": 409,
-    "shared_key": 409,
-    "replaced": 403,
-    "not_admitted": 403,
-    "not_invited": 403,
-    "invitation": 403,
-    "expelled": 403,
+REASONS: dict[Code, tuple[int, str]] = {
+    "rubbish": (400, "only nodes of this network should reach this port: close it to others"),
+    "wrong_secret": (401, "give every node the same join secret file, and restart the nodes that had another one"),
+    "tampered": (401, "something between the nodes modifies their messages: check proxies"),
+    "clock": (401, "set the clock (NTP); the node retries automatically"),
+    "replay": (401, "if no proxy repeats requests, an attacker may be replaying them"),
+    "too_large": (413, "nodes of this version never send that much: run the same version everywhere"),
+    "too_slow": (408, "check the network between the nodes"),
+    "too_many": (429, "the node retries later automatically"),
 }
-"""HTTP status of each code (RFC 9110)."""
-
-HINTS: dict[Code, str] = {
-    "rubbish": "only nodes of this network should reach this port: close it to others",
-    "wrong_secret": "give every node the same join secret file, and restart the nodes that had another one",
-    "tampered": "something between the nodes modifies their messages: check proxies",
-    "clock": "set the clock (NTP); the node retries automatically",
-    "replay": "if no proxy repeats requests, an attacker may be replaying them",
-    "too_large": "nodes of this version never send that much: run the same version everywhere",
-    "too_slow": "check the network between the nodes",
-    "too_many": "the node retries later automatically",
-    "misdirected": "check the peer list, the prefix and the first index: they must name the same nodes everywhere",
-    "format": "run the same version of Quorumkit on every node",
-    "signature": "a document must be signed by the nodekey it names: restart that node",
-    "chain_id": "start every node with the same chain id",
-    "spec": "start every node with the same settings",
-    "ordinal_taken": "give each node its own ordinal or name, and stop the extra node",
-    "identity_changed": "if the node lost its disk, admit its new identity: quorumkit node replace NAME",
-    "shared_key": "stop the copied node, empty its directory and start it again",
-    "replaced": "another identity has permanently replaced it: stop it, or start it with new keys and admit these",
-    "not_admitted": "more than half of the current validators must sign it: quorumkit node replace NAME on their nodes",
-    "not_invited": "a validator must invite it with `quorumkit members invite NAME`; then use `quorumkit join`",
-    "invitation": "ask a validator for a new invitation: quorumkit members invite NAME",
-    "expelled": "the validators' decision is final: stop that node",
-}
+"""The HTTP status (RFC 9110) and the hint of each code."""
 
 
 class Refusal(QuorumkitError):
-    """A message from the network was refused."""
+    """A message from the network was refused. A protocol adds its own reasons in a subclass."""
 
     def __init__(self, code: Code, message: str) -> None:
-        super().__init__(message, hint=HINTS[code])
-        self.code: Code = code
+        self._describe(code, message, *REASONS[code])
+
+    def _describe(self, code: str, message: str, status: int, hint: str) -> None:
+        super().__init__(message, hint=hint)
+        self.code, self.status = code, status
 
 
 def read_key(path: Path) -> JoinKeys | None:

@@ -15,7 +15,7 @@ from quorumkit.engines.geth_common.engine import POOL_FLAGS
 from quorumkit.engines.node_files import record_of
 from quorumkit.engines.process_spec import client_of
 from quorumkit.errors import SpecError
-from quorumkit.membership.settings import shared_settings
+from quorumkit.membership.shared_settings import shared_settings
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import parse_spec, spec_to_yaml
 from quorumkit.node.memory import clients_limit

@@ -13,7 +13,7 @@ from quorumkit.engines.clique.engine import MIN_TIP, SUGGESTED_TIP
 from quorumkit.engines.node_files import record_of
 from quorumkit.engines.process_spec import client_of
 from quorumkit.errors import SpecError
-from quorumkit.membership.settings import shared_settings
+from quorumkit.membership.shared_settings import shared_settings
 from quorumkit.model.engine import engine_profile
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import parse_spec, spec_to_yaml

@@ -14,7 +14,7 @@ from quorumkit.ethereum import hashing
 from quorumkit.ethereum.accounts import contract_address
 from quorumkit.ethereum.contracts import NAMES, predeploys
 from quorumkit.ethereum.hashing import checksum_address, keccak256
-from quorumkit.membership.settings import shared_settings
+from quorumkit.membership.shared_settings import shared_settings
 from quorumkit.model.drift import drift_of
 from quorumkit.model.spec_file import parse_spec, spec_to_yaml
 from quorumkit.model.spec_sections import AccountSpec

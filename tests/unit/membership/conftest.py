@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from quorumkit.membership import collect, inviting, maintain, peer_files, settings
+from quorumkit.membership import collect, inviting, maintain, peer_files, timeouts
 from support import ports
 from support.exchange_nodes import TIMEOUT, ExchangeNodes
 
@@ -18,7 +18,7 @@ from support.exchange_nodes import TIMEOUT, ExchangeNodes
 @pytest.fixture
 def short_pauses(monkeypatch: pytest.MonkeyPatch) -> None:
     """Shortens the pauses between a node's attempts, which last seconds."""
-    monkeypatch.setattr(settings, "MAX_BACKOFF", 0.3)
+    monkeypatch.setattr(timeouts, "MAX_BACKOFF", 0.3)
     monkeypatch.setattr(collect, "ASK_AGAIN_DELAY", 0.2)
     monkeypatch.setattr(inviting, "_STEP_BACK", 0.2)
     for name in ("SYNC_PAUSE", "TROUBLED_INTERVAL"):

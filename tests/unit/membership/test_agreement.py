@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from quorumkit.membership.agreement import Agreement
 from quorumkit.membership.collect import blocks
 from quorumkit.membership.messages import Admission, Commitment, Report, Signed, Stage, VerifiedDocument, check, sign
-from quorumkit.membership.settings import shared_settings
+from quorumkit.membership.shared_settings import shared_settings
 from quorumkit.util.sealed_http import Refusal
 from support.exchange_samples import (
     admission_of,

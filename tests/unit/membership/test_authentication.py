@@ -19,7 +19,6 @@ from quorumkit.util.sealed_http import (
     Refusal,
     RequestToken,
     check_ticket,
-    hkdf_sha256,
     open_answer,
     open_request,
     read_join_secret,
@@ -38,31 +37,10 @@ def judge(
     return check_ticket(keys, "POST", path, header, now=now, nonces=nonces or Nonces(), source="10.0.0.9")
 
 
-@pytest.mark.parametrize(
-    ("secret", "salt", "info", "length", "expected"),
-    [
-        # RFC 5869, appendices A.1, A.2 (shortened inputs spelled out) and A.3
-        (
-            "0b" * 22,
-            "000102030405060708090a0b0c",
-            "f0f1f2f3f4f5f6f7f8f9",
-            42,
-            "3cb25f25faacd57a90434f64d0362f2a2d2d0a90cf1a5a4c5db02d56ecc4c5bf34007208d5b887185865",
-        ),
-        (
-            bytes(range(0x00, 0x50)).hex(),
-            bytes(range(0x60, 0xB0)).hex(),
-            bytes(range(0xB0, 0x100)).hex(),
-            82,
-            "b11e398dc80327a1c8e7f78c596a49344f012eda2d4efad8a050cc4c19afa97c59045a99cac7827271cb41c65e590e09da3275600c2f0"
-            "9b8367793a9aca3db71cc30c58179ec3e87c14c01d5c1f3434f1d87",
-        ),
-        ("0b" * 22, "", "", 42, "8da4e775a563c18f715f802a063c5a31b8a11f5c5ee1879ec3454e5f3c738d2d9d201395faa4b61a96c8"),
-    ],
-)
-def test_hkdf_matches_the_rfc_vectors(secret: str, salt: str, info: str, length: int, expected: str) -> None:
-    derived = hkdf_sha256(bytes.fromhex(secret), salt=bytes.fromhex(salt), info=bytes.fromhex(info), length=length)
-    assert derived.hex() == expected
+def test_a_secret_gives_the_same_keys_as_in_earlier_releases() -> None:
+    assert KEYS.key_id == "1057a84824dfca70"
+    assert KEYS.request_mac.hex() == "a7693285401d5702ebde1d82a8855582bd26cd4f396d6f4de7eab4ea8d5741be"
+    assert KEYS.answer_box.hex() == "b83411dfdf60cd94ebe4d9f61af32eaa2313585cf9dfe526f7c9a770bfb8815b"
 
 
 @given(st.binary(max_size=5000))

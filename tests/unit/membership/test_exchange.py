@@ -17,7 +17,8 @@ import pytest
 
 from quorumkit.errors import CorruptFileError, NodeError, QuorumkitError
 from quorumkit.membership import peer_files
-from quorumkit.membership.settings import Names, TlsFiles
+from quorumkit.membership.names import Names
+from quorumkit.membership.settings import TlsFiles
 from quorumkit.model.node_record import TmRecord
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import parse_spec

@@ -12,7 +12,9 @@ from quorumkit.membership.agreement import Agreement
 from quorumkit.membership.local_node import LocalNode
 from quorumkit.membership.membership import AgreedGenesis, Membership
 from quorumkit.membership.messages import VerifiedDocument, digest_of, sign
-from quorumkit.membership.settings import ExchangeSettings, Names, shared_settings
+from quorumkit.membership.names import Names
+from quorumkit.membership.settings import ExchangeSettings
+from quorumkit.membership.shared_settings import shared_settings
 from quorumkit.model.node_keys import generate_secrets, write_secrets
 from quorumkit.model.spec_file import parse_spec
 from quorumkit.util.addresses import Endpoint

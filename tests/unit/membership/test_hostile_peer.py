@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 from quorumkit.membership import http_api
 from quorumkit.membership.http_api import ExchangeClient, RefusedError, UnreachableError
 from quorumkit.membership.messages import PullAnswer, PullRequest, Report, Signed, parse, sign, verify_document
-from quorumkit.membership.settings import Resolver
+from quorumkit.membership.names import Resolver
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.sealed_http import ANSWER_HEADER, JoinKeys, Refusal, open_answer, seal_answer
 from support.exchange_nodes import ExchangeNodes

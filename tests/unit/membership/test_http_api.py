@@ -20,7 +20,7 @@ from hypothesis import strategies as st
 from pydantic import BaseModel
 from ruamel.yaml import YAML
 
-from quorumkit.membership import http_api
+from quorumkit.membership import http_api, refusals
 from quorumkit.membership.http_api import (
     MAX_REQUEST_SIZE,
     ExchangeClient,
@@ -43,13 +43,13 @@ from quorumkit.membership.messages import (
     Welcome,
     verify_document,
 )
-from quorumkit.membership.settings import Resolver
+from quorumkit.membership.names import Resolver
+from quorumkit.membership.refusals import MemberRefusal
 from quorumkit.util.addresses import Endpoint
 from quorumkit.util.sealed_http import (
     ANSWER_HEADER,
     CLOCK_TOLERANCE,
-    HINTS,
-    STATUS,
+    REASONS,
     JoinKeys,
     Refusal,
     read_join_secret,
@@ -143,7 +143,7 @@ async def test_valid_request_is_answered() -> None:
 
 async def test_refusal_reaches_the_client_sealed() -> None:
     async with exchange_server() as (node, to):
-        node.refuse = Refusal("identity_changed", "node2 at 10.0.0.9: has another identity")
+        node.refuse = MemberRefusal("identity_changed", "node2 at 10.0.0.9: has another identity")
         client = ExchangeClient(KEYS, Resolver())
         with pytest.raises(RefusedError) as refused:
             await client.pull(to, request())
@@ -418,9 +418,10 @@ def test_openapi_document_matches_the_server() -> None:
     assert list(document["paths"]) == [PULL_PATH, JOIN_PATH, STATE_PATH]
     assert list(document["paths"][PULL_PATH]) == ["post"]
     answers = document["paths"][PULL_PATH]["post"]["responses"]
-    assert {int(status) for status in answers} == {200, 404, 405, *STATUS.values()}
+    reasons = REASONS | refusals.REASONS
+    assert {int(status) for status in answers} == {200, 404, 405, *(status for status, _ in reasons.values())}
     codes = document["components"]["schemas"]["ErrorAnswer"]["properties"]["error"]["enum"]
-    assert set(codes) == set(HINTS)
+    assert set(codes) == set(reasons)
     models: list[type[BaseModel]] = [PullRequest, PullAnswer, JoinRequest, JoinAnswer, JoinDetails, Welcome]
     for model in (*models, StateRequest, StateAnswer):
         schema = model.model_json_schema()

@@ -19,7 +19,8 @@ from quorumkit.membership.http_api import ExchangeClient, RefusedError
 from quorumkit.membership.invitations import Invitation, parse_invitation
 from quorumkit.membership.joining import read_invitation
 from quorumkit.membership.messages import PullRequest, to_wire
-from quorumkit.membership.settings import Resolver, member_spec, shared_spec
+from quorumkit.membership.names import Resolver
+from quorumkit.membership.shared_settings import member_spec, shared_spec
 from quorumkit.membership.store import ExchangeStore, Joined
 from quorumkit.model.members import MemberNetwork
 from quorumkit.model.membership_spec import checked_member_name

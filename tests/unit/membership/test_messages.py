@@ -21,7 +21,7 @@ from quorumkit.membership.messages import (
     sign,
     verify_document,
 )
-from quorumkit.membership.settings import shared_settings
+from quorumkit.membership.shared_settings import shared_settings
 from quorumkit.util.sealed_http import Refusal
 from support.exchange_samples import commitment_of, document_of, nodekey, proven_of, spec_of
 

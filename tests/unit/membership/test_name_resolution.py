@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from quorumkit.errors import UsageError
-from quorumkit.membership.settings import Names, Resolver, format_nodes, parse_endpoint, parse_peers
+from quorumkit.membership.names import Names, Resolver, format_nodes, parse_endpoint, parse_peers
 from quorumkit.util.addresses import Endpoint
 
 

@@ -14,7 +14,7 @@ from quorumkit.membership import peer_files
 from quorumkit.membership.confirming import sign_welcome
 from quorumkit.membership.invitations import parse_invitation
 from quorumkit.membership.membership import Membership
-from quorumkit.membership.settings import Resolver
+from quorumkit.membership.names import Resolver
 from quorumkit.membership.store import ExchangeStore
 from quorumkit.util.addresses import Endpoint
 from support.exchange_nodes import Chain, Participant

@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 
 from quorumkit.errors import SpecError, UsageError
-from quorumkit.membership.settings import ExchangeSettings, settings_of
+from quorumkit.membership.options import settings_of
+from quorumkit.membership.settings import ExchangeSettings
 from quorumkit.model.engine import named_ports
 from quorumkit.util.addresses import Endpoint
 from support.earlier import unpack

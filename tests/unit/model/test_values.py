@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from quorumkit.cli.main import run
 from quorumkit.errors import SpecError
 from quorumkit.ethereum.hashing import checksum_address
-from quorumkit.membership.settings import shared_settings
+from quorumkit.membership.shared_settings import shared_settings
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import read_spec
 from quorumkit.model.values import load_json, parse_integer, parse_wei

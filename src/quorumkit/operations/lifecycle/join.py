@@ -14,7 +14,9 @@ from quorumkit.errors import NodeError, UsageError
 from quorumkit.membership.http_api import ExchangeClient
 from quorumkit.membership.invitations import Invitation
 from quorumkit.membership.joining import redeem
-from quorumkit.membership.settings import ExchangeSettings, Names, Resolver, member_spec, shared_fields
+from quorumkit.membership.names import Names, Resolver
+from quorumkit.membership.settings import ExchangeSettings
+from quorumkit.membership.shared_settings import member_spec, shared_fields
 from quorumkit.membership.state_file import fetch_state
 from quorumkit.membership.store import ExchangeStore, Joined
 from quorumkit.model.directory import NetworkDirectory, ensure_spec, locked
