@@ -8,6 +8,7 @@ A test checks that the pages are up to date.
 from __future__ import annotations
 
 import inspect
+import re
 import types
 import typing
 from pathlib import Path
@@ -26,6 +27,7 @@ from quorumkit.ethereum.hashing import checksum_address
 from quorumkit.ethereum.mnemonics import WELL_KNOWN, derived_keys
 from quorumkit.model.control_methods import ControlMethod
 from quorumkit.model.engine import all_engine_profiles, engine_profile, kinds
+from quorumkit.model.problems import OF_MEMBERS, OF_THE_CHAIN, OF_THE_NODE
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.model.spec_file import spec_to_yaml
 from quorumkit.model.values import OneOf
@@ -35,6 +37,7 @@ from spec_schema import schema_text
 DOCS = Path(__file__).resolve().parent.parent / "docs"
 PAGES = DOCS / "reference"
 TOOLS_PAGE = DOCS / "how-to/connect-your-tools.md"
+PROBLEMS_PAGE = PAGES / "problems.md"
 _NOTE = "<!-- Written by scripts/reference.py; run `make docs` after a change. -->"
 _WIDE = 10_000  # columns: no wrapping, as Markdown viewers wrap lines themselves
 
@@ -46,6 +49,7 @@ def pages() -> dict[Path, str]:
         PAGES / "spec.md": spec_page(),
         PAGES / "quorumkit.schema.json": schema_text(),
         PAGES / "control-methods.md": control_page(),
+        PROBLEMS_PAGE: problems_page(),
         TOOLS_PAGE: tools_page(),
     }
 
@@ -59,6 +63,21 @@ def control_page() -> str:
     intro = "The methods of [a node program's control socket](nodes.md#control-socket). Parameters are given in a list."
     table = ["| method | parameters | effect |", "| --- | --- | --- |", *rows]
     return "\n".join([_NOTE, "", "# Control methods", "", intro, "", *table, ""])
+
+
+def problems_page() -> str:
+    """Returns the page of problems with current tables of codes. The text between those tables is written by hand."""
+    tables = (
+        _table(
+            ["code", "in `check`", "meaning"],
+            [
+                [f"`{code}`", "warning" if kind.warning else f"`{kind.invariant}`", kind.meaning]
+                for code, kind in group.items()
+            ],
+        )
+        for group in (OF_THE_NODE, OF_THE_CHAIN, OF_MEMBERS)
+    )
+    return re.sub(r"\| code \|.*(\n\|.*)+", lambda _: next(tables), PROBLEMS_PAGE.read_text(encoding="utf-8"))
 
 
 _LANGUAGES = {

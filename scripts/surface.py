@@ -1,5 +1,6 @@
 """Lists what users build on: commands, their arguments, flags and exit codes, environment variables, fields of specs
-and of tm.conf, chart values, routes, metrics, fields of `--json`, the Python API and options of the pytest plugin.
+and of tm.conf, chart values, routes, metrics, codes of problems, fields of `--json`, the Python API and options of the
+pytest plugin.
 
 `figure` lines are in `figures` of `status --json`; if they are numbers, they are metrics too, as `quorumkit_…`.
 
@@ -32,6 +33,7 @@ from ruamel.yaml import YAML
 import quorumkit
 from quorumkit import errors
 from quorumkit.cli.main import cli
+from quorumkit.model.problems import KINDS
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.pytest_plugin import OPTIONS
 from quorumkit.tm.config import FIELDS, OLD_NAMES
@@ -54,6 +56,7 @@ def surface() -> list[str]:
     schema = json.loads((_PACKAGE / "platforms/chart/values.schema.json").read_bytes())
     found |= {f"chart {path} = {choice}" for path, choice in _chart_choices(schema, "")}
     found |= {f"json {name}" for name in _json_classes()} | {*_python()} | {*_exit_codes()}
+    found |= {f"problem {code}" for code in KINDS}
     found |= {f"tm.conf {name}" for name in (*FIELDS, *OLD_NAMES)}
     for name in _MODULES:
         module = importlib.import_module(name)

@@ -7,7 +7,6 @@ import contextlib
 from collections.abc import Awaitable, Callable, Collection
 from typing import Any, TypeVar
 
-from quorumkit.dashboard.health import BEHIND
 from quorumkit.dashboard.view import View
 from quorumkit.errors import QuorumkitError, RpcError
 from quorumkit.ethereum.rpc import UNAUTHORIZED, Client, Rpc, expecting
@@ -20,6 +19,9 @@ CONCURRENCY = 8
 _TRIES = 3  # nodes that do not answer, for one request
 
 T = TypeVar("T")
+
+_MAX_LAG = 3
+"""Blocks that a node may be behind and still be read from, as blocks do not arrive everywhere at once."""
 
 
 class Connection:
@@ -133,4 +135,4 @@ class Clients:
         def rank(status: NodeStatus) -> tuple[bool, bool, bool, int]:
             return not status.ready, status.name != self._last, status.role == "validator", -status.ordinal
 
-        return [status.name for status in sorted(started, key=rank) if (status.block or 0) >= highest - BEHIND]
+        return [status.name for status in sorted(started, key=rank) if (status.block or 0) >= highest - _MAX_LAG]

@@ -9,18 +9,15 @@ from typing import Any, Literal
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import UNAUTHORIZED
 from quorumkit.model.consensus import consensus_of
-from quorumkit.model.health import NOT_READY, PEERS_MISSING, SLOW_BLOCK, problems_in
+from quorumkit.model.health import NOT_READY, PEERS_MISSING, SLOW_BLOCK, problems_in, problems_of
 from quorumkit.model.node_status import NodeStatus, State, fault_words
-from quorumkit.model.problems import Problem
+from quorumkit.model.problems import BLOCKS_BEHIND, Problem
 from quorumkit.operations.lifecycle.nodes import validators_up
 from quorumkit.util.reporting import one_line
 
 Level = Literal["good", "fair", "bad", "off"]
 """good: no problems. fair: blocks are made, or will be soon, but there is a problem. bad: no blocks. off: stopped by
 request."""
-
-BEHIND = 3
-"""Blocks that a node may be behind without a warning, as blocks do not arrive everywhere at once."""
 
 _SOME_PROBLEM = "All nodes are in sync, but there is a problem"
 _BEGINNING: frozenset[State] = frozenset({"exchanging", "admitting", "starting", "waiting", "syncing"})
@@ -73,13 +70,19 @@ def summarize_health(
     named = [replace(status, aliases={**status.aliases, **labels}) for status in statuses]
     found = [(status, _words(status, problem, down)) for status, problem in problems_in(named)]
     lags = ((status, highest - status.block) for status in statuses if status.ready and status.block is not None)
-    found += [(status, f"{lag} blocks behind") for status, lag in lags if lag > BEHIND]
+    found += [(status, f"{lag} blocks behind") for status, lag in lags if lag > BLOCKS_BEHIND]
     for status, text in found:
         if text:
             by_text.setdefault(one_line(text), []).append(status.name)
     reasons = tuple(Reason(text, tuple(names)) for text, names in by_text.items())
     statuses = [replace(status, name=labels.get(status.name, status.name)) for status in statuses]  # for the title
     validators = [status for status in statuses if status.role == "validator"]
+    # One node that is cut off sees no quorum either, so all that are in sync must agree.
+    halts = [_halt_seen_by(status) for status in statuses if status.ready]
+    if halts and all(halts):
+        return HealthSummary(
+            "bad", "No new blocks arrive" if unseen else "Blocks have stopped", f"{halts[0]}.", reasons
+        )
     if unseen:
         return _summarize_part(statuses, reasons, len(validators), len(validators) + unseen)
     up = validators_up(statuses)
@@ -141,6 +144,10 @@ def _summarize_running(statuses: Sequence[NodeStatus], reasons: tuple[Reason, ..
     return HealthSummary(
         "fair" if reasons or away else "good", title, f"New blocks are being created. {spare}", reasons
     )
+
+
+def _halt_seen_by(status: NodeStatus) -> str | None:
+    return next((one_line(problem.text) for problem in problems_of(status) if problem.kind.stops_blocks), None)
 
 
 def _has_stalled(statuses: Sequence[NodeStatus]) -> bool:

@@ -25,7 +25,8 @@ from quorumkit.faults.inject import heal, hold_fault, put_fault
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.network import Network, Node
 from quorumkit.model.node_status import NodeStatus
-from quorumkit.operations.checks.check import INVARIANTS, Checker, Invariant, Violation
+from quorumkit.model.problems import Invariant
+from quorumkit.operations.checks.check import INVARIANTS, Checker, Violation
 from quorumkit.operations.governance.permissions import enforces_roles
 from quorumkit.operations.network import connect_as_user
 from quorumkit.operations.privacy.private_contracts import can_change_parties, list_contracts

@@ -46,10 +46,10 @@ class Contacts:
         if error.code == "replaced" and error.authentic:
             text = "the other members refuse its keys, which were replaced after this copy of the node was made"
             remedy = f"restore a later backup, or {_renewal(error.message)}"
-            self._refusing[ordinal] = Problem(KEYS_OUTDATED, text, remedy)
+            self._refusing[ordinal] = Problem(KEYS_OUTDATED, text, remedy, needs_sync=HAS_OLD_KEYS in error.message)
         else:  # the other node may be the one that is wrong, or may not have heard the news yet
             text = f"{label} refuses this node ({error.message})"
-            self._refusing[ordinal] = Problem("refused", text, error.hint or "", label, warning=True)
+            self._refusing[ordinal] = Problem("refused", text, error.hint or "", label)
         self._publish()
 
     def reached(self, ordinal: int) -> None:
@@ -84,10 +84,10 @@ class Contacts:
         elif refusal.code in ("not_invited", "identity_changed") and not is_holder:
             text = f"it refuses a node that calls itself {self._label(ordinal)}, as no validator that it knows vouches"
             remedy = f"if this node was away while the members changed, {WAY_BACK}"
-            self._remember(ordinal, Problem(UNKNOWN_MEMBER, f"{text} for it", remedy, warning=True))
+            self._remember(ordinal, Problem(UNKNOWN_MEMBER, f"{text} for it", remedy))
         elif refusal.code not in ("expelled", "replaced"):
             text = f"it refuses {self._label(ordinal)} ({refusal.message})"
-            self._remember(ordinal, Problem("refusing", text, refusal.hint or "", warning=True))
+            self._remember(ordinal, Problem("refusing", text, refusal.hint or ""))
 
     def saw_other_member(self, refusal: Refusal) -> None:
         """Notes that a member has given a number or a name to another node than this node has."""
@@ -97,7 +97,7 @@ class Contacts:
 
     def saw_older_copy(self, host: str) -> None:
         text = f"an older copy of this node has started at {host}, and does not take part"
-        self._remember(SECOND_COPY, Problem("older_copy", text, "stop it, and delete its keys", warning=True))
+        self._remember(SECOND_COPY, Problem("older_copy", text, "stop it, and delete its keys"))
 
     def _remember(self, about: object, problem: Problem) -> None:
         if known := self._passing.pop(about, None):

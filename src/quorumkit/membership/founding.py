@@ -77,7 +77,7 @@ class FoundOnce:
         if mark is None:
             if self._is_founder and self._exchange.settings.spec.member:
                 remedy = "set --founded (QUORUMKIT_FOUNDED, or the chart's value `founded`) to true"
-                self._report(Problem("founding_unmarked", f"it {_RISK}", remedy, warning=True))
+                self._report(Problem("founding_unmarked", f"it {_RISK}", remedy))
             await self._exchange.run()
             return
         if not self._store.lock_path.exists():
@@ -114,7 +114,7 @@ class FoundOnce:
                 await mark.write(lock.genesis)
             except NodeError as error:
                 text = f"it cannot mark its network as founded, as {error.message}; it {_RISK}"
-                self._report(Problem("founding_unmarked", text, "mend that, or set `founded` to true", warning=True))
+                self._report(Problem("founding_unmarked", text, "mend that, or set `founded` to true"))
                 await asyncio.sleep(backoff.next())
             else:
                 self._node.problems.set(_SOURCE, [])

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from datetime import UTC, datetime
 
 from quorumkit.model.node_status import (
     CERTIFICATE_EXPIRY,
+    CERTIFICATE_PROBLEM,
     NodeStatus,
-    certificate_words,
-    clock_words,
-    disk_words,
     fault_words,
     private_words,
     stuck_words,
 )
 from quorumkit.model.problems import Problem
 from quorumkit.model.recovery import MISSED_RECOVERY
+from quorumkit.util.amounts import duration_words, size_words
 
 NOT_READY, PEERS_MISSING, SLOW_BLOCK = "not_ready", "peers_missing", "slow_block"
 CLOCK, PRIVATE, STUCK = "clock", "private", "transactions_stuck"
@@ -25,10 +25,15 @@ KEYS_OUTDATED, SECOND_COPY, PORT_CLOSED = "keys_outdated", "second_copy", "port_
 UNKNOWN_MEMBER, PROCESS_DOWN = "unknown_member", "process_down"
 DECISION_WAITS, BLOCKED = "decision_waits", "contracts_blocked"
 
-WAITING_DECISION = Problem(DECISION_WAITS, "a decision waits for its operator", "see `quorumkit votes`", warning=True)
+WAITING_DECISION = Problem(DECISION_WAITS, "a decision waits for its operator", "see `quorumkit votes`")
 
-PREVENT_START = frozenset({KEYS_OUTDATED, SECOND_COPY})
-"""Problems with which `up` fails, as waiting cannot end them."""
+CLOCK_OFF = 10.0
+"""Seconds by which a machine's clock may differ from the chain's time without a problem. A busy node receives blocks
+that late."""
+
+_DAY = 86_400  # seconds
+_NOTICE = 14 * _DAY
+"""Seconds before a certificate expires or a disk is full from which a node warns."""
 
 _FROM_STATUS = frozenset(
     {NOT_READY, PEERS_MISSING, SLOW_BLOCK, CLOCK, PRIVATE, STUCK}
@@ -40,36 +45,66 @@ def problems_of(status: NodeStatus, parties: Mapping[str, str] | None = None) ->
     """Returns all problems of a node: those that follow from its status, which also covers stopped nodes and earlier
     releases, and those that its parts have reported. `parties` are names by TM public key."""
     reported = [problem for problem in status.problems or () if problem.code not in _FROM_STATUS]
-    return [*_from_status(status, parties or {}), *reported]
+    found = [*_from_status(status, parties or {}), *reported]
+    errors = {problem.code for problem in found if not problem.warning}
+    return [problem for problem in found if errors.isdisjoint(problem.kind.hidden_by)]
 
 
 def _from_status(status: NodeStatus, parties: Mapping[str, str]) -> Iterator[Problem]:
     if status.error or not status.ready:
         yield Problem(NOT_READY, status.error or f"its state is {status.state}", "", warning=status.ready)
-    if status.ready and not status.complete and not any(each.names_an_absent_member for each in status.problems or ()):
+    if status.ready and not status.complete:
         yield Problem(PEERS_MISSING, f"{status.peers or 0} of {status.expected_peers} peers", "")
     if status.trouble:
         yield Problem("error", status.trouble, "")
     if status.faults:
         text = f"injected fault: {fault_words(status.faults)} (quorumkit fault heal)"
-        yield Problem("injected_fault", text, "", warning=True)
-    if clock := clock_words(status):
-        yield _split(CLOCK, clock)
-    if disk := disk_words(status):
-        yield _split("disk", disk, warning=True)
-    for text in certificate_words(status):
-        yield Problem("certificate", text, "", warning=not 0 < status.figures.get(CERTIFICATE_EXPIRY, 0) < time.time())
+        yield Problem("injected_fault", text, "")
+    yield from filter(None, [clock_problem(status), _disk_problem(status), *_certificate_problems(status)])
     yield from (Problem(PRIVATE, text, "") for text in private_words(status, parties))
     yield from (Problem(STUCK, text, "") for text in stuck_words(status))
     if (waits_for := status.figures.get("waits_for")) and waits_for != status.error:
-        yield Problem(SLOW_BLOCK, str(waits_for), "", warning=True)
+        yield Problem(SLOW_BLOCK, str(waits_for), "")
     if missed := status.figures.get(MISSED_RECOVERY):
         yield Problem("missed_recovery", missed, "")
 
 
-def _split(code: str, words: str, *, warning: bool = False) -> Problem:
-    text, _, remedy = words.partition(": ")
-    return Problem(code, text, remedy, warning=warning)
+def clock_problem(status: NodeStatus) -> Problem | None:
+    """Returns None if the machine's clock is close to the chain's time, or if the consensus kind does not report it."""
+    ahead = status.figures.get("clock_ahead_seconds")
+    if not isinstance(ahead, int | float) or abs(ahead) < CLOCK_OFF:
+        return None
+    text = f"its clock is {duration_words(abs(ahead))} {'ahead of' if ahead > 0 else 'behind'} the chain's time,"
+    remedy = "synchronize all machines with NTP"
+    if ahead > 0:
+        return Problem(CLOCK, f"{text} which follows the validators' clocks", remedy)
+    remedy += ". Until the clock is right, blocks are slightly slower"
+    return Problem(CLOCK, f"{text} which never goes back", remedy)
+
+
+def _disk_problem(status: NodeStatus) -> Problem | None:
+    disk = status.disk
+    if disk is None or disk.days_left is None or disk.days_left * _DAY >= _NOTICE:
+        return None
+    text = f"its disk is full in {duration_words(disk.days_left * _DAY)} ({size_words(disk.free_bytes)} free)"
+    return Problem("disk", text, "enlarge it, see docs/how-to/disks.md")
+
+
+def expiry_problem(expires: float, *, now: float) -> Problem | None:
+    """Says that the certificate of JSON-RPC has expired or soon will; None if there is more time."""
+    if expires - now > _NOTICE:
+        return None
+    when = f"{datetime.fromtimestamp(expires, UTC):%Y-%m-%d %H:%M} UTC"
+    what = f"expires on {when}" if expires > now else f"expired on {when}, so clients refuse it"
+    remedy = "replace its files, which needs no restart"
+    return Problem("certificate", f"the certificate of its JSON-RPC {what}", remedy, warning=expires > now)
+
+
+def _certificate_problems(status: NodeStatus) -> Iterator[Problem | None]:
+    if isinstance(expires := status.figures.get(CERTIFICATE_EXPIRY), int) and expires > 0:
+        yield expiry_problem(expires, now=time.time())
+    if reason := status.figures.get(CERTIFICATE_PROBLEM):
+        yield Problem("certificate", f"{reason}; the previous certificate stays in use", "", warning=True)
 
 
 def label_of(status: NodeStatus) -> str:

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import re
-import time
 from collections.abc import Iterable, Mapping
 from dataclasses import asdict, dataclass, field, fields, replace
-from datetime import UTC, datetime
+from datetime import datetime
 from typing import Any, Literal
 
 from quorumkit.model.consensus import address_to_vote_for
@@ -209,63 +208,10 @@ class NodeStatus:
         return status
 
 
-CLOCK_OFF = 10.0
-"""Seconds by which a machine's clock may differ from the chain's time without a warning. A busy node receives blocks
-that late."""
-
-
-def clock_words(status: NodeStatus) -> str | None:
-    """A warning that the clock of the node's machine differs from the chain's time; None if it is close, or if the
-    consensus kind does not report it."""
-    ahead = status.figures.get("clock_ahead_seconds")
-    if not isinstance(ahead, int | float) or abs(ahead) < CLOCK_OFF:
-        return None
-    text = f"its clock is {duration_words(abs(ahead))} {'ahead of' if ahead > 0 else 'behind'} the chain's time,"
-    if ahead > 0:
-        return f"{text} which follows the validators' clocks: synchronize all machines with NTP"
-    return (
-        f"{text} which never goes back: synchronize all machines with NTP. "
-        "Until the clock is right, blocks are slightly slower"
-    )
-
-
 CERTIFICATE_EXPIRY = "rpc_certificate_expiry_timestamp_seconds"
 """Figure of a node with TLS: the time at which the certificate that its JSON-RPC serves expires."""
 CERTIFICATE_PROBLEM = "rpc_certificate_problem"
 """Figure of the same node: the reason why it does not serve the certificate in its files."""
-
-CERTIFICATE_NOTICE = 14 * 24 * 3600
-"""Seconds before the end of a certificate from which a node warns."""
-
-
-def expiry_words(expires: float, *, now: float) -> str | None:
-    """A warning that the certificate of JSON-RPC has expired or soon will; None if there is more time."""
-    if expires - now > CERTIFICATE_NOTICE:
-        return None
-    when = f"{datetime.fromtimestamp(expires, UTC):%Y-%m-%d %H:%M} UTC"
-    what = f"expires on {when}" if expires > now else f"expired on {when}, so clients refuse it"
-    return f"the certificate of its JSON-RPC {what}: replace its files, which needs no restart"
-
-
-def certificate_words(status: NodeStatus) -> list[str]:
-    """Returns warnings about the certificate of a node's JSON-RPC."""
-    expires, problem = status.figures.get(CERTIFICATE_EXPIRY), status.figures.get(CERTIFICATE_PROBLEM)
-    ending = expiry_words(expires, now=time.time()) if isinstance(expires, int) and expires > 0 else None
-    return [text for text in (ending, problem and f"{problem}; the previous certificate stays in use") if text]
-
-
-DISK_WARNING_DAYS = 14
-"""Days before a disk is full from which a warning appears."""
-
-
-def disk_words(status: NodeStatus) -> str | None:
-    """A warning that the node's disk is full soon; None if it is not."""
-    disk = status.disk
-    if disk is None or disk.days_left is None or disk.days_left >= DISK_WARNING_DAYS:
-        return None
-    left = duration_words(disk.days_left * _DAY)
-    return f"its disk is full in {left} ({size_words(disk.free_bytes)} free): enlarge it, see docs/how-to/disks.md"
-
 
 FETCHED = "fetched"
 """Figure of a node that catches up: amounts that grow only while it makes progress, by what they count."""

@@ -1,10 +1,161 @@
-"""Problems of a node, as `status`, `check`, `doctor`, `up`, the dashboard and the metrics show them."""
+"""The table of problems, which `status`, `check`, `doctor`, `up`, the dashboard, the metrics and the reference read.
+
+A new problem needs a row here, and then `make docs`.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, fields
-from typing import Any
+from typing import Any, Literal
+
+Invariant = Literal["blocks", "heights", "validators", "peers", "clocks", "transactions", "private", "health"]
+"""blocks: no height has two final blocks. heights: no final block has disappeared. validators: all nodes count the same
+number. peers: all nodes are connected. clocks: the nodes' clocks agree. transactions: all acknowledged transactions are
+in a block. private: all parties of a private contract have the same state, nobody else has it, and all of them are
+members. health: no node has another problem."""
+
+BLOCKS_BEHIND = 20
+"""Blocks by which a node may be behind the others without a problem."""
+
+
+@dataclass(frozen=True)
+class Kind:
+    """The facts that all problems with one code share."""
+
+    meaning: str
+    """The text in the reference, in Markdown."""
+    warning: bool = False
+    """Whether all still works. `check` shows a warning, but passes."""
+    invariant: Invariant = "health"
+    """The invariant under which `check` reports the problem."""
+    hidden_by: tuple[str, ...] = ()
+    """Codes of problems that name its cause. It is not shown while the node has one of them as an error."""
+    stops_blocks: bool = False
+    """Whether the chain makes no blocks, as far as this node sees."""
+    fails_up: bool = False
+    """Whether `up` fails at once, as waiting cannot end the problem."""
+    checklist: Literal["validators", "keys", "TLS", "backups", "disks"] | None = None
+    """The item of `doctor`'s checklist that cannot be "ok" beside the problem."""
+
+
+OF_THE_NODE: Mapping[str, Kind] = {
+    "not_ready": Kind("its [state](nodes.md#node-states) is not `running`", invariant="peers"),
+    "error": Kind("an unexpected error of the node program; the log has the traceback"),
+    "process_down": Kind(
+        "its JSON-RPC server or transaction manager is restarting, keeps exiting, or has not answered for 15 s. The "
+        "node [restarts it](nodes.md#restarts-and-logs) alone. Without the JSON-RPC server the node is `syncing`"
+    ),
+    "clock": Kind("its clock differs from the chain's time by 10 s or more", invariant="clocks"),
+    "disk": Kind("its disk is full within 14 days", warning=True, checklist="disks"),
+    "certificate": Kind(
+        "the certificate of JSON-RPC has expired; a warning from 14 days before, or if a new one cannot be used",
+        checklist="TLS",
+    ),
+    "private": Kind("private transactions are behind or wait, or a private contract is stopped", invariant="private"),
+    "contracts_blocked": Kind(
+        "a party of a private contract has left, is denied or has a new key. `check` names the contracts",
+        invariant="private",
+    ),
+    "transactions_stuck": Kind(
+        "[transactions wait](../how-to/stuck-transactions.md) much longer than a block takes", invariant="transactions"
+    ),
+    "key_service_fails": Kind(
+        "the next start could not open the [sealed keys](../how-to/seal-keys.md)", checklist="keys"
+    ),
+    "key_token_expires": Kind("its token for the key service expires soon", warning=True, checklist="keys"),
+    "backup_failed": Kind("its last [scheduled backup](../how-to/backup.md) failed", checklist="backups"),
+    "backup_overdue": Kind("a scheduled backup has not arrived in time", checklist="backups"),
+    "backups_not_deleted": Kind("it cannot delete its old backups", warning=True, checklist="backups"),
+    "data_lost": Kind(
+        "a founder has [founded its network before](../how-to/start-at-boot.md), and its directory is empty: restore "
+        "its backup"
+    ),
+    "founding_unknown": Kind("a founder cannot read the mark that says so, and waits"),
+    "founding_unmarked": Kind("a founder has no such mark, and would found a second ledger", warning=True),
+    "marker_account": Kind(
+        "the node's account had to sign the marker of a user's private transaction, as its account for markers lacks "
+        "ether or a role",
+        warning=True,
+    ),
+    "injected_fault": Kind("`quorumkit fault` is in effect", warning=True),
+}
+
+OF_THE_CHAIN: Mapping[str, Kind] = {
+    "validator_absent": Kind(
+        "a seat cannot vote: its member is not connected, is denied or expelled, or does not run the seat's key",
+        invariant="validators",
+        checklist="validators",
+    ),
+    "no_quorum": Kind(
+        "fewer validators can vote than blocks need", invariant="validators", stops_blocks=True, checklist="validators"
+    ),
+    "member_absent": Kind("a peer without a seat is not connected", invariant="peers"),
+    "peers_missing": Kind(
+        "its client lacks a peer, whose name is not known",
+        invariant="peers",
+        hidden_by=("validator_absent", "member_absent"),
+    ),
+    "still_connected": Kind(
+        "an expelled member, or a node with a replaced key, has kept its connection and gets new blocks, until this "
+        "node restarts by itself",
+        warning=True,
+    ),
+    "slow_block": Kind("the next block is overdue; the text says what it waits for", warning=True),
+    "missed_recovery": Kind(
+        "the other members have applied a [recovery](../how-to/when-things-go-wrong.md) that this node lacks"
+    ),
+    "fork": Kind(
+        "another member has decided another block. A node in a network of named members compares every 30 s",
+        invariant="blocks",
+    ),
+    "behind": Kind("most members are more than 20 blocks ahead", invariant="heights"),
+    "decision_waits": Kind(
+        "a vote on validators, rules, a replacement or parties has no answer from this member. `quorumkit votes` also"
+        " lists the next steps of hand-overs",
+        warning=True,
+    ),
+}
+
+OF_MEMBERS: Mapping[str, Kind] = {
+    "keys_outdated": Kind(
+        "the node is from before a change of its own keys, and the others refuse it: [replace those keys "
+        "again](../how-to/rotate-keys.md)",
+        invariant="peers",
+        fails_up=True,
+    ),
+    "second_copy": Kind(
+        "the member has moved, and its node answers at the new address. This copy keeps its clients stopped until its"
+        " next start",
+        fails_up=True,
+    ),
+    "older_copy": Kind("on the working node: such a copy runs", warning=True),
+    "port_closed": Kind(
+        "another member cannot connect to a port. `join` and `check` have all ports tried; a member's node has those "
+        "of the exchange and the transaction manager tried about every 30 s",
+        invariant="peers",
+    ),
+    "name_unresolved": Kind(
+        "a member's host name has had no address for 20 s. The member stays a peer, at its last address",
+        invariant="peers",
+    ),
+    "unknown_member": Kind(
+        "the node refuses a node for which no validator that it knows vouches. If it was away for long, it needs [an "
+        "invitation to return](../how-to/restore.md#return-after-a-long-absence)",
+        warning=True,
+    ),
+    "rosters_differ": Kind(
+        "another member knows another node under a newcomer's number or name, as after [two invitations on both sides"
+        " of a cut](membership.md)"
+    ),
+    "refused": Kind("a member [refuses](exchange.md#messages-and-refusals) this node for another reason", warning=True),
+    "refusing": Kind("this node refuses a member for another reason", warning=True),
+    "invitation": Kind("the node cannot use the invitation to return that is in its invitation file", warning=True),
+}
+
+KINDS: Mapping[str, Kind] = {**OF_THE_NODE, **OF_THE_CHAIN, **OF_MEMBERS}
+
+_UNKNOWN = Kind("a problem that only a later release knows")
 
 
 @dataclass(frozen=True)
@@ -12,7 +163,7 @@ class Problem:
     """One thing that is wrong, as one node sees it."""
 
     code: str
-    """The kind of problem, such as `validator_absent`. Programs and alerts rely on it, so it never changes."""
+    """A key of `KINDS`, such as `validator_absent`. Programs and alerts rely on it, so it never changes."""
     text: str
     """What is wrong, as a sentence that can follow the node's name."""
     remedy: str
@@ -20,11 +171,17 @@ class Problem:
     member: str | None = None
     """The name of the other member that the problem concerns, if any."""
     warning: bool = False
-    """Whether all still works. `check` shows a warning, but passes."""
+    """Follows from the kind. Pass it only for a mild case of an error, such as a certificate that expires soon."""
+    needs_sync: bool = False
+    """Whether the remedy works only once the node is in sync."""
+
+    def __post_init__(self) -> None:
+        if self.kind.warning:
+            object.__setattr__(self, "warning", True)
 
     @property
-    def names_an_absent_member(self) -> bool:
-        return self.member is not None and self.code.endswith("_absent")
+    def kind(self) -> Kind:
+        return KINDS.get(self.code, _UNKNOWN)
 
     def __str__(self) -> str:
         return f"{self.text}: {self.remedy}" if self.remedy else self.text

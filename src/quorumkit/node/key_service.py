@@ -145,7 +145,7 @@ def _look_ahead(directory: Path, credentials: Credentials, remedy: str) -> _Outl
         lease = service.renew(credentials) if isinstance(service := key_service(seal.service), Vault) else None
     except KeyServiceError as error:
         text = f"its token for Vault may expire, as it cannot be renewed: {error.message}"
-        return _Outlook(Problem(TOKEN_EXPIRES, text, error.hint or "", warning=True), _PAUSE)
+        return _Outlook(Problem(TOKEN_EXPIRES, text, error.hint or ""), _PAUSE)
     if lease is None:
         return _Outlook(None, _PAUSE)
     return _Outlook(_expiry(lease, credentials, remedy), min(_PAUSE, max(lease.left / 4, 0.5)))
@@ -158,7 +158,7 @@ def _expiry(lease: Lease, credentials: Credentials, remedy: str) -> Problem | No
         return None
     day = time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(time.time() + lease.left))
     text = f"its token for Vault expires at {day}, and its next start after that would fail"
-    return Problem(TOKEN_EXPIRES, text, f"create a periodic token, which the node renews; {remedy}", warning=True)
+    return Problem(TOKEN_EXPIRES, text, f"create a periodic token, which the node renews; {remedy}")
 
 
 def _remedy(manager: str | None) -> str:

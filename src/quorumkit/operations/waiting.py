@@ -13,7 +13,6 @@ from quorumkit.errors import (
 from quorumkit.model.health import (
     NOT_READY,
     PEERS_MISSING,
-    PREVENT_START,
     SLOW_BLOCK,
     UNKNOWN_MEMBER,
     label_of,
@@ -94,8 +93,7 @@ async def wait_until_complete(
                     check_halt_is_real(statuses)
                     raise NodeError(reason, hint=f"the nodes keep running; `quorumkit down{argument}` stops them")
                 for status, problem in problems_in(statuses):
-                    # `keys rotate` needs a node that is in sync, so that advice waits until it can be followed.
-                    if problem.code in PREVENT_START and (status.ready or "keys rotate" not in problem.remedy):
+                    if problem.kind.fails_up and (status.ready or not problem.needs_sync):
                         raise NodeError(f"{label_of(status)}: {problem.text}", hint=problem.remedy)
                 if ready == total:
                     return reported

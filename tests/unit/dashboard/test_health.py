@@ -103,7 +103,7 @@ def test_nodes_are_not_blamed_for_stopped_peers() -> None:
 @pytest.mark.parametrize(
     ("fields", "text"),
     [
-        ({"block": 90}, "10 blocks behind"),
+        ({"block": 79}, "21 blocks behind"),
         ({"peers": 2}, "2 of 4 peers"),
         ({"trouble": "its log: no room"}, "its log: no room"),
         ({"figures": {"waits_for": "votes of node2"}}, "waiting for a block: votes of node2"),

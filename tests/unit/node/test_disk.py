@@ -12,7 +12,8 @@ from types import SimpleNamespace
 import pytest
 
 from quorumkit.cli.display import show_statuses
-from quorumkit.model.node_status import DiskUsage, NodeStatus, State, disk_words
+from quorumkit.model.health import problems_of
+from quorumkit.model.node_status import DiskUsage, NodeStatus, State
 from quorumkit.node.disk import SIZES, follow_disks, measure
 from quorumkit.util.tasks import background_tasks
 from support.samples import spec_of
@@ -77,4 +78,4 @@ def test_status_warns_two_weeks_ahead(capsys: pytest.CaptureFixture[str]) -> Non
     shown = capsys.readouterr().out
     assert "1.3 GB, +77 MB a day, 15 days left" in shown
     assert "node13: its disk is full in 13 days (1.0 GB free)" in shown
-    assert disk_words(nodes[1]) is None
+    assert "disk" not in [problem.code for problem in problems_of(nodes[1])]

@@ -10,7 +10,8 @@ import time
 from quorumkit.engines.process_spec import TaskContext
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import IpcRpc
-from quorumkit.model.node_status import CERTIFICATE_EXPIRY, CERTIFICATE_PROBLEM, expiry_words
+from quorumkit.model.health import expiry_problem
+from quorumkit.model.node_status import CERTIFICATE_EXPIRY, CERTIFICATE_PROBLEM
 
 POLL_INTERVAL = 2.0
 """Seconds between two questions. The server reads its files again each second."""
@@ -27,8 +28,8 @@ async def watch_certificate(context: TaskContext) -> None:
                 found = await rpc.call("quorumkit_certificate")
             context.publish(CERTIFICATE_EXPIRY, found["expires"])
             context.publish(CERTIFICATE_PROBLEM, found.get("problem"))
-            warning = expiry_words(found["expires"], now=time.time())
+            warning = expiry_problem(found["expires"], now=time.time())
             if warning and warning != logged:
-                context.log("WARN", warning)
+                context.log("WARN", str(warning))
             logged = warning
         await asyncio.sleep(POLL_INTERVAL)

@@ -11,7 +11,7 @@ from typing import Protocol
 from quorumkit.engines.base import ClientEvents
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import IpcRpc
-from quorumkit.model.node_status import CLOCK_OFF
+from quorumkit.model.health import CLOCK_OFF
 
 _CLOCK_POLL = 5.0  # seconds
 _NANOSECONDS = 1 << 40

@@ -9,24 +9,22 @@ import json
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, dataclass, field, replace
-from typing import Any, Literal, get_args
+from typing import Any, get_args
 
 from quorumkit.errors import NodeError, RpcError
 from quorumkit.ethereum.rpc import Rpc, expecting, quantity
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.health import (
     BLOCKED,
-    CLOCK,
     KEYS_OUTDATED,
     NOT_READY,
     PEERS_MISSING,
-    PORT_CLOSED,
     PRIVATE,
-    STUCK,
     label_of,
     problems_in,
 )
 from quorumkit.model.node_status import NodeStatus
+from quorumkit.model.problems import KINDS, Invariant
 from quorumkit.operations.other_chains import OtherChains, compare_with_others, connect_back
 from quorumkit.operations.privacy.private_contracts import blocked_contracts, can_change_parties, counted, listed
 from quorumkit.operations.verify import PrivateVerification, verify_private
@@ -329,12 +327,6 @@ class Checker:
 # The invariants. These functions are pure, except for reading blocks.
 
 
-Invariant = Literal["blocks", "heights", "validators", "peers", "clocks", "transactions", "private", "health"]
-"""blocks: no height has two final blocks. heights: no final block has disappeared. validators: all nodes count the same
-number. peers: all nodes are connected. clocks: the nodes' clocks agree. transactions: all acknowledged transactions are
-in a block. private: all parties of a private contract have the same state,
-nobody else has it, and all of them are members. health: no node has another problem."""
-
 INVARIANTS: tuple[Invariant, ...] = get_args(Invariant)
 
 CLOCKS_APART = 5.0
@@ -396,7 +388,7 @@ async def find_fork(finals: Mapping[str, int], hash_at: HashAt) -> Violation | N
 
 def peers_missing(statuses: Sequence[NodeStatus]) -> list[Violation]:
     """Nodes that are not running with all their peers, unless their problems name the member that is absent."""
-    named = {status.name for status, problem in problems_in(statuses) if problem.names_an_absent_member}
+    named = {status.name for status, problem in problems_in(statuses) if problem.code in KINDS[PEERS_MISSING].hidden_by}
     return [
         Violation("peers", status.line(), (status.name,), block=status.block)
         for status in statuses
@@ -426,25 +418,12 @@ def clocks_apart(offsets: Mapping[str, tuple[float, float]]) -> Violation | None
     return Violation("clocks", f"the clock of {fast} is {apart:.1f} s ahead of that of {slow}", (fast, slow))
 
 
-_INVARIANT_OF: Mapping[str, Invariant] = {
-    CLOCK: "clocks",
-    STUCK: "transactions",
-    PRIVATE: "private",
-    "fork": "blocks",
-    "behind": "heights",
-    "validator_absent": "validators",
-    "no_quorum": "validators",
-    **dict.fromkeys((NOT_READY, PORT_CLOSED, KEYS_OUTDATED, "member_absent", "name_unresolved"), "peers"),
-}
-"""Invariants by the codes of problems. All others are `health`."""
-
-
 def violations_in(statuses: Sequence[NodeStatus], *, whole: bool = True) -> list[Violation]:
     """Returns the nodes' problems, except warnings and what `peers_missing` finds. In a `whole` network, the operator
     has removed nodes on purpose; a single member must learn that it was removed."""
     return [
         Violation(
-            _INVARIANT_OF.get(problem.code, "health"),
+            problem.kind.invariant,
             f"{label_of(status)}: {problem}",
             (status.name,),
             block=status.figures.get("private_block") if problem.code == PRIVATE else None,

@@ -23,8 +23,9 @@ from quorumkit.engines.base import installer_of
 from quorumkit.errors import QuorumkitError, RuntimeUnavailableError
 from quorumkit.model.directory import NetworkDirectory, not_running, with_last_runtime
 from quorumkit.model.engine import all_engine_profiles, engine_profile, kinds
+from quorumkit.model.health import clock_problem
 from quorumkit.model.node_directory import NODE_VARIABLE, NodeDirectory
-from quorumkit.model.node_status import NodeStatus, clock_words
+from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.operations.network import load_network
 from quorumkit.platforms.nodes import OpenNetwork
@@ -180,9 +181,8 @@ def _open_files() -> Finding:
 
 def _clock(statuses: Sequence[NodeStatus]) -> list[Finding]:
     """Checks whether the clock is synchronised, by the kernel (adjtimex(2)) and by the network's nodes."""
-    if words := next(filter(None, map(clock_words, statuses)), None):
-        text, _, advice = words.partition(": ")
-        return [Finding("clock", "note", text, advice)]
+    if problem := next(filter(None, map(clock_problem, statuses)), None):
+        return [Finding("clock", "note", problem.text, problem.remedy)]
     if platform.system() != "Linux":
         return []
     # A structure of zeros only reads the state. It has 208 bytes on 64-bit systems.

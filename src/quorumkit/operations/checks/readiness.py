@@ -7,8 +7,9 @@ import time
 from collections.abc import Sequence
 
 from quorumkit.errors import QuorumkitError
+from quorumkit.model.health import problems_in
 from quorumkit.model.node_directory import NodeDirectory
-from quorumkit.model.node_status import NodeStatus, certificate_words, disk_words
+from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.operations.applications.developer_accounts import has_well_known_keys
 from quorumkit.operations.governance.rules_votes import has_rules
@@ -32,15 +33,25 @@ async def check_readiness(nodes: OpenNetwork, statuses: Sequence[NodeStatus]) ->
     spec = nodes.spec
     # A node's own directory has no spec, and its record does not have these settings.
     has_spec = not isinstance(nodes.directory, NodeDirectory)
-    return [
+    findings = [
         await _validators(nodes, statuses[0].name),
         *([_members(spec), await _keys(nodes)] if has_spec else []),
         await _roles(nodes, statuses[0].name),
         _api_keys(spec),
-        _tls(spec, statuses),
+        _tls(spec),
         _backups(nodes, statuses),
-        *_disks(nodes, statuses),
+        *_disks(statuses),
         *([_alerts(spec)] if has_spec else []),
+    ]
+    wrong: dict[str, Finding] = {}
+    for status, problem in problems_in(statuses):
+        if item := problem.kind.checklist:
+            text = f"{nodes.label(status.name)}: {problem.text}"
+            wrong.setdefault(item, Finding(item, "note", text, problem.remedy or None))
+    # The note on validators names all that are absent, so a single problem does not replace it.
+    return [
+        each if (each.subject, each.verdict) == ("validators", "note") else wrong.get(each.subject, each)
+        for each in findings
     ]
 
 
@@ -117,20 +128,14 @@ def _api_keys(spec: NetworkSpec) -> Finding:
     return Finding("API keys", "note", text, "set rpc.api_keys: docs/how-to/api-keys.md")
 
 
-def _tls(spec: NetworkSpec, statuses: Sequence[NodeStatus]) -> Finding:
+def _tls(spec: NetworkSpec) -> Finding:
     if not spec.rpc.tls:
         advice = "set rpc.tls before JSON-RPC leaves the machine, unless a proxy encrypts it: docs/how-to/tls.md"
         return Finding("TLS", "note", "JSON-RPC is not encrypted", advice)
-    if problem := next((text for status in statuses for text in certificate_words(status)), None):
-        return Finding("TLS", "note", problem, "replace the certificate's files: docs/how-to/tls.md")
     return Finding("TLS", "ok", "JSON-RPC is encrypted, and no certificate expires soon")
 
 
 def _backups(nodes: OpenNetwork, statuses: Sequence[NodeStatus]) -> Finding:
-    for status in statuses:
-        for problem in status.problems or ():
-            if problem.code.startswith("backup"):
-                return Finding("backups", "note", f"{nodes.label(status.name)}: {problem.text}", problem.remedy)
     advice = f"set `backup` in the spec, or make one every day: quorumkit backup --output DIR{nodes.option}"
     made = min(status.last_backup or 0 for status in statuses)
     with contextlib.suppress(FileNotFoundError):
@@ -142,11 +147,7 @@ def _backups(nodes: OpenNetwork, statuses: Sequence[NodeStatus]) -> Finding:
     return Finding("backups", "ok", text) if age < _BACKUP_DAYS * _DAY else Finding("backups", "note", text, advice)
 
 
-def _disks(nodes: OpenNetwork, statuses: Sequence[NodeStatus]) -> list[Finding]:
-    for status in statuses:
-        if warning := disk_words(status):
-            text, _, advice = warning.partition(": ")
-            return [Finding("disks", "note", f"{nodes.label(status.name)}: {text}", advice)]
+def _disks(statuses: Sequence[NodeStatus]) -> list[Finding]:
     free = [status.disk.free_bytes for status in statuses if status.disk]  # earlier releases do not report it
     return [Finding("disks", "ok", f"{size_words(min(free))} free, and none is known to fill up soon")] if free else []
 

@@ -14,7 +14,8 @@ from quorumkit.dashboard.health import summarize_health
 from quorumkit.engines.geth_common import certificate
 from quorumkit.engines.geth_common.json_rpc import json_rpc_tasks
 from quorumkit.engines.node_files import record_of
-from quorumkit.model.node_status import CERTIFICATE_EXPIRY, NodeStatus, certificate_words, expiry_words
+from quorumkit.model.health import expiry_problem, problems_of
+from quorumkit.model.node_status import CERTIFICATE_EXPIRY, NodeStatus
 from support.fake_geth import FakeGeth
 from support.samples import planned, spec_of
 from support.waiting import until
@@ -23,9 +24,9 @@ DAY = 24 * 3600
 
 
 def test_warning_begins_two_weeks_ahead() -> None:
-    assert expiry_words(20 * DAY, now=5 * DAY) is None
-    assert "expires on 1970-01-21 00:00 UTC" in str(expiry_words(20 * DAY, now=6 * DAY))
-    assert "expired on 1970-01-21 00:00 UTC" in str(expiry_words(20 * DAY, now=20 * DAY))
+    assert expiry_problem(20 * DAY, now=5 * DAY) is None
+    assert "expires on 1970-01-21 00:00 UTC" in str(expiry_problem(20 * DAY, now=6 * DAY))
+    assert "expired on 1970-01-21 00:00 UTC" in str(expiry_problem(20 * DAY, now=20 * DAY))
 
 
 async def test_status_and_log_follow_the_served_certificate(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -48,11 +49,11 @@ async def test_status_and_log_follow_the_served_certificate(tmp_path: Path, monk
     try:
         await server.start()
         await until(lambda: CERTIFICATE_EXPIRY in status.figures)
-        assert (certificate_words(status), log) == ([], [])
+        assert (problems_of(status), log) == ([], [])
 
         served, asked = {"expires": int(time.time()) - DAY, "problem": "tls.crt is damaged"}, len(server.calls)
         await until(lambda: len(server.calls) > asked + 3)
-        expired, damaged = certificate_words(status)
+        expired, damaged = map(str, problems_of(status))
         assert log == [expired]
         assert damaged == "tls.crt is damaged; the previous certificate stays in use"
         assert expired in [reason.text for reason in summarize_health("clique", [status]).reasons]

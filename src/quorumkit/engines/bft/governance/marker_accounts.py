@@ -156,4 +156,4 @@ def _warning(account: Mapping[str, Any]) -> Problem:
         "ether": ("has too little ether", f"quorumkit faucet {address} 1 ether"),
     }[account["lacks"]]
     text = f"its marker account {cause}, so users' private transactions take nonces of the node's account"
-    return Problem("marker_account", text, f"run `{command}`", warning=True)
+    return Problem("marker_account", text, f"run `{command}`")

@@ -28,11 +28,9 @@ from quorumkit.engines.bft.light.light_client import (
 )
 from quorumkit.errors import RpcError
 from quorumkit.model.node_record import NodeRecord
-from quorumkit.model.problems import Problem
+from quorumkit.model.problems import BLOCKS_BEHIND, Problem
 
 _POLL = 30.0  # seconds
-_BEHIND = 20
-"""Heights by which a node may be behind the other members without a problem."""
 
 
 async def follow_other_chains(directory: Path, record: Callable[[], NodeRecord], report: ClientEvents) -> None:
@@ -57,7 +55,7 @@ def chain_problems(found: ChainComparison, ahead: Mapping[str, int], aliases: Ma
         )
         for name, height in found.different.items()
     ]
-    if ahead and (lead := statistics.median_low(ahead.values())) > _BEHIND:
+    if ahead and (lead := statistics.median_low(ahead.values())) > BLOCKS_BEHIND:
         text = f"it is {lead} blocks behind the other members"
         problems.append(Problem("behind", text, "look at its log, its disk and its processor"))
     return problems
