@@ -10,6 +10,9 @@ from types import SimpleNamespace
 
 from quorumkit.engines.bft.cometbft_files import VALIDATOR
 from quorumkit.engines.bft.governance.open_votes import publish_open_votes
+from quorumkit.engines.bft.governance.reading import (
+    GovernanceReader,
+)
 from quorumkit.engines.bft.validators import validator_contract
 from quorumkit.engines.node_files import record_of
 from quorumkit.errors import NodeError
@@ -113,7 +116,9 @@ class Consortium(World):
         report = SimpleNamespace(publish=lambda *_: None, on_problems=lambda *_: rounds.put_nowait(None))
         for name in sorted(self.chain.records.keys() - self.stopped):
             rpc, record = self.platform.clients[name](), self.chain.records[name]
-            async with background_tasks(publish_open_votes(rpc, self._path / name, record, report)):
+            async with background_tasks(
+                publish_open_votes(GovernanceReader(rpc, 1337), self._path / name, record, report)
+            ):
                 await rounds.get()
 
     async def _approve_one(self, chance):

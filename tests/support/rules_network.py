@@ -14,10 +14,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from quorumkit.engines.bft import driver
 from quorumkit.engines.bft.cometbft_files import VALIDATOR, light_urls, validator_address
 from quorumkit.engines.bft.driver import BftDriver
-from quorumkit.engines.bft.governance import expulsions, rules_client
+from quorumkit.engines.bft.governance import expulsions, rules_client, validators_client
+from quorumkit.engines.bft.governance.reading import (
+    GovernanceReader,
+)
 from quorumkit.engines.bft.light.light_client import Height
 from quorumkit.engines.bft.rules import rules_contract
 from quorumkit.engines.bft.validators import validator_contract
@@ -67,6 +69,8 @@ class RulesNetwork:
         self.fork_time = None
         """The time of Amsterdam that is in effect."""
         self.sent = []
+        self.used = set()
+        """Numbers of the blocks with a transaction."""
         self._statuses = []
         self.after_transaction = lambda: None
 
@@ -99,10 +103,10 @@ class RulesNetwork:
         monkeypatch.setattr(rules, "until", self._until)
         monkeypatch.setattr(voting, "_POLL", 0)
         monkeypatch.setattr(rules_client, "own_height", self._own_height)
-        monkeypatch.setattr(driver, "send_as_node", self._send)
+        monkeypatch.setattr(validators_client, "send_as_node", self._send)
         monkeypatch.setattr(expulsions, "asyncio", SimpleNamespace(sleep=lambda _: asyncio.sleep(0)))
-        monkeypatch.setattr(driver, "_since", self._since)
-        monkeypatch.setattr(driver, "_who_signed", self._who_signed)
+        monkeypatch.setattr(validators_client, "_since", self._since)
+        monkeypatch.setattr(validators_client, "_who_signed", self._who_signed)
 
     def serve(self, name):
         """Starts a node, with its JSON-RPC."""
@@ -134,8 +138,8 @@ class RulesNetwork:
         self.new_block()
         for name in [name for name in self.expulsions if name not in self.stopped]:
             rpc = _Geth(self, name)
-            vote_out = partial(driver.propose, rpc, Path(name), self.records[name], keys={}, admits=False)
-            await self.expulsions[name].look(rpc, vote_out)
+            vote_out = partial(validators_client.propose, rpc, Path(name), self.records[name], keys={}, admits=False)
+            await self.expulsions[name].look(GovernanceReader(rpc, 1337), vote_out)
 
     def read(self, to, data):
         return self.evm.call(_NOBODY, to, data).output
@@ -191,6 +195,7 @@ class RulesNetwork:
         assert raw == deployment.raw
         assert self.balances[deployment.sender] >= rules_contract.DEPLOYMENT_GAS * rules_contract.DEPLOYMENT_PRICE
         self.new_block()
+        self.used.add(self.evm.number)
         self.is_deployed = True
 
     async def _send(self, rpc, directory, record, call):
@@ -198,6 +203,7 @@ class RulesNetwork:
             self._seats[self.evm.number] = self.read(call["to"], validator_contract.validators_call())
         self.new_block()
         self.sent.append(call)
+        self.used.add(self.evm.number)
         self.balances[call["to"]] = self.balances.get(call["to"], 0) + int(call.get("value", "0x0"), 16)
         self._statuses.append(self.evm.send(call["from"], call["to"], call["data"], gas=int(call["gas"], 16)).ok)
         voted = int(self.read(RULES, rules_contract.call("parameter", rules_contract.encode_name(AMSTERDAM))), 16)
@@ -242,6 +248,8 @@ class _Geth:
         network = self._network
         numbers = {"number": network.evm.number, "timestamp": network.evm.timestamp, "gasLimit": network.gas_limit}
         numbers |= {"baseFeePerGas": 0} | ({"slotNumber": 1} if network.is_amsterdam else {})
+        numbers |= {"hash": network.evm.number, "parentHash": network.evm.number - 1}
+        numbers |= dict.fromkeys(("logsBloom", "gasUsed"), 2**2048 - 1 if network.evm.number in network.used else 0)
         return {name: hex(number) for name, number in numbers.items()}
 
     def admin_nodeInfo(self):

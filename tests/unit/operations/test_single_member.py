@@ -15,6 +15,9 @@ from quorumkit.cli.display import show_verification
 from quorumkit.cli.main import run
 from quorumkit.engines.bft.driver import BftDriver
 from quorumkit.engines.bft.governance.open_votes import publish_open_votes
+from quorumkit.engines.bft.governance.reading import (
+    GovernanceReader,
+)
 from quorumkit.engines.node_files import record_of
 from quorumkit.errors import SpecError, UsageError
 from quorumkit.model.directory import NetworkDirectory
@@ -167,5 +170,7 @@ async def test_node_publishes_the_number_of_open_votes(monkeypatch: pytest.Monke
         await chain.call("node1", "node_change_rules", "node1", action, arguments)
     rpc = await BftDriver().connect(Path(), chain.records["node1"])
     report = SimpleNamespace(publish=figures.__setitem__, on_problems=lambda source, problems: None)
-    async with background_tasks(publish_open_votes(rpc, Path(), chain.records["node1"], report)):
+    async with background_tasks(
+        publish_open_votes(GovernanceReader(rpc, 1337), Path(), chain.records["node1"], report)
+    ):
         await until(lambda: figures == {OPEN_VOTES: 1}, timeout=20)

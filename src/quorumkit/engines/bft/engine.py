@@ -335,7 +335,7 @@ ENGINE: Engine = BftEngine()
 # geth suggests the tips of the latest blocks' transactions, and includes tips of 0 only if `IgnorePrice` is below 0: it
 # treats values that are not above 0 as unset, but checks only 64 bits of the number (eth/gasprice/gasprice.go,
 # NewOracle). If the latest blocks have no transactions, geth repeats its previous suggestion, which is
-# `--miner.gasprice` after a start and cannot be 0. So the node sends one free transaction (`driver`).
+# `--miner.gasprice` after a start and cannot be 0. So the node sends one free transaction (`free_gas.py`).
 
 
 IGNORE_NO_PRICE = -(2**64 - 1)

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from quorumkit.engines.base import ConsensusStatus
-from quorumkit.engines.bft import driver
+from quorumkit.engines.bft import private_status
 from quorumkit.engines.node_files import record_of
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.rpc import IpcRpc
@@ -49,7 +49,7 @@ class FakeServer:
 async def test_node_is_not_ready_while_it_rebuilds_its_private_state(monkeypatch: pytest.MonkeyPatch) -> None:
     server, network, status = FakeServer(), planned(spec_of(1)), NodeStatus("node1")
     monkeypatch.setattr(IpcRpc, "connect", server.connect)
-    monkeypatch.setattr(driver, "_PRIVATE_POLL", 3600)  # the end of the server must show without a poll
+    monkeypatch.setattr(private_status, "_PRIVATE_POLL", 3600)  # the end of the server must show without a poll
 
     def set_state(state: State, error: str | None) -> None:
         status.state, status.error = state, error
@@ -60,7 +60,7 @@ async def test_node_is_not_ready_while_it_rebuilds_its_private_state(monkeypatch
     state.on_consensus_status(ConsensusStatus(validates=True, validators=1))
     state.on_first_head(29999, "0x01")
     state.on_head(30000, "0x02")
-    publishing = asyncio.create_task(driver.publish_private_state(Path("rpc.ipc"), state))
+    publishing = asyncio.create_task(private_status.publish_private_state(Path("rpc.ipc"), state))
     try:
         await until(lambda: status.error == "running private transactions: block 1,200 of 30,000")
         assert (status.state, status.ready) == ("syncing", False)

@@ -9,7 +9,7 @@ from typing import Any, cast
 import pytest
 
 from quorumkit.cli.main import run
-from quorumkit.engines.bft.driver import BftState
+from quorumkit.engines.bft.state import BftState
 from quorumkit.engines.geth_common.state import GethState
 from quorumkit.engines.goquorum.driver import GoQuorumState
 from quorumkit.engines.node_files import record_of

@@ -9,8 +9,8 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from quorumkit.engines.bft import driver
 from quorumkit.engines.bft.cometbft_files import VALIDATOR, validator_address
+from quorumkit.engines.bft.governance import validators_client
 from quorumkit.model.seats import Seats
 from quorumkit.operations.checks.readiness import check_readiness
 from quorumkit.operations.governance.validators import load_seats
@@ -31,7 +31,7 @@ def idle(monkeypatch, capsys, tmp_path):
         signed = Counter(dict.fromkeys(keys, blocks))
         return signed, signed, blocks
 
-    monkeypatch.setattr(driver, "_who_signed", who_signed)
+    monkeypatch.setattr(validators_client, "_who_signed", who_signed)
     return world
 
 
@@ -71,7 +71,7 @@ def test_own_node_with_an_outdated_key_does_not_count(idle, operator):
 
 @pytest.mark.parametrize(("age", "running"), [(2, 4), (50, 3)])
 def test_validator_that_answers_must_have_signed_unless_it_is_new(idle, monkeypatch, age, running):
-    chain, who_signed = idle.chain, driver._who_signed
+    chain, who_signed = idle.chain, validators_client._who_signed
     chain.evm.number = 100
 
     async def without_node4(comet, blocks):
@@ -79,8 +79,8 @@ def test_validator_that_answers_must_have_signed_unless_it_is_new(idle, monkeypa
         del signed[validator_address(chain.records["node4"].identity.further_keys[VALIDATOR])]
         return signed, signed, blocks
 
-    monkeypatch.setattr(driver, "_who_signed", without_node4)
-    monkeypatch.setattr(driver, "_since", AsyncMock(return_value={chain.accounts["node4"]: 100 - age}))
+    monkeypatch.setattr(validators_client, "_who_signed", without_node4)
+    monkeypatch.setattr(validators_client, "_since", AsyncMock(return_value={chain.accounts["node4"]: 100 - age}))
     assert idle.run("node1", "validators --json")["running"] == running
 
 

@@ -83,7 +83,7 @@ def requested(arguments: Any, *, account: bytes, chain_id: int) -> Transaction:
         RefusedError: the request is for another account or chain, or is not a supported transaction; or it calls the
             validator contract, which identifies voters by the transaction's sender. The signer cannot know who sent the
             request to geth: it may be any program that reaches the node's port, or any page of localhost. The node
-            program signs its votes itself (`engines.bft.driver`).
+            program signs its votes itself (`own_transactions.py`).
     """
     if not isinstance(arguments, Mapping):
         raise RefusedError("the transaction is not an object")

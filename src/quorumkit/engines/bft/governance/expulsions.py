@@ -19,10 +19,17 @@ from typing import Any
 from quorumkit.engines.base import ClientEvents
 from quorumkit.engines.bft.cometbft import CometRpc
 from quorumkit.engines.bft.cometbft_files import peer_names_of
-from quorumkit.engines.bft.governance.rules_client import chain_rules, change_rules, read_parameters
+from quorumkit.engines.bft.governance.reading import (
+    GovernanceReader,
+    Reading,
+    call_at,
+    seats_at,
+    with_roles,
+)
+from quorumkit.engines.bft.governance.rules_client import change_rules
 from quorumkit.engines.bft.recovered_chain import lost_validators
 from quorumkit.engines.bft.rules import rules_contract
-from quorumkit.engines.bft.validators import validator_contract
+from quorumkit.engines.bft.validators.validator_contract import NO_KEY
 from quorumkit.errors import QuorumkitError, RpcError
 from quorumkit.ethereum.rpc import Rpc, expecting
 from quorumkit.model.consensus import consensus_of
@@ -46,7 +53,6 @@ class Expulsions:
     def __init__(self, directory: Path, record: NodeRecord, report: ClientEvents, comet: CometRpc) -> None:
         self._directory, self._report, self._comet = directory, report, comet
         self._own = record.identity.account.lower()
-        self._rules = rules_contract.address(record.chain_id)
         self._lost = lost_validators(directory)
         self._refused = {*filter(None, self._lost.values())}
         self._ever_peers: dict[str, str] = {}
@@ -59,46 +65,36 @@ class Expulsions:
         self._record = record
         self._ever_peers |= peer_names_of(record)
 
-    async def follow(self, rpc: Rpc, vote_out: VoteOut) -> None:
+    async def follow(self, reader: GovernanceReader, vote_out: VoteOut) -> None:
         """Runs until it is cancelled."""
         if self._refused:
             self._report.on_expelled(self._refused)
         while True:
-            with contextlib.suppress(RpcError):  # a client is busy, or stops
-                await self.look(rpc, vote_out)
+            with contextlib.suppress(RpcError), expecting("the expulsions"):  # a client is busy, or stops
+                await self.look(reader, vote_out)
             await asyncio.sleep(_POLL)
 
-    async def look(self, rpc: Rpc, vote_out: VoteOut) -> None:
+    async def look(self, reader: GovernanceReader, vote_out: VoteOut) -> None:
         """Publishes the members to refuse, and takes this node's next step, if it has one. A step that fails is logged
         once, and tried again."""
-        with expecting("the rules contract"):
-            await self._end_connections()
-            expelled = expelled_in(read_parameters(await _call(rpc, self._rules, rules_contract.call("parameters"))))
-            if not expelled and not self._lost:
-                return
-            head = int(await rpc.call("eth_blockNumber"), 16)
-            seats = await _seats(rpc, head)
-            can_leave = len(seats) != consensus_of(self._record.consensus.kind).protected_size
-            if new := {ordinal: account for ordinal, account in expelled.items() if ordinal not in self._refused}:
-                just_left = {*await _seats(rpc, max(0, head - _HANDOVER_BLOCKS))} - {*seats}
-                needed = just_left | {*(seats if can_leave else ())}
-                self._refused |= {ordinal for ordinal, account in new.items() if account not in needed}
-                try:
-                    await self._end_connections()  # first, so that the expulsion never looks complete before it is
-                finally:
-                    self._report.on_expelled(self._refused)
-            for account in () if self._record.public else (*expelled.values(), *self._lost):
-                if (
-                    account in seats
-                    and can_leave
-                    and self._own in seats
-                    and await self._lacks_vote(rpc, account, seats)
-                ):
-                    await self._attempt(vote_out(account))
-                roles = int(await _call(rpc, self._rules, rules_contract.call("rolesOf", int(account, 16))), 16)
-                state = replace(await chain_rules(rpc, self._record.chain_id), lost=self._lost) if roles else None
-                if step := state and role_step(state, self._own, account):
-                    await self._attempt(change_rules(rpc, self._directory, self._record, *step))
+        await self._end_connections()
+        reading = await reader.latest()
+        expelled = expelled_in(reading.rules.parameters)
+        if new := {ordinal: account for ordinal, account in expelled.items() if ordinal not in self._refused}:
+            before = await seats_at(reader.rpc, max(0, reading.rules.block - _HANDOVER_BLOCKS))
+            needed = {*before, *reading.seats} if self._can_leave(reading) else before.keys() - reading.seats.keys()
+            self._refused |= {ordinal for ordinal, account in new.items() if account not in needed}
+            try:
+                await self._end_connections()  # first, so that the expulsion never looks complete before it is
+            finally:
+                self._report.on_expelled(self._refused)
+        for account in () if self._record.public else (*expelled.values(), *self._lost):
+            if self._must_vote_out(reading, account):
+                await self._attempt(vote_out(account))
+                reading = await reader.latest()
+            if step := await self._role_step(reader.rpc, reading.rules, account):
+                await self._attempt(change_rules(reader.rpc, self._directory, self._record, *step))
+                reading = await reader.latest()
 
     async def _attempt(self, step: Awaitable[object]) -> None:
         try:
@@ -109,16 +105,22 @@ class Expulsions:
                 self._report.log("WARN", f"cannot carry out the expulsion of a member yet: {error.message}")
             self._problem = error.message
 
-    async def _lacks_vote(self, rpc: Rpc, account: str, seats: Sequence[str]) -> bool:
+    def _can_leave(self, reading: Reading) -> bool:
+        return len(reading.seats) != consensus_of(self._record.consensus.kind).protected_size
+
+    def _must_vote_out(self, reading: Reading, account: str) -> bool:
         """Returns whether this node has not voted the validator out, or must repeat its vote, as all votes that were
         needed came in a block with another change."""
-        votes = await _call(rpc, validator_contract.ADDRESS, validator_contract.votes_call())
-        voters = [
-            vote.voter.lower()
-            for vote in validator_contract.read_votes(votes)
-            if (vote.account.lower(), vote.key) == (account, validator_contract.NO_KEY)
-        ]
-        return self._own not in voters or 2 * len(voters) > len(seats)
+        if not {account, self._own} <= reading.seats.keys() or not self._can_leave(reading):
+            return False
+        voters = [vote.voter for vote in reading.seat_votes if (vote.account, vote.key) == (account, NO_KEY)]
+        return self._own not in voters or 2 * len(voters) > len(reading.seats)
+
+    async def _role_step(self, rpc: Rpc, rules: RulesState, account: str) -> tuple[str, Sequence[Any]] | None:
+        roles_of = rules_contract.call("rolesOf", int(account, 16))
+        if not rules.deployed or not int(await call_at(rpc, rules.block, rules.address, roles_of), 16):
+            return None
+        return role_step(replace(await with_roles(rpc, rules), lost=self._lost), self._own, account)
 
     async def _end_connections(self) -> None:
         """Restarts the node if it is still connected to an expelled node, or to a replaced key, as CometBFT checks a
@@ -164,12 +166,3 @@ def role_step(state: RulesState, own: str, account: str) -> tuple[str, Sequence[
     name, value = (f"{ADMIN}{heir}", 1) if heir else (f"{ADMIN}{account}", 0)
     voters = [vote.voter for vote in state.votes if (vote.name, vote.value) == (name, value)]
     return None if own in voters and len(voters) < state.needed else ("vote", [name, value])
-
-
-async def _seats(rpc: Rpc, block: int) -> list[str]:
-    answer = await _call(rpc, validator_contract.ADDRESS, validator_contract.validators_call(), hex(block))
-    return [seat.account.lower() for seat in validator_contract.read_validators(answer)]
-
-
-async def _call(rpc: Rpc, to: str, data: str, block: str = "latest") -> str:
-    return str(await rpc.call("eth_call", {"to": to, "data": data}, block))

@@ -9,11 +9,13 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 
 from quorumkit.engines.base import ClientEvents
-from quorumkit.engines.bft.governance.rules_client import chain_rules
-from quorumkit.engines.bft.rules import rules_contract
+from quorumkit.engines.bft.governance.reading import (
+    GovernanceReader,
+    Reading,
+    with_roles,
+)
 from quorumkit.engines.bft.validators import validator_contract
 from quorumkit.errors import RpcError
-from quorumkit.ethereum.rpc import Rpc, expecting
 from quorumkit.model.decision_ids import (
     ADD_VALIDATOR,
     CHANGE_KEY,
@@ -25,7 +27,7 @@ from quorumkit.model.decision_ids import (
 from quorumkit.model.declined import change_declined, read_declined
 from quorumkit.model.health import WAITING_DECISION
 from quorumkit.model.node_record import NodeRecord
-from quorumkit.model.rules import AMSTERDAM, OPEN_VOTES
+from quorumkit.model.rules import AMSTERDAM, OPEN_VOTES, RulesState
 
 _POLL = 5.0  # seconds
 
@@ -33,7 +35,9 @@ Motions = Mapping[tuple[str, str], set[str]]
 """The voters of each open motion, by the start of its id in `quorumkit votes` and by its content."""
 
 
-async def publish_open_votes(rpc: Rpc, directory: Path, record: NodeRecord, report: ClientEvents) -> None:
+async def publish_open_votes(
+    reader: GovernanceReader, directory: Path, record: NodeRecord, report: ClientEvents
+) -> None:
     """Reads the votes again after new blocks, until it is cancelled. Forgets that the operator has declined a decision
     once it has ended, so that the same proposal waits for an answer if it comes again."""
     own, read_at = record.identity.account.lower(), None
@@ -42,10 +46,10 @@ async def publish_open_votes(rpc: Rpc, directory: Path, record: NodeRecord, repo
     while True:
         declined = read_declined(directory)  # before the votes, which may otherwise lack a decision that it names
         with contextlib.suppress(RpcError):  # geth is busy, or still fetches the state
-            if (head := await rpc.call("eth_blockNumber")) != read_at:
-                motions, validators = await _read_motions(rpc, record.chain_id)
+            if (reading := await reader.latest()).block_hash != read_at:
+                rules = await with_roles(reader.rpc, reading.rules) if reading.rules.votes else reading.rules
+                motions, validators, read_at = _motions(reading, rules), reading.seats, reading.block_hash
                 report.publish(OPEN_VOTES, sum(map(len, motions.values())))
-                read_at = head
             if ended := have_ended(declined, [start for start, _ in motions]):
                 with contextlib.suppress(OSError):  # the status reports a full disk
                     change_declined(directory, remove=ended)
@@ -67,31 +71,15 @@ def waits_for(own: str, motions: Motions, declined: Collection[str]) -> bool:
     return False
 
 
-async def _read_motions(rpc: Rpc, chain_id: int) -> tuple[Motions, Collection[str]]:
-    """Returns the motions on validators and those that would change a rule, and the validators' accounts."""
-
-    async def read(to: str, data: str) -> str:
-        return str(await rpc.call("eth_call", {"to": to, "data": data}, "latest"))
-
+def _motions(reading: Reading, rules: RulesState) -> Motions:
+    """Returns the motions on validators, and those that would change a rule."""
     motions: dict[tuple[str, str], set[str]] = {}
-    with expecting("the votes"):
-        seats = validator_contract.read_validators(
-            await read(validator_contract.ADDRESS, validator_contract.validators_call())
-        )
-        validators = {seat.account.lower() for seat in seats}
-        for vote in validator_contract.read_votes(
-            await read(validator_contract.ADDRESS, validator_contract.votes_call())
-        ):
-            admits = vote.key != validator_contract.NO_KEY
-            start = (
-                REMOVE_VALIDATOR if not admits else CHANGE_KEY if vote.account.lower() in validators else ADD_VALIDATOR
-            )
-            motions.setdefault((start, vote.account + vote.key.hex()), set()).add(vote.voter.lower())
-        if rules_contract.read_rows(await read(rules_contract.address(chain_id), rules_contract.call("votes")), 4):
-            rules = await chain_rules(rpc, chain_id)
-            for each in rules.votes:
-                is_void = each.name == AMSTERDAM and (rules.fork == AMSTERDAM or each.value <= rules.time)
-                if not is_void and not rules.is_in_effect(each.name, each.value):
-                    content = f"{each.name}={each.value}"
-                    motions.setdefault((rule_prefix(each.name, each.value), content), set()).add(each.voter)
-    return motions, validators
+    for vote in reading.seat_votes:
+        admits = vote.key != validator_contract.NO_KEY
+        start = REMOVE_VALIDATOR if not admits else CHANGE_KEY if vote.account in reading.seats else ADD_VALIDATOR
+        motions.setdefault((start, vote.account + vote.key.hex()), set()).add(vote.voter)
+    for each in rules.votes:
+        is_void = each.name == AMSTERDAM and (rules.fork == AMSTERDAM or each.value <= rules.time)
+        if not is_void and not rules.is_in_effect(each.name, each.value):
+            motions.setdefault((rule_prefix(each.name, each.value), f"{each.name}={each.value}"), set()).add(each.voter)
+    return motions

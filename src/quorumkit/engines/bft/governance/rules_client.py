@@ -15,6 +15,10 @@ from quorumkit.engines.bft.bridge.grant import GRANT_REQUEST
 from quorumkit.engines.bft.cometbft import CometRpc
 from quorumkit.engines.bft.cometbft_files import LIGHT_PORT, RPC_SOCKET, VALIDATOR, endpoint_of
 from quorumkit.engines.bft.fork_time import NEVER, has_amsterdam
+from quorumkit.engines.bft.governance.reading import (
+    chain_rules,
+    seats_at,
+)
 from quorumkit.engines.bft.light.light_client import Height, peer_heights
 from quorumkit.engines.bft.recovered_chain import lost_validators
 from quorumkit.engines.bft.rules import rules_contract
@@ -24,12 +28,11 @@ from quorumkit.engines.bft.rules.rules_contract import (
     DEPLOYMENT_PRICE,
     ROLES,
     call,
-    read_rows,
 )
 from quorumkit.engines.bft.validators import validator_contract
 from quorumkit.errors import NodeError, RpcError, WaitTimeoutError
 from quorumkit.ethereum.accounts import TRANSFER_GAS
-from quorumkit.ethereum.rpc import Client, Rpc, expecting, found_at_head
+from quorumkit.ethereum.rpc import Rpc, found_at_head
 from quorumkit.model.network import node_name
 from quorumkit.model.node_record import NodeRecord
 from quorumkit.model.rules import (
@@ -37,10 +40,8 @@ from quorumkit.model.rules import (
     EMPTY_BLOCK_PERIOD,
     EXPELLED,
     GAS_LIMIT,
-    OSAKA,
     ForkSupport,
     RulesState,
-    RuleVote,
     expelled_ordinal,
     format_time,
 )
@@ -48,7 +49,6 @@ from quorumkit.model.rules import (
 FEATURES = ("permissions", GAS_LIMIT, EMPTY_BLOCK_PERIOD, EXPELLED)
 """The rules that this release enforces with any client."""
 
-_PAGE_SIZE = 1000  # accounts in one call
 _BLOCK_TIMEOUT = 50.0  # seconds for a transaction to get into a block
 _VOTE_GAS, _GAS_PER_VALIDATOR, _GAS_PER_ACCOUNT = 1_500_000, 50_000, 400_000
 """Gas for a call. It is not estimated, because other votes decide whether a vote also makes the change."""
@@ -77,52 +77,10 @@ async def read_rules(rpc: Rpc, directory: Path, record: NodeRecord) -> RulesStat
     )
 
 
-async def chain_rules(rpc: Client, chain_id: int) -> RulesState:
-    """See `RulesKeeper.chain_rules`."""
-    address, block = rules_contract.address(chain_id), await rpc.call("eth_blockNumber")
-
-    async def read(data: str, to: str = address) -> str:
-        return str(await rpc.call("eth_call", {"to": to, "data": data}, block))
-
-    with expecting("the rules contract"):
-        seats = await read(validator_contract.validators_call(), validator_contract.ADDRESS)
-        header = await rpc.call("eth_getHeaderByNumber", block)
-        parameters = await read(call("parameters"))
-        roles: dict[str, list[str]] = {}
-        while page := read_rows(await read(call("roleHolders", len(roles), _PAGE_SIZE)), 1):
-            roles |= {f"0x{word[11:31].hex()}": [name for name in ROLES if word[31] & ROLES[name]] for (word,) in page}
-        return RulesState(
-            address=address,
-            deployed=parameters != "0x",
-            block=int(block, 16),
-            account="",
-            features=[],
-            validators=[seat.account.lower() for seat in validator_contract.read_validators(seats)],
-            parameters=read_parameters(parameters),
-            roles=roles,
-            fork=AMSTERDAM if SLOT in header else OSAKA,
-            gas_limit=int(header["gasLimit"], 16),
-            time=int(header["timestamp"], 16),
-            votes=[
-                RuleVote(f"0x{voter[12:].hex()}", rules_contract.decode_name(name), int.from_bytes(value))
-                for voter, name, value, _ in read_rows(await read(call("votes")), 4)
-            ],
-        )
-
-
-def read_parameters(result: str) -> dict[str, int]:
-    """Decodes the result of the contract's function `parameters`."""
-    return {rules_contract.decode_name(name): int.from_bytes(value) for name, value in read_rows(result, 2)}
-
-
 async def fork_support(rpc: Rpc, directory: Path, record: NodeRecord) -> list[ForkSupport]:
     """See `RulesKeeper.fork_support`. Asks the peers at their port for joining nodes, so it covers the nodes of other
     operators too."""
-    seats = await rpc.call(
-        "eth_call", {"to": validator_contract.ADDRESS, "data": validator_contract.validators_call()}, "latest"
-    )
-    with expecting("the contract of validators"):
-        accounts = {seat.key.hex(): seat.account.lower() for seat in validator_contract.read_validators(seats)}
+    accounts = {key: account for account, key in (await seats_at(rpc)).items()}
     own = accounts.get(record.identity.further_keys[VALIDATOR])
     height = await own_height(directory)  # first, so that a peer cannot seem behind only because it answered earlier
     answers = await peer_heights(directory, record)

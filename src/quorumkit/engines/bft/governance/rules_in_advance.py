@@ -12,9 +12,11 @@ from collections.abc import Sequence
 
 from quorumkit.engines.bft.cometbft import CometRpc
 from quorumkit.engines.bft.cometbft_files import GETH_IPC, RPC_SOCKET
+from quorumkit.engines.bft.governance.reading import (
+    seats_at,
+)
 from quorumkit.engines.bft.governance.rules_client import can_pay_deployment, deploy
 from quorumkit.engines.bft.rules import rules_contract
-from quorumkit.engines.bft.validators import validator_contract
 from quorumkit.engines.process_spec import TaskContext
 from quorumkit.errors import QuorumkitError, RpcError
 from quorumkit.ethereum.rpc import IpcRpc, Rpc, expecting
@@ -58,10 +60,7 @@ class RulesInAdvance:
     async def _look(self, rpc: Rpc) -> None:
         context, record = self._context, self._context.record()
         own = record.identity.account.lower()
-        call = {"to": validator_contract.ADDRESS, "data": validator_contract.validators_call()}
-        with expecting("the validator contract"):
-            seats = validator_contract.read_validators(await rpc.call("eth_call", call, "latest"))
-        validators = [seat.account.lower() for seat in seats]
+        validators = [*await seats_at(rpc)]
         if validators == self._independent or not await can_pay_deployment(rpc, record.chain_id, own):
             return
         payers = [each for each in validators if await can_pay_deployment(rpc, record.chain_id, each)]

@@ -1,0 +1,82 @@
+"""Publishes what the JSON-RPC server reports about the node's private state."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from quorumkit.engines.base import (
+    ClientEvents,
+)
+from quorumkit.errors import RpcError
+from quorumkit.ethereum.rpc import IpcRpc, expecting
+from quorumkit.model.node_status import (
+    CATCHING_UP,
+    COMPARISON_PROBLEM,
+    NOT_COMPARED,
+    OTHER_PARTIES,
+    PRIVATE_SYNCING,
+    STOPPED_CONTRACTS,
+)
+
+if TYPE_CHECKING:
+    pass
+
+
+_PRIVATE_POLL = 2.0  # seconds
+_RECOVERY_POLL = 0.25  # seconds
+OPENING = "opening its private state"
+
+
+async def publish_private_state(socket: Path, report: ClientEvents) -> None:
+    """Publishes the block up to which the node has run private transactions, and the private contracts that are stopped
+    because a party has another state. `socket` is that of the JSON-RPC server, which may still be starting."""
+    while True:
+        with contextlib.suppress(RpcError):
+            rpc = await IpcRpc.connect(socket, where="the JSON-RPC server")
+            try:
+                while True:
+                    status = await rpc.call("quorumkit_privateStatus")
+                    with expecting("quorumkit_privateStatus"):
+                        report.publish("private_block", int(status["block"]))
+                        report.publish("private_contracts", int(status["contracts"]))
+                        stopped = {each["contract"]: each for each in status["stopped"] or ()}
+                        report.publish(STOPPED_CONTRACTS, {name: each["block"] for name, each in stopped.items()})
+                        report.publish(OTHER_PARTIES, {name: each["party"] for name, each in stopped.items()})
+                        report.publish("private_problem", status.get("problem") or None)
+                        is_current = _publish_recovery(status, report) and not status.get("syncing")
+                        report.publish(PRIVATE_SYNCING, _private_progress(status))
+                    with contextlib.suppress(TimeoutError):
+                        async with asyncio.timeout(_PRIVATE_POLL if is_current else _RECOVERY_POLL):
+                            await rpc.closed()
+            except RpcError:
+                if not rpc.is_open:  # the server has ended, and the next one syncs first
+                    report.publish(PRIVATE_SYNCING, OPENING)
+            finally:
+                await rpc.close()
+        await asyncio.sleep(_RECOVERY_POLL)
+
+
+def _private_progress(status: Mapping[str, Any]) -> str | None:
+    """Describes what a node does until it knows all its private contracts. The health port shows this text to others,
+    so it names no contract and no party."""
+    if not status.get("syncing"):
+        return None
+    if status["block"] < status["head"]:
+        return f"running private transactions: block {status['block']:,} of {status['head']:,}"
+    return "fetching private transactions from the other members"
+
+
+def _publish_recovery(status: Mapping[str, Any], report: ClientEvents) -> bool:
+    """Publishes whether the node may lack private transactions. Returns whether it has them all."""
+    behind, not_compared = status.get("behind") or (), status.get("notCompared") or ()
+    report.publish(CATCHING_UP, len(behind))
+    report.publish(NOT_COMPARED, len(not_compared))
+    names = ", ".join(each.get("name") or each["party"] or "any member" for each in not_compared)
+    lacking = ", ".join(each.get("name") or each["party"] for each in not_compared if each.get("mayLack"))
+    effect = lacking and f"; contracts with {lacking} cannot be read, as this node may have missed their transactions"
+    report.publish(COMPARISON_PROBLEM, f"{names} ({not_compared[0]['reason']}){effect}" if not_compared else None)
+    return not behind and not not_compared
