@@ -27,6 +27,7 @@ from quorumkit.tm.members import MEMBERS_FILE, read_members
 from quorumkit.tm.peers import Parties, PeerClient
 from quorumkit.tm.recovery import RECOVER
 from quorumkit.tm.store import Store
+from quorumkit.tm.store_probe import StoreProbe
 from quorumkit.tm.wire import FIRST_REQUEST_TIMEOUT, KEEPALIVE, MAX_CONNECTIONS, MAX_HEADER
 from quorumkit.util.files import SECRET_MODE, write_atomic
 from quorumkit.util.http_server import LimitedServer, ServerLimits, includes_ipv6
@@ -85,6 +86,7 @@ async def serving(config: TmConfig) -> AsyncIterator[TransactionManager]:
         asking = asyncio.create_task(manager.run())
         stack.push_async_callback(_cancelled, asking)
         private = private_api(manager, members.reload_if_changed)
+        private.route("GET", "/health", StoreProbe(store).answer)
         if config.private_port is not None:
             private_socket = stack.enter_context(_bind("127.0.0.1", config.private_port, "privateport"))
             # Accept only `localhost` and IP addresses in `Host`: a web page can reach the loopback interface through

@@ -12,18 +12,22 @@ backup. Readers use the last number they have seen as a cursor. A payload gets a
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import sqlite3
 import time
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from nacl.exceptions import CryptoError
+
 from quorumkit.errors import CorruptFileError, NewerFormatError
-from quorumkit.tm.errors import PayloadNotFoundError, StoreError
+from quorumkit.tm.errors import PayloadNotFoundError, StoreError, WireError
 from quorumkit.tm.row_cipher import ENCRYPTED_FORMAT, RowCipher
+from quorumkit.tm.salvage import copy_all, copy_readable
 from quorumkit.tm.wire import HASH_BYTES, TRANSACTION_BYTES, EncryptedPayload, decode_payload, encode_payload
 from quorumkit.util.files import SECRET_MODE, private_directory
 
@@ -33,6 +37,13 @@ _PAGE = 100
 """Payloads per query when `Store.all` iterates over the store."""
 _SHORT = 65_536
 """Bytes up to which payloads are read together with others, to bound the memory."""
+
+_VERIFIED_BYTES = 256 * 1024
+"""Size after which `Store.verify_after` reads no further payload."""
+_DAMAGE = (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB, sqlite3.SQLITE_IOERR_SHORT_READ)
+
+REPAIR = "repair"
+"""Name of a file beside the store. If it exists at a start, the readable rows are copied into a new store."""
 
 _PUT = "INSERT INTO payload (id, hash, awaits_parties, encoded) VALUES (?, ?, ?, ?) ON CONFLICT (hash) DO NOTHING"
 _PUT_WHOLE = _PUT.replace("NOTHING", "UPDATE SET id = excluded.id, encoded = excluded.encoded")
@@ -138,15 +149,17 @@ class Store:
         """
         self.path = path
         self._until_trim: Counter[bytes] = Counter()
+        self.damage: str | None = None
+        """The first sign that the file is damaged. Only a rebuild ends it."""
+        self.failure: str | None = None
+        """Any other reason for which a read or write has failed since the last successful write."""
+        self._writing = asyncio.Lock()
+        self._cipher = RowCipher(path)
         try:
             private_directory(path.parent)
-            # SQLite gives its log files the mode of the database file, so all files are private from the start.
-            os.close(os.open(path, os.O_CREAT | os.O_RDWR, SECRET_MODE))
-            self._writer = _connect(path)
-            _prepare(self._writer, path)
-            self._cipher = RowCipher(path)
-            self._cipher.prepare(self._writer)
-            self._reader = _connect(path)
+            if path.with_name(REPAIR).exists():
+                self._repair()
+            self._open()
         except (OSError, sqlite3.Error) as error:
             raise StoreError(f"{path}: the payload store cannot be opened: {error}") from error
         self._last_number: int = self._select(
@@ -415,19 +428,116 @@ class Store:
         """Returns the number of the latest digest, 0 if there is none. Raises StoreError."""
         return int(self._select("SELECT coalesce(max(id), 0) FROM digest_received", ())[0][0])
 
+    async def try_writing(self) -> None:
+        """Writes a payload's row and deletes it, in one transaction. Raises StoreError."""
+        if _file_ids(self.path) != self._file_ids:
+            raise self._damaged("its file was deleted or replaced")
+        await self._write_all(
+            (_PUT, [(number := self.next_number(), os.urandom(HASH_BYTES), 1, b"")]),
+            ("DELETE FROM payload WHERE id = ?", [(number,)]),
+        )
+
+    def verify_after(self, number: int) -> int:
+        """Checks that the next payloads are found by their hashes, and match them. Returns the number of the last
+        one, or 0 at the end of the store. Raises StoreError."""
+        rows = self._select("SELECT id, hash FROM payload WHERE id > ? ORDER BY id LIMIT ?", (number, _PAGE))
+        size = 0
+        for last, payload_hash in rows:
+            found = self._select("SELECT encoded FROM payload WHERE hash = ?", (payload_hash,))
+            if not found or not self._is_intact(payload_hash, found[0][0]):
+                raise self._damaged("a payload does not match its hash")
+            if (size := size + len(found[0][0])) > _VERIFIED_BYTES:
+                return int(last)
+        return int(rows[-1][0]) if len(rows) == _PAGE else 0
+
+    async def rebuild(self) -> bool:
+        """Replaces a damaged file with a copy of its rows, while writes wait. Returns False, and changes nothing, if a
+        row would be lost."""
+        async with self._writing:
+            try:
+                new = await asyncio.get_running_loop().run_in_executor(self._thread, self._copy, self._writer, copy_all)
+            except (OSError, sqlite3.Error):
+                return False
+            self._reader.close()
+            self._writer.close()
+            for log in _files(self.path)[1:]:
+                log.unlink(missing_ok=True)
+            new.replace(self.path)
+            self._open()
+            self.damage = self.failure = None
+            return True
+
     async def close(self) -> None:
         """Closes the store after pending writes have finished."""
         if self._flush is not None:
             await self._flush
-        self._thread.shutdown()
-        self._reader.close()
-        self._writer.close()
+        if self.path.parent.exists() and _file_ids(self.path) != self._file_ids:
+            await self.rebuild()  # a deleted file can be read only until now
+        async with self._writing:
+            self._thread.shutdown()
+            self._reader.close()
+            self._writer.close()
+
+    def _open(self) -> None:
+        self._writer = _create(self.path)
+        self._cipher.prepare(self._writer)
+        self._reader = _connect(self.path)
+        self._file_ids = _file_ids(self.path)
+
+    def _copy(self, old: sqlite3.Connection, copy: Callable[..., None]) -> Path:
+        """Returns the path of a new store that `copy` has filled."""
+        path = self.path.with_suffix(".new")
+        for each in _files(path):
+            each.unlink(missing_ok=True)
+        try:
+            with contextlib.closing(_create(path)) as new:
+                new.execute("PRAGMA journal_mode = MEMORY")  # a log would need the same space again
+                copy(old, new, self._is_intact)
+        except BaseException:
+            path.unlink(missing_ok=True)
+            raise
+        return path
+
+    def _repair(self) -> None:
+        """Keeps the damaged file, as it may have payloads that no other member has."""
+        new = self.path.with_suffix(".new")
+        if self.path.exists():
+            with contextlib.closing(sqlite3.connect(self.path)) as old:
+                new = self._copy(old, copy_readable)
+            kept = self.path.with_suffix(f".damaged-{time.time_ns()}")
+            for source, target in reversed([*zip(_files(self.path), _files(kept), strict=True)]):
+                with contextlib.suppress(FileNotFoundError):
+                    source.replace(target)
+        with contextlib.suppress(FileNotFoundError):
+            new.replace(self.path)
+        self.path.with_name(REPAIR).unlink()
+
+    def _is_intact(self, payload_hash: bytes, row: object) -> bool:
+        try:
+            return isinstance(row, bytes) and decode_payload(self._cipher.from_row(row)).hash == payload_hash
+        except (WireError, CryptoError):
+            return False
+
+    def _damaged(self, sign: str) -> StoreError:
+        self.damage = self.damage or sign
+        return StoreError(f"the payload store is damaged: {sign}")
+
+    def _failed(self, verb: str, error: sqlite3.Error) -> StoreError:
+        """Notes an error. Its message has no path, as other members read it."""
+        code = getattr(error, "sqlite_errorcode", 0)
+        if code in _DAMAGE or code & 0xFF in _DAMAGE:
+            return self._damaged(str(error))
+        self.failure = f"cannot be {verb}: {error}"
+        return StoreError(f"the payload store {self.failure}")
 
     def _row(self, payload: EncryptedPayload) -> bytes:
         return self._cipher.to_row(encode_payload(payload))
 
     def _payload(self, row: bytes) -> EncryptedPayload:
-        return decode_payload(self._cipher.from_row(row))
+        try:
+            return decode_payload(self._cipher.from_row(row))
+        except (WireError, CryptoError) as error:
+            raise self._damaged("a payload cannot be decoded") from error
 
     def _get(self, payload_hash: bytes, condition: str) -> EncryptedPayload | None:
         rows = self._select(f"SELECT encoded FROM payload WHERE hash = ? AND {condition}", (payload_hash,))
@@ -443,7 +553,7 @@ class Store:
         try:
             return self._reader.execute(sql, values).fetchall()
         except sqlite3.Error as error:
-            raise StoreError(f"{self.path}: cannot be read: {error}") from error
+            raise self._failed("read", error) from error
 
     async def _write(self, sql: str, *rows: tuple[object, ...]) -> None:
         """Executes the statement once for each row, all in one transaction."""
@@ -461,7 +571,8 @@ class Store:
         while self._waiting:
             batch, self._waiting = self._waiting, []
             statements = [statement for request, _ in batch for statement in request]
-            failure = await asyncio.get_running_loop().run_in_executor(self._thread, self._commit, statements)
+            async with self._writing:
+                failure = await asyncio.get_running_loop().run_in_executor(self._thread, self._commit, statements)
             for _, done in batch:
                 if done.done():  # the caller was cancelled
                     continue
@@ -477,12 +588,32 @@ class Store:
                 for sql, rows in statements:
                     self._writer.executemany(sql, rows)
         except sqlite3.Error as error:
-            return StoreError(f"{self.path}: cannot be written: {error}")
+            return self._failed("written", error)
+        self.failure = None
         return None
 
 
 def _complete_until(party: bytes) -> str:
     return f"digests of {party.hex()}"
+
+
+def _files(path: Path) -> list[Path]:
+    return [path.with_name(path.name + suffix) for suffix in ("", "-wal", "-shm")]
+
+
+def _file_ids(path: Path) -> list[int] | None:
+    try:
+        return [each.stat().st_ino for each in _files(path)]
+    except OSError:
+        return None
+
+
+def _create(path: Path) -> sqlite3.Connection:
+    # SQLite gives its log files the mode of the database file, so all files are private from the start.
+    os.close(os.open(path, os.O_CREAT | os.O_RDWR, SECRET_MODE))
+    connection = _connect(path)
+    _prepare(connection, path)
+    return connection
 
 
 def _connect(path: Path) -> sqlite3.Connection:
