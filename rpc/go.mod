@@ -13,6 +13,7 @@ require (
 	github.com/graph-gophers/graphql-go v1.3.0
 	github.com/holiman/uint256 v1.3.2
 	github.com/klauspost/compress v1.17.11
+	github.com/libp2p/go-yamux/v5 v5.0.1
 	github.com/naoina/toml v0.1.2-0.20170918210437-9fafd6967416
 	github.com/rs/cors v1.7.0
 	github.com/tidwall/gjson v1.21.0
@@ -91,6 +92,7 @@ require (
 	github.com/kr/pretty v0.3.1 // indirect
 	github.com/kr/text v0.2.0 // indirect
 	github.com/kylelemons/godebug v1.1.0 // indirect
+	github.com/libp2p/go-buffer-pool v0.0.2 // indirect
 	github.com/mattn/go-colorable v0.1.14 // indirect
 	github.com/mattn/go-isatty v0.0.20 // indirect
 	github.com/mattn/go-runewidth v0.0.13 // indirect

@@ -21,6 +21,7 @@ import (
 
 	"quorumkit.invalid/rpc/internal/geth"
 	"quorumkit.invalid/rpc/internal/idle"
+	"quorumkit.invalid/rpc/internal/link"
 	"quorumkit.invalid/rpc/internal/logindex"
 	"quorumkit.invalid/rpc/internal/methods"
 	"quorumkit.invalid/rpc/internal/outbox"
@@ -99,6 +100,8 @@ func main() {
 	switch append(os.Args, "")[1] {
 	case "fill":
 		err = fill(ctx, os.Args[2:])
+	case "link":
+		err = link.Run(ctx, os.Args[2:])
 	case "recover":
 		err = recoverChain(os.Args[2:])
 	default:
