@@ -14,9 +14,11 @@ from quorumkit.engines.base import ChainComparison, ValidatorSet
 from quorumkit.errors import QuorumkitError, UsageError, is_unknown_method
 from quorumkit.ethereum.rpc import Rpc, connect_when_up, expecting
 from quorumkit.model.api_keys import ApiKey
+from quorumkit.model.consensus import consensus_of
 from quorumkit.model.members import Member
 from quorumkit.model.network import Network, Node, node_name
 from quorumkit.model.node_status import NodeStatus, SyncProgress
+from quorumkit.model.roster import ChainReading, Roster, derive_roster
 from quorumkit.model.rules import ForkSupport, RulesState
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.util.reporting import Progress, silent
@@ -66,11 +68,24 @@ class Nodes(ABC):
 
     @property
     def members(self) -> tuple[Member, ...]:
-        """All members by ordinal, including those of other operators and those that are denied."""
+        """All members by ordinal, including those of other operators and those that are denied. They are
+        read from files, so no node needs to run; `roster` adds what only the chain knows."""
         denied = self.spec.nodes.denied
         return tuple(
             Member(node.ordinal, node.identity, own=True, denied=node.ordinal in denied) for node in self.plan.nodes
         )
+
+    async def roster(self, statuses: Sequence[NodeStatus]) -> Roster:
+        """Returns `members` with the seats and expulsions that the node with the newest block knows. `statuses` are
+        from `status`. The roster has no seats if no node answers."""
+        seats = {}
+        for status in sorted((each for each in statuses if each.started), key=lambda each: -(each.block or 0)):
+            with contextlib.suppress(QuorumkitError):
+                seats = {one.address: one.key or "" for one in (await self.at(status.name).validators()).validators}
+                break
+        members, consensus = self.members, consensus_of(self.spec.consensus.kind)
+        expelled = frozenset(each.ordinal for each in members if each.expelled).union(*(s.expelled for s in statuses))
+        return derive_roster(members, ChainReading(seats, expelled), consensus.quorum)
 
     @property
     def own(self) -> list[str]:

@@ -1,4 +1,4 @@
-"""Derives a node's roster for commands, from the facts that the node has stored, so that it need not run."""
+"""Reads the members for commands from the facts that a node has stored, so that it need not run."""
 
 from __future__ import annotations
 
@@ -8,12 +8,10 @@ from pathlib import Path
 
 from quorumkit.errors import CorruptFileError
 from quorumkit.membership.store import ExchangeStore
-from quorumkit.model.consensus import consensus_of
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.members import Member
 from quorumkit.model.network import Network, node_name
 from quorumkit.model.node_record import read_record
-from quorumkit.model.roster import ChainReading, derive_roster
 
 
 def members_known_to(node: Path, plan: Network) -> tuple[Member, ...]:
@@ -27,20 +25,19 @@ def members_known_to(node: Path, plan: Network) -> tuple[Member, ...]:
     identities = {peer.ordinal: peer.identity for peer in plan.peers_of(own)}
     documents = store.read_documents()
     identities |= {document.ordinal: document.identity for document in documents} | {own.ordinal: own.identity}
-    denied, former = store.read_denied(), store.read_former()
-    members = (
+    denied, former, expelled = store.read_denied(), store.read_former(), store.read_expelled()
+    return tuple(
         Member(
             ordinal,
             identity,
             plan.aliases.get(node_name(ordinal)),
             ordinal == own.ordinal,
-            ordinal in denied,
+            ordinal in denied or ordinal in expelled,
             former.get(ordinal, ()),
+            ordinal in expelled,
         )
-        for ordinal, identity in identities.items()
+        for ordinal, identity in sorted(identities.items())
     )
-    chain = ChainReading(expelled=store.read_expelled())
-    return derive_roster(members, chain, consensus_of(plan.spec.consensus.kind).quorum).members
 
 
 def invited_by(directory: NetworkDirectory, plan: Network) -> list[Member]:

@@ -13,7 +13,7 @@ from dataclasses import asdict, dataclass
 from functools import partial
 from typing import Any
 
-from quorumkit.errors import NodeError, QuorumkitError, UsageError
+from quorumkit.errors import NodeError, UsageError
 from quorumkit.model.consensus import consensus_of
 from quorumkit.model.directory import NetworkDirectory, locked, write_nodes
 from quorumkit.model.members import NO_ACCOUNT, Member
@@ -84,23 +84,19 @@ class MemberInfo:
 async def list_members(nodes: Nodes) -> list[MemberInfo]:
     """Returns all members, with what this operator's nodes know about them."""
     statuses = {status.name: status for status in await nodes.status()}
-    expelled = {ordinal for status in statuses.values() for ordinal in status.expelled}
+    roster = await nodes.roster([*statuses.values()])
     enodes = {peer.name: str(peer.enode) for peer in nodes.plan.peers_of(nodes.plan.nodes[0])}
-    seats = None
-    if not all(member.own for member in nodes.members) or not nodes.controls_all:
-        with contextlib.suppress(QuorumkitError):  # the node is stopped
-            seats = (await load_validators(nodes)).chain.addresses
+    seats = {seat.account for seat in roster.seats}
 
     def describe(member: Member) -> MemberInfo:
-        is_expelled = member.expelled or (member.ordinal in expelled and member.denied)
-        known = member.name, member.alias, member.own, not member.denied, is_expelled
+        known = member.name, member.alias, member.own, not member.denied, member.expelled
         if status := statuses.get(member.name):
             return MemberInfo(*known, status.role, status.peers, status.enode)
         address = address_of(nodes, member)
-        role = None if seats is None or address == NO_ACCOUNT else "validator" if address in seats else "observer"
+        role = None if not seats or address == NO_ACCOUNT else "validator" if address in seats else "observer"
         return MemberInfo(*known, role, None, enodes.get(member.name))
 
-    return [*map(describe, nodes.members)]
+    return [*map(describe, roster.members)]
 
 
 async def set_peer_access(
