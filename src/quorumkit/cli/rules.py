@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections import defaultdict
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
@@ -27,6 +28,7 @@ from quorumkit.model.rules import (
     GAS_LIMIT,
     GAS_LIMITS,
     LAST_TIME,
+    Change,
     RulesState,
     describe_vote,
     format_time,
@@ -134,7 +136,7 @@ def set_(
     quorumkit rules set --gas-limit 2000000000
     quorumkit rules set --empty-block-period 60s
     """
-    from quorumkit.operations.governance.rules import plan_fork, set_empty_block_period, set_fork, set_gas_limit
+    from quorumkit.operations.governance.rules import plan_fork, set_fork, set_rule
 
     if [fork, gas_limit, empty_block_period].count(None) != 2:
         raise UsageError(
@@ -146,10 +148,11 @@ def set_(
     with ProgressLine(quiet=as_json) as progress:
         if gas_limit is not None:
             subject, describe = describe_vote(GAS_LIMIT, gas_limit), _describe_gas_limit
-            change = set_gas_limit(nodes, gas_limit, progress, dry_run=dry_run)
+            change = set_rule(nodes, Change(GAS_LIMIT, gas_limit), progress, dry_run=dry_run)
         elif empty_block_period is not None:
             subject, describe = describe_vote(EMPTY_BLOCK_PERIOD, empty_block_period), _describe_empty_blocks
-            change = set_empty_block_period(nodes, empty_block_period, progress, dry_run=dry_run)
+            seconds = max(empty_block_period, 1)  # in the contract, 0 means that there was no vote
+            change = set_rule(nodes, Change(EMPTY_BLOCK_PERIOD, seconds), progress, dry_run=dry_run)
         else:
             is_asked, describe = not dry_run and asks(yes=yes, as_json=as_json), _describe_fork
             fork_time = asyncio.run(plan_fork(nodes, at)) if dry_run or is_asked else None
@@ -190,11 +193,9 @@ def _as_json(nodes: Nodes, state: RulesState) -> dict[str, Any]:
     from quorumkit.operations.governance.rules_votes import labels_by_account
 
     labels = labels_by_account(nodes)
-    votes: dict[str, dict[int, list[str]]] = {GAS_LIMIT: {}, AMSTERDAM: {}, EMPTY_BLOCK_PERIOD: {}}
-    for vote in state.votes:
-        is_void = vote.name == AMSTERDAM and (state.fork == AMSTERDAM or vote.value <= state.time)
-        if vote.name in votes and not is_void and not state.is_in_effect(vote.name, vote.value):
-            votes[vote.name].setdefault(vote.value, []).append(labels.get(vote.voter, vote.voter))
+    votes: dict[str, dict[int, list[str]]] = defaultdict(dict)
+    for change, voters in state.open_changes.items():
+        votes[change.name][change.value] = [labels.get(voter, voter) for voter in voters]
     return {
         "block": state.block,
         "fork": state.fork,

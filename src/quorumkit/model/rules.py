@@ -78,19 +78,117 @@ def enabling_value(admins: Sequence[str], accounts: Sequence[str]) -> int:
     return int.from_bytes(keccak256(b"".join(word.to_bytes(32) for word in words)))
 
 
-def describe_vote(name: str, value: int, label: Callable[[str], str] = str) -> str:
-    """Returns the words that continue "a vote to". `label` returns the name to show for an account."""
-    if name == PERMISSIONS:
-        return "enable permissions" if value else "disable permissions"
-    if name.startswith(ADMIN):
-        return f"{'add' if value else 'remove'} the admin {label(name.removeprefix(ADMIN))}"
-    if expelled_ordinal(name) and value:
-        return f"expel {label(f'0x{value:040x}')}"
-    if name == AMSTERDAM:
-        return f"move to {AMSTERDAM} at {format_time(value)}"
-    if name == EMPTY_BLOCK_PERIOD:
-        return f"make empty blocks every {value:,} s" if value > 1 else "make a block in every period"
-    return f"set {'the gas limit' if name == GAS_LIMIT else name} to {value:,}"
+Label = Callable[[str], str]
+"""Returns the name to show for an account."""
+
+
+@dataclass(frozen=True)
+class Change:
+    """The subject of a vote: a parameter, and the value that it is to get."""
+
+    name: str
+    value: int
+
+    @property
+    def rule(self) -> Rule:
+        """The kind of vote. Parameters that this release does not know get a plain one."""
+        known = (rule for rule in RULES if re.fullmatch(rule.pattern, self.name))
+        dashed = re.sub("(?=[A-Z])", "-", self.name).lower()
+        return next(known, Rule(self.name, f"{dashed}-", lambda change, _: f"set {change.name} to {change.value:,}"))
+
+
+@dataclass(frozen=True)
+class Rule:
+    """A kind of vote in the rules contract."""
+
+    pattern: str
+    """The name of its parameter, as a regular expression."""
+    id: str
+    """The start of the id in `quorumkit votes`."""
+    words: Callable[[Change, Label], str]
+    """Returns the words that continue "a vote to"."""
+    id_for_zero: str | None = None
+    """The start of the id of a vote for the value 0, if that is another."""
+    id_end: Callable[[Change], str] = lambda change: str(change.value)
+    account: Callable[[Change], str] | None = None
+    """Returns the account that the vote is about. The name of its member then ends the id."""
+    values: range = range(2**256)
+    """Nodes ignore other values."""
+    feature: str | None = None
+    """The entry of `RulesState.features` that a node needs to follow the rule."""
+    final: bool = False
+    """Whether the change cannot be undone."""
+    is_void: Callable[[Change, RulesState], bool] = lambda change, state: False
+    """Returns whether the vote would have no effect, although the parameter has another value."""
+
+
+def _admin(change: Change) -> str:
+    return change.name.removeprefix(ADMIN)
+
+
+def _expelled(change: Change) -> str:
+    return f"0x{change.value:040x}"
+
+
+ENABLE_PERMISSIONS, ADD_ADMIN, REMOVE_ADMIN = "enable-permissions-", "add-admin-", "remove-admin-"
+
+RULES = (
+    Rule(
+        PERMISSIONS,
+        ENABLE_PERMISSIONS,
+        lambda change, _: f"{'enable' if change.value else 'disable'} permissions",
+        id_for_zero="disable-permissions",
+        id_end=lambda change: f"{change.value:064x}"[:12] if change.value else "",
+        feature=PERMISSIONS,
+    ),
+    Rule(
+        f"{ADMIN}.*",
+        ADD_ADMIN,
+        lambda change, label: f"{'add' if change.value else 'remove'} the admin {label(_admin(change))}",
+        id_for_zero=REMOVE_ADMIN,
+        account=_admin,
+    ),
+    Rule(
+        GAS_LIMIT,
+        "gas-limit-",
+        lambda change, _: f"set the gas limit to {change.value:,}",
+        values=GAS_LIMITS,
+        feature=GAS_LIMIT,
+    ),
+    Rule(
+        EMPTY_BLOCK_PERIOD,
+        "empty-block-period-",
+        lambda change, _: (
+            f"make empty blocks every {change.value:,} s" if change.value > 1 else "make a block in every period"
+        ),
+        values=EMPTY_BLOCK_PERIODS,
+        feature=EMPTY_BLOCK_PERIOD,
+    ),
+    Rule(
+        f"{EXPELLED}[1-9][0-9]*",
+        "expel-",
+        lambda change, label: f"expel {label(_expelled(change))}" if change.value else f"set {change.name} to 0",
+        account=_expelled,
+        feature=EXPELLED,
+        final=True,
+        is_void=lambda change, state: not change.value or bool(state.value_of(change.name)),
+    ),
+    Rule(
+        AMSTERDAM,
+        "amsterdam-",
+        lambda change, _: f"move to {AMSTERDAM} at {format_time(change.value)}",
+        feature=AMSTERDAM,
+        final=True,
+        is_void=lambda change, state: state.fork == AMSTERDAM or change.value <= state.time,
+    ),
+)
+"""All kinds of votes. `quorumkit votes`, the node's count of open votes and the dashboard need only a row here."""
+
+
+def describe_vote(name: str, value: int, label: Label = str) -> str:
+    """Returns the words that continue "a vote to"."""
+    change = Change(name, value)
+    return change.rule.words(change, label)
 
 
 @dataclass(frozen=True)
@@ -194,6 +292,17 @@ class RulesState:
     def is_in_effect(self, name: str, value: int) -> bool:
         """Returns whether a vote would change nothing."""
         return self.value_of(name) == (min(value, 1) if name == PERMISSIONS else value)
+
+    @property
+    def open_changes(self) -> dict[Change, list[str]]:
+        """The voters of each change that would have an effect. No command can vote on a name that is not printable."""
+        voters: dict[Change, list[str]] = {}
+        for vote in self.votes:
+            change = Change(vote.name, vote.value)
+            is_void = vote.name.startswith("0x") or change.rule.is_void(change, self)
+            if not is_void and not self.is_in_effect(vote.name, vote.value):
+                voters.setdefault(change, []).append(vote.voter)
+        return voters
 
     def heir_of(self, leaving: Collection[str], preferred: Sequence[str] = ()) -> str | None:
         """Returns the validator that must become an admin before these accounts lose their roles; None if another admin

@@ -13,15 +13,15 @@ from quorumkit.errors import NodeError, QuorumkitError, UsageError, WaitTimeoutE
 from quorumkit.model.rules import (
     AMSTERDAM,
     EMPTY_BLOCK_PERIOD,
-    GAS_LIMIT,
-    GAS_LIMITS,
     RESTART_TURN,
+    Change,
     RulesState,
     format_time,
 )
 from quorumkit.operations.governance.rules_votes import (
     Outcome,
     RuleMotion,
+    current_rules,
     newest,
     require_feature,
     rules_of_each,
@@ -42,39 +42,29 @@ _RESTART_TIMEOUT = 60.0  # seconds after the last turn
 _POLL = 1.0  # seconds
 
 
-async def set_gas_limit(nodes: Nodes, limit: int, progress: Progress, *, dry_run: bool = False) -> Outcome:
-    """Votes for the gas limit that blocks move towards. `dry_run` only runs the checks.
+async def set_rule(nodes: Nodes, change: Change, progress: Progress, *, dry_run: bool = False) -> Outcome:
+    """Votes for a change with the checks of its kind, for its proposer and for those who approve it. `dry_run` only
+    runs the checks.
 
     Raises:
-        UsageError: the limit is out of range.
+        UsageError: the value is out of range, or would have no effect in this network.
         NodeError: a node does not answer, or runs a release that would ignore the vote; or see `vote`.
     """
-    if limit not in GAS_LIMITS:
+    name, value, rule = change.name, change.value, change.rule
+    if name == AMSTERDAM:
+        return await set_fork(nodes, value, progress, dry_run=dry_run)
+    if value and value not in rule.values:  # 0 switches a rule off, which every release can follow
         raise UsageError(
-            f"--gas-limit: {limit:,} is not between {GAS_LIMITS[0]:,} and {GAS_LIMITS[-1]:,}",
-            hint="a block must have room for the validators' votes",
+            f"--{rule.id.rstrip('-')}: {value:,} is not between {rule.values[0]:,} and {rule.values[-1]:,}",
+            hint="the nodes would ignore such a vote",
         )
     progress("asking the nodes")
-    state = await require_feature(nodes, GAS_LIMIT)
-    return Outcome(state) if dry_run else await vote(nodes, RuleMotion(nodes, GAS_LIMIT, limit), progress)
-
-
-async def set_empty_block_period(nodes: Nodes, seconds: int, progress: Progress, *, dry_run: bool = False) -> Outcome:
-    """Votes for the time between blocks without transactions; 0 for a block in every period. `dry_run` only runs the
-    checks.
-
-    Raises:
-        UsageError: the network makes blocks on demand.
-        NodeError: a node does not answer, or runs a release without this rule; or see `vote`.
-    """
-    progress("asking the nodes")
-    state = await require_feature(nodes, EMPTY_BLOCK_PERIOD)
-    if state.blocks_on_demand:
+    state = await (require_feature(nodes, rule.feature) if rule.feature and value else current_rules(nodes))
+    if name == EMPTY_BLOCK_PERIOD and value and state.blocks_on_demand:
         raise UsageError(
             "--empty-block-period: this network makes no empty blocks", hint="it has consensus.empty_blocks: false"
         )
-    motion = RuleMotion(nodes, EMPTY_BLOCK_PERIOD, max(seconds, 1))  # 0 means that there was no vote
-    return Outcome(state) if dry_run else await vote(nodes, motion, progress)
+    return Outcome(state) if dry_run else await vote(nodes, RuleMotion(nodes, name, value), progress)
 
 
 def blocks_until(limit: int, target: int) -> int:

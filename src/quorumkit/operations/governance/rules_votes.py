@@ -13,13 +13,11 @@ from quorumkit.errors import NodeError, NotRunningError, UsageError, WaitTimeout
 from quorumkit.model.decision_ids import rule_prefix
 from quorumkit.model.members import NO_ACCOUNT
 from quorumkit.model.rules import (
-    ADMIN,
-    AMSTERDAM,
     PERMISSIONS,
+    Change,
     RulesState,
     describe_vote,
     enabling_value,
-    expelled_ordinal,
 )
 from quorumkit.model.spec import NetworkSpec
 from quorumkit.operations.governance.voting import Decision, Motion, Tally, decide, old_account, short
@@ -170,7 +168,7 @@ class RuleMotion(Motion):
         subject = describe_vote(name, value, lambda account: (self._former | labels).get(account, account))
         super().__init__(_id_of(name, value, labels), subject, nodes.label)
         self.name, self.value = name, value
-        self.final = name == AMSTERDAM or expelled_ordinal(name) is not None
+        self.final = Change(name, value).rule.final
         self.call: Sequence[Any] = ("vote", name, value)
         self._nodes, self._names = nodes, names_by_account(nodes)
         self._deploying = asyncio.Lock()
@@ -219,11 +217,9 @@ class RuleMotion(Motion):
 
 
 def _id_of(name: str, value: int, labels: Mapping[str, str]) -> str:
-    prefix = rule_prefix(name, value)
-    if name.startswith(ADMIN) or expelled_ordinal(name):
-        account = name.removeprefix(ADMIN) if name.startswith(ADMIN) else f"0x{value:040x}"
-        return prefix + (labels.get(account) or short(account))
-    return prefix + short(f"{value:064x}") if name == PERMISSIONS and value else prefix
+    subject = Change(name, value)
+    account = subject.rule.account(subject) if subject.rule.account else ""
+    return rule_prefix(name, value) + (labels.get(account) or short(account))
 
 
 async def vote(nodes: Nodes, motion: RuleMotion, progress: Progress) -> Outcome:

@@ -12,9 +12,9 @@ from typing import Any, TypeVar
 from quorumkit.errors import NodeError, UsageError, is_unknown_method
 from quorumkit.model.members import Member
 from quorumkit.model.rotation import Rotation
-from quorumkit.model.rules import AMSTERDAM, EMPTY_BLOCK_PERIOD, GAS_LIMIT, PERMISSIONS, RulesState, expelled_ordinal
+from quorumkit.model.rules import PERMISSIONS, Change, RulesState, expelled_ordinal
 from quorumkit.operations.governance.permissions import first_lists
-from quorumkit.operations.governance.rules import set_empty_block_period, set_fork, set_gas_limit
+from quorumkit.operations.governance.rules import set_rule
 from quorumkit.operations.governance.rules_votes import (
     RuleMotion,
     has_rules,
@@ -266,14 +266,9 @@ class _Finder:
     def _rules(self, states: dict[str, RulesState]) -> list[_Open]:
         if not states:
             return []
-        state, found = newest(states), []
-        for name, value in dict.fromkeys((each.name, each.value) for each in state.votes):
-            is_void = name == AMSTERDAM and (state.fork == AMSTERDAM or value <= state.time)
-            is_unknown = name.startswith("0x") or (expelled_ordinal(name) and (not value or state.value_of(name)))
-            if not (is_void or is_unknown or state.is_in_effect(name, value)):
-                motion = RuleMotion(self._nodes, name, value)
-                found.append(_open(motion, motion.tally_in(states), partial(self._change_rule, motion, state)))
-        return found
+        state = newest(states)
+        motions = [RuleMotion(self._nodes, change.name, change.value) for change in state.open_changes]
+        return [_open(each, each.tally_in(states), partial(self._change_rule, each, state)) for each in motions]
 
     async def _change_rule(self, motion: RuleMotion, state: RulesState) -> None:
         nodes, name, value = self._nodes, motion.name, motion.value
@@ -285,18 +280,13 @@ class _Finder:
             await check_expulsion(nodes, str(ordinal), force=self._force, notify=self._notify)
             self._confirm(motion.subject)
             await self._expel(ordinal)
-        elif name == AMSTERDAM:
-            self._confirm(motion.subject)
-            await set_fork(nodes, value, self._progress)
-        elif name == GAS_LIMIT:
-            await set_gas_limit(nodes, value, self._progress)
-        elif name == EMPTY_BLOCK_PERIOD and value:
-            await set_empty_block_period(nodes, value, self._progress)
         elif name == PERMISSIONS and value:
             await require_feature(nodes, PERMISSIONS)
             await vote(nodes, self._enabling(state, value), self._progress)
         else:
-            await vote(nodes, motion, self._progress)
+            if motion.final:
+                self._confirm(motion.subject)
+            await set_rule(nodes, Change(name, value), self._progress)
 
     def _enabling(self, state: RulesState, value: int) -> RuleMotion:
         """Finds the lists of a vote to enable permissions, of which the contract stores only a hash."""

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from quorumkit.model.decision_ids import ENABLE_PERMISSIONS
-from quorumkit.model.rules import ADMIN, EXPELLED, PERMISSIONS, RulesState
+from quorumkit.model.rules import ADMIN, ENABLE_PERMISSIONS, EXPELLED, PERMISSIONS, RulesState
 from quorumkit.operations.governance.rules_votes import RuleMotion
 from quorumkit.operations.governance.validator_votes import ValidatorMotion
 from quorumkit.operations.governance.validators import Candidate, ValidatorOverview, address_of, old_addresses

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 
-from quorumkit.model.decision_ids import ADD_ADMIN, ADD_VALIDATOR, CHANGE_KEY, REMOVE_ADMIN, REMOVE_VALIDATOR
+from quorumkit.model.decision_ids import ADD_VALIDATOR, CHANGE_KEY, REMOVE_VALIDATOR
 from quorumkit.model.members import Member
 from quorumkit.model.rotation import Rotation
-from quorumkit.model.rules import ADMIN, RulesState
+from quorumkit.model.rules import ADD_ADMIN, ADMIN, REMOVE_ADMIN, RulesState
 from quorumkit.operations.governance.permissions import role_steps, roles_of
 from quorumkit.operations.governance.validators import ValidatorOverview, address_of, old_addresses
 from quorumkit.operations.governance.voting import Decision, Kind, short

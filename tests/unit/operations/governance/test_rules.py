@@ -5,8 +5,9 @@ from __future__ import annotations
 import pytest
 
 from quorumkit.errors import NodeError, NotRunningError, UsageError, WaitTimeoutError
+from quorumkit.model.rules import GAS_LIMIT, Change
 from quorumkit.operations.governance import rules
-from quorumkit.operations.governance.rules import blocks_until, set_fork, set_gas_limit
+from quorumkit.operations.governance.rules import blocks_until, set_fork, set_rule
 from quorumkit.util.reporting import silent
 from support.rules_network import RulesNetwork
 
@@ -30,29 +31,29 @@ def test_estimate_matches_the_steps_of_geth(target):
 
 
 async def test_exactly_a_majority_votes_and_only_once(network):
-    outcome = await set_gas_limit(network.voters(), 2 * 10**9, silent)
+    outcome = await set_rule(network.voters(), Change(GAS_LIMIT, 2 * 10**9), silent)
     assert (outcome.passed, outcome.voted) == (True, ["node1", "node2", "node3"])
     assert (outcome.state.voted_gas_limit, outcome.state.votes) == (2 * 10**9, [])
     sent = len(network.sent)
-    again = await set_gas_limit(network.voters(), 2 * 10**9, silent)
+    again = await set_rule(network.voters(), Change(GAS_LIMIT, 2 * 10**9), silent)
     assert (again.passed, again.voted, len(network.sent)) == (True, [], sent)
 
 
 async def test_gas_limit_is_refused_out_of_range_or_without_all_nodes(network):
     with pytest.raises(UsageError, match="is not between"):
-        await set_gas_limit(network.voters(), 21_000, silent)
+        await set_rule(network.voters(), Change(GAS_LIMIT, 21_000), silent)
     network.stopped = {"node5"}
     with pytest.raises(NodeError, match="node5 may not support gasLimit: node5 does not run"):
-        await set_gas_limit(network.voters(), 10**8, silent)
+        await set_rule(network.voters(), Change(GAS_LIMIT, 10**8), silent)
     network.stopped = {*network.accounts}
     with pytest.raises(NotRunningError, match="no node reports the rules"):
-        await set_gas_limit(network.voters(), 10**8, silent)
+        await set_rule(network.voters(), Change(GAS_LIMIT, 10**8), silent)
     assert network.sent == []
 
 
 async def test_observer_alone_cannot_vote(network):
     with pytest.raises(NodeError, match="no running node here has a vote on whether to set the gas limit"):
-        await set_gas_limit(network.voters("node5"), 10**8, silent)
+        await set_rule(network.voters("node5"), Change(GAS_LIMIT, 10**8), silent)
 
 
 @pytest.mark.parametrize("makes_empty_blocks", [True, False])

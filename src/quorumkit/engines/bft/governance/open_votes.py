@@ -27,7 +27,7 @@ from quorumkit.model.decision_ids import (
 from quorumkit.model.declined import change_declined, read_declined
 from quorumkit.model.health import WAITING_DECISION
 from quorumkit.model.node_record import NodeRecord
-from quorumkit.model.rules import AMSTERDAM, OPEN_VOTES, RulesState
+from quorumkit.model.rules import OPEN_VOTES, RulesState
 
 _POLL = 5.0  # seconds
 
@@ -78,8 +78,6 @@ def _motions(reading: Reading, rules: RulesState) -> Motions:
         admits = vote.key != validator_contract.NO_KEY
         start = REMOVE_VALIDATOR if not admits else CHANGE_KEY if vote.account in reading.seats else ADD_VALIDATOR
         motions.setdefault((start, vote.account + vote.key.hex()), set()).add(vote.voter)
-    for each in rules.votes:
-        is_void = each.name == AMSTERDAM and (rules.fork == AMSTERDAM or each.value <= rules.time)
-        if not is_void and not rules.is_in_effect(each.name, each.value):
-            motions.setdefault((rule_prefix(each.name, each.value), f"{each.name}={each.value}"), set()).add(each.voter)
+    for change, voters in rules.open_changes.items():
+        motions[rule_prefix(change.name, change.value), f"{change.name}={change.value}"] = {*voters}
     return motions

@@ -38,15 +38,14 @@ from quorumkit.model.node_record import NodeRecord
 from quorumkit.model.rules import (
     AMSTERDAM,
     EMPTY_BLOCK_PERIOD,
-    EXPELLED,
-    GAS_LIMIT,
+    RULES,
     ForkSupport,
     RulesState,
     expelled_ordinal,
     format_time,
 )
 
-FEATURES = ("permissions", GAS_LIMIT, EMPTY_BLOCK_PERIOD, EXPELLED)
+FEATURES = tuple(rule.feature for rule in RULES if rule.feature and rule.feature != AMSTERDAM)
 """The rules that this release enforces with any client."""
 
 _BLOCK_TIMEOUT = 50.0  # seconds for a transaction to get into a block
