@@ -36,7 +36,7 @@ def backup(bank: RunningNetwork) -> tuple[Path, str, int]:
     before = bank.height()
     made = quorumkit("backup", bank.path, "--to", file, "--online", "--json", env=ENVIRONMENT)
     assert made.code == 0, made.err
-    assert (made.json["stopped"], made.json["stood_still"], made.json["warning"]) == (["node4"], False, None)
+    assert (made.json["stopped"], made.json["stood_still"], made.json["warning"]) == ([], False, None)
     assert bank.height() > before + 1  # blocks continued
     return file, verified["contract"], verified["block"]
 

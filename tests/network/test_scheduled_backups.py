@@ -146,6 +146,9 @@ def test_four_validators_back_up_at_the_same_time_and_one_returns(tmp_path, monk
         count = lost.backups()
         eventually(lambda: lost.backups() > count, "the restored node runs", timeout=2 * TIMEOUT)
 
+        assert "/restored-" in lost.log.read_text()
+        done("backup", "take-over", lost.path)
+
         def stored_before():
             with contextlib.suppress(RpcError):  # the node says that its private state is still behind
                 return lost.client.stored(before["contractAddress"], after)
@@ -156,7 +159,7 @@ def test_four_validators_back_up_at_the_same_time_and_one_returns(tmp_path, monk
         for node in nodes:
             node.stop()
         for node in nodes:  # a node may have been stopped between its upload and the deletion
-            assert 1 <= sum(node.arrived in name for name in store.objects("ledger")) <= 2
+            assert 1 <= sum(node.arrived in name and "/" not in name for name in store.objects("ledger")) <= 2
 
 
 @pytest.mark.slow

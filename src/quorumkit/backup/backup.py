@@ -1,12 +1,11 @@
-"""Writes a backup: of stopped nodes for the command, and of snapshots for the schedule.
+"""Writes a backup, for the command and for the schedule. It appears only if its nodes could start from it.
 
-The command works with every client and platform, so it stops nodes one at a time for the copy; a network with enough
-validators continues to make blocks. If the chain is the same on every node, only one node is stopped.
+Nodes with bft keep running, as their files come from a snapshot. Other nodes are stopped one at a time for the copy, so
+a network with enough validators continues to make blocks.
 """
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import io
 import tempfile
@@ -15,56 +14,43 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from pathlib import Path, PurePosixPath
-from typing import Annotated
-
-from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from quorumkit import __version__
+from quorumkit.backup.contents import (
+    CHAIN,
+    NODES,
+    SUMMARY,
+    TOP_LEVEL,
+    BackupSummary,
+    genesis_digest,
+    is_hidden,
+    is_own,
+    is_shared,
+)
 from quorumkit.backup.file import About, Location, Lock, Pipe, write_encrypted
-from quorumkit.backup.objects import Bucket
+from quorumkit.backup.in_container import ContainerSnapshot, can_take_snapshot
+from quorumkit.backup.objects import Bucket, StoreError
+from quorumkit.backup.outline import Outline, OutlineWriter
+from quorumkit.backup.pauses import NodePauses
 from quorumkit.backup.places import Series, as_folder, delete_unfinished
-from quorumkit.backup.snapshot import Snapshot
+from quorumkit.backup.snapshot import snapshot_of
 from quorumkit.engines.base import BackupRules, engine_of
-from quorumkit.errors import CorruptFileError, NodeError, NotRunningError, UsageError
+from quorumkit.errors import CorruptFileError, NodeError, UsageError
 from quorumkit.model.directory import (
-    GENESIS_VALIDATORS_NAME,
-    NETWORK_ID_NAME,
     NetworkDirectory,
     locked,
     read_network_id,
 )
-from quorumkit.model.genesis_state import STATE_NAME
-from quorumkit.model.network import Network, node_name
+from quorumkit.model.network import Network
 from quorumkit.model.node_directory import NODE_VARIABLE, NodeDirectory
 from quorumkit.model.node_record import read_record
-from quorumkit.model.node_status import NodeStatus
-from quorumkit.model.spec_file import SPEC_NAME
-from quorumkit.node.prepare import genesis_of, read_genesis, state_file_of
-from quorumkit.operations.governance.validators import load_seats
-from quorumkit.operations.lifecycle.pins import PINS_NAME
-from quorumkit.operations.waiting import SYNC_TIMEOUT
-from quorumkit.platforms.identities import JOIN_SECRET
+from quorumkit.node.prepare import genesis_of, state_file_of
 from quorumkit.platforms.launch import COPIES, read_launch, start_files
 from quorumkit.platforms.nodes import OpenNetwork
-from quorumkit.util.files import PARTIAL, private_directory, to_json, write_atomic
+from quorumkit.util.files import private_directory
 from quorumkit.util.reporting import Progress, silent
 from quorumkit.util.tar import Files, Tree, Writer, entries
 from quorumkit.util.text import read_path_variable
-
-TOP_LEVEL = (
-    SPEC_NAME,
-    NETWORK_ID_NAME,
-    "genesis.json",
-    STATE_NAME,
-    GENESIS_VALIDATORS_NAME,
-    PINS_NAME,
-    JOIN_SECRET,
-    "mnemonic",
-)
-"""Files in the network's directory to back up; others can be generated again."""
-
-LOST_AND_FOUND = "lost+found"
-"""Belongs to a volume's file system, and not to the node on it."""
 
 _MEGABYTE = 1_000_000
 _ROOM_IN_TMP = 60 * _MEGABYTE
@@ -103,7 +89,7 @@ def back_up(
     copy at once; a stopped node is started again even then.
 
     Raises:
-        CorruptFileError: a node's record is lost.
+        CorruptFileError: a node could not start from the backup.
         UsageError: the file already exists, or the nodes cannot be copied while they run, or not `online`.
         NodeError: a node is not in sync again, or another command started it during the copy.
         OSError: a file cannot be read or written.
@@ -115,7 +101,8 @@ def back_up(
     _check_new(path)
     check_outside(path, network.directory)
     if isinstance(folder, Bucket):  # a newer upload may be another member's, and still running
-        delete_unfinished(folder, Series(network.spec.name), before=made - timedelta(days=1))
+        with contextlib.suppress(StoreError):  # the store may forbid deletions
+            delete_unfinished(folder, Series(network.spec.name), before=made - timedelta(days=1))
     names = [node.name for node in network.plan.nodes if not names or node.name in names]
     for name in names:
         read_record(network.directory.node(name))  # fails if the record is lost: the backup would be incomplete
@@ -130,17 +117,23 @@ def back_up(
         trees = {name: open_files.enter_context(network.files(name)) for name in names}
         pauses = NodePauses(network, progress)
         source = _source(network.plan, trees, pauses) if backup_rules.shared else None
+        snapshots = _snapshots(network, trees, pauses, source) if source else {}
         # A transaction manager that runs would change its payloads during the copy.
         stops_all = source is None or network.spec.transaction_manager is not None
-        to_stop = [name for name in names if (stops_all or name == source) and name in pauses.running]
+        changing = [name for name in names if (stops_all or name == source) and name in pauses.running]
+        to_stop = [name for name in changing if name not in snapshots]
         stops_blocks = _check_pauses(network.plan, backup_rules, pauses, to_stop, online=online)
 
         @contextlib.contextmanager
         def still(name: str) -> Iterator[Files]:
-            if stops_all and pauses.made:
-                pauses.wait_for(pauses.made[-1])  # before the next one is stopped
-            with pauses.stopped(name) if stops_all or name == source else contextlib.nullcontext():
-                yield trees[name]
+            if name in to_stop:
+                if pauses.made:
+                    pauses.wait_for(pauses.made[-1])  # before the next one is stopped
+                with pauses.stopped(name):
+                    yield trees[name]
+            else:
+                with snapshots.get(name, contextlib.nullcontext(trees[name])) as files:
+                    yield files
 
         backed_up = _summary(directory, network.spec.name, names, source, made)
         content = _write(directory, backed_up, backup_rules, still, path, lock, progress)
@@ -159,6 +152,19 @@ def back_up(
     return BackupResult(path, _size_of(path), content, seconds, backed_up, pauses.made, stops_blocks, warning)
 
 
+def _snapshots(
+    network: OpenNetwork, trees: Mapping[str, Files], pauses: NodePauses, source: str
+) -> dict[str, contextlib.AbstractContextManager[Files]]:
+    """Returns the snapshots that nodes can take. A container takes its own, as locks may not reach out of it."""
+    found: dict[str, contextlib.AbstractContextManager[Files]] = {}
+    for name, tree in trees.items():
+        if isinstance(tree, Tree) and tree.follows_links:
+            found[name] = snapshot_of(tree.path, with_chain=name == source)
+        elif name in pauses.running and can_take_snapshot(network.platform, name):
+            found[name] = ContainerSnapshot(network.platform, name, with_chain=name == source)
+    return found
+
+
 def back_up_running(
     directory: NetworkDirectory, names: Sequence[str], source: str, path: Location, lock: Lock, made: datetime
 ) -> None:
@@ -171,10 +177,8 @@ def back_up_running(
     spec = directory.read_spec()
     rules = engine_of(spec).backup_rules(spec.consensus.kind)
 
-    def snapshot(name: str) -> Snapshot:
-        read_record(directory.node(name))  # fails if the node is lost: the backup would be incomplete
-        tree = Tree(directory.node(name), follows_links=True)
-        return Snapshot(tree, lambda path: _is_own(path, rules) or (name == source and _is_shared(path, rules)))
+    def snapshot(name: str) -> contextlib.AbstractContextManager[Files]:
+        return snapshot_of(directory.node(name), with_chain=name == source)
 
     _write(directory, _summary(directory, spec.name, names, source, made), rules, snapshot, path, lock, silent)
 
@@ -246,8 +250,11 @@ def _write(
 ) -> int:
     """Writes a backup, and returns the bytes of its files. `still` gives a node's files, which must not change."""
     copied, source = _Copied(progress), backed_up.chain_of
-    with write_encrypted(path, lock, About(backed_up.network, backed_up.made), lambda: writer.size) as stream:
-        writer = Writer(stream, copied.see)
+    with (
+        Outline(backed_up, private_directory(directory.state), needs_payloads=False) as outline,
+        write_encrypted(path, lock, About(backed_up.network, backed_up.made), lambda: writer.size) as stream,
+    ):
+        writer = OutlineWriter(stream, copied.see, outline)
         writer.add(SUMMARY, backed_up.to_bytes())
         if backed_up.node_directory:
             _add_launch_files(writer, directory.path, NODES / backed_up.nodes[0])
@@ -259,9 +266,14 @@ def _write(
             with still(name) as files:
                 if name == source:
                     copied.begin(f"the chain of {name}")
-                    files.add_to(writer, CHAIN, lambda path: _is_shared(path, rules))
+                    files.add_to(writer, CHAIN, lambda path: is_shared(path, rules))
                 copied.begin(name)
-                files.add_to(writer, NODES / name, lambda path: _is_own(path, rules))
+                files.add_to(writer, NODES / name, lambda path: is_own(path, rules))
+        if fault := outline.fault():
+            raise CorruptFileError(
+                f"a node could not start from this backup: {fault}",
+                hint=f"repair the node, or back up the others with --node; see quorumkit status{directory.as_argument}",
+            )
         writer.finish()
     return writer.size
 
@@ -341,186 +353,3 @@ def _check_pauses(
             hint="without --online blocks pause during the copy; they go on if four validators or more run",
         )
     return bool(needed)
-
-
-def _is_shared(path: PurePosixPath, backup_rules: BackupRules) -> bool:
-    """Whether a path belongs to the shared chain, or is one of its parent directories."""
-    return any(
-        path.is_relative_to(shared) or PurePosixPath(shared).is_relative_to(path) for shared in backup_rules.shared
-    )
-
-
-def is_hidden(path: PurePosixPath) -> bool:
-    """Whether a path below a node's directory is hidden, and so no part of the node: its program's `.state`, or what
-    other programs leave there. In a container, that directory is also their home."""
-    return path.parts[0].startswith(".")
-
-
-def _is_own(path: PurePosixPath, backup_rules: BackupRules) -> bool:
-    """Whether a path belongs to this node only, and is to be backed up."""
-    if is_hidden(path) or path.parts[0] == LOST_AND_FOUND or path.name.endswith(PARTIAL):
-        return False
-    return not any(path.is_relative_to(other) for other in (*backup_rules.shared, *backup_rules.excluded))
-
-
-# Describes the network in a backup; encrypted like all other contents.
-
-
-SUMMARY = "backup.json"
-"""Name of the summary, the first file of a backup."""
-CHAIN = PurePosixPath("chain")
-"""Folder with the chain that all nodes share."""
-NODES = PurePosixPath("nodes")
-
-NodeName = Annotated[str, Field(pattern=r"^node[1-9][0-9]{0,3}$")]
-
-
-class BackupSummary(BaseModel):
-    """Summary of a backup, its first file."""
-
-    model_config = ConfigDict(defer_build=True, frozen=True)
-
-    network: str
-    """Name of the network."""
-    mark: str | None
-    """Id of the network (`read_network_id`)."""
-    genesis: str
-    """See `genesis_digest`."""
-    nodes: tuple[NodeName, ...]
-    """Nodes in the backup, with their keys."""
-    chain_of: str | None
-    """Node whose chain was copied for all; None if each node's chain was copied."""
-    made: str
-    """Start time of the backup (ISO 8601, UTC)."""
-    version: str
-    """Version of Quorumkit."""
-    node_directory: bool = False
-    """Whether it is the backup of a single node's directory, which has no spec."""
-
-    def to_bytes(self) -> bytes:
-        return to_json(self.model_dump())
-
-
-def genesis_digest(directory: NetworkDirectory) -> str:
-    """Returns the digest of a network's genesis, read from a node's directory.
-
-    Raises:
-        CorruptFileError: the genesis is missing.
-    """
-    nodes = sorted(node for node in directory.nodes.glob("node[0-9]*") if node.is_dir())
-    return read_genesis(nodes[0] if nodes else directory.node(node_name(1))).digest
-
-
-def read_backed_up(content: bytes) -> BackupSummary:
-    """Parses the summary of a backup.
-
-    Raises:
-        CorruptFileError: the summary is invalid.
-    """
-    try:
-        return BackupSummary.model_validate_json(content)
-    except ValidationError as error:
-        where = ".".join(str(part) for part in error.errors()[0]["loc"])
-        raise CorruptFileError(f"the backup's {SUMMARY} is wrong: {where}: {error.errors()[0]['msg']}") from None
-
-
-# Stops single nodes of a running network while their files are copied.
-
-
-_STATE_FILE = "paused"
-"""State file with the name of the stopped node, so that the next call can start it if this one is killed."""
-
-
-class NodePauses:
-    """Stops one node at a time. Use it under the directory's lock. Synchronous, like the copying."""
-
-    def __init__(self, network: OpenNetwork, progress: Progress) -> None:
-        """Starts the node that a killed call may have left stopped.
-
-        Raises:
-            QuorumkitError: the node cannot be started, or the platform does not respond.
-        """
-        self._network = network
-        self._progress = progress
-        self._note = network.directory.state / _STATE_FILE
-        self._start_forgotten_node()
-        statuses = asyncio.run(network.status())
-        self._statuses = {status.name: status for status in statuses}
-        self.running: Mapping[str, NodeStatus] = {
-            name: status for name, status in self._statuses.items() if status.state != "stopped"
-        }
-        """Initial statuses of the running nodes."""
-        self._seats = asyncio.run(load_seats(network))
-        self.made: list[str] = []
-        """Nodes that have been stopped so far."""
-
-    def makes_blocks(self, without: str | None = None) -> bool:
-        """Whether enough validators are in sync for blocks to continue, optionally without one node."""
-        return self._seats.stopping([without] if without else []).makes_blocks
-
-    @contextlib.contextmanager
-    def stopped(self, name: str) -> Iterator[None]:
-        """Stops a node during the `with` block, and restarts it afterwards if it was running.
-
-        Raises:
-            NodeError: another command started the node meanwhile.
-            QuorumkitError: the node cannot be stopped or started.
-        """
-        if name not in self.running:
-            yield
-            return
-        self._progress(f"stopping {name}")
-        write_atomic(private_directory(self._network.directory.state) / _STATE_FILE, name.encode(), durable=False)
-        self.made.append(name)
-        try:
-            asyncio.run(self._network.platform.stop([name], silent))
-            yield
-            if self._status_of(name).state != "stopped":
-                raise NodeError(
-                    f"{name} was started by another command while it was copied", hint="run this command again"
-                )
-        finally:
-            self._start(name)
-
-    def wait_for(self, name: str) -> None:
-        """Waits until a restarted node is in sync again, if it was before.
-
-        Raises:
-            NodeError: the node is not in sync after three minutes.
-        """
-        if name not in self.made or not self.running[name].ready:
-            return
-        self._progress(f"waiting until {name} is in sync again")
-        if not asyncio.run(self._comes_back(name)):
-            status = self._status_of(name)
-            raise NodeError(
-                f"{name} did not get back in sync after it was stopped: it is {status.state}"
-                + (f" ({status.error})" if status.error else ""),
-                hint=f"see `quorumkit logs {name}{self._network.directory.as_option}`",
-            )
-
-    async def _comes_back(self, name: str) -> bool:
-        def is_back(statuses: Sequence[NodeStatus]) -> bool:
-            return any(status.name == name and status.ready for status in statuses)
-
-        with contextlib.suppress(NotRunningError):
-            return await self._network.until(is_back, timeout=SYNC_TIMEOUT)
-        return False
-
-    def _status_of(self, name: str) -> NodeStatus:
-        return next(status for status in asyncio.run(self._network.status()) if status.name == name)
-
-    def _start_forgotten_node(self) -> None:
-        with contextlib.suppress(FileNotFoundError):
-            name = self._note.read_text(encoding="utf-8")
-            if name in {node.name for node in self._network.plan.nodes}:
-                self._progress(f"starting {name}, which a killed command left stopped")
-                self._start(name)
-                asyncio.run(self._comes_back(name))  # otherwise blocks may stop without the next node
-
-    def _start(self, name: str) -> None:
-        """Starts the node again, unless the whole network was stopped meanwhile."""
-        with contextlib.suppress(NotRunningError):
-            if asyncio.run(self._network.is_running()):
-                asyncio.run(self._network.platform.start([name], silent))
-        self._note.unlink(missing_ok=True)

@@ -53,6 +53,11 @@ class Bucket:
     def __truediv__(self, name: str) -> StoredBackup:
         return StoredBackup(self, name)
 
+    def folders(self) -> list[str]:
+        """Returns the names of the folders in this one."""
+        with self._explained():
+            return [*self._store.list_with_delimiter()["common_prefixes"]]
+
     def sizes(self) -> dict[str, int]:
         """Returns the bytes of all complete files, by name."""
         total: Counter[str] = Counter()

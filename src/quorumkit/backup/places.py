@@ -22,6 +22,7 @@ ALL = "all"
 
 _SUFFIX = ".backup"
 _TIME = "%Y%m%dT%H%M%SZ"
+_OF_COPY = re.compile(r"restored-\d{8}T\d{6}Z")
 _NAME = re.compile(
     r"(?P<network>[a-z0-9-]+)-(?P<time>\d{8}T\d{6}Z)(-(?P<node>node\d+|all)-(?P<genesis>[0-9a-f]{8}))?\.backup"
 )
@@ -109,6 +110,23 @@ def newest(place: Location | Bucket, nodes: Sequence[str] = ()) -> Location:
     return folder / found[-1].name
 
 
+def copy_folder_name(restored: datetime) -> str:
+    """Returns the name of the folder, below `backup.to`, for the backups of a copy that was restored at that time."""
+    return f"restored-{restored:{_TIME}}"
+
+
+def folder_of_copy(folder: Folder, name: str) -> Folder:
+    """Returns the folder with a `copy_folder_name`. A damaged name gives a folder of a copy too."""
+    name = name if _OF_COPY.fullmatch(name) else copy_folder_name(datetime.fromtimestamp(0, UTC))
+    return Bucket(f"{folder}/{name}") if isinstance(folder, Bucket) else folder / name
+
+
+def folders_of_copies(folder: Folder) -> list[Folder]:
+    """Returns the folders of all restored copies, the oldest first."""
+    names = folder.folders() if isinstance(folder, Bucket) else [path.name for path in folder.iterdir()]
+    return [folder_of_copy(folder, name) for name in sorted(filter(_OF_COPY.fullmatch, names))]
+
+
 def delete_unfinished(folder: Folder, series: Series, before: datetime | None = None) -> None:
     """Deletes what killed backups of a series have left: all, if none can be running, or those begun `before`."""
     if isinstance(folder, Bucket):
@@ -120,10 +138,10 @@ def delete_unfinished(folder: Folder, series: Series, before: datetime | None = 
             folder.delete(name) if isinstance(folder, Bucket) else remove_abandoned(folder / name)
 
 
-def delete_old(folder: Folder, series: Series, keep: int, *, arrived: str) -> None:
+def delete_old(folder: Folder, series: Series, keep: int, *, arrived: str, spared: Sequence[str] = ()) -> None:
     """Deletes the oldest backups of a series beyond `keep`. The one that has just `arrived` stays whatever its date, as
-    the clock may have been set back."""
-    others = [each for each in backups_in(folder) if each.series == series and each.name != arrived]
+    the clock may have been set back. The `spared` ones stay too, and do not count."""
+    others = [each for each in backups_in(folder) if each.series == series and each.name not in (arrived, *spared)]
     for each in others[::-1][keep - 1 :]:
         (folder / each.name).unlink()
 

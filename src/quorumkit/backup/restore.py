@@ -10,16 +10,20 @@ import asyncio
 import contextlib
 import os
 import shutil
+import subprocess
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from pathlib import Path, PurePosixPath
 from typing import Any
 
-from quorumkit.backup.backup import (
+from quorumkit.backup.backup import is_temporary
+from quorumkit.backup.contents import (
     CHAIN,
     LOST_AND_FOUND,
     NODES,
+    RESTORED_COPY,
     SUMMARY,
     TOP_LEVEL,
     BackupSummary,
@@ -28,6 +32,8 @@ from quorumkit.backup.backup import (
     read_backed_up,
 )
 from quorumkit.backup.file import DecryptionKeys, Location, open_encrypted, read_backup_header
+from quorumkit.backup.outline import Outline
+from quorumkit.backup.places import copy_folder_name
 from quorumkit.engines.base import engine_of
 from quorumkit.engines.transaction_managers import manager_of
 from quorumkit.errors import CorruptFileError, QuorumkitError, UsageError
@@ -51,7 +57,8 @@ from quorumkit.operations.lifecycle.chain_copies import copy_chain, is_worth_cop
 from quorumkit.operations.network import full_name
 from quorumkit.platforms.copies import copies_of
 from quorumkit.platforms.launch import read_launch
-from quorumkit.platforms.nodes import open_nodes
+from quorumkit.platforms.nodes import OpenNetwork, open_nodes
+from quorumkit.util.commands import reason_in
 from quorumkit.util.files import (
     PARTIAL,
     PUBLIC_MODE,
@@ -89,6 +96,8 @@ class Checked:
     files: int
     content: int
     """Total size of the files in bytes."""
+    fault: str | None = None
+    """The reason why a node could not start from the backup, which then does not count."""
 
 
 @dataclass(frozen=True)
@@ -103,14 +112,17 @@ class RestoreResult:
 
 
 def check_backup(path: Location, opening: DecryptionKeys, progress: Progress) -> Checked:
-    """Checks all files of a backup; writes nothing.
+    """Checks all files of a backup, and whether its nodes could start from them.
 
     Raises:
         UsageError: the key or passphrase is wrong.
         CorruptFileError: the file is damaged, or not a backup.
         NewerFormatError: a newer Quorumkit created the backup.
     """
-    return _read(path, opening, progress, "checking", lambda backed_up: lambda file: None)
+    room = Path(tempfile.gettempdir())
+    if room == Path("/tmp") and is_temporary(room):  # noqa: S108 - a pod that fills it is evicted
+        room = Path("/node")
+    return _read(path, opening, progress, "checking", lambda backed_up: lambda file: None, room)
 
 
 def restore_network(
@@ -137,7 +149,7 @@ def restore_network(
     read_backup_header(path)  # check it before creating files
     target.parent.mkdir(parents=True, exist_ok=True)
     with _stage(target) as stage:
-        checked = _read(path, opening, progress, "restoring", lambda backed_up: lambda file: stage / file)
+        checked = _read(path, opening, progress, "restoring", lambda backed_up: lambda file: stage / file, stage)
         made, names = NetworkDirectory(stage), checked.backed_up.nodes
         if checked.backed_up.node_directory:
             made = NodeDirectory(stage / NODES / names[0])
@@ -152,7 +164,10 @@ def restore_network(
                 hint=f"restore single nodes to the network's directory: --node {names[0]}",
             )
         _copy_chain_to_nodes(stage, names, progress)
+        apart = copy_folder_name(datetime.now(UTC))
         for name in names:
+            if checked.backed_up.chain_of:  # other nodes have no schedule
+                write_atomic(stage / NODES / name / RESTORED_COPY, f"{apart}\n".encode())
             # The other members went on, and a member's validator has voted since its backup.
             _write_additional_files(stage / NODES / name, spec, alone=spec.member is not None)
         if isinstance(made, NodeDirectory):
@@ -242,7 +257,7 @@ def restore_nodes(
         remove_leftovers(private_directory(directory.nodes))
         with tempfile.TemporaryDirectory(dir=directory.nodes, prefix=".restored.", suffix=PARTIAL) as folder:
             stage = Path(folder)
-            checked = _read(path, opening, progress, "restoring", begin)
+            checked = _read(path, opening, progress, "restoring", begin, stage)
             for name in names:
                 if is_worth_copying(spec, stage / CHAIN):
                     copy_chain(spec, stage / CHAIN, stage / NODES / name, progress, move=name == names[-1])
@@ -251,6 +266,23 @@ def restore_nodes(
             for name in names:
                 (stage / NODES / name).rename(directory.node(name))
     return RestoreResult(checked, spec, names, copies_of(directory))
+
+
+async def take_over(network: OpenNetwork) -> None:
+    """Lets restored nodes continue the scheduled backups of their originals. The nodes need not run.
+
+    Raises:
+        QuorumkitError: a node's directory cannot be reached.
+    """
+    async with network.platform.storage([node.name for node in network.plan.nodes]) as storages:
+        for name, storage in storages.items():
+            if storage.run:
+                command = storage.run(["busybox", "rm", "-f", f"/node/{RESTORED_COPY}"])
+                done = await asyncio.to_thread(subprocess.run, command, input=b"", capture_output=True, check=False)
+                if done.returncode:
+                    raise QuorumkitError(f"{name}: {reason_in(done.stderr)}")
+            elif storage.path:
+                (storage.path / RESTORED_COPY).unlink(missing_ok=True)
 
 
 def _check_restorable_alone(spec: NetworkSpec, name: str) -> None:
@@ -315,18 +347,24 @@ def _stage(target: Path) -> Iterator[Path]:
 
 
 def _read(
-    path: Location, opening: DecryptionKeys, progress: Progress, doing: str, begin: Callable[[BackupSummary], Place]
+    path: Location,
+    opening: DecryptionKeys,
+    progress: Progress,
+    doing: str,
+    begin: Callable[[BackupSummary], Place],
+    room: Path,
 ) -> Checked:
     """Reads and checks all files of a backup. `begin` gets the summary first, and may refuse the backup."""
     sealed = read_backup_header(path)
     size = files = 0
-    with open_encrypted(sealed, opening) as stream:
+    with open_encrypted(sealed, opening) as stream, contextlib.ExitStack() as stack:
         found = entries(stream)
         first = next(found, None)
         if first is None or first.name != SUMMARY:
             raise CorruptFileError(f"{path}: its contents are not those of a backup")
         backed_up = read_backed_up(first.content())
         place = begin(backed_up)
+        outline = stack.enter_context(Outline(backed_up, room, needs_payloads=True))
         size += first.size
         for entry in found:
             size, files = size + entry.size, files + 1
@@ -340,9 +378,13 @@ def _read(
             progress(f"{doing}: {size // _MEGABYTE}{whole} MB")
             # Backups of earlier releases may have hidden files.
             is_stray = file.is_relative_to(NODES) and is_hidden(PurePosixPath(*file.parts[2:]))
-            if not is_stray and (target := place(file)):
-                _write(entry, target)
-    return Checked(backed_up, files, size)
+            if not is_stray:
+                with outline.receiving(entry.name, entry.size, stored=(target := place(file))) as take:
+                    for piece in _written(entry, target) if target else entry.pieces():
+                        take(piece)
+        progress("checking whether the nodes could start")
+        fault = outline.fault()
+    return Checked(backed_up, files, size, fault)
 
 
 def _check_place(file: PurePosixPath, backed_up: BackupSummary) -> None:
@@ -363,7 +405,8 @@ def _check_place(file: PurePosixPath, backed_up: BackupSummary) -> None:
         )
 
 
-def _write(entry: Entry, target: Path) -> None:
+def _written(entry: Entry, target: Path) -> Iterator[bytes]:
+    """Writes a file, and yields its pieces."""
     private_directory(target.parent)
     if entry.size > shutil.disk_usage(target.parent).free - _ROOM_LEFT:
         raise QuorumkitError(
@@ -375,6 +418,7 @@ def _write(entry: Entry, target: Path) -> None:
         os.fchmod(file.fileno(), mode)
         for piece in entry.pieces():
             file.write(piece)
+            yield piece
 
 
 def _copy_chain_to_nodes(stage: Path, names: Sequence[str], progress: Progress) -> None:

@@ -16,7 +16,9 @@ from subprocess import DEVNULL
 
 from filelock import FileLock, Timeout
 
-from quorumkit.errors import QuorumkitError
+from quorumkit.backup.contents import RESTORED_COPY
+from quorumkit.errors import CorruptFileError, QuorumkitError
+from quorumkit.membership.start_check import check_start
 from quorumkit.model.backup_spec import BackupSpec
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.key_files import key_files
@@ -40,11 +42,29 @@ _GRACE = 3600.0
 _STOP_TIMEOUT = 5.0  # seconds
 _NOTES, _LOCK = "backups.json", "backups.lock"
 
+DAMAGED = 3
+"""Exit code of a job whose node could not start from its backup."""
+
 
 def home_of(node: Path) -> NetworkDirectory:
     """Returns the directory that a node's scheduled backups save: its network's, or else its own, as in a container."""
     network = NetworkDirectory(node.parent.parent)
     return network if network.nodes == node.parent and network.exists() else NodeDirectory(node)
+
+
+@dataclass(frozen=True)
+class Arrival:
+    """The job's report on a backup that counts."""
+
+    address: str = ""
+    not_deleted: str = ""
+    """The reason why old backups, or pieces of unfinished ones, are still there."""
+    is_apart: bool = False
+    """Whether it is in the folder of a restored copy."""
+    payloads: dict[str, int] = field(default_factory=dict)
+    """The number of each node's last payload. A store that has only higher ones later is another store."""
+    spared: list[str] = field(default_factory=list)
+    """The last backup of each payload store that was lost. Only it has the payloads without another party."""
 
 
 @dataclass(frozen=True)
@@ -59,12 +79,13 @@ class Notes:
     """Its duration."""
     covers: str = ""
     """Digest of the keys, the validators and the settings at its start."""
-    not_deleted: str = ""
-    """The reason why old backups are still there."""
+    arrival: Arrival = field(default_factory=Arrival)
     failure: str = ""
     """The reason why the last attempt failed; empty if it succeeded."""
     failures: int = 0
     failed: float = 0.0
+    is_damaged: bool = False
+    """Whether it failed because of the node's own files."""
 
     def due(self, settings: BackupSpec) -> float:
         """Returns the time of the next backup by the schedule. The first is due at once, to show wrong settings."""
@@ -82,12 +103,17 @@ class Notes:
         found = []
         if self.failure:
             remedy = "the node tries again by itself; check `backup.to`, and the credentials if it is a bucket"
+            if self.is_damaged:
+                remedy = "repair the node, or restore its last backup; no backup is deleted meanwhile"
             found.append(Problem("backup_failed", f"its backup failed ({self.failure})", remedy))
-        elif self.not_deleted:
-            text = f"its old backups cannot be deleted ({self.not_deleted})"
-            found.append(
-                Problem("backups_not_deleted", text, "let the node delete, or raise `backup.keep`", warning=True)
-            )
+        elif self.arrival.not_deleted:
+            text = f"its old or unfinished backups cannot be deleted ({self.arrival.not_deleted})"
+            remedy = "let the node delete, or let a rule of the store remove them and raise `backup.keep`"
+            found.append(Problem("backups_not_deleted", text, remedy))
+        if self.arrival.is_apart:
+            text = f"it is a restored copy, so its backups go to {self.arrival.address.rpartition('/')[0]}"
+            remedy = "unless this is a drill, run `quorumkit backup take-over`"
+            found.append(Problem("backups_apart", text, remedy))
         if now > self.due(settings) + _GRACE + 2 * self.seconds:
             remedy = "see the node's log; a node makes backups only while it runs and has its chain"
             found.append(Problem("backup_overdue", f"its backup is overdue, and {last}", remedy))
@@ -126,7 +152,7 @@ def _report(node: Node) -> BackupSpec | None:
     if settings is None or not node.directory.is_dir():
         node.problems.set("backups", [])
         return None
-    notes = _read_notes(home_of(node.directory))
+    notes = read_notes(home_of(node.directory))
     node.status.last_backup = notes.made
     node.problems.set("backups", notes.problems(settings, time.time()))
     return settings
@@ -142,34 +168,50 @@ async def _back_up_if_due(node: Node, settings: BackupSpec) -> None:
             covers = await _covered(node, home, settings)
         except (QuorumkitError, OSError):
             return  # the node is restarting; if that lasts, the backup becomes overdue
-        notes, began = _read_notes(home), time.time()
+        notes, began = read_notes(home), time.time()
+        if notes.arrival.is_apart and not any((each / RESTORED_COPY).exists() for each in _nodes_of(home)):
+            notes = replace(notes, covers="")
         if not notes.wants_backup(settings, covers, began):
             return
         try:
-            address, _, not_deleted = (await _run_job(node)).partition("\n")
+            for directory in _nodes_of(home):  # only this process can decrypt sealed keys
+                await asyncio.to_thread(_check_sealed, directory)
+            arrival = await _run_job(node)
         except QuorumkitError as error:
             node.log("WARN", f"the backup failed: {error.message}")
             notes = replace(notes, failure=error.message, failures=notes.failures + 1, failed=time.time())
+            notes = replace(notes, is_damaged=isinstance(error, CorruptFileError))
         else:
-            node.log("INFO", f"the backup {address} has arrived")
-            notes = Notes(notes.since, began, time.time() - began, covers, not_deleted)
+            node.log("INFO", f"the backup {arrival.address} has arrived")
+            for name in arrival.spared[len(notes.arrival.spared) :]:
+                node.log("WARN", f"{name} is the last backup of a payload store that was lost, and is never deleted")
+            notes = Notes(notes.since, began, time.time() - began, covers, arrival)
             home.last_backup.touch()
         _write_notes(home, notes)
     _report(node)
+
+
+def _nodes_of(home: NetworkDirectory) -> list[Path]:
+    return [home.path] if isinstance(home, NodeDirectory) else sorted(home.nodes.glob("node[0-9]*"))
+
+
+def _check_sealed(directory: Path) -> None:
+    if (directory / SEAL_NAME).exists():
+        check_start(directory, chain=False)
 
 
 async def _covered(node: Node, home: NetworkDirectory, settings: BackupSpec) -> str:
     """Returns a digest of all whose change calls for a new backup."""
     validators = sorted((each["address"], each.get("key")) for each in (await validators_by(node))["validators"])
     digest = hashlib.sha256(json.dumps([validators, settings.to, settings.recipients]).encode())
-    for directory in [home.path] if isinstance(home, NodeDirectory) else sorted(home.nodes.glob("node[0-9]*")):
+    for directory in _nodes_of(home):
         for path in (*(path for _, path in key_files(directory)), *directory.glob(SEAL_NAME)):
             digest.update(path.read_bytes())
     return digest.hexdigest()
 
 
-async def _run_job(node: Node) -> str:
-    """Runs `job`, and returns its output.
+async def _run_job(node: Node) -> Arrival:
+    """Runs `job`, and returns its report.
 
     Raises:
         QuorumkitError: the backup failed.
@@ -187,14 +229,17 @@ async def _run_job(node: Node) -> str:
                     process.kill()  # the next backup deletes its parts
     output, errors = ending.result()
     if process.returncode:
-        raise QuorumkitError(reason_in(errors or f"its process ended with {process.returncode}".encode()))
-    return output.decode(errors="replace").strip()
+        kind = CorruptFileError if process.returncode == DAMAGED else QuorumkitError
+        raise kind(reason_in(errors or f"its process ended with {process.returncode}".encode()))
+    return Arrival(**json.loads(output))
 
 
-def _read_notes(home: NetworkDirectory) -> Notes:
+def read_notes(home: NetworkDirectory) -> Notes:
     """Reads the notes. Begins new ones if they are missing or damaged, which costs only an additional backup."""
     try:
-        return Notes(**json.loads((home.state / _NOTES).read_bytes()))
+        fields = dict(json.loads((home.state / _NOTES).read_bytes()))
+        fields.pop("not_deleted", None)  # of earlier releases
+        return Notes(**fields | {"arrival": Arrival(**fields.get("arrival", {}))})
     except (FileNotFoundError, ValueError, TypeError):
         _write_notes(home, notes := Notes())
         return notes

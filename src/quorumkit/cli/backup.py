@@ -15,7 +15,7 @@ import click
 from quorumkit.cli.display import shown
 from quorumkit.cli.options import Renamed, directory_argument, json_option
 from quorumkit.cli.output import ProgressLine, is_terminal, print_done, print_json, print_line, warn
-from quorumkit.errors import UsageError
+from quorumkit.errors import CorruptFileError, UsageError
 from quorumkit.model.directory import NetworkDirectory
 from quorumkit.util.commands import PASSPHRASE
 from quorumkit.util.text import read_text, read_variable
@@ -163,7 +163,8 @@ def backup(
     """Back up a network to one encrypted file: keys, chain and settings.
 
     The file contains keys, spec, genesis, chain and private payloads, with a digest of each file. The network may be
-    running: nodes are stopped and copied one at a time, while the others continue. `quorumkit restore` restores it.
+    running: with bft no node stops, and other nodes are stopped and copied one at a time. The command fails if a node
+    could not start from the backup. `quorumkit restore` restores it.
 
     \b
     quorumkit backup mynet --output /backups
@@ -260,7 +261,7 @@ def list_(place: str, as_json: bool) -> None:
 @decryption_options
 @json_option
 def verify(file: str, identities: tuple[Path, ...], passphrase_file: Path | None, as_json: bool) -> None:
-    """Check every file in a backup against its digest. Restores nothing.
+    """Check every file in a backup, and that its nodes could start from it. Restores nothing.
 
     \b
     quorumkit backup verify mynet.backup
@@ -271,6 +272,10 @@ def verify(file: str, identities: tuple[Path, ...], passphrase_file: Path | None
     with ProgressLine(quiet=as_json) as progress:
         path = newest(place_at(file))
         checked = check_backup(path, decryption_keys(identities, passphrase_file), progress)
+    if checked.fault:
+        raise CorruptFileError(
+            f"{path}: a node could not start from it: {checked.fault}", hint="repair the node, and make a new backup"
+        )
     backed_up = checked.backed_up
     if as_json:
         print_json({**backed_up.model_dump(), "files": checked.files, "content_bytes": checked.content, "ok": True})
@@ -279,6 +284,31 @@ def verify(file: str, identities: tuple[Path, ...], passphrase_file: Path | None
             f"{path}: complete; {backed_up.network} with {', '.join(backed_up.nodes)} as of {backed_up.made}, "
             f"{checked.files} files, {_size(checked.content)}"
         )
+
+
+@backup.command("take-over")
+@directory_argument
+@json_option
+def take_over(directory: NetworkDirectory, as_json: bool) -> None:
+    """Let a restored node continue the scheduled backups of the original.
+
+    Until then it keeps its backups in a folder of their own, so that a drill neither deletes nor displaces any. Run
+    this only if the original is gone for good.
+
+    \b
+    quorumkit backup take-over ledger
+    """
+    import asyncio
+
+    from quorumkit.backup import restore
+    from quorumkit.operations.network import load_network
+
+    network = load_network(directory)
+    asyncio.run(restore.take_over(network))
+    if as_json:
+        print_json({"network": network.spec.name, "nodes": [node.name for node in network.plan.nodes]})
+    else:
+        print_done(f"{network.spec.name}: its scheduled backups now continue those of the original")
 
 
 # `quorumkit restore`.
@@ -350,6 +380,8 @@ def restore(
         else:
             restored = restore_network(path, keys, directory, progress, runtime=runtime)
     backed_up = restored.checked.backed_up
+    if restored.checked.fault:
+        warn(f"a node cannot start from this backup as it is: {restored.checked.fault}")
     if as_json:
         print_json(
             {

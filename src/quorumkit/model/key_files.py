@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any
 
 from quorumkit.errors import CorruptFileError
-from quorumkit.model.seal import SEAL_NAME, Seal, data_key, read_seal
+from quorumkit.model.seal import SEAL_NAME, Seal, data_key, is_open, read_seal
 from quorumkit.util.files import SECRET_MODE, to_json, write_atomic
 
 INHERITED = "QUORUMKIT_KEY_FILES"
@@ -102,15 +102,29 @@ def read_key(path: Path) -> bytes:
     from nacl.exceptions import CryptoError
     from nacl.secret import Aead
 
-    seal = _seal_above(path)
-    if seal is None or seal.id != envelope[_MARK]:
-        hint = f"restore the {SEAL_NAME} that belongs to it from a backup"
-        raise CorruptFileError(f"{path}: sealed, but the node's {SEAL_NAME} is missing or another one", hint=hint)
-    key = data_key(seal)
+    key = data_key(_seal_of(path, envelope))
     try:
         return Aead(key).decrypt(base64.b64decode(envelope["crypto"]), str(envelope["public"]).encode())
     except (CryptoError, ValueError, LookupError, TypeError):
         raise CorruptFileError(f"{path}: the sealed key is damaged", hint="restore it from a backup") from None
+
+
+def check_sealed_key(path: Path) -> None:
+    """Checks a sealed key as far as that needs no key service. Raises OSError or CorruptFileError."""
+    content = _stored(path)
+    if (envelope := _envelope(content)) is None:
+        if _MARK.encode() in content:
+            raise CorruptFileError(f"{path}: the sealed key is damaged", hint="restore it from a backup")
+    elif is_open(_seal_of(path, envelope)):
+        read_key(path)
+
+
+def _seal_of(path: Path, envelope: dict[str, Any]) -> Seal:
+    seal = _seal_above(path)
+    if seal is None or seal.id != envelope[_MARK]:
+        hint = f"restore the {SEAL_NAME} that belongs to it from a backup"
+        raise CorruptFileError(f"{path}: sealed, but the node's {SEAL_NAME} is missing or another one", hint=hint)
+    return seal
 
 
 def write_key(path: Path, content: bytes, write: Callable[..., None] = write_atomic) -> None:

@@ -66,6 +66,7 @@ OF_THE_NODE: Mapping[str, Kind] = {
     "key_token_expires": Kind("its token for the key service expires soon", warning=True, checklist="keys"),
     "backup_failed": Kind("its last [scheduled backup](../how-to/backup.md) failed", checklist="backups"),
     "backup_overdue": Kind("a scheduled backup has not arrived in time", checklist="backups"),
+    "backups_apart": Kind("it is a restored copy, and keeps its backups apart", warning=True, checklist="backups"),
     "backups_not_deleted": Kind("it cannot delete its old backups", warning=True, checklist="backups"),
     "data_lost": Kind(
         "a founder has [founded its network before](../how-to/start-at-boot.md), and its directory is empty: restore "

@@ -72,6 +72,8 @@ class Seal(StrictModel):
 
 _data_keys: dict[str, bytes] = {}
 """The data keys that this process has unwrapped, by id. So a running node does not depend on its service."""
+_unwrapped: set[tuple[str, str]] = set()
+"""The services and wrapped keys from which it has got them."""
 _given: dict[str, str] = {}
 _on_trial: ContextVar[Credentials | None] = ContextVar("credentials", default=None)
 
@@ -132,6 +134,12 @@ def is_open(seal: Seal) -> bool:
     return seal.id in _data_keys
 
 
+def check_still_opens(seal: Seal) -> None:
+    """Asks the service again if the seal's file has changed since this process opened it. See `unwrap`."""
+    if is_open(seal) and (seal.service, seal.wrapped) not in _unwrapped:
+        unwrap(seal)
+
+
 def open_offline(seal: Seal, identities: str) -> None:
     """Unwraps the data key with the text of an age key file, in place of the service.
 
@@ -186,6 +194,7 @@ def unwrap(seal: Seal) -> bytes:
         raise CorruptFileError(f"{SEAL_NAME}: its service or its wrapped key is damaged", hint=_RESTORE) from None
     if _id_of(key) != seal.id:
         raise KeyServiceError(f"{seal.service} does not return the key that it has wrapped")
+    _unwrapped.add((seal.service, seal.wrapped))
     return key
 
 

@@ -112,9 +112,12 @@ class Tree:
             writer.add_file(str(below / path), descriptor)
 
 
-def files_in(tree: Tree, is_included: PathFilter) -> Iterator[tuple[PurePosixPath, int]]:
+def files_in(
+    tree: Tree, is_included: PathFilter, *, without: tuple[str, ...] = ()
+) -> Iterator[tuple[PurePosixPath, int]]:
     """Yields the files below a directory in the order of their names, each with a descriptor that stays open until the
-    next file. `is_included` is called for every path; directories that it refuses are not entered.
+    next file. `is_included` is called for every path; directories that it refuses are not entered. Files with the
+    suffixes `without` are left out at almost no cost.
 
     Raises:
         NodeError: there is a link that is not followed, or a link without a target, as on a disk that is not mounted.
@@ -128,6 +131,7 @@ def files_in(tree: Tree, is_included: PathFilter) -> Iterator[tuple[PurePosixPat
             continue
         entered[relative] = identity.st_dev, identity.st_ino
         folders[:] = sorted(name for name in folders if is_included(relative / name))
+        names[:] = [name for name in names if not name.endswith(without)]
         for name in sorted(name for name in [*names, *folders] if is_included(relative / name)):
             flags = os.O_RDONLY | os.O_NONBLOCK | (0 if tree.follows_links else os.O_NOFOLLOW)
             try:

@@ -11,7 +11,8 @@ from typing import Any
 
 import pytest
 
-from quorumkit.backup.backup import BackupResult, BackupSummary, back_up
+from quorumkit.backup.backup import BackupResult, back_up
+from quorumkit.backup.contents import BackupSummary
 from quorumkit.backup.file import About, DecryptionKeys, Lock, key_for_recipients, write_encrypted
 from quorumkit.backup.restore import check_backup, restore_network, restore_nodes
 from quorumkit.cli.main import run
@@ -23,8 +24,10 @@ from quorumkit.model.spec_file import parse_spec
 from quorumkit.operations.lifecycle.create import generate
 from quorumkit.platforms.copies import copies_of
 from quorumkit.platforms.storage import restored_nodes
+from quorumkit.util.files import sha256_of
 from quorumkit.util.reporting import silent
 from quorumkit.util.tar import Writer
+from support.backups import write_payloads
 from support.fake_platform import FakePlatform
 from support.samples import bft_addresses, fixed_addresses, spec_of
 
@@ -88,6 +91,12 @@ def backed_up(keys: tuple[Lock, DecryptionKeys]) -> Callable[..., BackupResult]:
     return make
 
 
+@pytest.fixture
+def earlier_image(monkeypatch):
+    """Nodes in containers of an earlier release take no snapshots."""
+    monkeypatch.setattr("quorumkit.backup.backup._snapshots", lambda *_: {})
+
+
 def changes(platform: FakePlatform) -> list[Any]:
     """Returns the calls of a platform, without those that only ask for the validators."""
     return [call for call in platform.calls if "node_validators" not in call]
@@ -127,7 +136,7 @@ def test_hidden_files_of_other_programs_do_not_spoil_a_backup(bank, backed_up, k
         (bank.node("node1") / name).write_text("x")
     with pytest.MonkeyPatch.context() as earlier:
         if by_earlier_release:
-            earlier.setattr("quorumkit.backup.backup.is_hidden", lambda path: path.parts[0] == ".state")
+            earlier.setattr("quorumkit.backup.contents.is_hidden", lambda path: path.parts[0] == ".state")
         made = backed_up(bank)
     copy = NetworkDirectory(tmp_path / "copy")
     restore_network(made.path, keys[1], copy, silent)
@@ -150,6 +159,14 @@ def test_nodes_with_own_keys_each_get_the_genesis(
     ).read_bytes()
 
 
+def test_backup_with_bft_stops_no_node(tmp_path, backed_up):
+    bank = bft_network(tmp_path / "bank", 1, transaction_manager={})
+    platform = FakePlatform(bank.load(), running=True)
+    made = backed_up(bank, platform, online=True)
+    assert (changes(platform), made.stopped, made.stood_still) == ([], [], False)
+
+
+@pytest.mark.usefixtures("earlier_image")
 def test_backup_stops_and_restarts_one_node(bank: NetworkDirectory, backed_up: Callable[..., BackupResult]) -> None:
     platform = FakePlatform(bank.load(), running=True)
     made = backed_up(bank, platform, online=True)
@@ -157,6 +174,7 @@ def test_backup_stops_and_restarts_one_node(bank: NetworkDirectory, backed_up: C
     assert (made.stopped, made.stood_still, made.warning) == (["node4"], False, None)
 
 
+@pytest.mark.usefixtures("earlier_image")
 def test_nodes_with_private_payloads_are_copied_in_turn(
     tmp_path: Path, backed_up: Callable[..., BackupResult], keys: tuple[Lock, DecryptionKeys]
 ) -> None:
@@ -164,14 +182,14 @@ def test_nodes_with_private_payloads_are_copied_in_turn(
     for name in ("node1", "node4"):
         (bank.node(name) / "data/private").mkdir()
         (bank.node(name) / "data/private/state").write_text(f"state of {name}")
-        (bank.node(name) / "tm/payloads.sqlite").write_text(name)
+        write_payloads(bank.node(name), int(name[-1]))
     platform = FakePlatform(bank.load(), running=True)
     made = backed_up(bank, platform, online=True)
     assert made.stopped == ["node4", "node1", "node2", "node3"]
     assert changes(platform) == [(call, name) for name in made.stopped for call in ("stop", "start")]
     copy = NetworkDirectory(tmp_path / "copy")
     restore_network(made.path, keys[1], copy, silent)
-    assert (copy.node("node1") / "tm/payloads.sqlite").read_text() == "node1"
+    assert len({(each.node("node1") / "tm/payloads.sqlite").read_bytes() for each in (bank, copy)}) == 1
     assert (copy.node("node1") / "tm/recover").exists()
     assert (copy.node("node1") / "data/private/state").read_text() == "state of node1"
     assert (copy.node("node1") / "data/private/restored-at").read_text() == "0x" + "0" * 64 + "\n"
@@ -182,7 +200,8 @@ def test_single_nodes_start_from_the_public_part_of_a_long_chain(
     bank: NetworkDirectory, backed_up: Callable[..., BackupResult], keys: tuple[Lock, DecryptionKeys]
 ) -> None:
     CommittedFile(bank.node("node4") / COMMITTED_FILE).commit(5000, "0x" + "0" * 64)
-    (bank.node("node4") / "data/genesis.sha256").write_text("digest")
+    (bank.node("node4") / "data/genesis.sha256").write_text(sha256_of(bank.genesis))
+    (bank.node("node4") / CHAIN / "marker.manifest.000001.MANIFEST-000001").touch()
     made = backed_up(bank, FakePlatform(bank.load()))
     shutil.rmtree(bank.node("node1"))
     restore_nodes(made.path, keys[1], bank, ["node1"], silent)
@@ -190,12 +209,14 @@ def test_single_nodes_start_from_the_public_part_of_a_long_chain(
     assert [each.name for each in (bank.node("node1") / "cometbft/data").iterdir()] == [SIGNED.name]
 
 
+@pytest.mark.usefixtures("earlier_image")
 def test_observer_is_stopped_rather_than_a_validator(tmp_path: Path, backed_up: Callable[..., BackupResult]) -> None:
     bank = bft_network(tmp_path / "bank", 2, 1)
     platform = FakePlatform(bank.load(), running=True)
     assert backed_up(bank, platform, online=True).stopped == ["node3"]
 
 
+@pytest.mark.usefixtures("earlier_image")
 def test_backup_reports_when_every_validator_is_needed(tmp_path: Path, backed_up: Callable[..., BackupResult]) -> None:
     bank = bft_network(tmp_path / "bank", 3)
     platform = FakePlatform(bank.load(), running=True)
@@ -247,6 +268,7 @@ def test_backup_aborts_if_a_node_does_not_restart(
     assert [*generated.path.parent.glob("*.backup")] == []
 
 
+@pytest.mark.usefixtures("earlier_image")
 def test_complete_backup_is_kept_when_its_node_restarts_late(
     bank: NetworkDirectory, backed_up: Callable[..., BackupResult]
 ) -> None:
@@ -262,6 +284,7 @@ def test_complete_backup_is_kept_when_its_node_restarts_late(
     assert made.path.exists()
 
 
+@pytest.mark.usefixtures("earlier_image")
 def test_ctrl_c_starts_the_node_again_and_leaves_no_file(
     bank: NetworkDirectory, backed_up: Callable[..., BackupResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -290,6 +313,7 @@ def test_next_backup_starts_nodes_that_a_killed_backup_left_stopped(
     assert not (bank.state / "paused").exists()
 
 
+@pytest.mark.usefixtures("earlier_image")
 def test_starting_a_node_during_its_backup_invalidates_the_copy(
     bank: NetworkDirectory, backed_up: Callable[..., BackupResult], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -550,6 +574,7 @@ def test_clique_keeps_no_signing_state() -> None:
     assert profile.files_for_restored_node(Path(), alone=True) == {}
 
 
+@pytest.mark.usefixtures("earlier_image")
 def test_halted_network_is_copied_from_the_highest_node(
     bank: NetworkDirectory, backed_up: Callable[..., BackupResult]
 ) -> None:

@@ -7,7 +7,7 @@ from dataclasses import replace
 from datetime import UTC, datetime
 
 from quorumkit.backup import schedule
-from quorumkit.backup.schedule import Notes
+from quorumkit.backup.schedule import Arrival, Notes
 from quorumkit.model.backup_spec import BackupSpec
 from quorumkit.node.log import Sinks
 from quorumkit.node.node import Node
@@ -44,7 +44,7 @@ def test_failed_and_overdue_backups_are_problems():
     assert codes(MADE, TWO + DAY + HOUR + 1) == ["backup_overdue"]
     assert codes(replace(MADE, seconds=HOUR), TWO + DAY + 2 * HOUR) == [], "a long chain takes longer"
     assert codes(Notes(since=TWO, failure="full"), TWO + DAY) == ["backup_failed", "backup_overdue"]
-    assert codes(replace(MADE, not_deleted="refused"), TWO + 2) == ["backups_not_deleted"]
+    assert codes(replace(MADE, arrival=Arrival(not_deleted="refused")), TWO + 2) == ["backups_not_deleted"]
 
 
 async def test_node_that_waits_for_its_admission_has_no_problem_with_backups(tmp_path):

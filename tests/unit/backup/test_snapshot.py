@@ -6,6 +6,8 @@ import contextlib
 import io
 import os
 import sqlite3
+import subprocess
+import sys
 from pathlib import PurePosixPath
 
 import pytest
@@ -78,6 +80,45 @@ def test_database_that_never_rests_gives_no_backup(tmp_path, chain, monkeypatch)
     monkeypatch.setattr(snapshot, "_TIMEOUT", 0.1)
     with pytest.raises(NodeError, match="changes too fast"), Snapshot(Tree(tmp_path, follows_links=True), everything):
         pass
+
+
+def test_attempt_does_not_open_the_old_tables_again(tmp_path, chain, monkeypatch):
+    """An archive has more tables than fit between two blocks, and than a process may keep open."""
+    tables = {f"{number}.ldb": str(number).encode() for number in range(200)}
+    for name, content in tables.items():
+        (chain / name).write_bytes(content)
+    (chain / "1.log").write_text("")
+    opened, real_open = [], os.open
+
+    def open_while_blocks_arrive(path, *arguments, **options):
+        if str(path).endswith(".ldb"):
+            opened.append(path)
+            (chain / "1.log").write_text("block" * len(opened))
+        return real_open(path, *arguments, **options)
+
+    monkeypatch.setattr(os, "open", open_while_blocks_arrive)
+    monkeypatch.setattr(snapshot, "allow_all_descriptors", lambda: 100)
+    with Snapshot(Tree(tmp_path, follows_links=True), lambda path: path.parts[0] == "data") as held:
+        assert len(opened) == 50
+        for name in tables:
+            (chain / name).unlink()
+        assert tables.items() <= {name.rpartition("/")[2]: content for name, content in saved(held).items()}.items()
+    assert [path.name for path in tmp_path.iterdir()] == ["data"]
+
+
+def test_payloads_stay_whole_when_their_program_restarts(tmp_path):
+    (tmp_path / "tm").mkdir()
+
+    def run_store(statements):
+        script = "import sqlite3, sys; c = sqlite3.connect(sys.argv[1]); c.executescript(sys.argv[2]); c.close()"
+        subprocess.run([sys.executable, "-c", script, tmp_path / "tm/payloads.sqlite", statements], check=True)
+
+    run_store("PRAGMA journal_mode=WAL; CREATE TABLE payloads AS SELECT randomblob(2000000)")
+    before = (tmp_path / "tm/payloads.sqlite").read_bytes()
+    with Snapshot(Tree(tmp_path, follows_links=True), everything) as held:
+        run_store("INSERT INTO payloads VALUES (randomblob(50000))")
+        is_unchanged = saved(held)["tm/payloads.sqlite"] == before
+    assert is_unchanged
 
 
 def test_payloads_stay_whole_while_their_store_writes(tmp_path):

@@ -271,6 +271,7 @@ def test_member_is_restored_whole_or_into_its_directory(node: Path, tmp_path: Pa
     node.rename(member.node("node2"))
     own = {"name": "insurer", "ordinal": 2, "host": "127.0.0.12"}
     member.spec.write_text(json.dumps({"name": "ledger", "identities": "exchanged", "member": own}))
+    (member.path / "join-secret").write_text("correct horse battery staple")
     file = str(tmp_path / "member.backup")
     assert run(["backup", str(member.path), "--to", file, "--recipient", str(identity.to_public())]) == 0
     shutil.rmtree(member.nodes)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from quorumkit.backup.backup import NodePauses
+from quorumkit.backup.pauses import NodePauses
 from quorumkit.engines.base import Validator, ValidatorSet
 from quorumkit.errors import NodeError
 from quorumkit.model.node_record import ClientBuild
