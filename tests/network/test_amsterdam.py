@@ -2,21 +2,19 @@
 
 from __future__ import annotations
 
-import os
 import random
 import shutil
 from itertools import pairwise
 
 import pytest
-from filelock import FileLock
 
 from quorumkit.engines.bft.fork_time import FORK_TIMES
 from quorumkit.engines.bft.joining.sync import MIN_STATE_SYNC_BLOCKS
 from quorumkit.errors import RpcError
 from quorumkit.ethereum.accounts import AccountKey, Transaction, sign
 from support import cells
-from support.earlier import FACTS, unpack
-from support.networks import TIMEOUT, RunningNetwork, destroy, eventually, quorumkit
+from support.earlier import FACTS, only_copy, unpack
+from support.networks import RunningNetwork, destroy, eventually, quorumkit
 from support.private_client import STORAGE, clients_of, keys_of
 
 pytestmark = [pytest.mark.network, pytest.mark.usefixtures("bft")]
@@ -128,7 +126,7 @@ def test_four_validators_keep_their_pace_and_restored_nodes_follow(new_network, 
 @pytest.mark.slow
 def test_network_of_an_earlier_release_forks_and_rebuilds_its_private_state(tmp_path):
     facts = FACTS["private"]
-    with FileLock(f"/tmp/quorumkit-test-earlier-{os.getuid()}-private.lock", timeout=5 * TIMEOUT):
+    with only_copy("private"):
         network = RunningNetwork(unpack("private", tmp_path))
         try:
             network.up()

@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import os
 import shutil
 from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from filelock import FileLock
 
 from quorumkit.errors import RpcError
 from support import cells
-from support.earlier import FACTS, PASSPHRASE, kept, unpack
+from support.earlier import FACTS, PASSPHRASE, kept, only_copy, unpack
 from support.networks import TIMEOUT, RunningNetwork, destroy, eventually, quorumkit
 
 pytestmark = pytest.mark.network
@@ -24,8 +22,7 @@ CONTRACTS = RECORDED["contracts"]
 
 @pytest.fixture(params=["directory", "backup"])
 def network(request: pytest.FixtureRequest, tmp_path, bft) -> Iterator[RunningNetwork]:
-    # `up` refuses a second copy of a network, so other runs of this test wait.
-    with FileLock(f"/tmp/quorumkit-test-earlier-{os.getuid()}-private.lock", timeout=5 * TIMEOUT):
+    with only_copy("private"):
         if request.param == "backup":
             path = tmp_path / "private"
             restored = quorumkit("restore", kept("private.backup"), path, env={"QUORUMKIT_PASSPHRASE": PASSPHRASE})

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from filelock import FileLock
 
-from support.earlier import FACTS, PASSPHRASE, kept, unpack
+from support.earlier import FACTS, PASSPHRASE, kept, only_copy, unpack
 from support.goquorum import GOQUORUM, needs_goquorum
-from support.networks import TIMEOUT, RunningNetwork, destroy, eventually, quorumkit
+from support.networks import RunningNetwork, destroy, eventually, quorumkit
 
 pytestmark = pytest.mark.network
 
@@ -31,8 +29,7 @@ pytestmark = pytest.mark.network
 def network(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[RunningNetwork]:
     name, _, is_backup = request.param.partition(".")
     request.getfixturevalue("bft" if name == "bft" else "geth")
-    # `up` refuses a second copy of a network, so concurrent runs of this test take turns.
-    with FileLock(f"/tmp/quorumkit-test-earlier-{os.getuid()}-{name}.lock", timeout=3 * TIMEOUT):
+    with only_copy(name):
         if is_backup:
             path = tmp_path / name
             restored = quorumkit("restore", kept(request.param), path, env={"QUORUMKIT_PASSPHRASE": PASSPHRASE})

@@ -9,14 +9,13 @@ import shutil
 import signal
 
 import pytest
-from filelock import FileLock
 
 from quorumkit.errors import RpcError
 from support import tutorial
-from support.earlier import FACTS, unpack
+from support.earlier import FACTS, only_copy, unpack
 from support.key_services import needs_softhsm, softhsm_token
 from support.migration import STORAGE, deploy, send, values
-from support.networks import TIMEOUT, RunningNetwork, begin, brought_up, destroy, eventually, kill_all, quorumkit
+from support.networks import RunningNetwork, begin, brought_up, destroy, eventually, kill_all, quorumkit
 from support.paths import ROOT
 from support.recovery import check_recovery
 
@@ -163,7 +162,7 @@ def test_second_recovery_with_kills_and_an_old_backup(tmp_path, monkeypatch, spe
 def test_network_of_an_earlier_release_continues_with_one_validator(tmp_path):
     facts = FACTS["bft"]
     with (
-        FileLock(f"/tmp/quorumkit-test-earlier-{os.getuid()}-bft.lock", timeout=3 * TIMEOUT),
+        only_copy("bft"),
         brought_up(unpack("bft", tmp_path)) as network,
     ):
         kill_all(network.path)

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import json
+import os
 import tarfile
 from pathlib import Path
 from typing import Any
+
+from filelock import FileLock
 
 _FOLDER = Path(__file__).parent.parent / "data/earlier"
 _CHAIN = ("geth/", "raft-wal", "quorum-raft-state", "raft-snap")
@@ -21,6 +24,11 @@ PASSPHRASE = "these keys guard nothing"
 def kept(name: str) -> Path:
     """Returns the path of a stored file other than a network archive."""
     return _FOLDER / name
+
+
+def only_copy(name: str) -> FileLock:
+    """Returns a recorded network's lock. Its copies have the same keys and addresses, so they take turns."""
+    return FileLock(f"/tmp/quorumkit-test-earlier-{os.getuid()}-{name}.lock")
 
 
 def unpack(name: str, folder: Path, *, chain: bool = True, into: str | None = None) -> Path:

@@ -42,6 +42,12 @@ spec = NetworkSpec(name="chart")
 print(json.dumps(chart_values(spec, image=image_tag(spec.engine.kind, spec.engine.version)), indent=2))
 """
 
+_PINS = """
+import pathlib
+from quorumkit.pins import Pin, check_pins
+check_pins(pathlib.Path({folder!r}), {{"compose.image": Pin("node:1", "sha256:" + "1" * 64, is_image=True)}})
+"""
+
 
 class Recorder:
     """Makes networks with one release, in a folder that is removed afterwards."""
@@ -136,6 +142,11 @@ def compose(release: Recorder) -> None:
 def chart_values(release: Recorder) -> None:
     """Records what `up --runtime kubernetes` gives the chart."""
     (FOLDER / "chart-values.json").write_text(release.python(_CHART_VALUES), encoding="utf-8")
+
+
+def pins(release: Recorder) -> None:
+    """Records the digest of an image."""
+    release.python(_PINS.format(folder=str(FOLDER)))
 
 
 def _lose_disk(release: Recorder, network: str, node: str) -> None:
@@ -338,7 +349,7 @@ def printed(release: Recorder) -> None:
     (FOLDER / "printed.json").write_text(json.dumps(outputs, indent=1) + "\n", encoding="utf-8")
 
 
-RELEASES = {"0.1.0": (clique, replaced, compose, chart_values), "0.2.0": (bft, printed), "c5d2a8d": (private,)}
+RELEASES = {"0.1.0": (clique, replaced, compose, chart_values), "0.2.0": (bft, printed, pins), "c5d2a8d": (private,)}
 
 
 def main() -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import json
 import re
+import shutil
 import tomllib
 from pathlib import Path
 from typing import Any
@@ -14,7 +15,8 @@ import pytest
 from quorumkit.cli.main import run
 from quorumkit.engines.bft.cometbft_files import has_signed
 from quorumkit.engines.node_files import render_genesis
-from quorumkit.errors import NodeError
+from quorumkit.errors import EngineError, NodeError
+from quorumkit.loadtest.report import report_of
 from quorumkit.membership.membership import Membership
 from quorumkit.membership.store import ExchangeStore
 from quorumkit.model.directory import NetworkDirectory
@@ -25,9 +27,11 @@ from quorumkit.model.spec_file import read_spec
 from quorumkit.model.tm_keys import format_public_key
 from quorumkit.operations.exports.state import read_rows
 from quorumkit.operations.lifecycle.create import generate
+from quorumkit.operations.lifecycle.pins import ProgramDigest, compare_digests
 from quorumkit.tm.config import read_config
 from quorumkit.tm.store import Store
 from quorumkit.util.reporting import silent
+from support.commands import lost_fields
 from support.earlier import FACTS, kept, unpack
 
 
@@ -213,3 +217,19 @@ def test_state_exported_by_release_0_2_0_is_verified(capsys: pytest.CaptureFixtu
     [account] = [row.account for row in rows if row.fields.get("address", "").lower() == contract]
     assert 42 in [int(row.fields["value"], 16) for row in rows if row.account == account and row.slot]
     assert run(["diff", str(path), str(path), "--json"]) == 0
+
+
+def test_digest_that_the_second_release_noted_still_guards_its_image(tmp_path: Path) -> None:
+    shutil.copy(kept("pins.json"), tmp_path)
+    same, other = ({"compose.image": ProgramDigest("node:1", "sha256:" + 64 * digit, is_image=True)} for digit in "12")
+    assert compare_digests(tmp_path, same) == []
+    shutil.copy(kept("pins.json"), tmp_path)
+    with pytest.raises(EngineError, match="is a different image than before"):
+        compare_digests(tmp_path, other)
+
+
+def test_load_report_of_the_second_release_is_read_whole() -> None:
+    report = json.loads(kept("printed.json").read_bytes())["load"]
+    read = json.loads(json.dumps(report_of(json.dumps(report).encode()).to_json()))
+    assert [*lost_fields(report, read)] == []
+    assert read["counts"].items() >= report["counts"].items()
