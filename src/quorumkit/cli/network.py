@@ -40,8 +40,9 @@ from quorumkit.cli.options import (
 from quorumkit.cli.output import ProgressLine, is_terminal, print_done, print_json, print_line, warn
 from quorumkit.cli.votes import waiting_decisions, watch_with_decisions
 from quorumkit.errors import UsageError
-from quorumkit.model.directory import NetworkDirectory, with_last_runtime
+from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_directory import NodeDirectory
+from quorumkit.model.spec_edits import with_last_runtime
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -307,7 +308,7 @@ def status(directory: NetworkDirectory, as_json: bool, watch: bool) -> None:
     from quorumkit.operations.network import statuses_of
     from quorumkit.platforms.nodes import open_nodes
 
-    network = open_nodes(directory, with_last_runtime(directory, directory.read_spec()))
+    network = open_nodes(directory, with_last_runtime(directory.state, directory.read_spec()))
 
     def show(statuses: Sequence[NodeStatus], waiting: Sequence[Decision]) -> None:
         show_statuses(network.spec, statuses, as_json=as_json, watched=watch, waiting=waiting)

@@ -15,7 +15,6 @@ from pydantic import (
     SerializerFunctionWrapHandler,
     ValidationError,
     field_serializer,
-    model_serializer,
 )
 
 from quorumkit.errors import CorruptFileError, NewerFormatError, NodeError
@@ -34,6 +33,9 @@ RECORD_NAME = "node.json"
 _WRITTEN_AGAIN = "the next `quorumkit up` recreates it from the spec and the keys"
 RERENDER = f"remove it: {_WRITTEN_AGAIN}"
 
+_IF_SET = Field(exclude_if=lambda value: not value)
+"""Leaves an empty field out of the file, as node programs of earlier releases refuse fields that they do not know."""
+
 
 def _parsed(enode: object) -> Enode:
     return enode if isinstance(enode, Enode) else Enode.parse(str(enode))
@@ -46,7 +48,7 @@ class EngineRecord(StrictModel):
     version: str
     image: str | None = None
     """The image from which the binary was taken, if the spec names one."""
-    binary: str | None = None
+    binary: Annotated[str | None, _IF_SET] = None
     """The program to run, if the user named one; relative to the node's directory."""
     state: Literal["archive", "history", "pruned"]
     cache: int
@@ -61,11 +63,6 @@ class EngineRecord(StrictModel):
         verbosity = ("--verbosity", str(self.verbosity)) if self.verbosity else ()
         return ["--cache", str(self.cache), *verbosity, *self.client_arguments]
 
-    @model_serializer(mode="wrap")
-    def _omit_empty(self, rest: SerializerFunctionWrapHandler) -> dict[str, Any]:
-        fields: dict[str, Any] = rest(self)
-        return fields if self.binary else {name: fields[name] for name in fields if name != "binary"}
-
 
 class ConsensusRecord(StrictModel):
     """Consensus settings that the node program needs to detect a stalled chain."""
@@ -79,14 +76,8 @@ class ConsensusRecord(StrictModel):
     error."""
     raft_block_time: int | None = None
     """Milliseconds; Raft only."""
-    empty_block_period: int = 0
+    empty_block_period: Annotated[int, _IF_SET] = 0
     """Seconds between blocks without transactions, as in the spec."""
-
-    @model_serializer(mode="wrap")
-    def _omit_empty(self, rest: SerializerFunctionWrapHandler) -> dict[str, Any]:
-        """Omits `empty_block_period` if it is not set, for the same reason as `PeerRecord`."""
-        fields: dict[str, Any] = rest(self)
-        return {name: value for name, value in fields.items() if value or name != "empty_block_period"}
 
 
 class TmRecord(StrictModel):
@@ -95,19 +86,12 @@ class TmRecord(StrictModel):
     kind: str
     apart: bool = False
     """Whether it runs in its own container. The node program then waits for it instead of starting it."""
-    always_for: tuple[str, ...] = ()
+    always_for: Annotated[tuple[str, ...], _IF_SET] = ()
     """TM public keys of nodes that are parties of every new private contract."""
-    auto_approve: bool = False
+    auto_approve: Annotated[bool, _IF_SET] = False
     """Whether the node approves the parties that other parties add to its contracts."""
-    callback_hosts: tuple[str, ...] = ()
+    callback_hosts: Annotated[tuple[str, ...], _IF_SET] = ()
     """Hosts that the node may call for `eth_sendTransactionAsync`."""
-
-    @model_serializer(mode="wrap")
-    def _omit_empty(self, rest: SerializerFunctionWrapHandler) -> dict[str, Any]:
-        """Omits the optional fields that are not set, for the same reason as `PeerRecord`."""
-        fields: dict[str, Any] = rest(self)
-        optional = ("always_for", "auto_approve", "callback_hosts")
-        return {name: value for name, value in fields.items() if value or name not in optional}
 
 
 class PeerRecord(StrictModel):
@@ -115,15 +99,8 @@ class PeerRecord(StrictModel):
 
     name: str
     enode: Annotated[Enode, BeforeValidator(_parsed), PlainSerializer(str)]
-    further_keys: Mapping[str, str] = Field(default_factory=dict)
+    further_keys: Annotated[Mapping[str, str], _IF_SET] = Field(default_factory=dict)
     """The peer's extra public keys, by name (`PublicIdentity.further_keys`)."""
-
-    @model_serializer(mode="wrap")
-    def _omit_empty(self, rest: SerializerFunctionWrapHandler) -> dict[str, Any]:
-        """Omits `further_keys` if there are none, so that earlier versions, which do not know the field, can read the
-        record."""
-        fields: dict[str, Any] = rest(self)
-        return fields if self.further_keys else {name: fields[name] for name in fields if name != "further_keys"}
 
 
 class NodeRecord(StrictModel):
@@ -137,33 +114,26 @@ class NodeRecord(StrictModel):
     free_gas: bool = False
     gas_price: int | None = None
     """The minimum tip in wei per gas, if the spec has one."""
-    public: bool = False
+    public: Annotated[bool, _IF_SET] = False
     """Whether JSON-RPC is open to the public. The node's account is then locked, so that nobody can sign with it."""
-    denied: bool = False
+    denied: Annotated[bool, _IF_SET] = False
     """Whether the other nodes refuse connections from this node."""
-    access: AccessRecord | None = None
+    access: Annotated[AccessRecord | None, _IF_SET] = None
     """Authentication and TLS of JSON-RPC. An earlier release refuses a record with it, and so opens no port."""
-    server: ServerRecord = ServerRecord()
-    keys: KeysSpec | None = None
-    backup: BackupSpec | None = None
+    server: ServerRecord = Field(default=ServerRecord(), exclude_if=lambda server: not server.model_dump())
+    keys: Annotated[KeysSpec | None, _IF_SET] = None
+    backup: Annotated[BackupSpec | None, _IF_SET] = None
     engine: EngineRecord
     consensus: ConsensusRecord
     tm: TmRecord | None = None
     node: Node
     peers: tuple[PeerRecord, ...]
-    aliases: Mapping[str, str] = Field(default_factory=dict)
+    aliases: Annotated[Mapping[str, str], _IF_SET] = Field(default_factory=dict)
     """The names of all members that have one, by the name of their node: `{"node2": "insurer"}`."""
-
-    @model_serializer(mode="wrap")
-    def _omit_empty(self, rest: SerializerFunctionWrapHandler) -> dict[str, Any]:
-        """Omits the optional fields that are not set, for the same reason as `PeerRecord`."""
-        fields: dict[str, Any] = rest(self)
-        optional = ("public", "denied", "access", "server", "keys", "backup", "aliases")
-        return {name: value for name, value in fields.items() if value or name not in optional}
 
     @field_serializer("node", mode="wrap")
     def _omit_empty_keys(self, node: Node, rest: SerializerFunctionWrapHandler) -> dict[str, Any]:
-        """Omits `further_keys` if there are none, as `PeerRecord` does."""
+        """Omits `further_keys` if there are none, like `_IF_SET`."""
         fields: dict[str, Any] = rest(node)
         if not node.identity.further_keys:
             del fields["identity"]["further_keys"]

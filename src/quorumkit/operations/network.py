@@ -8,10 +8,11 @@ from collections.abc import AsyncGenerator, Sequence
 
 from quorumkit.errors import NodeError, QuorumkitError, RpcError
 from quorumkit.ethereum.rpc import HttpRpc, Rpc
-from quorumkit.model.directory import NetworkDirectory, with_last_runtime
+from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.network import Node, node_name, node_names
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
+from quorumkit.model.spec_edits import with_last_runtime
 from quorumkit.platforms.handle import no_such_node
 from quorumkit.platforms.nodes import OpenNetwork, open_nodes
 from quorumkit.util.tasks import poll
@@ -82,7 +83,7 @@ def load_network(directory: NetworkDirectory) -> OpenNetwork:
         NotRunningError: the nodes have not agreed on a genesis yet.
         QuorumkitError: see `NetworkDirectory.load_available`.
     """
-    network = open_nodes(directory, with_last_runtime(directory, directory.read_spec()))
+    network = open_nodes(directory, with_last_runtime(directory.state, directory.read_spec()))
     if not directory.is_network(network.spec):
         from quorumkit.operations.bootstrap import record_nodes  # `status` starts faster without it
 
@@ -94,7 +95,7 @@ def load_network(directory: NetworkDirectory) -> OpenNetwork:
 def open_for_logs(directory: NetworkDirectory, names: Sequence[str]) -> tuple[OpenNetwork, list[str]]:
     """Opens a network, and finds the named nodes like `Nodes.chosen`. Also works for nodes that failed before they
     wrote their records, as their logs say why."""
-    network = open_nodes(directory, with_last_runtime(directory, directory.read_spec()))
+    network = open_nodes(directory, with_last_runtime(directory.state, directory.read_spec()))
     if directory.is_network(network.spec):
         return network, network.chosen(names)
     return network, [*dict.fromkeys(full_name(network.spec, name) for name in names or node_names(network.spec))]

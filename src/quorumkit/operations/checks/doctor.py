@@ -21,12 +21,13 @@ from ruamel.yaml.error import YAMLError
 
 from quorumkit.engines.base import installer_of
 from quorumkit.errors import QuorumkitError, RuntimeUnavailableError
-from quorumkit.model.directory import NetworkDirectory, not_running, with_last_runtime
+from quorumkit.model.directory import NetworkDirectory, not_running
 from quorumkit.model.engine import all_engine_profiles, engine_profile, kinds
 from quorumkit.model.health import clock_problem
 from quorumkit.model.node_directory import NODE_VARIABLE, NodeDirectory
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
+from quorumkit.model.spec_edits import with_last_runtime
 from quorumkit.operations.network import load_network
 from quorumkit.platforms.nodes import OpenNetwork
 from quorumkit.util.files import cache_directory
@@ -53,7 +54,7 @@ def look_at_network(directory: NetworkDirectory) -> tuple[OpenNetwork, list[Node
         NotRunningError: all nodes are stopped.
         QuorumkitError: see `load_network` and `OpenNetwork.status`.
     """
-    spec = with_last_runtime(directory, directory.read_spec())
+    spec = with_last_runtime(directory.state, directory.read_spec())
     if spec.runtime == "kubernetes" and not isinstance(directory, NodeDirectory):
         _require_cluster(spec.kubernetes.context)
     network = load_network(directory)

@@ -26,7 +26,6 @@ from quorumkit.model.directory import (
     locked,
     read_genesis_validators,
     recorded_validators,
-    with_last_runtime,
 )
 from quorumkit.model.drift import check_drift, differences
 from quorumkit.model.genesis_state import GENESIS_MARKER
@@ -42,6 +41,7 @@ from quorumkit.model.node_keys import (
 from quorumkit.model.node_record import RECORD_NAME, read_record
 from quorumkit.model.seal import write_seal
 from quorumkit.model.spec import NetworkSpec
+from quorumkit.model.spec_edits import with_last_runtime
 from quorumkit.operations.bootstrap import write_start_files
 from quorumkit.operations.lifecycle.chain_copies import copy_from_neighbours
 from quorumkit.platforms.nodes import OpenNetwork, open_nodes
@@ -67,7 +67,7 @@ def check_runtime(network: OpenNetwork) -> None:
         UsageError: the network still runs with the runtime that the spec had before.
     """
     directory, spec = network.directory, network.spec
-    before = with_last_runtime(directory, spec)
+    before = with_last_runtime(directory.state, spec)
     if before.runtime == spec.runtime:
         return
     runs = False

@@ -17,8 +17,9 @@ from typing import Any
 from pydantic import ValidationError
 
 from quorumkit.errors import NewerFormatError, SpecError
-from quorumkit.model.directory import NetworkDirectory, with_last_runtime
+from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.spec import SPEC_FORMAT, NetworkSpec
+from quorumkit.model.spec_edits import with_last_runtime
 from quorumkit.model.values import load_yaml
 from quorumkit.operations.lifecycle.requested_spec import name_from
 from quorumkit.platforms.identities import JOIN_SECRET
@@ -53,7 +54,7 @@ def load_for_stop(directory: NetworkDirectory) -> NetworkToStop:
         SpecError: an invalid field is needed to find the running network; the hint says how to fix it.
     """
     try:
-        return NetworkToStop(with_last_runtime(directory, directory.read_spec()))
+        return NetworkToStop(with_last_runtime(directory.state, directory.read_spec()))
     except NewerFormatError:
         raise
     except SpecError as error:

@@ -11,10 +11,11 @@ from pathlib import Path
 
 from quorumkit import __version__
 from quorumkit.errors import NodeError, NotRunningError, QuorumkitError, UsageError
-from quorumkit.model.directory import Edits, NetworkDirectory, edits_of
+from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_record import ClientBuild
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
+from quorumkit.model.spec_edits import Edits, edits_of
 from quorumkit.operations.governance.validators import load_seats
 from quorumkit.operations.governance.voting import in_order
 from quorumkit.operations.waiting import SYNC_TIMEOUT
@@ -58,7 +59,7 @@ def needed_restart(
     """Returns the restart that changes of the spec need; None if all nodes match the spec."""
     if spec.runtime == "kubernetes":  # the cluster restarts pods when their release changes
         return None
-    edits = edits_of(directory, spec)
+    edits = edits_of(directory.state, spec)
     # A container's image comes from the spec, so its restart does not update Quorumkit.
     earlier = [OUTDATED_PROGRAM] if spec.runtime == "process" else []
     credentials = Project(directory, spec).changed_credentials() if spec.runtime == "compose" else {}

@@ -12,9 +12,10 @@ import pytest
 
 from quorumkit import __version__
 from quorumkit.errors import NodeError
-from quorumkit.model.directory import NetworkDirectory, edits_of, note_edits
+from quorumkit.model.directory import NetworkDirectory
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
+from quorumkit.model.spec_edits import edits_of, note_edits
 from quorumkit.model.spec_file import changed_spec
 from quorumkit.operations.lifecycle import restart
 from quorumkit.operations.lifecycle.restart import OUTDATED_PROGRAM, needed_restart, restart_in_turn
@@ -28,9 +29,9 @@ SPEC = spec_of(3)
 def edited(folder: Path, **fields: Any) -> tuple[NetworkDirectory, NetworkSpec]:
     """A network whose spec was edited after it was made."""
     directory = NetworkDirectory(folder)
-    note_edits(directory, SPEC)
+    note_edits(directory.state, SPEC)
     spec = changed_spec(SPEC, {path.replace("__", "."): value for path, value in fields.items()})
-    note_edits(directory, spec)
+    note_edits(directory.state, spec)
     return directory, spec
 
 
@@ -58,7 +59,7 @@ def test_edit_that_was_undone_needs_no_restart(tmp_path: Path) -> None:
     before = time.time()
     directory, _ = edited(tmp_path, engine__cache=256)
     between = time.time()
-    note_edits(directory, SPEC)
+    note_edits(directory.state, SPEC)
     assert needed_restart(directory, SPEC, [status("node1", before)]) is None
     needed = needed_restart(directory, SPEC, [status("node1", between)])
     assert needed and needed.reasons == ["engine.cache"]
@@ -70,7 +71,7 @@ def test_edits_recorded_by_an_earlier_build_are_kept(tmp_path: Path) -> None:
     values = json.loads(file.read_bytes())["values"]
     file.write_text(json.dumps({"values": values, "edits": {"engine.cache": 20.0, "consensus.period": 30.0}}))
     for since, fields in ((10.0, ["consensus.period", "engine.cache"]), (25.0, ["consensus.period"]), (35.0, [])):
-        assert edits_of(directory, spec).since(since) == fields
+        assert edits_of(directory.state, spec).since(since) == fields
 
 
 def test_node_program_settings_restart_all_nodes_together(tmp_path: Path) -> None:
@@ -112,7 +113,7 @@ def test_private_transactions_need_a_restart_when_they_are_switched_on_or_off(tm
     assert needed and "transaction_manager" in needed.reasons
     statuses = [status("node1", time.time())]
     assert needed_restart(directory, spec, statuses) is None
-    note_edits(directory, changed_spec(spec, {"transaction_manager": None}))
+    note_edits(directory.state, changed_spec(spec, {"transaction_manager": None}))
     assert (needed := needed_restart(directory, spec, statuses)) and needed.reasons == ["transaction_manager"]
 
 
