@@ -2,8 +2,11 @@ package private
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/ethereum/go-ethereum/params"
@@ -12,37 +15,45 @@ import (
 )
 
 // readChainRules returns geth's rules. The error is fatal if this program cannot follow them.
+//
+// geth's version does not matter. Private contracts run on this program's EVM, and take from geth only blocks, public
+// state and these rules, which are the same at all parties.
 func readChainRules(ctx context.Context, geth *rpc.Client) (*params.ChainConfig, error) {
-	var (
-		client string
-		info   struct {
-			Protocols struct {
-				Eth struct{ Config *params.ChainConfig }
-			}
+	var info struct {
+		Protocols struct {
+			Eth struct{ Config json.RawMessage }
 		}
-	)
-	err := callAll(ctx, geth, []rpc.BatchElem{
-		{Method: "web3_clientVersion", Result: &client}, {Method: "admin_nodeInfo", Result: &info},
-	})
-	if err != nil {
+	}
+	if err := geth.CallContext(ctx, &info, "admin_nodeInfo"); err != nil {
 		return nil, fmt.Errorf("geth: %w", err)
 	}
-	// Another version of geth may have other rules, and so other results.
-	if err := checkVersion(client); err != nil {
+	config, err := parseChainRules(info.Protocols.Eth.Config)
+	if err != nil {
 		return nil, fatal{err}
-	}
-	config := info.Protocols.Eth.Config
-	if config == nil {
-		return nil, fatal{errors.New("geth does not tell the chain's rules")}
 	}
 	return config, nil
 }
 
-// checkVersion checks that geth has the version whose EVM this program contains.
-func checkVersion(client string) error {
-	own := fmt.Sprintf("%d.%d.%d", version.Major, version.Minor, version.Patch)
-	if !strings.Contains(client, "/v"+own+"-") {
-		return fmt.Errorf("private transactions need geth %s, and the node runs %s", own, client)
+// parseChainRules refuses a fork or a switch that this program's EVM does not know, as it would silently ignore it.
+func parseChainRules(text json.RawMessage) (*params.ChainConfig, error) {
+	var (
+		config          params.ChainConfig
+		reported, known map[string]any
+	)
+	if json.Unmarshal(text, &config) != nil || config.ChainID == nil {
+		return nil, errors.New("geth does not tell the chain's rules")
 	}
-	return nil
+	understood, err := json.Marshal(&config)
+	if err = errors.Join(err, json.Unmarshal(text, &reported), json.Unmarshal(understood, &known)); err != nil {
+		return nil, fmt.Errorf("the chain's rules: %w", err)
+	}
+	for _, name := range slices.Sorted(maps.Keys(reported)) {
+		isFork := reported[name] != nil && (strings.HasSuffix(name, "Time") || strings.HasSuffix(name, "Block"))
+		if known[name] == nil && (isFork || reported[name] == true) {
+			return nil, fmt.Errorf(
+				"the chain has the rule %s, which the EVM for private transactions (of geth %d.%d.%d) lacks: install a later Quorumkit",
+				name, version.Major, version.Minor, version.Patch)
+		}
+	}
+	return &config, nil
 }

@@ -33,6 +33,7 @@ from quorumkit.engines.go_build import (
 )
 from quorumkit.errors import EngineError, RuntimeUnavailableError
 from quorumkit.model.engine import EngineProfile
+from quorumkit.model.values import minor_line
 from quorumkit.util.files import cache_directory, sha256_of, to_json, write_atomic
 from quorumkit.util.reporting import Finding, Progress
 
@@ -276,14 +277,13 @@ class GoInstaller:
             return found
         missing = [program for program in self._helpers if self._find_helper(program, override) is None]
         if override is None and _find(self._client, version) is None:
-            missing.insert(0, self._client)
-        if self._client in missing and version != self._client.version:
-            name = self._client.name
-            raise EngineError(
-                f"engine.version: only {name} {self._client.version} can be built, not {version}",
-                hint="select a binary with --engine-binary or engine.binary; "
-                "a network with an older version can switch with `quorumkit upgrade`",
-            )
+            if minor_line(version) != (line := minor_line(self._client.version)):
+                raise EngineError(
+                    f"engine.version: only releases of {self._client.name} {line} can be built, not {version}",
+                    hint="select a binary with --engine-binary or engine.binary; "
+                    "a network with an older version can switch with `quorumkit upgrade`",
+                )
+            missing.insert(0, replace(self._client, version=version))
         build(missing, progress)
         if found := self.find(version, override=override):
             return found

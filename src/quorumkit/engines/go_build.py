@@ -24,7 +24,7 @@ from pathlib import Path
 from quorumkit.engines.base import Binary
 from quorumkit.errors import EngineError
 from quorumkit.util.files import cache_directory, sha256_of, to_json, write_atomic
-from quorumkit.util.reporting import Progress
+from quorumkit.util.reporting import Progress, one_line
 
 _PACKAGE_SECONDS = 0.28
 """Processor time that a package takes to compile: geth and CometBFT took 228 s on two cores, for 1,636 packages."""
@@ -58,7 +58,7 @@ class GoProgram:
     title: str
     """Name of the program in messages."""
     version: str
-    """The only version that can be built: `module` pins it and all its dependencies (go.sum has their digests)."""
+    """`module` pins the version that Quorumkit ships, and all its dependencies; see `require_version` for others."""
     package: str
     """Go import path of the program."""
     module: str
@@ -83,6 +83,11 @@ class GoProgram:
     def for_linux(self, machine: str) -> GoProgram:
         """Returns the same program for Linux on that processor, such as `aarch64`."""
         return replace(self, machine=None if is_this_machine(machine) else machine)
+
+    @property
+    def go_module(self) -> str:
+        """Path of the Go module that has the program."""
+        return self.package.partition("/cmd/")[0]
 
     @property
     def path(self) -> Path:
@@ -313,11 +318,52 @@ def _compile(
     report: Callable[[int], None],
 ) -> tuple[Path, bool]:
     """Compiles a program. Returns the binary, and whether it has the parts in C."""
+    write_source(program, folder)
+    require_version(program, toolchain, folder)
     if program.faster_with_c and links_c(folder, program.machine):
         # If the C parts do not compile, build without them.
         with suppress(EngineError):
             return _compile_with(program, toolchain, folder, report, c=True), True
     return _compile_with(program, toolchain, folder, report, c=False), False
+
+
+def require_version(program: GoProgram, toolchain: GoToolchain, folder: Path) -> None:
+    """Changes the go.mod in `folder` to the program's version, if it pins another. Go checks each module against
+    go.sum, or against the checksum database if go.sum lacks it.
+
+    Raises:
+        EngineError: there is no such version, or it cannot be verified.
+    """
+    pin = f"{program.go_module} v{program.version}"
+    if program.source or re.search(rf"{re.escape(pin)}\s", (folder / "go.mod").read_text(encoding="utf-8")):
+        return
+    # GONOSUMDB and GOPRIVATE must not exempt a client from the check, and Go ignores an empty variable.
+    environment = toolchain.environment | {"GOFLAGS": "-mod=mod", "GOWORK": "off", "GONOSUMDB": "none.invalid"}
+
+    def go(*arguments: str) -> str:
+        command = [toolchain.command, *arguments]
+        done = subprocess.run(
+            command, cwd=folder, env=environment, capture_output=True, stdin=subprocess.DEVNULL, check=False
+        )
+        if done.returncode:
+            lines = [
+                line for line in done.stderr.decode(errors="replace").splitlines() if "go: downloading" not in line
+            ]
+            raise EngineError(
+                f"{program.title} {program.version} cannot be fetched: {one_line(' '.join(lines[:3]))}",
+                hint="check that this version exists, and that the Go module proxy is reachable; or select a binary",
+            )
+        return done.stdout.decode(errors="replace").strip()
+
+    if f"{pin} h1:" not in (folder / "go.sum").read_text(encoding="utf-8") and go("env", "GOSUMDB") == "off":
+        raise EngineError(
+            f"{program.title} {program.version}: its checksums cannot be verified, as GOSUMDB is off",
+            hint="set GOSUMDB=sum.golang.org, or build the program yourself and select the binary",
+        )
+    go("mod", "edit", f"-require={program.go_module}@v{program.version}")
+    go("list", "-deps", program.package)  # adds the modules that this version needs, and no others
+    if (selected := go("list", "-m", program.go_module)) != pin:
+        raise EngineError(f"{program.title} {program.version} cannot be built: its dependencies need {selected}")
 
 
 def _compile_with(
@@ -328,7 +374,6 @@ def _compile_with(
     *,
     c: bool,
 ) -> Path:
-    write_source(program, folder)
     output = folder / "built"
     flags, environment = flags_for(program, toolchain, folder, c=c)
     environment["GOTMPDIR"] = str(folder)

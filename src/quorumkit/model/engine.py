@@ -132,8 +132,6 @@ class PrivateTransactions:
     rpc_server: bool = False
     """Whether Quorumkit's JSON-RPC server runs the private transactions. It has private URLs, and the settings
     `auto_approve` and `callback_hosts`."""
-    client_version: str | None = None
-    """The only version of the client that runs private transactions; None if all do."""
 
 
 @dataclass(frozen=True)

@@ -38,7 +38,7 @@ from quorumkit.model.spec_sections import (
     arguments_problem,
     rpc_problem,
 )
-from quorumkit.model.values import Part, version_numbers
+from quorumkit.model.values import Part, minor_line, version_numbers
 from quorumkit.util.addresses import LOOPBACK, Endpoint
 
 SPEC_FORMAT = 1
@@ -493,6 +493,11 @@ def _version_problem(spec: NetworkSpec, profile: EngineProfile) -> str | None:
         instead = f" (consensus.kind {others} runs older versions)" if others else ""
         return (
             f"engine.version: {kind} {version} cannot run {consensus}; {first} is the first version that can{instead}"
+        )
+    if first is not None and minor_line(version) != (line := minor_line(profile.default_version)):
+        return (
+            f"engine.version: {kind} {version} is not a patch release of {line}, and may have other flags, databases "
+            f"and rules; use {line}.x, or a Quorumkit that was made for {minor_line(version)}"
         )
     return None
 

@@ -289,6 +289,11 @@ def chain_id_taken(chain_id: int) -> str | None:
     )
 
 
+def minor_line(version: str) -> str:
+    """Returns the part of a version that its patch releases share: `1.17`."""
+    return version.rpartition(".")[0]
+
+
 def version_numbers(version: str) -> tuple[int, ...]:
     """The numbers of a version, for comparison."""
     return tuple(int(number) for number in version.split("."))

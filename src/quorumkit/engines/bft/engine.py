@@ -125,7 +125,6 @@ class BftEngine(GethEngine):
         always_for=True,
         party_changes=True,
         rpc_server=True,
-        client_version=default_version,
     )
     further_keys: ExtraKeys | None = KEYS
     max_validators: int | None = MAX_VALIDATORS

@@ -140,11 +140,10 @@ class _Plan:
 
         Raises:
             SpecError: the changes are invalid for this network.
-            UsageError: the nodes have run a newer version, or could not run private transactions.
+            UsageError: the nodes have run a newer version.
         """
         spec = changed_spec(self.before, fields, source="the options given")
         _check_not_older(spec, self.builds)
-        _check_private_transactions(spec, self.builds)
         return replace(self, fields=fields, network=open_nodes(self.directory, spec))
 
     def outcome(self, wanted: ClientBuild | None) -> UpgradeResult:
@@ -194,6 +193,8 @@ def _fields(spec: NetworkSpec, asked: RequestedClient) -> Fields:
     """
     if asked == RequestedClient():
         version = spec.engine_profile.default_version
+        if version_numbers(spec.engine.version) > version_numbers(version):  # the operator has taken a later fix
+            return {}
         image = spec.engine.image if version == spec.engine.version else None
         return {"engine.version": version, "engine.binary": None, "engine.image": image}
     if asked.binary and asked.image:
@@ -236,22 +237,6 @@ def _check_not_older(spec: NetworkSpec, builds: Mapping[str, ClientBuild]) -> No
         raise UsageError(
             f"engine.version: {kind} {version} may not be able to read the database of {newest}",
             hint=f"use {newest} or a newer version; to go back, restore a backup from before the upgrade",
-        )
-
-
-def _check_private_transactions(spec: NetworkSpec, builds: Mapping[str, ClientBuild]) -> None:
-    """Refuses a version that cannot run the network's private transactions, unless some nodes run this version.
-
-    Raises:
-        UsageError: private transactions would stop.
-    """
-    support, version = spec.engine_profile.private_transactions, spec.engine.version
-    needed = support.client_version if support and spec.transaction_manager else None
-    if needed and version != needed and version not in {build.version for build in builds.values()}:
-        kind = spec.engine.kind
-        raise UsageError(
-            f"engine.version: private transactions need {kind} {needed}, not {version}",
-            hint=f"use {needed}, or a Quorumkit that was made for {version}",
         )
 
 

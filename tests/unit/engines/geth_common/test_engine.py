@@ -146,7 +146,7 @@ def test_modified_cached_binary_is_not_used(cache: Path) -> None:
 
 
 def test_another_version_cannot_be_built(cache: Path) -> None:
-    with pytest.raises(EngineError, match=r"only geth 1\.13\.15 can be built, not 1\.10\.0") as caught:
+    with pytest.raises(EngineError, match=r"only releases of geth 1\.13 can be built, not 1\.10\.0") as caught:
         INSTALLER.install("1.10.0", progress=silent)
     assert "--engine-binary" in (caught.value.hint or "")
 

@@ -334,14 +334,11 @@ def test_invalid_choice_is_refused(fields: dict[str, Any], asked: RequestedClien
         upgrade._fields(spec_of(**fields), asked)
 
 
-def test_version_that_cannot_run_private_transactions_is_refused() -> None:
-    fields: dict[str, Any] = {"consensus": {"kind": "bft"}, "engine": {"version": "1.99.0"}}
-    runs = {"node1": ClientBuild("1.17.11")}
-    upgrade._check_private_transactions(spec_of(**fields), runs)
-    private = spec_of(**fields, transaction_manager={})
-    with pytest.raises(UsageError, match=r"private transactions need geth 1\.17\.11, not 1\.99\.0"):
-        upgrade._check_private_transactions(private, runs)
-    upgrade._check_private_transactions(private, {"node1": ClientBuild("1.99.0")})  # it may stay
+def test_later_patch_release_stays_and_another_minor_line_is_refused() -> None:
+    fields: dict[str, Any] = {"consensus": {"kind": "bft"}, "transaction_manager": {}}
+    assert upgrade._fields(spec_of(**fields, engine={"version": "1.17.99"}), RequestedClient()) == {}
+    with pytest.raises(SpecError, match=r"geth 1\.18\.0 is not a patch release of 1\.17"):
+        spec_of(**fields, engine={"version": "1.18.0"})
 
 
 def test_upgrade_with_a_named_image() -> None:
