@@ -1,11 +1,4 @@
-"""HTTP APIs: the private API for the node's client, the public API for other transaction managers.
-
-GoQuorum 24.4.1 calls the private API from its package `private/engine/tessera`, which it chooses if `/version` answers.
-`/version/api` lists the supported API versions. As it lists only "1.0", GoQuorum uses standard private transactions. It
-rejects party protection, state validation, mandatory recipients, multi-tenancy and multiple private states itself,
-before it sends anything. GoQuorum's older package, for Constellation, calls `/sendraw` and `/receiveraw`, which this
-API serves, too.
-"""
+"""Routing, limits and responses that the private and the public API share."""
 
 from __future__ import annotations
 
@@ -16,13 +9,10 @@ import logging
 from collections.abc import Awaitable, Callable, Iterable
 
 from aiohttp import web
-from multidict import CIMultiDict
 
 from quorumkit import __version__
 from quorumkit.errors import QuorumkitError
-from quorumkit.model.tm_keys import KEY_BYTES, NONCE_BYTES, format_public_key
-from quorumkit.tm.content import LABEL_BYTES, MAX_TERMS
-from quorumkit.tm.digests import MAX_BLOCK
+from quorumkit.model.tm_keys import format_public_key
 from quorumkit.tm.errors import (
     BadRequestError,
     OverloadedError,
@@ -31,41 +21,19 @@ from quorumkit.tm.errors import (
     SlowBodyError,
     TmError,
     TooLargeError,
-    UnprovenError,
     kind_and_place,
 )
-from quorumkit.tm.manager import TransactionManager
-from quorumkit.tm.parsing import (
-    cursor_in,
-    digests_in,
-    hash_in_path,
-    json_body,
-    key_header,
-    key_in,
-    keys_header,
-    octets_in,
-    payload_hash_in,
-)
-from quorumkit.tm.recovery import MAX_VERSION
 from quorumkit.tm.wire import (
     BODY_TIMEOUT,
-    BOX_BYTES,
-    HASH_BYTES,
-    MAC_BYTES,
     MAX_BODIES,
     MAX_BODY,
-    MAX_HASHES,
-    MAX_PUSHED_TOGETHER,
-    TRANSACTION_BYTES,
-    EncryptedPayload,
-    decode_party_info,
-    decode_payload,
-    decode_payloads,
-    encode_party_info,
-    encode_payload,
-    encode_payloads,
 )
 from quorumkit.util.reporting import one_line
+
+OCTETS = "application/octet-stream"
+_TEXT = "text/plain"
+_JSON = "application/json"
+
 
 API_VERSIONS = ["1.0"]
 """Supported versions of Tessera's API. The later versions add features that this transaction manager does not offer:
@@ -151,52 +119,6 @@ class Api:
         return bytes(body)
 
 
-def private_api(manager: TransactionManager, reload_members: Callable[[], Awaitable[None]]) -> Api:
-    """Creates the API for the node's own client. `reload_members` runs before the members are listed."""
-    api = Api(_refuse_web_pages)
-    _add_common(api)
-    calls = PrivateCalls(manager, reload_members)
-    api.route("POST", "/send", calls.send)
-    api.route("POST", "/sendmany", calls.send_many)
-    api.route("POST", "/sendraw", calls.send_raw)
-    api.route("GET POST", "/receive", calls.receive)
-    api.route("GET POST", "/receiveraw", calls.receive_raw)
-    api.route("POST", "/receivemany", calls.receive_many)
-    api.route("GET", "/arrivals", calls.arrivals)
-    api.route("POST", "/digests", calls.send_digests)
-    api.route("GET", "/digests", calls.digests)
-    api.route("POST", "/storeraw", calls.store_raw)
-    api.route("POST", "/sendsignedtx", calls.send_signed)
-    api.route("POST", "/sendlabelled", calls.send_labelled)
-    api.route("GET", "/transaction/*", calls.transaction)
-    api.route("GET", "/transaction/*/isSender", calls.is_sender)
-    api.route("GET", "/transaction/*/participants", calls.participants)
-    api.route("GET", "/transaction/*/mandatory", calls.mandatory)
-    api.route("POST", "/encodedpayload/create", calls.create)
-    api.route("POST", "/encodedpayload/decrypt", calls.decrypt)
-    api.route("GET", "/groups/resident", calls.groups)
-    api.route("GET POST", "/parties", calls.parties)
-    api.route("POST", "/recipients", calls.recipients)
-    api.route("POST", "/compare", calls.compare)
-    api.route("GET", "/keys", calls.keys)
-    api.route("GET", "/partyinfo/keys", calls.party_keys)
-    return api
-
-
-def public_api(manager: TransactionManager, refusal: Callable[[web.BaseRequest], str | None]) -> Api:
-    """Creates the API for other transaction managers; `refusal` returns the reason to reject a request, or None."""
-    api = Api(refusal)
-    _add_common(api)
-    calls = PublicCalls(manager)
-    api.route("POST", "/push", calls.push)
-    api.route("POST", "/pushmany", calls.push_many)
-    api.route("POST", "/partyinfo", calls.party_info)
-    api.route("POST", "/resend", calls.resend)
-    api.route("POST", "/digests", calls.digests)
-    api.route("POST", "/compare", calls.compare)
-    return api
-
-
 def version() -> str:
     """Returns this transaction manager's version, which GoQuorum writes to its log."""
     return f"quorumkit-{__version__}"
@@ -206,13 +128,7 @@ def _request_line(request: web.BaseRequest) -> str:
     return one_line(f"{request.method} {request.rel_url.raw_path}", max_length=200)
 
 
-def _refuse_web_pages(request: web.BaseRequest) -> str | None:
-    """Rejects requests from web pages: a page in a local browser can send POST requests to the loopback interface, even
-    though it cannot read the responses."""
-    return "requests from web pages are refused" if "Origin" in request.headers else None
-
-
-def _add_common(api: Api) -> None:
+def add_common(api: Api) -> None:
     own_version = version()
 
     async def upcheck(_: web.BaseRequest, __: bytes) -> web.Response:
@@ -227,343 +143,6 @@ def _add_common(api: Api) -> None:
     api.route("GET", "/upcheck", upcheck)
     api.route("GET", "/version", report_version)
     api.route("GET", "/version/api", api_versions)
-
-
-# Handlers of the private API, for the node's own client and the node's operator.
-
-
-class PrivateCalls:
-    """Handlers of the private API. Each takes the request and its body."""
-
-    def __init__(self, manager: TransactionManager, reload_members: Callable[[], Awaitable[None]]) -> None:
-        self._manager = manager
-        self._reload_members = reload_members
-
-    async def send(self, _: web.BaseRequest, body: bytes) -> web.Response:
-        fields = json_body(body)
-        fields.refuse_enhanced_privacy()
-        sent = await self._manager.send(fields.octets("payload"), fields.key("from"), fields.keys("to"))
-        return self._sent(sent)
-
-    async def send_many(self, _: web.BaseRequest, body: bytes) -> web.Response:
-        """Sends payloads with the same parties, and returns their hashes. GoQuorum does not call this."""
-        fields = json_body(body)
-        fields.refuse_enhanced_privacy()
-        payloads = fields.octet_list("payloads")
-        if not 1 <= len(payloads) <= MAX_PUSHED_TOGETHER:
-            raise BadRequestError(f"{len(payloads)} payloads; 1 to {MAX_PUSHED_TOGETHER} can be sent at once")
-        sent = await self._manager.send_many(payloads, fields.key("from"), fields.keys("to"))
-        return json_answer({"keys": [to_base64(each.hash) for each in sent]})
-
-    async def send_raw(self, request: web.BaseRequest, body: bytes) -> web.Response:
-        sent = await self._manager.send(body, key_header(request, "c11n-from"), keys_header(request, "c11n-to"))
-        return web.Response(text=to_base64(sent.hash))
-
-    async def store_raw(self, _: web.BaseRequest, body: bytes) -> web.Response:
-        fields = json_body(body)
-        payload_hash = await self._manager.store_raw(fields.octets("payload"), fields.key("from"))
-        return json_answer({"key": to_base64(payload_hash)})
-
-    async def send_signed(self, request: web.BaseRequest, body: bytes) -> web.Response:
-        if "json" in request.content_type:
-            fields = json_body(body)
-            fields.refuse_enhanced_privacy()
-            payload_hash = payload_hash_in(fields.octets("hash"))
-            transaction = fields.octets("transaction", TRANSACTION_BYTES) if fields.has("transaction") else None
-            terms = fields.octets("terms") if fields.has("terms") else b""
-            if len(terms) > MAX_TERMS:
-                raise BadRequestError(f"terms has {len(terms)} bytes; {MAX_TERMS} can be sent")
-            return self._sent(await self._manager.send_stored(payload_hash, fields.keys("to"), transaction, terms))
-        sent = await self._manager.send_stored(payload_hash_in(body), keys_header(request, "c11n-to"))
-        headers = CIMultiDict(tesseraSender=format_public_key(sent.sender))
-        for key in self._manager.managed(sent):
-            headers.add("tesseraManagedParties", format_public_key(key))
-        return web.Response(text=to_base64(sent.hash), headers=headers)
-
-    async def send_labelled(self, _: web.BaseRequest, body: bytes) -> web.Response:
-        """Sends a payload that its recipients find by sender and label. GoQuorum does not call this."""
-        fields = json_body(body)
-        label, payload = fields.octets("label", LABEL_BYTES), fields.octets("payload")
-        sender, parties = fields.key("from"), fields.one_or_more_keys("to")
-        if sender is None or not parties:
-            raise BadRequestError("from and to are needed")
-        await self._manager.send_labelled(label, payload, sender, parties)
-        return json_answer({})
-
-    async def receive(self, _: web.BaseRequest, body: bytes) -> web.Response:
-        fields = json_body(body)
-        payload, _stored = self._manager.receive(payload_hash_in(fields.octets("key")), fields.key("to"))
-        return json_answer({"payload": to_base64(payload)})
-
-    async def receive_raw(self, request: web.BaseRequest, _: bytes) -> web.Response:
-        payload_hash = payload_hash_in(octets_in(request.headers.get("c11n-key", ""), "c11n-key"))
-        payload, _stored = self._manager.receive(payload_hash, key_header(request, "c11n-to"))
-        return web.Response(body=payload, content_type=OCTETS)
-
-    async def receive_many(self, _: web.BaseRequest, body: bytes) -> web.Response:
-        """Returns the payloads for a list of hashes, or for its first ones. GoQuorum does not call this."""
-        names = json_body(body).octet_list("keys", HASH_BYTES, HASH_BYTES + TRANSACTION_BYTES)
-        if len(names) > MAX_HASHES:
-            raise BadRequestError(f"{len(names)} keys; {MAX_HASHES} can be asked for at once")
-        payloads: list[dict[str, object] | None] = []
-        for each in await self._manager.receive_many(names):
-            answer: dict[str, object] | None = None
-            if each is not None:
-                answer = {"payload": to_base64(each.payload), "sender": format_public_key(each.sender)}
-                if each.parties:
-                    answer["parties"] = sorted(map(format_public_key, each.parties))
-                if each.terms:
-                    answer["terms"] = to_base64(each.terms)
-            payloads.append(answer)
-        return json_answer({"payloads": payloads})
-
-    async def arrivals(self, request: web.BaseRequest, _: bytes) -> web.Response:
-        """Returns the hashes of the payloads stored after a cursor. GoQuorum does not call this."""
-        cursor, hashes = self._manager.arrivals(cursor_in(request))
-        return json_answer({"cursor": cursor, "keys": list(map(to_base64, hashes))})
-
-    async def send_digests(self, _: web.BaseRequest, body: bytes) -> web.Response:
-        """Takes digests of private contracts for the other parties. GoQuorum does not call this."""
-        fields, previous = json_body(body), self._manager.digests.last_sent()
-        await self._manager.digests.send(digests_in(fields))
-        if fields.has("withdraw"):
-            await self._manager.digests.withdraw(fields.number("withdraw", MAX_BLOCK))
-        return json_answer({"previous": previous, "last": self._manager.digests.last_sent()})
-
-    async def recipients(self, _: web.BaseRequest, body: bytes) -> web.Response:
-        """Returns all parties of a payload, or null. GoQuorum does not call this."""
-        parties = self._manager.recipients(payload_hash_in(json_body(body).octets("hash")))
-        return json_answer({"parties": parties and sorted(map(format_public_key, parties))})
-
-    async def compare(self, _: web.BaseRequest, body: bytes) -> web.Response:
-        """Starts a comparison of payloads with some members. GoQuorum does not call this."""
-        self._manager.recovery.compare_again(json_body(body).keys("parties"))
-        return json_answer({})
-
-    async def digests(self, request: web.BaseRequest, _: bytes) -> web.Response:
-        """Returns digests that other parties have sent after a cursor. GoQuorum does not call this."""
-        cursor, received = await self._manager.digests.received(cursor_in(request))
-        return json_answer(
-            {
-                "cursor": cursor,
-                "digests": [
-                    {
-                        "party": format_public_key(each.party),
-                        "contract": f"0x{each.contract.hex()}",
-                        "block": each.block,
-                        "digest": f"0x{each.digest.hex()}",
-                    }
-                    for each in received
-                ],
-            }
-        )
-
-    async def transaction(self, request: web.BaseRequest, _: bytes) -> web.Response:
-        payload_hash = hash_in_path(request)
-        if request.rel_url.query.get("isRaw") == "true":
-            payload, stored = self._manager.receive_raw(payload_hash)
-        else:
-            to = request.rel_url.query.get("to")
-            # Some clients do not escape the plus signs of base64, which a query string decodes as spaces.
-            key = key_in(to.replace(" ", "+"), "to") if to else None
-            payload, stored = self._manager.receive(payload_hash, key)
-        return self._opened(payload, stored)
-
-    async def is_sender(self, request: web.BaseRequest, _: bytes) -> web.Response:
-        return web.Response(text=str(self._manager.is_sender(hash_in_path(request))).lower())
-
-    async def participants(self, request: web.BaseRequest, _: bytes) -> web.Response:
-        participants = self._manager.participants(hash_in_path(request))
-        return web.Response(text=",".join(map(format_public_key, participants)))
-
-    async def mandatory(self, request: web.BaseRequest, _: bytes) -> web.Response:
-        self._manager.participants(hash_in_path(request))  # raises PayloadNotFoundError if there is no such payload
-        return web.Response(text="")
-
-    async def create(self, _: web.BaseRequest, body: bytes) -> web.Response:
-        fields = json_body(body)
-        fields.refuse_enhanced_privacy()
-        sender = fields.key("from") or self._manager.enclave.default_key
-        sealed = self._manager.enclave.seal(fields.octets("payload"), sender, fields.keys("to") or [sender])
-        return json_answer(
-            {
-                "senderKey": to_base64(sealed.sender),
-                "cipherText": to_base64(sealed.cipher_text),
-                "cipherTextNonce": to_base64(sealed.nonce),
-                "recipientBoxes": list(map(to_base64, sealed.recipient_boxes)),
-                "recipientNonce": to_base64(sealed.recipient_nonce),
-                "recipientKeys": list(map(to_base64, sealed.recipient_keys)),
-            }
-        )
-
-    async def decrypt(self, _: web.BaseRequest, body: bytes) -> web.Response:
-        fields = json_body(body)
-        boxes = fields.octet_list("recipientBoxes", BOX_BYTES)
-        keys = fields.octet_list("recipientKeys", KEY_BYTES)
-        if keys and len(keys) != len(boxes):
-            raise BadRequestError(f"{len(boxes)} recipientBoxes for {len(keys)} recipientKeys")
-        sealed = EncryptedPayload(
-            fields.octets("senderKey", KEY_BYTES),
-            fields.octets("cipherText"),
-            fields.octets("cipherTextNonce", NONCE_BYTES),
-            boxes,
-            fields.octets("recipientNonce", NONCE_BYTES),
-            keys,
-        )
-        if len(sealed.cipher_text) < MAC_BYTES:
-            raise BadRequestError("cipherText is too short")
-        payload = self._manager.enclave.open(sealed)
-        return self._opened(payload, sealed)
-
-    async def groups(self, _: web.BaseRequest, __: bytes) -> web.Response:
-        """Returns an empty list: resident groups belong to multiple private states, which are not offered."""
-        return json_answer([])
-
-    async def parties(self, request: web.BaseRequest, body: bytes) -> web.Response:
-        """Returns the members and their keys. With POST, the executor declares its payload version, and may have some
-        members asked for theirs. GoQuorum does not call this."""
-        await self._reload_members()
-        parties, recovery = self._manager.parties, self._manager.recovery
-        for_executor = {}
-        if request.method == "POST":
-            fields = json_body(body)
-            await recovery.declare_version(fields.number("version", MAX_VERSION))
-            silent = await recovery.ask_versions(fields.keys("ask"))
-            for_executor = {
-                "unreachable": list(map(format_public_key, silent)),
-                "fetched": self._manager.arrivals(None)[0],
-                "clock": self._manager.digests.clock(),
-            }
-        return json_answer(
-            {
-                "url": parties.own_url,
-                "keys": list(map(format_public_key, parties.own_keys)),
-                "former": list(map(format_public_key, self._manager.enclave.former_keys)),
-                "always": list(map(format_public_key, self._manager.always_send_to)),
-                "peers": [
-                    {
-                        "url": peer.url,
-                        "answered": peer.answered,
-                        "keys": sorted(map(format_public_key, peer.keys)),
-                    }
-                    for peer in parties.peers.values()
-                ],
-                "members": [
-                    {
-                        "key": format_public_key(each.key),
-                        "name": each.name,
-                        "alias": each.alias,
-                        "account": each.account,
-                        "member": each.is_member,
-                        "denied": each.is_denied,
-                        "version": each.version,
-                        **recovery.progress(each.key),
-                    }
-                    for each in self._manager.members.all()
-                ],
-                "alwaysFor": self._manager.members.always_for,
-                **for_executor,
-            }
-        )
-
-    async def keys(self, _: web.BaseRequest, __: bytes) -> web.Response:
-        """Returns this node's TM public keys in the format of Tessera's third-party API, which web3js-quorum calls."""
-        return keys_answer(self._manager.parties.own_keys)
-
-    async def party_keys(self, _: web.BaseRequest, __: bytes) -> web.Response:
-        """Returns all known TM public keys of the network, this node's own keys first."""
-        parties = self._manager.parties
-        others = sorted(key for peer in parties.peers.values() for key in peer.keys)
-        return keys_answer(dict.fromkeys((*parties.own_keys, *others)))
-
-    def _opened(self, payload: bytes, stored: EncryptedPayload) -> web.Response:
-        return json_answer(
-            {
-                "payload": to_base64(payload),
-                "affectedContractTransactions": [],
-                "execHash": "",
-                "privacyFlag": 0,
-                "managedParties": list(map(format_public_key, self._manager.managed(stored))),
-                "senderKey": format_public_key(stored.sender),
-            }
-        )
-
-    def _sent(self, sent: EncryptedPayload) -> web.Response:
-        return json_answer(
-            {
-                "key": to_base64(sent.hash),
-                "managedParties": list(map(format_public_key, self._manager.managed(sent))),
-                "senderKey": format_public_key(sent.sender),
-            }
-        )
-
-
-# Handlers of the public API, for other transaction managers.
-
-
-class PublicCalls:
-    """Handlers of the public API. Each takes the request and its body."""
-
-    def __init__(self, manager: TransactionManager) -> None:
-        self._manager = manager
-
-    async def push(self, _: web.BaseRequest, body: bytes) -> web.Response:
-        return web.Response(text=to_base64(await self._manager.accept(decode_payload(body))))
-
-    async def push_many(self, _: web.BaseRequest, body: bytes) -> web.Response:
-        """Stores payloads and returns their hashes. Leaves out a payload that is refused: the sender pushes it alone to
-        get the reason."""
-        stored = await asyncio.gather(*map(self._accept_payload, decode_payloads(body)))
-        return web.Response(body=encode_payloads(filter(None, stored)), content_type=OCTETS)
-
-    async def _accept_payload(self, payload: bytes) -> bytes | None:
-        try:
-            return await self._manager.accept(decode_payload(payload))
-        except TmError:
-            return None
-
-    async def party_info(self, _: web.BaseRequest, body: bytes) -> web.Response:
-        info, dialect = decode_party_info(body)
-        return web.Response(
-            body=encode_party_info(self._manager.exchange_party_info(info), dialect), content_type=OCTETS
-        )
-
-    async def resend(self, request: web.BaseRequest, body: bytes) -> web.Response:
-        fields = json_body(body)
-        key = fields.key("publicKey")
-        if key is None:
-            raise BadRequestError("publicKey is missing")
-        kind = fields.text("type").lower()
-        try:
-            self._manager.resending.require_holder(key, body, request.headers.get("Authorization", ""))
-        except UnprovenError as error:
-            answer = failure(error.status, error.message)
-            answer.headers["WWW-Authenticate"] = self._manager.resending.challenges.header()
-            return answer
-        if kind == "individual":
-            part = await self._manager.resending.resend_one(payload_hash_in(fields.octets("key")), key)
-            return web.Response(body=encode_payload(part), content_type=OCTETS)
-        if kind == "all":
-            count = await self._manager.resending.resend_all(key)
-            log.info("resent %d payloads to %s", count, format_public_key(key))
-            await self._manager.digests.resend(key)
-            return web.Response(text="")
-        raise BadRequestError(f"type must be ALL or INDIVIDUAL, not {kind[:40]!r}")
-
-    async def digests(self, _: web.BaseRequest, body: bytes) -> web.Response:
-        await self._manager.digests.accept(body)
-        return web.Response(text="")
-
-    async def compare(self, _: web.BaseRequest, body: bytes) -> web.Response:
-        return web.Response(body=await self._manager.recovery.answer(body), content_type=OCTETS)
-
-
-# Responses of the two APIs, and the encoding of bytes and keys in them.
-
-
-OCTETS = "application/octet-stream"
-_TEXT = "text/plain"
-_JSON = "application/json"
 
 
 def to_base64(content: bytes) -> str:

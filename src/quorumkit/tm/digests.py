@@ -20,7 +20,8 @@ from dataclasses import dataclass
 from quorumkit.model.tm_keys import format_public_key
 from quorumkit.tm.enclave import Enclave
 from quorumkit.tm.errors import BadRequestError, WireError
-from quorumkit.tm.peers import PeerClient, describe
+from quorumkit.tm.peer_http import describe
+from quorumkit.tm.peers import PeerClient
 from quorumkit.tm.store import Store, StoredDigest
 from quorumkit.util.tasks import Backoff
 

@@ -28,7 +28,9 @@ from quorumkit.tm.digests import Digests
 from quorumkit.tm.enclave import Enclave
 from quorumkit.tm.errors import BadRequestError, PayloadNotFoundError, StoreError, TmError
 from quorumkit.tm.members import Members
-from quorumkit.tm.peers import Parties, PeerClient, describe
+from quorumkit.tm.parties import Parties
+from quorumkit.tm.peer_http import describe
+from quorumkit.tm.peers import PeerClient
 from quorumkit.tm.recovery import Recovery
 from quorumkit.tm.resending import Resending
 from quorumkit.tm.sharing import Sharing

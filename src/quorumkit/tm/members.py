@@ -20,7 +20,7 @@ from quorumkit.util.files import to_json
 from quorumkit.util.text import UnreadableTextError, read_text
 
 if TYPE_CHECKING:
-    from quorumkit.tm.peers import Parties
+    from quorumkit.tm.parties import Parties
     from quorumkit.tm.store import Store
 
 MEMBERS_FILE = "members.json"

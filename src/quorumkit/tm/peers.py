@@ -8,22 +8,22 @@ import functools
 import json
 import logging
 import ssl
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from collections.abc import Callable, Sequence
+from dataclasses import replace
 
 import aiohttp
 
 from quorumkit.model.tm_keys import format_public_key
-from quorumkit.tm.enclave import SCHEME, Enclave, for_recipient, prove
+from quorumkit.tm.enclave import Enclave, for_recipient, prove
 from quorumkit.tm.errors import (
     OverloadedError,
     PartyUnreachableError,
     RefusedError,
-    TmError,
     UnknownPartyError,
     WireError,
-    kind_and_place,
 )
+from quorumkit.tm.parties import Parties, Peer
+from quorumkit.tm.peer_http import ChallengedError, FailedError, PeerHttp, describe
 from quorumkit.tm.push_queue import Push, PushQueue
 from quorumkit.tm.wire import (
     MAX_BODY,
@@ -31,15 +31,12 @@ from quorumkit.tm.wire import (
     MAX_PUSHED_BYTES,
     Dialect,
     EncryptedPayload,
-    PartyInfo,
     decode_party_info,
     decode_payloads,
     encode_party_info,
     encode_payload,
     encode_payloads,
 )
-from quorumkit.util.addresses import normalise_url
-from quorumkit.util.reporting import one_line
 from quorumkit.util.tasks import Backoff
 
 PUSH_DEADLINE = 4.0
@@ -60,6 +57,9 @@ While a peer has not answered, the pause starts at `_REFRESH_FIRST` and doubles 
 
 _MAX_LOGGED_REFUSALS = 3
 """Refused keys that are logged for each answer of a peer."""
+
+
+log = logging.getLogger(__name__)
 
 
 class PeerClient:
@@ -321,226 +321,3 @@ class PeerClient:
         # Constellation answers with the hash in base64, crux with its bytes, Tessera with 201 and a text.
         if status != 201 and answer not in (base64.b64encode(payload_hash), payload_hash):
             raise RefusedError("it acknowledged another payload")
-
-
-# POST requests to other transaction managers, with limits on time and size. Every failure counts as the peer's.
-
-
-_REASON = 200
-"""Bytes of a peer's error response that are quoted in our error message."""
-_MAX_ERROR_LENGTH = 2000
-"""Characters. The limit is high because one message may name several parties."""
-
-_OCTETS = {"Content-Type": "application/octet-stream"}
-
-log = logging.getLogger(__name__)
-
-
-class PeerHttp:
-    """HTTP session for the connections to all peers."""
-
-    def __init__(self, tls: ssl.SSLContext | None, *, timeout: float) -> None:
-        """Requires a running event loop.
-
-        `tls` presents this node's certificate and trusts the network's CA. `timeout` is the default in seconds.
-        """
-        self._session = aiohttp.ClientSession(
-            # No DNS cache, so that the next connection finds a party whose address has changed. The connection limit is
-            # per peer: with a common limit, a few slow peers would block all others.
-            connector=aiohttp.TCPConnector(
-                ssl=tls if tls is not None else True, use_dns_cache=False, limit=0, limit_per_host=32
-            ),
-            cookie_jar=aiohttp.DummyCookieJar(),
-            auto_decompress=False,
-            timeout=aiohttp.ClientTimeout(total=timeout),
-        )
-
-    async def close(self) -> None:
-        await self._session.close()
-
-    async def post(
-        self,
-        peer: Peer,
-        path: str,
-        body: bytes,
-        *,
-        limit: int,
-        timeout: float,
-        headers: Mapping[str, str] = _OCTETS,
-    ) -> tuple[int, bytes]:
-        """Sends a POST request; returns the status and the body of the response, at most `limit` bytes.
-
-        Raises RefusedError if a retry cannot help, WireError if the response exceeds the limit, and otherwise aiohttp's
-        errors, OSError, TimeoutError. An unexpected exception in a library, caused by the peer's response, becomes
-        FailedError.
-        """
-        try:
-            return await self._posted(peer, path, body, limit, timeout, headers)
-        except (aiohttp.ClientError, OSError, TimeoutError, TmError):
-            raise
-        except Exception as error:
-            log.error("%s: %s", peer.url, kind_and_place(error))
-            raise FailedError(f"an answer that cannot be read ({type(error).__name__})") from error
-
-    async def _posted(
-        self, peer: Peer, path: str, body: bytes, limit: int, timeout: float, headers: Mapping[str, str]
-    ) -> tuple[int, bytes]:
-        async with self._session.post(
-            peer.url + path,
-            data=body,
-            headers=headers,
-            allow_redirects=False,  # connect only to URLs in the network's list
-            timeout=aiohttp.ClientTimeout(total=timeout),
-        ) as response:
-            answer = bytearray()
-            async for chunk in response.content.iter_any():
-                answer += chunk
-                if len(answer) > limit:
-                    raise WireError(f"{peer.url}: an answer of more than {limit} bytes")
-            if response.status in (200, 201):
-                return response.status, bytes(answer)
-            reason = one_line(f"{response.status} {bytes(answer[:_REASON]).decode(errors='replace')}")
-            challenge = response.headers.get("WWW-Authenticate", "")
-            if response.status == 401 and challenge.startswith(SCHEME):
-                raise ChallengedError(reason, challenge)
-            if response.status == 404:
-                raise NoSuchEndpointError(reason)
-            if response.status < 500 and response.status not in (408, 429):
-                raise RefusedError(reason)
-            raise FailedError(reason)
-
-
-class NoSuchEndpointError(RefusedError):
-    """The peer answers 404, as an earlier release does to a newer request."""
-
-
-class ChallengedError(RefusedError):
-    """The peer demands a proof that this node holds the key, or rejects the proof it got."""
-
-    def __init__(self, message: str, challenge: str) -> None:
-        super().__init__(message)
-        self.challenge = challenge
-
-
-class FailedError(aiohttp.ClientError):
-    """An error response after which a retry may succeed."""
-
-
-def describe(error: BaseException) -> str:
-    """Formats an error as one printable line for a log or a response, as aiohttp's errors quote the peer's data. Leaves
-    out the message of an unexpected error, which may quote a payload."""
-    if isinstance(error, TmError):
-        return one_line(error.message, max_length=_MAX_ERROR_LENGTH)
-    if isinstance(error, aiohttp.ClientConnectorError):
-        return one_line(f"no connection ({error.os_error.strerror or error.os_error})")
-    if isinstance(error, aiohttp.ClientError | OSError):
-        return one_line(error) or type(error).__name__
-    return type(error).__name__
-
-
-# Members of the network, and the TM public keys that each transaction manager holds.
-#
-# A key belongs to a URL if tm.conf says so (`otherkeys`), or if the transaction manager at that URL, which tm.conf must
-# list, claims the key when asked there. Claims about other transaction managers are ignored, and so are claims that
-# nobody asked for.
-
-
-@dataclass
-class Peer:
-    """Another transaction manager of the network."""
-
-    url: str
-    answered: bool = False
-    """Whether it has sent its keys since this transaction manager started."""
-    dialect: Dialect | None = None
-    """The peer's encoding; None before its first answer."""
-    supports_push_many: bool = False
-    """Whether it stores several payloads from one request. Earlier versions and other programs do not."""
-    keys: set[bytes] = field(default_factory=set)
-
-
-class Parties:
-    """The members listed in tm.conf, and the keys they hold."""
-
-    def __init__(
-        self, own_url: str, own_keys: Iterable[bytes], other_nodes: Iterable[str], other_keys: Mapping[bytes, str]
-    ) -> None:
-        """URLs must be normalised. If `other_keys` (key to URL) is not empty, no other keys are accepted."""
-        self.own_url = own_url
-        self.own_keys = tuple(own_keys)
-        self.peers: dict[str, Peer] = {}
-        self.names: dict[bytes, str] = {}
-        """Node names by key, also of former members."""
-        self._pinned = False
-        self._url_of: dict[bytes, str] = {}
-        self.relist(other_nodes, other_keys)
-
-    def relist(self, other_nodes: Iterable[str], other_keys: Mapping[bytes, str]) -> None:
-        """Replaces the list of members. Members that stay in the list keep what they have reported."""
-        self.peers = {url: self.peers.get(url) or Peer(url) for url in other_nodes}
-        self._pinned = bool(other_keys)
-        if self._pinned:
-            self._url_of = dict(other_keys)
-        else:
-            self._url_of = {key: url for key, url in self._url_of.items() if url in self.peers}
-        for peer in self.peers.values():
-            peer.keys = {key for key, url in self._url_of.items() if url == peer.url}
-
-    def peer_of(self, key: bytes) -> Peer | None:
-        """Returns the transaction manager that holds `key`, or None if no member is known to hold it."""
-        url = self._url_of.get(key)
-        return None if url is None else self.peers[url]
-
-    def keys(self) -> tuple[bytes, ...]:
-        """Returns all known keys of the network, this transaction manager's first."""
-        return (*self.own_keys, *self._url_of)
-
-    def is_same_node(self, key: bytes, other: bytes) -> bool:
-        """Whether two keys, present or former, are known to belong to one node."""
-        return key == other or (key in self.names and self.names[key] == self.names.get(other))
-
-    def describe(self, key: bytes) -> str:
-        """Formats a key for a message, after its node's name if that is known."""
-        name = self.names.get(key)
-        return f"{name} ({format_public_key(key)})" if name else format_public_key(key)
-
-    def peer_at(self, url: str) -> Peer | None:
-        """Returns the member with this URL, which need not be normalised, or None."""
-        try:
-            return self.peers.get(normalise_url(url))
-        except ValueError:
-            return None
-
-    def complete(self) -> bool:
-        """Whether all keys of the network are known: tm.conf lists them, or every peer has answered."""
-        return self._pinned or all(peer.answered for peer in self.peers.values())
-
-    def learn(self, peer: Peer, info: PartyInfo, dialect: Dialect) -> list[str]:
-        """Records the keys and the dialect that `peer` reported when asked at its own URL.
-
-        Returns one sentence for each refused key: tm.conf does not list it for this peer, or another transaction
-        manager holds it.
-        """
-        claimed = {key for key, url in info.recipients if self.peer_at(url) is peer}
-        refused = []
-        if not self._pinned:
-            for key in peer.keys - claimed:
-                self._url_of.pop(key, None)  # already removed if the list changed during the request
-            peer.keys &= claimed
-        for key in sorted(claimed - peer.keys):
-            holder = self._url_of.get(key)
-            if self._pinned or key in self.own_keys or holder is not None:
-                reason = "tm.conf does not list it there" if self._pinned else f"it is {holder or self.own_url}'s"
-                refused.append(f"{peer.url} says it holds {format_public_key(key)}: refused, {reason}")
-            else:
-                self._url_of[key] = peer.url
-                peer.keys.add(key)
-        peer.dialect = dialect
-        peer.supports_push_many = dialect is Dialect.CLASSIC  # try again: it may be a newer version now
-        peer.answered = True
-        return refused
-
-    def info(self, *, with_recipients: bool = True) -> PartyInfo:
-        """Returns the party information of this transaction manager: its own keys, and the URLs of all members."""
-        recipients = tuple((key, self.own_url) for key in self.own_keys) if with_recipients else ()
-        return PartyInfo(self.own_url, recipients, (self.own_url, *self.peers))

@@ -27,7 +27,9 @@ from quorumkit.tm.enclave import Enclave
 from quorumkit.tm.errors import BadRequestError, PayloadNotFoundError, RefusedError, WireError
 from quorumkit.tm.members import Members
 from quorumkit.tm.parsing import JsonObject, json_body
-from quorumkit.tm.peers import FailedError, NoSuchEndpointError, Parties, Peer, PeerClient, describe
+from quorumkit.tm.parties import Parties, Peer
+from quorumkit.tm.peer_http import FailedError, NoSuchEndpointError, describe
+from quorumkit.tm.peers import PeerClient
 from quorumkit.tm.sharing import Sharing
 from quorumkit.tm.store import Store
 from quorumkit.tm.wire import HASH_BYTES, MAX_HASHES, decode_payload, decode_payloads, encode_payload, encode_payloads

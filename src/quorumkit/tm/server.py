@@ -18,13 +18,16 @@ from typing import Any
 from aiohttp import web
 
 from quorumkit.errors import NodeError, PortError
-from quorumkit.tm.api import Api, private_api, public_api
+from quorumkit.tm.api import Api
 from quorumkit.tm.config import IpAddress, TlsConfig, TmConfig, read_config
 from quorumkit.tm.enclave import Enclave
 from quorumkit.tm.errors import TmConfigError, kind_and_place
 from quorumkit.tm.manager import TransactionManager
 from quorumkit.tm.members import MEMBERS_FILE, read_members
-from quorumkit.tm.peers import Parties, PeerClient
+from quorumkit.tm.parties import Parties
+from quorumkit.tm.peers import PeerClient
+from quorumkit.tm.private_api import private_api
+from quorumkit.tm.public_api import public_api
 from quorumkit.tm.recovery import RECOVER
 from quorumkit.tm.store import Store
 from quorumkit.tm.store_probe import StoreProbe

@@ -20,7 +20,8 @@ from dataclasses import dataclass, replace
 from quorumkit.tm.content import SIGNED, Content, parse_content
 from quorumkit.tm.enclave import Enclave, for_recipient
 from quorumkit.tm.errors import BadRequestError, PayloadNotFoundError, RefusedError
-from quorumkit.tm.peers import Parties, PeerClient
+from quorumkit.tm.parties import Parties
+from quorumkit.tm.peers import PeerClient
 from quorumkit.tm.signatures import is_signed_by
 from quorumkit.tm.store import Store
 from quorumkit.tm.wire import EncryptedPayload

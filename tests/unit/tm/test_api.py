@@ -16,6 +16,7 @@ from quorumkit.errors import NodeError
 from quorumkit.model.tm_keys import generate_key_pair, load_key_pair
 from quorumkit.tm import api, manager
 from quorumkit.tm.api import to_base64
+from quorumkit.tm.content import LABEL_BYTES, MAX_TERMS
 from quorumkit.tm.enclave import Enclave, prove
 from quorumkit.tm.wire import decode_payload
 from support.transaction_managers import Running, network
@@ -113,8 +114,8 @@ async def test_keys_are_listed_with_the_own_key_first(three: list[Running]) -> N
         ("/send", [], "the body is not a JSON object"),
         ("/send", {"payload": PAYLOAD, "to": ["AAAA"]}, "to: "),
         ("/receive", {"key": "AAAA"}, "a payload hash has 64 bytes, not 3"),
-        ("/sendsignedtx", {"hash": UNKNOWN, "terms": to_base64(bytes(api.MAX_TERMS + 1))}, "terms has"),
-        ("/sendlabelled", {"label": to_base64(bytes(api.LABEL_BYTES)), "payload": PAYLOAD}, "from and to are needed"),
+        ("/sendsignedtx", {"hash": UNKNOWN, "terms": to_base64(bytes(MAX_TERMS + 1))}, "terms has"),
+        ("/sendlabelled", {"label": to_base64(bytes(LABEL_BYTES)), "payload": PAYLOAD}, "from and to are needed"),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
 )

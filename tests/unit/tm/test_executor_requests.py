@@ -21,6 +21,7 @@ from quorumkit.tm import manager as manager_module
 from quorumkit.tm.content import PartyList, encode_party_list
 from quorumkit.tm.enclave import Enclave, for_recipient
 from quorumkit.tm.errors import RefusedError
+from quorumkit.tm.public_api import public_api
 from quorumkit.tm.store import Store, StoredDigest
 from support.transaction_managers import ManagerSite, Running, configure, network, places
 from support.waiting import until
@@ -308,7 +309,7 @@ async def test_party_of_an_earlier_version_is_asked_again_later(
     made = []
 
     def kept(*arguments: Any) -> api.Api:
-        made.append(api.public_api(*arguments))
+        made.append(public_api(*arguments))
         return made[-1]
 
     monkeypatch.setattr(server, "public_api", kept)

@@ -18,7 +18,9 @@ from quorumkit.model.tm_keys import generate_key_pair
 from quorumkit.tm import peers
 from quorumkit.tm.enclave import Enclave
 from quorumkit.tm.errors import TmError
-from quorumkit.tm.peers import Parties, Peer, PeerClient, PeerHttp, describe
+from quorumkit.tm.parties import Parties, Peer
+from quorumkit.tm.peer_http import PeerHttp, describe
+from quorumkit.tm.peers import PeerClient
 from quorumkit.tm.server import PrintableLines
 from quorumkit.tm.wire import Dialect, PartyInfo, encode_party_info
 
@@ -231,7 +233,7 @@ async def test_unexpected_library_error_fails_only_that_peer(
     monkeypatch.setattr(PeerHttp, "_posted", surprise)
     reported = await try_everything(b"")
     assert all(each and "cannot be read (UnicodeEncodeError)" in each for each in reported)
-    assert "UnicodeEncodeError at peers.py:" in caplog.messages[0]
+    assert "UnicodeEncodeError at peer_http.py:" in caplog.messages[0]
 
 
 def test_peer_list_may_change_during_a_request() -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from quorumkit.model.tm_keys import format_public_key
-from quorumkit.tm.peers import Parties
+from quorumkit.tm.parties import Parties
 from quorumkit.tm.wire import Dialect, PartyInfo
 
 OWN, B_KEY, C_KEY, NEW = (letter * 32 for letter in (b"a", b"b", b"c", b"n"))

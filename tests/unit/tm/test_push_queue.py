@@ -14,6 +14,7 @@ import pytest
 
 from quorumkit.tm import api, peers, server
 from quorumkit.tm.errors import RefusedError
+from quorumkit.tm.public_api import public_api
 from quorumkit.tm.wire import encode_payloads
 from support.transaction_managers import Running, network
 
@@ -33,7 +34,7 @@ def served(monkeypatch: pytest.MonkeyPatch) -> list[api.Api]:
     made: list[api.Api] = []
 
     def keep(*arguments: Any) -> api.Api:
-        made.append(api.public_api(*arguments))
+        made.append(public_api(*arguments))
         return made[-1]
 
     monkeypatch.setattr(server, "public_api", keep)

@@ -12,7 +12,7 @@ from aiohttp.test_utils import RawTestServer, TestClient
 
 from quorumkit.tm import __main__
 from quorumkit.tm.api import Api
-from quorumkit.tm.peers import describe
+from quorumkit.tm.peer_http import describe
 from quorumkit.tm.server import log_unhandled
 
 PAYLOAD = "the price is 42"

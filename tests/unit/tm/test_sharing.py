@@ -11,12 +11,13 @@ from dataclasses import replace
 import pytest
 
 from quorumkit.model.tm_keys import generate_key_pair, parse_public_key
-from quorumkit.tm import api, recovery, server, sharing
 from quorumkit.tm import enclave as enclave_module
+from quorumkit.tm import recovery, server, sharing
 from quorumkit.tm.content import PartyList, encode_party_list
 from quorumkit.tm.enclave import for_recipient
 from quorumkit.tm.errors import RefusedError
 from quorumkit.tm.members import render_members
+from quorumkit.tm.public_api import public_api
 from quorumkit.tm.signatures import Signer, is_signed_by
 from support.payloads import (
     TRANSACTION,
@@ -147,7 +148,7 @@ async def test_withheld_payload_is_fetched_on_request(tmp_path):
 
 async def test_earlier_release_resends_at_each_start_and_has_version_1(tmp_path, monkeypatch):
     def without_compare(*arguments):
-        made = api.public_api(*arguments)
+        made = public_api(*arguments)
         del made._routes["POST", "/compare"]
         return made
 

@@ -1,0 +1,103 @@
+"""The public API, for other transaction managers."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable
+
+from aiohttp import web
+
+from quorumkit.model.tm_keys import format_public_key
+from quorumkit.tm.api import OCTETS, Api, add_common, failure, to_base64
+from quorumkit.tm.errors import (
+    BadRequestError,
+    TmError,
+    UnprovenError,
+)
+from quorumkit.tm.manager import TransactionManager
+from quorumkit.tm.parsing import (
+    json_body,
+    payload_hash_in,
+)
+from quorumkit.tm.wire import (
+    decode_party_info,
+    decode_payload,
+    decode_payloads,
+    encode_party_info,
+    encode_payload,
+    encode_payloads,
+)
+
+log = logging.getLogger(__name__)
+
+
+def public_api(manager: TransactionManager, refusal: Callable[[web.BaseRequest], str | None]) -> Api:
+    """Creates the API for other transaction managers; `refusal` returns the reason to reject a request, or None."""
+    api = Api(refusal)
+    add_common(api)
+    calls = PublicCalls(manager)
+    api.route("POST", "/push", calls.push)
+    api.route("POST", "/pushmany", calls.push_many)
+    api.route("POST", "/partyinfo", calls.party_info)
+    api.route("POST", "/resend", calls.resend)
+    api.route("POST", "/digests", calls.digests)
+    api.route("POST", "/compare", calls.compare)
+    return api
+
+
+class PublicCalls:
+    """Handlers of the public API. Each takes the request and its body."""
+
+    def __init__(self, manager: TransactionManager) -> None:
+        self._manager = manager
+
+    async def push(self, _: web.BaseRequest, body: bytes) -> web.Response:
+        return web.Response(text=to_base64(await self._manager.accept(decode_payload(body))))
+
+    async def push_many(self, _: web.BaseRequest, body: bytes) -> web.Response:
+        """Stores payloads and returns their hashes. Leaves out a payload that is refused: the sender pushes it alone to
+        get the reason."""
+        stored = await asyncio.gather(*map(self._accept_payload, decode_payloads(body)))
+        return web.Response(body=encode_payloads(filter(None, stored)), content_type=OCTETS)
+
+    async def _accept_payload(self, payload: bytes) -> bytes | None:
+        try:
+            return await self._manager.accept(decode_payload(payload))
+        except TmError:
+            return None
+
+    async def party_info(self, _: web.BaseRequest, body: bytes) -> web.Response:
+        info, dialect = decode_party_info(body)
+        return web.Response(
+            body=encode_party_info(self._manager.exchange_party_info(info), dialect), content_type=OCTETS
+        )
+
+    async def resend(self, request: web.BaseRequest, body: bytes) -> web.Response:
+        fields = json_body(body)
+        key = fields.key("publicKey")
+        if key is None:
+            raise BadRequestError("publicKey is missing")
+        kind = fields.text("type").lower()
+        try:
+            self._manager.resending.require_holder(key, body, request.headers.get("Authorization", ""))
+        except UnprovenError as error:
+            answer = failure(error.status, error.message)
+            answer.headers["WWW-Authenticate"] = self._manager.resending.challenges.header()
+            return answer
+        if kind == "individual":
+            part = await self._manager.resending.resend_one(payload_hash_in(fields.octets("key")), key)
+            return web.Response(body=encode_payload(part), content_type=OCTETS)
+        if kind == "all":
+            count = await self._manager.resending.resend_all(key)
+            log.info("resent %d payloads to %s", count, format_public_key(key))
+            await self._manager.digests.resend(key)
+            return web.Response(text="")
+        raise BadRequestError(f"type must be ALL or INDIVIDUAL, not {kind[:40]!r}")
+
+    async def digests(self, _: web.BaseRequest, body: bytes) -> web.Response:
+        await self._manager.digests.accept(body)
+        return web.Response(text="")
+
+    async def compare(self, _: web.BaseRequest, body: bytes) -> web.Response:
+        return web.Response(body=await self._manager.recovery.answer(body), content_type=OCTETS)
