@@ -1,7 +1,7 @@
 """Finds out whether nodes could start from a backup, without the room for a restore.
 
-While the backup is written or read, its files appear in a temporary directory, for `check_start`. Large files other
-than the payload store only get their sizes there. On Linux, keys stay in memory.
+While the backup is written or read, its files appear in a temporary directory, for `check_start`. Large files that
+it does not read only get their sizes there. On Linux, keys stay in memory.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import contextlib
 import os
 import shutil
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from io import BufferedIOBase
 from pathlib import Path, PurePosixPath
 from typing import IO, Self
@@ -36,9 +36,12 @@ class Outline(contextlib.ExitStack):
     """The outline of one backup, below the directory `room`. Unless it `needs_payloads`, it leaves out a payload store
     that would take over half of the free room, as a snapshot has checked the original."""
 
-    def __init__(self, backed_up: BackupSummary, room: Path, *, needs_payloads: bool) -> None:
+    def __init__(self, backed_up: BackupSummary, room: Path, *, needs_payloads: bool, only: Sequence[str] = ()) -> None:
         super().__init__()
         self._backed_up, self._room, self._needs_payloads = backed_up, room, needs_payloads
+        self._nodes = only or backed_up.nodes
+        self._source = self._nodes[0] if only and backed_up.chain_of else backed_up.chain_of
+        """The node that gets the shared chain."""
         self._without_payloads: set[str] = set()
 
     def __enter__(self) -> Self:
@@ -56,7 +59,7 @@ class Outline(contextlib.ExitStack):
         """
         file = PurePosixPath(name)
         if file.is_relative_to(CHAIN):
-            file = NODES / (self._backed_up.chain_of or "") / file.relative_to(CHAIN)
+            file = NODES / (self._source or "") / file.relative_to(CHAIN)
         path = private_directory((self._path / file).parent) / file.name
         if stored and (size > _SMALL or file.match(f"{PAYLOADS}*")):
             path.symlink_to(stored.absolute())
@@ -73,13 +76,12 @@ class Outline(contextlib.ExitStack):
         Raises:
             NewerFormatError: only a newer Quorumkit can tell.
         """
-        source = self._backed_up.chain_of
         try:
             if not self._backed_up.node_directory:
                 _check_network(NetworkDirectory(self._path))
-            for name in self._backed_up.nodes:
+            for name in self._nodes:
                 node = self._path / NODES / name
-                check_start(node, chain=source in (None, name), thorough=name not in self._without_payloads)
+                check_start(node, chain=self._source in (None, name), thorough=name not in self._without_payloads)
                 read_launch(node)
         except NewerFormatError:
             raise
@@ -89,7 +91,9 @@ class Outline(contextlib.ExitStack):
 
     def _keeps(self, file: PurePosixPath, size: int) -> bool:
         if not file.match(f"{NODES}/*/{PAYLOADS}*"):
-            return size <= _SMALL or file.suffix in (".json", ".yaml", ".conf")
+            return size <= _SMALL or file.suffix in (".json", ".yaml", ".conf") or file.name.startswith("MANIFEST-")
+        if file.parts[1] not in self._nodes:
+            return False
         if size < shutil.disk_usage(self._path).free // 2:
             return True
         if self._needs_payloads:

@@ -26,6 +26,7 @@ from quorumkit.model.node_record import NodeRecord, read_record
 from quorumkit.model.seal import check_still_opens, is_open, read_seal
 from quorumkit.node.prepare import must_create_chain, read_genesis
 from quorumkit.node.rotation import read_rotation
+from quorumkit.util.manifests import database_damage
 from quorumkit.util.reporting import one_line
 
 PAYLOADS = Path("tm/payloads.sqlite")
@@ -35,6 +36,7 @@ _RESTORE = "restore it from a backup"
 _SQLITE = b"SQLite format 3\0"
 _USER_VERSION, _ENCRYPTED = slice(60, 64), 2
 _SECRET_BYTES = 32
+_SHORT_MANIFEST = 1 << 17  # bytes
 
 _decrypted: set[bytes] = set()
 """Digests of the keystores and passwords that fit, as decrypting a user's keystore takes a second."""
@@ -43,8 +45,8 @@ _decrypted: set[bytes] = set()
 def check_start(directory: Path, *, chain: bool = True, thorough: bool = False) -> None:
     """Checks the files of a node, which may be running. Blocks for some milliseconds, and changes no data.
 
-    `thorough` also reads the whole payload store. Sealed keys are decrypted only if this process has opened their seal,
-    so the files cannot make it run a program.
+    `thorough` also reads the whole payload store, and long manifests of the chain. Sealed keys are decrypted only if
+    this process has opened their seal, so the files cannot make it run a program.
 
     Raises:
         QuorumkitError: the first reason against a start, which names the file.
@@ -56,7 +58,7 @@ def check_start(directory: Path, *, chain: bool = True, thorough: bool = False) 
         read_keys(directory)
         _check_payloads(directory, record, thorough=thorough)
         if chain:
-            _check_chain(directory, record)
+            _check_chain(directory, record, thorough=thorough)
         else:
             read_genesis(directory)
     except OSError as error:
@@ -102,7 +104,7 @@ def _check_members(directory: Path, record: NodeRecord) -> None:
         raise _lost(store.secret_path)
 
 
-def _check_chain(directory: Path, record: NodeRecord) -> None:
+def _check_chain(directory: Path, record: NodeRecord, *, thorough: bool) -> None:
     engine, genesis = engine_of(record), read_genesis(directory)
     if not (directory / GENESIS_MARKER).exists():
         return  # the first start creates the chain
@@ -112,6 +114,9 @@ def _check_chain(directory: Path, record: NodeRecord) -> None:
             hint="restart the node, which then gets it from its peers; or restore a backup",
         )
     must_create_chain(directory, engine, record, genesis)
+    for database in dict.fromkeys([engine.chain, *engine.backup_rules(record.consensus.kind).shared]):
+        if damage := database_damage(directory / database, max_size=sys.maxsize if thorough else _SHORT_MANIFEST):
+            raise CorruptFileError(f"{directory / database}: {damage}", hint="repair the node, or restore a backup")
 
 
 def _check_payloads(directory: Path, record: NodeRecord, *, thorough: bool) -> None:
