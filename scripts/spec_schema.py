@@ -66,6 +66,7 @@ _SUBNET = r"^([0-9]{1,3}\.){3}[0-9]{1,3}/([0-9]|[12][0-9])$"
 _ORIGIN = {"type": "string", "pattern": r"^(\*|[a-z][a-z0-9+.-]*://[a-z0-9._-]+(:[0-9]{1,5})?)$"}
 
 _SHARPENED: dict[str, _Schema] = {
+    "transaction_manager.copies": {"anyOf": [{"type": "integer", "minimum": 1}, {"const": "all"}]},
     "format": {"const": SPEC_FORMAT},
     "name": {"type": "string", "pattern": "^[a-z0-9]([-a-z0-9]{0,38}[a-z0-9])?$"},
     "compose.subnet": {"type": ["string", "null"], "pattern": _SUBNET},

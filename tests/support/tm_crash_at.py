@@ -17,6 +17,7 @@ import signal
 import sys
 from pathlib import Path
 
+from quorumkit.tm import delivery
 from quorumkit.tm.config import read_config
 from quorumkit.tm.manager import TransactionManager
 from quorumkit.tm.server import run
@@ -25,15 +26,15 @@ from quorumkit.tm.store import Store
 PAYLOAD_WRITE = "INTO payload"
 
 
-def die(*_: object) -> None:
+def die(*_: object, **__: object) -> None:
     os.kill(os.getpid(), signal.SIGKILL)
 
 
 def arm(step: str) -> None:
-    push, send, commit = TransactionManager._push, TransactionManager.send, Store._commit
+    push, send, commit = delivery._wait_for_copies, TransactionManager.send, Store._commit
 
-    async def push_then_die(self, sealed):
-        await push(self, sealed)
+    async def push_then_die(*arguments):
+        await push(*arguments)
         die()
 
     async def send_then_die(self, *arguments):
@@ -52,9 +53,9 @@ def arm(step: str) -> None:
         return failure
 
     if step == "sender-before-push":
-        TransactionManager._push = die  # type: ignore[method-assign, assignment]
+        delivery.Delivery.pushed = die  # type: ignore[method-assign, assignment]
     elif step == "sender-after-push":
-        TransactionManager._push = push_then_die  # type: ignore[method-assign]
+        delivery._wait_for_copies = push_then_die  # type: ignore[method-assign]
     elif step == "sender-before-answer":
         TransactionManager.send = send_then_die  # type: ignore[method-assign]
     elif step in ("before-commit", "after-commit"):

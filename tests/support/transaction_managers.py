@@ -12,10 +12,12 @@ from typing import Any
 
 import aiohttp
 
-from quorumkit.model.tm_keys import generate_key_pair, write_key_files
+from quorumkit.model.tm_keys import former_key_name, generate_key_pair, pair_of_private_key, write_key_files
 from quorumkit.tm.adapter import render_tm_conf
 from quorumkit.tm.config import read_config
+from quorumkit.tm.enclave import Enclave
 from quorumkit.tm.manager import TransactionManager
+from quorumkit.tm.members import MEMBERS_FILE, keep_former, render_members
 from quorumkit.tm.server import serving
 from support.ports import free_ports
 
@@ -101,3 +103,20 @@ def configure(members: Sequence[ManagerSite], always_send_to: Sequence[ManagerSi
 async def network(root: Path, count: int, always_send_to: Sequence[int] = ()) -> AsyncIterator[list[Running]]:
     async with contextlib.AsyncExitStack() as stack:
         yield [await stack.enter_async_context(each.running()) for each in places(root, count, always_send_to)]
+
+
+def write_names(members: Sequence[ManagerSite]) -> None:
+    rendered = render_members([(each.directory.name, each.key, False) for each in members], [])
+    for path in (each.directory / MEMBERS_FILE for each in members):
+        path.write_bytes(keep_former(path.read_bytes(), rendered) if path.exists() else rendered)
+
+
+def rotate(place: ManagerSite, members: Sequence[ManagerSite]) -> Enclave:
+    """Gives a node a new key. Returns an enclave with the old key alone, as its thief has."""
+    write_names(members)
+    old = (place.directory / "tm.key").rename(place.directory / former_key_name(place.key))
+    write_key_files(pair := generate_key_pair(), place.directory)
+    place.key = pair.public_base64
+    configure(members)
+    write_names(members)
+    return Enclave([pair_of_private_key(old)])

@@ -264,7 +264,7 @@ class NetworkSpec(Part):
             return self
         if manager.kind == "builtin":
             if meaningless := sorted(
-                manager.model_fields_set - {"kind", "always_for", "auto_approve", "callback_hosts"}
+                manager.model_fields_set - {"kind", "always_for", "auto_approve", "callback_hosts", "copies"}
             ):
                 raise ValueError(f"transaction_manager.{meaningless[0]}: only with kind tessera, not with builtin")
         elif self.runtime == "kubernetes":
@@ -466,8 +466,10 @@ def _manager_problem(spec: NetworkSpec, manager: TransactionManagerSpec, support
         return f"transaction_manager.kind: {kind} supports only {' and '.join(support.managers)}, not {manager.kind}"
     if manager.always_for and not support.always_for:
         return f"transaction_manager.always_for: not with {kind}; set alwayssendto in each node's tm.conf"
-    if (manager.auto_approve or manager.callback_hosts) and not support.rpc_server:
-        return f"transaction_manager.{'auto_approve' if manager.auto_approve else 'callback_hosts'}: not with {kind}"
+    own = [field for field in ("auto_approve", "callback_hosts") if getattr(manager, field)]
+    own += {"copies"} & manager.model_fields_set
+    if own and not support.rpc_server:
+        return f"transaction_manager.{own[0]}: not with {kind}"
     # A removed node may stay in auto_approve, where it has no effect.
     known = {"always_for": spec.nodes.ordinals, "auto_approve": (*spec.nodes.ordinals, *spec.nodes.removed)}
     for field, ordinals in known.items():

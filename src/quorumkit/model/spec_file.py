@@ -184,6 +184,7 @@ def spec_to_yaml(spec: NetworkSpec) -> bytes:
         manager = spec.transaction_manager
         included = {"kind"} if manager.kind == "builtin" else {"kind", "version", "binary", "image"}
         included |= {field for field in ("always_for", "auto_approve", "callback_hosts") if getattr(manager, field)}
+        included |= {"copies"} & manager.model_fields_set
         values["transaction_manager"] = manager.model_dump(mode="json", include=included, exclude_none=True)
     values |= {
         field: value

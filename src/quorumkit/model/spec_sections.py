@@ -328,6 +328,14 @@ class EngineSpec(Part):
         return {"version": engine_profile(kind).default_version, **value} if kind in kinds() else value
 
 
+def _copies(value: Any) -> Any:
+    """Gives one error in place of one for each type."""
+    copies = value if value == "all" else parse_integer(value)
+    if copies != "all" and (type(copies) is not int or copies < 1):
+        raise ValueError(f"must be a number from 1, or `all`, not {value!r}")
+    return copies
+
+
 class TransactionManagerSpec(Part):
     """The program that stores the payloads of private transactions."""
 
@@ -346,6 +354,9 @@ class TransactionManagerSpec(Part):
     auto_approve: tuple[NodeOrMember, ...] = Field(default=(), strict=False)
     """Nodes or members that approve without asking if another party adds a party to one of their private contracts.
     Only with bft."""
+    copies: Annotated[Annotated[int, Field(ge=1)] | Literal["all"], BeforeValidator(_copies)] = 2
+    """How many parties must have stored a private transaction before it is sent, the sender included, or `all`. With 1,
+    a group of two can write while the other party is away, but a lost disk then loses transactions. Only with bft."""
     callback_hosts: tuple[Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9._-]*(:\d{1,5})?$")], ...] = Field(
         default=(), strict=False
     )

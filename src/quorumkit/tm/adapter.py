@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from quorumkit.engines.transaction_managers import TM_SOCKET, manager_process, tm_url
 from quorumkit.tm.config import DATABASE, OLD_NAMES
 from quorumkit.tm.errors import TmConfigError
-from quorumkit.tm.members import MEMBERS_FILE, keep_former, render_members
+from quorumkit.tm.members import DEFAULT_COPIES, MEMBERS_FILE, keep_former, render_members
 
 if TYPE_CHECKING:
     from quorumkit.engines.process_spec import ProcessSpec
@@ -83,6 +83,7 @@ RENDERED = frozenset(
 
 def keep_fields(present: bytes, rendered: bytes, *, source: Path) -> bytes:
     """Returns `rendered` with the user's own fields from `present`, the file it replaces: all fields not in `RENDERED`.
+    If the user has switched TLS on, it stays on, and the URLs get the scheme for it.
 
     Raises TmConfigError if the present file cannot be parsed, as its fields would be lost.
     """
@@ -96,6 +97,10 @@ def keep_fields(present: bytes, rendered: bytes, *, source: Path) -> bytes:
         ) from error
     document = tomllib.loads(rendered.decode())
     merged = document | {name: value for name, value in before.items() if name not in RENDERED}
+    tls = before.get("tls", "strict" if str(before.get("url")).startswith("https:") else "off")
+    if tls != "off" and document:  # the transaction manager refuses a wrong value
+        url, *others = (each.replace("http:", "https:", 1) for each in (document["url"], *document["othernodes"]))
+        merged |= {"tls": tls, "url": url, "othernodes": others}
     return rendered if merged == document else tomli_w.dumps(merged).encode()
 
 
@@ -146,11 +151,16 @@ class Builtin:
             if each.identity.tm_key
         ]
         accounts = {each.name: each.identity.account for each in network.members}
-        always_for = network.spec.transaction_manager.always_for if network.spec.transaction_manager else ()
-        return {
-            self.config: content,
-            f"tm/{MEMBERS_FILE}": render_members(named, always_for, network.aliases, accounts),
-        }
+        spec = network.spec
+        settings = spec.transaction_manager
+        always_for, copies = (settings.always_for, settings.copies) if settings else ((), DEFAULT_COPIES)
+        # A spec describes only its own nodes. The other members' transaction managers say whether theirs are public.
+        described = [node] if spec.member else [each for each in network.members if each.ordinal in spec.nodes.ordinals]
+        public = [each.name for each in described if spec.is_public(each.ordinal)]
+        listed = render_members(
+            named, always_for, network.aliases, accounts, copies=copies if isinstance(copies, int) else 0, public=public
+        )
+        return {self.config: content, f"tm/{MEMBERS_FILE}": listed}
 
     def keep(self, present: bytes, rendered: bytes, *, source: Path) -> bytes:
         if source.name == MEMBERS_FILE:

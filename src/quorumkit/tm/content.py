@@ -14,6 +14,7 @@ import functools
 import hashlib
 import json
 import struct
+from collections.abc import Iterable
 from dataclasses import dataclass
 
 from quorumkit.model.tm_keys import KEY_BYTES, TmKeyError, format_public_key, parse_public_key
@@ -31,6 +32,11 @@ _PARTY_LIST = b"quorumkit tm parties v1"
 _PARTY_LIST_WITH_TERMS = b"quorumkit tm parties v2"
 _LABELLED = b"quorumkit tm labelled v1"
 _LABELLED_WITH_PARTIES = b"quorumkit tm labelled v2"
+
+_FIRST_TAGGED_VERSION = 4
+_MAX_DEPTH = 32
+"""Nesting of a provable payload. The depth at which the parser gives up depends on its caller and on Python's version,
+and all parties must come to the same result."""
 
 _TERMS_LENGTH = struct.Struct(">H")
 _LABELLED_HEADER = struct.Struct(f">{LABEL_BYTES}sQH")
@@ -85,6 +91,8 @@ class Content:
     parties: frozenset[bytes]
     """The parties that the content names."""
     needs_signature: bool
+    is_provable: bool = False
+    """Whether the content has the form and the version that a tagged marker may name."""
     party_list: PartyList | None = None
     labelled: Labelled | None = None
 
@@ -157,8 +165,8 @@ def _split_keys(keys: bytes) -> tuple[bytes, ...]:
     return tuple(keys[at : at + KEY_BYTES] for at in range(0, len(keys), KEY_BYTES))
 
 
-def _read_transaction(body: bytes) -> tuple[frozenset[bytes], bool]:
-    """Returns the parties of a private transaction on geth, and whether it needs a signature.
+def _read_transaction(body: bytes) -> tuple[frozenset[bytes], bool, bool]:
+    """Returns the parties of a private transaction on geth, whether it needs a signature, and whether it is provable.
 
     The executor's JSON parser ignores letter case and accepts repeated fields. Content that it could read differently
     names no parties here and needs a signature, so it is only accepted from its sender.
@@ -166,15 +174,26 @@ def _read_transaction(body: bytes) -> tuple[frozenset[bytes], bool]:
     try:
         pairs = _JSON.decode(body.decode(errors="replace")) if body.lstrip().startswith(b"{") else ()
     except ValueError:
-        return frozenset(), False
+        return frozenset(), False, False
     except RecursionError:
-        return frozenset(), True
+        return frozenset(), True, False
     fields = {name.casefold(): value for name, value in pairs}
     if len(fields) != len(pairs):
-        return frozenset(), True
+        return frozenset(), True, False
     if "parties" not in fields:
-        return frozenset(), False
+        return frozenset(), False, False
     try:
-        return frozenset(map(_parse_key, fields["parties"])), fields.get("version", 1) != 1
+        parties = frozenset(map(_parse_key, fields["parties"]))
     except (TypeError, AttributeError, TmKeyError):
-        return frozenset(), True
+        return frozenset(), True, False
+    version = fields.get("version", 1)
+    is_tagged = isinstance(version, float) and version >= _FIRST_TAGGED_VERSION
+    return parties, version != 1, is_tagged and _is_shallow(fields.values())
+
+
+def _is_shallow(values: Iterable[object]) -> bool:
+    for _ in range(_MAX_DEPTH):
+        values = [item for value in values if isinstance(value, (list, tuple)) for item in value]
+        if not values:
+            return True
+    return False

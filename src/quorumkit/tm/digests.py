@@ -129,8 +129,8 @@ class Digests:
         await self._store.withdraw_digests(before)
         self.begin()
 
-    async def accept(self, message: bytes) -> None:
-        """Stores digests from another member.
+    async def accept(self, message: bytes) -> bytes:
+        """Stores digests from another member, and returns its key.
 
         Raises WireError, RefusedError (the message is not from a member), OverloadedError (some members' keys are still
         unknown), StoreError.
@@ -145,6 +145,7 @@ class Digests:
         await self._store.put_received_digests(digests, has_earlier=sender in self._asked)
         self._news.set()
         self._news = asyncio.Event()
+        return sender
 
     async def received(self, after: int | None) -> tuple[int, list[StoredDigest]]:
         """Returns the digests received after a cursor, and the new cursor; waits for some time if there are none.
@@ -154,6 +155,8 @@ class Digests:
         """
         if after is None:
             return self._store.last_received_digest(), []
+        if after > self._store.last_received_digest():  # the store was lost, and its clock may have been set back
+            after = 0
         found: list[StoredDigest] = []
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(_WAIT):

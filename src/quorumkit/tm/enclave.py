@@ -99,6 +99,15 @@ class Enclave:
         master, recipient = self._master_key(payload, None)
         return _open_with(master, payload), recipient, partial(_origin_among, payload.nonce, master)
 
+    def master_key(self, payload: EncryptedPayload) -> bytes:
+        """Returns the key of the payload's cipher text. Raises PayloadNotFoundError."""
+        return self._master_key(payload, None)[0]
+
+    def shared_keys(self, ephemeral: bytes) -> list[tuple[bytes, bytes]]:
+        """Returns each key of this node, present or former, with the secret that it shares with a key that is used
+        once. Raises CryptoError for a point of low order."""
+        return [(key, crypto_box_beforenm(ephemeral, private)) for key, private in self._private.items()]
+
     def sign(self, key: bytes, message: bytes) -> bytes:
         """Signs a message. Raises BadRequestError if `key` is not a key of this node."""
         self._require_own(key)

@@ -10,32 +10,32 @@ from __future__ import annotations
 import asyncio
 import time
 import weakref
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
+from quorumkit.tm.backlog import Backlog
 from quorumkit.tm.content import (
     SIGNED,
     Labelled,
     PartyList,
-    decode_labelled,
-    decode_party_list,
     encode_labelled,
     encode_party_list,
     parse_content,
     split_signature,
 )
+from quorumkit.tm.delivery import Delivery
 from quorumkit.tm.digests import Digests
 from quorumkit.tm.enclave import Enclave
-from quorumkit.tm.errors import BadRequestError, PayloadNotFoundError, StoreError, TmError
+from quorumkit.tm.errors import BadRequestError, PayloadNotFoundError, StoreError
 from quorumkit.tm.members import Members
-from quorumkit.tm.parties import Parties
-from quorumkit.tm.peer_http import describe
+from quorumkit.tm.messages import Messages
+from quorumkit.tm.parties import Parties, Protocol
 from quorumkit.tm.peers import PeerClient
 from quorumkit.tm.recovery import Recovery
 from quorumkit.tm.resending import Resending
-from quorumkit.tm.sharing import Sharing
+from quorumkit.tm.sharing import Opened, Sharing
 from quorumkit.tm.store import Store
-from quorumkit.tm.wire import HASH_BYTES, MAX_ANSWER, MAX_HASHES, MAX_PAYLOAD, EncryptedPayload, PartyInfo
+from quorumkit.tm.wire import HASH_BYTES, MAX_ANSWER, MAX_HASHES, MAX_PAYLOAD, PREFIX_BYTES, EncryptedPayload, PartyInfo
 
 _READ_BATCH = 100
 """Payloads that are read and decrypted without a pause for other requests, in some 5 ms."""
@@ -53,9 +53,10 @@ class ReceivedPayload(NamedTuple):
     sender: bytes
     """TM public key."""
     parties: tuple[bytes, ...] = ()
-    """Parties of the public transaction that was asked for."""
+    """Parties of the public transaction that was asked for, or of a proven payload."""
     terms: bytes = b""
     """Terms of that transaction; see `PartyList`."""
+    is_proven: bool = False
 
 
 class TransactionManager:
@@ -81,14 +82,23 @@ class TransactionManager:
         self._sharing = Sharing(enclave, store, parties, peers)
         self.resending = Resending(enclave, store, self._sharing, peers, without_proof=classic_resend)
         self.recovery = Recovery(enclave, store, self._sharing, parties, peers, self.members, self.digests)
+        self.backlog = Backlog(store, parties, self.recovery)
+        self.messages = Messages(enclave, parties, peers)
+        self._delivery = Delivery(enclave, peers, self.members, self.backlog)
+        self._classic_resend = classic_resend
         self._sending: weakref.WeakValueDictionary[bytes, asyncio.Lock] = weakref.WeakValueDictionary()
 
     async def begin(self) -> None:
         """Continues what the last stop interrupted. Call it before serving requests. Raises StoreError."""
         await self.recovery.begin()
+        for key in self._classic_resend:  # another program may have taken the place of one of ours
+            await self.members.set_traits(key, Protocol.UNKNOWN)
         self.digests.begin()
+        self.backlog.resume()
 
     async def close(self) -> None:
+        await self._delivery.close()
+        await self.backlog.close()
         await self.digests.close()
         await self.recovery.close()
 
@@ -103,20 +113,22 @@ class TransactionManager:
         return sealed
 
     async def send_many(
-        self, payloads: Sequence[bytes], sender: bytes | None, parties: Iterable[bytes]
+        self, payloads: Sequence[bytes], sender: bytes | None, parties: Iterable[bytes], *, tagged: bool = False
     ) -> list[EncryptedPayload]:
-        """Like `send`, for the executor's payloads with the same parties. If a party misses one, all have failed."""
+        """Like `send`, for the executor's payloads with the same parties. See `delivery` for `tagged`."""
         sender = sender or self.enclave.default_key
-        return await self._send([self._signed(payload, sender) for payload in payloads], sender, parties)
+        return await self._send([self._signed(payload, sender) for payload in payloads], sender, parties, tagged=tagged)
 
-    async def _send(self, payloads: Sequence[bytes], sender: bytes, parties: Iterable[bytes]) -> list[EncryptedPayload]:
+    async def _send(
+        self, payloads: Sequence[bytes], sender: bytes, parties: Iterable[bytes], *, tagged: bool = False
+    ) -> list[EncryptedPayload]:
         for payload in payloads:
             _check_size(payload)
         recipients = self._recipients(sender, parties)
         sealed = [self.enclave.seal(payload, sender, recipients) for payload in payloads]
-        await self._push(*sealed)
-        # A party may have resent a payload meanwhile, if this node has just started and asked for its payloads.
-        await self._store.put(*sealed, is_whole=True)
+        async with self._delivery.pushed(*sealed, tagged=tagged):
+            # A party may have resent a payload meanwhile, if this node has just started and asked for its payloads.
+            await self._store.put(*sealed, is_whole=True)
         return sealed
 
     async def store_raw(self, payload: bytes, sender: bytes | None) -> bytes:
@@ -134,7 +146,13 @@ class TransactionManager:
         return sealed.hash
 
     async def send_stored(
-        self, payload_hash: bytes, parties: Iterable[bytes], transaction: bytes | None = None, terms: bytes = b""
+        self,
+        payload_hash: bytes,
+        parties: Iterable[bytes],
+        transaction: bytes | None = None,
+        terms: bytes = b"",
+        *,
+        tagged: bool = False,
     ) -> EncryptedPayload:
         """Sends a payload from `store_raw` to `parties`, under the same hash.
 
@@ -159,22 +177,27 @@ class TransactionManager:
                 )
             if unsent is not None:
                 sealed = self.enclave.readdress(unsent, recipients)
-                await self._push(sealed)
-                await self._store.complete(sealed)
+                async with self._delivery.pushed(sealed, tagged=tagged):
+                    await self._store.complete(sealed)
             if transaction is not None:
                 content = PartyList(payload_hash, transaction, tuple(sorted(everybody)), terms)
-                await self._send_party_list(content, sealed, recipients)
+                await self._send_party_list(content, sealed, recipients, tagged=tagged)
             return sealed
 
-    async def _send_party_list(self, content: PartyList, payload: EncryptedPayload, recipients: list[bytes]) -> None:
+    async def _send_party_list(
+        self, content: PartyList, payload: EncryptedPayload, recipients: list[bytes], *, tagged: bool
+    ) -> None:
         """Stores the list before it is pushed, so that every attempt pushes the same list with the same terms."""
         for each in self._sharing.party_lists(payload):
             if each.content.party_list and each.content.party_list.name == content.name:
-                await self._push(self.enclave.readdress(each.sealed, recipients, sender=payload.sender))
-                return
-        sealed = self.enclave.seal(self._signed(encode_party_list(content), payload.sender), payload.sender, recipients)
-        await self._store.put_named(sealed, content.name, is_whole=True)
-        await self._push(sealed)
+                sealed = self.enclave.readdress(each.sealed, recipients, sender=payload.sender)
+                break
+        else:
+            signed = self._signed(encode_party_list(content), payload.sender)
+            sealed = self.enclave.seal(signed, payload.sender, recipients)
+            await self._store.put_named(sealed, content.name, is_whole=True)
+        async with self._delivery.pushed(sealed, tagged=tagged):
+            pass
 
     async def send_labelled(self, label: bytes, payload: bytes, sender: bytes, parties: Sequence[bytes]) -> None:
         """Sends a payload that its parties find by its sender and label. The latest such payload counts.
@@ -186,8 +209,8 @@ class TransactionManager:
         if len(parties) > 1:
             content = Labelled(label, payload, tuple(sorted({sender, *parties})), time.time_ns() // 1000)
         sealed = self.enclave.seal(self._signed(encode_labelled(content), sender), sender, parties)
-        await self._push(sealed)
-        await self._store.put_named(sealed, content.name(sender), is_whole=True)
+        async with self._delivery.pushed(sealed):
+            await self._store.put_named(sealed, content.name(sender), is_whole=True)
 
     def _require_present(self, sender: bytes) -> None:
         if sender in self.enclave.former_keys:
@@ -201,7 +224,7 @@ class TransactionManager:
 
     def recipients(self, payload_hash: bytes) -> frozenset[bytes] | None:
         """Returns all parties of a payload, the sender included; None if it is unknown or not sent yet."""
-        stored = self._store.get(payload_hash)
+        stored = self._find(payload_hash)
         if stored is None:
             return None
         return self._final_parties(stored, is_sent=self._store.get_awaiting_parties(payload_hash) is None)
@@ -214,12 +237,24 @@ class TransactionManager:
             return None
         return self._sharing.open(stored).content.parties or frozenset(self.participants(stored.hash))
 
+    def _find(self, name: bytes) -> EncryptedPayload | None:
+        """Returns the payload for the data of a marker: a hash, or a prefix and a tag."""
+        if stored := self._store.get(name):
+            return stored
+        proven = self._sharing.find_proven(name[:PREFIX_BYTES])
+        return proven.sealed if proven else None
+
+    def _require(self, name: bytes) -> EncryptedPayload:
+        if stored := self._find(name):
+            return stored
+        raise PayloadNotFoundError("no such payload")
+
     def _describe(self, keys: Iterable[bytes]) -> str:
         return ", ".join(sorted(map(self.parties.describe, keys)))
 
     def receive(self, payload_hash: bytes, to: bytes | None = None) -> tuple[bytes, EncryptedPayload]:
         """Returns the payload, decrypted and as stored. Raises PayloadNotFoundError if this node is no party to it."""
-        stored = self._store.require(payload_hash)
+        stored = self._require(payload_hash)
         return split_signature(self.enclave.open(stored, to))[1], stored
 
     async def receive_many(self, names: Sequence[bytes]) -> list[ReceivedPayload | None]:
@@ -229,12 +264,15 @@ class TransactionManager:
         answer includes the transaction's parties, and is None if the payload's sender has not sent them. The list ends
         early when it holds `MAX_ANSWER` bytes, but never empty. Raises StoreError, also for a payload that none of the
         node's keys opens: the caller would otherwise take the node for no party.
+
+        A proven payload is also found by a prefix of its hash, and by the data of a tagged marker.
         """
         received: list[ReceivedPayload | None] = []
         size = 0
         for first in range(0, len(names), _READ_BATCH):
             some = names[first : first + _READ_BATCH]
-            for name, stored in zip(some, self._store.get_many([name[:HASH_BYTES] for name in some]), strict=True):
+            candidates = self._store.starting_with([name[:PREFIX_BYTES] for name in some])
+            for name, stored in zip(some, candidates, strict=True):
                 found = self._received(name, stored)
                 received.append(found)
                 size += len(found.payload) if found else 0
@@ -243,48 +281,42 @@ class TransactionManager:
             await asyncio.sleep(0)  # let other requests run
         return received
 
-    def _received(self, name: bytes, stored: EncryptedPayload | None) -> ReceivedPayload | None:
-        if stored is None:
-            return self._labelled(name)
-        content = self._open_stored(stored)
-        if len(name) == HASH_BYTES:
-            return ReceivedPayload(content, self._sender(stored, content))
-        for each in self._store.named(name):
-            parties = self._open_stored(each)
-            found = decode_party_list(parties)
-            sender = self._sender(stored, parties)
-            if found is not None and sender == self._sender(each, parties):
-                return ReceivedPayload(content, sender, found.parties, found.terms)
+    def _received(self, name: bytes, candidates: Mapping[bytes, EncryptedPayload]) -> ReceivedPayload | None:
+        if len(name) > HASH_BYTES:
+            stored = candidates.get(name[:HASH_BYTES])
+            return self._with_party_list(name, stored) if stored else self._labelled(name)
+        for payload_hash, stored in candidates.items():
+            opened = self._open_stored(stored)
+            if self._sharing.is_proven(opened):
+                return ReceivedPayload(
+                    opened.content.body, opened.origin, tuple(opened.content.parties), is_proven=True
+                )
+            if payload_hash == name:
+                return ReceivedPayload(opened.content.body, opened.origin)
+        return None
+
+    def _with_party_list(self, name: bytes, stored: EncryptedPayload) -> ReceivedPayload | None:
+        body = self._open_stored(stored).content.body
+        for each in map(self._open_stored, self._store.named(name)):
+            found = each.content.party_list
+            sender = self.enclave.named_sender(stored, (stored.sender, *each.content.parties)) or stored.sender
+            if found is not None and sender == each.origin:
+                return ReceivedPayload(body, sender, found.parties, found.terms)
         return None
 
     def _labelled(self, name: bytes) -> ReceivedPayload | None:
-        if len(name) == HASH_BYTES:
-            return None
         latest: tuple[Labelled, bytes] | None = None
-        for stored in self._store.named(name):
-            content = self._open_stored(stored)
-            found = decode_labelled(content)
+        for opened in map(self._open_stored, self._store.named(name)):
+            found = opened.content.labelled
             if found is not None and (latest is None or found.issued > latest[0].issued):
-                latest = found, self._sender(stored, content)
+                latest = found, opened.origin
                 if not found.issued:
                     break
         return latest and ReceivedPayload(latest[0].content, latest[1])
 
-    def _sender(self, stored: EncryptedPayload, content: bytes) -> bytes:
-        """Returns the payload's first sender, also if another party has resent it in the sender's place.
-
-        `content` names the parties.
-        """
-
-        def candidates() -> Iterator[bytes]:
-            yield stored.sender
-            yield from parse_content(content).parties
-
-        return self.enclave.named_sender(stored, candidates()) or stored.sender
-
-    def _open_stored(self, stored: EncryptedPayload) -> bytes:
+    def _open_stored(self, stored: EncryptedPayload) -> Opened:
         try:
-            return split_signature(self.enclave.open(stored))[1]
+            return self._sharing.open(stored)
         except PayloadNotFoundError as error:
             raise StoreError(
                 f"the payload {stored.hash.hex()} is stored, but no key in tm.conf opens it",
@@ -299,6 +331,8 @@ class TransactionManager:
         """
         if after is None:
             return self._store.last_payload(), []
+        if after > self._store.last_payload():  # the store was lost, and its clock may have been set back
+            after = 0
         found = self._store.hashes_after(after, MAX_HASHES)
         return found[-1][0] if found else after, [payload_hash for _, payload_hash in found]
 
@@ -309,14 +343,14 @@ class TransactionManager:
 
     def is_sender(self, payload_hash: bytes) -> bool:
         """Whether this node sent the payload. Raises PayloadNotFoundError."""
-        return self.enclave.holds(self._store.require(payload_hash).sender)
+        return self.enclave.holds(self._require(payload_hash).sender)
 
     def participants(self, payload_hash: bytes) -> tuple[bytes, ...]:
         """Returns the sender and all parties if this node is the sender, otherwise this node and the sender.
 
         Raises PayloadNotFoundError.
         """
-        stored = self._store.require(payload_hash)
+        stored = self._require(payload_hash)
         holders = sorted(self._store.holders(payload_hash)) if self.enclave.holds(stored.sender) else ()
         return tuple(dict.fromkeys((*stored.recipient_keys, *holders, stored.sender)))
 
@@ -351,30 +385,13 @@ class TransactionManager:
         self.parties.relist(other_nodes, other_keys)
         self._peers.members_changed()
         self.recovery.update_peers()
+        self.backlog.resume()
 
     def _recipients(self, sender: bytes, parties: Iterable[bytes]) -> list[bytes]:
         """Returns each party once, without the sender; the sender alone if there is no other party."""
         recipients = dict.fromkeys((*parties, *self.always_send_to))
         recipients.pop(sender, None)
         return list(recipients) or [sender]
-
-    async def _push(self, *sealed: EncryptedPayload) -> None:
-        """Pushes payloads with the same parties to all of them concurrently; waits for all, then raises one error with
-        every failure. The parties refuse a former key, so the present key passes its payloads on."""
-        if sealed[0].sender in self.enclave.former_keys:
-            sealed = tuple(
-                self.enclave.readdress(each, each.recipient_keys, self.enclave.default_key) for each in sealed
-            )
-        others = [key for key in sealed[0].recipient_keys if not self.enclave.holds(key)]
-        outcomes = await asyncio.gather(*(self._peers.push(sealed, key) for key in others), return_exceptions=True)
-        failures = [outcome for outcome in outcomes if outcome is not None]
-        for failure in failures:
-            if not isinstance(failure, TmError):
-                raise failure
-        if failures:
-            first = failures[0]
-            assert isinstance(first, TmError)
-            raise type(first)("; ".join(describe(failure) for failure in failures), hint=first.hint)
 
 
 def _check_size(payload: bytes) -> None:

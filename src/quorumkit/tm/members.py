@@ -16,14 +16,16 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from quorumkit.model.tm_keys import TmKeyError, parse_public_key
 from quorumkit.tm.errors import TmConfigError
+from quorumkit.tm.parties import Parties, Protocol
 from quorumkit.util.files import to_json
 from quorumkit.util.text import UnreadableTextError, read_text
 
 if TYPE_CHECKING:
-    from quorumkit.tm.parties import Parties
     from quorumkit.tm.store import Store
 
 MEMBERS_FILE = "members.json"
+
+DEFAULT_COPIES = 2
 
 _EXECUTOR_VERSION = "executor_version"
 
@@ -41,6 +43,10 @@ class MembersFile:
     """Names that members have chosen, by node name."""
     accounts: dict[str, str]
     """Addresses of the nodes' accounts, by node name."""
+    copies: int
+    """Nodes that must store a tagged payload before it counts as sent; 0 for all its parties."""
+    public: frozenset[str]
+    """Names of the public nodes that this node's spec knows of."""
 
 
 def render_members(
@@ -48,11 +54,15 @@ def render_members(
     always_for: Sequence[str],
     aliases: Mapping[str, str] | None = None,
     accounts: Mapping[str, str] | None = None,
+    *,
+    copies: int = DEFAULT_COPIES,
+    public: Sequence[str] = (),
 ) -> bytes:
     """Returns the content of `members.json`. Each node is its name, its key in base64, and whether it is denied."""
     members = [{"name": name, "key": key, "denied": denied} for name, key, denied in nodes]
     by_name = {"aliases": dict(aliases or {}), "accounts": dict(accounts or {})}
-    return to_json({"members": members, "always_for": list(always_for), **by_name})
+    settings = {**({"copies": copies} if copies != DEFAULT_COPIES else {}), **({"public": public} if public else {})}
+    return to_json({"members": members, "always_for": list(always_for), **by_name, **settings})
 
 
 def keep_former(present: bytes, rendered: bytes) -> bytes:
@@ -84,6 +94,8 @@ def read_members(path: Path) -> MembersFile | None:
             always_for=tuple(map(str, document["always_for"])),
             aliases={name: str(alias) for name, alias in document.get("aliases", {}).items()},
             accounts={name: _address(address) for name, address in document.get("accounts", {}).items()},
+            copies=int(document.get("copies", DEFAULT_COPIES)),
+            public=frozenset(document.get("public", ())),
         )
     except FileNotFoundError:
         return None
@@ -125,6 +137,13 @@ class Members:
         self._accounts: dict[str, str] = {}
         self._versions = {key: version for key, _, version in store.members()}
         parties.names = {key: name for key, name, _ in store.members() if name}
+        parties.protocols = {
+            # Payload version 2 came with offers, and earlier releases have recorded only the version.
+            key: Protocol(store.setting(_setting("protocol", key)) or self._versions.get(key, 0) > 1)
+            for key in (*parties.keys(), *self._versions)
+        }
+        self._public: frozenset[str] = frozenset()
+        self.copies = DEFAULT_COPIES
         self.always_for: tuple[str, ...] | None = None
         """None without `members.json`."""
         self.own_version = store.setting(_EXECUTOR_VERSION)
@@ -133,6 +152,7 @@ class Members:
     async def apply(self, file: MembersFile) -> None:
         self._denied, self.always_for = file.denied, file.always_for
         self._aliases, self._accounts = file.aliases, file.accounts
+        self.copies, self._public = file.copies, file.public
         changed = {key: name for key, name in file.names.items() if self._parties.names.get(key) != name}
         self._parties.names |= changed
         if changed:
@@ -149,6 +169,20 @@ class Members:
             self._versions[key] = version
             await self._store.put_version(key, version)
 
+    async def set_traits(self, key: bytes, protocol: Protocol, *, is_public: bool = False) -> None:
+        """Records what a member has said about itself."""
+        self._parties.protocols[key] = protocol
+        for name, value in (("protocol", protocol), ("public", is_public)):
+            if self._store.setting(_setting(name, key)) != value:
+                await self._store.put_setting(_setting(name, key), int(value))
+
+    def version(self, key: bytes) -> int:
+        return self.own_version if key in self._parties.own_keys else self._versions.get(key, 0)
+
+    def is_public(self, key: bytes) -> bool:
+        """Whether everybody may use the node's JSON-RPC, by this node's spec or by the node's own word."""
+        return self._parties.names.get(key) in self._public or bool(self._store.setting(_setting("public", key)))
+
     def all(self) -> list[Member]:
         """Returns this node's keys, the other members' keys, and the named keys that have left."""
         present = dict.fromkeys(self._parties.keys())
@@ -158,9 +192,13 @@ class Members:
                 name := self._parties.names.get(key, ""),
                 is_member=key in present,
                 is_denied=key in self._denied and key not in present,
-                version=self.own_version if key in self._parties.own_keys else self._versions.get(key, 0),
+                version=self.version(key),
                 alias=self._aliases.get(name, ""),
                 account=self._accounts.get(name) if key in present else None,
             )
             for key in present | dict.fromkeys(self._parties.names)
         ]
+
+
+def _setting(name: str, key: bytes) -> str:
+    return f"{name} of {key.hex()}"

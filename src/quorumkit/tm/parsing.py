@@ -52,6 +52,15 @@ class JsonObject:
     def has(self, name: str) -> bool:
         return self._document.get(name) is not None
 
+    def flag(self, name: str) -> bool:
+        if self.has(name) and not isinstance(self._document[name], bool):
+            raise BadRequestError(f"{name} must be true or false")
+        return bool(self._document.get(name))
+
+    def octets_by_key(self, name: str) -> dict[bytes, bytes]:
+        inner = JsonObject(self._document.get(name) or {}, name)
+        return {key_in(key, name): inner.octets(key) for key in inner._document}
+
     def key(self, name: str) -> bytes | None:
         return key_in(self.text(name), name) if self._document.get(name) else None
 
@@ -120,7 +129,9 @@ def octets_in(text: str, name: str, *sizes: int) -> bytes:
     except (binascii.Error, ValueError) as error:
         raise BadRequestError(f"{name} is not base64") from error
     if sizes and len(content) not in sizes:
-        raise BadRequestError(f"{name} has {len(content)} bytes, not {' or '.join(map(str, sizes))}")
+        firsts, lasts = ([size for size in sizes if size + step not in sizes] for step in (-1, 1))
+        ranges = (f"{low} to {high}" if low < high else str(low) for low, high in zip(firsts, lasts, strict=True))
+        raise BadRequestError(f"{name} has {len(content)} bytes, not {' or '.join(ranges)}")
     return content
 
 

@@ -7,6 +7,7 @@ nobody asked for.
 
 from __future__ import annotations
 
+import enum
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
@@ -16,6 +17,15 @@ from quorumkit.tm.wire import (
     PartyInfo,
 )
 from quorumkit.util.addresses import normalise_url
+
+
+class Protocol(enum.IntEnum):
+    """Requests that a member has proved to understand. An error response proves nothing, as anybody on the path can
+    forge it."""
+
+    UNKNOWN = 0
+    OFFERS = 1
+    ENVELOPES = 2
 
 
 @dataclass
@@ -29,6 +39,10 @@ class Peer:
     """The peer's encoding; None before its first answer."""
     supports_push_many: bool = False
     """Whether it stores several payloads from one request. Earlier versions and other programs do not."""
+    refuses_envelopes: bool = False
+    """Whether it has answered an envelope with an error. This counts only while its protocol is unknown."""
+    is_away: bool = False
+    """Whether the last request to it has failed."""
     keys: set[bytes] = field(default_factory=set)
 
 
@@ -44,6 +58,7 @@ class Parties:
         self.peers: dict[str, Peer] = {}
         self.names: dict[bytes, str] = {}
         """Node names by key, also of former members."""
+        self.protocols: dict[bytes, Protocol] = {}
         self._pinned = False
         self._url_of: dict[bytes, str] = {}
         self.relist(other_nodes, other_keys)
@@ -71,6 +86,18 @@ class Parties:
     def is_same_node(self, key: bytes, other: bytes) -> bool:
         """Whether two keys, present or former, are known to belong to one node."""
         return key == other or (key in self.names and self.names[key] == self.names.get(other))
+
+    def present_key(self, key: bytes) -> bytes:
+        """Returns the key that has replaced another member's former key, and any other key unchanged."""
+        if key in self._url_of:
+            return key
+        return next((each for each in self._url_of if self.is_same_node(key, each)), key)
+
+    def protocol(self, key: bytes) -> Protocol:
+        """Returns a member's protocol. A new key starts with that of its node's former keys."""
+        return self.protocols.get(key) or max(
+            (known for each, known in self.protocols.items() if self.is_same_node(key, each)), default=Protocol.UNKNOWN
+        )
 
     def describe(self, key: bytes) -> str:
         """Formats a key for a message, after its node's name if that is known."""

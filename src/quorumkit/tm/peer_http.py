@@ -23,6 +23,8 @@ _REASON = 200
 _MAX_ERROR_LENGTH = 2000
 """Characters. The limit is high because one message may name several parties."""
 
+_UNAVAILABLE = (408, 429, 502, 503, 504)
+
 _OCTETS = {"Content-Type": "application/octet-stream"}
 
 log = logging.getLogger(__name__)
@@ -99,7 +101,7 @@ class PeerHttp:
                 raise NoSuchEndpointError(reason)
             if response.status < 500 and response.status not in (408, 429):
                 raise RefusedError(reason)
-            raise FailedError(reason)
+            raise (UnavailableError if response.status in _UNAVAILABLE else FailedError)(reason)
 
 
 class NoSuchEndpointError(RefusedError):
@@ -116,6 +118,10 @@ class ChallengedError(RefusedError):
 
 class FailedError(aiohttp.ClientError):
     """An error response after which a retry may succeed."""
+
+
+class UnavailableError(aiohttp.ClientError):
+    """The peer or a proxy before it is busy or starting. Unlike FailedError, this is no sign of another program."""
 
 
 def describe(error: BaseException) -> str:

@@ -10,11 +10,13 @@ import logging
 import ssl
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from typing import Any
 
 import aiohttp
 
 from quorumkit.model.tm_keys import format_public_key
 from quorumkit.tm.enclave import Enclave, for_recipient, prove
+from quorumkit.tm.envelope import Envelope
 from quorumkit.tm.errors import (
     OverloadedError,
     PartyUnreachableError,
@@ -22,13 +24,12 @@ from quorumkit.tm.errors import (
     UnknownPartyError,
     WireError,
 )
-from quorumkit.tm.parties import Parties, Peer
-from quorumkit.tm.peer_http import ChallengedError, FailedError, PeerHttp, describe
+from quorumkit.tm.parties import Parties, Peer, Protocol
+from quorumkit.tm.peer_http import ChallengedError, FailedError, NoSuchEndpointError, PeerHttp, describe
 from quorumkit.tm.push_queue import Push, PushQueue
 from quorumkit.tm.wire import (
     MAX_BODY,
     MAX_PARTY_INFO,
-    MAX_PUSHED_BYTES,
     Dialect,
     EncryptedPayload,
     decode_party_info,
@@ -37,6 +38,7 @@ from quorumkit.tm.wire import (
     encode_payload,
     encode_payloads,
 )
+from quorumkit.util.reporting import one_line
 from quorumkit.util.tasks import Backoff
 
 PUSH_DEADLINE = 4.0
@@ -65,14 +67,18 @@ log = logging.getLogger(__name__)
 class PeerClient:
     """Sends requests to the members of the network only."""
 
-    def __init__(self, parties: Parties, tls: ssl.SSLContext | None) -> None:
+    def __init__(self, enclave: Enclave, parties: Parties, tls: ssl.SSLContext | None) -> None:
         """Requires a running event loop. `tls` presents this node's certificate and trusts the network's CA."""
+        self.went_away: Callable[[Peer], None] = lambda peer: None
+        """Called when a request fails to a peer that was not away."""
+        self._enclave = enclave
         self._parties = parties
         self._asking: dict[str, asyncio.Task[None]] = {}
         self._wake = asyncio.Event()
         self._answered: Callable[[Peer], None] = lambda peer: None
         self._http = PeerHttp(tls, timeout=_EXCHANGE_TIMEOUT)
-        self._pushes: dict[str, PushQueue] = {}
+        self._pushes: dict[tuple[bytes, bool], PushQueue] = {}
+        """By the peer's key, and by whether the payloads must travel in an envelope."""
 
     async def close(self) -> None:
         for queue in self._pushes.values():
@@ -81,32 +87,33 @@ class PeerClient:
             task.cancel()
         await self._http.close()
 
-    async def push(self, payloads: Sequence[EncryptedPayload], recipient: bytes) -> None:
+    async def push(self, payloads: Sequence[EncryptedPayload], recipient: bytes, *, is_current: bool = False) -> None:
         """Sends payloads to the transaction manager of `recipient`; returns when the recipient has stored them.
 
-        Retries if the recipient is briefly unreachable. Raises UnknownPartyError, PartyUnreachableError naming the
-        party.
+        Retries if the recipient is briefly unreachable. With `is_current`, the recipient is known to take envelopes.
+        Raises UnknownPartyError, PartyUnreachableError naming the party.
         """
         name = self._parties.describe(recipient)
-        peer = await self._peer_of(recipient)
+        peer = await self.peer_of(recipient)
+        if recipient not in self._parties.names:
+            name += f" at {peer.url}"
         loop = asyncio.get_running_loop()
         deadline = loop.time() + PUSH_DEADLINE
         backoff = Backoff(_PUSH_FIRST_PAUSE, PUSH_DEADLINE)
         while True:
             try:
                 async with asyncio.timeout(min(_PUSH_ATTEMPT, max(deadline - loop.time(), 0.1))):
-                    await self._push_once(peer, payloads, recipient)
+                    await self._push_once(peer, recipient, payloads, recipient, is_current=is_current)
                 return
             except (aiohttp.ClientError, TimeoutError, OSError) as error:
+                self._note_failure(peer)
                 if loop.time() + backoff.pause >= deadline:
                     raise PartyUnreachableError(
-                        f"party {name} at {peer.url} did not take the payload: {describe(error)}",
+                        f"party {name} did not take the payload: {describe(error)}",
                         hint="nothing was sent; send again when the party's transaction manager is up",
                     ) from error
             except (RefusedError, WireError) as error:
-                raise PartyUnreachableError(
-                    f"party {name} at {peer.url} refused the payload: {error.message}"
-                ) from error
+                raise PartyUnreachableError(f"party {name} refused the payload: {error.message}") from error
             await asyncio.sleep(backoff.next())
 
     async def push_again(self, payload: EncryptedPayload, recipient: bytes, holder: bytes) -> None:
@@ -115,10 +122,10 @@ class PeerClient:
         The two keys differ if a sender gets back a payload it has lost. Raises UnknownPartyError,
         PartyUnreachableError.
         """
-        peer = await self._peer_of(holder)
+        peer = await self.peer_of(holder)
         try:
             async with asyncio.timeout(_PUSH_ATTEMPT):
-                await self._push_once(peer, [payload], recipient)
+                await self._push_once(peer, holder, [payload], recipient)
         except (aiohttp.ClientError, TimeoutError, OSError, RefusedError, WireError) as error:
             raise PartyUnreachableError(f"{peer.url} did not accept the resent payloads: {describe(error)}") from error
 
@@ -127,12 +134,19 @@ class PeerClient:
 
         Raises UnknownPartyError, RefusedError, and aiohttp's errors, OSError, TimeoutError.
         """
-        peer = await self._peer_of(holder)
-        await self._http.post(peer, path, message, limit=MAX_PARTY_INFO, timeout=_MESSAGE_TIMEOUT)
+        peer = await self.peer_of(holder)
+        await self._post(peer, path, message, limit=MAX_PARTY_INFO, timeout=_MESSAGE_TIMEOUT)
+
+    async def post_envelope(self, holder: bytes, path: str, content: bytes, *, timeout: float) -> bytes:
+        """Like `post_message`, in an envelope. Returns the reply; also raises WireError."""
+        envelope = Envelope(path, self._enclave.default_key, holder, content)
+        peer, body = await self.peer_of(holder), envelope.encrypt(self._enclave)
+        _, answer = await self._post(peer, path, body, limit=MAX_PARTY_INFO, timeout=timeout)
+        return envelope.decrypt_reply(self._enclave, answer)
 
     async def request(self, peer: Peer, path: str, message: bytes, *, limit: int, timeout: float) -> bytes:
         """Sends a request once, and returns the response. Raises the errors of `PeerHttp.post`."""
-        return (await self._http.post(peer, path, message, limit=limit, timeout=timeout))[1]
+        return (await self._post(peer, path, message, limit=limit, timeout=timeout))[1]
 
     async def ask(self, peer: Peer) -> None:
         """Exchanges party information with `peer`. Concurrent calls for the same peer share one request.
@@ -200,33 +214,33 @@ class PeerClient:
         except Exception as error:
             log.info("%s does not answer: %s", peer.url, describe(error))
 
-    async def ask_to_resend(self, peer: Peer, key: bytes, enclave: Enclave) -> None:
+    async def ask_to_resend(self, peer: Peer, key: bytes) -> None:
         """Makes `peer` push every payload it has for `key`, one of the enclave's keys; returns when it is done.
 
         Proves that this node holds `key` if the peer demands a proof. Raises the errors of `ask`, and RefusedError.
         """
         try:
-            await self._ask_to_resend(peer, key, "all", enclave)
+            await self._ask_to_resend(peer, key, "all")
         except ChallengedError:
             raise
         except (RefusedError, FailedError):
             # Constellation and crux accept only the lower-case word, Tessera only the upper-case one. Tessera answers
             # 400 to any other word, and 500 in version 0.10.6.
-            await self._ask_to_resend(peer, key, "ALL", enclave)
+            await self._ask_to_resend(peer, key, "ALL")
 
-    async def _ask_to_resend(self, peer: Peer, key: bytes, kind: str, enclave: Enclave) -> None:
+    async def _ask_to_resend(self, peer: Peer, key: bytes, kind: str) -> None:
         body = json.dumps({"type": kind, "publicKey": format_public_key(key)}).encode()
 
         async def ask(authorization: str | None) -> None:
             headers = {"Content-Type": "application/json"}
             if authorization:
                 headers["Authorization"] = authorization
-            await self._http.post(peer, "resend", body, limit=MAX_BODY, timeout=_RESEND_TIMEOUT, headers=headers)
+            await self._post(peer, "resend", body, limit=MAX_BODY, timeout=_RESEND_TIMEOUT, headers=headers)
 
         try:
             await ask(None)
         except ChallengedError as error:
-            proof = prove(enclave, key, peer.keys, body, error.challenge)
+            proof = prove(self._enclave, key, peer.keys, body, error.challenge)
             if proof is None:
                 raise
             await ask(proof)
@@ -244,7 +258,8 @@ class PeerClient:
                 raise OverloadedError(f"{format_public_key(key)} is unknown, and some members have not answered yet")
             raise RefusedError(f"{format_public_key(key)} is not a key of this network")
 
-    async def _peer_of(self, key: bytes) -> Peer:
+    async def peer_of(self, key: bytes) -> Peer:
+        """Returns the member that holds a key. Raises UnknownPartyError."""
         peer = self._parties.peer_of(key)
         if peer is None and not self._parties.complete():
             await self.ask_missing()
@@ -257,6 +272,23 @@ class PeerClient:
             raise UnknownPartyError(f"no transaction manager of this network holds {format_public_key(key)}{reason}")
         return peer
 
+    async def _post(self, peer: Peer, path: str, body: bytes, **options: Any) -> tuple[int, bytes]:
+        try:
+            answer = await self._http.post(peer, path, body, **options)
+        except (aiohttp.ClientError, OSError):
+            self._note_failure(peer)
+            raise
+        except RefusedError:
+            peer.is_away = False
+            raise
+        peer.is_away = False
+        return answer
+
+    def _note_failure(self, peer: Peer) -> None:
+        if not peer.is_away:
+            peer.is_away = True
+            self.went_away(peer)
+
     async def _ask(self, peer: Peer) -> None:
         if peer.dialect is None:
             # The answer shows the peer's dialect. A request without recipients is the same in every dialect.
@@ -267,17 +299,25 @@ class PeerClient:
     async def _exchange(self, peer: Peer, *, with_recipients: bool) -> None:
         info = self._parties.info(with_recipients=with_recipients)
         body = encode_party_info(info, peer.dialect or Dialect.CLASSIC)
-        _, answer = await self._http.post(peer, "partyinfo", body, limit=MAX_PARTY_INFO, timeout=_EXCHANGE_TIMEOUT)
+        _, answer = await self._post(peer, "partyinfo", body, limit=MAX_PARTY_INFO, timeout=_EXCHANGE_TIMEOUT)
         refused = self._parties.learn(peer, *decode_party_info(answer))
         for sentence in refused[:_MAX_LOGGED_REFUSALS]:
             log.warning("%s", sentence)
         if len(refused) > _MAX_LOGGED_REFUSALS:
             log.warning("%s: %d more keys refused", peer.url, len(refused) - _MAX_LOGGED_REFUSALS)
 
-    async def _push_once(self, peer: Peer, payloads: Sequence[EncryptedPayload], recipient: bytes) -> None:
+    async def _push_once(
+        self,
+        peer: Peer,
+        holder: bytes,
+        payloads: Sequence[EncryptedPayload],
+        recipient: bytes,
+        *,
+        is_current: bool = False,
+    ) -> None:
         if peer.dialect is None:
             await self.ask(peer)
-        small = {}
+        bodies = {}
         for payload in payloads:
             part = for_recipient(payload, recipient)
             if part is None:
@@ -285,17 +325,38 @@ class PeerClient:
             if peer.dialect is Dialect.CRUX and recipient in peer.keys:
                 # crux takes a payload with recipient keys for one that it sent itself.
                 part = replace(part, recipient_keys=())
-            body = encode_payload(part, peer.dialect or Dialect.CLASSIC)
-            if len(body) > MAX_PUSHED_BYTES:
-                await self._push_alone(peer, body, payload.hash)
-            else:
-                small[payload.hash] = body
-        queue = self._pushes.get(peer.url)
-        if queue is None:
-            queue = self._pushes[peer.url] = PushQueue(functools.partial(self._push_together, peer))
-        await queue.push(small)
+            bodies[payload.hash] = encode_payload(part, peer.dialect or Dialect.CLASSIC)
+        route = holder, is_current
+        if route not in self._pushes:
+            self._pushes[route] = PushQueue(functools.partial(self._push_together, holder, is_current=is_current))
+        await self._pushes[route].push(bodies)
 
-    async def _push_together(self, peer: Peer, pushes: Sequence[Push]) -> Sequence[BaseException | None]:
+    async def _push_together(
+        self, holder: bytes, pushes: Sequence[Push], *, is_current: bool
+    ) -> Sequence[BaseException | None]:
+        """Pushes payloads in an envelope, unless the peer cannot open one; returns the error of each."""
+        peer, protocol = await self.peer_of(holder), self._parties.protocol(holder)
+        if is_current or protocol is Protocol.ENVELOPES:
+            try:
+                return await self._push_in_envelope(holder, pushes)
+            except NoSuchEndpointError as error:
+                # The retry starts a comparison, in which a peer that was downgraded can prove that.
+                raise FailedError(error.message) from error
+        if protocol is Protocol.UNKNOWN and not peer.refuses_envelopes:
+            try:
+                return await self._push_in_envelope(holder, pushes)
+            except (RefusedError, FailedError, WireError):  # other programs fail in various ways
+                peer.refuses_envelopes = True
+        return await self._push_classic(peer, pushes)
+
+    async def _push_in_envelope(self, holder: bytes, pushes: Sequence[Push]) -> Sequence[BaseException | None]:
+        content = encode_payloads(push.payload for push in pushes)
+        refusals = decode_payloads(await self.post_envelope(holder, "deliver", content, timeout=_PUSH_ATTEMPT))
+        if len(refusals) != len(pushes):
+            raise WireError(f"{len(refusals)} results for {len(pushes)} payloads")
+        return [_push_error(each) if each else None for each in refusals]
+
+    async def _push_classic(self, peer: Peer, pushes: Sequence[Push]) -> Sequence[BaseException | None]:
         """Pushes payloads in one request; returns the error of each.
 
         Pushes a payload alone if the peer refuses it, to get the reason, and all payloads if the peer has no such
@@ -305,7 +366,7 @@ class PeerClient:
         if len(pushes) > 1 and peer.supports_push_many:
             body = encode_payloads([push.payload for push in pushes])
             try:
-                _, answer = await self._http.post(peer, "pushmany", body, limit=MAX_PARTY_INFO, timeout=_PUSH_ATTEMPT)
+                _, answer = await self._post(peer, "pushmany", body, limit=MAX_PARTY_INFO, timeout=_PUSH_ATTEMPT)
                 stored = decode_payloads(answer)
             except (RefusedError, WireError, FailedError):
                 peer.supports_push_many = False
@@ -317,7 +378,13 @@ class PeerClient:
         return [errors.get(push) for push in pushes]
 
     async def _push_alone(self, peer: Peer, payload: bytes, payload_hash: bytes) -> None:
-        status, answer = await self._http.post(peer, "push", payload, limit=MAX_PARTY_INFO, timeout=_PUSH_ATTEMPT)
+        status, answer = await self._post(peer, "push", payload, limit=MAX_PARTY_INFO, timeout=_PUSH_ATTEMPT)
         # Constellation answers with the hash in base64, crux with its bytes, Tessera with 201 and a text.
         if status != 201 and answer not in (base64.b64encode(payload_hash), payload_hash):
             raise RefusedError("it acknowledged another payload")
+
+
+def _push_error(refusal: bytes) -> Exception:
+    """Returns the error for a payload's result in an envelope: an HTTP status, and a reason."""
+    reason = one_line(refusal.decode(errors="replace"))
+    return FailedError(reason) if reason.startswith("5") else RefusedError(reason)

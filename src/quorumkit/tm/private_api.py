@@ -9,6 +9,7 @@ API serves, too.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 
 from aiohttp import web
@@ -33,6 +34,7 @@ from quorumkit.tm.parsing import (
     octets_in,
     payload_hash_in,
 )
+from quorumkit.tm.records import Record, open_record, sign_record, wrap_record
 from quorumkit.tm.recovery import MAX_VERSION
 from quorumkit.tm.wire import (
     BOX_BYTES,
@@ -40,6 +42,7 @@ from quorumkit.tm.wire import (
     MAC_BYTES,
     MAX_HASHES,
     MAX_PUSHED_TOGETHER,
+    PREFIX_SIZES,
     TRANSACTION_BYTES,
     EncryptedPayload,
 )
@@ -72,6 +75,11 @@ def private_api(manager: TransactionManager, reload_members: Callable[[], Awaita
     api.route("GET POST", "/parties", calls.parties)
     api.route("POST", "/recipients", calls.recipients)
     api.route("POST", "/compare", calls.compare)
+    api.route("POST", "/records/sign", calls.sign_record)
+    api.route("POST", "/records/wrap", calls.wrap_record)
+    api.route("POST", "/records/open", calls.open_records)
+    api.route("POST", "/messages", calls.send_message)
+    api.route("GET", "/messages", calls.messages)
     api.route("GET", "/keys", calls.keys)
     api.route("GET", "/partyinfo/keys", calls.party_keys)
     return api
@@ -103,7 +111,9 @@ class PrivateCalls:
         payloads = fields.octet_list("payloads")
         if not 1 <= len(payloads) <= MAX_PUSHED_TOGETHER:
             raise BadRequestError(f"{len(payloads)} payloads; 1 to {MAX_PUSHED_TOGETHER} can be sent at once")
-        sent = await self._manager.send_many(payloads, fields.key("from"), fields.keys("to"))
+        sent = await self._manager.send_many(
+            payloads, fields.key("from"), fields.keys("to"), tagged=fields.flag("tagged")
+        )
         return json_answer({"keys": [to_base64(each.hash) for each in sent]})
 
     async def send_raw(self, request: web.BaseRequest, body: bytes) -> web.Response:
@@ -124,7 +134,11 @@ class PrivateCalls:
             terms = fields.octets("terms") if fields.has("terms") else b""
             if len(terms) > MAX_TERMS:
                 raise BadRequestError(f"terms has {len(terms)} bytes; {MAX_TERMS} can be sent")
-            return self._sent(await self._manager.send_stored(payload_hash, fields.keys("to"), transaction, terms))
+            tagged = fields.flag("tagged")
+            sent = await self._manager.send_stored(payload_hash, fields.keys("to"), transaction, terms, tagged=tagged)
+            if tagged:
+                return self._sent(sent, secret=to_base64(self._manager.enclave.master_key(sent)))
+            return self._sent(sent)
         sent = await self._manager.send_stored(payload_hash_in(body), keys_header(request, "c11n-to"))
         headers = CIMultiDict(tesseraSender=format_public_key(sent.sender))
         for key in self._manager.managed(sent):
@@ -153,7 +167,7 @@ class PrivateCalls:
 
     async def receive_many(self, _: web.BaseRequest, body: bytes) -> web.Response:
         """Returns the payloads for a list of hashes, or for its first ones. GoQuorum does not call this."""
-        names = json_body(body).octet_list("keys", HASH_BYTES, HASH_BYTES + TRANSACTION_BYTES)
+        names = json_body(body).octet_list("keys", HASH_BYTES, HASH_BYTES + TRANSACTION_BYTES, *PREFIX_SIZES)
         if len(names) > MAX_HASHES:
             raise BadRequestError(f"{len(names)} keys; {MAX_HASHES} can be asked for at once")
         payloads: list[dict[str, object] | None] = []
@@ -163,6 +177,8 @@ class PrivateCalls:
                 answer = {"payload": to_base64(each.payload), "sender": format_public_key(each.sender)}
                 if each.parties:
                     answer["parties"] = sorted(map(format_public_key, each.parties))
+                if each.is_proven:
+                    answer["proven"] = True
                 if each.terms:
                     answer["terms"] = to_base64(each.terms)
             payloads.append(answer)
@@ -188,8 +204,38 @@ class PrivateCalls:
 
     async def compare(self, _: web.BaseRequest, body: bytes) -> web.Response:
         """Starts a comparison of payloads with some members. GoQuorum does not call this."""
-        self._manager.recovery.compare_again(json_body(body).keys("parties"))
+        fields = json_body(body)
+        self._manager.recovery.compare_again(fields.keys("parties"), fields.octet_list("missing", *PREFIX_SIZES))
         return json_answer({})
+
+    async def sign_record(self, _: web.BaseRequest, body: bytes) -> web.Response:
+        fields = json_body(body)
+        signatures = sign_record(self._manager.enclave, fields.octets("content"), fields.keys("parties"))
+        return json_answer({"signatures": {to_base64(key): to_base64(each) for key, each in signatures.items()}})
+
+    async def wrap_record(self, _: web.BaseRequest, body: bytes) -> web.Response:
+        fields = json_body(body)
+        record = Record(fields.octets("content"), fields.keys("parties"), fields.octets_by_key("signatures"))
+        return json_answer({"record": to_base64(wrap_record(record, len(self._manager.parties.keys())))})
+
+    async def open_records(self, _: web.BaseRequest, body: bytes) -> web.Response:
+        answers = []
+        for data in json_body(body).octet_list("records"):
+            opened = open_record(self._manager.enclave, data)
+            answers.append(opened and _record_answer(*opened))
+            await asyncio.sleep(0)  # let other requests run
+        return json_answer({"records": answers})
+
+    async def send_message(self, _: web.BaseRequest, body: bytes) -> web.Response:
+        fields = json_body(body)
+        await self._manager.messages.send(key_in(fields.text("to"), "to"), fields.octets("body"))
+        return json_answer({})
+
+    async def messages(self, request: web.BaseRequest, _: bytes) -> web.Response:
+        await self._manager.messages.wait()
+        # The request of an executor that has stopped must leave the messages to its successor.
+        taken = self._manager.messages.take() if request.transport else []
+        return json_answer({"messages": [{"from": to_base64(key), "body": to_base64(body)} for key, body in taken]})
 
     async def digests(self, request: web.BaseRequest, _: bytes) -> web.Response:
         """Returns digests that other parties have sent after a cursor. GoQuorum does not call this."""
@@ -285,6 +331,7 @@ class PrivateCalls:
                 "fetched": self._manager.arrivals(None)[0],
                 "clock": self._manager.digests.clock(),
             }
+        backlog = self._manager.backlog.of_members()
         return json_answer(
             {
                 "url": parties.own_url,
@@ -309,10 +356,12 @@ class PrivateCalls:
                         "denied": each.is_denied,
                         "version": each.version,
                         **recovery.progress(each.key),
+                        **self._availability(each.key, *backlog.get(each.key, (0, 0))),
                     }
                     for each in self._manager.members.all()
                 ],
                 "alwaysFor": self._manager.members.always_for,
+                "copies": self._manager.members.copies,
                 **for_executor,
             }
         )
@@ -327,6 +376,11 @@ class PrivateCalls:
         others = sorted(key for peer in parties.peers.values() for key in peer.keys)
         return keys_answer(dict.fromkeys((*parties.own_keys, *others)))
 
+    def _availability(self, key: bytes, lacks: int, since: int) -> dict[str, object]:
+        peer, is_public = self._manager.parties.peer_of(key), self._manager.members.is_public(key)
+        fields = {"away": peer and peer.is_away, "public": is_public, "lacks": lacks, "lacksSince": since}
+        return {name: value for name, value in fields.items() if value}
+
     def _opened(self, payload: bytes, stored: EncryptedPayload) -> web.Response:
         return json_answer(
             {
@@ -339,11 +393,21 @@ class PrivateCalls:
             }
         )
 
-    def _sent(self, sent: EncryptedPayload) -> web.Response:
+    def _sent(self, sent: EncryptedPayload, **more: str) -> web.Response:
         return json_answer(
             {
                 "key": to_base64(sent.hash),
                 "managedParties": list(map(format_public_key, self._manager.managed(sent))),
                 "senderKey": format_public_key(sent.sender),
+                **more,
             }
         )
+
+
+def _record_answer(record: Record, secret: bytes) -> dict[str, object]:
+    return {
+        "content": to_base64(record.content),
+        "parties": list(map(format_public_key, record.parties)),
+        "signers": list(map(format_public_key, record.signatures)),
+        "secret": to_base64(secret),
+    }

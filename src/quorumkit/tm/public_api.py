@@ -8,10 +8,12 @@ from collections.abc import Callable
 
 from aiohttp import web
 
-from quorumkit.model.tm_keys import format_public_key
+from quorumkit.model.tm_keys import KEY_BYTES, format_public_key
 from quorumkit.tm.api import OCTETS, Api, add_common, failure, to_base64
+from quorumkit.tm.envelope import Envelope
 from quorumkit.tm.errors import (
     BadRequestError,
+    RefusedError,
     TmError,
     UnprovenError,
 )
@@ -29,14 +31,19 @@ from quorumkit.tm.wire import (
     encode_payloads,
 )
 
+Trust = Callable[[web.BaseRequest, bytes], None]
+"""Takes a request that has proved to be from a member, and the member's key."""
+
 log = logging.getLogger(__name__)
 
 
-def public_api(manager: TransactionManager, refusal: Callable[[web.BaseRequest], str | None]) -> Api:
+def public_api(manager: TransactionManager, refusal: Callable[[web.BaseRequest], str | None], trust: Trust) -> Api:
     """Creates the API for other transaction managers; `refusal` returns the reason to reject a request, or None."""
     api = Api(refusal)
     add_common(api)
-    calls = PublicCalls(manager)
+    calls = PublicCalls(manager, trust)
+    api.route("POST", "/deliver", calls.deliver)
+    api.route("POST", "/message", calls.message)
     api.route("POST", "/push", calls.push)
     api.route("POST", "/pushmany", calls.push_many)
     api.route("POST", "/partyinfo", calls.party_info)
@@ -49,8 +56,37 @@ def public_api(manager: TransactionManager, refusal: Callable[[web.BaseRequest],
 class PublicCalls:
     """Handlers of the public API. Each takes the request and its body."""
 
-    def __init__(self, manager: TransactionManager) -> None:
+    def __init__(self, manager: TransactionManager, trust: Trust) -> None:
         self._manager = manager
+        self._trust = trust
+
+    async def deliver(self, request: web.BaseRequest, body: bytes) -> web.Response:
+        """Stores the payloads in an envelope. The reply has a reason for each that is refused, and else nothing."""
+        envelope = Envelope.decrypt(self._manager.enclave, "deliver", body)
+        refusals = await asyncio.gather(*map(self._refusal_of, decode_payloads(envelope.content)))
+        if self._manager.parties.peer_of(envelope.sender):
+            self._trust(request, envelope.sender)
+        elif all(refusals) and self._manager.parties.complete():
+            raise RefusedError(f"{format_public_key(envelope.sender)} is not a key of this network")
+        return self._reply(envelope, encode_payloads(refusals))
+
+    async def message(self, request: web.BaseRequest, body: bytes) -> web.Response:
+        envelope = Envelope.decrypt(self._manager.enclave, "message", body)
+        await self._manager.messages.accept(envelope)
+        self._trust(request, envelope.sender)
+        return self._reply(envelope, b"")
+
+    async def _refusal_of(self, payload: bytes) -> bytes:
+        try:
+            await self._manager.accept(decode_payload(payload))
+        except TmError as error:
+            if error.status >= 500:
+                log.warning("cannot take a payload: %s", error.message)
+            return f"{error.status} {error.message}".encode()
+        return b""
+
+    def _reply(self, envelope: Envelope, content: bytes) -> web.Response:
+        return web.Response(body=envelope.encrypt_reply(self._manager.enclave, content), content_type=OCTETS)
 
     async def push(self, _: web.BaseRequest, body: bytes) -> web.Response:
         return web.Response(text=to_base64(await self._manager.accept(decode_payload(body))))
@@ -95,9 +131,11 @@ class PublicCalls:
             return web.Response(text="")
         raise BadRequestError(f"type must be ALL or INDIVIDUAL, not {kind[:40]!r}")
 
-    async def digests(self, _: web.BaseRequest, body: bytes) -> web.Response:
-        await self._manager.digests.accept(body)
+    async def digests(self, request: web.BaseRequest, body: bytes) -> web.Response:
+        self._trust(request, await self._manager.digests.accept(body))
         return web.Response(text="")
 
-    async def compare(self, _: web.BaseRequest, body: bytes) -> web.Response:
-        return web.Response(body=await self._manager.recovery.answer(body), content_type=OCTETS)
+    async def compare(self, request: web.BaseRequest, body: bytes) -> web.Response:
+        answer = await self._manager.recovery.answer(body)
+        self._trust(request, body[:KEY_BYTES])
+        return web.Response(body=answer, content_type=OCTETS)

@@ -4,8 +4,9 @@ Each member keeps a numbered list of the payloads that it *offers* to this node.
 in the same store as the payloads. A store that is lost or restored therefore has a matching cursor, and a comparison
 costs only as much as the offers since then.
 
-A comparison runs at each start, when the executor finds a different digest, and every few minutes. Earlier releases and
-other programs have no offers; they resend all their payloads instead.
+A comparison runs when either side starts, on the executor's request, on a reminder (see `backlog`), until a peer that
+is away answers, and every few minutes. Earlier releases and other programs have no offers; they resend all their
+payloads instead.
 
 A node that has replaced its key also asks for the offers to its former keys. Only these keys open what it then gets.
 """
@@ -27,12 +28,20 @@ from quorumkit.tm.enclave import Enclave
 from quorumkit.tm.errors import BadRequestError, PayloadNotFoundError, RefusedError, WireError
 from quorumkit.tm.members import Members
 from quorumkit.tm.parsing import JsonObject, json_body
-from quorumkit.tm.parties import Parties, Peer
+from quorumkit.tm.parties import Parties, Peer, Protocol
 from quorumkit.tm.peer_http import FailedError, NoSuchEndpointError, describe
 from quorumkit.tm.peers import PeerClient
 from quorumkit.tm.sharing import Sharing
 from quorumkit.tm.store import Store
-from quorumkit.tm.wire import HASH_BYTES, MAX_HASHES, decode_payload, decode_payloads, encode_payload, encode_payloads
+from quorumkit.tm.wire import (
+    HASH_BYTES,
+    MAX_HASHES,
+    PREFIX_SIZES,
+    decode_payload,
+    decode_payloads,
+    encode_payload,
+    encode_payloads,
+)
 from quorumkit.util.files import SECRET_MODE, write_atomic
 from quorumkit.util.tasks import Backoff, wait_for_event
 
@@ -48,7 +57,7 @@ _REQUEST = b"quorumkit tm compare request v1"
 _RESPONSE = b"quorumkit tm compare response v1"
 
 _FIRST_RETRY = 0.5
-_MAX_RETRY = 10.0
+_MAX_RETRY = 2.0
 _INTERVAL = 300.0
 """Seconds between regular comparisons. They keep the comparison at the next start short."""
 _MIN_INTERVAL = 1.0
@@ -56,6 +65,7 @@ _MIN_RESEND_INTERVAL = 10.0
 _HELLO_TIMEOUT = 3.0
 _TIMEOUT = 30.0
 
+_MAX_MISSING = 10_000
 _FETCH_BATCH = 200
 _FETCH_BYTES = 1024 * 1024
 """Size after which a response takes no further payloads."""
@@ -76,11 +86,17 @@ class _Comparison:
     needs_resend: bool = True
     """Whether a peer without offers has to resend all payloads."""
     has_offers: bool = True
+    missing: set[bytes] = field(default_factory=set)
+    """Prefixes of the hashes of payloads that the executor waits for."""
     repeat: asyncio.Event = field(default_factory=asyncio.Event)
     """Starts the next comparison early after a successful one."""
     retry: asyncio.Event = field(default_factory=asyncio.Event)
     """Starts the next comparison early after a failed one."""
     task: asyncio.Task[None] | None = None
+
+    def wake(self) -> None:
+        self.repeat.set()
+        self.retry.set()
 
 
 class Recovery:
@@ -105,6 +121,7 @@ class Recovery:
         self._digests = digests
         self._marker = store.path.with_name(RECOVER)
         self._comparisons: dict[str, _Comparison] = {}
+        peers.went_away = self._check_on
 
     async def begin(self) -> None:
         """Forgets all earlier comparisons if the file `RECOVER` exists. Raises StoreError."""
@@ -135,12 +152,33 @@ class Recovery:
         if comparison := self._comparisons.get(peer.url):
             comparison.retry.set()
 
-    def compare_again(self, keys: Iterable[bytes]) -> None:
-        """Schedules a comparison with the members that hold these keys."""
-        for comparison in filter(None, map(self._comparison_with, keys)):
-            comparison.needs_resend = True
-            comparison.repeat.set()
-            comparison.retry.set()
+    def compare_again(self, keys: Iterable[bytes], missing: Sequence[bytes] = ()) -> None:
+        """Schedules a comparison with the members that hold or held these keys.
+
+        It first asks for the proven payloads with the prefixes in `missing`, whose offers the cursor may have passed.
+        """
+        for key in keys:
+            if comparison := self._comparison_with(self._parties.present_key(key)):
+                comparison.needs_resend = True
+                if len(comparison.missing) < _MAX_MISSING:
+                    comparison.missing.update(missing)
+                comparison.wake()
+
+    async def last_offer(self, key: bytes) -> int:
+        """Offers all stored payloads, and returns the number of the last offer to a member. Raises StoreError."""
+        while not await self._sharing.update_index():
+            pass
+        return self._store.last_offer(key)
+
+    async def remind(self, key: bytes, offer: int) -> bool:
+        """Returns whether a member has taken this node's offers up to a number; if not, it starts a comparison.
+
+        Raises the errors of `PeerClient.post_envelope`.
+        """
+        peer = await self._peers.peer_of(key)
+        response = await self._request(peer, self._enclave.default_key, key, {"offered": offer}, _HELLO_TIMEOUT)
+        taken = response.number("taken", MAX_BLOCK)
+        return not offer or (taken >= offer and self._store.is_offer(key, taken))
 
     def progress(self, key: bytes) -> dict[str, str]:
         """Returns the state of the first comparison with a member, and why it failed; nothing for other keys."""
@@ -153,8 +191,12 @@ class Recovery:
 
     async def declare_version(self, version: int) -> None:
         """Records the payload version of this node's executor. Raises StoreError."""
+        if version == self._members.own_version:
+            return
         is_first = not self._members.own_version
         await self._members.set_own_version(version)
+        for comparison in self._comparisons.values():
+            comparison.wake()  # its request announces the version
         if is_first:  # see `_ask_to_resend`
             for url, each in list(self._comparisons.items()):
                 if each.state == "done" and not each.has_offers and each.needs_resend:
@@ -183,10 +225,16 @@ class Recovery:
             raise RefusedError(error.message) from error
         await self._peers.require_member(member)
         own_key, request = message[KEY_BYTES : 2 * KEY_BYTES], json_body(body)
-        response: dict[str, object] = {"id": request.text("id"), "version": self._members.own_version}
+        response: dict[str, object] = {
+            "id": request.text("id"),
+            "version": self._members.own_version,
+            "envelopes": True,
+            "public": self._members.is_public(own_key),
+            "taken": self._store.cursor(own_key, member),
+        }
+        if (comparison := self._comparison_with(member)) and self._has_news(request, own_key, comparison.peer, member):
+            comparison.wake()
         if request.has("started"):
-            if peer := self._parties.peer_of(member):
-                self.retry(peer)
             # Earlier releases do not say which digests they have.
             await self._digests.resend(member, request.number("digests", MAX_BLOCK) if request.has("digests") else 0)
         holder = member
@@ -197,8 +245,20 @@ class Recovery:
         if request.has("after"):
             response |= await self._offers(holder, request.number("after", MAX_BLOCK))
         if request.has("fetch"):
-            response["bundles"] = self._bundles(holder, request.octet_list("fetch", HASH_BYTES))
+            response["bundles"] = self._bundles(holder, request.octet_list("fetch", HASH_BYTES, *PREFIX_SIZES))
         return self._enclave.seal_message(own_key, member, json.dumps(response).encode(), _RESPONSE)
+
+    def _has_news(self, request: JsonObject, own_key: bytes, peer: Peer, member: bytes) -> bool:
+        """Whether a request is a reason to compare. Only responses are believed, as a request can be replayed."""
+        if request.has("offered"):
+            return request.number("offered", MAX_BLOCK) != self._store.cursor(own_key, member)
+        if request.has("version") and request.number("version", MAX_VERSION) not in (0, self._members.version(member)):
+            return True
+        return peer.is_away or request.has("started")
+
+    def _check_on(self, peer: Peer) -> None:
+        if (comparison := self._comparisons.get(peer.url)) and comparison.has_offers:
+            comparison.repeat.set()
 
     async def _offers(self, member: bytes, after: int) -> dict[str, object]:
         is_indexed = await self._sharing.update_index()
@@ -250,18 +310,27 @@ class Recovery:
                 await self._hello(peer, key, has_started=comparison.state != "done")
             comparison.has_offers = bool(comparison.keys)
         except (NoSuchEndpointError, FailedError, WireError):  # other programs fail in various ways
+            if any(map(self._parties.protocol, comparison.keys)):
+                raise
             comparison.has_offers = False
         if comparison.state == "failed":
             comparison.state = "comparing"
         if comparison.has_offers:
-            for own_key in (*self._enclave.keys, *self._enclave.former_keys):
-                for key in comparison.keys:
-                    await self._take_offers(peer, own_key, key)
+            await self._take_all(comparison)
         else:
             await self._ask_to_resend(comparison)
         if not self._store.recovered_from(peer.url):
             await self._store.mark_recovered_from(peer.url)
         self._update_marker()
+
+    async def _take_all(self, comparison: _Comparison) -> None:
+        missing, comparison.missing = list(comparison.missing), set()
+        for own_key in (*self._enclave.keys, *self._enclave.former_keys):
+            for key in comparison.keys:
+                if self._parties.protocol(key) is Protocol.ENVELOPES:
+                    missing = [prefix for prefix in missing if self._sharing.find_proven(prefix) is None]
+                    await self._fetch(comparison.peer, own_key, key, missing)
+                await self._take_offers(comparison.peer, own_key, key)
 
     async def _ask_to_resend(self, comparison: _Comparison) -> None:
         """Makes a peer without offers resend all payloads. Without an executor, which can use late payloads, this
@@ -270,21 +339,25 @@ class Recovery:
         if self._store.recovered_from(peer.url) and not (comparison.needs_resend and self._members.own_version):
             return
         for own_key in self._enclave.keys:
-            await self._peers.ask_to_resend(peer, own_key, self._enclave)
+            await self._peers.ask_to_resend(peer, own_key)
         comparison.needs_resend = False
 
     async def _hello(self, peer: Peer, key: bytes, *, has_started: bool = False) -> None:
         """Learns a member's payload version. With `has_started`, the member sends the digests that are missing here."""
-        request: dict[str, object] = {}
+        request: dict[str, object] = {"version": self._members.own_version}
         if has_started:
-            request = {"started": True, "digests": self._store.digests_complete_until(key)}
+            request |= {"started": True, "digests": self._store.digests_complete_until(key)}
         try:
             response = await self._request(peer, self._enclave.default_key, key, request, _HELLO_TIMEOUT)
-        except NoSuchEndpointError:
+        except NoSuchEndpointError as error:
+            if self._parties.protocol(key):
+                raise FailedError(error.message) from error
             await self._members.set_version(key, 1)
             raise
         if has_started:
             self._digests.expect_rest(key)
+        protocol = Protocol.ENVELOPES if response.flag("envelopes") else Protocol.OFFERS
+        await self._members.set_traits(key, protocol, is_public=response.flag("public"))
         await self._members.set_version(key, response.number("version", MAX_VERSION))
 
     async def _take_offers(self, peer: Peer, own_key: bytes, key: bytes) -> None:
@@ -294,23 +367,25 @@ class Recovery:
             if own_key in self._enclave.former_keys and not response.has("former"):
                 return  # the member has joined later, or runs an earlier release
             hashes = list(dict.fromkeys(response.octet_list("hashes", HASH_BYTES)[:MAX_HASHES]))
-            copies = zip(hashes, self._store.get_many(hashes), strict=True)
-            wanted = [payload_hash for payload_hash, stored in copies if self._sharing.is_wanted(stored, key)]
-            while wanted:
-                del wanted[: await self._fetch(peer, own_key, key, wanted[:_FETCH_BATCH])]
+            copies = zip(hashes, self._store.starting_with(hashes), strict=True)
+            wanted = [name for name, stored in copies if self._sharing.is_wanted(stored.get(name), key)]
+            await self._fetch(peer, own_key, key, wanted)
             if (cursor := response.number("cursor", MAX_BLOCK)) != after:
                 await self._store.put_cursor(own_key, key, cursor)
             if not response.number("more", 1):
                 return
 
-    async def _fetch(self, peer: Peer, own_key: bytes, key: bytes, hashes: Sequence[bytes]) -> int:
-        """Fetches and stores the first of these payloads; returns their number."""
-        response = await self._request(peer, own_key, key, {"fetch": _to_base64(hashes)}, _TIMEOUT)
-        bundles = response.octet_list("bundles")
-        if not 1 <= len(bundles) <= len(hashes):
-            raise WireError(f"{len(bundles)} payloads in the response to a request for {len(hashes)}")
-        await asyncio.gather(*(self._accept(peer, key, bundle) for bundle in bundles))
-        return len(bundles)
+    async def _fetch(self, peer: Peer, own_key: bytes, key: bytes, names: Sequence[bytes]) -> None:
+        """Fetches and stores payloads, by their hashes or prefixes."""
+        while batch := names[:_FETCH_BATCH]:
+            response = await self._request(peer, own_key, key, {"fetch": _to_base64(batch)}, _TIMEOUT)
+            if own_key in self._enclave.former_keys and not response.has("former"):
+                return
+            bundles = response.octet_list("bundles")
+            if not 1 <= len(bundles) <= len(batch):
+                raise WireError(f"{len(bundles)} payloads in the response to a request for {len(batch)}")
+            await asyncio.gather(*(self._accept(peer, key, bundle) for bundle in bundles))
+            names = names[len(bundles) :]
 
     async def _accept(self, peer: Peer, key: bytes, bundle: bytes) -> None:
         """Skips an invalid payload, which must not block the payloads after it."""

@@ -11,6 +11,7 @@ import signal
 import socket
 import ssl
 import stat
+import time
 from collections.abc import AsyncIterator, Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -18,7 +19,6 @@ from typing import Any
 from aiohttp import web
 
 from quorumkit.errors import NodeError, PortError
-from quorumkit.tm.api import Api
 from quorumkit.tm.config import IpAddress, TlsConfig, TmConfig, read_config
 from quorumkit.tm.enclave import Enclave
 from quorumkit.tm.errors import TmConfigError, kind_and_place
@@ -33,10 +33,14 @@ from quorumkit.tm.store import Store
 from quorumkit.tm.store_probe import StoreProbe
 from quorumkit.tm.wire import FIRST_REQUEST_TIMEOUT, KEEPALIVE, MAX_CONNECTIONS, MAX_HEADER
 from quorumkit.util.files import SECRET_MODE, write_atomic
-from quorumkit.util.http_server import LimitedServer, ServerLimits, includes_ipv6
+from quorumkit.util.http_server import Connection, LimitedServer, RateLimiter, ServerLimits, includes_ipv6
 from quorumkit.util.reporting import one_line
 from quorumkit.util.unix_sockets import bound_socket, short_socket_path
 
+_REFUSED_RATE, _REFUSED_BURST = 5.0, 50.0
+"""Refused requests a second from one address that are answered."""
+_MAX_TRUSTED = 32
+"""Connections of one member that are exempt from the limit. Somebody on the path can replay a member's request."""
 _SHUTDOWN_TIMEOUT = 5.0
 _MAX_LINE_LENGTH = 4000
 _LOG_LEVELS = (logging.ERROR, logging.WARNING, logging.INFO, logging.DEBUG)
@@ -76,16 +80,15 @@ async def serving(config: TmConfig) -> AsyncIterator[TransactionManager]:
         store = Store(config.database)
         stack.push_async_callback(store.close)
         parties = Parties(config.url, enclave.keys, config.other_nodes, config.other_keys)
-        peers = PeerClient(parties, tls_client)
+        peers = PeerClient(enclave, parties, tls_client)
         stack.push_async_callback(peers.close)
         manager = TransactionManager(enclave, store, parties, peers, always_send_to, config.classic_resend)
         stack.push_async_callback(manager.close)
         members = MembersWatcher(config.source, manager)
         await members.load()
         await manager.begin()
-        await stack.enter_async_context(
-            _listening(public_api(manager, _refuse_unlisted(config.ip_whitelist)), public_socket, tls_server)
-        )
+        public = PublicServer(manager, config.ip_whitelist).server
+        await stack.enter_async_context(public.listening(sock=public_socket, tls=tls_server))
         asking = asyncio.create_task(manager.run())
         stack.push_async_callback(_cancelled, asking)
         private = private_api(manager, members.reload_if_changed)
@@ -94,13 +97,41 @@ async def serving(config: TmConfig) -> AsyncIterator[TransactionManager]:
             private_socket = stack.enter_context(_bind("127.0.0.1", config.private_port, "privateport"))
             # Accept only `localhost` and IP addresses in `Host`: a web page can reach the loopback interface through
             # its own domain (DNS rebinding).
-            await stack.enter_async_context(_listening(private, private_socket, None, names=frozenset))
+            local = LimitedServer(private.handle, _limits(), frozenset)
+            await stack.enter_async_context(local.listening(sock=private_socket))
         if config.socket is not None:
             # Create the socket last: GoQuorum and the parent process take it as the sign that this process is ready.
             unix_socket = stack.enter_context(_bind_unix(config.socket))
-            await stack.enter_async_context(_listening(private, unix_socket, None))
+            await stack.enter_async_context(LimitedServer(private.handle, _limits()).listening(sock=unix_socket))
         stack.callback(manager.digests.end_waits)
+        stack.callback(manager.messages.end_waits)
         yield manager
+
+
+class PublicServer:
+    """Serves the public API, so that strangers cannot crowd out members."""
+
+    def __init__(self, manager: TransactionManager, whitelist: frozenset[IpAddress]) -> None:
+        self._api = public_api(manager, _refuse_unlisted(whitelist), self._trust)
+        self._refused = RateLimiter(_REFUSED_RATE, _REFUSED_BURST)
+        self._trusted: dict[bytes, set[Connection]] = {}
+        self.server = LimitedServer(self._handle, _limits())
+
+    async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:
+        response = await self._api.handle(request)
+        # 401 is the first step of a member's proof.
+        is_refused = 400 <= response.status < 500 and response.status != 401
+        if is_refused and not self._refused.allow(request.remote or "", time.monotonic()):
+            self.server.drop(request.protocol)
+        return response
+
+    def _trust(self, request: web.BaseRequest, member: bytes) -> None:
+        known = self._trusted.setdefault(member, set())
+        if request.protocol not in known:
+            known -= {each for each in known if each.transport is None}
+            if len(known) < _MAX_TRUSTED:
+                known.add(request.protocol)
+                self.server.trust(request.protocol)
 
 
 class MembersWatcher:
@@ -189,11 +220,8 @@ async def _cancelled(task: asyncio.Task[None]) -> None:
         await task
 
 
-@contextlib.asynccontextmanager
-async def _listening(
-    api: Api, listener: socket.socket, tls: ssl.SSLContext | None, names: Callable[[], frozenset[str]] | None = None
-) -> AsyncIterator[None]:
-    bounds = ServerLimits(
+def _limits() -> ServerLimits:
+    return ServerLimits(
         first_request=FIRST_REQUEST_TIMEOUT,
         resting=KEEPALIVE,
         field=MAX_HEADER,
@@ -201,8 +229,6 @@ async def _listening(
         lingering=1.0,
         shutdown=_SHUTDOWN_TIMEOUT,
     )
-    async with LimitedServer(api.handle, bounds, names).listening(sock=listener, tls=tls):
-        yield
 
 
 @contextlib.contextmanager

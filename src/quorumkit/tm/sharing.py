@@ -9,6 +9,10 @@ payload hashes are public, so a list counts only if it came from a member that h
 
 A key that a node has replaced may be stolen, so a box from or to such a key proves nothing by itself. It counts only in
 the answer to this node's own request, from the node at the box's other end.
+
+A *proven* payload has version 4 or more and its origin's signature, and names both the origin and this node as parties.
+None of this depends on the box, so a payload that is proven for one party is proven for all, and a node takes it from
+any member that it asks. Only such a payload is found by a prefix of its hash.
 """
 
 from __future__ import annotations
@@ -24,7 +28,7 @@ from quorumkit.tm.parties import Parties
 from quorumkit.tm.peers import PeerClient
 from quorumkit.tm.signatures import is_signed_by
 from quorumkit.tm.store import Store
-from quorumkit.tm.wire import EncryptedPayload
+from quorumkit.tm.wire import HASH_BYTES, EncryptedPayload
 
 _INDEXED = "indexed"
 """Setting in the store: number of the last payload whose parties are in the index."""
@@ -74,6 +78,20 @@ class Sharing:
         sealed = sealed if sealed.recipient_keys else replace(sealed, recipient_keys=(recipient,))
         return Opened(sealed, content, own_key, origin_among((sealed.sender, *content.parties, *origins)))
 
+    def is_proven(self, opened: Opened) -> bool:
+        content = opened.content
+        return (
+            content.is_provable
+            and opened.named_origin in content.parties
+            and any(map(self._enclave.holds, content.parties))
+            and is_signed_by(opened.origin, SIGNED + content.body, content.signature)
+        )
+
+    def find_proven(self, prefix: bytes) -> Opened | None:
+        """Returns the proven payload whose hash starts with a prefix."""
+        [found] = self._store.starting_with([prefix])
+        return next(filter(self.is_proven, filter(None, map(self._open_stored, found.values()))), None)
+
     def party_lists(self, payload: EncryptedPayload) -> list[Opened]:
         """Returns the lists of parties that a bare payload's origin has written, the latest first."""
         lists = map(self.open, self._store.party_lists_of(payload.hash))
@@ -87,11 +105,17 @@ class Sharing:
         Raises BadRequestError, PayloadNotFoundError (not addressed to this node), RefusedError (the member may not hand
         the payload over), OverloadedError (some members' keys are still unknown).
         """
-        await self._put(await self._check(payload))
+        opened = self._open_received(payload)
+        await self._check(opened)
+        await self._put(opened)
 
     async def accept_fetched(self, bundle: Sequence[EncryptedPayload], source: bytes) -> None:
         """Stores the result of `bundle_for` at the member `source`. Raises the errors of `accept`."""
-        first = await self._check(bundle[0], source)
+        first = self._open_received(bundle[0])
+        if self.is_proven(first):
+            await self._put_proven(first.sealed)
+            return
+        await self._check(first, source)
         party_list = first.content.party_list
         if party_list is None:
             await self._put(first)
@@ -115,11 +139,13 @@ class Sharing:
             return False
         return member not in self._store.holders(stored.hash) and self.open(stored).content.is_bare
 
-    async def _check(self, payload: EncryptedPayload, source: bytes | None = None) -> Opened:
-        """`source` is the member that this node has fetched the payload from."""
+    def _open_received(self, payload: EncryptedPayload) -> Opened:
         if len(payload.recipient_boxes) != 1:
             raise BadRequestError("a payload is pushed with the box of one recipient")
-        opened = self.open(payload, self._parties.keys())
+        return self.open(payload, self._parties.keys())
+
+    async def _check(self, opened: Opened, source: bytes | None = None) -> None:
+        """`source` is the member that this node has fetched the payload from."""
         member, content = self._other_end(opened), opened.content
         if source is None or not self._parties.is_same_node(member, source):
             if not opened.holders.isdisjoint(self._enclave.former_keys):
@@ -127,15 +153,19 @@ class Sharing:
             if not self._enclave.holds(member):
                 await self._peers.require_member(member)
         if member == opened.origin:
-            return opened
+            return
         name = self._parties.describe(member)
-        if not content.parties and opened.origin != payload.sender:
+        if not content.parties and opened.origin != opened.sealed.sender:
             raise RefusedError(f"{name} did not seal this payload first")
         if content.parties and not content.parties.issuperset((member, opened.origin, opened.own_key)):
             raise RefusedError(f"{name} passes on a payload of other parties")
         if content.needs_signature and not is_signed_by(opened.origin, SIGNED + content.body, content.signature):
             raise RefusedError(f"{name} passes on a payload without its sender's signature")
-        return opened
+
+    async def _put_proven(self, payload: EncryptedPayload) -> None:
+        """Replaces a copy that is not proven, as the hash covers neither the key nor the nonce."""
+        replaces = self._store.get(payload.hash) is not None and self.find_proven(payload.hash) is None
+        await self._store.put(payload, is_whole=replaces)
 
     async def _put(self, opened: Opened) -> None:
         content = opened.content
@@ -155,10 +185,10 @@ class Sharing:
 
     # --- giving
 
-    def bundle_for(self, payload_hash: bytes, member: bytes) -> list[EncryptedPayload]:
-        """Returns a payload for a member; a list of parties is followed by its payload. Returns nothing if the member
-        may not have the payload."""
-        opened = self._open_stored(self._store.get(payload_hash))
+    def bundle_for(self, name: bytes, member: bytes) -> list[EncryptedPayload]:
+        """Returns a payload for a member, by its hash or a prefix; a list of parties is followed by its payload.
+        Returns nothing if the member may not have the payload."""
+        opened = self._open_stored(self._store.get(name)) if len(name) == HASH_BYTES else self.find_proven(name)
         if opened is None or member not in self._audience(opened):
             return []
         if opened.content.party_list is None:

@@ -6,6 +6,7 @@ as an ordinary Ed25519 signature. libsodium does all arithmetic on secrets.
 
 from __future__ import annotations
 
+import functools
 import hashlib
 import os
 
@@ -47,15 +48,24 @@ class Signer:
 
 def is_signed_by(public_key: bytes, message: bytes, signature: bytes) -> bool:
     """Whether the holder of a TM key has signed the message."""
-    u = int.from_bytes(public_key, "little")
-    if len(signature) != SIGNATURE_BYTES or u >= _PRIME - 1:
+    if len(signature) != SIGNATURE_BYTES or not is_canonical(public_key):
         return False
-    point = ((u - 1) * pow(u + 1, -1, _PRIME) % _PRIME).to_bytes(32, "little")
     try:
-        crypto_sign_open(signature + message, point)
+        crypto_sign_open(signature + message, _edwards_point(public_key))
     except CryptoError:
         return False
     return True
+
+
+def is_canonical(public_key: bytes) -> bool:
+    """Whether a key is the shortest encoding of its number, and not -1, which has no Edwards point."""
+    return int.from_bytes(public_key, "little") < _PRIME - 1
+
+
+@functools.lru_cache(maxsize=1024)
+def _edwards_point(public_key: bytes) -> bytes:
+    u = int.from_bytes(public_key, "little")
+    return ((u - 1) * pow(u + 1, -1, _PRIME) % _PRIME).to_bytes(32, "little")
 
 
 def _hash_to_scalar(content: bytes) -> bytes:

@@ -112,6 +112,11 @@ CREATE TABLE IF NOT EXISTS member (
     name TEXT NOT NULL DEFAULT '',
     version INTEGER NOT NULL DEFAULT 0
 ) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS backlog ( -- this node's payloads that a party has not confirmed
+    party BLOB PRIMARY KEY,
+    payloads INTEGER NOT NULL,
+    since INTEGER NOT NULL -- seconds since 1970
+) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS setting (name TEXT PRIMARY KEY, value INTEGER NOT NULL) WITHOUT ROWID;
 COMMIT;
 """
@@ -230,18 +235,22 @@ class Store:
         """Returns the payload with this hash, or None if it is missing or awaits its parties. Raises StoreError."""
         return self._get(payload_hash, _IS_SENT)
 
-    def get_many(self, hashes: Sequence[bytes]) -> Iterator[EncryptedPayload | None]:
-        """Yields for each hash what `get` returns; reads all short payloads at once. Raises StoreError."""
-        marks = ", ".join("?" * len(hashes))
+    def starting_with(self, prefixes: Sequence[bytes]) -> Iterator[dict[bytes, EncryptedPayload]]:
+        """Yields for each prefix the payloads of `get` whose hashes start with it, by hash. Reads all short payloads at
+        once. Raises StoreError."""
+        if not prefixes:
+            return
         rows = self._select(
-            f"SELECT hash, CASE WHEN length(encoded) <= {_SHORT} THEN encoded END FROM payload "
-            f"WHERE hash IN ({marks}) AND {_IS_SENT}",
-            tuple(hashes),
+            f"SELECT column1, hash, CASE WHEN length(encoded) <= {_SHORT} THEN encoded END "
+            f"FROM (VALUES {', '.join(['(?, ?)'] * len(prefixes))}) CROSS JOIN payload "
+            f"WHERE hash BETWEEN column1 AND column2 AND {_IS_SENT}",
+            tuple(end for prefix in prefixes for end in (prefix, prefix.ljust(HASH_BYTES, b"\xff"))),
         )
-        found = dict(rows)
-        for each in hashes:
-            encoded = found.get(each)
-            yield self._payload(encoded) if encoded else self.get(each) if each in found else None
+        found: dict[bytes, dict[bytes, bytes | None]] = {prefix: {} for prefix in prefixes}
+        for prefix, payload_hash, encoded in rows:
+            found[prefix][payload_hash] = encoded
+        for prefix in prefixes:
+            yield {name: self._payload(row) if row else self.require(name) for name, row in found[prefix].items()}
 
     def require(self, payload_hash: bytes) -> EncryptedPayload:
         """Like `get`, but raises PayloadNotFoundError if there is no such payload. Raises StoreError."""
@@ -306,10 +315,34 @@ class Store:
         Starts from the first offer if `after` is not the number of an offer: this store was then lost or restored, and
         its clock may have been set back. Raises StoreError.
         """
-        if not self._select("SELECT 1 FROM offer WHERE id = ? AND party = ?", (after, party)):
+        if not self.is_offer(party, after):
             after = 0
         return self._select(
             "SELECT id, hash FROM offer WHERE party = ? AND id > ? ORDER BY id LIMIT ?", (party, after, limit)
+        )
+
+    def is_offer(self, party: bytes, number: int) -> bool:
+        return bool(self._select("SELECT 1 FROM offer WHERE id = ? AND party = ?", (number, party)))
+
+    def last_offer(self, party: bytes) -> int:
+        return int(self._select("SELECT coalesce(max(id), 0) FROM offer WHERE party = ?", (party,))[0][0])
+
+    def backlog(self) -> list[tuple[bytes, int, int]]:
+        """Returns each party that lacks payloads, their number, and since when. Raises StoreError."""
+        return self._select("SELECT party, payloads, since FROM backlog", ())
+
+    async def add_backlog(self, party: bytes, count: int, now: int) -> None:
+        await self._write(
+            "INSERT INTO backlog VALUES (?, ?, ?) "
+            "ON CONFLICT (party) DO UPDATE SET payloads = payloads + excluded.payloads",
+            (party, count, now),
+        )
+
+    async def reduce_backlog(self, party: bytes, count: int, until: int) -> None:
+        """Records that a party has the payloads that it had missed until some time. Raises StoreError."""
+        await self._write_all(
+            ("UPDATE backlog SET payloads = payloads - ?, since = ? WHERE party = ?", [(count, until, party)]),
+            ("DELETE FROM backlog WHERE payloads <= 0", [()]),
         )
 
     def cursor(self, own_key: bytes, party: bytes) -> int:

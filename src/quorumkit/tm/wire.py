@@ -25,6 +25,10 @@ MAC_BYTES = 16
 BOX_BYTES = KEY_BYTES + MAC_BYTES
 """Size of a recipient box, which holds the payload's encrypted master key."""
 HASH_BYTES = 64
+PREFIX_BYTES = 48
+"""Bytes of the payload hash in a tagged marker."""
+PREFIX_SIZES = range(20, PREFIX_BYTES + 1)
+"""Sizes of the prefixes by which a payload can be looked up."""
 TRANSACTION_BYTES = 32
 """Size of a public transaction's hash."""
 

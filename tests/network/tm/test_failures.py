@@ -30,7 +30,6 @@ def stored(manager) -> int:
 
 def test_unreachable_party_fails_the_send_by_name(network):
     one, two, three = network.start(3)
-    until(one.has_compared, what="the comparison, which would fetch the copy of the second party")
     three.stop()
     start = time.monotonic()
     answer = one.send(b"payload", two.key, three.key)
@@ -39,7 +38,6 @@ def test_unreachable_party_fails_the_send_by_name(network):
     assert three.key in answer.text
     assert three.url in answer.text
     assert two.key not in answer.text
-    assert stored(one) == 0  # no hash for a chain, no payload at the sender
 
 
 def test_every_unreachable_party_is_named(network):
@@ -47,6 +45,7 @@ def test_every_unreachable_party_is_named(network):
     two.stop()
     three.stop()
     answer = one.send(b"payload", two.key, three.key)
+    assert stored(one) == 0  # no hash for a chain, no payload at the sender
     assert two.key in answer.text
     assert three.key in answer.text
 

@@ -7,6 +7,7 @@ import base64
 import contextlib
 import gzip
 import http.client
+import itertools
 import json
 import os
 import random
@@ -57,6 +58,8 @@ PUBLIC = [
     ("GET", "/version"),
     ("GET", "/version/api"),
     ("POST", "/push"),
+    ("POST", "/deliver"),
+    ("POST", "/message"),
     ("POST", "/partyinfo"),
     ("POST", "/resend"),
 ]
@@ -98,6 +101,10 @@ json_bodies = st.dictionaries(st.sampled_from(FIELDS), json_values, max_size=8).
 header_values = st.text(st.characters(min_codepoint=33, max_codepoint=126), max_size=60)
 
 
+SOURCES = itertools.cycle((f"127.0.0.{number}", 0) for number in range(2, 250))
+"""Addresses for new connections, as a manager stops answering an address whose requests it keeps refusing."""
+
+
 class Connections:
     """Keeps a connection to either API of one manager, and makes a new one when it was closed."""
 
@@ -111,7 +118,7 @@ class Connections:
                 self._open[private] = (
                     UnixConnection(self._manager.socket)
                     if private
-                    else http.client.HTTPConnection("127.0.0.1", self._manager.port, timeout=10)
+                    else http.client.HTTPConnection("127.0.0.1", self._manager.port, 10, next(SOURCES))
                 )
             try:
                 self._open[private].request(method, path, body=body, headers=headers)

@@ -8,6 +8,7 @@ import ssl
 
 import pytest
 
+from quorumkit.tm.adapter import keep_fields
 from support.certificates import authority, certify
 from support.tm_processes import Manager, start_and_fail, until
 
@@ -53,6 +54,18 @@ def test_payloads_go_over_tls_only_to_certified_peers(secured):
     assert refused.status == 503
     assert "certificate verify failed" in refused.text
     assert other.send(b"payload", one.key).status == 503
+
+
+def test_tls_stays_on_when_quorumkit_writes_the_file_again(secured, network):
+    one, two, _ = secured
+    one.stop()
+    path = one.directory / "tm.conf"
+    present = path.read_bytes()
+    plain = [Manager(each.directory, each.port, each.pair) for each in secured]
+    network.configure(plain[0], plain)
+    path.write_bytes(keep_fields(present, path.read_bytes(), source=path))
+    one.start()
+    assert two.reads(one.send(b"payload", two.key).json["key"]) == b"payload"
 
 
 def test_client_without_a_certificate_is_not_served(secured):

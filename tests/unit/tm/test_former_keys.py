@@ -4,39 +4,20 @@ from __future__ import annotations
 
 import base64
 import json
-from collections.abc import Sequence
 
 import pytest
 
-from quorumkit.model.tm_keys import former_key_name, generate_key_pair, pair_of_private_key, write_key_files
+from quorumkit.model.tm_keys import generate_key_pair
 from quorumkit.tm import recovery
-from quorumkit.tm.enclave import Enclave
 from quorumkit.tm.errors import RefusedError, WireError
-from quorumkit.tm.members import MEMBERS_FILE, keep_former, render_members
+from quorumkit.tm.members import keep_former, render_members
 from support.payloads import b64, compared, lose_store, post, received, running, send_every_form, transaction
-from support.transaction_managers import ManagerSite, configure, places
+from support.transaction_managers import ManagerSite, places, rotate
 
 
 @pytest.fixture(autouse=True)
 def short_pauses(monkeypatch):
     monkeypatch.setattr(recovery, "_FIRST_RETRY", 0.05)
-
-
-def write_names(members: Sequence[ManagerSite]) -> None:
-    rendered = render_members([(each.directory.name, each.key, False) for each in members], [])
-    for path in (each.directory / MEMBERS_FILE for each in members):
-        path.write_bytes(keep_former(path.read_bytes(), rendered) if path.exists() else rendered)
-
-
-def rotate(place: ManagerSite, members: Sequence[ManagerSite]) -> Enclave:
-    """Gives a node a new key. Returns an enclave with the old key alone, as its thief has."""
-    write_names(members)
-    old = (place.directory / "tm.key").rename(place.directory / former_key_name(place.key))
-    write_key_files(pair := generate_key_pair(), place.directory)
-    place.key = pair.public_base64
-    configure(members)
-    write_names(members)
-    return Enclave([pair_of_private_key(old)])
 
 
 @pytest.mark.parametrize("rotating", [[0], [1], [0, 1, 0]])

@@ -89,7 +89,7 @@ async def peer_that(answer: Answer) -> AsyncIterator[tuple[PeerClient, Peer]]:
     async with await asyncio.start_server(serve, "127.0.0.1", 0) as server:
         url = f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}/"
         parties = Parties(OWN_URL, [OWN.public], [url], {THEIRS.public: url})
-        client = PeerClient(parties, None)
+        client = PeerClient(Enclave([OWN]), parties, None)
         try:
             yield client, parties.peers[url]
         finally:
@@ -116,7 +116,7 @@ async def try_everything(content: bytes) -> list[str | None]:
 
     enclave = Enclave([OWN])
     async with peer_that(send) as (client, peer):
-        reported = [await outcome(client.ask(peer)), await outcome(client.ask_to_resend(peer, OWN.public, enclave))]
+        reported = [await outcome(client.ask(peer)), await outcome(client.ask_to_resend(peer, OWN.public))]
         peer.dialect = Dialect.CLASSIC
         sealed = enclave.seal(b"x", OWN.public, [THEIRS.public])
         return [*reported, await outcome(client.push_again(sealed, THEIRS.public, THEIRS.public))]

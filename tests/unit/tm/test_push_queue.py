@@ -16,7 +16,8 @@ from quorumkit.tm import api, peers, server
 from quorumkit.tm.errors import RefusedError
 from quorumkit.tm.public_api import public_api
 from quorumkit.tm.wire import encode_payloads
-from support.transaction_managers import Running, network
+from support.payloads import compared
+from support.transaction_managers import Running, network, places
 
 COUNT = 60
 
@@ -71,16 +72,20 @@ async def test_concurrent_pushes_share_requests(tmp_path: Path, served: list[api
         await first.send(b"", second)
         calls = counted(served[1])
         assert all(await send_at_once(first, second))
-        assert calls["/push"] + calls["/pushmany"] < COUNT / 3
-        assert calls["/pushmany"]
+        assert 0 < calls["/deliver"] < COUNT / 3
 
 
-async def test_pushes_to_an_earlier_version(tmp_path: Path, served: list[api.Api]) -> None:
-    async with network(tmp_path, 2) as (first, second):
-        del served[1]._routes["POST", "/pushmany"]
-        calls = counted(served[1])
-        assert all(await send_at_once(first, second))
-        assert calls["/push"] == COUNT
+@pytest.mark.parametrize("has_push_many", [False, True])
+async def test_pushes_to_an_earlier_version(tmp_path: Path, served: list[api.Api], has_push_many: bool) -> None:
+    here, there = places(tmp_path, 2)
+    async with there.running() as second:
+        for path in ("/deliver", "/compare", *(() if has_push_many else ["/pushmany"])):
+            del served[0]._routes["POST", path]
+        calls = counted(served[0])
+        async with here.running() as first:
+            await compared(second, first)
+            assert all(await send_at_once(first, second))
+        assert calls["/push"] < COUNT / 3 if has_push_many else calls["/push"] == COUNT
 
 
 async def test_refused_payload_fails_alone_and_with_its_reason(

@@ -29,7 +29,8 @@ async def test_store_with_a_key_hides_old_and_new_senders(tmp_path: Path) -> Non
     for _ in range(2):
         store = Store(path)
         await store.put(new)
-        assert [*store.all()] == [*store.get_many([old.hash, new.hash])] == [old, new]
+        assert [*store.all()] == [old, new]
+        assert [*store.starting_with([old.hash, new.hash[:20]])] == [{old.hash: old}, {new.hash: new}]
         assert files_with(tmp_path, [old.sender, new.sender]) == [*stores_in_clear(tmp_path)] == []
         await store.close()
 

@@ -57,7 +57,8 @@ async def test_batch_read_keeps_the_requested_order(path, monkeypatch, short):
     async with open_store(path) as store:
         await asyncio.gather(*(store.put(payload(number)) for number in range(5)))
         await store.put(payload(5), awaits_parties=True)
-        assert list(store.get_many([payload(number).hash for number in (3, 7, 0, 3, 5)])) == [
+        hashes = [payload(number).hash for number in (3, 7, 0, 3, 5)]
+        assert list(map(dict.get, store.starting_with(hashes), hashes)) == [
             payload(3),
             None,
             payload(0),
