@@ -80,6 +80,7 @@ def test_account_without_ether_cancels_a_pending_transaction_on_all_nodes(networ
     def wait_for_peer(sent):
         public = client("quorumkit_transactionStatus", sent)["hash"]
         eventually(lambda: peer("eth_getTransactionByHash", public), "the transaction in node3's pool")
+        return public
 
     client.receipt(send(client, key))
     nonce = client.nonce(key.account)
@@ -91,15 +92,20 @@ def test_account_without_ether_cancels_a_pending_transaction_on_all_nodes(networ
         second = client("eth_sendRawTransaction", cancel.raw)
         with pytest.raises(RpcError, match=r"underpriced|already known"):  # a wallet repeats the first one
             send(client, key, nonce=nonce)
-        wait_for_peer(second)
+        cancelling = wait_for_peer(second)
         assert peer("eth_getTransactionByHash", replaced) is None
         assert client("quorumkit_transactionStatus", first)["state"] == "dropped"
         assert client.nonce(key.account) == nonce + 2
-    assert client.receipt(later)["status"] == "0x1"
-    # If the relay has carried the first one too, the returning proposer gets it ahead of the notice, and may take it.
-    (lost,) = [each for each in (first, second) if client("eth_getTransactionReceipt", each) is None]
-    assert client.receipt(second if lost == first else first)["status"] == "0x1"
-    eventually(lambda: client("quorumkit_transactionStatus", lost)["state"] == "dropped", "the end of the other one")
+        # CometBFT's mempools may still have the first one ahead of its cancellation, and a proposer may take what it
+        # gets first. A restart empties them, so only a node that has kept the cancelled transaction could offer it.
+        network.on_node("node stop", "node2", "node3", "--yes")
+    network.up()
+    assert [client.receipt(each)["status"] for each in (later, second)] == ["0x1", "0x1"]
+    assert client("eth_getTransactionReceipt", first) is None
+    assert client("quorumkit_transactionStatus", first)["state"] == "dropped"
+    for each in clients_of(network):
+        each.receipt(cancelling)
+        assert each("eth_getTransactionByHash", replaced) is None
     with pytest.raises(RpcError, match="nonce too low"):
         send(client, key, nonce=nonce, value=8)
 
