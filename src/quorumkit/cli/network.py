@@ -366,8 +366,8 @@ def up(
         with ProgressLine(quiet=as_json) as progress:
             if needed.at_once:
                 asyncio.run(network.platform.stop(None, progress))
-            else:
-                asyncio.run(restart_in_turn(network, needed.nodes, progress))
+            elif asyncio.run(restart_in_turn(network, needed.nodes, progress)) and not as_json:
+                warn("blocks paused during the restart, as the other validators are too few")
             started = start_network(network, progress, verify=verify, timeout=timeout)
     verification = started.verification
     if as_json:

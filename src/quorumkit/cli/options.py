@@ -452,6 +452,11 @@ def network_from_options(directory: NetworkDirectory, given: dict[str, Any]) -> 
     _check_programs(spec, programs)
     is_new = not directory.is_made()
     _check_chain_id(spec.chain_id, is_new=is_new)
+    if is_new and spec.member is not None and spec.chain_id == type(spec).model_fields["chain_id"].default:
+        warn(
+            f"test networks have the chain id {spec.chain_id} too, so their transactions are valid on this ledger; it"
+            " can never be changed, so found a real ledger with a --chain-id of its own"
+        )
     empty_manager = empty_manager_problem(directory.spec) if directory.spec.exists() else None
     for problem in filter(None, [*spec.genesis.mistyped_accounts, *ignored_fields(spec), empty_manager]):
         if is_new:

@@ -12,6 +12,7 @@ from pathlib import Path
 from quorumkit import __version__
 from quorumkit.errors import NodeError, NotRunningError, QuorumkitError, UsageError
 from quorumkit.model.directory import NetworkDirectory
+from quorumkit.model.network import node_name
 from quorumkit.model.node_record import ClientBuild
 from quorumkit.model.node_status import NodeStatus
 from quorumkit.model.spec import NetworkSpec
@@ -119,17 +120,20 @@ def check_certificates(directory: NetworkDirectory, spec: NetworkSpec, names: Se
                 )
 
 
-async def restart_in_turn(network: OpenNetwork, names: Sequence[str], progress: Progress) -> None:
+async def restart_in_turn(network: OpenNetwork, names: Sequence[str], progress: Progress) -> bool:
     """Restarts these nodes with their current clients, from the last to the first, each when the others are in sync.
+    Returns whether blocks paused meanwhile.
 
     Raises:
         NodeError: blocks would stop without a node, or a node did not start again.
         NotRunningError: see `OpenNetwork.builds`.
     """
-    builds = await network.builds()
+    builds, stood_still = await network.builds(), False
     for name in reversed(names):
         rolling = Rolling(network, builds, builds[name], progress, timeout=SYNC_TIMEOUT, word="restarting")
         await rolling.run([name], begins=lambda name: None, settled=lambda: None)
+        stood_still |= rolling.stood_still
+    return stood_still
 
 
 # Moves nodes to another client build one after the other, so that blocks continue.
@@ -173,7 +177,8 @@ class Rolling:
         """
         for place, name in enumerate(names):
             await self._wait_until_expendable(name)
-            self._progress(f"{self._word}: {name}", place, len(names))
+            pause = " (blocks pause meanwhile)" if self.stood_still else ""
+            self._progress(f"{self._word}: {name}{pause}", place, len(names))
             begins(name)
             await self._move(name)
             if place == 0:
@@ -227,8 +232,10 @@ class Rolling:
         if not network.controls_all and not (await network.status())[0].ready:
             return  # blocks are made without it already
         others = (await load_seats(network)).stopping([name])
+        # An expelled member keeps its seat if it is one of the last four, and never returns.
+        gone = {node_name(ordinal) for status in await network.status() for ordinal in status.expelled}
         deadline = time.monotonic() + self._timeout
-        while name in others.holders and not others.makes_blocks and (away := others.absent - {name}):
+        while name in others.holders and not others.makes_blocks and (away := others.absent - gone - {name}):
             if time.monotonic() >= deadline:
                 labels = [network.label(each) for each in sorted(away, key=in_order)]
                 command = f"logs {labels[0]}" if away <= {*network.own} else "validators"

@@ -107,7 +107,8 @@ def start_network(
         statuses, restart, verification = asyncio.run(work)
     finally:
         work.close()  # prevents Python's warning if Ctrl-C came before the event loop ran
-    changed += outdated_nodes(directory, spec, statuses) + undenied_pods(directory, spec, statuses)
+    changed += outdated_nodes(directory, spec, statuses) or _outdated_images(network)
+    changed += undenied_pods(directory, spec, statuses)
     return StartResult(statuses, verification, changed, changed_urls(before, statuses, spec), restart)
 
 
@@ -158,6 +159,21 @@ def outdated_nodes(directory: NetworkDirectory, spec: NetworkSpec, statuses: Seq
         f"{', '.join(others)}: still {spec.engine.kind} {versions}, but {SPEC_NAME} says {spec.engine.version}: "
         f"quorumkit upgrade{directory.as_argument}"
     ]
+
+
+def _outdated_images(network: OpenNetwork) -> list[str]:
+    if network.spec.runtime != "compose":
+        return []
+    from quorumkit.platforms.compose.platform import ComposePlatform
+
+    platform = network.platform
+    names = asyncio.run(platform.with_other_image()) if isinstance(platform, ComposePlatform) else []
+    command = f"quorumkit upgrade{network.directory.as_argument}"
+    return (
+        [f"{', '.join(sorted(names))}: still the previous image; to change one node at a time: {command}"]
+        if names
+        else []
+    )
 
 
 async def _complete(

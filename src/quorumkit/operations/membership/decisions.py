@@ -39,7 +39,7 @@ from quorumkit.operations.membership.expulsion import check_expulsion, expel
 from quorumkit.operations.membership.hand_over import party_decisions, pass_to_successor
 from quorumkit.operations.membership.identity_approval import ReplacementMotion, approve_identity, ask_to_sign
 from quorumkit.operations.membership.in_effect import in_effect
-from quorumkit.operations.membership.next_steps import next_hand_over, next_rotation_step, own_step
+from quorumkit.operations.membership.next_steps import next_hand_over, next_rotation_step, own_step, without_role
 from quorumkit.operations.membership.rotation import check_rotation, rotate
 from quorumkit.operations.privacy import private
 from quorumkit.operations.privacy.private_contracts import (
@@ -187,12 +187,23 @@ class _Finder:
             )
             found = [*self._validators(overview), *self._rules(states), *replacements, *parties]
             found += [*self._hand_overs(), *self._rotations(rotations, [each.decision for each in found])]
+            found = [*map(self._without_role, found)]
             if found:
                 declined = await nodes.each(lambda name: nodes.at(name).ask("node_declined"), started)
                 found = [
                     _with_notes(each, {nodes.label(n): ids for n, ids in declined.answers.items()}) for each in found
                 ]
             yield found
+
+    def _without_role(self, found: _Open) -> _Open:
+        """Does not offer a change of parties to a node that cannot send its answer yet."""
+        decision = found.decision
+        unable = without_role(self._nodes, self._state).intersection(decision.waits_for)
+        if decision.kind != "parties" or not unable:
+            return found
+        subject = f"{decision.subject} (an admin must first give {', '.join(sorted(unable))} the role send)"
+        waits_for = tuple(each for each in decision.waits_for if each not in unable)
+        return replace(found, decision=replace(decision, subject=subject, waits_for=waits_for))
 
     async def passed(self, name: str) -> Decision:
         """Returns the decision with that id, which is not open. Raises the errors of `answer` unless it has passed."""

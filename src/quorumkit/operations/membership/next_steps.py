@@ -48,12 +48,20 @@ def next_hand_over(
         elif not any(vote.name == f"{ADMIN}{step.accounts[0]}" for vote in rules.votes):
             owners["roles"] = validators
     if private and _has_lost_key(member, private):
-        owners["private contracts"] = {*accounts.values()}
+        owners["private contracts"] = {*accounts.values()} - without_role(nodes, rules)
     if not (things := [thing for thing, names in owners.items() if names]):
         return None
     listed = " and ".join(filter(None, [", ".join(things[:-1]), things[-1]]))
     subject = f"pass the {listed} of {member.label}'s old keys on to its new ones"
     return own_step(f"hand-over-{member.label}", subject, set[str]().union(*owners.values()))
+
+
+def without_role(nodes: Nodes, rules: RulesState | None) -> set[str]:
+    """Returns the labels of this operator's nodes that may send no transaction, and so cannot change parties."""
+    if rules is None or not rules.has_permissions:
+        return set()
+    own = (member for member in nodes.members if member.own)
+    return {each.label for each in own if {"send", "deploy"}.isdisjoint(rules.roles.get(address_of(nodes, each), ()))}
 
 
 def _has_lost_key(member: Member, private: Overview) -> bool:

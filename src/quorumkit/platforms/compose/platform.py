@@ -294,13 +294,25 @@ class ComposePlatform:
                 progress("starting containers", len(started), total)
 
         try:
-            await self._project.up("--remove-orphans", renew=await self._needing_credentials(), on_line=on_line)
+            renew = await self._needing_credentials()
+            # Compose would recreate all containers at once for a new image. `upgrade` does so one at a time.
+            keep = ["--no-recreate"] if len(before) > 1 and await self.with_other_image() else []
+            await self._project.up("--remove-orphans", *keep, renew=renew, on_line=on_line)
+            if keep and renew:
+                await self._project.up("--no-deps", services=renew, renew=renew)
         except asyncio.CancelledError:  # Ctrl-C
             if not before:
                 progress("interrupted: stopping what was started")
                 await self.stop(None, progress)
             raise
         return not before
+
+    async def with_other_image(self) -> list[str]:
+        """Returns the working nodes that keep another image than the spec's. A single node does not keep it."""
+        units = await self.units()
+        running = {name: unit.build.digest for name, unit in units.items() if unit.build and unit.state == "starting"}
+        image = await asyncio.to_thread(find_image, self._image) if len(running) > 1 else None
+        return [name for name, digest in running.items() if image and digest != image.id]
 
     async def _needing_credentials(self, *, also_running: bool = False) -> list[str]:
         """Returns the nodes that wait for their key service, if this command has other credentials for them. With
